@@ -11,7 +11,7 @@ use serde_bytes::ByteBuf;
 
 use crate::codec::{self, LogIdRecord, VoteRecord};
 use crate::status::{ClusterChange, ClusterError, ClusterReply, NodeReport};
-use crate::types::{Member, NumberedCommand, NumberedReply};
+use crate::types::{Member, NumberedCommand, NumberedReply, Proposal};
 
 /// A request to another node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -257,6 +257,15 @@ pub(crate) enum ProposalRecord {
         #[serde(with = "codec::shared_list")]
         list: Arc<[NumberedCommand]>,
     },
+}
+
+impl From<ProposalRecord> for Proposal {
+    fn from(record: ProposalRecord) -> Self {
+        match record {
+            ProposalRecord::OpenSession { node, nonce } => Self::OpenSession { node, nonce },
+            ProposalRecord::Commands { list, .. } => Self::Commands(list),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

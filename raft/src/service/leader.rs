@@ -50,18 +50,15 @@ impl Lead {
 
     /// Proposes the proposal of another node, and waits for the outcome.
     pub(crate) async fn propose(&self, record: ProposalRecord) -> ProposeAnswer {
-        let proposal = match record {
-            ProposalRecord::OpenSession { node, nonce } => Proposal::OpenSession { node, nonce },
-            ProposalRecord::Commands { again, list } => {
-                if let Err(reason) = limits::check_list(&list) {
-                    return ProposeAnswer::NotProposed(reason);
-                }
-                if let Err(reason) = self.disk.admits_all(&list, again) {
-                    return ProposeAnswer::DiskFull(reason);
-                }
-                Proposal::Commands(list)
+        if let ProposalRecord::Commands { again, list } = &record {
+            if let Err(reason) = limits::check_list(list) {
+                return ProposeAnswer::NotProposed(reason);
             }
-        };
+            if let Err(reason) = self.disk.admits_all(list, *again) {
+                return ProposeAnswer::DiskFull(reason);
+            }
+        }
+        let proposal = Proposal::from(record);
         let Ok(_place) = self.places.acquire().await else {
             return ProposeAnswer::NotProposed("this node is stopping".to_owned());
         };

@@ -15,10 +15,10 @@ use crate::rpc::message::{ProposalRecord, ProposeAnswer};
 use crate::store::session::WINDOW;
 use crate::store::state_machine::Counters;
 use crate::time::Backoff;
-use crate::types::{NumberedCommand, Proposal};
+use crate::types::{NumberedCommand, NumberedReply};
 use crate::write::crowd::Crowd;
 use crate::write::limits::{ENTRY_COMMANDS_MAX, ENTRY_LEN_MAX};
-use crate::write::outcome::{Completed, Event, Group, Package, complete};
+use crate::write::outcome::{Group, Package, Stage};
 use crate::write::{NO_MEMBER, Obstacle, Pace, Progress};
 
 /// The first and the longest pause before a refused proposal is made again to the same leader.
@@ -120,6 +120,16 @@ impl Retry {
 #[derive(Debug)]
 struct RaftStopped;
 
+/// The end of a proposal.
+struct Answered {
+    /// The commands; `None` for a proposal to open a session.
+    package: Option<Package>,
+    /// The node that was asked to propose.
+    leader: u64,
+    /// `None` if this node's Raft has stopped.
+    answer: Option<ProposeAnswer>,
+}
+
 /// The task behind a [`crate::write::Writer`], which numbers and proposes the commands.
 pub(crate) struct Batcher {
     route: Route,
@@ -133,8 +143,8 @@ pub(crate) struct Batcher {
     stop: watch::Receiver<bool>,
     session: watch::Sender<Option<u64>>,
     opening: Opening,
-    events_sender: mpsc::UnboundedSender<Event>,
-    events: mpsc::UnboundedReceiver<Event>,
+    answers_sender: mpsc::UnboundedSender<Answered>,
+    answers: mpsc::UnboundedReceiver<Answered>,
     numbers: Numbers,
     /// Groups that were taken from the queue and have no numbers yet; at most [`ENTRY_COMMANDS_MAX`].
     gathered: VecDeque<Group>,
@@ -145,8 +155,8 @@ pub(crate) struct Batcher {
     retry: Retry,
     /// Number of proposals without an outcome.
     in_flight: usize,
-    /// Number of finished lists whose callers wait until this node has applied them.
-    answering: usize,
+    /// Packages that the leader has applied and this node has not, with their log index and replies.
+    answering: Vec<(u64, Package, Vec<NumberedReply>)>,
 }
 
 impl Batcher {
@@ -159,8 +169,8 @@ impl Batcher {
         stop: watch::Receiver<bool>,
         session: watch::Sender<Option<u64>>,
     ) -> Self {
-        // Bounded all the same: at most two events for each proposal under way.
-        let (events_sender, events) = mpsc::unbounded_channel();
+        // Bounded all the same: one answer for each proposal under way.
+        let (answers_sender, answers) = mpsc::unbounded_channel();
         let (entries_in_flight_max, crowd) = match pace {
             Pace::Entries(count) => (count, None),
             Pace::OneSlowEntry => (1, Some(Crowd::default())),
@@ -176,14 +186,14 @@ impl Batcher {
             stop,
             session,
             opening: Opening::default(),
-            events_sender,
-            events,
+            answers_sender,
+            answers,
             numbers: Numbers::default(),
             gathered: VecDeque::new(),
             refused: VecDeque::new(),
             retry: Retry::default(),
             in_flight: 0,
-            answering: 0,
+            answering: Vec::new(),
         }
     }
 
@@ -192,7 +202,7 @@ impl Batcher {
         let mut drain_until = None;
         while let Ok(()) = self.step(&mut drain_until).await {
             let idle = self.in_flight == 0
-                && self.answering == 0
+                && self.answering.is_empty()
                 && self.refused.is_empty()
                 && self.gathered.is_empty()
                 && self.queue.is_empty();
@@ -227,15 +237,20 @@ impl Batcher {
             && !exhausted;
         let wake_at = [self.retry.at, *drain_until].into_iter().flatten().min();
         let mut taken = Vec::new();
+        let awaited = self.answering.iter().map(|&(index, ..)| index).min();
         tokio::select! {
             biased;
-            event = self.events.recv() => {
-                // `events_sender` belongs to this batcher, so the channel stays open.
-                if let Some(event) = event {
-                    self.handle(event)?;
+            () = self.counters.applied.reaches(awaited.unwrap_or_default()), if awaited.is_some() => {
+                let applied = self.counters.applied.index();
+                for (_, package, replies) in self.answering.extract_if(.., |(index, ..)| *index <= applied) {
+                    package.answer(replies);
                 }
-                while let Ok(event) = self.events.try_recv() {
-                    self.handle(event)?;
+            }
+            // The channel stays open: this batcher holds a sender.
+            Some(answered) = self.answers.recv() => {
+                self.handle(answered)?;
+                while let Ok(answered) = self.answers.try_recv() {
+                    self.handle(answered)?;
                 }
             }
             // The channel stays open: `route` holds its sender.
@@ -264,7 +279,7 @@ impl Batcher {
     /// up the window.
     fn may_propose(&self) -> bool {
         self.in_flight < self.entries_in_flight_max
-            && self.answering < ANSWERING_COUNT_MAX
+            && self.answering.len() < ANSWERING_COUNT_MAX
             && self.refused.is_empty()
             && self.numbers.room() > 0
             && self.session.borrow().is_some()
@@ -289,24 +304,25 @@ impl Batcher {
         }
         let node = self.route.leadership.node_id();
         let nonce = *self.opening.nonce.get_or_insert_with(rand::random);
-        let events = self.events_sender.clone();
+        self.submit(leader, ProposalRecord::OpenSession { node, nonce }, None);
+    }
+
+    /// Has `leader` propose `record`. The answer comes to [`Self::handle`], together with `package`.
+    fn submit(&self, leader: u64, record: ProposalRecord, package: Option<Package>) {
+        let answers = self.answers_sender.clone();
+        let done = move |answer| {
+            // If the batcher is gone, the answer is not needed.
+            let _ = answers.send(Answered {
+                package,
+                leader,
+                answer,
+            });
+        };
         if self.leads(leader) {
-            let proposal = Proposal::OpenSession { node, nonce };
-            let done = move |answer: Option<ProposeAnswer>| {
-                // If the batcher is gone, the event is not needed.
-                let _ = events.send(match answer {
-                    Some(answer) => Event::Opened(answer, leader),
-                    None => Event::Stopped,
-                });
-            };
-            return self.route.propose_here(proposal, done);
+            return self.route.propose_here(record.into(), done);
         }
         let route = self.route.clone();
-        tokio::spawn(async move {
-            let record = ProposalRecord::OpenSession { node, nonce };
-            let answer = route.propose_at(leader, record).await;
-            let _ = events.send(Event::Opened(answer, leader));
-        });
+        tokio::spawn(async move { done(Some(route.propose_at(leader, record).await)) });
     }
 
     fn opened(&mut self, answer: ProposeAnswer, asked: u64) {
@@ -392,14 +408,14 @@ impl Batcher {
         if let Some(crowd) = &mut self.crowd {
             crowd.proposed(callers.len());
         }
-        self.propose(Package::new(list, callers, None));
+        self.propose(Package::new(list, callers));
         true
     }
 
     /// Proposes the refused packages again, without the commands whose callers have gone.
     fn propose_again(&mut self) {
         for package in std::mem::take(&mut self.refused) {
-            let package = if package.maybe_appended {
+            let package = if package.is_in_doubt() {
                 package
             } else {
                 self.without_withdrawn(package)
@@ -422,7 +438,7 @@ impl Batcher {
                 self.finish(&group);
             }
         }
-        Package::new(list, callers, None)
+        Package::new(list, callers)
     }
 
     /// Marks the numbers of these commands as final.
@@ -436,139 +452,97 @@ impl Batcher {
     }
 
     /// Has the leader propose a package. Its commands must be claimed.
-    fn propose(&mut self, mut package: Package) {
+    fn propose(&mut self, package: Package) {
         let Some(leader) = self.leader() else {
-            self.refused_by_all(package, NO_LEADER.to_owned());
-            return;
+            return self.keep_for_later(package, None, NO_LEADER.to_owned());
         };
-        package.asked = Some(leader);
         self.in_flight += 1;
-        let events = self.events_sender.clone();
-        // If the batcher is gone, the event is not needed.
-        let tell = move |event| {
-            let _ = events.send(event);
+        let count = match self.leads(leader) {
+            true => &self.progress.local_count,
+            false => &self.progress.forwarded_count,
         };
-        if self.leads(leader) {
-            self.progress.local_count.fetch_add(1, Ordering::Relaxed);
-            let proposal = Proposal::Commands(Arc::clone(&package.list));
-            let done = move |answer: Option<ProposeAnswer>| {
-                let Some(answer) = answer else {
-                    for (caller, _) in package.callers {
-                        caller.unknown("Raft stopped while the write was under way");
-                    }
-                    return tell(Event::Stopped);
-                };
-                match complete(package, answer) {
-                    Ok(Completed { list, answers, .. }) => {
-                        answers.give();
-                        let to_answer = false;
-                        tell(Event::Done { list, to_answer });
-                    }
-                    Err(event) => tell(event),
-                }
-            };
-            return self.route.propose_here(proposal, done);
-        }
-        self.progress
-            .forwarded_count
-            .fetch_add(1, Ordering::Relaxed);
-        let (route, counters) = (self.route.clone(), Arc::clone(&self.counters));
-        tokio::spawn(async move {
-            let record = ProposalRecord::Commands {
-                again: package.maybe_appended,
-                list: Arc::clone(&package.list),
-            };
-            let answer = route.propose_at(leader, record).await;
-            match complete(package, answer) {
-                Ok(completed) => {
-                    let (list, to_answer) = (completed.list, true);
-                    tell(Event::Done { list, to_answer });
-                    // Wait, so that the caller can read its write on this node at once.
-                    counters.applied.reaches(completed.index).await;
-                    completed.answers.give();
-                    tell(Event::Answered);
-                }
-                Err(event) => tell(event),
-            }
-        });
+        count.fetch_add(1, Ordering::Relaxed);
+        let record = ProposalRecord::Commands {
+            again: package.is_in_doubt(),
+            list: Arc::clone(&package.list),
+        };
+        self.submit(leader, record, Some(package));
     }
 
-    fn handle(&mut self, event: Event) -> Result<(), RaftStopped> {
-        match event {
-            Event::Answered => {
-                self.answering -= 1;
-                return Ok(());
-            }
-            Event::Opened(answer, asked) => {
-                self.opened(answer, asked);
-                return Ok(());
-            }
-            Event::Stopped => return Err(RaftStopped),
-            _ => self.in_flight -= 1,
-        }
-        match event {
-            Event::Done { list, to_answer } => {
-                self.answering += usize::from(to_answer);
-                self.retry.backoff.reset();
-                self.progress.done();
-                self.finish(&list);
-                if let Some(crowd) = &mut self.crowd {
-                    crowd.answered(self.queue.len());
+    fn handle(&mut self, answered: Answered) -> Result<(), RaftStopped> {
+        match (answered.package, answered.answer) {
+            (Some(package), Some(answer)) => self.proposed(package, answer, answered.leader),
+            (None, Some(answer)) => self.opened(answer, answered.leader),
+            (package, None) => {
+                if let Some(package) = package {
+                    package.give_up("Raft stopped while the write was under way");
                 }
+                return Err(RaftStopped);
             }
-            Event::Failed(mut package, answer) => match answer {
-                ProposeAnswer::NotProposed(reason) => self.refused_by_all(package, reason),
-                ProposeAnswer::DiskFull(reason) => self.after_disk_full(package, &reason),
-                answer => {
-                    package.maybe_appended = true;
-                    self.keep_for_later(package, obstacle(answer));
-                }
-            },
-            Event::SessionExpired(package) => self.after_expiry(package),
-            Event::Answered | Event::Opened(..) | Event::Stopped => {}
         }
         Ok(())
     }
 
-    /// Handles a package whose last proposal was refused, and so is in no log.
-    fn refused_by_all(&mut self, package: Package, reason: String) {
-        if !package.maybe_appended {
-            for (caller, _) in &package.callers {
-                caller.claim.give_back();
+    fn proposed(&mut self, package: Package, answer: ProposeAnswer, asked: u64) {
+        self.in_flight -= 1;
+        match answer {
+            ProposeAnswer::Replies { index, replies } if replies.len() == package.list.len() => {
+                // All commands of a package belong to one session, so either all of them see it expired or none.
+                if replies.contains(&NumberedReply::SessionExpired) {
+                    return self.after_expiry(package);
+                }
+                self.retry.backoff.reset();
+                self.progress.done();
+                self.finish(&package.list);
+                if let Some(crowd) = &mut self.crowd {
+                    crowd.answered(self.queue.len());
+                }
+                if self.leads(asked) {
+                    return package.answer(replies);
+                }
+                if replies
+                    .iter()
+                    .all(|reply| matches!(reply, NumberedReply::Applied(_)))
+                {
+                    package.advance(Stage::Applied);
+                }
+                self.answering.push((index, package, replies));
+            }
+            ProposeAnswer::DiskFull(reason) if !package.is_in_doubt() => {
+                self.after_disk_full(package, asked, reason);
+            }
+            ProposeAnswer::NotProposed(reason) => self.keep_for_later(package, Some(asked), reason),
+            answer => {
+                package.advance(Stage::InDoubt);
+                self.keep_for_later(package, Some(asked), obstacle(answer));
             }
         }
-        self.keep_for_later(package, reason);
     }
 
-    fn keep_for_later(&mut self, package: Package, reason: String) {
+    /// Keeps a package for the next retry. Unless it is in doubt, its callers may withdraw until then.
+    fn keep_for_later(&mut self, package: Package, asked: Option<u64>, reason: String) {
+        package.advance(Stage::Waiting);
         self.progress.set_obstacle(Obstacle::Other(reason));
-        let asked = package.asked;
         self.refused.push_back(package);
         self.ask_again(asked);
     }
 
     /// Handles a list that the leader refused because of a full disk. A leader refuses a list as a whole, so
     /// the removals, which need no room, are proposed again without the other commands.
-    fn after_disk_full(&mut self, package: Package, reason: &str) {
-        if package.maybe_appended {
-            return self.keep_for_later(package, reason.to_owned());
-        }
+    fn after_disk_full(&mut self, package: Package, asked: u64, reason: String) {
         let mut list = Vec::new();
         let mut callers = Vec::new();
-        let asked = package.asked;
         for (caller, group) in package.into_groups() {
             if group.iter().all(|numbered| numbered.command.is_removal()) {
-                caller.claim.give_back();
                 callers.push((caller, group.len()));
                 list.extend(group);
             } else {
-                caller.answer(Err(WriteError::DiskFull(reason.to_owned())));
+                caller.answer(Err(WriteError::DiskFull(reason.clone())));
                 self.finish(&group);
             }
         }
         if !list.is_empty() {
-            let package = Package::new(list, callers, asked);
-            self.keep_for_later(package, reason.to_owned());
+            self.keep_for_later(Package::new(list, callers), Some(asked), reason);
         }
     }
 
@@ -580,16 +554,13 @@ impl Batcher {
         if package.session() == *self.session.borrow() {
             self.session.send_replace(None);
         }
-        if package.maybe_appended {
+        if package.is_in_doubt() {
             // An earlier proposal of the package may have been executed while the session was open.
-            for (caller, _) in package.callers {
-                caller.unknown("the session ended while the write was under way");
-            }
-            return;
+            return package.give_up("the session ended while the write was under way");
         }
+        package.advance(Stage::Waiting);
         let groups: Vec<_> = package.into_groups().collect();
         for (caller, group) in groups.into_iter().rev() {
-            caller.claim.give_back();
             let commands = group.into_iter().map(|numbered| numbered.command).collect();
             self.gathered.push_front(Group { commands, caller });
         }

@@ -83,18 +83,16 @@ impl Crowd {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use tokio::sync::oneshot;
 
-    use super::super::outcome::{Caller, Claim};
+    use super::super::outcome::{Caller, Tracker};
     use super::*;
 
     fn group() -> Group {
         Group {
             commands: Vec::new(),
             caller: Caller {
-                claim: Arc::<Claim>::default(),
+                tracker: Tracker::default(),
                 reply: oneshot::channel().0,
                 _room: None,
             },

@@ -5,9 +5,8 @@
 //! batcher, takes groups from a bounded queue, gives each command the next number of this node's session, and has
 //! the leader, on whichever node, propose them together as one log entry. While
 //! [`crate::Tuning::entries_in_flight_max`] entries are under way it lets groups gather, so that entries grow with
-//! the load. Replies go directly to the callers: from the state machine if this node leads, and otherwise
-//! from the connection to the leader, as soon as the entry is applied on this node too. A caller that has its
-//! reply can therefore read its write on this node. The batcher itself learns only that numbers are final.
+//! the load. The batcher answers the callers as soon as their entry is applied on this node, so a caller that has
+//! its reply can read its write here.
 //!
 //! A command has one of three outcomes (see [`WriteError`]). A proposal that was refused before it was appended
 //! has no effect and is made again. A proposal that may be in a log is made again under the numbers that it
@@ -41,7 +40,7 @@ use crate::leader::tracker::Leadership;
 use crate::store::state_machine::Counters;
 use crate::write::batcher::Batcher;
 use crate::write::limits::{COMMAND_LEN_MAX, ENTRY_COMMANDS_MAX, ENTRY_LEN_MAX};
-use crate::write::outcome::{Caller, Claim, Group};
+use crate::write::outcome::{Caller, Group, Stage, Tracker};
 
 /// Number of commands that may wait for the batcher. Further callers wait in line.
 const QUEUE_LEN: usize = 1024;
@@ -200,10 +199,10 @@ impl Writer {
         } else {
             None
         };
-        let claim = Arc::new(Claim::default());
+        let tracker = Tracker::default();
         let (reply, answer) = oneshot::channel();
         let caller = Caller {
-            claim: Arc::clone(&claim),
+            tracker: tracker.clone(),
             reply,
             _room: room,
         };
@@ -218,15 +217,15 @@ impl Writer {
             Ok(Err(_)) => true,
             Err(_) => false,
         };
-        Err(match (claim.withdraw(), in_time) {
-            (true, true) => stopping(),
-            (true, false) => self.not_proposed(began),
-            (false, true) => WriteError::Unknown(STOPPING.to_owned()),
-            (false, false) if claim.is_applied() => WriteError::Unknown(
+        Err(match (tracker.advance(Stage::Withdrawn), in_time) {
+            (Stage::Withdrawn, true) => stopping(),
+            (Stage::Withdrawn, false) => self.not_proposed(began),
+            (_, true) => WriteError::Unknown(STOPPING.to_owned()),
+            (Stage::Applied, false) => WriteError::Unknown(
                 "the cluster has applied it, and this node has not caught up with that within the deadline"
                     .to_owned(),
             ),
-            (false, false) => self.not_confirmed(),
+            (_, false) => self.not_confirmed(),
         })
     }
 

@@ -729,13 +729,14 @@ fn one_open_number_holds_the_window() {
 
 #[test]
 fn a_command_is_withdrawn_or_proposed_never_both() {
-    let claim = Claim::default();
-    assert!(claim.withdraw());
-    assert!(!claim.propose());
-    let claim = Claim::default();
-    assert!(claim.propose());
-    assert!(!claim.withdraw());
-    claim.give_back();
-    assert!(claim.withdraw());
-    assert!(!claim.propose());
+    use Stage::{Applied, InDoubt, Proposed, Waiting, Withdrawn};
+    let after = |steps: &[Stage]| {
+        let tracker = Tracker::default();
+        steps.iter().fold(Waiting, |_, &step| tracker.advance(step))
+    };
+    assert_eq!(after(&[Withdrawn, Proposed]), Withdrawn);
+    assert_eq!(after(&[Proposed, Withdrawn]), Proposed);
+    assert_eq!(after(&[Proposed, Waiting, Withdrawn, Proposed]), Withdrawn);
+    assert_eq!(after(&[Proposed, InDoubt, Waiting, Withdrawn]), InDoubt);
+    assert_eq!(after(&[Proposed, InDoubt, Applied, Withdrawn]), Applied);
 }
