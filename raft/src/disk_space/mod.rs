@@ -274,20 +274,16 @@ impl Disk {
         self.local.lock().space.map(|space| space.free)
     }
 
-    /// Returns the conditions that need an operator's attention: those of this node's disk, and a refusal of
-    /// writes because of other disks.
+    /// Returns the condition that needs an operator's attention: that of this node's disk, or else a refusal of
+    /// writes because of other disks. Each of those is an alarm of its own node as well.
     pub(crate) fn alarms(&self) -> Vec<String> {
-        let mut alarms = Vec::new();
         if self.level() > Level::Fine {
-            alarms.push(self.alarm());
+            return vec![self.alarm()];
         }
-        let shared = self.shared.lock();
-        if let Verdict::RemovalsOnly(reason) | Verdict::Nothing(reason) = &shared.verdict
-            && (alarms.is_empty() || !reason.contains(&self.place()))
-        {
-            alarms.push(reason.clone());
+        match &self.shared.lock().verdict {
+            Verdict::Open => Vec::new(),
+            Verdict::RemovalsOnly(reason) | Verdict::Nothing(reason) => vec![reason.clone()],
         }
-        alarms
     }
 
     /// Records the leader's message, and returns the state of this node's disk. `term` is this node's term.

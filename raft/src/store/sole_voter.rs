@@ -32,7 +32,7 @@ use tokio::sync::watch;
 
 use crate::types::{LeaderId, LogId, Membership, Vote};
 
-/// A stream that fails if it makes no progress for too long.
+/// The sole-voter fast path, and the facts that open it.
 #[derive(Debug)]
 pub(crate) struct FastPath {
     node_id: u64,
