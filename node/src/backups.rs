@@ -16,7 +16,9 @@ use std::time::{Duration, Instant, SystemTime};
 use hearth_raft::offline::OfflineError;
 use hearth_raft::{DiskLimits, Replica};
 use hearth_storage::DiskSpace;
+use hearth_wire::snapshot::Section;
 use parking_lot::Mutex;
+use serde_json::{Map, Value};
 use tokio::sync::watch;
 
 use crate::config::BackupConfig;
@@ -69,6 +71,11 @@ enum BackupError {
         dir.display()
     )]
     Taken { dir: PathBuf, node_id: u64 },
+    #[error(
+        "no majority confirms that this node is up to date, and {} has its state already; see nsctl cluster health",
+        newest.display()
+    )]
+    Unconfirmed { newest: PathBuf },
     #[error("the registry cannot be read: {0}")]
     Unreadable(#[from] SaveError),
     #[error("the file was written and cannot be read back: {0}; check the disk")]
@@ -164,12 +171,13 @@ impl Backups {
         taken: SystemTime,
         stopped: &mut watch::Receiver<bool>,
     ) -> Result<PathBuf, BackupError> {
-        let (bytes, _) = tokio::select! {
+        let (bytes, about) = tokio::select! {
             _ = stopped.wait_for(|&stops| stops) => return Err(BackupError::Stopped),
             begun = SnapshotBytes::begin(&self.replica) => begun?,
         };
         let (folder, keep_count, stopped) = (self.folder.clone(), self.keep_count, stopped.clone());
         let work = move || {
+            folder.check_progress(taken, &about)?;
             let pace = Pace { stopped };
             folder.save(taken, bytes, keep_count, &pace)
         };
@@ -325,6 +333,23 @@ impl Folder {
         Ok(())
     }
 
+    /// Refuses a further copy of a state that no majority confirms. A node that is cut off would otherwise replace all
+    /// older snapshots by such copies, and pass them off as recent. `about` describes the state.
+    fn check_progress(
+        &self,
+        now: SystemTime,
+        about: &Map<String, Value>,
+    ) -> Result<(), BackupError> {
+        if about.get("confirmed") == Some(&Value::Bool(false))
+            && let Some((_, newest)) = self.saved(now).pop()
+            && let Some(saved) = description(&newest)
+            && saved.get("state_hash") == about.get("state_hash")
+        {
+            return Err(BackupError::Unconfirmed { newest });
+        }
+        Ok(())
+    }
+
     /// Writes, verifies and names a snapshot, and removes old ones.
     fn save(
         &self,
@@ -469,6 +494,14 @@ struct Draft(PathBuf);
 impl Drop for Draft {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.0);
+    }
+}
+
+/// Returns the description in a snapshot; `None` if it cannot be read.
+fn description(path: &Path) -> Option<Map<String, Value>> {
+    match Sections::open(path).ok()?.expect("description") {
+        Ok(Section::About(json)) => serde_json::from_slice(&json).ok(),
+        _ => None,
     }
 }
 

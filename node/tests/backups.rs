@@ -13,7 +13,7 @@ use hearth_node::config::{BackupConfig, Bind, NodeConfig, StorageLocation};
 use hearth_node::{RunningNs, start_ns};
 use hearth_wire::Value;
 use support::client::Client;
-use support::cluster::{item, until};
+use support::cluster::{Cluster, item, until};
 use support::hearthd;
 use support::load::entry;
 use tokio::runtime::Runtime;
@@ -159,4 +159,33 @@ fn a_restart_does_not_begin_the_schedule_anew() {
     let pause = written(second).duration_since(written(first)).unwrap();
     // The time in a name has whole seconds.
     assert!(pause >= every - Duration::from_secs(2), "{pause:?}");
+}
+
+#[test]
+fn a_node_without_a_majority_keeps_its_older_snapshots() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir: &str = folder.path().display().to_string().leak();
+    let mut cluster = Cluster::found_with(2, |id| match id {
+        1 => vec![
+            "--snapshot-dir",
+            dir,
+            "--snapshot-every",
+            "10s",
+            "--snapshot-keep",
+            "2",
+        ],
+        _ => Vec::new(),
+    });
+    until("a first snapshot", || !snapshots(folder.path()).is_empty());
+    cluster.client(1).register("a", &entry("a")).unwrap();
+    cluster.take(2).kill();
+    until("a snapshot of the new name", || {
+        snapshots(folder.path()).len() == 2
+    });
+    let before = snapshots(folder.path());
+    until("an alarm in place of a copy", || {
+        let health = cluster.ask(1, "health", vec![]).unwrap();
+        format!("{health:?}").contains("has its state already")
+    });
+    assert_eq!(snapshots(folder.path()), before);
 }
