@@ -1,10 +1,11 @@
 //! Standard output: text as the original tools print it, columns, or JSON.
 //!
-//! Text is printed raw, whatever characters a name has, because scripts compare it with the names
-//! that they registered. Columns and JSON escape the characters that a terminal would obey.
+//! Text goes raw into pipes and files, whatever characters a name has, because scripts compare it with the names
+//! that they registered. The characters that a terminal would obey are escaped on a terminal, and in columns and
+//! JSON everywhere.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, IsTerminal, Write};
 
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
@@ -15,8 +16,20 @@ use crate::args::Format;
 use crate::outcome::{Outcome, TagStyle};
 use crate::transfer::lines;
 
+/// Prints `outcome` on standard output.
+pub(crate) fn show(outcome: &Outcome, format: Format) -> io::Result<()> {
+    let mut out = io::stdout().lock();
+    if !out.is_terminal() {
+        return print(outcome, format, &mut out);
+    }
+    let mut raw = Vec::new();
+    print(outcome, format, &mut raw)?;
+    out.write_all(harmless(&String::from_utf8_lossy(&raw)).as_bytes())?;
+    out.flush()
+}
+
 /// Prints `outcome` and flushes `out`.
-pub(crate) fn print(outcome: &Outcome, format: Format, out: &mut impl Write) -> io::Result<()> {
+fn print(outcome: &Outcome, format: Format, out: &mut impl Write) -> io::Result<()> {
     match format {
         Format::Text => print_text(outcome, out),
         Format::Table => print_table(outcome, out),
@@ -208,15 +221,15 @@ fn print_json(outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
             .collect(),
     };
     let document = serde_json::to_string_pretty(&document)?;
-    writeln!(out, "{}", harmless_json(&document))
+    writeln!(out, "{}", harmless(&document))
 }
 
-/// Returns a JSON document that means the same, with escapes for the characters that a terminal would obey. JSON itself
-/// requires them below the space only.
-pub(crate) fn harmless_json(document: &str) -> String {
+/// Returns the text with JSON's escapes for the characters that a terminal would obey, apart from line feeds and tabs.
+/// A JSON document keeps its meaning.
+pub(crate) fn harmless(document: &str) -> String {
     let mut harmless = String::with_capacity(document.len());
     for character in document.chars() {
-        if character > '~' && is_obeyed(character) {
+        if is_obeyed(character) && !matches!(character, '\n' | '\t') {
             // None of them needs more than four digits.
             harmless.push_str(&format!("\\u{:04x}", u32::from(character)));
         } else {

@@ -181,7 +181,7 @@ impl Session {
 
     /// Prints the result of a command and returns the exit code.
     pub(crate) fn print(&self, outcome: &Outcome) -> Result<u8, Failure> {
-        output::print(outcome, self.format, &mut io::stdout().lock())?;
+        output::show(outcome, self.format)?;
         self.say("Done.")?;
         Ok(outcome.exit_code())
     }

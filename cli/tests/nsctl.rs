@@ -486,3 +486,32 @@ fn completions_know_the_commands() {
         assert!(script.stdout.contains("removematching"), "{shell}");
     }
 }
+
+#[test]
+fn a_name_is_raw_in_a_pipe_and_does_not_control_a_terminal() {
+    const ON_A_TERMINAL: &str = "import pty, sys; pty.spawn(sys.argv[1:])";
+    let Some(python) = Python::find() else { return };
+    let setup = Setup {
+        server: RealServer::start(&python, "pyro5-ns"),
+    };
+    let name = "a\u{1b}[2J\u{9b}2J\u{202e}ü";
+    setup.done(&["register", name, "PYRO:a@h:1"]);
+    assert!(setup.done(&["list"]).contains(name));
+    let (program, port) = (nsctl().display().to_string(), setup.server.port());
+    for command in ["list", "export"] {
+        let shown = python.run(&[
+            "-c",
+            ON_A_TERMINAL,
+            &program,
+            "-n",
+            "127.0.0.1",
+            "-p",
+            &port,
+            command,
+        ]);
+        assert!(
+            shown.stdout.contains(r"a\u001b[2J\u009b2J\u202eü"),
+            "{shown:?}"
+        );
+    }
+}

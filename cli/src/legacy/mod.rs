@@ -95,7 +95,7 @@ async fn run_tool(tool: &ProgramName, arguments: &[String]) -> Result<(), Stop> 
         say(&format!("Name server found: {}", name_server.uri()))?;
     }
     match run_command(tool.family, &options.words, &mut name_server).await? {
-        Ok(outcome) => output::print(&outcome, Format::Text, &mut io::stdout().lock())?,
+        Ok(outcome) => output::show(&outcome, Format::Text)?,
         Err(failure) => {
             say(&failure.line())?;
             if tool.family == Family::Pyro5 {

@@ -137,7 +137,7 @@ async fn print_documents(
             let names = reporter.names(&wishes.search, wishes.name_count).await;
             state.take(Report::Names(names), Instant::now());
         }
-        let document = output::harmless_json(&document(&state, &changes).to_string());
+        let document = output::harmless(&document(&state, &changes).to_string());
         output::line(&document, &mut io::stdout().lock())?;
         tokio::time::sleep(interval).await;
         let report = match reporter.survey().await {
