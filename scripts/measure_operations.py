@@ -12,6 +12,7 @@ Needs the optimised binaries (`make build`; CARGO_TARGET_DIR is honoured).
 
 import argparse
 import http.client
+import math
 import os
 import statistics
 import subprocess
@@ -28,6 +29,9 @@ SCRAPE_MS_MAX = 50
 HTTP_RATIO_MIN = 0.98
 SCRAPE_RATIO_MIN = 0.98
 SNAPSHOT_RATIO_MIN = 0.8
+# Servers are replaced after so many pairs, so that one start with bad luck does not decide. It is enough for the
+# history of changes to fill up and be cut.
+ROUNDS_PER_START = 30
 # A million names take most of a minute, and then there is time for loads without a snapshot.
 SNAPSHOT_EVERY = "75s"
 
@@ -50,40 +54,47 @@ def bench(servers, operation, seconds, *arguments, connections=16):
 
 
 def pairs(rounds, without, with_it):
-    """Returns the median rates without and with the thing that is measured, and the median ratio of neighbours."""
-    plain, measured = [], []
-    for number in range(rounds):
-        # The first of two loads may always be the slower one.
-        for load, rates in ((without, plain), (with_it, measured))[::1 if number % 2 else -1]:
-            rates.append(load())
-    ratios = sorted(one / other for one, other in zip(measured, plain))
-    return statistics.median(plain), statistics.median(measured), statistics.median(ratios), ratios
+    """Returns pairs of rates of neighbouring loads: without and with the thing that is measured."""
+    # The first of two loads may always be the slower one.
+    return [(without(), with_it()) if number % 2 else (with_it(), without())[::-1] for number in range(rounds)]
 
 
 def report(what, found, ratio_min):
-    """Prints a line, and returns true if the ratio is good."""
-    plain, measured, ratio, ratios = found
-    quarter = len(ratios) // 4
-    print("%s: %d/s without, %d/s with it, ratio %.3f (half of the %d pairs: %.3f to %.3f)" % (
-        what, plain, measured, ratio, len(ratios), ratios[quarter], ratios[-1 - quarter]), flush=True)
+    """Prints a line about pairs, and returns true if their median ratio is good."""
+    ratios = sorted(measured / plain for plain, measured in found)
+    ratio = statistics.median(ratios)
+    # The number of pairs below the true median is binomial, whatever the noise is.
+    rank = max(0, math.floor(len(ratios) / 2 - 0.98 * math.sqrt(len(ratios)) - 0.5))
+    print("%s: %d/s without, %d/s with it, ratio %.3f (median of %d pairs, 95 %% confidence: %.3f to %.3f)" % (
+        what, *map(statistics.median, zip(*found)), ratio, len(ratios), ratios[rank], ratios[-1 - rank]), flush=True)
     return ratio >= ratio_min
 
 
+def pairs_with_http(options, folder, start, operation, connections):
+    """Returns pairs of rates of servers without an HTTP port, and with one that nobody uses."""
+    def load(server):
+        return bench([server], operation, options.seconds, "--warm-up", "0.2", connections=connections)
+
+    found = []
+    while len(found) < options.rounds:
+        # With port 0 the system chooses one for each node.
+        with start(tempfile.mkdtemp(dir=folder)) as plain, \
+                start(tempfile.mkdtemp(dir=folder), "--http", "127.0.0.1:0") as measured:
+            rounds = min(ROUNDS_PER_START, options.rounds - len(found))
+            found += pairs(rounds, lambda: load(plain), lambda: load(measured))
+    return found
+
+
 def http_port(options, folder):
-    """One node's lookups with an HTTP port that nobody uses."""
-    with nodes.Single(folder) as plain, nodes.Single(folder, has_http=True) as measured:
-        found = pairs(options.rounds, lambda: bench([plain], "lookup", options.seconds),
-                      lambda: bench([measured], "lookup", options.seconds))
+    found = pairs_with_http(options, folder, nodes.Single, "lookup", 16)
     return report("lookups on one node, --http", found, HTTP_RATIO_MIN)
 
 
 def http_port_of_a_cluster(options, folder):
-    """Three nodes' registrations with HTTP ports that nobody uses."""
-    folders = [tempfile.mkdtemp(dir=folder) for _ in range(2)]
-    # With port 0 the system chooses one for each node.
-    with nodes.Hearth(folders[0]) as plain, nodes.Hearth(folders[1], arguments=["--http", "127.0.0.1:0"]) as measured:
-        found = pairs(options.rounds, lambda: bench([plain], "register", options.seconds, connections=64),
-                      lambda: bench([measured], "register", options.seconds, connections=64))
+    def start(folder, *arguments):
+        return nodes.Hearth(folder, arguments=arguments)
+
+    found = pairs_with_http(options, folder, start, "register", 64)
     return report("registrations on three nodes, --http", found, HTTP_RATIO_MIN)
 
 

@@ -78,9 +78,10 @@ class Server(nodes.Single):
         return self
 
 
-def open_page(chromium, url):
+def open_page(chromium, url, pause_ms=0):
     page = chromium.new_context(viewport={"width": 1300, "height": 900}).new_page()
     page.add_init_script(PROBE)
+    page.wait_for_timeout(pause_ms)
     page.goto(url)
     page.wait_for_function("window.firstNames")
     return page
@@ -89,7 +90,7 @@ def open_page(chromium, url):
 def first_page(options, chromium, folder):
     """Returns true if the first names come in time."""
     with Server(folder, options.names) as server:
-        times, again = [], []
+        times, again, at_rest = [], [], []
         # The first visit also warms the server's cache.
         for _ in range(options.visits + 1):
             page = open_page(chromium, server.url)
@@ -99,9 +100,14 @@ def first_page(options, chromium, folder):
             page.wait_for_function("window.firstNames")
             again.append(page.evaluate("firstNames"))
             page.context.close()
+            # A new window keeps the browser busy for a moment, which is over before a person has entered an address.
+            page = open_page(chromium, server.url, pause_ms=1000)
+            at_rest.append(page.evaluate("firstNames"))
+            page.context.close()
     median = statistics.median(times[1:])
     print("%d names: the first are shown after %.0f ms (median of %d; the first visit: %.0f ms, the slowest other: %.0f ms)" % (
         options.names, median, options.visits, times[0], max(times[1:])))
+    print("in a window that was opened a second before: %.0f ms (median)" % statistics.median(at_rest[1:]))
     print("when the page is loaded again: %.0f ms (median)" % statistics.median(again[1:]))
     return median <= FIRST_PAGE_MS_MAX
 
