@@ -16,7 +16,7 @@ with_times() {
     done
 }
 
-# The tests take some ten minutes. Without a terminal, where nobody can stop a test that hangs, this limit ends the
+# The tests take some twenty minutes. Without a terminal, where nobody can stop a test that hangs, this limit ends the
 # run and reports it.
 test_seconds_max=2700
 limit=()
@@ -53,7 +53,7 @@ export HEARTH_MUTANT_BIN_DIR
 cargo build --quiet --locked --workspace --bins --test house
 HEARTH_BIN_DIR=$(cd "$programs/debug" && pwd)
 export HEARTH_BIN_DIR
-cargo test --quiet --locked --workspace --no-run
+cargo test --quiet --locked --workspace --no-run --test '*'
 
 step "tests"
 scratch=$(mktemp -d)
@@ -62,25 +62,37 @@ log=$scratch/log
 # A test that finds that it cannot run here writes a line to this file (jepsen-tests/skipped).
 export HEARTH_SKIP_LOG=$scratch/skipped
 : > "$HEARTH_SKIP_LOG"
-# The tests of jepsen-tests mostly wait for faults to take their time, and the others mostly compute. Where there are
-# cores for it, both run at once, and the output of the former follows that of the latter. On two cores they take turns:
-# a machine that is too busy answers later than tests and real clients wait.
-run() { # the lane, further arguments of cargo
+run() { # a lane of scripts/lane.sh, further arguments of cargo
     "${limit[@]}" cargo test --locked --workspace --no-fail-fast \
         --config "target.'cfg(all())'.runner = ['$PWD/scripts/lane.sh', '$1']" "${@:2}" 2>&1 | with_times
 }
+
+# Tests of real programs wait for half of their time, but fail on a machine that answers late. So only work without
+# deadlines runs beside them, at the lowest priority: the simulation, and the compilation of the unit tests.
+in_idle_time() {
+    local self=$BASHPID
+    chrt --idle --pid 0 "$self" 2> /dev/null || renice -n 19 -p "$self" > /dev/null
+    run untimed --test '*' && cargo test --quiet --locked --workspace --no-run 2>&1
+}
+
 status=0
+in_idle_time > "$scratch/beside.untimed" &
+beside=($!)
+trap 'kill "${beside[@]}" 2> /dev/null || true; rm -rf "$scratch"' EXIT
 if [ "$(nproc)" -gt 2 ]; then
-    run faults --lib --bins --tests > "$scratch/faults" &
-    faults=$!
-    trap 'kill "$faults" 2> /dev/null || true; rm -rf "$scratch"' EXIT
-    run others | tee "$log" || status=$?
-    wait "$faults" || status=$?
-    tee -a "$log" < "$scratch/faults"
+    run faults --test '*' > "$scratch/beside.faults" &
+    beside+=($!)
+    run others --test '*' | tee "$log" || status=$?
 else
-    run others | tee "$log" || status=$?
-    run faults --lib --bins --tests | tee -a "$log" || status=$?
+    run faults,others --test '*' | tee "$log" || status=$?
 fi
+for job in "${beside[@]}"; do
+    wait "$job" || status=$?
+done
+beside=()
+cat "$scratch"/beside.* | tee -a "$log"
+run all --lib --bins | tee -a "$log" || status=$?
+run all --doc | tee -a "$log" || status=$?
 if [ "$status" = 124 ]; then
     echo "timed out: the tests took more than $test_seconds_max s" >&2
 fi

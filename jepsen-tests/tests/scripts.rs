@@ -164,7 +164,7 @@ fn tests_that_skip_themselves_are_not_among_those_that_passed() {
     }
     let run = |skips: &str, ci: bool| {
         let text = format!(
-            "case $* in *--tests*) exit 0 ;; *--no-fail-fast*) ;; *) exit 0 ;; esac\n\
+            "case $* in *untimed*) ;; *) exit 0 ;; esac\n\
              printf '{skips}' >> \"$HEARTH_SKIP_LOG\"\n\
              echo 'test compat::new ... ignored, replaces bytes'\n\
              echo 'test result: ok. 10 passed; 0 failed; 1 ignored; 0 measured'\n\
@@ -201,6 +201,33 @@ fn tests_that_skip_themselves_are_not_among_those_that_passed() {
     assert_eq!(last, "14 passed, 0 failed, 2 skipped");
     assert_eq!(code, Some(0));
     assert_eq!(run("", true).2, "15 passed, 0 failed, 1 skipped");
+}
+
+#[test]
+fn each_test_program_runs_in_one_lane() {
+    let folder = tempfile::tempdir().unwrap();
+    for (package, name, lane) in [
+        ("wire", "frames-1", "untimed"),
+        ("jepsen-tests", "simulation-1", "untimed"),
+        ("jepsen-tests", "mixture-1", "faults"),
+        ("node", "kill-1", "others"),
+    ] {
+        let package = folder.path().join(package);
+        fs::create_dir_all(package.join("deps")).unwrap();
+        let program = package.join("deps").join(name);
+        std::os::unix::fs::symlink("/bin/sh", &program).unwrap();
+        for asked in ["untimed", "faults", "others", "faults,others", "all"] {
+            let mut command = Command::new(script("lane.sh"));
+            command.current_dir(&package).arg(asked).arg(&program);
+            let status = command.args(["-c", "exit 7"]).status().unwrap();
+            let runs = asked == "all" || asked.contains(lane);
+            assert_eq!(
+                status.code(),
+                Some(if runs { 7 } else { 0 }),
+                "{name} in {asked}"
+            );
+        }
+    }
 }
 
 #[test]
