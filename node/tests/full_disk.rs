@@ -308,6 +308,10 @@ fn a_full_disk_under_a_sqlite_file_ends_no_lookup() {
         let mut client = Client::connect(server.port()).unwrap();
         register(&mut client, "before").unwrap();
         disk.fill(0);
+        // For some milliseconds the server trusts the look at the disk that the last write caused.
+        wait_until("the alarm is raised", || {
+            server.log_so_far().contains("is full")
+        });
         let refused = register(&mut client, "refused").unwrap_err();
         assert!(refused.contains("free some space"), "{refused}");
         assert_eq!(client.lookup("before").unwrap(), entry("before").uri);
