@@ -18,7 +18,7 @@ use crate::time::Backoff;
 use crate::types::{NumberedCommand, NumberedReply};
 use crate::write::crowd::Crowd;
 use crate::write::limits::{ENTRY_COMMANDS_MAX, ENTRY_LEN_MAX};
-use crate::write::outcome::{Group, Package, Stage};
+use crate::write::outcome::{Group, Package, Replied, Stage};
 use crate::write::{NO_MEMBER, Obstacle, Pace, Progress};
 
 /// The first and the longest pause before a refused proposal is made again to the same leader.
@@ -155,8 +155,8 @@ pub(crate) struct Batcher {
     retry: Retry,
     /// Number of proposals without an outcome.
     in_flight: usize,
-    /// Packages that the leader has applied and this node has not, with their log index and replies.
-    answering: Vec<(u64, Package, Vec<NumberedReply>)>,
+    /// Packages that the leader has applied and this node has not, with their log index.
+    answering: Vec<(u64, Replied)>,
 }
 
 impl Batcher {
@@ -237,13 +237,13 @@ impl Batcher {
             && !exhausted;
         let wake_at = [self.retry.at, *drain_until].into_iter().flatten().min();
         let mut taken = Vec::new();
-        let awaited = self.answering.iter().map(|&(index, ..)| index).min();
+        let awaited = self.answering.iter().map(|&(index, _)| index).min();
         tokio::select! {
             biased;
             () = self.counters.applied.reaches(awaited.unwrap_or_default()), if awaited.is_some() => {
                 let applied = self.counters.applied.index();
-                for (_, package, replies) in self.answering.extract_if(.., |(index, ..)| *index <= applied) {
-                    package.answer(replies);
+                for (_, replied) in self.answering.extract_if(.., |(index, _)| *index <= applied) {
+                    replied.answer();
                 }
             }
             // The channel stays open: this batcher holds a sender.
@@ -498,7 +498,7 @@ impl Batcher {
                     crowd.answered(self.queue.len());
                 }
                 if self.leads(asked) {
-                    return package.answer(replies);
+                    return package.with_replies(replies).answer();
                 }
                 if replies
                     .iter()
@@ -506,7 +506,7 @@ impl Batcher {
                 {
                     package.advance(Stage::Applied);
                 }
-                self.answering.push((index, package, replies));
+                self.answering.push((index, package.with_replies(replies)));
             }
             ProposeAnswer::DiskFull(reason) if !package.is_in_doubt() => {
                 self.after_disk_full(package, asked, reason);

@@ -95,11 +95,11 @@ impl Package {
         first.is_some_and(|(caller, _)| *caller.tracker.0.lock() == Stage::InDoubt)
     }
 
-    /// Gives each caller its share of `replies`, which has one reply for each command.
-    pub(super) fn answer(self, replies: Vec<NumberedReply>) {
-        let mut replies = replies.into_iter();
-        for (caller, count) in self.callers {
-            caller.answer(group_answer(replies.by_ref().take(count)));
+    /// Drops the commands, and keeps the callers with `replies`, which has one reply for each command.
+    pub(super) fn with_replies(self, replies: Vec<NumberedReply>) -> Replied {
+        Replied {
+            callers: self.callers,
+            replies,
         }
     }
 
@@ -123,6 +123,22 @@ impl Package {
             begin = end;
             (caller, group)
         })
+    }
+}
+
+/// The callers of a package, and the replies that they are yet to get.
+pub(super) struct Replied {
+    callers: Vec<(Caller, usize)>,
+    replies: Vec<NumberedReply>,
+}
+
+impl Replied {
+    /// Gives each caller its share of the replies.
+    pub(super) fn answer(self) {
+        let mut replies = self.replies.into_iter();
+        for (caller, count) in self.callers {
+            caller.answer(group_answer(replies.by_ref().take(count)));
+        }
     }
 }
 
