@@ -4,6 +4,7 @@
 //! that they registered. The characters that a terminal would obey are escaped on a terminal, and in columns and
 //! JSON everywhere.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::io::{self, BufWriter, IsTerminal, Write};
 
@@ -20,18 +21,30 @@ use crate::transfer::lines;
 pub(crate) fn show(outcome: &Outcome, format: Format) -> io::Result<()> {
     let mut out = io::stdout().lock();
     if !out.is_terminal() {
-        return print(outcome, format, &mut out);
+        return print(outcome, format, as_it_is, &mut out);
     }
     let mut raw = Vec::new();
-    print(outcome, format, &mut raw)?;
+    print(outcome, format, on_one_line, &mut raw)?;
     out.write_all(harmless(&String::from_utf8_lossy(&raw)).as_bytes())?;
     out.flush()
 }
 
+/// The form of a name or a URI in text output.
+type Field = fn(&str) -> Cow<'_, str>;
+
+fn as_it_is(text: &str) -> Cow<'_, str> {
+    text.into()
+}
+
+/// Escapes the characters that [`harmless`] leaves, so that a name cannot add lines to a list.
+fn on_one_line(text: &str) -> Cow<'_, str> {
+    text.replace('\n', "\\n").replace('\t', "\\t").into()
+}
+
 /// Prints `outcome` and flushes `out`.
-fn print(outcome: &Outcome, format: Format, out: &mut impl Write) -> io::Result<()> {
+fn print(outcome: &Outcome, format: Format, field: Field, out: &mut impl Write) -> io::Result<()> {
     match format {
-        Format::Text => print_text(outcome, out),
+        Format::Text => print_text(outcome, field, out),
         Format::Table => print_table(outcome, out),
         Format::Json => print_json(outcome, out),
     }?;
@@ -44,7 +57,7 @@ pub(crate) fn line(text: &str, out: &mut impl Write) -> io::Result<()> {
     out.flush()
 }
 
-fn print_text(outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
+fn print_text(outcome: &Outcome, field: Field, out: &mut impl Write) -> io::Result<()> {
     match outcome {
         Outcome::Message { text: None, .. } => Ok(()),
         Outcome::Message {
@@ -73,7 +86,7 @@ fn print_text(outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
             tag_style,
             ..
         } => {
-            writeln!(out, "{uri}")?;
+            writeln!(out, "{}", field(uri))?;
             if !metadata.is_empty() {
                 writeln!(out, "metadata: {}", tags_repr(metadata, *tag_style))?;
             }
@@ -87,7 +100,7 @@ fn print_text(outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
         } => {
             writeln!(out, "--------START LIST {title}")?;
             for (name, entry) in listing {
-                writeln!(out, "{name} --> {}", entry.uri)?;
+                writeln!(out, "{} --> {}", field(name), field(&entry.uri))?;
                 if !entry.metadata.is_empty() {
                     writeln!(
                         out,
@@ -262,7 +275,7 @@ mod tests {
 
     fn printed(outcome: &Outcome, format: Format) -> String {
         let mut out = Vec::new();
-        print(outcome, format, &mut out).expect("memory takes all");
+        print(outcome, format, as_it_is, &mut out).expect("memory takes all");
         String::from_utf8(out).expect("text")
     }
 

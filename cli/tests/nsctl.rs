@@ -494,7 +494,7 @@ fn a_name_is_raw_in_a_pipe_and_does_not_control_a_terminal() {
     let setup = Setup {
         server: RealServer::start(&python, "pyro5-ns"),
     };
-    let name = "a\u{1b}[2J\u{9b}2J\u{202e}ü";
+    let name = "a\u{1b}[2J\u{9b}2J\u{202e}ü\n\tb";
     setup.done(&["register", name, "PYRO:a@h:1"]);
     assert!(setup.done(&["list"]).contains(name));
     let (program, port) = (nsctl().display().to_string(), setup.server.port());
@@ -510,7 +510,7 @@ fn a_name_is_raw_in_a_pipe_and_does_not_control_a_terminal() {
             command,
         ]);
         assert!(
-            shown.stdout.contains(r"a\u001b[2J\u009b2J\u202eü"),
+            shown.stdout.contains(r"a\u001b[2J\u009b2J\u202eü\n\tb"),
             "{shown:?}"
         );
     }
