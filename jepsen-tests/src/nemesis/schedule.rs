@@ -62,13 +62,14 @@ impl Schedule<'_> {
             if self.random.random_ratio(3, 4) {
                 self.wait_until_healthy(cluster, interrupted).await;
             }
-            let hold = self.random.random_range(HOLD);
+            let left = self.until.saturating_duration_since(Instant::now());
+            let hold = hold_within(left, &mut self.random);
             if round.is_empty() {
                 round = (0..self.nemeses.len()).collect();
                 round.shuffle(&mut self.random);
             }
-            let has_time = Instant::now() + hold <= self.until && !*interrupted.borrow();
-            let Some(nemesis) = round.pop().filter(|_| has_time) else {
+            let next = round.pop().zip(hold).filter(|_| !*interrupted.borrow());
+            let Some((nemesis, hold)) = next else {
                 break;
             };
             if self.inject(number, nemesis, cluster).await {
@@ -152,6 +153,12 @@ impl Schedule<'_> {
     }
 }
 
+/// Returns the time for which the next fault stays, at most `left`; `None` if that is too short for any fault.
+fn hold_within(left: Duration, random: &mut SmallRng) -> Option<Duration> {
+    let hold = random.random_range(HOLD).min(left);
+    HOLD.contains(&hold).then_some(hold)
+}
+
 async fn sleep_until(deadline: Instant, interrupted: &mut watch::Receiver<bool>) {
     unless_interrupted(tokio::time::sleep_until(deadline.into()), interrupted).await;
 }
@@ -188,7 +195,18 @@ pub fn missing(faults: &[FaultLine], selected: &[String], min: u64) -> Vec<Strin
 
 #[cfg(test)]
 mod tests {
+    use rand::SeedableRng;
+
     use super::*;
+
+    #[test]
+    fn a_fault_is_shortened_to_the_time_that_is_left() {
+        let random = &mut SmallRng::seed_from_u64(1);
+        for _ in 0..100 {
+            assert_eq!(hold_within(HOLD.start, random), Some(HOLD.start));
+            assert_eq!(hold_within(HOLD.start / 2, random), None);
+        }
+    }
 
     #[test]
     fn a_nemesis_that_was_injected_too_rarely_is_reported() {
