@@ -17,6 +17,15 @@ pub const BIN_DIR: &str = "HEARTH_BIN_DIR";
 /// The environment variable with the directory of an earlier build, for tests of upgrades.
 pub const PREVIOUS_BIN_DIR: &str = "HEARTH_PREVIOUS_BIN_DIR";
 
+/// Returns the directory of the programs with injected bugs, which `HEARTH_MUTANT_BIN_DIR` names.
+///
+/// # Errors
+/// The reason if there is none.
+pub fn mutants() -> std::result::Result<PathBuf, &'static str> {
+    let folder = std::env::var_os("HEARTH_MUTANT_BIN_DIR").map(PathBuf::from);
+    folder.ok_or("HEARTH_MUTANT_BIN_DIR is not set: scripts/mutants.sh builds the programs")
+}
+
 /// Returns the directory that contains `hearthd` and `nsctl`.
 ///
 /// # Errors

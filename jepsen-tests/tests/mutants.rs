@@ -1,13 +1,12 @@
-//! Tests of the rig and of the simulation themselves: nodes with an injected bug must be detected.
+//! Tests of the rig itself: nodes with an injected bug must be detected.
 //!
 //! `HEARTH_MUTANT_BIN_DIR` names a directory with a `hearthd` and a `hearth-jepsen-tests` that
 //! `scripts/mutants.sh` has built; the test command makes one. Bugs that show only if a power failure hits the
-//! right microsecond are tested in the simulation alone.
+//! right microsecond are tested in the simulation alone (`simulation.rs`).
 
 // A panic in a helper fails its test, as it should.
 #![allow(clippy::unwrap_used)]
 
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
@@ -20,7 +19,7 @@ use hearth_jepsen_tests::cluster::{Cluster, RECOVERY_TIMEOUT as PATIENCE};
 use hearth_jepsen_tests::history::{Action, Outcome};
 use hearth_jepsen_tests::net::Net;
 use hearth_jepsen_tests::node::Settings;
-use hearth_jepsen_tests::sim::{Report, Simulator};
+use hearth_jepsen_tests::programs;
 use tokio::sync::{Mutex, MutexGuard, watch};
 
 const MUTANT: &str = "HEARTH_MUTANT";
@@ -34,19 +33,9 @@ async fn alone() -> MutexGuard<'static, ()> {
     ALONE.lock().await
 }
 
-/// Returns the directory of the programs with injected bugs.
-///
-/// # Errors
-/// The reason if there is none.
-fn folder() -> Result<PathBuf, String> {
-    let folder = std::env::var_os("HEARTH_MUTANT_BIN_DIR")
-        .ok_or("HEARTH_MUTANT_BIN_DIR is not set: scripts/mutants.sh builds the programs")?;
-    Ok(PathBuf::from(folder))
-}
-
 /// Returns the `hearthd` with injected bugs.
 fn mutant_hearthd() -> Result<PathBuf, String> {
-    Ok(folder()?.join("hearthd"))
+    Ok(programs::mutants()?.join("hearthd"))
 }
 
 /// Returns the `hearthd` with injected bugs, on a machine whose network can be partitioned.
@@ -144,44 +133,6 @@ async fn a_snapshot_without_its_switch_is_seen() {
     let hearthd = or_skip!(mutant_on_a_network());
     let nemeses = ["pause-one", "kill-one"];
     assert_seen(&hearthd, "no-switch", &[5, 3], &nemeses, &["names", "set"]).await;
-}
-
-/// The seeds within which a mutant must be detected.
-const SEEDS: Range<u64> = 0..400;
-
-#[test]
-fn the_simulation_detects_the_mutants_too() {
-    let folder = or_skip!(folder());
-    let simulator = Simulator::new(folder.join("hearth-jepsen-tests"));
-    for mutant in [
-        "unsynced-acknowledgement",
-        "index-apart",
-        "no-deduplication",
-        "local-reads",
-        "reused-id",
-        "no-switch",
-    ] {
-        let begin = Instant::now();
-        let mut seen: Option<Report> = None;
-        let mut count = 0;
-        simulator
-            .clone()
-            .with(MUTANT, mutant)
-            .run_all(SEEDS, |report| {
-                count += 1;
-                if report.is_wrong() {
-                    seen.get_or_insert(report);
-                }
-                seen.is_none()
-            });
-        let seen = seen.unwrap_or_else(|| panic!("{mutant}: not seen in the seeds {SEEDS:?}"));
-        eprintln!(
-            "figure: {mutant}: seen by the simulation in seed {}, the {count}th that was done, after {:.1} s: {}",
-            seen.seed,
-            begin.elapsed().as_secs_f64(),
-            seen.problems.first().map_or("", String::as_str)
-        );
-    }
 }
 
 /// A voter that lost its data directory returns under its old node id while the only node that knows the

@@ -1,4 +1,4 @@
-//! Simulated clusters: a seed gives the same run each time, and Hearth holds on every seed.
+//! Simulated clusters: a seed gives the same run each time, Hearth holds on every seed, and no mutant does.
 //!
 //! `HEARTH_SIM_SEEDS=A..B` selects other seeds than the default ones.
 
@@ -6,7 +6,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Instant;
 
+use hearth_jepsen_tests::programs;
 use hearth_jepsen_tests::sim::{self, Report, Simulator};
 
 fn simulator() -> Simulator {
@@ -70,5 +72,47 @@ fn whatever_goes_wrong_it_holds() {
             assert!(*count > reports.len() as u64, "{invariant}: {summary}");
         }
         assert_eq!(summary.checks.len(), 4, "{summary}");
+    }
+}
+
+/// The seeds within which a mutant must be detected.
+const MUTANT_SEEDS: Range<u64> = 0..400;
+
+#[test]
+fn each_mutant_is_detected() {
+    let folder = match programs::mutants() {
+        Ok(folder) => folder,
+        Err(reason) => return hearth_skipped::skipped(reason),
+    };
+    let simulator = Simulator::new(folder.join("hearth-jepsen-tests"));
+    for mutant in [
+        "unsynced-acknowledgement",
+        "index-apart",
+        "no-deduplication",
+        "local-reads",
+        "reused-id",
+        "no-switch",
+    ] {
+        let begin = Instant::now();
+        let mut seen: Option<Report> = None;
+        let mut count = 0;
+        simulator
+            .clone()
+            .with("HEARTH_MUTANT", mutant)
+            .run_all(MUTANT_SEEDS, |report| {
+                count += 1;
+                if report.is_wrong() {
+                    seen.get_or_insert(report);
+                }
+                seen.is_none()
+            });
+        let seen =
+            seen.unwrap_or_else(|| panic!("{mutant}: not seen in the seeds {MUTANT_SEEDS:?}"));
+        eprintln!(
+            "figure: {mutant}: seen by the simulation in seed {}, the {count}th that was done, after {:.1} s: {}",
+            seen.seed,
+            begin.elapsed().as_secs_f64(),
+            seen.problems.first().map_or("", String::as_str)
+        );
     }
 }
