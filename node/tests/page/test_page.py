@@ -1,5 +1,6 @@
 """Tests of the web page in Chromium. `node/tests/page.rs` runs them; HEARTH_BIN_DIR has the hearthd under test."""
 
+import re
 import subprocess
 from urllib.parse import urlsplit
 
@@ -101,6 +102,12 @@ def test_the_first_page_shows_nodes_and_names(visit, node):
     expect(page.locator("#node-1")).to_contain_text("ready")
     expect(page.locator("#seen")).to_contain_text("as seen by node 1, revision")
     expect(page.locator("#live")).to_have_text("live")
+
+
+def test_an_age_tells_its_date_to_the_pointer(visit, node):
+    age = visit.open(node.url, timezone_id="UTC").locator("#rows time").first
+    age.hover()
+    expect(age).to_have_attribute("title", re.compile(r"^\d{4}-\d\d-\d\d \d\d:\d\d:\d\d UTC$"))
 
 
 def test_scrolling_shows_all_names_and_keeps_few(visit, node):

@@ -231,6 +231,12 @@ fn a_full_disk_gives_its_reserve_up_and_takes_no_entries() {
 
     let disk = open(u64::MAX, 1024);
     assert_eq!(disk.level(), Level::Low);
+    disk.heard(said(7, Verdict::RemovalsOnly("another disk".to_owned())), 7);
+    let alarms = disk.alarms();
+    assert!(
+        matches!(&alarms[..], [own] if own.contains(&disk.place())),
+        "{alarms:?}"
+    );
     disk.takes_entries(1).unwrap();
     assert_eq!(!reserve.is_empty(), can_reserve);
 
