@@ -212,11 +212,13 @@ def one_client(options, folder):
     servers = {"pyro4-ns": pyro4(), "hearthd -s memory": hearthd(),
                "hearthd -s rocksdb:": hearthd("-s", "rocksdb:" + os.path.join(folder, "one"))}
     switches = {name: [] for name in servers}
-    appends = []
+    appends, lookup_rates = [], []
 
     def run(name, server):
         if "rocksdb" in name:
             appends.append(synced_appends(folder, options.seconds / 2))
+        if "memory" in name:
+            lookup_rates.append(bench(server, "lookup", 1, options.seconds, "--protocol", "pyro4")["operations_per_second"])
         counts = []
 
         def sample():
@@ -245,6 +247,9 @@ def one_client(options, folder):
     rate = statistics.median(appends)
     print("\none thread that appends and syncs 512 bytes: %d/s; hearthd -s rocksdb: / that: %.2f" % (
         rate, median["hearthd -s rocksdb:"] / rate))
+    lookup = statistics.median(lookup_rates)
+    print("lookups: %d/s; if a registration cost no more, the ratios would be %.2f in memory and, with its sync, %.2f" % (
+        lookup, lookup / median["pyro4-ns"], lookup / (lookup + rate)))
 
 
 def batches(options):

@@ -12,7 +12,6 @@ Needs the optimised binaries (`make build`; CARGO_TARGET_DIR is honoured).
 
 import argparse
 import http.client
-import math
 import os
 import statistics
 import subprocess
@@ -23,15 +22,17 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import nodes
+import pairs
 
 SCRAPE_MS_MAX = 50
 # Least rate with the thing that is measured, relative to the rate without it.
 HTTP_RATIO_MIN = 0.98
 SCRAPE_RATIO_MIN = 0.98
 SNAPSHOT_RATIO_MIN = 0.8
-# Servers are replaced after so many pairs, so that one start with bad luck does not decide. It is enough for the
-# history of changes to fill up and be cut.
-ROUNDS_PER_START = 30
+# With port 0 the system chooses one for each node.
+HTTP = ["--http", "127.0.0.1:0"]
+# Registrations run this many times as long as other loads, so that the history of changes fills up and is cut.
+HISTORY_FACTOR = 4
 # A million names take most of a minute, and then there is time for loads without a snapshot.
 SNAPSHOT_EVERY = "75s"
 
@@ -53,49 +54,22 @@ def bench(servers, operation, seconds, *arguments, connections=16):
     return report["operations_per_second"]
 
 
-def pairs(rounds, without, with_it):
+def neighbours(rounds, without, with_it):
     """Returns pairs of rates of neighbouring loads: without and with the thing that is measured."""
     # The first of two loads may always be the slower one.
     return [(without(), with_it()) if number % 2 else (with_it(), without())[::-1] for number in range(rounds)]
 
 
-def report(what, found, ratio_min):
-    """Prints a line about pairs, and returns true if their median ratio is good."""
-    ratios = sorted(measured / plain for plain, measured in found)
-    ratio = statistics.median(ratios)
-    # The number of pairs below the true median is binomial, whatever the noise is.
-    rank = max(0, math.floor(len(ratios) / 2 - 0.98 * math.sqrt(len(ratios)) - 0.5))
-    print("%s: %d/s without, %d/s with it, ratio %.3f (median of %d pairs, 95 %% confidence: %.3f to %.3f)" % (
-        what, *map(statistics.median, zip(*found)), ratio, len(ratios), ratios[rank], ratios[-1 - rank]), flush=True)
-    return ratio >= ratio_min
+def http_port(options, _):
+    starts = [nodes.Single, lambda folder: nodes.Single(folder, *HTTP)]
+    found = pairs.measure(starts, options.rounds, options.seconds, "lookup", 16)
+    return pairs.report("lookups on one node, --http", found, HTTP_RATIO_MIN)
 
 
-def pairs_with_http(options, folder, start, operation, connections):
-    """Returns pairs of rates of servers without an HTTP port, and with one that nobody uses."""
-    def load(server):
-        return bench([server], operation, options.seconds, "--warm-up", "0.2", connections=connections)
-
-    found = []
-    while len(found) < options.rounds:
-        # With port 0 the system chooses one for each node.
-        with start(tempfile.mkdtemp(dir=folder)) as plain, \
-                start(tempfile.mkdtemp(dir=folder), "--http", "127.0.0.1:0") as measured:
-            rounds = min(ROUNDS_PER_START, options.rounds - len(found))
-            found += pairs(rounds, lambda: load(plain), lambda: load(measured))
-    return found
-
-
-def http_port(options, folder):
-    found = pairs_with_http(options, folder, nodes.Single, "lookup", 16)
-    return report("lookups on one node, --http", found, HTTP_RATIO_MIN)
-
-
-def http_port_of_a_cluster(options, folder):
-    def start(folder, *arguments):
-        return nodes.Hearth(folder, arguments=arguments)
-
-    found = pairs_with_http(options, folder, start, "register", 64)
-    return report("registrations on three nodes, --http", found, HTTP_RATIO_MIN)
+def http_port_of_a_cluster(options, _):
+    starts = [nodes.Hearth, lambda folder: nodes.Hearth(folder, arguments=HTTP)]
+    found = pairs.measure(starts, options.rounds, options.seconds * HISTORY_FACTOR, "register", 64)
+    return pairs.report("registrations on three nodes, --http", found, HTTP_RATIO_MIN)
 
 
 def scrape(port):
@@ -128,11 +102,11 @@ def scrapes(options, folder):
         idle = [scrape(server.http) for _ in range(50)]
         print("a scrape with %d names: %.1f ms (median), %.1f ms (longest of %d), %d bytes" % (
             options.names, statistics.median(took for took, _ in idle), max(idle)[0], len(idle), idle[0][1]), flush=True)
-        found = pairs(options.rounds, lambda: bench([server], "lookup", options.seconds, *names), under_scrapes)
+        found = neighbours(options.rounds, lambda: bench([server], "lookup", options.seconds, *names), under_scrapes)
         print("a scrape under load: %.1f ms (median), %.1f ms (longest of %d)" % (
             statistics.median(times), max(times), len(times)))
         is_fast = statistics.median(took for took, _ in idle) <= SCRAPE_MS_MAX
-        return report("lookups, one scrape a second", found, SCRAPE_RATIO_MIN) and is_fast
+        return pairs.report("lookups, one scrape a second", found, SCRAPE_RATIO_MIN) and is_fast
 
 
 def snapshots(options, folder):

@@ -158,14 +158,17 @@ class Node:
 class Single(Node):
     """A node of hearthd without a cluster, with RocksDB, and with an HTTP port if it is asked for."""
 
-    def __init__(self, folder, *arguments, has_http=False):
+    def __init__(self, folder, *arguments, has_http=False, program=HEARTHD):
         self.port, self.http = free_ports(2)
         self.endpoints = ["127.0.0.1:%d" % self.port]
-        command = [HEARTHD, "-n", "127.0.0.1", "-p", str(self.port), "-x",
+        command = [program, "-n", "127.0.0.1", "-p", str(self.port), "-x",
                    "-s", "rocksdb:" + tempfile.mkdtemp(prefix="data", dir=folder)] + list(arguments)
         if has_http:
             command += ["--http", "127.0.0.1:%d" % self.http]
         super().__init__(self.port, folder, command)
+
+    def pids(self):
+        return [self.pid]
 
     def __enter__(self):
         self.start()
@@ -228,7 +231,7 @@ class Cluster:
 class Hearth(Cluster):
     """Nodes of hearthd with RocksDB, on the loopback interface or each in its own namespace of `network`."""
 
-    def __init__(self, folder, count=3, arguments=(), network=None):
+    def __init__(self, folder, count=3, arguments=(), network=None, program=HEARTHD):
         if network is None:
             hosts, ports = ["127.0.0.1"] * count, free_ports(2 * count)
             own, peer = ports[:count], ports[count:]
@@ -249,7 +252,7 @@ class Hearth(Cluster):
         self.nodes = []
         for index in range(count):
             number = index + 1
-            command = [HEARTHD, "-n", hosts[index], "-p", str(own[index]), "-x",
+            command = [program, "-n", hosts[index], "-p", str(own[index]), "-x",
                        "-s", "rocksdb:" + os.path.join(folder, "hearth%d" % number), "--node-id", str(number),
                        "--peer-addr", peers[index], "--initial-cluster", founders] + options
             self.nodes.append(Node(number, folder, command, network.prefix(number) if network else []))
