@@ -34,7 +34,10 @@ esac
 mkdir -p "$1" "${CARGO_TARGET_DIR:-target}"
 programs=$(cd "$1" && pwd)
 target=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)
-source=$target/mutants/source
+# The copy lies outside the target directory. Of sources inside it cargo remembers the place, and would then miss the
+# checkout's changes to crates that both trees share. Removing an earlier copy there makes cargo forget it.
+source=${XDG_CACHE_HOME:-$HOME/.cache}/hearth/mutants/$(cksum <<< "$target" | cut -d ' ' -f 1)
+rm -rf "$target/mutants/source"
 fresh=$(mktemp -d)
 trap 'rm -rf "$fresh"' EXIT
 

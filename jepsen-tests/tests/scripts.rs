@@ -29,6 +29,7 @@ fn over_a_cargo(folder: &Path, text: &str, name: &str) -> Command {
     command
         .env("PATH", format!("{}:{path}", folder.display()))
         .env("CARGO_TARGET_DIR", folder.join("target"))
+        .env("XDG_CACHE_HOME", folder.join("cache"))
         .env("CCACHE_DIR", folder.join("ccache"))
         .env_remove("ROCKSDB_LIB_DIR")
         .env_remove("CI");
