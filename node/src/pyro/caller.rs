@@ -20,11 +20,7 @@ const WRONG_PROOF_COUNT_MAX: u8 = 8;
 #[derive(Debug)]
 pub(super) struct Caller {
     peer: Peer,
-    /// True if this server has an HMAC key, so that every message that arrives here is signed with it.
-    is_signed: bool,
-    has_proved_cluster_key: bool,
-    /// The names in the certificate that the client has shown.
-    certificate_names: Arc<[String]>,
+    identity: Identity,
     /// The open challenge.
     nonce: Option<Box<str>>,
     wrong_proof_count: u8,
@@ -43,13 +39,20 @@ pub(super) enum ProofError {
 }
 
 impl Caller {
-    /// Creates the caller for a new connection from `peer`.
+    /// Creates the caller for a new connection from `peer`. `is_signed` is true if this server has an HMAC key, so
+    /// that every message that arrives here is signed with it.
     pub(super) fn new(peer: Peer, is_signed: bool) -> Self {
         Self {
             peer,
-            is_signed,
-            has_proved_cluster_key: false,
-            certificate_names: Arc::default(),
+            identity: Identity {
+                address: match peer {
+                    Peer::Tcp(address) => Some(address.ip()),
+                    Peer::Unix => None,
+                },
+                has_key: is_signed,
+                has_cluster_key: false,
+                certificate_names: Arc::default(),
+            },
             nonce: None,
             wrong_proof_count: 0,
             presence: Presence::default(),
@@ -76,20 +79,12 @@ impl Caller {
 
     /// Records the names in the certificate that the client has shown.
     pub(super) fn show_certificate(&mut self, names: Vec<String>) {
-        self.certificate_names = names.into();
+        self.identity.certificate_names = names.into();
     }
 
     /// Returns the client as the access rules recognise it.
-    pub(super) fn identity(&self) -> Identity {
-        Identity {
-            address: match self.peer {
-                Peer::Tcp(address) => Some(address.ip()),
-                Peer::Unix => None,
-            },
-            has_key: self.is_signed,
-            has_cluster_key: self.has_proved_cluster_key,
-            certificate_names: Arc::clone(&self.certificate_names),
-        }
+    pub(super) const fn identity(&self) -> &Identity {
+        &self.identity
     }
 
     /// Opens a challenge and returns its nonce. It replaces an open challenge. Returns `None` after
@@ -123,7 +118,7 @@ impl Caller {
             self.wrong_proof_count += 1;
             return Err(ProofError::Wrong);
         }
-        self.has_proved_cluster_key = true;
+        self.identity.has_cluster_key = true;
         Ok(())
     }
 }

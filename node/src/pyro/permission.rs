@@ -20,7 +20,7 @@ impl Front {
     pub(super) fn reach(&self, caller: &Caller, ask: Ask<'_>) -> Reach {
         let identity = caller.identity();
         self.config.clients.access.with(|access| {
-            let decision = access.decide(&identity, ask);
+            let decision = access.decide(identity, ask);
             match (decision.is_allowed, decision.is_for_own) {
                 (false, _) => Reach::Nothing,
                 (true, true) => Reach::Own(identity.owner(self.replica.node_id())),
@@ -77,7 +77,7 @@ impl Front {
     ) -> Result<Who, Exception> {
         let access = &self.config.clients.access;
         let right = access.with(|access| {
-            let decision = access.decide(&caller.identity(), Ask::Admin);
+            let decision = access.decide(caller.identity(), Ask::Admin);
             let (_, who) = decision.by.filter(|_| decision.is_allowed)?;
             Some(who.clone())
         });
