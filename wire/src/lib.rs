@@ -18,6 +18,7 @@ pub mod hmac;
 pub mod limits;
 pub mod naming_error;
 pub mod repr;
+mod scan;
 pub mod serializer;
 pub mod snapshot;
 pub mod uri;

@@ -4,6 +4,7 @@ use std::io::Write as _;
 
 use num_bigint::BigInt;
 
+use crate::scan::all_bytes;
 use crate::{ExceptionClass, Value};
 
 /// Maximum number of bits of an int that is printed in decimal.
@@ -57,8 +58,8 @@ pub(crate) fn lossy_text(value: &Value) -> String {
 /// quotes. Characters that Python does not call printable are escaped.
 pub(crate) fn write_str_repr(out: &mut Vec<u8>, text: &str) {
     // Most strings need neither escapes nor another quote.
-    let plain = |byte: &u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'\'' | b'\\');
-    if text.as_bytes().iter().all(plain) {
+    let plain = |byte| matches!(byte, b' '..=b'~') & (byte != b'\'') & (byte != b'\\');
+    if all_bytes(text, plain) {
         out.reserve(text.len() + 2);
         out.push(b'\'');
         push_str(out, text);

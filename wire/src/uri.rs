@@ -7,6 +7,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use crate::scan::all_bytes;
+
 /// The object part of a URI.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Target {
@@ -286,7 +288,9 @@ impl fmt::Display for Location {
 /// end is ignored.
 fn split_object(rest: &str) -> Option<(&str, Option<&str>)> {
     let line = rest.strip_suffix('\n').unwrap_or(rest);
-    if line.contains('\n') {
+    // Nearly all URIs have no white space of any kind.
+    let is_plain = all_bytes(line, |byte| byte.is_ascii_graphic());
+    if !is_plain && line.contains('\n') {
         return None;
     }
     let (second, _) = line.char_indices().nth(1).unwrap_or((line.len(), ' '));
@@ -298,7 +302,8 @@ fn split_object(rest: &str) -> Option<(&str, Option<&str>)> {
         Some((object, location)) if location.len() > 1 => (object, location.get(1..)),
         _ => (line, None),
     };
-    (!object.is_empty() && !object.chars().any(is_python_space)).then_some((object, location))
+    let has_space = !is_plain && object.chars().any(is_python_space);
+    (!object.is_empty() && !has_space).then_some((object, location))
 }
 
 /// Splits `[host]:port`, given without its opening bracket, into host and port text. Text after the port's
