@@ -7,7 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::error::{Result, RigError};
 use crate::run::Run;
@@ -85,6 +85,18 @@ impl Process {
         {
             // This fails only if the process has just ended.
             let _ = kill_process(id, signal);
+        }
+    }
+
+    /// Stops the process with SIGSTOP, and waits until all of its threads stand still. They go on working until the
+    /// one that receives the signal gets a processor.
+    pub fn pause(&mut self) {
+        self.signal(Signal::STOP);
+        if self.ended().is_none() {
+            let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            let id = Pid::from_child(&self.child);
+            // This fails only for a process that is no child.
+            let _ = rustix::io::retry_on_intr(|| waitid(WaitId::Pid(id), options));
         }
     }
 

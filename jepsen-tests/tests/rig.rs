@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -286,7 +287,7 @@ fn nothing_is_left_behind() {
         let id = i32::try_from(victim.id()).unwrap();
         let id = rustix::process::Pid::from_raw(id).unwrap();
         rustix::process::kill_process(id, signal).unwrap();
-        victim.wait().unwrap();
+        assert_eq!(victim.wait().unwrap().signal(), Some(signal.as_raw()));
         let deadline = Instant::now() + RECOVERY_TIMEOUT;
         while node.exists() || folder.exists() || namespace.exists() {
             assert!(Instant::now() < deadline, "left behind: {line}");

@@ -206,7 +206,7 @@ impl Node {
     /// Stops the process with SIGSTOP. Its sockets stay open.
     pub fn pause(&mut self) {
         if let Some(process) = &mut self.process {
-            process.signal(Signal::STOP);
+            process.pause();
         }
     }
 
