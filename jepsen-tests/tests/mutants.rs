@@ -27,6 +27,20 @@ const MUTANT: &str = "HEARTH_MUTANT";
 /// The number of runs within which a mutant must be detected.
 const ATTEMPTS: u64 = 16;
 
+/// The clients of a run, as in [`Options`].
+struct Load {
+    workloads: &'static [&'static str],
+    clients: u32,
+    rate: Option<u64>,
+}
+
+/// A load for bugs that show in any read after the fault.
+const STEADY: Load = Load {
+    workloads: &["names", "set"],
+    clients: 4,
+    rate: Some(400),
+};
+
 /// Runs one cluster at a time, because clusters would slow each other down.
 async fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::const_new(());
@@ -48,13 +62,7 @@ fn mutant_on_a_network() -> Result<PathBuf, String> {
 
 /// Runs nodes with an injected bug under nemeses until a checker detects it. The runs cycle through the
 /// cluster sizes. Panics if no run detects it.
-async fn assert_seen(
-    hearthd: &Path,
-    mutant: &str,
-    sizes: &[u64],
-    nemeses: &[&str],
-    workloads: &[&str],
-) {
+async fn assert_seen(hearthd: &Path, mutant: &str, sizes: &[u64], nemeses: &[&str], load: &Load) {
     let _alone = alone().await;
     let begin = Instant::now();
     for (attempt, &nodes) in (1..=ATTEMPTS).zip(sizes.iter().cycle()) {
@@ -63,9 +71,9 @@ async fn assert_seen(
             nodes,
             seconds: 10,
             seed: rand::random(),
-            rate: None,
-            clients: 4,
-            workloads: workloads.iter().map(ToString::to_string).collect(),
+            rate: load.rate,
+            clients: load.clients,
+            workloads: load.workloads.iter().map(ToString::to_string).collect(),
             nemeses: nemeses.iter().map(ToString::to_string).collect(),
             folder: folder.path().join("run"),
             loopback: false,
@@ -115,24 +123,29 @@ macro_rules! or_skip {
 async fn reads_without_a_question_are_seen() {
     let hearthd = or_skip!(mutant_on_a_network());
     let nemeses = ["halves", "isolate-leader", "pause-one"];
-    let workloads = ["names", "set"];
-    assert_seen(&hearthd, "local-reads", &[3], &nemeses, &workloads).await;
-    assert_seen(&hearthd, "local-reads", &[5], &nemeses, &workloads).await;
+    assert_seen(&hearthd, "local-reads", &[3], &nemeses, &STEADY).await;
+    assert_seen(&hearthd, "local-reads", &[5], &nemeses, &STEADY).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_that_are_executed_twice_are_seen() {
     let hearthd = or_skip!(mutant_on_a_network());
     let nemeses = ["kill-leader", "isolate-leader", "pause-leader"];
-    let workloads = ["names", "once", "removals"];
-    assert_seen(&hearthd, "no-deduplication", &[3, 5], &nemeses, &workloads).await;
+    // The bug shows only in a command that is replicated but not answered when the leader goes.
+    let load = Load {
+        workloads: &["once"],
+        clients: 32,
+        rate: None,
+    };
+    assert_seen(&hearthd, "no-deduplication", &[3, 5], &nemeses, &load).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_without_its_switch_is_seen() {
     let hearthd = or_skip!(mutant_on_a_network());
-    let nemeses = ["pause-one", "kill-one"];
-    assert_seen(&hearthd, "no-switch", &[5, 3], &nemeses, &["names", "set"]).await;
+    // A paused node may find all entries in its socket, and need no snapshot.
+    let nemeses = ["kill-one"];
+    assert_seen(&hearthd, "no-switch", &[5, 3], &nemeses, &STEADY).await;
 }
 
 /// A voter that lost its data directory returns under its old node id while the only node that knows the

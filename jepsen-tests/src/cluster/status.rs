@@ -12,6 +12,10 @@ use crate::node;
 /// Limit on the time of a request for the status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The time after which nodes that have caught up and still differ have diverged. It allows for a write that a client
+/// has given up, and for an election.
+const DIVERGENCE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// A state that several nodes have in common.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SameState {
@@ -156,22 +160,26 @@ impl Cluster {
     /// meanwhile.
     ///
     /// # Errors
-    /// [`RigError::Timeout`] if the indexes or the states still differ after `timeout`.
+    /// [`RigError::Timeout`] if the indexes still differ after `timeout`, or the states some seconds later.
     pub async fn same_state(&self, number: u64, timeout: Duration) -> Result<SameState> {
-        until("equal states", timeout, || async {
+        let caught_up = || async {
             let status = self.try_status(number).await?;
             let applied: BTreeSet<_> = status.members.iter().map(|m| m.last_applied).collect();
+            match applied.first() {
+                Some(&Some(index)) if applied.len() == 1 => Ok((index, status)),
+                _ => Err(summary(&status)),
+            }
+        };
+        until("equal applied indexes", timeout, caught_up).await?;
+        until("equal states", DIVERGENCE_TIMEOUT, || async {
+            let (applied, status) = caught_up().await?;
             let hashes: BTreeSet<_> = status.members.iter().map(|m| &m.state_hash).collect();
-            match (applied.first(), hashes.first()) {
-                (Some(&Some(applied_by_all)), Some(Some(hash)))
-                    if applied.len() == 1 && hashes.len() == 1 =>
-                {
-                    Ok(SameState {
-                        applied: applied_by_all,
-                        hash: hash.clone(),
-                        nodes: status.members.len(),
-                    })
-                }
+            match hashes.first() {
+                Some(Some(hash)) if hashes.len() == 1 => Ok(SameState {
+                    applied,
+                    hash: hash.clone(),
+                    nodes: status.members.len(),
+                }),
                 _ => Err(summary(&status)),
             }
         })
