@@ -35,28 +35,20 @@ mkdir -p "$1" "${CARGO_TARGET_DIR:-target}"
 programs=$(cd "$1" && pwd)
 target=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)
 # The copy lies outside the target directory. Of sources inside it cargo remembers the place, and would then miss the
-# checkout's changes to crates that both trees share. Removing an earlier copy there makes cargo forget it.
-source=${XDG_CACHE_HOME:-$HOME/.cache}/hearth/mutants/$(cksum <<< "$target" | cut -d ' ' -f 1)
-rm -rf "$target/mutants/source"
-fresh=$(mktemp -d)
-trap 'rm -rf "$fresh"' EXIT
+# checkout's changes to crates that both trees share.
+source=$(mktemp -d)
+trap 'rm -rf "$source"' EXIT
 
-tar --create --exclude=./target --exclude=./.git --exclude=__pycache__ . | tar --extract --directory "$fresh"
-patch --directory "$fresh" --strip=1 --quiet --forward --no-backup-if-mismatch < "$patch" || {
+# Files keep their times, to the nanosecond, so that cargo builds only what has changed since the last run.
+tar --create --format=posix --exclude=./target --exclude=./.git --exclude=__pycache__ . |
+    tar --extract --directory "$source"
+patch --directory "$source" --strip=1 --quiet --forward --no-backup-if-mismatch < "$patch" || {
     echo "mutants: the patch no longer fits the sources: scripts/mutants.sh --edit, mend it, --save" >&2
     exit 1
 }
-
-# Unchanged files keep their time, so that cargo builds only what has changed since the last run.
-mkdir -p "$source"
-(cd "$fresh" && find . -type f -print0) | while IFS= read -r -d '' file; do
-    if ! cmp --silent "$fresh/$file" "$source/$file"; then
-        mkdir -p "$(dirname "$source/$file")"
-        cp --preserve=timestamps "$fresh/$file" "$source/$file"
-    fi
-done
-(cd "$source" && find . -type f -print0) | while IFS= read -r -d '' file; do
-    [ -e "$fresh/$file" ] || rm "$source/$file"
+sed -n 's|^+++ b/||p' "$patch" | while IFS= read -r file; do
+    if [ "$file" -nt "$patch" ]; then newer=$file; else newer=$patch; fi
+    touch --reference="$newer" "$source/$file"
 done
 
 cd "$source"

@@ -16,7 +16,7 @@ with_times() {
     done
 }
 
-# The tests take some twenty minutes. Without a terminal, where nobody can stop a test that hangs, this limit ends the
+# The tests take some ten minutes. Without a terminal, where nobody can stop a test that hangs, this limit ends the
 # run and reports it.
 test_seconds_max=2700
 limit=()
@@ -43,17 +43,16 @@ else
 fi
 
 # The programs that the acceptance tests start, built once for all of them; before them, programs with injected bugs,
-# which the tests must detect. Because a test is built with them, all dependencies get the features that they have
+# which the tests must detect. Because tests are built with them, all dependencies get the features that they have
 # in `cargo test`, and are compiled only once.
 step "programs"
 programs=${CARGO_TARGET_DIR:-target}
 scripts/mutants.sh "$programs/mutants/bin"
 HEARTH_MUTANT_BIN_DIR=$(cd "$programs/mutants/bin" && pwd)
 export HEARTH_MUTANT_BIN_DIR
-cargo build --quiet --locked --workspace --bins --test house
+cargo build --quiet --locked --workspace --bins --tests
 HEARTH_BIN_DIR=$(cd "$programs/debug" && pwd)
 export HEARTH_BIN_DIR
-cargo test --quiet --locked --workspace --no-run --test '*'
 
 step "tests"
 scratch=$(mktemp -d)
@@ -67,32 +66,37 @@ run() { # a lane of scripts/lane.sh, further arguments of cargo
         --config "target.'cfg(all())'.runner = ['$PWD/scripts/lane.sh', '$1']" "${@:2}" 2>&1 | with_times
 }
 
-# Tests of real programs wait for half of their time, but fail on a machine that answers late. So only work without
-# deadlines runs beside them, at the lowest priority: the simulation, and the compilation of the unit tests.
-in_idle_time() {
-    local self=$BASHPID
+# Tests of real programs wait for half of their time, but two clusters under load on two cores answer too late. So one
+# such program runs at a time, light tests run beside it, and work without deadlines gets the time that is left.
+light() {
+    local status=0
+    run light --test '*' || status=$?
+    run all --lib --bins -- --skip ::model:: || status=$?
+    run all --doc || status=$?
+    return "$status"
+}
+
+untimed() {
+    local self=$BASHPID status=0
     chrt --idle --pid 0 "$self" 2> /dev/null || renice -n 19 -p "$self" > /dev/null
-    run untimed --test '*' && cargo test --quiet --locked --workspace --no-run 2>&1
+    run untimed --test '*' || status=$?
+    run all --lib --bins -- ::model:: || status=$?
+    return "$status"
 }
 
 status=0
-in_idle_time > "$scratch/beside.untimed" &
-beside=($!)
+beside=()
 trap 'kill "${beside[@]}" 2> /dev/null || true; rm -rf "$scratch"' EXIT
-if [ "$(nproc)" -gt 2 ]; then
-    run faults --test '*' > "$scratch/beside.faults" &
+for lane in light untimed; do
+    "$lane" > "$scratch/beside.$lane" &
     beside+=($!)
-    run others --test '*' | tee "$log" || status=$?
-else
-    run faults,others --test '*' | tee "$log" || status=$?
-fi
+done
+run loaded --test '*' | tee "$log" || status=$?
 for job in "${beside[@]}"; do
     wait "$job" || status=$?
 done
 beside=()
 cat "$scratch"/beside.* | tee -a "$log"
-run all --lib --bins | tee -a "$log" || status=$?
-run all --doc | tee -a "$log" || status=$?
 if [ "$status" = 124 ]; then
     echo "timed out: the tests took more than $test_seconds_max s" >&2
 fi

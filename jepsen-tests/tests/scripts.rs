@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::net::TcpListener;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
@@ -155,14 +155,66 @@ fn what_cargo_prints_and_its_exit_code_stay() {
     assert_eq!(errors(&run()), "warning: one\nerror: two");
 }
 
-#[test]
-fn tests_that_skip_themselves_are_not_among_those_that_passed() {
+/// Returns a directory with the files that a build leaves for the test command.
+fn built() -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     let programs = folder.path().join("target/debug");
     fs::create_dir_all(&programs).unwrap();
     for program in ["hearthd", "hearth-jepsen-tests"] {
         fs::write(programs.join(program), "").unwrap();
     }
+    folder
+}
+
+#[test]
+fn a_failure_in_any_lane_fails_the_test_command() {
+    let folder = built();
+    for part in [
+        "loaded",
+        "light",
+        "untimed",
+        "--skip",
+        "--?::model::",
+        "--doc",
+    ] {
+        let text = format!("case $* in *lane.sh*{part}*) exit 101 ;; esac\n");
+        let output = over_a_cargo(folder.path(), &text, "test.sh").output();
+        assert_eq!(output.unwrap().status.code(), Some(101), "{part}");
+    }
+}
+
+#[test]
+fn programs_can_be_interrupted_in_every_lane() {
+    let folder = built();
+    // As on a terminal, where no `timeout` restores the signal.
+    let timeout = folder.path().join("timeout");
+    fs::write(&timeout, "#!/bin/sh\nshift 2\nexec \"$@\"\n").unwrap();
+    fs::set_permissions(&timeout, fs::Permissions::from_mode(0o755)).unwrap();
+    let text = "! sh -c 'kill -INT $$'\n";
+    let output = over_a_cargo(folder.path(), text, "test.sh").output();
+    assert_eq!(output.unwrap().status.code(), Some(0));
+}
+
+#[test]
+fn the_mutants_are_built_from_a_copy_that_is_as_old_as_the_sources() {
+    let folder = built();
+    let file = "raft/src/lib.rs";
+    let text = format!("grep -q 'mod mutant' {file} && pwd && stat --format=%Y {file}\n");
+    let mut command = over_a_cargo(folder.path(), &text, "mutants.sh");
+    let output = command.arg(folder.path().join("bin")).output().unwrap();
+    assert!(output.status.success(), "{}", errors(&output));
+    let text = String::from_utf8(output.stdout).unwrap();
+    let (copy, time) = text.trim().split_once('\n').unwrap();
+    assert!(!Path::new(copy).starts_with(folder.path().join("target")));
+    assert!(!Path::new(copy).exists());
+    let time_of = |file| script("..").join(file).metadata().unwrap().mtime();
+    let patch = "jepsen-tests/mutants/mutants.patch";
+    assert_eq!(time.parse(), Ok(time_of(file).max(time_of(patch))));
+}
+
+#[test]
+fn tests_that_skip_themselves_are_not_among_those_that_passed() {
+    let folder = built();
     let run = |skips: &str, ci: bool| {
         let text = format!(
             "case $* in *untimed*) ;; *) exit 0 ;; esac\n\
@@ -210,18 +262,19 @@ fn each_test_program_runs_in_one_lane() {
     for (package, name, lane) in [
         ("wire", "frames-1", "untimed"),
         ("jepsen-tests", "simulation-1", "untimed"),
-        ("jepsen-tests", "mixture-1", "faults"),
-        ("node", "kill-1", "others"),
+        ("jepsen-tests", "mixture-1", "loaded"),
+        ("node", "http-1", "light"),
+        ("node", "new-1", "loaded"),
     ] {
         let package = folder.path().join(package);
         fs::create_dir_all(package.join("deps")).unwrap();
         let program = package.join("deps").join(name);
         std::os::unix::fs::symlink("/bin/sh", &program).unwrap();
-        for asked in ["untimed", "faults", "others", "faults,others", "all"] {
+        for asked in ["untimed", "light", "loaded", "all"] {
             let mut command = Command::new(script("lane.sh"));
             command.current_dir(&package).arg(asked).arg(&program);
             let status = command.args(["-c", "exit 7"]).status().unwrap();
-            let runs = asked == "all" || asked.contains(lane);
+            let runs = asked == "all" || asked == lane;
             assert_eq!(
                 status.code(),
                 Some(if runs { 7 } else { 0 }),
