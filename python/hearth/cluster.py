@@ -6,19 +6,20 @@ import json
 import os
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 from typing import Mapping
 
 from .programs import program
-from .server import Server, ServerError
+from .server import Server, ServerError, inherited_environment
 
 #: Milliseconds without a leader after which a node campaigns, and between two heartbeats: short, because these nodes
 #: share a machine.
 _TIMING = ["--election-timeout", "300-600", "--heartbeat-interval", "50"]
 #: Seconds that the nodes have to form the cluster, or one of them to come back.
 _START_TIMEOUT = 60.0
-#: The attempts to found a cluster. Another program may take one of the free ports before the node binds it.
+#: The attempts to found a cluster. Except on Linux, another program may take a port before the node binds it.
 _ATTEMPTS = 3
 
 
@@ -35,6 +36,7 @@ class Cluster:
         self._folder = tempfile.TemporaryDirectory(prefix="hearth-", dir=directory)
         #: The nodes; their ids are 1 for the first one, and so on.
         self.nodes: list[Server] = []
+        self._port_holders: list[socket.socket] = []
         for attempt in range(1, _ATTEMPTS + 1):
             try:
                 self._found(size, os.path.join(self._folder.name, str(attempt)), environment)
@@ -50,19 +52,41 @@ class Cluster:
 
     def _found(self, size: int, folder: str, environment: Mapping[str, str] | None) -> None:
         os.makedirs(folder, exist_ok=True)
-        founders = ",".join(f"{id}={address}" for id, address in enumerate(_free_addresses(size), 1))
+        ports = self._reserve_ports(2 * size)
+        founders = ",".join(f"{id}=127.0.0.1:{port}" for id, port in enumerate(ports[size:], 1))
+        environment = {**(inherited_environment() if environment is None else environment), "HEARTH_SOCK_REUSE": "true"}
         self.nodes = [
             Server(
-                [*_TIMING, "-n", "127.0.0.1", "-p", "0", "-x", "-s", f"rocksdb:{folder}/{id}"]
+                [*_TIMING, "-n", "127.0.0.1", "-p", str(port), "-x", "-s", f"rocksdb:{folder}/{id}"]
                 + ["--node-id", str(id), "--initial-cluster", founders],
                 environment,
             )
-            for id in range(1, size + 1)
+            for id, port in enumerate(ports[:size], 1)
         ]
         for node in self.nodes:
             node.launch()
         for node in self.nodes:
             node.wait_until_ready(_START_TIMEOUT)
+
+    def _reserve_ports(self, count: int) -> list[int]:
+        """Returns free ports, which Linux assigns to no other socket, even while their node is down.
+
+        Each is held by a socket that does not listen, and that shares it with the node through ``SO_REUSEADDR``.
+        """
+        for _ in range(count):
+            holder = socket.socket()
+            self._port_holders.append(holder)
+            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            holder.bind(("127.0.0.1", 0))
+        ports = [holder.getsockname()[1] for holder in self._port_holders]
+        # Other systems do not let the node share the address.
+        if sys.platform != "linux":
+            self._release_ports()
+        return ports
+
+    def _release_ports(self) -> None:
+        while self._port_holders:
+            self._port_holders.pop().close()
 
     def leader(self, timeout: float = 10.0) -> Server:
         """Returns the node that leads the cluster. Waits up to ``timeout`` seconds for an election.
@@ -95,21 +119,10 @@ class Cluster:
             node._send_kill()
         for node in self.nodes:
             node.kill()
+        self._release_ports()
 
     def __enter__(self) -> Cluster:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
-
-
-def _free_addresses(count: int) -> list[str]:
-    """Returns addresses that no program listens on."""
-    sockets = [socket.socket() for _ in range(count)]
-    try:
-        for free in sockets:
-            free.bind(("127.0.0.1", 0))
-        return [f"127.0.0.1:{free.getsockname()[1]}" for free in sockets]
-    finally:
-        for free in sockets:
-            free.close()

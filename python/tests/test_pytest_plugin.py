@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import signal
+import socket
+import sys
 import time
 from pathlib import Path
 
@@ -78,6 +80,22 @@ def test_a_cluster_survives_the_loss_of_its_leader(hearth_cluster: object) -> No
         node.stop()
     with pytest.raises(hearth.ServerError, match="0 of 3 nodes run"):
         hearth_cluster.leader()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="ports are reserved on Linux only")
+def test_a_node_that_is_down_keeps_its_port(monkeypatch: pytest.MonkeyPatch) -> None:
+    import hearth
+
+    monkeypatch.setenv("PYRO_SOCK_REUSE", "false")
+    with socket.socket() as other:
+        with hearth.Cluster(1) as cluster:
+            node = cluster.nodes[0]
+            node.kill()
+            assert not answers(node.port)
+            with pytest.raises(OSError, match="in use"):
+                other.bind((node.host, node.port))
+            node.start(PATIENCE)
+        other.bind((node.host, node.port))
 
 
 def test_nothing_survives_a_killed_test_process(tmp_path: Path) -> None:
