@@ -434,7 +434,7 @@ fn registrations_on_disk_survive_a_kill_and_a_stop() {
 fn clients_who_came_before_the_end_are_served() {
     let server = Server::start(&["-p", "0"]);
     // The system completes the connections; the server finds them together with the signal.
-    server.signal(Signal::STOP);
+    server.pause();
     let mut clients: Vec<Client> = (0..200)
         .map(|_| Client::knock(server.port()).unwrap())
         .collect();

@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 /// The longest time that a step may take on a loaded host before a test fails as hung.
 pub const PATIENCE: Duration = Duration::from_secs(30);
@@ -184,6 +184,16 @@ impl Server {
     pub fn signal(&self, signal: Signal) {
         let id = i32::try_from(self.child.id()).expect("process ids fit");
         kill_process(Pid::from_raw(id).expect("not zero"), signal).expect("the child is ours");
+    }
+
+    /// Stops the process with SIGSTOP, and waits until all of its threads stand still.
+    pub fn pause(&self) {
+        self.signal(Signal::STOP);
+        let id = Pid::from_child(&self.child);
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
+        cluster::until("the server stands still", || {
+            waitid(WaitId::Pid(id), options).unwrap().is_some()
+        });
     }
 
     pub fn has_ended(&mut self) -> bool {
