@@ -6,10 +6,11 @@ mod support;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use hearth_ports::reserved_port;
 use hearth_wire::{Exception, Frame, MessageType, Value};
 use serde_json::{Value as Json, json};
 use support::fake::{Reaction, healthy, reply, serve};
-use support::{Finished, Python, RealServer, closed_port, nsctl, run};
+use support::{Finished, Python, RealServer, nsctl, run};
 
 struct Double {
     server: RealServer,
@@ -324,7 +325,7 @@ const CHANGE: [&str; 3] = ["cluster", "promote", "4"];
 #[tokio::test]
 async fn an_endpoint_that_cannot_serve_is_passed_over() {
     let good = Scripted::start(|frame| healthy(frame, &Value::None)).await;
-    let closed = format!("127.0.0.1:{}", closed_port());
+    let closed = format!("127.0.0.1:{}", reserved_port());
     let without_quorum = Scripted::raising("no quorum: 1 of 3 voters answers").await;
     let stopping = Scripted::raising("nothing was changed: the node is stopping").await;
     for command in [&READ[..], &WRITE, &CHANGE] {

@@ -6,8 +6,9 @@ mod support;
 
 use std::path::PathBuf;
 
+use hearth_ports::reserved_port;
 use support::lab::Lab;
-use support::{Finished, Python, RealServer, closed_port, nsctl, run};
+use support::{Finished, Python, RealServer, nsctl, run};
 
 /// A command: the arguments after the options of the name server, and standard input.
 type Step = (&'static [&'static str], &'static str);
@@ -264,7 +265,7 @@ fn every_serializer_of_pyro5_nsc() {
 
 #[test]
 fn no_name_server() {
-    let port = closed_port().to_string();
+    let port = reserved_port().to_string();
     let quiet = [
         ("PYRO_BROADCAST_ADDRS", "127.0.0.1"),
         ("PYRO_NS_BCPORT", &port),
@@ -389,7 +390,7 @@ fn tls_as_the_originals_configure_it() {
 fn mistakes_in_the_environment() {
     for tool in ["pyro4-nsc", "pyro5-nsc"] {
         let Some(pair) = Pair::new(tool) else { return };
-        let port = closed_port().to_string();
+        let port = reserved_port().to_string();
         for variable in [
             ("PYRO_NS_PORT", "abc"),
             ("PYRO_COMMTIMEOUT", "soon"),

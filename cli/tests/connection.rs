@@ -8,8 +8,8 @@ use hearth_cli::{
     Address, BatchCall, ClientError, Config, ConnectOptions, Connection, NAME_SERVER, NameServer,
     Protocol, resolve,
 };
+use hearth_ports::reserved_port;
 use hearth_wire::{Exception, Family, Flags, Frame, MessageType, Serializer, Value};
-use support::closed_port;
 use support::fake::{Reaction, healthy, healthy_in, reply, serve};
 
 const FAMILIES: [Family; 2] = [Family::Pyro4, Family::Pyro5];
@@ -370,7 +370,7 @@ async fn ipv6_hosts_are_reached_and_named() {
 
 #[tokio::test]
 async fn refused_connections_name_the_address() {
-    let address = Address::tcp("127.0.0.1", closed_port());
+    let address = Address::tcp("127.0.0.1", reserved_port());
     let error = Connection::connect(&address, NAME_SERVER, &ConnectOptions::default())
         .await
         .expect_err("nothing listens there");

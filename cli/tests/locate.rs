@@ -12,8 +12,8 @@ use hearth_cli::{
     Address, Attempt, ClientError, Config, IpVersion, broadcast_answers, locate_ns,
     locate_ns_at_port,
 };
+use hearth_ports::reserved_port;
 use hearth_wire::Value;
-use support::closed_port;
 use support::fake::{healthy, serve};
 use tokio::net::UdpSocket;
 
@@ -55,8 +55,8 @@ impl Responder {
 fn quiet() -> Config {
     Config {
         ns_host: "127.0.0.1".into(),
-        ns_port: closed_port(),
-        ns_bcport: closed_port(),
+        ns_port: reserved_port(),
+        ns_bcport: reserved_port(),
         broadcast_addrs: vec!["127.0.0.1".into()],
         ..Config::default()
     }
@@ -93,7 +93,7 @@ async fn a_given_host_is_the_only_place() {
         ns_bcport: responder.port,
         ..quiet()
     };
-    let closed = closed_port();
+    let closed = reserved_port();
     let error = locate_ns(Some("127.0.0.1"), Some(closed), &config)
         .await
         .expect_err("nothing listens there");
@@ -116,7 +116,7 @@ async fn a_port_alone_excludes_all_other_ports() {
     };
     let found = locate_ns_at_port(port, &config).await;
     assert_eq!(*found.expect("it is there").address(), address);
-    let closed = closed_port();
+    let closed = reserved_port();
     let error = locate_ns_at_port(closed, &config).await;
     let error = error.expect_err("nothing listens there");
     let own = format!("127.0.0.1:{closed}");

@@ -3,8 +3,9 @@
 
 mod support;
 
+use hearth_ports::reserved_port;
 use serde_json::{Value as Json, json};
-use support::{Finished, Python, RealServer, closed_port, nsctl, run};
+use support::{Finished, Python, RealServer, nsctl, run};
 
 const SERVERS: [&str; 2] = ["pyro4-ns", "pyro5-ns"];
 
@@ -260,7 +261,7 @@ fn a_format_that_is_meant_for_others_stops_nobody() {
 #[test]
 fn endpoints_are_tried_in_turn() {
     for setup in Setup::each() {
-        let closed = closed_port();
+        let closed = reserved_port();
         let endpoints = format!("127.0.0.1:{closed},127.0.0.1:{}", setup.server.port());
         let found = alone(&["--endpoints", &endpoints, "-v", "ping"], &[]);
         let uri = &setup.server.uri;
@@ -278,7 +279,7 @@ fn endpoints_are_tried_in_turn() {
         );
         assert_eq!(one.code, Some(5), "a typed host wins over the environment");
     }
-    let closed = format!("127.0.0.1:{}", closed_port());
+    let closed = format!("127.0.0.1:{}", reserved_port());
     let failed = alone(&["--endpoints", &closed, "ping"], &[]);
     assert_failed(&failed, 5, "Error: Failed to locate the nameserver");
     assert!(
@@ -292,7 +293,7 @@ fn endpoints_are_tried_in_turn() {
 fn a_port_without_a_host_leads_to_no_other_server() {
     for setup in Setup::each() {
         setup.done(&["register", "a", "PYRO:o@h:1"]);
-        let (closed, port) = (closed_port().to_string(), setup.server.port());
+        let (closed, port) = (reserved_port().to_string(), setup.server.port());
         let variables = [("PYRO_NS_HOST", "127.0.0.1"), ("PYRO_NS_PORT", &port)];
         assert_eq!(alone(&["count"], &variables).done(), "2\n");
         let finished = alone(&["-p", &closed, "remove", "a"], &variables);

@@ -8,11 +8,12 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use hearth_ports::reserved_port;
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 use serde_json::{Value as Json, json};
-use support::{Finished, clean, closed_port, nsctl, run};
+use support::{Finished, clean, nsctl, run};
 
 /// The longest time that a step may take, even on a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -243,7 +244,7 @@ fn screen(written: &str) -> String {
 
 #[test]
 fn the_view_survives_the_loss_of_its_node() {
-    let port = closed_port();
+    let port = reserved_port();
     let Some(node) = Node::start(port) else {
         return;
     };
@@ -304,7 +305,7 @@ fn the_view_survives_the_loss_of_its_node() {
 
 #[test]
 fn the_view_goes_on_with_the_next_endpoint() {
-    let (Some(first), Some(second)) = (Node::start(closed_port()), Node::start(closed_port()))
+    let (Some(first), Some(second)) = (Node::start(reserved_port()), Node::start(reserved_port()))
     else {
         return;
     };
@@ -320,7 +321,7 @@ fn the_view_goes_on_with_the_next_endpoint() {
 
 #[test]
 fn signals_leave_the_terminal_as_it_was() {
-    let Some(node) = Node::start(closed_port()) else {
+    let Some(node) = Node::start(reserved_port()) else {
         return;
     };
     for signal in [Signal::TERM, Signal::INT, Signal::HUP] {
@@ -333,7 +334,7 @@ fn signals_leave_the_terminal_as_it_was() {
 
 #[test]
 fn the_view_ends_with_its_terminal() {
-    let Some(node) = Node::start(closed_port()) else {
+    let Some(node) = Node::start(reserved_port()) else {
         return;
     };
     let mut terminal = Terminal::run(&["-n", "127.0.0.1", "-p", &node.port, "top"]);
@@ -354,7 +355,7 @@ fn the_view_ends_with_its_terminal() {
 
 #[test]
 fn scripts_get_text_or_json() {
-    let Some(node) = Node::start(closed_port()) else {
+    let Some(node) = Node::start(reserved_port()) else {
         return;
     };
     node.nsctl(&["register", "lab.lamp", "PYRO:o@h:1"]).done();
@@ -382,7 +383,7 @@ fn scripts_get_text_or_json() {
 
 #[test]
 fn documents_go_on_after_the_node_is_lost() {
-    let Some(node) = Node::start(closed_port()) else {
+    let Some(node) = Node::start(reserved_port()) else {
         return;
     };
     let arguments = ["-n", "127.0.0.1", "-p", &node.port, "-o", "json"];

@@ -10,10 +10,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use hearth_cli::{ConnectOptions, NameServer};
+use hearth_ports::reserved_port;
 use hearth_wire::{Call, Dialect, Exception, Frame, Limits, MessageType, Serializer, Value};
 use serde_json::{Value as Json, json};
 use support::fake::{Reaction, healthy, reply, serve};
-use support::{Finished, Python, RealServer, closed_port, nsctl, run};
+use support::{Finished, Python, RealServer, nsctl, run};
 
 const SERVERS: [&str; 2] = ["pyro4-ns", "pyro5-ns"];
 
@@ -252,7 +253,7 @@ fn an_interrupted_import_is_repeated() {
     let folder = tempfile::tempdir().expect("a folder");
     let registry = registry();
     let count = registry.lines().count() as u64;
-    let port = closed_port().to_string();
+    let port = reserved_port().to_string();
     let sql = format!("sql:{}", path(&folder, "names.sqlite"));
     let arguments = ["-n", "127.0.0.1", "-p", &port, "-s", &sql];
     let server = RealServer::start_with(&python, "pyro5-ns", &arguments, &[]);
@@ -318,7 +319,7 @@ fn existing_files_and_unusable_places_are_refused() {
         ("/nowhere/names.jsonl", 1),
         ("sql:/nowhere/names.sqlite", 1),
         (&format!("sql:{file}"), 1),
-        (&format!("pyro4://127.0.0.1:{}", closed_port()), 5),
+        (&format!("pyro4://127.0.0.1:{}", reserved_port()), 5),
     ] {
         let refused = on(&server, &["import", source], "");
         assert_eq!(refused.code, Some(code), "{refused:?}");
@@ -380,7 +381,7 @@ fn hearthd(port: &str) -> Option<Node> {
 #[test]
 fn a_lab_moves_to_hearth_and_back() {
     let Some(python) = Python::find() else { return };
-    let port = closed_port().to_string();
+    let port = reserved_port().to_string();
     let Some(_node) = hearthd(&port) else { return };
     let at_node = |arguments: &[&str], input: &str| {
         let all = [&["-n", "127.0.0.1", "-p", &port], arguments].concat();

@@ -76,7 +76,7 @@ fn the_library_of_graphics_drivers_is_not_taken_for_libclang() {
 
 #[test]
 fn a_port_that_is_taken_is_told_before_the_build() {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = TcpListener::bind(hearth_ports::reserved_addr()).unwrap();
     let port = listener.local_addr().unwrap().port().to_string();
     let check = |args: &[&str]| {
         let mut command = Command::new(script("check_port.sh"));

@@ -13,10 +13,11 @@ use std::time::{Duration, Instant};
 
 use hearth_node::config::{AutocleanConfig, Bind, Bootstrap, ClusterKeys, NodeConfig, PeerConfig};
 use hearth_node::start_ns;
+use hearth_ports::{reserved_addrs, reserved_port};
 use hearth_wire::Value;
 use support::PATIENCE;
 use support::client::{Client, Entry};
-use support::cluster::{free_addrs, item, until};
+use support::cluster::{item, until};
 
 fn at_any_port() -> NodeConfig {
     let mut config = NodeConfig::default();
@@ -35,12 +36,6 @@ fn cleaning(grace: Duration) -> NodeConfig {
         }),
         ..at_any_port()
     }
-}
-
-/// Returns a port that refuses connections.
-fn closed_port() -> u16 {
-    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    closed.local_addr().unwrap().port()
 }
 
 fn port_of(uri: &str) -> u16 {
@@ -72,7 +67,7 @@ async fn two_servers_live_in_one_process_and_stop_apart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_example_serves_until_its_program_stops_it() {
     let mut config = at_any_port();
-    let port = closed_port();
+    let port = reserved_port();
     config.listen.bind = Bind::tcp("localhost", port);
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let running = tokio::spawn(own_event_loop::run(config, async {
@@ -110,7 +105,7 @@ async fn autoclean_takes_out_what_is_gone_and_nothing_else() {
     tokio::task::spawn_blocking(move || {
         let alive = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let alive_port = alive.local_addr().unwrap().port();
-        let dead_port = closed_port();
+        let dead_port = reserved_port();
         let mut client = Client::connect(port).unwrap();
         let began = Instant::now();
         for (name, uri) in [
@@ -188,7 +183,7 @@ async fn autoclean_leaves_what_registers_the_same_uri_again() {
     let ns = start_ns(cleaning(grace)).await.unwrap();
     let port = port_of(ns.uri());
     tokio::task::spawn_blocking(move || {
-        let dead_port = closed_port();
+        let dead_port = reserved_port();
         let entry = Entry {
             uri: format!("PYRO:o@127.0.0.1:{dead_port}"),
             tags: BTreeSet::new(),
@@ -219,7 +214,7 @@ async fn autoclean_leaves_what_registers_the_same_uri_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_of_a_cluster_can_live_in_one_process() {
-    let addrs = free_addrs(2);
+    let addrs = reserved_addrs(2);
     let node = |peer_addr: &str, bootstrap| {
         let mut config = at_any_port();
         config.cluster.peers = Some(PeerConfig {

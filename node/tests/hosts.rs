@@ -10,8 +10,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
+use hearth_ports::reserved_addrs;
 use hearth_skipped::skipped;
-use support::cluster::{founders, free_addrs, until};
+use support::cluster::{founders, until};
 use support::{Server, hearthd_by, python};
 
 const BOTH: &str = "127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n";
@@ -166,7 +167,7 @@ fn a_learner_on_the_same_machine_is_found_by_both() {
     let dir = tempfile::tempdir().unwrap();
     let hosts = dir.path().join("hosts");
     std::fs::write(&hosts, BOTH).unwrap();
-    let addrs = free_addrs(2);
+    let addrs = reserved_addrs(2);
     let founders = founders(&addrs[..1]);
     let voter = ["-p", "0", "--node-id", "1", "--initial-cluster", &founders];
     let _voter = start(&hosts, &voter, &[]);
@@ -196,7 +197,7 @@ fn other_nodes_reach_the_name_that_debian_has_as_127_0_1_1() {
     std::fs::set_permissions(&key, PermissionsExt::from_mode(0o600)).unwrap();
     let key = key.to_str().unwrap();
     // The other two nodes do not run; this one listens for them nevertheless.
-    let addrs = free_addrs(3);
+    let addrs = reserved_addrs(3);
     let port = addrs[0].rsplit_once(':').unwrap().1;
     let list = format!("1=alpha:{port},2={},3={}", addrs[1], addrs[2]);
     let storage = format!("rocksdb:{}", dir.path().join("data").display());

@@ -7,10 +7,11 @@ mod support;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use hearth_ports::reserved_addr;
 use hearth_wire::{Family, Value};
 
 use support::client::Client;
-use support::cluster::{free_addrs, until};
+use support::cluster::until;
 use support::load::entry;
 use support::{PATIENCE, Server, hearthd};
 
@@ -43,7 +44,7 @@ fn sum(text: &str, metric: &str, labels: &[(&str, &str)]) -> f64 {
 
 #[test]
 fn calls_of_each_kind_are_counted() {
-    let addr = &free_addrs(1)[0];
+    let addr = &reserved_addr();
     let server = Server::start(&["-n", "127.0.0.1", "-p", "0", "--http", addr]);
     let before = scrape(addr);
     let mut client = Client::connect(server.port()).unwrap();
@@ -103,7 +104,7 @@ fn calls_of_each_kind_are_counted() {
 
 #[test]
 fn a_client_that_is_refused_is_counted() {
-    let addr = &free_addrs(1)[0];
+    let addr = &reserved_addr();
     let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0", "--http", addr]);
     command.args(["--limit-connections", "1"]);
     let server = Server::run(command);

@@ -8,9 +8,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
+use hearth_ports::reserved_addrs;
 use rustix::process::{Pid, Signal, kill_process};
 use support::client::Client;
-use support::cluster::{free_addrs, until};
+use support::cluster::until;
 use support::{Server, hearthd};
 
 fn write(file: &Path, keys: &str) {
@@ -30,7 +31,7 @@ fn a_key_that_is_added_lets_a_node_in_and_a_bad_file_changes_nothing() {
     let (ours, theirs) = (dir.path().join("ours"), dir.path().join("theirs"));
     write(&ours, "the old key of the cluster\n");
     write(&theirs, "the new key of the cluster\n");
-    let addrs = free_addrs(2);
+    let addrs = reserved_addrs(2);
     let storage = format!("rocksdb:{}", dir.path().join("data").display());
     let mut first = hearthd(&[
         "-n",

@@ -8,19 +8,20 @@ mod support;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{PipeWriter, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Child, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use hearth_ports::{reserved_addrs, reserved_port};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use support::client::{Client, Entry};
-use support::cluster::{founders, free_addrs};
+use support::cluster::founders;
 use support::{PATIENCE, Server, hearthd, hearthd_by};
 
-/// A server whose streams a test holds, on a port that was free a moment ago.
+/// A server whose streams a test holds.
 struct Unwatched {
     child: Child,
     port: u16,
@@ -34,10 +35,7 @@ impl Unwatched {
     }
 
     fn spawn(args: &[&str], stdout: impl Into<Stdio>, stderr: impl Into<Stdio>) -> Self {
-        let port = TcpListener::bind("127.0.0.1:0")
-            .and_then(|listener| listener.local_addr())
-            .unwrap()
-            .port();
+        let port = reserved_port();
         let child = hearthd(&["-n", "127.0.0.1", "-p", &port.to_string()])
             .args(args)
             .stdin(Stdio::null())
@@ -105,7 +103,7 @@ fn nobody_reads_the_streams_any_more() {
 /// Regression test: without readers, one refused client for each node must not end all three nodes.
 #[test]
 fn nobody_reads_the_streams_of_three_nodes() {
-    let addrs = free_addrs(3);
+    let addrs = reserved_addrs(3);
     let founders = founders(&addrs);
     let folder = tempfile::tempdir().unwrap();
     let mut readers = Vec::new();

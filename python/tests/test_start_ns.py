@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Callable
 
 import pytest
-from conftest import free_port, start_python
+from conftest import reserved_port, start_python
 
 import hearth
 
@@ -109,7 +109,7 @@ def test_the_configuration_of_the_program_counts(monkeypatch: pytest.MonkeyPatch
     import Pyro4
     import Pyro5
 
-    port = free_port()
+    port = reserved_port()
     monkeypatch.setattr(Pyro5.config, "NS_PORT", port)
     with hearth.start_ns()[1] as daemon:
         assert daemon.locationStr == f"localhost:{port}"

@@ -10,7 +10,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
-from conftest import PACKAGE, free_port
+from conftest import PACKAGE, reserved_port
 from test_start_ns import wait_until
 
 import hearth
@@ -40,7 +40,7 @@ def test_the_wheel_needs_nothing_but_python(tmp_path: Path, monkeypatch: pytest.
     # A pip in the new environment would take longer to install than the wheel.
     pip = f"{sys.executable} -m pip --python {venv}/bin/python"
     subprocess.run(install.replace("pip", pip, 1) + " --no-index", shell=True, check=True)
-    monkeypatch.setenv("PYRO_NS_PORT", str(free_port()))
+    monkeypatch.setenv("PYRO_NS_PORT", str(reserved_port()))
     program = subprocess.Popen(serve.rstrip(" &"), stdout=subprocess.PIPE)
     try:
         assert program.stdout is not None

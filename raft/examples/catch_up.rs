@@ -9,13 +9,13 @@
 //! can be told.
 
 use std::error::Error;
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Command as Process, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use hearth_ports::reserved_addr;
 use hearth_raft::{Bootstrap, ClusterConfig, ClusterKeys, Replica, ReplicaConfig, StorageLocation};
 use hearth_storage::{Answer, Command, IfTaken, Query};
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -46,7 +46,7 @@ async fn main() -> Outcome<()> {
 }
 
 async fn lead(folder: &Path, names: u64, rate: u64) -> Outcome<()> {
-    let addr = free_addr()?;
+    let addr = reserved_addr();
     let bootstrap = Bootstrap::Found {
         founders: [(1, addr.clone())].into(),
     };
@@ -87,7 +87,7 @@ async fn lead(folder: &Path, names: u64, rate: u64) -> Outcome<()> {
         slowest_of(&slowest)
     );
 
-    let own = free_addr()?;
+    let own = reserved_addr();
     for what in ["new", "restarted"] {
         let before = written.load(Ordering::Relaxed);
         let start = Instant::now();
@@ -215,11 +215,6 @@ fn config(
             keys: ClusterKeys::default(),
         }),
     }
-}
-
-fn free_addr() -> Outcome<String> {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    Ok(listener.local_addr()?.to_string())
 }
 
 fn soon() -> Instant {

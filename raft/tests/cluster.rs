@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use hearth_ports::reserved_addr;
 use hearth_raft::{
     Bootstrap, ClusterChange, ClusterError, ClusterKeys, ClusterReply, Connection, Environment,
     Listener, Pending, Reader, Replica, ReplicaConfig, Role, Sockets, StorageLocation, Writer,
@@ -20,8 +21,7 @@ use hearth_storage::{
     Answer, Command, Filter, IfTaken, Location, OWNER_RULES, Query, Reply, RocksOptions, RocksStore,
 };
 use support::{
-    PATIENCE, TestCluster, addr, folder, free_addr, has, refusal, register, soon, start, started,
-    until,
+    PATIENCE, TestCluster, addr, folder, has, refusal, register, soon, start, started, until,
 };
 use tokio::net::{TcpListener, TcpStream};
 
@@ -312,7 +312,7 @@ async fn founders_with_different_lists_are_refused() {
     let Bootstrap::Found { founders } = &mut node.config.cluster.as_mut().unwrap().bootstrap else {
         unreachable!("it is a founder");
     };
-    founders.insert(3, free_addr());
+    founders.insert(3, reserved_addr());
     // The first node that learns of it gives up.
     let (mut first, mut second) = (cluster.spawn(1), cluster.spawn(2));
     let reason = tokio::select! {
@@ -798,7 +798,7 @@ async fn a_member_that_moves_is_found_again() {
     let mut cluster = TestCluster::founded(3).await;
     let moved = cluster.follower().await;
     cluster.stop(moved).await;
-    let there = free_addr();
+    let there = reserved_addr();
     let node = cluster.nodes.get_mut(&moved).unwrap();
     node.config.cluster.as_mut().unwrap().peer_addr = there.clone();
     cluster.start(moved).await;

@@ -203,12 +203,6 @@ pub fn nsctl() -> PathBuf {
     assert_cmd::cargo::cargo_bin("nsctl")
 }
 
-/// Returns a port of 127.0.0.1 on which no program listens at this moment.
-pub fn closed_port() -> u16 {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.local_addr().expect("an address").port()
-}
-
 /// Removes all variables that have an effect on `nsctl` and on Pyro, and fixes those that change their output.
 pub fn clean(mut command: Command) -> Command {
     for (name, _) in env::vars_os() {

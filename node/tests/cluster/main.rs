@@ -15,10 +15,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use hearth_ports::{reserved_addr, reserved_addrs, reserved_port};
 use hearth_wire::Value;
 use rustix::process::Signal;
 use support::client::{Client, Entry};
-use support::cluster::{Cluster, free_addrs, item, until};
+use support::cluster::{Cluster, item, until};
 use support::{Server, hearthd, python};
 
 fn entry(uri: &str) -> Entry {
@@ -171,9 +172,9 @@ fn a_leader_that_is_stopped_hands_over_first() {
 
 #[test]
 fn a_node_that_waits_for_the_others_serves_nobody_and_stops_when_told() {
-    let addrs = free_addrs(3);
+    let addrs = reserved_addrs(3);
     let founders = support::cluster::founders(&addrs);
-    let client_port = free_addrs(1)[0].rsplit_once(':').unwrap().1.to_owned();
+    let client_port = reserved_port().to_string();
     let folder = tempfile::tempdir().unwrap();
     let storage = format!("rocksdb:{}", folder.path().display());
     let args = |more: &[&str]| {
@@ -205,7 +206,7 @@ fn a_node_that_waits_for_the_others_serves_nobody_and_stops_when_told() {
 
 #[test]
 fn a_founder_that_waits_long_warns_once_and_names_the_others() {
-    let addrs = free_addrs(3);
+    let addrs = reserved_addrs(3);
     let founders = support::cluster::founders(&addrs);
     let folder = tempfile::tempdir().unwrap();
     let storage = format!("rocksdb:{}", folder.path().join("data").display());
@@ -226,7 +227,7 @@ fn a_founder_that_waits_long_warns_once_and_names_the_others() {
 fn a_learner_in_memory_returns_without_a_warning() {
     let cluster = Cluster::found(1);
     let join = cluster.addrs[0].clone();
-    let peer_addr = free_addrs(1).remove(0);
+    let peer_addr = reserved_addr();
     let start = || {
         let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0", "--learner"]);
         command.args(["--join", &join, "--peer-addr", &peer_addr]);
@@ -240,7 +241,7 @@ fn a_learner_in_memory_returns_without_a_warning() {
 
 #[test]
 fn ports_in_use_are_named_before_anything_is_waited_for() {
-    let addrs = free_addrs(3);
+    let addrs = reserved_addrs(3);
     let founders = support::cluster::founders(&addrs);
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken_port = taken.local_addr().unwrap().port().to_string();
@@ -429,7 +430,7 @@ fn a_node_answers_broadcasts_with_its_own_address_while_it_can_serve() {
 fn a_pyro_address_that_is_given_to_join_is_told() {
     let cluster = Cluster::found(1);
     let pyro_addr = format!("127.0.0.1:{}", cluster.node(1).port());
-    let peer_addr = free_addrs(1).remove(0);
+    let peer_addr = reserved_addr();
     let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0", "--learner"]);
     command
         .args(["--join", &pyro_addr, "--peer-addr", &peer_addr])

@@ -18,19 +18,20 @@ use std::time::{Duration, Instant};
 
 use authority::Authority;
 use client::{Events, Request, connect, encoded, get, put, reply};
+use hearth_ports::{reserved_addr, reserved_addrs};
 use hearth_tls::rustls::pki_types::ServerName;
 use hearth_tls::rustls::{ClientConnection, StreamOwned};
 use hearth_tls::{Roots, client_config};
 use serde_json::{Value, json};
 use support::client::{Client, Entry};
-use support::cluster::{Cluster, free_addrs, until};
+use support::cluster::{Cluster, until};
 use support::{PATIENCE, Server, hearthd};
 
 const URI: &str = "PYRO:obj_7@10.0.0.9:4000";
 
 /// Starts a server with HTTP, configured by options. Also returns the address of HTTP.
 fn server(options: &[&str]) -> (Server, String) {
-    let address = free_addrs(1).remove(0);
+    let address = reserved_addr();
     (server_at(&address, options), address)
 }
 
@@ -247,7 +248,7 @@ fn a_client_that_missed_changes_is_told_so() {
 
 #[test]
 fn a_client_that_is_ahead_of_the_whole_cluster_is_told_so() {
-    let http: &'static str = free_addrs(1).remove(0).leak();
+    let http: &'static str = reserved_addr().leak();
     let _cluster = Cluster::found_with(1, |_| vec!["--http", http]);
     // It has seen the registry that a snapshot has replaced.
     let stream = Request::new(http, "GET", "/api/v1/events?since=999999.0");
@@ -391,7 +392,7 @@ fn the_description_covers_the_cluster() {
 
 #[test]
 fn a_node_with_stale_reads_is_ready_without_a_majority() {
-    let addresses = free_addrs(2);
+    let addresses = reserved_addrs(2);
     let options = |id: u64| -> Vec<&'static str> {
         // Lives as long as the test.
         let address = |index: usize| -> &'static str { addresses[index].clone().leak() };
@@ -423,7 +424,7 @@ fn a_node_with_stale_reads_is_ready_without_a_majority() {
 
 #[test]
 fn a_node_without_a_majority_is_not_ready() {
-    let address = free_addrs(1).remove(0);
+    let address = reserved_addr();
     let http: &'static str = address.leak();
     let mut cluster = Cluster::found_with(3, |id| match id {
         1 => vec!["--http", http],

@@ -113,10 +113,15 @@ class Server:
             self.process.kill()
 
 
-def free_port():
-    with socket.socket() as sock:
-        sock.bind(("127.0.0.1", 0))
-        return sock.getsockname()[1]
+def reserved_port():
+    """Returns a port that Linux assigns to no other socket until this process ends; see jepsen-tests/ports."""
+    with socket.socket() as holder:
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        holder.bind(("127.0.0.1", 0))
+        port = int(holder.getsockname()[1])
+        if sys.platform == "linux":
+            holder.detach()
+        return port
 
 
 def start(hearthd, family, storage, folder):
@@ -124,12 +129,12 @@ def start(hearthd, family, storage, folder):
     clean = {name: value for name, value in os.environ.items() if not name.startswith("PYRO")}
     accepted = dict(clean, PYRO_SERIALIZERS_ACCEPTED=",".join(SERIALIZERS + PICKLES))
     module = "Pyro4.naming" if family == "pyro4" else "Pyro5.nameserver"
-    port = free_port()
+    port = reserved_port()
     command = [sys.executable, "-W", "ignore", "-m", module, "-n", "127.0.0.1", "-p", str(port)]
     if storage == "dbm":
         command += ["-s", "dbm:" + os.path.join(folder, "real")]
     real = Server(command, port, accepted if family == "pyro4" else clean)
-    port = free_port()
+    port = reserved_port()
     try:
         where = "memory" if storage == "memory" else "%s:%s" % (storage, os.path.join(folder, family))
         ours = Server([hearthd, "-n", "127.0.0.1", "-p", str(port), "-s", where], port, accepted)

@@ -4,6 +4,7 @@ import json
 import os
 import socket
 import subprocess
+import sys
 import time
 import urllib.error
 import urllib.parse
@@ -14,23 +15,22 @@ HEARTHD = os.path.join(os.environ.get("HEARTH_BIN_DIR", ""), "hearthd")
 START_SECONDS_MAX = 30
 
 
-def free_ports(count):
-    """Returns ports of the loopback interface that are free at this moment."""
-    sockets = [socket.socket() for _ in range(count)]
-    try:
-        for sock in sockets:
-            sock.bind(("127.0.0.1", 0))
-        return [sock.getsockname()[1] for sock in sockets]
-    finally:
-        for sock in sockets:
-            sock.close()
+def reserved_port():
+    """Returns a port that Linux assigns to no other socket until this process ends; see jepsen-tests/ports."""
+    with socket.socket() as holder:
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        holder.bind(("127.0.0.1", 0))
+        port = int(holder.getsockname()[1])
+        if sys.platform == "linux":
+            holder.detach()
+        return port
 
 
 class Node:
     """A process of hearthd. It can be killed and started again on the same ports."""
 
     def __init__(self, folder, name, arguments=()):
-        port, http = free_ports(2)
+        port, http = reserved_port(), reserved_port()
         self.url = "http://127.0.0.1:%d/" % http
         self.log = os.path.join(folder, name + ".log")
         self.command = [HEARTHD, "-n", "127.0.0.1", "-p", str(port), "-x", "--http", "127.0.0.1:%d" % http, *arguments]
@@ -74,7 +74,7 @@ class Node:
 
 
 def start_cluster(folder, count=3):
-    peers = ["127.0.0.1:%d" % port for port in free_ports(count)]
+    peers = ["127.0.0.1:%d" % reserved_port() for _ in range(count)]
     founders = ",".join("%d=%s" % (index + 1, peer) for index, peer in enumerate(peers))
     nodes = [Node(folder, "node%d" % (index + 1), [
         "--node-id", str(index + 1), "--peer-addr", peer, "--initial-cluster", founders,

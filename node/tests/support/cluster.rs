@@ -1,9 +1,9 @@
 //! A cluster of `hearthd` processes on this host.
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::time::Instant;
 
+use hearth_ports::{reserved_addr, reserved_addrs};
 use hearth_wire::Value;
 use tempfile::TempDir;
 
@@ -17,17 +17,6 @@ pub const TIMING: [&str; 4] = [
     "--heartbeat-interval",
     "100",
 ];
-
-/// Returns `count` free peer addresses; the system chooses the ports.
-pub fn free_addrs(count: usize) -> Vec<String> {
-    // All listeners stay open until all ports are known, so that no port is chosen twice.
-    let held: Vec<TcpListener> = (0..count)
-        .map(|_| TcpListener::bind("127.0.0.1:0").expect("a port is free"))
-        .collect();
-    held.iter()
-        .map(|listener| listener.local_addr().expect("it is bound").to_string())
-        .collect()
-}
 
 /// Returns the value of `--initial-cluster`: `1=ADDR,2=ADDR,…`.
 pub fn founders(addrs: &[String]) -> String {
@@ -58,7 +47,7 @@ impl Cluster {
     pub fn found_with(count: usize, options: impl Fn(u64) -> Vec<&'static str>) -> Self {
         let mut cluster = Self {
             folder: tempfile::tempdir().expect("a folder can be made"),
-            addrs: free_addrs(count),
+            addrs: reserved_addrs(count),
             nodes: BTreeMap::new(),
         };
         // Starts the last node first: founders may start in any order.
@@ -114,7 +103,7 @@ impl Cluster {
             .args(["-n", "127.0.0.1", "-p", "0", "--learner"])
             .args(["--node-id", &id.to_string()])
             .args(["--join", &self.addrs.join(",")])
-            .args(["--peer-addr", &free_addrs(1)[0]])
+            .args(["--peer-addr", &reserved_addr()])
             .args(options);
         self.nodes.insert(id, Server::run(command));
     }

@@ -5,6 +5,7 @@
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use hearth_ports::reserved_port;
 use hearth_wire::Family;
 
 use super::PATIENCE;
@@ -26,8 +27,7 @@ fn command(python: &str, family: Family, storage: &str) -> (Command, u16) {
         Family::Pyro4 => "Pyro4.naming",
         Family::Pyro5 => "Pyro5.nameserver",
     };
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = free.local_addr().unwrap().port();
+    let port = reserved_port();
     let mut command = Command::new(python);
     command
         .args([

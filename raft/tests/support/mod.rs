@@ -7,11 +7,10 @@
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use hearth_ports::reserved_addr;
 use hearth_raft::{
     Bootstrap, ClusterChange, ClusterConfig, ClusterError, ClusterKeys, ClusterReply,
     ClusterStatus, Replica, ReplicaConfig, StartError, Status, StorageLocation, Tuning,
@@ -33,19 +32,6 @@ pub(crate) fn quick() -> Tuning {
     tuning.election_timeout = (Duration::from_millis(300), Duration::from_millis(600));
     tuning.heartbeat_interval = Duration::from_millis(50);
     tuning
-}
-
-/// Returns a loopback address with a port that was just free, as `HOST:PORT`. No other test of this process
-/// gets the same.
-pub(crate) fn free_addr() -> String {
-    static TAKEN: Mutex<BTreeSet<SocketAddr>> = Mutex::new(BTreeSet::new());
-    loop {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let addr = listener.local_addr().unwrap();
-        if TAKEN.lock().unwrap().insert(addr) {
-            return addr.to_string();
-        }
-    }
 }
 
 /// Waits until `condition` holds.
@@ -91,7 +77,7 @@ impl TestCluster {
             tuning: quick(),
             in_memory: false,
             keys: ClusterKeys::new([b"the key of the tests".to_vec()]),
-            founders: (1..=count).map(|id| (id, free_addr())).collect(),
+            founders: (1..=count).map(|id| (id, reserved_addr())).collect(),
             nodes: BTreeMap::new(),
             folder_count: 0,
         };
@@ -150,7 +136,7 @@ impl TestCluster {
             seeds: self.running().map(|(_, node)| addr(&node.config)).collect(),
             learner,
         };
-        self.config(node_id, free_addr(), bootstrap)
+        self.config(node_id, reserved_addr(), bootstrap)
     }
 
     fn config(

@@ -1,0 +1,70 @@
+//! Reserves TCP ports for the servers that tests start.
+//!
+//! A port that is found free and released may go to the next socket that asks for port 0. So a socket keeps it, bound
+//! with `SO_REUSEADDR` and not listening. Linux then assigns the port to no other socket and refuses connections to it,
+//! while a server that sets the same option can listen there, stop and listen again. `hearthd` and Pyro set it.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+
+use socket2::{Domain, Socket, Type};
+
+/// Returns a port of 127.0.0.1 on which nothing listens. On Linux it is reserved until this process ends, at the price
+/// of one open file.
+///
+/// # Panics
+/// If no port or no file descriptor is left.
+pub fn reserved_port() -> u16 {
+    reserve().expect("a port of 127.0.0.1 is free")
+}
+
+/// Returns `127.0.0.1:PORT` with a [`reserved_port`].
+pub fn reserved_addr() -> String {
+    format!("127.0.0.1:{}", reserved_port())
+}
+
+/// Returns `count` results of [`reserved_addr`].
+pub fn reserved_addrs(count: usize) -> Vec<String> {
+    (0..count).map(|_| reserved_addr()).collect()
+}
+
+fn reserve() -> io::Result<u16> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
+    let address = socket.local_addr()?.as_socket();
+    // Other systems do not let a server share the address.
+    if cfg!(target_os = "linux") {
+        std::mem::forget(socket);
+    }
+    Ok(address.ok_or(io::ErrorKind::AddrNotAvailable)?.port())
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn the_system_assigns_a_reserved_port_to_no_other_socket() {
+        let reserved: BTreeSet<u16> = (0..200).map(|_| reserved_port()).collect();
+        for _ in 0..2000 {
+            let other = TcpListener::bind("127.0.0.1:0").unwrap();
+            let port = other.local_addr().unwrap().port();
+            assert!(!reserved.contains(&port), "{port}");
+        }
+    }
+
+    #[test]
+    fn connections_are_refused_unless_a_server_listens() {
+        let addr = reserved_addr();
+        for _ in 0..2 {
+            let refused = TcpStream::connect(&addr).unwrap_err();
+            assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
+            let _server = TcpListener::bind(&addr).unwrap();
+            TcpStream::connect(&addr).unwrap();
+        }
+    }
+}
