@@ -27,11 +27,12 @@ const MUTANT: &str = "HEARTH_MUTANT";
 /// The number of runs within which a mutant must be detected.
 const ATTEMPTS: u64 = 16;
 
-/// The clients of a run, as in [`Options`].
+/// The clients of a run, as in [`Options`], and the checker of their history that must fail.
 struct Load {
     workloads: &'static [&'static str],
     clients: u32,
     rate: Option<u64>,
+    checker: &'static str,
 }
 
 /// A load for bugs that show in any read after the fault.
@@ -39,6 +40,7 @@ const STEADY: Load = Load {
     workloads: &["names", "set"],
     clients: 4,
     rate: Some(400),
+    checker: "linearizable per name",
 };
 
 /// Runs one cluster at a time, because clusters would slow each other down.
@@ -60,7 +62,7 @@ fn mutant_on_a_network() -> Result<PathBuf, String> {
     }
 }
 
-/// Runs nodes with an injected bug under nemeses until a checker detects it. The runs cycle through the
+/// Runs nodes with an injected bug under nemeses until the load's checker detects it. The runs cycle through the
 /// cluster sizes. Panics if no run detects it.
 async fn assert_seen(hearthd: &Path, mutant: &str, sizes: &[u64], nemeses: &[&str], load: &Load) {
     let _alone = alone().await;
@@ -96,7 +98,7 @@ async fn assert_seen(hearthd: &Path, mutant: &str, sizes: &[u64], nemeses: &[&st
             .filter(|checker| checker.valid == Valid::False)
             .map(|checker| checker.name.as_str())
             .collect();
-        if !seen_by.is_empty() {
+        if seen_by.contains(&load.checker) {
             eprintln!(
                 "figure: {mutant}: seen with {nodes} nodes in run {attempt} of 10 s, after {:.0} s in all, by: {}",
                 begin.elapsed().as_secs_f64(),
@@ -105,7 +107,10 @@ async fn assert_seen(hearthd: &Path, mutant: &str, sizes: &[u64], nemeses: &[&st
             return;
         }
     }
-    panic!("{mutant}: not seen in {ATTEMPTS} runs");
+    panic!(
+        "{mutant}: not seen by {:?} in {ATTEMPTS} runs",
+        load.checker
+    );
 }
 
 macro_rules! or_skip {
@@ -136,6 +141,7 @@ async fn commands_that_are_executed_twice_are_seen() {
         workloads: &["once"],
         clients: 32,
         rate: None,
+        checker: "exactly once",
     };
     assert_seen(&hearthd, "no-deduplication", &[3, 5], &nemeses, &load).await;
 }
