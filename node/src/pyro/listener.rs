@@ -5,12 +5,12 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Poll, Waker};
+use std::task::Poll;
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::watch;
-use tokio::task::{JoinError, JoinSet, unconstrained};
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};
 
 use super::Front;
@@ -233,24 +233,9 @@ fn log_done(front: &Front, done: Result<(Peer, End), JoinError>) {
 }
 
 /// Resolves when the node stops.
-///
-/// A connection polls this twice for each call, and the channel takes a lock that connections share. So the channel is
-/// polled only if it has news or does not know the waker.
 async fn stopped(mut shutdown: watch::Receiver<bool>) {
-    let news = shutdown.clone();
-    // Unconstrained, so that each poll registers the waker.
-    let mut stop = pin!(unconstrained(shutdown.wait_for(|&stops| stops)));
-    let mut known: Option<Waker> = None;
-    poll_fn(|cx| {
-        let is_known = known.as_ref().is_some_and(|old| old.will_wake(cx.waker()));
-        if is_known && matches!(news.has_changed(), Ok(false)) {
-            return Poll::Pending;
-        }
-        known = Some(cx.waker().clone());
-        // An error means that the sender is gone, which is a shutdown as well.
-        stop.as_mut().poll(cx).map(drop)
-    })
-    .await;
+    // An error means that the sender is gone, which is a shutdown as well.
+    let _ = shutdown.wait_for(|&stops| stops).await;
 }
 
 /// Returns true if an accept failed for a reason that concerns one client only.
