@@ -31,7 +31,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub use report::{Counts, Report, Summary};
 pub use trace::FILE as TRACE_FILE;
@@ -44,6 +44,9 @@ const REPORT: &str = "report: ";
 
 /// The longest time that one seed may take before it counts as stuck.
 const SEED_DURATION_MAX: Duration = Duration::from_secs(300);
+
+/// Time between two looks at a running seed.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Stack size of the simulation thread, in bytes.
 const STACK_LEN: usize = 32 << 20;
@@ -176,14 +179,16 @@ impl Simulator {
             let mut text = String::new();
             stdout.read_to_string(&mut text).map(|_| text)
         });
-        let end = Instant::now() + SEED_DURATION_MAX;
+        // Sleeps are counted, not the clock: at idle priority, this thread and the seed may long get no processor.
+        let mut slept = Duration::ZERO;
         while !reading.is_finished() {
-            if Instant::now() > end {
+            if slept > SEED_DURATION_MAX {
                 let _ = child.kill();
                 let _ = child.wait();
                 return Err(format!("it was not done within {SEED_DURATION_MAX:?}"));
             }
-            thread::sleep(Duration::from_millis(1));
+            thread::sleep(POLL_INTERVAL);
+            slept += POLL_INTERVAL;
         }
         let status = child.wait().map_err(|error| error.to_string())?;
         let text = match reading.join() {
