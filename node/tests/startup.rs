@@ -438,11 +438,15 @@ fn clients_who_came_before_the_end_are_served() {
     let mut clients: Vec<Client> = (0..200)
         .map(|_| Client::knock(server.port()).unwrap())
         .collect();
+    // The calls go ahead: on a busy machine, 200 round trips take longer than a stopping server waits.
+    for client in &mut clients {
+        client.send("count").unwrap();
+    }
     server.signal(Signal::TERM);
     server.signal(Signal::CONT);
     for client in &mut clients {
         client.wait_for_greeting().unwrap();
-        client.count().unwrap();
+        client.receive().unwrap();
     }
     assert!(server.wait().0.success());
 }

@@ -783,6 +783,17 @@ async fn a_shutdown_answers_what_was_asked_and_ends_the_rest() {
 }
 
 #[tokio::test]
+async fn a_client_that_is_greeted_during_a_shutdown_may_still_call() {
+    let server = Server::start().await;
+    // The server shares this thread, so it sees the stop only after the system has connected the client.
+    server.stop();
+    let mut client = server.client(Family::Pyro5, Serializer::Serpent).await;
+    assert_eq!(client.call("count", vec![]).await, Value::Int(1));
+    assert!(client.is_closed().await);
+    server.wait().await;
+}
+
+#[tokio::test]
 async fn a_keep_serialized_call_has_one_opaque_argument() {
     let server = Server::start().await;
     for family in FAMILIES {

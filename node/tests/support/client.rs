@@ -154,7 +154,13 @@ impl Client {
         let mut payload = Vec::new();
         call.encode(self.dialect, &mut payload)
             .map_err(io::Error::other)?;
-        let reply = self.exchange(MessageType::Invoke, payload)?;
+        self.write(MessageType::Invoke, payload)?;
+        self.receive()
+    }
+
+    /// Reads the reply to a call. An exception becomes an error whose text names it.
+    pub fn receive(&mut self) -> io::Result<Value> {
+        let reply = self.read()?;
         let value = self
             .dialect
             .decode(&reply.payload, &Limits::default())
@@ -230,11 +236,6 @@ impl Client {
             .encode(&EncodeOptions::default(), &mut bytes)
             .map_err(io::Error::other)?;
         self.stream.write_all(&bytes)
-    }
-
-    fn exchange(&mut self, kind: MessageType, payload: Vec<u8>) -> io::Result<Frame> {
-        self.write(kind, payload)?;
-        self.read()
     }
 
     fn read(&mut self) -> io::Result<Frame> {
