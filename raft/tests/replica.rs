@@ -326,11 +326,12 @@ async fn a_shutdown_finishes_what_it_let_in_and_refuses_the_rest() {
 async fn starting_takes_no_election_timeout() {
     let dir = tempfile::tempdir().unwrap();
     for _ in 0..3 {
-        let mut tuning = Tuning::default();
-        tuning.election_timeout = (Duration::from_secs(40), Duration::from_secs(60));
-        let start = Replica::start_with(on_disk(dir.path()), tuning);
-        let started = tokio::time::timeout(Duration::from_secs(30), start).await;
-        let replica = started.expect("it starts without an election").unwrap();
+        let begin = Instant::now();
+        let replica = Replica::start(on_disk(dir.path())).await.unwrap();
+        let took = begin.elapsed();
+        // The shortest election timeout is a second; the limit leaves room for a busy machine.
+        assert!(took < Duration::from_millis(900), "{took:?}");
+        println!("started in {took:?}");
         replica.shutdown().await;
     }
 }
