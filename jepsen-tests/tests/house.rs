@@ -39,6 +39,24 @@ fn the_tests_that_the_security_page_names_exist() {
     }
 }
 
+/// Returns true if a word of a document is a path into the sources. What builds make is not: it may be missing, or lie
+/// elsewhere.
+fn is_source_path(word: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/_.-".contains(c);
+    let first = word.split_once('/').map(|(first, _)| first);
+    word.chars().all(is_plain)
+        && first.is_some_and(|first| !first.is_empty() && root().join(first).exists())
+        && !word.split('/').any(|part| part == "target")
+}
+
+#[test]
+fn what_a_build_makes_is_no_path_into_the_sources() {
+    for built in ["target/wheels", "./target/dist", "wire/fuzz/target/release"] {
+        assert!(!is_source_path(built), "{built}");
+    }
+    assert!(is_source_path("node/src/gone.rs"));
+}
+
 #[test]
 fn the_paths_that_the_documents_name_exist() {
     let mut missing = Vec::new();
@@ -66,16 +84,7 @@ fn the_paths_that_the_documents_name_exist() {
     ] {
         let text = read(document);
         for path in quoted(&text) {
-            let is_path = path.contains('/')
-                && !path.starts_with(['/', '-', '<', '~'])
-                && path
-                    .chars()
-                    .all(|c| c.is_ascii_alphanumeric() || "/_.-".contains(c))
-                && Path::new(path)
-                    .components()
-                    .next()
-                    .is_some_and(|first| root().join(first).exists());
-            if is_path {
+            if is_source_path(path) {
                 count += 1;
                 if !root().join(path).exists() {
                     missing.push(format!("{document}: {path}"));
