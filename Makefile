@@ -15,7 +15,7 @@ ARGS ?=
 
 ## Build hearthd and run a name server on localhost:9090.
 run:
-	@scripts/check_port.sh $(ARGS)
+	@scripts/build/check_port.sh $(ARGS)
 	@$(MAKE) --no-print-directory build
 	exec $(TARGET)/release/hearthd $(ARGS)
 
@@ -27,17 +27,17 @@ build:
 ## Build the Python wheel with both programs, into target/wheels.
 wheel: build
 	python3 -m venv $(CACHE)/wheel
-	$(CACHE)/wheel/bin/python -m pip install --quiet -r scripts/requirements-wheel.txt
-	HEARTH_BIN_DIR=$(abspath $(TARGET)/release) scripts/wheel.sh $(CACHE)/wheel/bin/python $(TARGET)/wheels
+	$(CACHE)/wheel/bin/python -m pip install --quiet -r scripts/release/requirements.txt
+	HEARTH_BIN_DIR=$(abspath $(TARGET)/release) scripts/release/wheel.sh $(CACHE)/wheel/bin/python $(TARGET)/wheels
 
 ## Build a Debian package, an archive for other Linux systems, a list of all components, and checksums, into target/dist.
 dist: build
 	scripts/setup.sh dist
-	scripts/dist.sh $(TARGET)/dist
+	scripts/release/dist.sh $(TARGET)/dist
 
 ## Run all checks and tests.
 test: export HEARTH_VENV := $(HEARTH_VENV)
 test: export HEARTH_TEST_PYTHON := $(HEARTH_TEST_PYTHON)
 test:
 	scripts/setup.sh test
-	scripts/test.sh
+	scripts/test/run.sh

@@ -36,7 +36,7 @@ has_rust() {
 
 # The compiler for RocksDB, and the one with which Rust links.
 has_compilers() {
-    ${CXX:-c++} -std=c++20 -pthread -o "$scratch/needs" scripts/needs.cc -ldl && "$scratch/needs" compiler &&
+    ${CXX:-c++} -std=c++20 -pthread -o "$scratch/needs" scripts/build/needs.cc -ldl && "$scratch/needs" compiler &&
         echo 'int main(void) { return 0; }' | ${CC:-cc} -x c -o "$scratch/linked" - && "$scratch/linked"
 }
 
@@ -230,8 +230,8 @@ if [ "$what" = test ]; then
         echo "setup: installing Pyro4 and Pyro5 into $venv"
         mkdir -p "$(dirname "$venv")"
         python3 -m venv --clear "$venv"
-        "$venv/bin/python" -m pip install --quiet -r scripts/requirements-test.txt > "$scratch/pip.log" 2>&1 ||
-            cannot "Pyro4 and Pyro5" "$scratch/pip.log" "'$venv/bin/python' -m pip install -r scripts/requirements-test.txt"
+        "$venv/bin/python" -m pip install --quiet -r scripts/test/requirements.txt > "$scratch/pip.log" 2>&1 ||
+            cannot "Pyro4 and Pyro5" "$scratch/pip.log" "'$venv/bin/python' -m pip install -r scripts/test/requirements.txt"
     fi
     cargo_install deny
     # promtool checks the alerts. It is taken out of Debian's package, because installing that starts a Prometheus at port

@@ -23,7 +23,7 @@ pub const PREVIOUS_BIN_DIR: &str = "HEARTH_PREVIOUS_BIN_DIR";
 /// The reason if there is none.
 pub fn mutants() -> std::result::Result<PathBuf, &'static str> {
     let folder = std::env::var_os("HEARTH_MUTANT_BIN_DIR").map(PathBuf::from);
-    folder.ok_or("HEARTH_MUTANT_BIN_DIR is not set: scripts/mutants.sh builds the programs")
+    folder.ok_or("HEARTH_MUTANT_BIN_DIR is not set: scripts/test/mutants.sh builds the programs")
 }
 
 /// Returns the directory that contains `hearthd` and `nsctl`.

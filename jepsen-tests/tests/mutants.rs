@@ -1,7 +1,7 @@
 //! Tests of the rig itself: nodes with an injected bug must be detected.
 //!
 //! `HEARTH_MUTANT_BIN_DIR` names a directory with a `hearthd` and a `hearth-jepsen-tests` that
-//! `scripts/mutants.sh` has built; the test command makes one. Bugs that show only if a power failure hits the
+//! `scripts/test/mutants.sh` has built; the test command makes one. Bugs that show only if a power failure hits the
 //! right microsecond are tested in the simulation alone (`simulation.rs`).
 
 // A panic in a helper fails its test, as it should.

@@ -19,7 +19,7 @@ fn errors(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// Returns a command for `scripts/cargo.sh` or `scripts/test.sh` with a shell script in place of cargo.
+/// Returns a command for `scripts/cargo.sh` or `scripts/test/run.sh` with a shell script in place of cargo.
 fn over_a_cargo(folder: &Path, text: &str, name: &str) -> Command {
     let cargo = folder.join("cargo");
     fs::write(&cargo, format!("#!/bin/sh\n{text}")).unwrap();
@@ -42,7 +42,7 @@ fn the_library_of_graphics_drivers_is_not_taken_for_libclang() {
     let needs = folder.path().join("needs");
     let compiled = Command::new("c++")
         .args(["-std=c++20", "-pthread", "-o"])
-        .args([&needs, &script("needs.cc")])
+        .args([&needs, &script("build/needs.cc")])
         .arg("-ldl")
         .output()
         .unwrap();
@@ -79,7 +79,7 @@ fn a_port_that_is_taken_is_told_before_the_build() {
     let listener = TcpListener::bind(hearth_ports::reserved_addr()).unwrap();
     let port = listener.local_addr().unwrap().port().to_string();
     let check = |args: &[&str]| {
-        let mut command = Command::new(script("check_port.sh"));
+        let mut command = Command::new(script("build/check_port.sh"));
         for name in [
             "HEARTH_HOST",
             "PYRO_HOST",
@@ -178,7 +178,7 @@ fn a_failure_in_any_lane_fails_the_test_command() {
         "--doc",
     ] {
         let text = format!("case $* in *lane.sh*{part}*) exit 101 ;; esac\n");
-        let output = over_a_cargo(folder.path(), &text, "test.sh").output();
+        let output = over_a_cargo(folder.path(), &text, "test/run.sh").output();
         assert_eq!(output.unwrap().status.code(), Some(101), "{part}");
     }
 }
@@ -191,7 +191,7 @@ fn programs_can_be_interrupted_in_every_lane() {
     fs::write(&timeout, "#!/bin/sh\nshift 2\nexec \"$@\"\n").unwrap();
     fs::set_permissions(&timeout, fs::Permissions::from_mode(0o755)).unwrap();
     let text = "! sh -c 'kill -INT $$'\n";
-    let output = over_a_cargo(folder.path(), text, "test.sh").output();
+    let output = over_a_cargo(folder.path(), text, "test/run.sh").output();
     assert_eq!(output.unwrap().status.code(), Some(0));
 }
 
@@ -200,7 +200,7 @@ fn the_mutants_are_built_from_a_copy_that_is_as_old_as_the_sources() {
     let folder = built();
     let file = "raft/src/lib.rs";
     let text = format!("grep -q 'mod mutant' {file} && pwd && stat --format=%Y {file}\n");
-    let mut command = over_a_cargo(folder.path(), &text, "mutants.sh");
+    let mut command = over_a_cargo(folder.path(), &text, "test/mutants.sh");
     let output = command.arg(folder.path().join("bin")).output().unwrap();
     assert!(output.status.success(), "{}", errors(&output));
     let text = String::from_utf8(output.stdout).unwrap();
@@ -223,7 +223,7 @@ fn tests_that_skip_themselves_are_not_among_those_that_passed() {
              echo 'test result: ok. 10 passed; 0 failed; 1 ignored; 0 measured'\n\
              echo 'test result: ok. 5 passed; 0 failed; 0 ignored; 0 measured'\n"
         );
-        let mut command = over_a_cargo(folder.path(), &text, "test.sh");
+        let mut command = over_a_cargo(folder.path(), &text, "test/run.sh");
         if ci {
             command.env("CI", "true");
         }
@@ -271,7 +271,7 @@ fn each_test_program_runs_in_one_lane() {
         let program = package.join("deps").join(name);
         std::os::unix::fs::symlink("/bin/sh", &program).unwrap();
         for asked in ["untimed", "light", "loaded", "all"] {
-            let mut command = Command::new(script("lane.sh"));
+            let mut command = Command::new(script("test/lane.sh"));
             command.current_dir(&package).arg(asked).arg(&program);
             let status = command.args(["-c", "exit 7"]).status().unwrap();
             let runs = asked == "all" || asked == lane;
@@ -296,7 +296,7 @@ fn packages_of_the_same_programs_have_the_same_checksums() {
             fs::write(programs.join(program), text).unwrap();
             fs::set_permissions(programs.join(program), fs::Permissions::from_mode(0o755)).unwrap();
         }
-        let output = Command::new(script("dist.sh"))
+        let output = Command::new(script("release/dist.sh"))
             .arg("--no-deb")
             .arg(folder.path().join(name))
             .env("HEARTH_BIN_DIR", &programs)

@@ -1,6 +1,6 @@
 //! Tests of the files in `deploy`: each is judged by the program that it is for, or by its schema.
 //!
-//! `jepsen-tests/tests/guide.rs` starts the servers of the compose file, and `scripts/try_package.sh` installs the package.
+//! `jepsen-tests/tests/guide.rs` starts the servers of the compose file, and `scripts/release/try_package.sh` installs the package.
 
 #![allow(clippy::unwrap_used)]
 

@@ -18,7 +18,7 @@ import hearth
 
 def test_the_wheel_needs_nothing_but_python(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HEARTH_BIN_DIR", os.path.dirname(hearth.program("hearthd")))
-    subprocess.run([str(PACKAGE.parent / "scripts" / "wheel.sh"), sys.executable, str(tmp_path)], check=True)
+    subprocess.run([str(PACKAGE.parent / "scripts" / "release" / "wheel.sh"), sys.executable, str(tmp_path)], check=True)
     (wheel,) = tmp_path.glob("*.whl")
     assert re.search(r"-py3-none-(manylinux_\d+_\d+|macosx_\d+_\d+)_\w+\.whl$", wheel.name)
     with zipfile.ZipFile(str(wheel)) as archive:

@@ -1,7 +1,7 @@
 //! Reports tests that a machine cannot run as skipped instead of passed.
 //!
 //! Cargo's test runner has no tests that skip themselves at run time, and hides the output of tests that pass.
-//! A test that cannot run, or only in part, therefore calls [`skipped`], and `scripts/test.sh` reads the
+//! A test that cannot run, or only in part, therefore calls [`skipped`], and `scripts/test/run.sh` reads the
 //! reasons from the file that [`LOG`] names.
 
 use std::fmt::Display;

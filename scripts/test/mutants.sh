@@ -3,11 +3,11 @@
 # the patch that adds the mutants, and builds hearthd and hearth-jepsen-tests from the copy. The production sources
 # contain none of this.
 #
-# usage: scripts/mutants.sh DIR       builds, and puts the two programs into DIR
-#        scripts/mutants.sh --edit    applies the patch to the working tree, to change it
-#        scripts/mutants.sh --save    makes the changes of the working tree the patch, and takes them back
+# usage: scripts/test/mutants.sh DIR       builds, and puts the two programs into DIR
+#        scripts/test/mutants.sh --edit    applies the patch to the working tree, to change it
+#        scripts/test/mutants.sh --save    makes the changes of the working tree the patch, and takes them back
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 patch=jepsen-tests/mutants/mutants.patch
 
@@ -43,7 +43,7 @@ trap 'rm -rf "$source"' EXIT
 tar --create --format=posix --exclude=./target --exclude=./.git --exclude=__pycache__ . |
     tar --extract --directory "$source"
 patch --directory "$source" --strip=1 --quiet --forward --no-backup-if-mismatch < "$patch" || {
-    echo "mutants: the patch no longer fits the sources: scripts/mutants.sh --edit, mend it, --save" >&2
+    echo "mutants: the patch no longer fits the sources: scripts/test/mutants.sh --edit, mend it, --save" >&2
     exit 1
 }
 sed -n 's|^+++ b/||p' "$patch" | while IFS= read -r file; do

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the speed of this build of hearthd with that of an earlier one.
 
-usage: scripts/compare_builds.py EARLIER_HEARTHD [--rounds N] [--seconds N] [--only LOAD,...]
+usage: scripts/measure/compare_builds.py EARLIER_HEARTHD [--rounds N] [--seconds N] [--only LOAD,...]
 
 The loads are lookups, linearizable, registrations and one. The exit code is 1 if this build is more than 3 % slower
 under one of them. A build that is compared with itself shows the error of the method.

@@ -14,7 +14,7 @@ import tempfile
 import threading
 import time
 
-ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 TARGET_ROOT = os.environ.get("CARGO_TARGET_DIR", os.path.join(ROOT, "target"))
 TARGET = os.path.join(TARGET_ROOT, "release")
 HEARTHD = os.path.join(TARGET, "hearthd")

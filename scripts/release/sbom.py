@@ -59,7 +59,7 @@ def component(package, checksum):
 
 
 def main():
-    os.chdir(os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
+    os.chdir(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", ".."))
     platform = re.search(r"^host: (.*)$", output("rustc", "-vV"), re.MULTILINE)[1]
     metadata = json.loads(output("cargo", "metadata", "--locked", "--format-version=1", f"--filter-platform={platform}"))
     packages = {package["id"]: package for package in metadata["packages"]}

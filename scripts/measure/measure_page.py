@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures the web page in Chromium: its first names, and how it bears many changes.
 
-usage: scripts/measure_page.py [--names N] [--busy-names N] [--rate N] [--seconds N] [--visits N]
+usage: scripts/measure/measure_page.py [--names N] [--busy-names N] [--rate N] [--seconds N] [--visits N]
 
 First it opens the page of a node with 1,000,000 names, and prints the time from the beginning of the navigation until
 names are in the document. Then it shows 100,000 names, of which 1,000 change in a second, and prints how long the frames

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures how long writing clients wait when the leader of three nodes fails.
 
-usage: scripts/measure_failover.py [--rounds N] [--faults kill,term,cut,pause] [--dir DIR] [--election-timeout MIN-MAX] [-v]
+usage: scripts/measure/measure_failover.py [--rounds N] [--faults kill,term,cut,pause] [--dir DIR] [--election-timeout MIN-MAX] [-v]
 
 In each round two clients at each node register names as fast as they are answered, the leader is
   kill    killed with -9,

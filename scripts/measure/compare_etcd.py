@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares three nodes of hearthd with three of etcd, on this machine and disk, in one run.
 
-usage: scripts/compare_etcd.py [--rounds N] [--seconds N] [--connections N] [--dir DIR] [--only etcd|hearth]
+usage: scripts/measure/compare_etcd.py [--rounds N] [--seconds N] [--connections N] [--dir DIR] [--only etcd|hearth]
 
 In each round each system is started with empty data directories, measured and stopped, so that only one
 of them runs at a time; the tables show medians over the rounds. Both run with their default settings:
@@ -36,7 +36,7 @@ OPERATIONS = [
 def build_etcd_load():
     target = os.path.join(TARGET_ROOT, "etcd-load")
     subprocess.run(["cargo", "build", "--quiet", "--release", "--locked", "--target-dir", target, "--manifest-path",
-                    os.path.join(ROOT, "scripts", "etcd-load", "Cargo.toml")], check=True)
+                    os.path.join(ROOT, "scripts", "measure", "etcd-load", "Cargo.toml")], check=True)
     return os.path.join(target, "release", "etcd-load")
 
 

@@ -1,8 +1,8 @@
 #!/bin/sh
-# Runs a test program if it belongs to a lane of scripts/test.sh, as the runner of `cargo test`. All lanes build the
+# Runs a test program if it belongs to a lane of scripts/test/run.sh, as the runner of `cargo test`. All lanes build the
 # whole workspace, because a part of it would have dependencies with other features, compiled once more.
 #
-# usage: scripts/lane.sh all|loaded|light|untimed PROGRAM ARGUMENT...
+# usage: scripts/test/lane.sh all|loaded|light|untimed PROGRAM ARGUMENT...
 #
 #   loaded    Servers under load, which fail if the machine answers late. New test programs begin here.
 #   light     Tests that mostly wait, or whose deadlines are far away.

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Registers names at a name server in batches of 1,000, and prints how many in a second.
 
-usage: scripts/batch_load.py PORT SECONDS [--oneway] [--client]
+usage: scripts/measure/batch_load.py PORT SECONDS [--oneway] [--client]
 
-Part of scripts/measure.py; needs Pyro4. A batch is sent as bytes that Pyro4 encoded before, so that the server is
+Part of scripts/measure/measure.py; needs Pyro4. A batch is sent as bytes that Pyro4 encoded before, so that the server is
 measured and not the client; with --client each batch is made and sent by Pyro4's client, as a program would do it.
 Oneway batches end with a call. hearthd answers it after all of them; pyro4-ns runs each in a thread of its own, so
 some of them may not have ended then.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares hearthd with the real name servers, on this machine, in one run.
 
-usage: scripts/measure.py [--rounds N] [--seconds N] [--names N] [--only PART,...]
+usage: scripts/measure/measure.py [--rounds N] [--seconds N] [--names N] [--only PART,...]
 
 The parts are lookup, register, sql, one, batch, start, million, tls and import, of which tls needs openssl.
 
@@ -28,7 +28,7 @@ import time
 
 import nodes
 
-ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 TARGET = os.path.join(os.environ.get("CARGO_TARGET_DIR", os.path.join(ROOT, "target")), "release")
 PYTHON = os.environ.get("HEARTH_TEST_PYTHON", sys.executable)
 
@@ -256,7 +256,7 @@ def batches(options):
     """Batches of 1,000 registrations: sent as bytes that were encoded before, and by Pyro4's client."""
     servers = {"pyro4-ns": pyro4(), "hearthd": hearthd()}
     kinds = [[], ["--oneway"], ["--client"], ["--client", "--oneway"]]
-    load = os.path.join(ROOT, "scripts", "batch_load.py")
+    load = os.path.join(ROOT, "scripts", "measure", "batch_load.py")
     rates = {(name, tuple(kind)): [] for name in servers for kind in kinds}
     try:
         for _ in range(options.rounds):

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures what it costs clients that a node is looked after: its HTTP port, scrapes of its metrics, scheduled snapshots.
 
-usage: scripts/measure_operations.py [--rounds N] [--seconds N] [--names N] [--only PART,...]
+usage: scripts/measure/measure_operations.py [--rounds N] [--seconds N] [--names N] [--only PART,...]
 
 The parts are http, cluster, scrape and snapshot. Loads with and without the thing that is measured take turns, and each
 ratio is the median of those of neighbours, so that noise of the machine affects both. The exit code is 1 if a bound is

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs, uses, upgrades, removes and purges the Debian package on a bare Debian 12 that debootstrap creates.
 #
-# usage: scripts/try_package.sh PACKAGE.deb
+# usage: scripts/release/try_package.sh PACKAGE.deb
 #
 # No systemd runs there: the server is started with the command, the user and the directory of its unit. Needs root,
 # debootstrap and iproute2. The machine has a network of its own, and is removed at the end.
@@ -98,7 +98,7 @@ case ${1:-} in
         ;;
     *.deb) ;;
     *)
-        echo "usage: scripts/try_package.sh PACKAGE.deb" >&2
+        echo "usage: scripts/release/try_package.sh PACKAGE.deb" >&2
         exit 2
         ;;
 esac

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs all checks, then all tests; the last line counts the tests. Changes no source file.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 step() { printf '\n== %s (after %d s)\n' "$*" "$SECONDS"; }
 
@@ -47,7 +47,7 @@ fi
 # in `cargo test`, and are compiled only once.
 step "programs"
 programs=${CARGO_TARGET_DIR:-target}
-scripts/mutants.sh "$programs/mutants/bin"
+scripts/test/mutants.sh "$programs/mutants/bin"
 HEARTH_MUTANT_BIN_DIR=$(cd "$programs/mutants/bin" && pwd)
 export HEARTH_MUTANT_BIN_DIR
 cargo build --quiet --locked --workspace --bins --tests
@@ -61,9 +61,9 @@ log=$scratch/log
 # A test that finds that it cannot run here writes a line to this file (jepsen-tests/skipped).
 export HEARTH_SKIP_LOG=$scratch/skipped
 : > "$HEARTH_SKIP_LOG"
-run() { # a lane of scripts/lane.sh, further arguments of cargo
+run() { # a lane of scripts/test/lane.sh, further arguments of cargo
     "${limit[@]}" cargo test --locked --workspace --no-fail-fast \
-        --config "target.'cfg(all())'.runner = ['$PWD/scripts/lane.sh', '$1']" "${@:2}" 2>&1 | with_times
+        --config "target.'cfg(all())'.runner = ['$PWD/scripts/test/lane.sh', '$1']" "${@:2}" 2>&1 | with_times
 }
 
 # Tests of real programs wait for half of their time, but two clusters under load on two cores answer too late. So one

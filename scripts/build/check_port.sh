@@ -2,7 +2,7 @@
 # Reports, before a long build, that the port on which hearthd will listen is in use. Where this script cannot tell,
 # hearthd will.
 #
-# usage: scripts/check_port.sh ARGUMENT_OF_HEARTHD...
+# usage: scripts/build/check_port.sh ARGUMENT_OF_HEARTHD...
 set -euo pipefail
 
 host=${HEARTH_HOST:-${PYRO_HOST:-localhost}}

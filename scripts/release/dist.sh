@@ -2,7 +2,7 @@
 # Packs the programs of `make build` for others: a Debian package, an archive for any Linux, a list of all components
 # (an SBOM in CycloneDX's format), and their checksums.
 #
-# usage: scripts/dist.sh [--no-deb] OUTPUT_DIRECTORY
+# usage: scripts/release/dist.sh [--no-deb] OUTPUT_DIRECTORY
 #
 # The same programs and the same commit give the same bytes: all times are SOURCE_DATE_EPOCH, by default the time of the
 # last commit. --no-deb leaves out the Debian package, which needs cargo-deb (scripts/setup.sh dist installs it).
@@ -14,10 +14,10 @@ if [ "${1:-}" = --no-deb ]; then
     with_deb=no
     shift
 fi
-[ $# = 1 ] || { echo "usage: scripts/dist.sh [--no-deb] OUTPUT_DIRECTORY" >&2; exit 2; }
+[ $# = 1 ] || { echo "usage: scripts/release/dist.sh [--no-deb] OUTPUT_DIRECTORY" >&2; exit 2; }
 mkdir -p "$1"
 output=$(cd "$1" && pwd)
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 programs=${HEARTH_BIN_DIR:-${CARGO_TARGET_DIR:-target}/release}
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 export SOURCE_DATE_EPOCH LC_ALL=C
@@ -58,7 +58,7 @@ chmod -R u=rwX,go=rX "$scratch/$name"
 tar --create --directory "$scratch" --sort=name --format=ustar --owner=0 --group=0 --numeric-owner \
     --mtime="@$SOURCE_DATE_EPOCH" "$name" | gzip -n -9 > "$output/$name.tar.gz"
 
-python3 scripts/sbom.py > "$output/hearth-$version.cdx.json"
+python3 scripts/release/sbom.py > "$output/hearth-$version.cdx.json"
 
 cd "$output"
 rm -f SHA256SUMS
