@@ -1,4 +1,4 @@
-"""Tests of the web page in Chromium. `node/tests/page.rs` runs them; HEARTH_BIN_DIR has the hearthd under test."""
+"""Tests of the web page in Chromium. `node/tests/integration/page.rs` runs them; HEARTH_BIN_DIR has the hearthd under test."""
 
 import re
 import subprocess

@@ -3,6 +3,7 @@
 // Each test binary uses only a part of this module, and a panic here fails the test.
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used)]
 
+pub mod authority;
 pub mod client;
 pub mod cluster;
 pub mod failing_disk;

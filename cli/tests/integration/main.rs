@@ -1,0 +1,16 @@
+//! The integration tests of the crate, as one program, because linking takes longer than most tests.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod bench;
+mod certs;
+mod cluster;
+mod compatibility;
+mod connection;
+mod locate;
+mod name_server;
+mod nsctl;
+mod tls_servers;
+mod top;
+mod transfer;

@@ -1,0 +1,164 @@
+//! Autoclean in clusters of real nodes: while the leader changes, with many names, and without a network.
+
+// A helper may panic, which fails its test.
+#![allow(clippy::unwrap_used)]
+
+use std::collections::BTreeSet;
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use crate::support::client::{Client, Entry};
+use crate::support::cluster::Cluster;
+use crate::support::{hearthd, python};
+use hearth_skipped::skipped;
+use hearth_wire::Value;
+
+/// Number of names whose objects answer, each at an address of its own.
+const ALIVE_COUNT: usize = 10_000;
+
+/// Number of names whose objects are gone.
+const DEAD_COUNT: usize = 100;
+
+/// The time after which autoclean removes a name at the earliest.
+const GRACE: Duration = Duration::from_secs(20);
+
+/// The time after which a name must be gone. It takes up to 40 seconds where the machine does nothing else.
+const REMOVAL_DURATION_MAX: Duration = Duration::from_secs(120);
+
+/// Returns a port at which every address of the loopback network accepts connections.
+fn listen_everywhere() -> u16 {
+    let listener = TcpListener::bind("0.0.0.0:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+    port
+}
+
+/// Registers `count` names that begin with `prefix`, each at another address of `127.NETWORK.0.0/16`.
+fn register(node: u16, prefix: &str, network: u8, port: u16, count: usize) {
+    const WRITER_COUNT: usize = 16;
+    std::thread::scope(|scope| {
+        for writer in 0..WRITER_COUNT {
+            scope.spawn(move || {
+                let mut client = Client::connect(node).unwrap();
+                for number in (writer..count).step_by(WRITER_COUNT) {
+                    let host = format!("127.{network}.{}.{}", number / 250, number % 250 + 1);
+                    let uri = format!("PYRO:o@{host}:{port}");
+                    let tags = BTreeSet::new();
+                    let entry = Entry { uri, tags };
+                    client
+                        .register(&format!("{prefix}.{number}"), &entry)
+                        .unwrap();
+                }
+            });
+        }
+    });
+}
+
+fn count(client: &mut Client, prefix: &str) -> usize {
+    let prefix = vec![("prefix", prefix.into())];
+    match client.call("list", vec![], prefix).unwrap() {
+        Value::Dict(names) => names.len(),
+        other => panic!("no dict: {other:?}"),
+    }
+}
+
+#[test]
+fn what_is_dead_goes_and_what_answers_stays_when_the_leader_dies() {
+    let dir = tempfile::tempdir().unwrap();
+    let settings = dir.path().join("hearth.toml");
+    std::fs::write(
+        &settings,
+        "autoclean = 3\nlog-level = \"warn,hearth_node::autoclean=debug\"\n",
+    )
+    .unwrap();
+    let settings: &'static str = settings.display().to_string().leak();
+    let mut cluster = Cluster::found_with(3, |_| vec!["--config", settings]);
+    let leader = cluster.leader(1);
+    let left = cluster.ids().into_iter().find(|&id| id != leader).unwrap();
+    let port = cluster.node(left).port();
+    register(port, "alive", 1, listen_everywhere(), ALIVE_COUNT);
+    // No program has port 1.
+    register(port, "dead", 2, 1, DEAD_COUNT);
+    // The leader has found them dead several times when it is killed.
+    std::thread::sleep(GRACE / 2);
+    let mut client = cluster.client(left);
+    assert_eq!(count(&mut client, "dead"), DEAD_COUNT);
+    cluster.take(leader).kill();
+    let killed = Instant::now();
+
+    let mut first = None;
+    loop {
+        let dead_count = count(&mut client, "dead");
+        if dead_count < DEAD_COUNT {
+            first.get_or_insert(killed.elapsed());
+        }
+        if dead_count == 0 {
+            break;
+        }
+        let elapsed = killed.elapsed();
+        assert!(elapsed < REMOVAL_DURATION_MAX, "{dead_count} are left");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    let (first, last) = (first.unwrap(), killed.elapsed());
+    println!("the dead went {first:?} to {last:?} after the leader was killed");
+    // The next leader begins its own count.
+    assert!(first >= GRACE, "after {first:?}");
+
+    // The others outlast their own grace.
+    std::thread::sleep(GRACE + GRACE / 2);
+    assert_eq!(count(&mut client, "alive"), ALIVE_COUNT);
+    let leader = cluster.leader(left);
+    let (_, _, log) = cluster.take(leader).stop();
+    let rounds: Vec<&str> = log
+        .lines()
+        .filter_map(|line| line.split("milliseconds=").nth(1))
+        .collect();
+    println!("milliseconds of each round: {}", rounds.join(" "));
+    assert!(rounds.len() >= 3, "{log}");
+}
+
+#[test]
+fn nothing_goes_while_the_network_of_the_leader_is_cut() {
+    run_on_two_machines("cut.py");
+}
+
+#[test]
+fn a_localhost_of_another_machine_is_not_checked_here() {
+    run_on_two_machines("spread.py");
+}
+
+/// Runs a script that connects two network namespaces.
+fn run_on_two_machines(script: &str) {
+    let Some(python) = python() else {
+        return skipped(
+            "HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it",
+        );
+    };
+    // All processes of the script end with it.
+    let unshared = |program: &str| {
+        let mut command = Command::new("unshare");
+        command.args(["--user", "--map-root-user", "--net", "--pid", "--fork"]);
+        command.args(["--kill-child", program]);
+        command
+    };
+    let pair = "ip link add one type veth peer name two";
+    let possible = unshared("sh").args(["-ec", pair]).output();
+    if !possible.is_ok_and(|output| output.status.success()) {
+        return skipped("no network namespaces can be made and connected here");
+    }
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/autoclean");
+    let output = unshared(&python)
+        .arg(folder.join(script))
+        .arg(hearthd(&[]).get_program())
+        // Python would leave its compiled modules in the source folder.
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    let errors = String::from_utf8_lossy(&output.stderr);
+    print!("{text}");
+    assert!(output.status.success(), "{text}{errors}");
+    assert!(text.contains("all is well"), "{text}{errors}");
+}

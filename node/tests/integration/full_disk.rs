@@ -1,0 +1,325 @@
+//! A disk that other programs fill: the node raises an alarm, reads and removals continue, refusals name the
+//! remedy, and the node recovers without intervention when there is room again.
+//!
+//! The tests use real file systems of 64 MB, one in memory and one of ext4. They are skipped, with a message,
+//! where this process may not mount.
+
+// A helper may panic, which fails its test.
+#![allow(clippy::unwrap_used)]
+
+use std::collections::BTreeSet;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use crate::support::client::Client;
+use crate::support::load::{Load, assert_all_there, entry};
+use crate::support::small_disk::SmallDisk;
+use crate::support::{PATIENCE, Server, hearthd};
+
+/// The free space in bytes below which a disk of 64 MB counts as nearly full.
+const LOW: u64 = (64 << 20) / 10;
+
+/// Registers `name`. Returns the text of the exception if the server refuses it.
+fn register(client: &mut Client, name: &str) -> Result<(), String> {
+    match client.register(name, &entry(name)) {
+        Ok(()) => Ok(()),
+        Err(error) => {
+            // The error is an exception from the server, not a broken connection.
+            assert_eq!(error.kind(), std::io::ErrorKind::Other, "{name}: {error}");
+            Err(error.to_string())
+        }
+    }
+}
+
+/// Polls until `is_so` returns true.
+fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !is_so() {
+        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+fn on_each_disk(test: impl Fn(&SmallDisk)) {
+    let mut tested = 0;
+    for (name, disk) in [
+        ("tmpfs", SmallDisk::tmpfs(64)),
+        ("ext4", SmallDisk::ext4(64)),
+    ] {
+        match disk {
+            Ok(disk) => {
+                println!("on {name}");
+                test(&disk);
+                tested += 1;
+            }
+            Err(reason) => hearth_skipped::skipped(format_args!("on {name}: {reason}")),
+        }
+    }
+    println!("tested on {tested} of 2 file systems");
+}
+
+fn server_on(disk: &SmallDisk) -> Command {
+    let storage = format!("rocksdb:{}", disk.path().join("data").display());
+    hearthd(&["-n", "127.0.0.1", "-p", "0", "-s", &storage])
+}
+
+fn start(disk: &SmallDisk) -> Server {
+    Server::run(server_on(disk))
+}
+
+#[test]
+fn a_disk_that_fills_up_is_announced_and_left_room_to_recover() {
+    on_each_disk(|disk| {
+        let server = start(disk);
+        let mut client = Client::connect(server.port()).unwrap();
+        for index in 0..200 {
+            register(&mut client, &format!("before.{index}")).unwrap();
+        }
+
+        // Little room raises the alarm.
+        disk.fill(LOW / 2);
+        let mut refused = String::new();
+        wait_until("a registration is refused", || {
+            match register(&mut client, "while.low") {
+                Ok(()) => false,
+                Err(text) => {
+                    refused = text;
+                    true
+                }
+            }
+        });
+        let folder = disk.path().join("data").display().to_string();
+        for part in [
+            "NamingError",
+            &folder,
+            "nearly full",
+            " free",
+            "the limit is",
+        ] {
+            assert!(refused.contains(part), "{part:?} in {refused}");
+        }
+        client
+            .set_metadata("before.1", &BTreeSet::new())
+            .unwrap_err();
+        assert_eq!(
+            client.lookup("before.7").unwrap(),
+            "PYRO:before.7@host:4000"
+        );
+        client.remove("before.7").unwrap();
+        client.lookup("before.7").unwrap_err();
+        let listed = client.list().unwrap();
+        assert!(listed.len() >= 199, "{} names", listed.len());
+
+        // Once there is room again, registrations work without a restart or an operator.
+        disk.clear();
+        wait_until("registrations are taken again", || {
+            register(&mut client, "after.low").is_ok()
+        });
+
+        // The disk is full to the last byte. The reserve still lets names be removed.
+        disk.fill(0);
+        wait_until("a registration is refused", || {
+            register(&mut client, "while.full").is_err()
+        });
+        for index in 10..110 {
+            client.remove(&format!("before.{index}")).unwrap();
+        }
+        assert_eq!(
+            client.lookup("before.8").unwrap(),
+            "PYRO:before.8@host:4000"
+        );
+        assert_eq!(client.with_tag("all").unwrap(), client.list().unwrap());
+
+        disk.clear();
+        wait_until("registrations are taken again", || {
+            register(&mut client, "after.full").is_ok()
+        });
+        let expected = client.list().unwrap();
+        let (status, _, log) = server.stop();
+        assert!(status.success(), "{log}");
+        let server = start(disk);
+        let mut client = Client::connect(server.port()).unwrap();
+        assert_eq!(client.list().unwrap(), expected);
+        server.stop();
+    });
+}
+
+#[test]
+fn a_server_starts_on_a_full_disk_if_it_has_its_reserve() {
+    on_each_disk(|disk| {
+        let server = start(disk);
+        let mut client = Client::connect(server.port()).unwrap();
+        for index in 0..200 {
+            register(&mut client, &format!("before.{index}")).unwrap();
+        }
+        let mut expected = client.list().unwrap();
+        server.kill();
+
+        disk.fill(0);
+        let server = start(disk);
+        let mut client = Client::connect(server.port()).unwrap();
+        assert_eq!(client.list().unwrap(), expected);
+        client.remove("before.9").unwrap();
+        // The space that the old log had set aside is free again, so the disk has to be filled again.
+        disk.fill(0);
+        wait_until("a registration is refused", || {
+            register(&mut client, "while.full").is_err()
+        });
+        expected = client.list().unwrap();
+        server.kill();
+
+        // The reserve is gone now. The server may start or not, but loses nothing and names the error.
+        disk.fill(0);
+        let mut starts = 0;
+        for _ in 0..5 {
+            let mut server = Server::spawn(server_on(disk));
+            wait_until("it runs, or has ended", || {
+                server.has_ended() || server.has_printed_uri()
+            });
+            if server.has_ended() {
+                let (status, _, log) = server.wait();
+                assert!(
+                    status.code().is_some_and(|code| code != 0),
+                    "{status} {log}"
+                );
+                assert!(log.contains("No space left on device"), "{log}");
+            } else {
+                starts += 1;
+                server.kill();
+            }
+        }
+        println!("started {starts} of 5 times without a reserve");
+        disk.clear();
+        let server = start(disk);
+        let mut client = Client::connect(server.port()).unwrap();
+        assert_eq!(client.list().unwrap(), expected);
+        wait_until("registrations are taken again", || {
+            register(&mut client, "after.full").is_ok()
+        });
+        server.stop();
+    });
+}
+
+#[test]
+fn the_alarm_is_logged_when_it_comes_and_when_it_goes() {
+    on_each_disk(|disk| {
+        let server = start(disk);
+        let mut client = Client::connect(server.port()).unwrap();
+        for round in 0..2 {
+            disk.fill(LOW / 2);
+            wait_until("a registration is refused", || {
+                register(&mut client, "probe").is_err()
+            });
+            disk.clear();
+            wait_until("registrations are taken again", || {
+                register(&mut client, &format!("round.{round}")).is_ok()
+            });
+        }
+        let (status, _, log) = server.stop();
+        assert!(status.success(), "{log}");
+        let alarms = log
+            .lines()
+            .filter(|line| line.contains("ERROR") && line.contains("is nearly full"));
+        assert_eq!(alarms.count(), 2, "{log}");
+        let ends = log.lines().filter(|line| line.contains("has room again"));
+        assert_eq!(ends.count(), 2, "{log}");
+    });
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_while_a_disk_fills_under_load() {
+    on_each_disk(|disk| {
+        let server = start(disk);
+        let load = Load::start(server.port(), "load");
+        let mut client = Client::connect(server.port()).unwrap();
+        for round in 0..3 {
+            // The disk fills in steps: a server cannot see changes between two of its checks.
+            while disk.free() > LOW / 2 {
+                disk.fill(disk.free().saturating_sub(2 << 20).max(LOW / 2));
+                std::thread::sleep(Duration::from_millis(20));
+            }
+            wait_until("a registration is refused", || {
+                register(&mut client, "probe").is_err()
+            });
+            disk.clear();
+            wait_until("registrations are taken again", || {
+                register(&mut client, &format!("round.{round}")).is_ok()
+            });
+        }
+        let (names, refused) = load.finish();
+        server.kill();
+        let server = start(disk);
+        assert_all_there(&mut Client::connect(server.port()).unwrap(), &names);
+        println!("{} acknowledged, {refused} refused", names.len());
+        assert!(refused > 0 && names.len() > 100);
+        server.stop();
+    });
+}
+
+#[test]
+fn a_disk_that_is_taken_away_at_once_loses_nothing_acknowledged() {
+    on_each_disk(|disk| {
+        let mut names = Vec::new();
+        let mut ended = 0;
+        for round in ["r0", "r1", "r2", "r3"] {
+            let mut server = start(disk);
+            let load = Load::start(server.port(), round);
+            wait_until("the load has begun", || {
+                disk.path().join("data/rocksdb").exists()
+            });
+            std::thread::sleep(Duration::from_millis(200));
+            // The test keeps filling, so that space which the server frees is taken at once.
+            let until = Instant::now() + Duration::from_millis(600);
+            while Instant::now() < until {
+                disk.fill(0);
+            }
+            names.extend(load.finish().0);
+            if server.has_ended() {
+                ended += 1;
+                let (status, _, log) = server.wait();
+                assert!(
+                    status.code().is_some_and(|code| code != 0),
+                    "{status} {log}"
+                );
+                assert!(log.contains("No space left on device"), "{log}");
+            } else {
+                server.kill();
+            }
+            disk.clear();
+        }
+        let server = start(disk);
+        assert_all_there(&mut Client::connect(server.port()).unwrap(), &names);
+        println!(
+            "{} acknowledged; the server ended {ended} of 4 times",
+            names.len()
+        );
+        assert!(names.len() > 100);
+        server.stop();
+    });
+}
+
+#[test]
+fn a_full_disk_under_a_sqlite_file_ends_no_lookup() {
+    on_each_disk(|disk| {
+        let storage = format!("sql:{}", disk.path().join("names.sqlite").display());
+        let server = Server::start(&["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
+        let mut client = Client::connect(server.port()).unwrap();
+        register(&mut client, "before").unwrap();
+        disk.fill(0);
+        // For some milliseconds the server trusts the look at the disk that the last write caused.
+        wait_until("the alarm is raised", || {
+            server.log_so_far().contains("is full")
+        });
+        let refused = register(&mut client, "refused").unwrap_err();
+        assert!(refused.contains("free some space"), "{refused}");
+        assert_eq!(client.lookup("before").unwrap(), entry("before").uri);
+        disk.clear();
+        wait_until("registrations are accepted again", || {
+            register(&mut client, "after").is_ok()
+        });
+        server.kill();
+        let server = Server::start(&["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
+        let mut client = Client::connect(server.port()).unwrap();
+        assert_all_there(&mut client, &["before".to_owned(), "after".to_owned()]);
+    });
+}

@@ -1,0 +1,34 @@
+//! The integration tests of the crate, as one program, because linking takes longer than most tests.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod audit;
+mod autoclean;
+mod backups;
+mod cluster;
+mod command_line;
+mod deploy;
+mod embedded;
+mod failing_disk;
+mod front;
+mod full_disk;
+mod hostile;
+mod hosts;
+mod http;
+mod kill;
+mod legacy;
+mod limits;
+mod metrics;
+mod originals;
+mod own_store;
+mod page;
+mod pickles;
+mod pyro_files;
+mod refusals;
+mod reload;
+mod service_manager;
+mod startup;
+mod strangers;
+mod streams;
+mod tls;

@@ -1,0 +1,51 @@
+//! Messages to the service manager, as systemd receives them.
+
+#![allow(clippy::unwrap_used)]
+
+use std::os::unix::net::UnixDatagram;
+
+use crate::support::{PATIENCE, Server, hearthd};
+use rustix::process::Signal;
+
+/// Receives messages until one contains `text`, and returns it.
+fn wait_for(socket: &UnixDatagram, text: &str) -> String {
+    let mut buffer = [0; 4096];
+    loop {
+        let len = socket.recv(&mut buffer);
+        let len = len.unwrap_or_else(|error| panic!("no message with {text}: {error}"));
+        let message = String::from_utf8_lossy(&buffer[..len]).into_owned();
+        if message.contains(text) {
+            return message;
+        }
+        assert!(!message.contains("STOPPING=1"), "no message with {text}");
+    }
+}
+
+#[test]
+fn systemd_learns_of_readiness_reloads_health_and_the_end() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("notify");
+    let socket = UnixDatagram::bind(&path).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0"]);
+    command
+        .env("NOTIFY_SOCKET", &path)
+        .env("WATCHDOG_USEC", "200000")
+        .env_remove("WATCHDOG_PID");
+    let server = Server::run(command);
+
+    wait_for(&socket, "STATUS=starting");
+    wait_for(&socket, "READY=1");
+    wait_for(&socket, "STATUS=node 1: leader, 0 names");
+    for _ in 0..3 {
+        wait_for(&socket, "WATCHDOG=1");
+    }
+    server.signal(Signal::HUP);
+    let reloading = wait_for(&socket, "RELOADING=1");
+    assert!(reloading.contains("\nMONOTONIC_USEC="), "{reloading}");
+    wait_for(&socket, "READY=1");
+    server.signal(Signal::TERM);
+    wait_for(&socket, "STOPPING=1");
+    let (status, _, log) = server.wait();
+    assert!(status.success(), "{log}");
+}

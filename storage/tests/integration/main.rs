@@ -1,0 +1,18 @@
+//! The integration tests of the crate, as one program, because linking takes longer than most tests.
+
+#[path = "../leftovers/mod.rs"]
+mod leftovers;
+
+mod compat;
+mod conformance;
+mod cost;
+mod crash;
+mod damage;
+mod events;
+mod file;
+mod largest;
+mod log;
+mod patterns;
+mod plateau;
+mod random;
+mod removal;
