@@ -69,7 +69,11 @@ pub(super) async fn call(
         }
         Method::ClusterRemove => {
             let id = node_id("remove", arguments.required(0))?;
-            change(front, caller, family, ClusterChange::Remove { id }).await
+            let result = change(front, caller, family, ClusterChange::Remove { id }).await;
+            if arguments.flag(1, false) {
+                return with_note_about_force(result);
+            }
+            result
         }
         Method::ClusterTransferLeader => {
             let to = node_id_or_none("transfer_leader", arguments.or_none(0))?;
@@ -223,6 +227,22 @@ async fn carry_out(
         Ok(ClusterReply::Done) => Ok(Value::None),
         Err(error) => Err(failure(error)),
     }
+}
+
+/// Says that the argument `force` of `remove` has no effect: in the log if the node was removed, and to the client if
+/// the removal was refused.
+fn with_note_about_force(result: Result<Value, Exception>) -> Result<Value, Exception> {
+    const NOTE: &str =
+        "the argument force is deprecated and no longer overrides the check for a majority";
+    let kind = result.as_ref().err().and_then(NamingErrorKind::of);
+    match result {
+        Ok(_) => tracing::warn!("{NOTE}"),
+        Err(error) if kind == Some(NamingErrorKind::Refused) => {
+            return Err(Exception::naming(format!("{} ({NOTE})", error.text())));
+        }
+        Err(_) => {}
+    }
+    result
 }
 
 /// Formats a change as the call that a client would write.

@@ -19,6 +19,10 @@ is refused; restart another voter first.
 
 JSON: {\"removed\": 3}";
 
+const FORCE_NOTE: &str = "\
+note: --force is deprecated and no longer overrides the check that a majority of the remaining voters is reachable; \
+if the majority is lost for good, see hearthd recover --help";
+
 /// Remove a node permanently, after confirmation
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -26,11 +30,18 @@ pub(crate) struct Remove {
     /// The node id
     #[arg(value_name = "N")]
     node_id: u64,
+
+    /// Deprecated, and without effect
+    #[arg(long, hide = true)]
+    force: bool,
 }
 
 impl Remove {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
         let node_id = self.node_id;
+        if self.force {
+            eprintln!("{FORCE_NOTE}");
+        }
         let question = format!("Remove node {node_id} from the cluster permanently (y/n)?");
         if !session.confirm().is_sure(&question)? {
             return Ok(Outcome::Message {
