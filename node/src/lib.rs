@@ -4,6 +4,8 @@
 //! [`config::NodeConfig`] holds the settings of a node, and [`config::load`] reads them from a command line.
 //! [`config::CustomStore`] holds a store of the program's own; `examples/own_store.rs` has one.
 
+#[path = "deprecated/args.rs"]
+pub mod args;
 pub mod discovery;
 pub mod legacy;
 pub mod logging;
@@ -16,6 +18,7 @@ mod audit;
 mod autoclean;
 mod backups;
 mod cluster_keys;
+mod deprecated;
 mod error;
 mod http;
 mod line_queue;

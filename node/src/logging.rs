@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use tracing_subscriber::{EnvFilter, reload};
 
-use crate::config::{LogConfig, LogFormat};
+pub use crate::config::{LogConfig, LogFormat};
+#[allow(deprecated)]
+pub use crate::deprecated::start;
 use crate::line_queue::LineQueue;
 use crate::log_file::LogFile;
 

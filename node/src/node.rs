@@ -100,6 +100,7 @@ pub struct RunningNs {
 /// [`NodeError`] if the address cannot be bound, the storage cannot be opened or read, or the node cannot
 /// bootstrap or join its cluster.
 pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
+    let config = config.without_deprecated();
     let bound = listen::bind(&config.listen).await?;
     let (discovery, responder) = discovery(&config, &bound).await?;
     let http = HttpServer::bind(&config, &bound).await?;
@@ -156,7 +157,7 @@ pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
         nat_location,
     );
     let drain_timeout = front_config.drain_timeout;
-    let front = Front::new(front_config, replica.clone(), Metrics::new(), audit);
+    let front = Front::observed(front_config, replica.clone(), Metrics::new(), audit);
     let front = Arc::new(front);
     let (withdraw, withdrawn) = watch::channel(false);
     let (stop, stopped) = watch::channel(false);
@@ -206,7 +207,8 @@ pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
 ///
 /// # Errors
 /// [`NodeError`] if the node cannot start, fails while it runs, or is stopped by a second signal.
-pub fn start_ns_loop(mut config: NodeConfig) -> Result<(), NodeError> {
+pub fn start_ns_loop(config: NodeConfig) -> Result<(), NodeError> {
+    let mut config = config.without_deprecated();
     let clients = &mut config.clients;
     clients.connection_count_max = process::make_room_for(clients.connection_count_max);
     let runtime = tokio::runtime::Builder::new_multi_thread()

@@ -27,7 +27,8 @@ pub use self::metrics::{FailedWriteCounts, ReplicaMetrics};
 
 use self::metrics::FailedWrites;
 use crate::bootstrap::{Open, Running, Services, assemble, until_some};
-use crate::config::{ReplicaConfig, StorageLocation, Tuning};
+use crate::config::Tuning;
+pub use crate::config::{ReplicaConfig, StorageLocation};
 use crate::environment::Environment;
 use crate::error::{ReadError, StartError, WriteError};
 use crate::membership::rules;

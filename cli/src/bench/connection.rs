@@ -37,6 +37,33 @@ pub enum Endpoint {
     Unix(PathBuf),
 }
 
+/// Endpoints with TLS are equal if they also share their settings.
+impl PartialEq for Endpoint {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Tcp(one), Self::Tcp(other)) => one == other,
+            (Self::Unix(one), Self::Unix(other)) => one == other,
+            (
+                Self::Tls {
+                    address,
+                    host,
+                    config,
+                },
+                Self::Tls {
+                    address: other_address,
+                    host: other_host,
+                    config: other_config,
+                },
+            ) => {
+                address == other_address && host == other_host && Arc::ptr_eq(config, other_config)
+            }
+            _ => false,
+        }
+    }
+}
+
+impl Eq for Endpoint {}
+
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -111,9 +111,13 @@ pub(super) fn refusal(frame: &Frame, in_its_serializer: bool, text: &str) -> Fra
 pub(super) fn dialect(config: &FrontConfig, frame: &Frame) -> Option<Dialect> {
     let family = frame.family;
     let serializer = Serializer::from_id(frame.serializer_id, family)?;
-    // Pyro5 accepts all of its serializers, and has no setting for them. Pickles are those of a fork.
-    let is_always_accepted = family == Family::Pyro5 && !serializer.is_pickle();
-    if !is_always_accepted && !config.clients.pyro4_serializers.contains(serializer) {
+    // Pyro5 has no setting for its own serializers. Pickles are those of a fork.
+    let accepted = if family == Family::Pyro5 && !serializer.is_pickle() {
+        config.pyro5_serializers
+    } else {
+        config.clients.pyro4_serializers
+    };
+    if !accepted.contains(serializer) {
         return None;
     }
     Some(answering(config, frame, serializer))

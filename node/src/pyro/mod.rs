@@ -53,6 +53,9 @@ pub(crate) use places::network_of;
 pub(crate) use registry_object::{SEARCH_STEP_COUNT_MAX, is_of_other_registry};
 
 use crate::audit::Audit;
+pub use crate::config::{ReadMode, SerializerSet, ServerType};
+#[allow(deprecated)]
+pub use crate::deprecated::DEFAULT_LIMITS;
 use crate::metrics::{FrontNumbers, Metrics};
 use crate::timeline::Timeline;
 
@@ -93,16 +96,17 @@ impl Front {
     /// `hmac_key` counts as none. `request_memory_max` is raised to the largest message that `limits` allows, if it is
     /// less.
     pub fn alone(config: FrontConfig, replica: Replica) -> Self {
-        Self::new(config, replica, Metrics::new(), Audit::default())
+        Self::observed(config, replica, Metrics::new(), Audit::default())
     }
 
     /// Creates a front end like [`Self::alone`], which counts in `metrics` and writes changes to `audit`.
-    pub(crate) fn new(
+    pub(crate) fn observed(
         mut config: FrontConfig,
         replica: Replica,
         metrics: Metrics,
         audit: Audit,
     ) -> Self {
+        config.take_deprecated();
         let clients = &mut config.clients;
         clients.hmac_key.take_if(|key| key.is_empty());
         let limits = clients.limits;

@@ -35,7 +35,7 @@ const PYRO4_NS: [&str; 11] = [
 
 /// The result of reading a command line.
 #[derive(Debug)]
-pub(super) enum Parsed {
+pub(crate) enum Parsed {
     /// Help or version, for standard output.
     Text(String),
     /// The options.
@@ -44,13 +44,13 @@ pub(super) enum Parsed {
 
 /// The options of a command line.
 #[derive(Debug, Default)]
-pub(super) struct Options {
+pub(crate) struct Options {
     /// The settings that were given: name and text.
-    pub(super) given: Vec<(&'static str, String)>,
+    pub(crate) given: Vec<(&'static str, String)>,
     /// Words that are no options, and options without their argument.
-    pub(super) mistakes: Vec<String>,
+    pub(crate) mistakes: Vec<String>,
     /// True if the settings are to be checked and printed, and no node is to run.
-    pub(super) only_check: bool,
+    pub(crate) only_check: bool,
 }
 
 /// The option that sets [`Options::only_check`].
@@ -58,7 +58,7 @@ const CHECK_CONFIG: &str = "check-config";
 
 /// Reads a command line. `words` starts with the program's name. Continues after an unknown word, so that one
 /// run reports all of them.
-pub(super) fn read(words: impl IntoIterator<Item = OsString>) -> Parsed {
+pub(crate) fn read(words: impl IntoIterator<Item = OsString>) -> Parsed {
     let mut words: Vec<OsString> = words.into_iter().collect();
     let mut mistakes = Vec::new();
     loop {

@@ -19,6 +19,10 @@ use super::sources::Sources;
 use super::table::*;
 pub use super::{ConfigError, Request, load};
 use crate::access::AccessRules;
+#[allow(deprecated)]
+use crate::deprecated::DEFAULT_LIMITS;
+#[allow(deprecated)]
+pub use crate::deprecated::{Birth, DEFAULTS, Defaults};
 pub use crate::tls::{Tls, TlsFiles};
 
 /// Declares groups of settings. A field is declared as `name: type = value`, where the value is read from the
@@ -36,6 +40,7 @@ macro_rules! groups {
             $($(#[$attribute])* pub $field: $type,)*
         }
 
+        #[allow(deprecated)]
         impl $group {
             pub(super) fn read($sources: &mut Sources) -> Self {
                 Self { $($field: $value,)* }
@@ -64,7 +69,7 @@ groups! { sources:
     /// config.storage.location = StorageLocation::Rocks("/var/lib/hearth".into());
     /// config.clients.call_timeout = Duration::from_secs(3);
     /// ```
-    #[derive(Debug, Clone)]
+    #[derive(Clone)]
     pub struct NodeConfig {
         /// The socket for clients.
         pub listen: ListenConfig = ListenConfig::read(sources),
@@ -91,6 +96,58 @@ groups! { sources:
         /// The original whose lines [`start_ns_loop`](crate::start_ns_loop) prints. That of Pyro5 has no HMAC keys,
         /// and does not warn that there is none.
         pub banner: Family = Family::Pyro4,
+
+        // The fields of the first release; `crate::deprecated` moves their values into the groups.
+        #[doc(hidden)] #[deprecated = "use `listen.bind`"]
+        pub bind: Bind = Bind::tcp(DEFAULTS.host, DEFAULTS.port),
+        #[doc(hidden)] #[deprecated = "use `listen.nat`"]
+        pub nat: Option<Nat> = None,
+        #[doc(hidden)] #[deprecated = "use `listen.sock_reuse`"]
+        pub sock_reuse: bool = true,
+        #[doc(hidden)] #[deprecated = "use `listen.prefer_ip_version`"]
+        pub prefer_ip_version: IpPreference = DEFAULTS.prefer_ip_version,
+        #[doc(hidden)] #[deprecated = "use `discovery`"]
+        pub broadcast: Option<Broadcast> = Sources::default().broadcast(),
+        #[doc(hidden)] #[deprecated = "use `storage.sync_record`"]
+        pub sync_record: Option<PathBuf> = None,
+        #[doc(hidden)] #[deprecated = "use `storage.log_len_max`"]
+        pub log_len_max: u64 = Tuning::default().log_len_max,
+        #[doc(hidden)] #[deprecated = "use `cluster.node_id`"]
+        pub node_id: Option<u64> = None,
+        #[doc(hidden)] #[deprecated = "use `cluster.name`"]
+        pub cluster_name: String = DEFAULTS.cluster_name.to_owned(),
+        #[doc(hidden)] #[deprecated = "use `cluster.election_timeout`"]
+        pub election_timeout: (Duration, Duration) = DEFAULTS.election_timeout,
+        #[doc(hidden)] #[deprecated = "use `cluster.heartbeat_interval`"]
+        pub heartbeat_interval: Duration = DEFAULTS.heartbeat_interval,
+        #[doc(hidden)] #[deprecated = "use `clients.hmac_key`"]
+        pub hmac_key: Option<Box<[u8]>> = None,
+        #[doc(hidden)] #[deprecated = "use `clients.reads`"]
+        pub reads: ReadMode = ReadMode::default(),
+        #[doc(hidden)] #[deprecated = "use `clients.connection_count_max`"]
+        pub connection_count_max: usize = DEFAULTS.connection_count_max,
+        #[doc(hidden)] #[deprecated = "use `clients.idle_timeout`"]
+        pub idle_timeout: Option<Duration> = None,
+        #[doc(hidden)] #[deprecated = "use `clients.call_timeout`"]
+        pub call_timeout: Duration = DEFAULTS.call_timeout,
+        #[doc(hidden)] #[deprecated = "use `clients.header_timeout`"]
+        pub header_timeout: Duration = DEFAULTS.header_timeout,
+        #[doc(hidden)] #[deprecated = "use `clients.limits`"]
+        pub limits: Limits = DEFAULT_LIMITS,
+        #[doc(hidden)] #[deprecated = "use `clients.compression`"]
+        pub compression: bool = false,
+        #[doc(hidden)] #[deprecated = "use `clients.pyro4_serializers`"]
+        pub pyro4_serializers: SerializerSet = SerializerSet::PYRO4_DEFAULT,
+        #[doc(hidden)] #[deprecated = "use `clients.server_type`"]
+        pub server_type: ServerType = ServerType::default(),
+        #[doc(hidden)] #[deprecated = "use `clients.ns_port`"]
+        pub ns_port: u16 = DEFAULTS.port,
+        #[doc(hidden)] #[deprecated = "use `logging`"]
+        pub log: LogConfig = LogConfig::default(),
+        #[doc(hidden)] #[deprecated = "log them yourself"]
+        pub notices: Vec<String> = Vec::new(),
+        #[doc(hidden)] #[deprecated = "log a warning yourself"]
+        pub key_on_command_line: bool = false,
     }
 
     /// The socket for clients.
@@ -230,6 +287,26 @@ impl NodeConfig {
     }
 }
 
+/// Leaves out the deprecated fields, of which one is a key.
+impl fmt::Debug for NodeConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeConfig")
+            .field("listen", &self.listen)
+            .field("clients", &self.clients)
+            .field("discovery", &self.discovery)
+            .field("storage", &self.storage)
+            .field("cluster", &self.cluster)
+            .field("autoclean", &self.autoclean)
+            .field("http", &self.http)
+            .field("backups", &self.backups)
+            .field("audit", &self.audit)
+            .field("exits_with_stdin", &self.exits_with_stdin)
+            .field("logging", &self.logging)
+            .field("banner", &self.banner)
+            .finish_non_exhaustive()
+    }
+}
+
 /// Hides the key, because a configuration may end up in a log.
 impl fmt::Debug for ClientConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -359,28 +436,31 @@ pub struct AutocleanConfig {
 }
 
 /// Format of a log line.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LogFormat {
     /// Text for operators.
+    #[default]
     Text,
     /// One JSON object per line.
     Json,
 }
 
 /// `SERVERTYPE`. It affects only the text of `info()`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ServerType {
     /// `thread`.
+    #[default]
     Thread,
     /// `multiplex`.
     Multiplex,
 }
 
 /// The consistency of lookups, counts and lists.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ReadMode {
     /// A read sees every write that was acknowledged anywhere before the read began. A node that is cut off
     /// from the majority answers with an error.
+    #[default]
     Linearizable,
     /// Like `Linearizable`, but a node that is cut off answers from its own copy.
     Available,
