@@ -5,28 +5,27 @@
 # usage: scripts/fresh_machine.sh [--first] [bookworm|trixie] [PACKAGE...]
 #
 # debootstrap creates the Debian in a directory (below TMPDIR, or /var/tmp), apt-get adds the PACKAGEs, and a clean
-# clone of HEAD is copied in. The server of `make run` has to answer nsctl, and is stopped; `make test` has to pass,
-# unless --first limits the run to the first command. The Rust toolchain is this machine's, mounted read-only. The
-# settings that reach package sources (proxies, certificates, those of pip, cargo and apt) and ccache's objects are
-# this machine's too.
+# clone of HEAD is copied in. All caches are empty. The server of `make run` has to answer nsctl and a Pyro5 program,
+# and is stopped; `make test` has to pass, unless --first limits the run to the first command. The Rust toolchain is
+# this machine's, mounted read-only. The settings that reach package sources (proxies, certificates, those of pip, cargo
+# and apt) are this machine's too.
 #
-# Needs root, debootstrap and git. At the end, also after a failure, everything is unmounted and removed. The exit
+# Needs root, debootstrap, git and pip. At the end, also after a failure, everything is unmounted and removed. The exit
 # code is 0 if both commands did what the README says; the last line reports the result and the times.
 set -euo pipefail
 
 # Runs on the fresh machine, as process 1 of its own PID namespace, and first mounts what the machine needs.
-inside() { # the directory, this machine's toolchain, its ccache or '', yes for the first command only, the packages
-    local folder=$1 toolchain=$2 ccache=$3 only_first=$4
-    shift 4
+inside() { # the directory, this machine's toolchain, yes for the first command only, the packages
+    local folder=$1 toolchain=$2 only_first=$3
+    shift 3
     mount --bind "$folder" "$folder"
     mount -t proc proc "$folder/proc"
     mount --rbind /sys "$folder/sys"
     mount --rbind /dev "$folder/dev"
     mount -t tmpfs tmpfs "$folder/run"
-    mkdir -p "$folder/opt/rust" "$folder/root/.cache/ccache" "$folder/old"
+    mkdir -p "$folder/opt/rust" "$folder/old"
     mount --bind "$toolchain" "$folder/opt/rust"
     mount -o remount,bind,ro "$folder/opt/rust"
-    [ -z "$ccache" ] || mount --bind "$ccache" "$folder/root/.cache/ccache"
     cd "$folder"
     # Not chroot: a process in a chroot may not create user namespaces.
     pivot_root . old
@@ -48,9 +47,15 @@ inside() { # the directory, this machine's toolchain, its ccache or '', yes for 
         kill -0 $run 2> /dev/null || fail "make run ended"
         sleep 1
     done
+    # The processor time of make and of the steps that it has waited for, in hundredths of a second.
+    local ticks
+    ticks=$(awk '{ print $14 + $15 + $16 + $17 }' /proc/$run/stat)
+    result="make run answered after $SECONDS s and $((ticks / 100)) s of processor time"
     target/release/nsctl -n localhost register fresh.machine PYRO:object@localhost:4001 || fail "it does not register a name"
-    target/release/nsctl -n localhost lookup fresh.machine || fail "it does not find the name"
-    result="make run answered after $SECONDS s"
+    # The program runs outside, so that `make test` still finds a machine without Python.
+    touch /serving
+    until [ -e /asked ]; do sleep 0.2; done
+    grep -qx PYRO:object@localhost:4001 /asked || fail "$result; a Pyro5 program does not find the name: $(cat /asked)"
     kill -TERM -- -$run
     wait $run || true
 
@@ -92,7 +97,7 @@ case $suite in
         ;;
 esac
 [ "$(id -u)" = 0 ] || { echo "fresh_machine: mounting needs root" >&2; exit 2; }
-for program in debootstrap git rustc unshare; do
+for program in debootstrap git python3 rustc unshare; do
     command -v $program > /dev/null || { echo "fresh_machine: there is no $program" >&2; exit 2; }
 done
 
@@ -123,6 +128,7 @@ debootstrap --variant=minbase "$suite" "$folder" ${mirror:+"$mirror"} > "$folder
     exit 1
 }
 rm -f "$folder.log"
+python3 -m pip install --quiet --target "$folder/opt/pyro" Pyro5 2> /dev/null || { echo "fresh_machine: pip cannot fetch Pyro5" >&2; exit 1; }
 git clone --quiet --no-hardlinks "$(dirname "$self")/.." "$folder/root/hearth"
 
 # /etc/hosts as the Debian installer writes it.
@@ -154,15 +160,17 @@ while IFS= read -r -d '' item; do
     settings+=("$item")
 done < <(env -0 | grep -z -iE '^((https?|no|all)_proxy|PIP_(INDEX|EXTRA_INDEX|TRUSTED|DEFAULT)[A-Z_]*|CARGO_(NET|REGISTRY|REGISTRIES|SOURCE)_[A-Z_]*|CARGO_HTTP_(PROXY|MULTIPLEXING))=')
 
-# Below, ccache compares compilers by content, because those of the fresh machine have another modification time.
-ccache=$(ccache --get-config cache_dir 2> /dev/null) || true
-[ -d "$ccache" ] || ccache=
-
 env -i HOME=/root PATH=/opt/rust/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C.UTF-8 \
-    CCACHE_COMPILERCHECK=content ${CI:+CI="$CI"} "${settings[@]}" \
+    ${CI:+CI="$CI"} "${settings[@]}" \
     "$(command -v unshare)" --mount --pid --fork --kill-child \
-    "$self" inside "$folder" "$(rustc --print sysroot)" "$ccache" "$only_first" "$@" &
+    "$self" inside "$folder" "$(rustc --print sysroot)" "$only_first" "$@" &
 machine=$!
+while [ ! -e "$folder/serving" ] && kill -0 $machine 2> /dev/null; do sleep 1; done
+if [ -e "$folder/serving" ]; then
+    PYTHONPATH=$folder/opt/pyro python3 -c 'import Pyro5.api; print(Pyro5.api.locate_ns("localhost").lookup("fresh.machine"))' \
+        > "$folder/asking" 2>&1 || true
+    mv "$folder/asking" "$folder/asked"
+fi
 status=0
 wait $machine || status=$?
 machine=

@@ -8,10 +8,9 @@ use hearth_node::config::{self, ConfigError, Request};
 use hearth_node::logging::Log;
 use hearth_node::{NodeError, legacy, offline, start_ns_loop};
 
-/// The global allocator. The workspace's `Cargo.toml` gives the reason, `.cargo/config.toml` its
-/// settings.
+/// The global allocator. The workspace's `Cargo.toml` gives the reason.
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: hearth_allocator::Jemalloc = hearth_allocator::Jemalloc;
 
 /// Exit code for an invalid configuration.
 const EXIT_CONFIG: u8 = 2;

@@ -1,0 +1,9 @@
+//! The memory allocator of `hearthd`: jemalloc, with settings that are part of the program however it is built.
+
+pub use tikv_jemallocator::Jemalloc;
+
+/// jemalloc reads this C string before its first allocation: freed memory returns to the system after a second. A
+/// feature of the crate enables the background threads that return it. The variable `MALLOC_CONF` overrides both.
+#[unsafe(export_name = "malloc_conf")]
+#[used]
+static SETTINGS: &[u8; 37] = b"dirty_decay_ms:1000,muzzy_decay_ms:0\0";
