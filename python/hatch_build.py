@@ -1,22 +1,24 @@
 """Puts the programs into the wheel: `hearthd` and `nsctl`, stripped, and the licences of what they are made of.
 
-They come from the folder that HEARTH_BIN_DIR names, or from `target/release`, where `make build` leaves them.
+They come from the folder that HEARTH_BIN_DIR names. Without it, they are built as `make build` does it.
 """
 
 import json
 import os
+import platform
+import shutil
 import subprocess
 import sys
-import sysconfig
 import tempfile
 from pathlib import Path
 from typing import Any, Dict, Iterator, List
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
-from packaging.tags import platform_tags
 
 PROGRAMS = ("hearthd", "nsctl")
 LICENCE_NAMES = ("LICENSE", "LICENCE", "COPYING", "NOTICE", "COPYRIGHT")
+#: Processors by their number in the header of a program.
+PROCESSORS = {62: "x86_64", 183: "aarch64"}
 
 
 class ProgramsHook(BuildHookInterface[Any]):
@@ -24,39 +26,58 @@ class ProgramsHook(BuildHookInterface[Any]):
 
     def initialize(self, version: str, build_data: Dict[str, Any]) -> None:
         """Adds the programs and the licences to the wheel, and names the platform that it is for."""
-        if self.target_name != "wheel":
-            # pip would take it wherever no wheel fits, and then compile RocksDB for an hour.
-            raise RuntimeError("hearth-ns has no source distribution; build a wheel with `make wheel`")
-        workspace = Path(self.root).parent
-        source = Path(os.environ.get("HEARTH_BIN_DIR") or workspace / "target" / "release")
+        if sys.platform != "linux":
+            raise RuntimeError(
+                f"Hearth's server is for Linux, and this is {sys.platform}. Pyro programs on this machine need nothing "
+                "of Hearth: run the server on a Linux machine."
+            )
+        workspace = Path(self.root)
+        source = Path(os.environ.get("HEARTH_BIN_DIR") or build(workspace))
+        for program in PROGRAMS:
+            if not (source / program).is_file():
+                raise RuntimeError(f"HEARTH_BIN_DIR is {source}, which has no {program}; unset it to have one built")
+        machine = processor(source / PROGRAMS[0])
+        strip = "strip" if machine == platform.machine() else f"{machine}-linux-gnu-strip"
         self.scratch = tempfile.TemporaryDirectory()
         scratch = Path(self.scratch.name)
         for program in PROGRAMS:
-            if not (source / program).is_file():
-                raise RuntimeError(f"{source} has no {program}; build the wheel with `make wheel`")
-            subprocess.run(["strip", "-o", str(scratch / program), str(source / program)], check=True)
+            subprocess.run([strip, "-o", str(scratch / program), str(source / program)], check=True)
             build_data["shared_scripts"][str(scratch / program)] = program
         licences = scratch / "THIRD-PARTY-LICENSES.txt"
         licences.write_text(third_party_licences(workspace), encoding="utf-8")
         build_data["extra_metadata"][str(licences)] = licences.name
         build_data["pure_python"] = False
-        build_data["tag"] = f"py3-none-{platform()}"
+        # The general tag. auditwheel replaces it by the oldest glibc that has all symbols.
+        build_data["tag"] = f"py3-none-linux_{machine}"
 
     def finalize(self, version: str, build_data: Dict[str, Any], artifact_path: str) -> None:
         """Removes the stripped programs."""
         self.scratch.cleanup()
 
 
-def platform() -> str:
-    """Returns the platform tag. On Linux it is the general one, which auditwheel replaces by the oldest glibc that
-    has all symbols."""
-    if sys.platform == "linux":
-        return sysconfig.get_platform().replace("-", "_").replace(".", "_")
-    return next(platform_tags())
+def build(workspace: Path) -> Path:
+    """Builds the programs, and returns their folder."""
+    scripts = workspace / "scripts"
+    packages = ["--package", "hearth-node", "--package", "hearth-cli"]
+    for command in (["setup.sh", "build", "--no-sudo"], ["cargo.sh", "build", "--release", "--locked", *packages]):
+        if subprocess.run([str(scripts / command[0]), *command[1:]], cwd=str(workspace)).returncode:
+            # pip shows the end of the output. A traceback would push the reason out of sight.
+            sys.exit("hearth-ns: cannot build hearthd and nsctl; the reason is above")
+    found = subprocess.run([str(scripts / "build" / "target_dir.sh")], check=True, stdout=subprocess.PIPE, text=True)
+    return Path(found.stdout.rstrip("\n")) / "release"
+
+
+def processor(program: Path) -> str:
+    """Returns the processor that a program is for."""
+    with program.open("rb") as file:
+        header = file.read(20)
+    return PROCESSORS.get(int.from_bytes(header[18:], "little"), platform.machine())
 
 
 def third_party_licences(workspace: Path) -> str:
     """Returns the licence texts of all crates that are compiled into the programs, each text once."""
+    if shutil.which("cargo") is None:
+        sys.exit("hearth-ns: cargo is missing, which lists the licences; install Rust from https://rustup.rs")
     host = subprocess.run(["rustc", "-vV"], check=True, capture_output=True, text=True).stdout
     target = host.split("host: ")[1].split()[0]
     command = ["cargo", "metadata", "--format-version=1", "--locked", f"--filter-platform={target}"]

@@ -17,12 +17,16 @@ def program(name: str) -> str:
     folder = os.environ.get(BIN_DIR)
     if folder:
         return os.path.abspath(os.path.join(folder, name))
-    # The record of the installation is right for every way to install, be it --user, --prefix or --target.
+    # `pip install --target` moves the programs beside the package, and leaves their old place in its record.
+    beside = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "bin", name)
+    if os.path.isfile(beside):
+        return beside
     try:
         files = importlib.metadata.files("hearth-ns") or []
     except importlib.metadata.PackageNotFoundError:
         files = []
     for file in files:
-        if file.name == name:
-            return os.path.abspath(str(file.locate()))
+        path = os.path.abspath(str(file.locate()))
+        if file.name == name and os.path.isfile(path):
+            return path
     raise FileNotFoundError(f"{name} is not installed; install the wheel of hearth-ns, or set {BIN_DIR} to its folder")

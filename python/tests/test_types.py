@@ -9,4 +9,4 @@ from conftest import PACKAGE
 
 
 def test_mypy_finds_nothing() -> None:
-    subprocess.run([sys.executable, "-m", "mypy", "--cache-dir=/dev/null"], cwd=str(PACKAGE), check=True)
+    subprocess.run([sys.executable, "-m", "mypy", "--cache-dir=/dev/null"], cwd=str(PACKAGE.parent), check=True)

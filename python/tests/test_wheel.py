@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
+import shutil
 import subprocess
 import sys
 import zipfile
 from pathlib import Path
 
 import pytest
-from conftest import PACKAGE, reserved_port
+from conftest import PACKAGE, reserved_port, start_python
 from test_start_ns import wait_until
 
 import hearth
@@ -20,7 +22,7 @@ def test_the_wheel_needs_nothing_but_python(tmp_path: Path, monkeypatch: pytest.
     monkeypatch.setenv("HEARTH_BIN_DIR", os.path.dirname(hearth.program("hearthd")))
     subprocess.run([str(PACKAGE.parent / "scripts" / "release" / "wheel.sh"), sys.executable, str(tmp_path)], check=True)
     (wheel,) = tmp_path.glob("*.whl")
-    assert re.search(r"-py3-none-(manylinux_\d+_\d+|macosx_\d+_\d+)_\w+\.whl$", wheel.name)
+    assert re.search(r"-py3-none-manylinux_\d+_\d+_\w+\.whl$", wheel.name)
     with zipfile.ZipFile(str(wheel)) as archive:
         names = [name.rpartition("/")[2] for name in archive.namelist()]
     assert {"py.typed", "LICENSE-MIT", "LICENSE-APACHE", "THIRD-PARTY-LICENSES.txt"} < set(names)
@@ -58,3 +60,31 @@ def test_the_wheel_needs_nothing_but_python(tmp_path: Path, monkeypatch: pytest.
         f"def test_it(hearth_ns):\n    assert hearth.program('hearthd') == {str(venv / 'bin' / 'hearthd')!r}\n"
     )
     subprocess.run([f"{venv}/bin/python", "-m", "pytest", "-q", str(test)], check=True)
+
+
+def test_pip_installs_from_an_sdist_into_a_target(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """cargo is replaced by a script that leaves finished programs where it would build them."""
+    programs = os.path.dirname(hearth.program("hearthd"))
+    monkeypatch.delenv("HEARTH_BIN_DIR")
+    build = [sys.executable, "-m", "hatchling", "build", "--target", "sdist", "--directory", str(tmp_path)]
+    subprocess.run(build, cwd=str(PACKAGE.parent), check=True)
+    (sdist,) = tmp_path.glob("*.tar.gz")
+    cargo = tmp_path / "cargo"
+    cargo.write_text(
+        f'#!/bin/sh\n[ "$1" = build ] || exec {shlex.quote(shutil.which("cargo") or "")} "$@"\n'
+        f'ls "$ROCKSDB_LIB_DIR"/librocksdb.* && mkdir -p "$CARGO_TARGET_DIR" &&\n'
+        f'ln -s {shlex.quote(programs)} "$CARGO_TARGET_DIR/release"\n'
+    )
+    cargo.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    monkeypatch.setenv("CARGO_TARGET_DIR", str(tmp_path / "built"))
+    target = tmp_path / "deep" / "down" / "target"
+    pip = [sys.executable, "-m", "pip", "install", "--no-index", "--no-build-isolation", "--no-cache-dir"]
+    subprocess.run([*pip, "--target", str(target), str(sdist)], check=True)
+
+    monkeypatch.setenv("PYTHONPATH", str(target))
+    monkeypatch.chdir(tmp_path)
+    program = start_python(
+        "import hearth; _, daemon, _ = hearth.start_ns(port=0); print(hearth.program('nsctl'), daemon.nameserver.count())"
+    )
+    assert program.communicate() == (f"{target}/bin/nsctl 1\n", "")
