@@ -1,0 +1,27 @@
+#!/usr/bin/env bash
+# Builds the files of a release for one processor, and tries them. Needs `scripts/setup.sh dist ARCH`.
+#
+# usage: scripts/release/all.sh wheel|dist x86_64|aarch64
+#
+# `wheel` puts the wheel into target/wheels. `dist` puts it into target/dist, with the sdist and what dist.sh makes.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+what=$1
+arch=$2
+python=${HEARTH_VENV:-${XDG_CACHE_HOME:-$HOME/.cache}/hearth/venv}/bin/python
+HEARTH_BIN_DIR=$(scripts/release/portable.sh "$arch")
+export HEARTH_BIN_DIR
+output=$(scripts/build/target_dir.sh)/$([ "$what" = wheel ] && echo wheels || echo dist)
+
+wheel=$(scripts/release/wheel.sh "$python" "$output")
+if [ "$what" = wheel ]; then
+    "$python" scripts/release/try_files.py "$arch" "$wheel"
+    exit
+fi
+"$python" -m hatchling build --target sdist --directory "$output" > /dev/null 2>&1
+scripts/release/dist.sh "$output" "$arch"
+version=$("$python" -m hatchling version)
+[ "$arch" = aarch64 ] && debian_arch=arm64 || debian_arch=amd64
+"$python" scripts/release/try_files.py "$arch" "$wheel" "$output/hearth-$version-$arch-linux.tar.gz" \
+    "$output/hearth_$version"-*"_$debian_arch.deb"
