@@ -14,7 +14,7 @@ use crate::error::{Result, RigError};
 /// The environment variable with the directory of the programs under test.
 pub const BIN_DIR: &str = "HEARTH_BIN_DIR";
 
-/// The environment variable with the directory of an earlier build, for tests of upgrades.
+/// The environment variable with the directories of earlier builds, separated by colons, for tests of upgrades.
 pub const PREVIOUS_BIN_DIR: &str = "HEARTH_PREVIOUS_BIN_DIR";
 
 /// Returns the directory of the programs with injected bugs, which `HEARTH_MUTANT_BIN_DIR` names.
@@ -44,7 +44,14 @@ pub fn folder() -> Result<&'static Path> {
 
 /// Returns the directory of an earlier build, if one is set.
 pub fn previous_folder() -> Option<PathBuf> {
-    std::env::var_os(PREVIOUS_BIN_DIR).map(PathBuf::from)
+    previous_folders().pop()
+}
+
+/// Returns the directories of all earlier builds that are set.
+pub fn previous_folders() -> Vec<PathBuf> {
+    let folders = std::env::var_os(PREVIOUS_BIN_DIR).unwrap_or_default();
+    let folders = std::env::split_paths(&folders);
+    folders.filter(|one| !one.as_os_str().is_empty()).collect()
 }
 
 /// Returns the Python interpreter that has the real Pyro4 and Pyro5: the one that `HEARTH_TEST_PYTHON` names,

@@ -76,16 +76,19 @@ async fn a_rolling_restart_fails_no_call() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_of_the_previous_build_is_upgraded_node_by_node() {
-    let previous = programs::previous_folder();
-    skip_if!(previous.is_none().then(|| format!(
+    let previous = programs::previous_folders();
+    skip_if!(previous.is_empty().then(|| format!(
         "{} names no folder with an earlier hearthd",
         programs::PREVIOUS_BIN_DIR
     )));
     let _alone = alone().await;
-    let new = Settings::new().unwrap();
-    let mut old = new.clone();
-    old.programs = previous.unwrap();
-    let mut cluster = Cluster::found("upgrade", 5, old).await.unwrap();
-    cluster.settings().programs = new.programs.clone();
-    restart_all(&mut cluster, 1, Some(&new)).await;
+    for folder in previous {
+        eprintln!("from {}", folder.display());
+        let new = Settings::new().unwrap();
+        let mut old = new.clone();
+        old.programs = folder;
+        let mut cluster = Cluster::found("upgrade", 5, old).await.unwrap();
+        cluster.settings().programs = new.programs.clone();
+        restart_all(&mut cluster, 1, Some(&new)).await;
+    }
 }

@@ -1,0 +1,102 @@
+"""What each release promised holds for the programs in HEARTH_BIN_DIR and for the Python package of this checkout."""
+
+import json
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+import surface
+from installation import Installation
+
+import hearth
+
+HERE = Path(__file__).resolve().parent
+RELEASES = sorted(file.parent.name for file in HERE.glob("*/surface.txt"))
+TODAY = Installation(Path(os.environ["HEARTH_BIN_DIR"]))
+URI = "PYRO:object@localhost:4001"
+
+
+def holds(release, name):
+    listed = subprocess.check_output(["tar", "--list", "--file", HERE / release / "data.tar.xz"], text=True)
+    return f"./{name}" in listed.split()
+
+
+def releases_with(name):
+    found = [release for release in RELEASES if holds(release, name)]
+    assert found, name
+    return pytest.mark.parametrize("release", found)
+
+
+@pytest.fixture
+def data(release, tmp_path):
+    subprocess.run(["tar", "--extract", "--file", HERE / release / "data.tar.xz"], cwd=tmp_path, check=True)
+    return tmp_path
+
+
+def names(folder):
+    found = json.loads((folder / "names.json").read_text())
+    assert len(found) > 20
+    return found
+
+
+def test_options_methods_routes_metrics_and_python_names_are_all_there():
+    promised = {fact for release in RELEASES for fact in (HERE / release / "surface.txt").read_text().splitlines()}
+    assert len(promised) > 500
+    # One of each kind that is tried and not listed, so that a check which accepts everything fails.
+    never = [
+        "argument Hearth.Cluster.remove gone",
+        "command hearthd gone",
+        "command nsctl cluster gone",
+        "option hearthd --gone",
+        "option hearthd -z",
+        "option hearthd verify --gone",
+        "option nsctl cluster remove --gone",
+        "variable hearthd HEARTH_GONE",
+    ]
+    assert surface.missing(TODAY, hearth, [*promised, *never]) == never
+
+
+@releases_with("single/")
+def test_the_data_directory_of_one_node_opens_and_takes_more(data):
+    storage = ("-s", f"rocksdb:{data}/single")
+    TODAY.run("hearthd", "verify", *storage, check=True)
+    with TODAY.server(*storage) as server:
+        before = server.names()
+        assert sorted(before) == sorted(names(data))
+        TODAY.nsctl(server, "register", "new", URI)
+    with TODAY.server(*storage) as server:
+        assert server.names() == [*before, ["new", URI, []]]
+
+
+@releases_with("cluster/")
+def test_the_data_directories_of_a_cluster_open_and_take_more(data):
+    with TODAY.cluster(data / "cluster") as servers:
+        TODAY.nsctl(servers[0], "register", "new", URI)
+        for server in servers:
+            assert sorted(server.names()) == sorted([*names(data / "cluster"), ["new", URI, []]])
+        TODAY.nsctl(servers[1], "cluster", "health")
+
+
+@releases_with("events.json")
+def test_the_history_of_changes_stays(data):
+    stored = json.loads((data / "events.json").read_text())["events"]
+    assert len(stored) > 40
+    with TODAY.server("-s", f"rocksdb:{data}/single") as server, server.proxy("Hearth.Registry") as registry:
+        assert registry.events("0.0")["events"] == stored
+
+
+@releases_with("names.snapshot")
+def test_a_snapshot_is_restored(data):
+    storage = ("-s", f"rocksdb:{data}/restored")
+    TODAY.run("nsctl", "snapshot", "status", f"{data}/names.snapshot", check=True)
+    TODAY.run("hearthd", "restore", f"{data}/names.snapshot", *storage, check=True)
+    with TODAY.server(*storage) as server:
+        assert server.names() == names(data)
+
+
+@releases_with("export.jsonl")
+def test_an_export_is_imported(data):
+    with TODAY.server() as server:
+        TODAY.nsctl(server, "import", f"{data}/export.jsonl")
+        assert server.names() == names(data)

@@ -1,0 +1,54 @@
+#!/usr/bin/env bash
+# Prints the directory with hearthd and nsctl of an earlier commit, after building them into the user's cache if they
+# are not there yet. With a file, it also writes there a Rust program that uses all public items of that commit.
+#
+# usage: scripts/release/earlier.sh COMMIT [API_FILE]
+set -euo pipefail
+api=${2:+$(realpath "$2")}
+cd "$(dirname "$0")/../.."
+root=$PWD
+
+commit=$(git rev-parse --verify --quiet "${1:?a commit}^{commit}") || {
+    echo "earlier: this clone has no commit $1; for a shallow one, run: git fetch --unshallow" >&2
+    exit 1
+}
+programs=${XDG_CACHE_HOME:-$HOME/.cache}/hearth/releases/$commit-$(uname -m)
+if [ -x "$programs/hearthd" ] && [ -z "$api" ]; then
+    echo "$programs"
+    exit
+fi
+
+echo "earlier: building $1, once, into $programs" >&2
+source=$(mktemp -d)
+trap 'rm -rf "$source"' EXIT
+git archive "$commit" | tar --extract --directory "$source"
+cd "$source"
+# Today's way to build, which is faster: the profiles, and RocksDB in the version of that commit from the cache.
+sed -i '/^\[profile/,$d' Cargo.toml
+sed -n '/^\[profile/,$p' "$root/Cargo.toml" >> Cargo.toml
+install -D "$root/scripts/build/rocksdb.sh" scripts/build/rocksdb.sh
+if [ -z "${ROCKSDB_LIB_DIR:-}" ]; then
+    ROCKSDB_LIB_DIR=$(scripts/build/rocksdb.sh)
+    export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1
+fi
+# In the checkout's build directory, cargo would take the crates of one tree for those of the other.
+export CARGO_TARGET_DIR=$source/target CARGO_BUILD_BUILD_DIR=$source/target CARGO_INCREMENTAL=0 CFLAGS=${CFLAGS:--g0}
+packages=(--package hearth-node --package hearth-cli)
+build() { cargo "$@" --quiet --locked "${packages[@]}" 2> log || { cat log >&2 && exit 1; }; }
+build build
+mkdir -p "$programs"
+cp target/debug/nsctl "$programs"
+cp target/debug/hearthd "$programs/partial"
+mv "$programs/partial" "$programs/hearthd"
+
+if [ -n "$api" ]; then
+    for crate in wire originals tls storage raft; do
+        [ ! -d $crate ] || packages+=(--package "hearth-$crate")
+    done
+    # rustdoc writes JSON only for a nightly compiler, or with this variable.
+    printf '#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc "$@" -Z unstable-options --output-format json\n' > rustdoc
+    chmod +x rustdoc
+    RUSTDOC=$source/rustdoc build doc --no-deps --lib
+    python3 "$root/scripts/release/rust_api.py" target/doc/hearth_*.json > "$api"
+fi
+echo "$programs"
