@@ -1,43 +1,49 @@
-# The two commands of the README, and their steps.
+# The commands of the README and of CONTRIBUTING.md. Each installs what it needs.
 
 SHELL := /bin/bash
-CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/hearth
-# RocksDB is compiled through ccache if that is installed; scripts/setup.sh creates the links.
-export PATH := $(CACHE)/compilers:$(PATH)
-HEARTH_VENV ?= $(CACHE)/venv
-HEARTH_TEST_PYTHON ?= $(HEARTH_VENV)/bin/python
-TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 # Arguments that `make run` passes to hearthd, such as ARGS="-n 0.0.0.0 -s rocksdb:/var/lib/hearth".
 ARGS ?=
+# The processor that `make wheel` and `make dist` build for: x86_64 or aarch64.
+ARCH := $(shell uname -m)
+# `make install` copies the programs into PREFIX/bin.
+PREFIX := /usr/local
 
-.PHONY: run build test wheel dist
+.PHONY: run build install test test-full lint wheel dist help
 
-## Build hearthd and run a name server on localhost:9090.
-run:
+run: ## Build, and run a name server on localhost:9090; ARGS="..." are its options
 	@scripts/build/check_port.sh $(ARGS)
 	@$(MAKE) --no-print-directory build
-	exec $(TARGET)/release/hearthd $(ARGS)
+	@exec "$$(scripts/build/target_dir.sh)/release/hearthd" $(ARGS)
 
-## Build hearthd and nsctl, optimised, into target/release.
-build:
+build: ## Build hearthd and nsctl, optimised, into target/release
 	scripts/setup.sh build
 	scripts/cargo.sh build --release --locked --package hearth-node --package hearth-cli
 
-## Build the Python wheel with both programs, into target/wheels.
-wheel: build
-	python3 -m venv $(CACHE)/wheel
-	$(CACHE)/wheel/bin/python -m pip install --quiet -r scripts/release/requirements.txt
-	HEARTH_BIN_DIR=$(abspath $(TARGET)/release) scripts/release/wheel.sh $(CACHE)/wheel/bin/python $(TARGET)/wheels
+install: build ## Build, and copy both programs into /usr/local/bin or PREFIX/bin, with sudo if that needs it
+	@command=(install -D -t "$(DESTDIR)$(PREFIX)/bin" "$$(scripts/build/target_dir.sh)"/release/{hearthd,nsctl}); \
+	echo "$${command[*]}"; "$${command[@]}" 2> /dev/null || sudo "$${command[@]}"
 
-## Build a Debian package, an archive for other Linux systems, a list of all components, and checksums, into target/dist.
-dist: build
-	scripts/setup.sh dist
-	scripts/release/dist.sh $(TARGET)/dist
-
-## Run all checks and tests.
-test: export HEARTH_VENV := $(HEARTH_VENV)
-test: export HEARTH_TEST_PYTHON := $(HEARTH_TEST_PYTHON)
-test:
+test: ## Format, clippy, unit and integration tests with the real Pyro4 and Pyro5, a short fault run
 	scripts/setup.sh test
-	scripts/test/run.sh
+	scripts/test/run.sh quick
+
+test-full: ## What make test leaves out: linters, docs, mutants, long simulations, browser, upgrades, packages
+	scripts/setup.sh full
+	scripts/setup.sh dist
+	scripts/test/run.sh full
+
+lint: ## ruff, mypy, shellcheck, ESLint and actionlint alone
+	scripts/setup.sh full
+	scripts/test/lint.sh
+
+wheel: ## Build the Python wheel for glibc 2.28 into target/wheels; ARCH=aarch64 for Arm
+	scripts/setup.sh dist $(ARCH)
+	scripts/release/all.sh wheel $(ARCH)
+
+dist: ## Build wheel, sdist, Debian package, archive, SBOM and checksums into target/dist; ARCH=aarch64 for Arm
+	scripts/setup.sh dist $(ARCH)
+	scripts/release/all.sh dist $(ARCH)
+
+help: ## List these targets
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-10s %s\n", $$1, $$2 }' Makefile

@@ -5,21 +5,29 @@
 # Each prerequisite is tried in the way in which it will be used. If some are missing and cannot be installed from
 # here, one line names them and the command to run, and the exit code is 1.
 #
-# usage: scripts/setup.sh build|test|dist
+# usage: scripts/setup.sh build|test|full|dist [x86_64|aarch64] [--no-sudo]
+#
+# build, test, full and dist are for `make build`, `test`, `test-full` and `dist`. The processor is that of `dist`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-what=${1:-build}
-case $what in
-    build | test | dist) ;;
-    *)
-        echo "usage: scripts/setup.sh build|test|dist" >&2
-        exit 2
-        ;;
-esac
+what=build
+arch=$(uname -m)
+may_sudo=yes
+for word in "$@"; do
+    case $word in
+        build | test | full | dist) what=$word ;;
+        x86_64 | aarch64 | "$(uname -m)") arch=$word ;;
+        --no-sudo) may_sudo=no ;;
+        *)
+            echo "setup: '$word' is unknown; $(sed -n 's/^# usage/usage/p' scripts/setup.sh)" >&2
+            exit 2
+            ;;
+    esac
+done
+[ "$(uname)" = Linux ] || { echo "setup: Hearth's server is for Linux, and this is $(uname)" >&2; exit 1; }
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth
 venv=${HEARTH_VENV:-$cache/venv}
-compilers=$cache/compilers
 # Debian has nft and mkfs here, which is not in the PATH of ordinary users.
 PATH=$PATH:/usr/sbin:/sbin
 scratch=$(mktemp -d)
@@ -61,16 +69,14 @@ has_libclang() {
 
 has_make() { make --version; }
 
-# ccache lets the second profile, and the next clone, reuse RocksDB's objects from the first. The Makefile puts the
-# directory of links before the compilers in PATH; Debian's own, /usr/lib/ccache, lacks c++ where g++ was installed
-# together with ccache.
-has_ccache() {
-    local program
-    program=$(command -v ccache) && mkdir -p "$compilers" &&
-        ln -sf "$program" "$compilers/c++" && ln -sf "$program" "$compilers/cc" && "$compilers/c++" --version
-}
-
-has_packages() { "$venv/bin/python" -c 'import Pyro4, Pyro5, serpent, msgpack, dill, cloudpickle, auditwheel, hatchling, mypy, xdist, yaml, check_jsonschema, kubernetes_validate, playwright, axe_playwright_python'; }
+# The Python packages of each step, and a file that says which of them are installed.
+case $what in
+    test) requirements=scripts/test/requirements.txt ;;
+    full) requirements=scripts/test/requirements-full.txt ;;
+    *) requirements=scripts/release/requirements.txt ;;
+esac
+stamp=$venv/installed-$what-$(cat scripts/*/requirements*.txt | cksum | cut -d ' ' -f 1)
+has_packages() { [ -e "$stamp" ] && "$venv/bin/python" -c 'import pip'; }
 
 # A browser for the tests of the web page, from PATH or as CHROMIUM names it.
 has_browser() { "$venv/bin/python" -B node/tests/page/browser.py; }
@@ -88,8 +94,13 @@ has_mkfs() { mkfs.ext4 -V; }
 has_patch() { patch --version; }
 # For the units of deploy.
 has_systemd_analyze() { systemd-analyze --version; }
-# cargo-deb finds with it which libraries the programs need.
-has_shlibdeps() { dpkg-shlibdeps --version; }
+# For the earlier releases, which are built from the history.
+has_git() { git --version; }
+has_shellcheck() { shellcheck --version; }
+has_npm() { npm --version; }
+# For the programs of another processor: to run them, and to strip them.
+has_emulator() { "qemu-$arch" --version && [ -d "/usr/$arch-linux-gnu/lib" ] && "$arch-linux-gnu-strip" --version; }
+[ "$arch" = aarch64 ] && debian_arch=arm64 || debian_arch=amd64
 
 # `look` tries all prerequisites. It sets `packages` to the missing packages, `needs` to the names of the
 # prerequisites that they provide, and `reason` to the output of the first check that failed.
@@ -110,21 +121,27 @@ look() {
     look_for has_compilers g++ "a C++20 compiler"
     look_for has_make make make
     look_for has_libclang libclang-dev "libclang with its headers"
-    if [ "$what" = test ]; then
-        look_for has_venv "python3 python3-venv" "Python's venv with pip"
+    [ "$what" != build ] || return 0
+    look_for has_venv "python3 python3-venv" "Python's venv with pip"
+    if [ "$what" != dist ]; then
         look_for has_ip iproute2 ip
         look_for has_nft nftables nft
         look_for has_mkfs e2fsprogs mkfs.ext4
+    fi
+    if [ "$what" = full ]; then
         look_for has_patch patch patch
         look_for has_systemd_analyze systemd systemd-analyze
+        look_for has_git git git
+        look_for has_shellcheck shellcheck shellcheck
+        look_for has_npm npm npm
     fi
-    if [ "$what" = dist ]; then
-        look_for has_shlibdeps dpkg-dev dpkg-shlibdeps
+    if [ "$what" = dist ] && [ "$arch" != "$(uname -m)" ]; then
+        look_for has_emulator "qemu-user libc6-$debian_arch-cross binutils-${arch/_/-}-linux-gnu" "qemu-user for $arch"
     fi
 }
 
 can_be_root() {
-    [ "$(id -u)" = 0 ] || { command -v sudo > /dev/null && { sudo -n true 2> /dev/null || [ -t 0 ]; }; }
+    [ "$(id -u)" = 0 ] || { [ $may_sudo = yes ] && command -v sudo > /dev/null && { sudo -n true 2> /dev/null || [ -t 0 ]; }; }
 }
 
 as_root() {
@@ -159,15 +176,12 @@ join() { # by ", "
 
 why_not=
 look
-wanted=("${packages[@]}")
-# ccache is useful but not required.
-has_ccache > /dev/null 2>&1 || wanted+=(ccache)
-if [ ${#wanted[@]} -gt 0 ]; then
+if [ ${#packages[@]} -gt 0 ]; then
     if ! command -v apt-get > /dev/null; then
         why_not="no apt-get here"
     elif ! can_be_root; then
         why_not="no root and no sudo"
-    elif ! apt_install "${wanted[@]}"; then
+    elif ! apt_install "${packages[@]}"; then
         why_not="apt-get: $(grep -m 1 '^E:' "$scratch/apt.log" || tail -n 1 "$scratch/apt.log")"
     fi
     look
@@ -196,7 +210,6 @@ if [ ${#needs[@]} -gt 0 ]; then
     echo "setup: missing: $(join "${needs[@]}")${why_not:+ ($why_not)}; run: ${text% && }" >&2
     exit 1
 fi
-has_ccache > /dev/null 2>&1 || echo "setup: ccache is missing, so each clone compiles RocksDB again; run: $(apt_command ccache)"
 
 cannot() { # what cannot be installed, its log, the command to run
     echo "setup: cannot install $1 ($(grep -v '^$' "$2" | tail -n 1)); run: $3" >&2
@@ -221,19 +234,40 @@ fetch_promtool() (
     dpkg-deb --extract prometheus_*.deb prometheus && install -D prometheus/usr/bin/promtool "$cache/prometheus/promtool"
 )
 
+if [ "$what" != build ] && ! has_packages > /dev/null 2>&1; then
+    echo "setup: installing $requirements into $venv"
+    mkdir -p "$(dirname "$venv")"
+    "$venv/bin/python" -m pip --version > /dev/null 2>&1 || python3 -m venv --clear "$venv"
+    "$venv/bin/python" -m pip install --quiet -r $requirements > "$scratch/pip.log" 2>&1 ||
+        cannot "Python packages" "$scratch/pip.log" "'$venv/bin/python' -m pip install -r $requirements"
+    touch "$stamp"
+fi
 if [ "$what" = dist ]; then
     cargo_install deb
-fi
-if [ "$what" = test ]; then
-    # The references for the tests: the real Pyro4 and Pyro5.
-    if ! has_packages > /dev/null 2>&1; then
-        echo "setup: installing Pyro4 and Pyro5 into $venv"
-        mkdir -p "$(dirname "$venv")"
-        python3 -m venv --clear "$venv"
-        "$venv/bin/python" -m pip install --quiet -r scripts/test/requirements.txt > "$scratch/pip.log" 2>&1 ||
-            cannot "Pyro4 and Pyro5" "$scratch/pip.log" "'$venv/bin/python' -m pip install -r scripts/test/requirements.txt"
+    target=$arch-unknown-linux-gnu
+    if [ ! -d "$(rustc --print target-libdir --target "$target")" ] && [ ! -d "$cache/debian-rust/usr/lib/rustlib/$target" ]; then
+        echo "setup: fetching Rust's standard library for $arch"
+        rustup target add "$target" > "$scratch/rust.log" 2>&1 ||
+            scripts/release/debian_rust.sh $debian_arch "$cache/debian-rust" > "$scratch/debian.log" 2>&1 ||
+            cannot "Rust for $arch" "$scratch/rust.log" "rustup target add $target"
     fi
+fi
+if [ "$what" = full ]; then
     cargo_install deny
+    if ! cmp -s scripts/test/package.json "$cache/eslint/installed.json"; then
+        echo "setup: installing ESLint into $cache/eslint"
+        install -D -m 644 scripts/test/package.json "$cache/eslint/package.json"
+        npm install --prefix "$cache/eslint" --no-audit --no-fund > "$scratch/npm.log" 2>&1 ||
+            cannot ESLint "$scratch/npm.log" "npm install --prefix '$cache/eslint'"
+        cp scripts/test/package.json "$cache/eslint/installed.json"
+    fi
+    # Debian has no actionlint, which checks the workflows.
+    if ! PATH=$PATH:$cache/actionlint/bin actionlint --version > /dev/null 2>&1; then
+        echo "setup: fetching actionlint"
+        { micromamba create --quiet --yes --prefix "$cache/actionlint" --channel conda-forge actionlint ||
+            GOBIN=$cache/actionlint/bin go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12; } > /dev/null 2>&1 ||
+            echo "setup: cannot fetch actionlint with micromamba or go, so the check of the workflows is skipped"
+    fi
     # promtool checks the alerts. It is taken out of Debian's package, because installing that starts a Prometheus at port
     # 9090, which is Pyro's.
     if ! PATH=$PATH:$cache/prometheus promtool --version > /dev/null 2>&1; then

@@ -8,7 +8,7 @@ names are in the document. Then it shows 100,000 names, of which 1,000 change in
 took, and how much the page's memory and document grew. The exit code is 1 if a bound is exceeded.
 
 Needs the optimised binaries (`make build`; CARGO_TARGET_DIR is honoured), Chromium, and Playwright for the Python that
-runs it (`scripts/setup.sh test` installs both).
+runs it (`scripts/setup.sh full` installs both).
 """
 
 import argparse

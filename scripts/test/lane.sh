@@ -1,21 +1,45 @@
-#!/bin/sh
-# Runs a test program if it belongs to a lane of scripts/test/run.sh, as the runner of `cargo test`. All lanes build the
-# whole workspace, because a part of it would have dependencies with other features, compiled once more.
+#!/usr/bin/env bash
+# Runs those tests of a test program that belong to a lane of scripts/test/run.sh, as the runner of `cargo test`.
 #
-# usage: scripts/test/lane.sh all|loaded|light|untimed PROGRAM ARGUMENT...
+# usage: scripts/test/lane.sh LANE PROGRAM ARGUMENT...
 #
-#   loaded    Servers under load, which fail if the machine answers late. New test programs begin here.
-#   light     Tests that mostly wait, or whose deadlines are far away.
-#   untimed   Computations without deadlines.
+#   make test   make test-full
+#   loaded      slow-loaded      Servers under load, which fail if the machine answers late.
+#   light       slow-light       Tests that mostly wait, or whose deadlines are far away.
+#               untimed          Computations without deadlines.
+set -euo pipefail
+shopt -s extglob
+
+# Sets the lane of CRATE/PROGRAM/TEST. The first pattern that fits decides, so each test has one lane.
+classify() {
+    case $1 in
+        # More than 15 seconds, or in need of more tools than Python.
+        */simulation::* | raft/*::model::* | raft/*/rpc::frame::tests::what_was_written_is_read | \
+            raft/*::a_folder_with_a_record_of_more_than_256_mib* | storage/*/random::* | \
+            storage/*/damage::a_wal_cut_anywhere* | storage/*/file::dbm_files_follow_the_registry) lane=untimed ;;
+        raft/*::crash::* | storage/*/crash::*_any_* | node/*/autoclean::what_is_dead_goes* | \
+            node/*/autoclean::nothing_goes_while* | node/*/originals::every_method_answers_from_* | \
+            node/*/page::* | node/*/deploy::the_units_* | node/*/deploy::the_manifests_* | node/*/deploy::the_alerts_* | \
+            */project/doctor::servers_* | */project/scripts::the_linters_* | */project/python_package::*_wheel_*) lane=slow-light ;;
+        */acceptance/names::* | */acceptance/failover::* | */mixture::*_on_three_nodes) lane=loaded ;;
+        jepsen-tests/acceptance/* | jepsen-tests/faults/* | node/*/hostile::misbehaving_clients* | \
+            node/*/limits::a_pattern_that_explodes* | node/*/limits::many_clients_*) lane=slow-loaded ;;
+        node/integration/@(audit|autoclean|backups|embedded|http|legacy|originals|own_store|pyro_files)::*) lane=light ;;
+        node/integration/* | raft/integration/*) lane=loaded ;;
+        *) lane=light ;;
+    esac
+}
+
+wanted=$1
 program=${2##*/}
-case ${PWD##*/}/${program%-*} in
-    wire/* | jepsen-tests/simulation) lane=untimed ;;
-    # These wait for timeouts, so more of their tests run at once than two cores would suggest.
-    jepsen-tests/doctor | node/autoclean | node/http) lane=light && export RUST_TEST_THREADS="${RUST_TEST_THREADS:-4}" ;;
-    cli/* | storage/* | jepsen-tests/guide | jepsen-tests/python_package | jepsen-tests/scripts) lane=light ;;
-    node/audit | node/backups | node/embedded | node/page | node/pyro_files) lane=light ;;
-    *) lane=loaded ;;
-esac
-case $1 in
-    all | "$lane") shift && exec "$@" ;;
-esac
+listed=$("$2" --list --format terse)
+tests=()
+while IFS= read -r line; do
+    [[ $line = *": test" ]] || continue
+    classify "${PWD##*/}/${program%-*}/${line%: test}"
+    [ "$lane" != "$wanted" ] || tests+=("${line%: test}")
+done <<< "$listed"
+[ ${#tests[@]} -gt 0 ] || exit 0
+# Light tests wait for timeouts, so more of them run at once than there are cores.
+[[ $wanted != *light ]] || export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) + 2))}
+exec "${@:2}" --exact "${tests[@]}"

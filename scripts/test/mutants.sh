@@ -31,16 +31,16 @@ case ${1:-} in
         ;;
 esac
 
-mkdir -p "$1" "${CARGO_TARGET_DIR:-target}"
+mkdir -p "$1"
 programs=$(cd "$1" && pwd)
-target=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)
+target=$(scripts/build/target_dir.sh)
 # The copy lies outside the target directory. Of sources inside it cargo remembers the place, and would then miss the
 # checkout's changes to crates that both trees share.
 source=$(mktemp -d)
 trap 'rm -rf "$source"' EXIT
 
 # Files keep their times, to the nanosecond, so that cargo builds only what has changed since the last run.
-tar --create --format=posix --exclude=./target --exclude=./.git --exclude=__pycache__ . |
+tar --create --format=posix --exclude-caches-all --exclude=./target --exclude=./.git --exclude=__pycache__ . |
     tar --extract --directory "$source"
 patch --directory "$source" --strip=1 --quiet --forward --no-backup-if-mismatch < "$patch" || {
     echo "mutants: the patch no longer fits the sources: scripts/test/mutants.sh --edit, mend it, --save" >&2
@@ -53,5 +53,5 @@ done
 
 cd "$source"
 # The two trees share the target directory, and with it all dependencies. The feature keeps their artifacts apart.
-CARGO_TARGET_DIR=$target cargo build --quiet --locked --workspace --bins --test house --features hearth-raft/mutants
+CARGO_TARGET_DIR=$target scripts/cargo.sh build --quiet --locked --workspace --bins --test acceptance --features hearth-raft/mutants
 cp "$target/debug/hearthd" "$target/debug/hearth-jepsen-tests" "$programs/"

@@ -1,7 +1,25 @@
 #!/usr/bin/env bash
-# Runs all checks, then all tests; the last line counts the tests. Changes no source file.
+# Runs the checks and tests of `make test` (quick) or of `make test-full` (full); the last line counts the tests. The two
+# have no test in common, and together they have all. Changes no source file.
+#
+# usage: scripts/test/run.sh quick|full
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+
+what=${1:-}
+case $what in
+    quick) lanes=(loaded light) ;;
+    full) lanes=(slow-loaded slow-light untimed) ;;
+    *)
+        echo "usage: scripts/test/run.sh quick|full" >&2
+        exit 2
+        ;;
+esac
+export HEARTH_VENV=${HEARTH_VENV:-${XDG_CACHE_HOME:-$HOME/.cache}/hearth/venv}
+export HEARTH_TEST_PYTHON=${HEARTH_TEST_PYTHON:-$HEARTH_VENV/bin/python}
+# Debian has nft and mkfs here, which is not in the PATH of ordinary users.
+PATH=$PATH:/usr/sbin:/sbin
+target=$(scripts/build/target_dir.sh)
 
 step() { printf '\n== %s (after %d s)\n' "$*" "$SECONDS"; }
 
@@ -16,43 +34,58 @@ with_times() {
     done
 }
 
-# The tests take some ten minutes. Without a terminal, where nobody can stop a test that hangs, this limit ends the
-# run and reports it.
+# Without a terminal, where nobody can stop a test that hangs, this limit ends the run and reports it.
 test_seconds_max=2700
 limit=()
 [ -t 0 ] || limit=(timeout --kill-after=30 "$test_seconds_max")
 
-step "format"
-cargo fmt --all --check
+quick_checks() {
+    step "format"
+    cargo fmt --all --check
 
-step "clippy"
-scripts/cargo.sh clippy --quiet --locked --workspace --all-targets -- -D warnings
+    step "clippy"
+    scripts/cargo.sh clippy --quiet --locked --workspace --all-targets -- -D warnings
+}
 
-step "documentation"
-RUSTDOCFLAGS="-D warnings" cargo doc --quiet --locked --workspace --no-deps
+full_checks() {
+    step "linters"
+    scripts/test/lint.sh
 
-step "dependencies: licences, sources, bans"
-cargo deny --log-level error check licenses sources bans
+    step "documentation"
+    RUSTDOCFLAGS="-D warnings" scripts/cargo.sh doc --quiet --locked --workspace --no-deps
 
-step "dependencies: advisories"
-if fetched=$(cargo deny fetch db 2>&1); then
-    cargo deny --log-level error check advisories
-else
-    # Offline there is no database to compare with; the next run with a network finds the advisories.
-    echo "skipped: the advisory database cannot be fetched: $(tail -n 1 <<< "$fetched")"
-fi
+    step "dependencies: licences, sources, bans"
+    cargo deny --log-level error check licenses sources bans
 
-# The programs that the acceptance tests start, built once for all of them; before them, programs with injected bugs,
-# which the tests must detect. Because tests are built with them, all dependencies get the features that they have
-# in `cargo test`, and are compiled only once.
+    step "dependencies: advisories"
+    if fetched=$(cargo deny fetch db 2>&1); then
+        cargo deny --log-level error check advisories
+    else
+        # Offline there is no database to compare with; the next run with a network finds the advisories.
+        echo "skipped: the advisory database cannot be fetched: $(tail -n 1 <<< "$fetched")"
+    fi
+
+    step "the files of a release"
+    scripts/release/all.sh dist "$(uname -m)"
+
+    step "the programs of earlier releases"
+    for release in jepsen-tests/tests/releases/*/surface.txt; do
+        programs=$(scripts/release/earlier.sh "$(basename "$(dirname "$release")")")
+        export HEARTH_PREVIOUS_BIN_DIR=${HEARTH_PREVIOUS_BIN_DIR:+$HEARTH_PREVIOUS_BIN_DIR:}$programs
+    done
+
+    step "programs with injected bugs"
+    export HEARTH_MUTANT_BIN_DIR=$target/mutants/bin
+    scripts/test/mutants.sh "$HEARTH_MUTANT_BIN_DIR"
+}
+
+if [ "$what" = quick ]; then quick_checks; else full_checks; fi
+
+# Built together with the tests, so that all dependencies get the features that they have in `cargo test`, and are
+# compiled only once. For the same reason, each lane runs the whole workspace.
 step "programs"
-programs=${CARGO_TARGET_DIR:-target}
-scripts/test/mutants.sh "$programs/mutants/bin"
-HEARTH_MUTANT_BIN_DIR=$(cd "$programs/mutants/bin" && pwd)
-export HEARTH_MUTANT_BIN_DIR
-cargo build --quiet --locked --workspace --bins --tests
-HEARTH_BIN_DIR=$(cd "$programs/debug" && pwd)
-export HEARTH_BIN_DIR
+scripts/cargo.sh build --quiet --locked --workspace --bins --tests
+export HEARTH_BIN_DIR=$target/debug
 
 step "tests"
 scratch=$(mktemp -d)
@@ -61,37 +94,25 @@ log=$scratch/log
 # A test that finds that it cannot run here writes a line to this file (jepsen-tests/skipped).
 export HEARTH_SKIP_LOG=$scratch/skipped
 : > "$HEARTH_SKIP_LOG"
-run() { # a lane of scripts/test/lane.sh, further arguments of cargo
-    "${limit[@]}" cargo test --locked --workspace --no-fail-fast \
-        --config "target.'cfg(all())'.runner = ['$PWD/scripts/test/lane.sh', '$1']" "${@:2}" 2>&1 | with_times
+run() { # a lane of scripts/test/lane.sh
+    local self=$BASHPID status=0 test=("${limit[@]}" scripts/cargo.sh test --locked --workspace --no-fail-fast)
+    [ "$1" != untimed ] || chrt --idle --pid 0 "$self" 2> /dev/null || renice -n 19 -p "$self" > /dev/null
+    "${test[@]}" --tests --config "target.'cfg(all())'.runner = ['$PWD/scripts/test/lane.sh', '$1']" 2>&1 | with_times ||
+        status=$?
+    [ "$1" != light ] || "${test[@]}" --doc 2>&1 | with_times || status=$?
+    return "$status"
 }
 
 # Tests of real programs wait for half of their time, but two clusters under load on two cores answer too late. So one
-# such program runs at a time, light tests run beside it, and work without deadlines gets the time that is left.
-light() {
-    local status=0
-    run light --test '*' || status=$?
-    run all --lib --bins -- --skip ::model:: || status=$?
-    run all --doc || status=$?
-    return "$status"
-}
-
-untimed() {
-    local self=$BASHPID status=0
-    chrt --idle --pid 0 "$self" 2> /dev/null || renice -n 19 -p "$self" > /dev/null
-    run untimed --test '*' || status=$?
-    run all --lib --bins -- ::model:: || status=$?
-    return "$status"
-}
-
+# lane has those, light tests run beside it, and work without deadlines gets the time that is left.
 status=0
 beside=()
 trap 'kill "${beside[@]}" 2> /dev/null || true; rm -rf "$scratch"' EXIT
-for lane in light untimed; do
-    "$lane" > "$scratch/beside.$lane" &
+for lane in "${lanes[@]:1}"; do
+    run "$lane" > "$scratch/beside.$lane" &
     beside+=($!)
 done
-run loaded --test '*' | tee "$log" || status=$?
+run "${lanes[0]}" | tee "$log" || status=$?
 for job in "${beside[@]}"; do
     wait "$job" || status=$?
 done
@@ -101,7 +122,8 @@ if [ "$status" = 124 ]; then
     echo "timed out: the tests took more than $test_seconds_max s" >&2
 fi
 
-echo
+step "result"
+sed -n 's/^test \(.*\) \.\.\. FAILED/failed: \1/p' "$log"
 sed -n 's/^test \(.*\) \.\.\. ignored/skipped: \1/p' "$log"
 sort -u "$HEARTH_SKIP_LOG" | sed 's/^/skipped: /; s/\t/: /'
 # Skipped tests that cargo counted as passed.
@@ -109,9 +131,9 @@ unnoticed=$(cut -f 1 "$HEARTH_SKIP_LOG" | sort -u | wc -l)
 awk -v unnoticed="$unnoticed" '/^test result:/ { passed += $4; failed += $6; skipped += $8 }
      END { printf "%d passed, %d failed, %d skipped\n", passed - unnoticed, failed, skipped + unnoticed }' "$log"
 
-# CI has everything that the tests need (scripts/setup.sh test), except the programs of an earlier build.
-if [ "${CI:-}" = true ] && [ "$status" = 0 ] && grep -v HEARTH_PREVIOUS_BIN_DIR "$HEARTH_SKIP_LOG" > "$scratch/forbidden"; then
-    echo "skipped in CI: $(cut -f 1 "$scratch/forbidden" | sort -u | wc -l) tests that it can run" >&2
+# CI has everything that the tests need.
+if [ "${CI:-}" = true ] && [ "$status" = 0 ] && [ "$unnoticed" -gt 0 ]; then
+    echo "skipped in CI: $unnoticed tests that it can run" >&2
     status=1
 fi
 exit "$status"

@@ -1,0 +1,52 @@
+#!/usr/bin/env bash
+# Runs ruff, mypy, shellcheck and ESLint on all files that lint-exempt.txt does not list, and actionlint on the
+# workflows. Tests need no type annotations. Needs `scripts/setup.sh full`.
+#
+# usage: scripts/test/lint.sh [FILE...]
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth
+PATH=${HEARTH_VENV:-$cache/venv}/bin:$cache/eslint/node_modules/.bin:$PATH:$cache/actionlint/bin
+
+files=("$@")
+if [ $# = 0 ]; then
+    listed=$(git ls-files -z --cached --others --exclude-standard | tr '\0' '\n' | grep -vxFf scripts/test/lint-exempt.txt)
+    mapfile -t files <<< "$listed"
+fi
+
+python=() typed=() shell=() javascript=() workflows=()
+for file in "${files[@]}"; do
+    [ -f "$file" ] || continue
+    case $file in
+        */tests/*.py | */test_*.py | */conftest.py) python+=("$file") ;;
+        *.py) python+=("$file") typed+=("$file") ;;
+        *.js | *.cjs | *.mjs | *.html) javascript+=("$(realpath "$file")") ;;
+        .github/workflows/*) workflows+=("$file") ;;
+        *.sh) shell+=("$file") ;;
+        *.rs | *.md) ;;
+        *) ! head -c 30 "$file" | grep -qaE '^#!.*[/ ](ba)?sh\b' || shell+=("$file") ;;
+    esac
+done
+
+status=0
+check() { # the name of a list of files, a command
+    local -n list=$1
+    echo "$2: ${#list[@]} files"
+    [ ${#list[@]} = 0 ] || "${@:2}" "${list[@]}" || status=1
+}
+check python ruff check --quiet --no-cache
+check typed mypy --cache-dir=/dev/null --follow-imports=silent --no-error-summary
+check shell shellcheck
+# ESLint ignores files outside of its working directory.
+root=$PWD
+cd /
+NODE_PATH=$cache/eslint/node_modules check javascript eslint --max-warnings 0 --config "$root/scripts/test/eslint.config.cjs"
+cd "$root"
+if command -v actionlint > /dev/null; then
+    check workflows actionlint
+else
+    echo "skipped: there is no actionlint"
+    [ "${CI:-}" != true ] || status=1
+fi
+exit $status
