@@ -40,7 +40,7 @@ locked_version() { sed -n "/^name = \"$1\"\$/{n;s/^version = \"\(.*\)\"\$/\1/p}"
 
 version=$(locked_version librocksdb-sys)
 # The macros say which compiler it is, which C and C++ libraries it has, and which processor it compiles for.
-macros=$(echo '#include <version>' | "${compiler[@]}" "${flags[@]}" -x c++ -E -dM - | LC_ALL=C sort) ||
+macros=$("${compiler[@]}" "${flags[@]}" -x c++ -E -dM - <<< '#include <version>' | LC_ALL=C sort) ||
     fail "'${compiler[*]}' is no C++20 compiler; install g++ 11 or newer, or set CXX"
 key=$(printf '%s\n' "$target" "$(locked_version lz4-sys)" "${flags[*]}" "$macros" | sha256sum | cut -c 1-16)
 library=${XDG_CACHE_HOME:-$HOME/.cache}/hearth/rocksdb/${version#*+}-${target%%-*}-$key

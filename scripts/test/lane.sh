@@ -6,7 +6,7 @@
 #   make test   make test-full
 #   loaded      slow-loaded      Servers under load, which fail if the machine answers late.
 #   light       slow-light       Tests that mostly wait, or whose deadlines are far away.
-#               untimed          Computations without deadlines.
+#   untimed     slow-untimed     Computations without deadlines.
 set -euo pipefail
 shopt -s extglob
 
@@ -16,7 +16,7 @@ classify() {
         # More than 15 seconds, or in need of more tools than Python.
         */simulation::* | raft/*::model::* | raft/*/rpc::frame::tests::what_was_written_is_read | \
             raft/*::a_folder_with_a_record_of_more_than_256_mib* | storage/*/random::* | \
-            storage/*/damage::a_wal_cut_anywhere* | storage/*/file::dbm_files_follow_the_registry) lane=untimed ;;
+            storage/*/damage::a_wal_cut_anywhere* | storage/*/file::dbm_files_follow_the_registry) lane=slow-untimed ;;
         raft/*::crash::* | storage/*/crash::*_any_* | node/*/autoclean::what_is_dead_goes* | \
             node/*/autoclean::nothing_goes_while* | node/*/originals::every_method_answers_from_* | \
             node/*/page::* | node/*/deploy::the_units_* | node/*/deploy::the_manifests_* | node/*/deploy::the_alerts_* | \
@@ -26,6 +26,7 @@ classify() {
             node/*/limits::a_pattern_that_explodes* | node/*/limits::many_clients_*) lane=slow-loaded ;;
         node/integration/@(audit|autoclean|backups|embedded|http|legacy|originals|own_store|pyro_files)::*) lane=light ;;
         node/integration/* | raft/integration/*) lane=loaded ;;
+        wire/* | storage/*) lane=untimed ;;
         *) lane=light ;;
     esac
 }

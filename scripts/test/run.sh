@@ -8,8 +8,8 @@ cd "$(dirname "$0")/../.."
 
 what=${1:-}
 case $what in
-    quick) lanes=(loaded light) ;;
-    full) lanes=(slow-loaded slow-light untimed) ;;
+    quick) lanes=(loaded light untimed) ;;
+    full) lanes=(slow-loaded slow-light slow-untimed) ;;
     *)
         echo "usage: scripts/test/run.sh quick|full" >&2
         exit 2
@@ -96,10 +96,10 @@ export HEARTH_SKIP_LOG=$scratch/skipped
 : > "$HEARTH_SKIP_LOG"
 run() { # a lane of scripts/test/lane.sh
     local self=$BASHPID status=0 test=("${limit[@]}" scripts/cargo.sh test --locked --workspace --no-fail-fast)
-    [ "$1" != untimed ] || chrt --idle --pid 0 "$self" 2> /dev/null || renice -n 19 -p "$self" > /dev/null
+    [[ $1 != *untimed ]] || chrt --idle --pid 0 "$self" 2> /dev/null || renice -n 19 -p "$self" > /dev/null
     "${test[@]}" --tests --config "target.'cfg(all())'.runner = ['$PWD/scripts/test/lane.sh', '$1']" 2>&1 | with_times ||
         status=$?
-    [ "$1" != light ] || "${test[@]}" --doc 2>&1 | with_times || status=$?
+    [ "$1" != untimed ] || "${test[@]}" --doc 2>&1 | with_times || status=$?
     return "$status"
 }
 

@@ -273,7 +273,14 @@ fn built() -> tempfile::TempDir {
 #[test]
 fn a_failure_in_any_lane_fails_the_test_command() {
     let folder = built();
-    for part in ["fmt", "clippy", "lane.sh*loaded", "lane.sh*light", "--doc"] {
+    for part in [
+        "fmt",
+        "clippy",
+        "lane.sh*loaded",
+        "lane.sh*light",
+        "lane.sh*untimed",
+        "--doc",
+    ] {
         let text = format!("case $* in *{part}*) exit 101 ;; esac\n");
         let output = quick_tests(folder.path(), &text).output();
         assert_eq!(output.unwrap().status.code(), Some(101), "{part}");
@@ -368,8 +375,13 @@ fn each_test_runs_in_one_lane_of_the_two_commands() {
         BTreeSet::from_iter(lanes.clone())
     );
     for (package, name, test, lane) in [
-        ("wire", "integration-1", "frames::one", "light"),
-        ("jepsen-tests", "faults-1", "simulation::one", "untimed"),
+        ("wire", "integration-1", "frames::one", "untimed"),
+        (
+            "jepsen-tests",
+            "faults-1",
+            "simulation::one",
+            "slow-untimed",
+        ),
         ("jepsen-tests", "faults-1", "mutants::one", "slow-loaded"),
         (
             "jepsen-tests",

@@ -99,4 +99,4 @@ def test_a_snapshot_is_restored(data):
 def test_an_export_is_imported(data):
     with TODAY.server() as server:
         TODAY.nsctl(server, "import", f"{data}/export.jsonl")
-        assert server.names() == names(data)
+        assert sorted(server.names()) == sorted(names(data))

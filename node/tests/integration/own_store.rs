@@ -5,7 +5,7 @@
 
 #[path = "../../examples/own_store.rs"]
 #[allow(dead_code, unreachable_pub, reason = "it is a program of its own")]
-mod own_store;
+mod example;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use hearth_storage::{FileStore, conformance_suite};
 
 fn in_a_text_file() -> Opened {
     let dir = tempfile::tempdir().unwrap();
-    let file = own_store::TextFile::open(&dir.path().join("names.jsonl")).unwrap();
+    let file = example::TextFile::open(&dir.path().join("names.jsonl")).unwrap();
     Opened::with_guard(Arc::new(FileStore::open(Box::new(file)).unwrap()), dir)
 }
 
@@ -49,7 +49,7 @@ async fn add(ns: &RunningNs, before: &'static [&'static str], name: &'static str
 async fn the_example_keeps_its_names_in_a_text_file() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("names.jsonl");
-    let ns = own_store::start(&file, 0).await.unwrap();
+    let ns = example::start(&file, 0).await.unwrap();
     add(&ns, &[], "b").await;
     add(&ns, &["b"], "a").await;
     let text = std::fs::read_to_string(&file).unwrap();
@@ -57,7 +57,7 @@ async fn the_example_keeps_its_names_in_a_text_file() {
         |name| format!("{{\"name\":\"{name}\",\"uri\":\"PYRO:o@h:1\",\"metadata\":[\"t\"]}}\n");
     assert_eq!(text, line("b") + &line("a"));
     ns.shutdown().await;
-    let ns = own_store::start(&file, 0).await.unwrap();
+    let ns = example::start(&file, 0).await.unwrap();
     let banner = "Persistent store contains 3 existing registrations.".to_owned();
     assert!(ns.announcement().contains(&banner));
     add(&ns, &["a", "b"], "c").await;

@@ -1,7 +1,7 @@
 //! A `hearthd` process for each test: started, watched, signalled and always cleaned up.
 
-// Each test binary uses only a part of this module, and a panic here fails the test.
-#![allow(dead_code, unreachable_pub, clippy::unwrap_used)]
+// A panic here fails the test.
+#![allow(unreachable_pub, clippy::unwrap_used)]
 
 pub mod authority;
 pub mod client;

@@ -1,6 +1,6 @@
 //! Data directories as a crash leaves them.
 
-#![allow(dead_code, reason = "each test binary uses its part")]
+#![allow(clippy::unwrap_used, reason = "a panic here fails the test")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
