@@ -11,7 +11,9 @@ what=$1
 arch=$2
 python=${HEARTH_VENV:-${XDG_CACHE_HOME:-$HOME/.cache}/hearth/venv}/bin/python
 HEARTH_BIN_DIR=$(scripts/release/portable.sh "$arch")
-export HEARTH_BIN_DIR
+# The time of all files in the packages, so that the same programs and commit give the same bytes.
+SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
+export HEARTH_BIN_DIR SOURCE_DATE_EPOCH
 output=$(scripts/build/target_dir.sh)/$([ "$what" = wheel ] && echo wheels || echo dist)
 
 wheel=$(scripts/release/wheel.sh "$python" "$output")

@@ -44,6 +44,7 @@ def needs(program: Path) -> list[str]:
 def server(arch: str, hearthd: Path, data: Path) -> Iterator[int]:
     """Runs a server, and yields its port."""
     command = [EMULATE, arch, str(hearthd), "-n", "127.0.0.1", "-p", "0", "-x", "-s", f"rocksdb:{data}"]
+    command += ["--log-level", "error"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=ENVIRONMENT) as process:
         try:
             announced = next((line for line in process.stdout or () if line.startswith("URI = ")), None)

@@ -2,7 +2,7 @@
 
 import json
 import os
-import subprocess
+import tarfile
 from pathlib import Path
 
 import pytest
@@ -18,8 +18,8 @@ URI = "PYRO:object@localhost:4001"
 
 
 def holds(release, name):
-    listed = subprocess.check_output(["tar", "--list", "--file", HERE / release / "data.tar.xz"], text=True)
-    return f"./{name}" in listed.split()
+    with tarfile.open(HERE / release / "data.tar.xz") as archive:
+        return f"./{name}" in archive.getnames()
 
 
 def releases_with(name):
@@ -30,7 +30,8 @@ def releases_with(name):
 
 @pytest.fixture
 def data(release, tmp_path):
-    subprocess.run(["tar", "--extract", "--file", HERE / release / "data.tar.xz"], cwd=tmp_path, check=True)
+    with tarfile.open(HERE / release / "data.tar.xz") as archive:
+        archive.extractall(tmp_path)
     return tmp_path
 
 
@@ -57,7 +58,7 @@ def test_options_methods_routes_metrics_and_python_names_are_all_there():
     assert surface.missing(TODAY, hearth, [*promised, *never]) == never
 
 
-@releases_with("single/")
+@releases_with("single")
 def test_the_data_directory_of_one_node_opens_and_takes_more(data):
     storage = ("-s", f"rocksdb:{data}/single")
     TODAY.run("hearthd", "verify", *storage, check=True)
@@ -69,7 +70,7 @@ def test_the_data_directory_of_one_node_opens_and_takes_more(data):
         assert server.names() == [*before, ["new", URI, []]]
 
 
-@releases_with("cluster/")
+@releases_with("cluster")
 def test_the_data_directories_of_a_cluster_open_and_take_more(data):
     with TODAY.cluster(data / "cluster") as servers:
         TODAY.nsctl(servers[0], "register", "new", URI)
