@@ -11,14 +11,18 @@ PREFIX := /usr/local
 
 .PHONY: run build install test test-full lint wheel dist help
 
-run: ## Build, and run a name server on localhost:9090; ARGS="..." are its options
+# Both packages also for one program, so that their dependencies are compiled with the same features, once.
+BUILD := scripts/cargo.sh build --release --locked --package hearth-node --package hearth-cli
+
+run: ## Build hearthd, and run a name server on localhost:9090; ARGS="..." are its options
 	@scripts/build/check_port.sh $(ARGS)
-	@$(MAKE) --no-print-directory build
+	scripts/setup.sh build
+	$(BUILD) --bin hearthd
 	@exec "$$(scripts/build/target_dir.sh)/release/hearthd" $(ARGS)
 
 build: ## Build hearthd and nsctl, optimised, into target/release
 	scripts/setup.sh build
-	scripts/cargo.sh build --release --locked --package hearth-node --package hearth-cli
+	$(BUILD)
 
 install: build ## Build, and copy both programs into /usr/local/bin or PREFIX/bin, with sudo if that needs it
 	@command=(install -D -t "$(DESTDIR)$(PREFIX)/bin" "$$(scripts/build/target_dir.sh)"/release/{hearthd,nsctl}); \

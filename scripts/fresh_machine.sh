@@ -5,7 +5,7 @@
 # usage: scripts/fresh_machine.sh [--first] [bookworm|trixie] [PACKAGE...]
 #
 # debootstrap creates the Debian in a directory (below TMPDIR, or /var/tmp), apt-get adds the PACKAGEs, and a clean
-# clone of HEAD is copied in. All caches are empty. The server of `make run` has to answer nsctl and a Pyro5 program,
+# clone of HEAD is copied in. All caches are empty. The server of `make run` has to answer a Pyro5 program,
 # and is stopped; `make test` has to pass, unless --first limits the run to the first command. The Rust toolchain is
 # this machine's, mounted read-only. The settings that reach package sources (proxies, certificates, those of pip, cargo
 # and apt) are this machine's too.
@@ -42,8 +42,7 @@ inside() { # the directory, this machine's toolchain, yes for the first command 
     : > /root/run.log
     setsid make run > >(tee /root/run.log) 2>&1 &
     local run=$!
-    # Its own output first: another server of this machine may have the port.
-    until grep -q '^URI = ' /root/run.log && target/release/nsctl -n localhost ping > /dev/null 2>&1; do
+    until grep -q '^URI = ' /root/run.log; do
         kill -0 $run 2> /dev/null || fail "make run ended"
         sleep 1
     done
@@ -51,7 +50,6 @@ inside() { # the directory, this machine's toolchain, yes for the first command 
     local ticks
     ticks=$(awk '{ print $14 + $15 + $16 + $17 }' /proc/$run/stat)
     result="make run answered after $SECONDS s and $((ticks / 100)) s of processor time"
-    target/release/nsctl -n localhost register fresh.machine PYRO:object@localhost:4001 || fail "it does not register a name"
     # The program runs outside, so that `make test` still finds a machine without Python.
     touch /serving
     until [ -e /asked ]; do sleep 0.2; done
@@ -167,7 +165,10 @@ env -i HOME=/root PATH=/opt/rust/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/u
 machine=$!
 while [ ! -e "$folder/serving" ] && kill -0 $machine 2> /dev/null; do sleep 1; done
 if [ -e "$folder/serving" ]; then
-    PYTHONPATH=$folder/opt/pyro python3 -c 'import Pyro5.api; print(Pyro5.api.locate_ns("localhost").lookup("fresh.machine"))' \
+    PYTHONPATH=$folder/opt/pyro python3 -c 'import Pyro5.api
+name_server = Pyro5.api.locate_ns("localhost")
+name_server.register("fresh.machine", "PYRO:object@localhost:4001")
+print(name_server.lookup("fresh.machine"))' \
         > "$folder/asking" 2>&1 || true
     mv "$folder/asking" "$folder/asked"
 fi
