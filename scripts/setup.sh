@@ -86,6 +86,13 @@ has_venv() {
     has_packages || { rm -rf "$scratch/venv" && python3 -m venv "$scratch/venv" && "$scratch/venv/bin/python" -m pip --version; }
 }
 
+# Without python3-gdbm, `pyro4-ns -s dbm:FILE` writes ndbm files on Debian, which only Python reads.
+has_dbm() {
+    rm -f "$scratch"/names*
+    python3 -c 'import dbm, sys; dbm.open(sys.argv[1], "n").close(); sys.exit(dbm.whichdb(sys.argv[1]) == "dbm.ndbm")' \
+        "$scratch/names"
+}
+
 # For the network partitions and file systems that the tests create.
 has_ip() { ip -V; }
 has_nft() { nft --version; }
@@ -124,6 +131,7 @@ look() {
     [ "$what" != build ] || return 0
     look_for has_venv "python3 python3-venv" "Python's venv with pip"
     if [ "$what" != dist ]; then
+        look_for has_dbm python3-gdbm "Python's dbm.gnu"
         look_for has_ip iproute2 ip
         look_for has_nft nftables nft
         look_for has_mkfs e2fsprogs mkfs.ext4

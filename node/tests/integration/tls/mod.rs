@@ -327,7 +327,9 @@ fn a_cluster_moves_to_tls_node_by_node() {
             .collect();
         for family in FAMILIES {
             let own = (mode == "required").then_some(&program);
+            // The nodes listen at 127.0.0.1, and Pyro5 takes localhost for ::1 where the hosts file has both.
             let output = client(&python, family, &lab, own)
+                .env("PYRO_PREFER_IP_VERSION", "4")
                 .arg("call")
                 .args(&ports)
                 .output();
