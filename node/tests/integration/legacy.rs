@@ -75,7 +75,7 @@ impl Pair {
         if let Some((_, port)) = servers[1].location().rsplit_once(':')
             && !servers[1].location().starts_with("./u:")
         {
-            self.use_names(port, variables);
+            self.use_names(port, variables, true);
         }
         let [expected, found] = servers.map(|server| {
             let port = server.location().rsplit(':').next().unwrap().to_owned();
@@ -93,8 +93,9 @@ impl Pair {
         assert_eq!(found, expected, "{words:?} {variables:?}");
     }
 
-    /// Registers and finds a name with the real client library of the program's family.
-    fn use_names(&self, port: &str, variables: &[(&str, &str)]) {
+    /// Registers and finds a name with the real client library of the program's family. `is_ordered` is false
+    /// for a server that lists names in any order.
+    fn use_names(&self, port: &str, variables: &[(&str, &str)], is_ordered: bool) {
         let key = variables.iter().find(|(name, _)| *name == "PYRO_HMAC_KEY");
         let key = key.map_or(String::new(), |(_, key)| format!(", hmac_key='{key}'"));
         let locate = if self.original.ends_with("pyro4-ns") {
@@ -102,8 +103,13 @@ impl Pair {
         } else {
             "import Pyro5.api; ns = Pyro5.api.locate_ns"
         };
+        let names = if is_ordered {
+            "ns.list()"
+        } else {
+            "sorted(ns.list())"
+        };
         let script = format!(
-            "{locate}('127.0.0.1', {port}{key}); ns.register('a', 'PYRO:a@h:1'); print(*ns.list())"
+            "{locate}('127.0.0.1', {port}{key}); ns.register('a', 'PYRO:a@h:1'); print(*{names})"
         );
         let output = Command::new(&self.python).args(["-c", &script]).output();
         let output = output.unwrap();
@@ -198,9 +204,11 @@ fn a_file_is_passed_on(pair: &Pair, kind: &str) {
     let storage = format!("{kind}:{}", pair.dir.path().join(kind).display());
     let words = ["-n", "127.0.0.1", "-p", "0", "-s", &storage];
     let run = |command: Command| {
+        // The original lists the names of a GNU dbm file in the order of their hashes.
+        let is_ordered = kind != "dbm" || command.get_program() == pair.ours;
         let server = Server::run(command);
         let port = server.location().rsplit(':').next().unwrap().to_owned();
-        pair.use_names(&port, &[]);
+        pair.use_names(&port, &[], is_ordered);
         server.signal(Signal::INT);
         let (status, lines, _) = server.wait();
         let lines = lines.iter().map(|line| line.replace(&port, "PORT"));
