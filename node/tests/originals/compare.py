@@ -15,6 +15,7 @@ script with exit code 1.
 """
 
 import argparse
+import dbm.dumb
 import os
 import random
 import socket
@@ -132,6 +133,8 @@ def start(hearthd, family, storage, folder):
     port = reserved_port()
     command = [sys.executable, "-W", "ignore", "-m", module, "-n", "127.0.0.1", "-p", str(port)]
     if storage == "dbm":
+        # The server keeps the kind of an existing file. This kind lists names in order; GNU dbm does not.
+        dbm.dumb.open(os.path.join(folder, "real"), "c").close()
         command += ["-s", "dbm:" + os.path.join(folder, "real")]
     real = Server(command, port, accepted if family == "pyro4" else clean)
     port = reserved_port()
