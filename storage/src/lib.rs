@@ -44,7 +44,9 @@ pub use rules::{OWNER_RULES, RULES};
 pub use snapshot::{ChunkCursor, Installation, SnapshotHeader, StateSnapshot};
 pub use space::{DiskSpace, Reserve};
 pub use store::file::{EntryFile, FileChanges, FileStore, FileVisitor, SqliteFile, open_dbm};
-pub use store::rocks::{EntryJudge, Findings, FolderCopy, Location, RocksOptions, RocksStore};
+pub use store::rocks::{
+    DataFiles, EntryJudge, Findings, FolderCopy, Location, RocksOptions, RocksStore,
+};
 pub use store::{
     Batch, EngineStats, EntryChange, Home, Install, Log, LogHome, LogStats, NameCursor, Store,
     StoreWithLog, StoredEntry, SyncDone, View,

@@ -8,6 +8,8 @@
 //! RESERVE     a preallocated file to give up when the disk is full, if the node holds one (see `space`)
 //! rocksdb/    the database
 //! ```
+//! `data_files.rs` lists these names; all other entries are somebody else's.
+//!
 //! The format is stored outside the database: opening the database already changes it, and RocksDB with the
 //! settings of this version may be unable to open the database of a later format at all.
 
@@ -116,7 +118,20 @@ impl DataDir {
         sync_folder(&self.path).map_err(at(&self.path))?;
         match self.path.parent() {
             // The directory itself may be new.
-            Some(parent) if parent != Path::new("") => sync_folder(parent).map_err(at(parent)),
+            Some(parent) if parent != Path::new("") => match sync_folder(parent) {
+                // Somebody else has provided it, in a directory that cannot be listed or is never written.
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        io::ErrorKind::PermissionDenied
+                            | io::ErrorKind::ReadOnlyFilesystem
+                            | io::ErrorKind::InvalidInput
+                    ) =>
+                {
+                    Ok(())
+                }
+                synced => synced.map_err(at(parent)),
+            },
             _ => Ok(()),
         }
     }

@@ -15,8 +15,8 @@ use super::data_dir::{TITLE, at, format_text, in_use};
 use super::{Location, RocksOptions, RocksStore, synced};
 use crate::error::StoreError;
 
-/// Files of the directory that hold no data.
-const LEFT_OUT: [&str; 2] = ["LOCK", "RESERVE"];
+/// The files beside the database that a start reads. Others hold no data, or are not Hearth's.
+const DESCRIPTIONS: [&str; 2] = ["FORMAT", synced::FILE];
 
 /// A copy below the directory for temporary files, removed when this is dropped. The original stays locked as
 /// long.
@@ -121,7 +121,12 @@ impl FolderCopy {
     }
 
     fn fill(&self) -> Result<(), StoreError> {
-        fill(&self.original, &self.place)?;
+        for name in DESCRIPTIONS {
+            let path = self.original.join(name);
+            if path.exists() {
+                copy(&path, &self.place.join(name))?;
+            }
+        }
         let (from, to) = (self.original.join("rocksdb"), self.place.join("rocksdb"));
         fs::create_dir(&to).map_err(at(&to))?;
         fill(&from, &to)
@@ -196,7 +201,7 @@ fn make_place() -> Result<PathBuf, StoreError> {
         match DirBuilder::new().mode(0o700).create(&place) {
             Ok(()) => return Ok(place),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            Err(error) => return Err(at(&place)(error)),
+            Err(error) => return Err(no_room(&parent, &error)),
         }
     }
 }
@@ -205,17 +210,31 @@ fn fill(from: &Path, to: &Path) -> Result<(), StoreError> {
     for file in fs::read_dir(from).map_err(at(from))? {
         let file = file.map_err(at(from))?;
         let (path, name) = (file.path(), file.file_name());
-        if !file.file_type().map_err(at(&path))?.is_file()
-            || LEFT_OUT.iter().any(|&left_out| name == left_out)
-        {
+        if !file.file_type().map_err(at(&path))?.is_file() {
             continue;
         }
-        let copied = if path.extension().is_some_and(|e| e == "sst") {
-            symlink(&path, to.join(&name))
+        if path.extension().is_some_and(|e| e == "sst") {
+            symlink(&path, to.join(&name)).map_err(at(&path))?;
         } else {
-            fs::copy(&path, to.join(&name)).map(drop)
-        };
-        copied.map_err(at(&path))?;
+            copy(&path, &to.join(&name))?;
+        }
     }
     Ok(())
+}
+
+/// Copies the content of a file. The copy can be written, whatever the mode of the original is.
+fn copy(from: &Path, to: &Path) -> Result<(), StoreError> {
+    let mut original = File::open(from).map_err(at(from))?;
+    let mut copy = File::create(to).map_err(at(to))?;
+    match io::copy(&mut original, &mut copy) {
+        Ok(_) => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::StorageFull => Err(no_room(to, &error)),
+        Err(error) => Err(at(from)(error)),
+    }
+}
+
+/// Returns the error for a copy that cannot be written at `path`.
+fn no_room(path: &Path, error: &io::Error) -> StoreError {
+    let text = format!("{error}; set TMPDIR to a directory with room for a temporary copy");
+    at(path)(io::Error::new(error.kind(), text))
 }

@@ -21,6 +21,7 @@
 //! [`Location::Memory`] is the same code over RocksDB's in-memory environment. Only syncing is left out.
 
 mod data_dir;
+mod data_files;
 mod database;
 mod engine;
 mod erase;
@@ -50,6 +51,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use rocksdb::ErrorKind;
 
+pub use self::data_files::DataFiles;
 pub use self::folder_copy::FolderCopy;
 pub use self::options::{Location, RocksOptions};
 pub use self::verify::{EntryJudge, Findings};
