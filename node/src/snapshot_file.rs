@@ -131,16 +131,22 @@ impl<'a> Sections<'a> {
     /// # Errors
     /// [`OfflineError::Io`].
     pub(crate) fn open(path: &'a Path) -> Result<Self, OfflineError> {
-        Ok(Self {
+        let file = File::open(path).map_err(|source| OfflineError::Io {
+            what: path.display().to_string(),
+            source,
+        })?;
+        Ok(Self::of(path, file))
+    }
+
+    /// Reads an open file or a pipe, which errors call `path`.
+    pub(crate) fn of(path: &'a Path, file: File) -> Self {
+        Self {
             path,
-            file: File::open(path).map_err(|source| OfflineError::Io {
-                what: path.display().to_string(),
-                source,
-            })?,
+            file,
             reader: SnapshotReader::default(),
             piece: vec![0; READ_LEN],
             has_ended: false,
-        })
+        }
     }
 
     fn read(&mut self) -> Result<Option<Section>, OfflineError> {

@@ -46,10 +46,13 @@ pub(super) enum Command {
         yes: bool,
     },
     /// Restore a snapshot (nsctl snapshot save) into an empty data directory, as a new single-node cluster
+    ///
+    /// Restore on one machine only, and start that node without --initial-cluster and --join. The other nodes join it
+    /// with empty data directories.
     Restore {
-        /// The snapshot
+        /// The snapshot; - for standard input
         file: PathBuf,
-        /// The data directory, empty or missing
+        /// The data directory: missing, or without files of Hearth
         #[arg(short, long, value_name = "rocksdb:DIR", value_parser = data_dir)]
         storage: DataDir,
         /// The node id in the new cluster

@@ -6,6 +6,7 @@
 mod args;
 mod dump;
 mod manual;
+mod owner;
 mod restore;
 
 use std::ffi::{OsStr, OsString};
@@ -15,6 +16,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use hearth_raft::offline::{self, NewCluster, OfflineError, Recovery};
+use hearth_storage::StoreError;
 
 use self::args::{Command, Line};
 
@@ -22,6 +24,12 @@ use self::args::{Command, Line};
 const EXIT_FAILURE: u8 = 1;
 /// Exit code for an invalid command line.
 const EXIT_USAGE: u8 = 2;
+
+/// The steps after a recovery or a restore.
+const NEXT_STEPS: &str = "\
+do this on no other machine: each would become a registry of its own
+start this node without --initial-cluster and --join; give it --peer-addr if other nodes are to join
+start the other nodes with empty data directories and --join, without --initial-cluster and --node-id";
 
 /// The exit code of a command, or the error to print. Longer reports are printed already.
 type Outcome = Result<ExitCode, OfflineError>;
@@ -94,15 +102,24 @@ fn verify(dir: &std::path::Path) -> Outcome {
 }
 
 fn recover(dir: &std::path::Path, yes: bool) -> Outcome {
-    let recovery = Recovery::open(dir)?;
-    for line in recovery.consequences()? {
-        say(&line);
-    }
+    let recovery = match Recovery::open(dir) {
+        // The copy only serves the answer "no". A container may have no room for it.
+        Err(OfflineError::Store(StoreError::Io { .. })) if yes => {
+            tell(&owner::keeping(dir, || {
+                let recovery = Recovery::open_in_place(dir)?;
+                recovery.consequences()?.iter().for_each(say);
+                recovery.carry_out()
+            })?)?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        opened => opened?,
+    };
+    recovery.consequences()?.iter().for_each(say);
     if !yes && !confirmed() {
         say("nothing was changed; --yes skips the confirmation");
         return Ok(ExitCode::from(EXIT_FAILURE));
     }
-    tell(&recovery.carry_out()?)?;
+    tell(&owner::keeping(dir, || recovery.carry_out())?)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -111,8 +128,7 @@ fn tell(cluster: &NewCluster) -> Result<(), OfflineError> {
     let mut out = io::stdout().lock();
     writeln!(
         out,
-        "node {} is the only member of the cluster {:?}, {}\n{} names, state hash {}\nstart it with its old \
-         command line; --initial-cluster and --join are ignored",
+        "node {} is the only member of the cluster {:?}, {}\n{} names, state hash {}\n{NEXT_STEPS}",
         cluster.node_id,
         cluster.cluster_name,
         cluster.cluster_id,

@@ -1,13 +1,16 @@
 //! The `hearthd restore` command: turns a snapshot file into a data directory.
 
+use std::fs::File;
+use std::io::{self, IsTerminal};
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::ExitCode;
 
-use hearth_raft::offline::{self, RestoreAs};
+use hearth_raft::offline::{self, OfflineError, RestoreAs};
 use hearth_wire::snapshot::Section;
 use serde::Deserialize;
 
-use super::{Outcome, tell};
+use super::{Outcome, owner, tell};
 use crate::config::NodeConfig;
 use crate::snapshot_file::Sections;
 
@@ -19,7 +22,7 @@ struct About {
 }
 
 pub(super) fn run(path: &Path, dir: &Path, node_id: u64, cluster_name: Option<String>) -> Outcome {
-    let mut sections = Sections::open(path)?;
+    let mut sections = open(path)?;
     let about: About = match sections.expect("description")? {
         Section::About(json) => serde_json::from_slice(&json).unwrap_or_default(),
         _ => About::default(),
@@ -32,6 +35,26 @@ pub(super) fn run(path: &Path, dir: &Path, node_id: u64, cluster_name: Option<St
             .or(about.cluster)
             .unwrap_or_else(|| NodeConfig::default().cluster.name),
     };
-    tell(&offline::restore(dir, who, &header, &mut sections)?)?;
+    let restore = || offline::restore(dir, who, &header, &mut sections);
+    tell(&owner::keeping(dir, restore)?)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Opens the snapshot at `path`, or the one on standard input if that is `-`.
+fn open(path: &Path) -> Result<Sections<'_>, OfflineError> {
+    const NAME: &str = "standard input";
+    if path.as_os_str() != "-" {
+        return Sections::open(path);
+    }
+    if io::stdin().is_terminal() {
+        return Err(OfflineError::Refused(format!(
+            "{NAME} is a terminal; pipe a snapshot into it, or name a file"
+        )));
+    }
+    let input = io::stdin().as_fd().try_clone_to_owned();
+    let input = input.map_err(|source| OfflineError::Io {
+        what: NAME.to_owned(),
+        source,
+    })?;
+    Ok(Sections::of(Path::new(NAME), File::from(input)))
 }

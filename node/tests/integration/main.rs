@@ -20,6 +20,7 @@ mod kill;
 mod legacy;
 mod limits;
 mod metrics;
+mod offline;
 mod originals;
 mod own_store;
 mod page;

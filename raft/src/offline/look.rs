@@ -5,7 +5,8 @@ use std::path::Path;
 
 use hearth_storage::{Entry, FolderCopy, Registry, RocksStore, StoreError};
 
-use super::{OfflineError, index};
+use super::alone::log_end;
+use super::{OfflineError, describe_end, index};
 use crate::codec::{self, OwnerRecord};
 use crate::store::snapshot::Position;
 
@@ -45,9 +46,12 @@ fn verify_store(
     let lines = &mut verified.lines;
     let mut problem = |error: StoreError| verified.problems.push(copy.tell(&error));
     let log = store.log();
+    let last = findings.log.map(|(_, last)| last).or(findings.purged);
+    // The first entry is the founders' membership. All later ones are from an elected leader.
+    let had_leader = last.is_some_and(|last| last > 0);
     match log.identity() {
         Ok(Some(bytes)) => match codec::decode_owner(&bytes) {
-            Ok(record) => lines.push(whose(&record)),
+            Ok(record) => lines.push(whose(&record, had_leader)),
             Err(error) => problem(error.into()),
         },
         Ok(None) => lines.push("belongs to no node yet".to_owned()),
@@ -71,9 +75,14 @@ fn verify_store(
         Some((first, last)) => lines.push(format!("log entries {first} to {last}")),
         None => lines.push("no log entries".to_owned()),
     }
-    let last = findings.log.map(|(_, last)| last).or(findings.purged);
     match Position::read(|key| hearth_storage::Store::meta(store, key)) {
         Ok(position) => {
+            // An entry that cannot be read is among the findings.
+            if let Ok(end) = log_end(&log)
+                && let Some(end) = end.max(position.last_applied)
+            {
+                lines.push(format!("last entry: {}", describe_end(end)));
+            }
             let applied = index(position.last_applied);
             lines.push(format!("applied up to entry {applied}"));
             let was_installed = position.last_applied == position.installed;
@@ -91,11 +100,15 @@ fn verify_store(
     Ok(())
 }
 
-fn whose(record: &OwnerRecord) -> String {
+fn whose(record: &OwnerRecord, had_leader: bool) -> String {
     let (identity, more) = match record {
         OwnerRecord::Blank { .. } => return "belongs to no node yet".to_owned(),
-        OwnerRecord::Founder { identity, .. } => (identity, " (bootstrapping)".to_owned()),
-        OwnerRecord::Member(identity) => (identity, String::new()),
+        OwnerRecord::Founder { identity, .. } if !had_leader => {
+            (identity, " (bootstrapping)".to_owned())
+        }
+        OwnerRecord::Founder { identity, .. } | OwnerRecord::Member(identity) => {
+            (identity, String::new())
+        }
         OwnerRecord::Removed { identity, reason } => (identity, format!(" ({reason})")),
     };
     format!(

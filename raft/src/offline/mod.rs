@@ -16,7 +16,7 @@ use hearth_storage::StoreError;
 pub(crate) use alone::{last_membership, stand_alone};
 pub use look::{Verified, dump, verify};
 pub use recover::Recovery;
-pub use restore::{RestoreAs, restore};
+pub use restore::{RestoreAs, restore, restore_on};
 
 use crate::codec::Identity;
 use crate::types::LogId;
@@ -71,4 +71,15 @@ impl NewCluster {
 /// A log id for a person: its index.
 fn index(id: Option<LogId>) -> u64 {
     id.map_or(0, |id| id.index)
+}
+
+/// The id of the last entry of a log, for a person. Of two logs of one cluster, the one with the higher numbers, compared
+/// from left to right, has every acknowledged write that the other has. A longer log need not: a leader that was cut
+/// off has entries that nobody acknowledged. (Two nodes may lead in one term, the one with the higher id later.)
+fn describe_end(last: LogId) -> String {
+    let leader = last.leader_id;
+    format!(
+        "term {}, leader {}, index {}",
+        leader.term, leader.node_id, last.index
+    )
 }

@@ -165,6 +165,22 @@ impl StateMachine {
         &self.position
     }
 
+    /// Applies entries for which no proposer waits, while no Raft runs. They must follow the last applied one.
+    ///
+    /// # Errors
+    /// [`StoreError`]; the state machine must not be used after one.
+    pub(crate) fn replay(&mut self, entries: Vec<LogEntry>) -> Result<(), StoreError> {
+        let mut pending = self.begin()?;
+        for entry in entries {
+            self.add(entry, &mut pending)?;
+            if pending.len + pending.change.read_len() >= BATCH_LEN_MAX {
+                self.finish(pending)?;
+                pending = self.begin()?;
+            }
+        }
+        self.finish(pending)
+    }
+
     fn reload(&mut self) -> Result<(), StoreError> {
         self.position = Position::read(|key| self.registry.meta(key))?;
         let sessions = self.registry.extras(session::KEY_PREFIX)?;

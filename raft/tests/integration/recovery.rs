@@ -10,8 +10,10 @@ use std::time::Duration;
 use crate::support;
 use crate::support::{PATIENCE, TestCluster, folder, has, start, started};
 use hearth_raft::offline::{self, OfflineError, Recovery, RestoreAs};
-use hearth_raft::{Bootstrap, Replica, SavedState, StartError};
-use hearth_storage::{Answer, ChunkCursor, Entry, Query, StoreError};
+use hearth_raft::{Bootstrap, ClusterChange, Replica, SavedState, StartError};
+use hearth_storage::{
+    Answer, ChunkCursor, Entry, Location, Query, RocksOptions, RocksStore, StoreError,
+};
 
 fn count(replica: &Replica) -> u64 {
     match replica.answer(&Query::Count).unwrap() {
@@ -149,6 +151,139 @@ async fn a_survivor_of_three_becomes_a_cluster_that_others_join() {
         .unwrap();
     assert_eq!(count(&replica), 21);
     replica.shutdown().await;
+}
+
+/// Opens the store of a node that was stopped.
+async fn open_store(cluster: &TestCluster, id: u64) -> RocksStore {
+    let location = Location::Directory(folder(&cluster.nodes[&id].config));
+    let end = support::soon();
+    loop {
+        match RocksStore::open(&location, &RocksOptions::default()) {
+            Err(StoreError::InUse { .. }) if std::time::Instant::now() < end => {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            opened => return opened.unwrap(),
+        }
+    }
+}
+
+/// Stops `survivor`, and lets the others do what it misses: one of them restarts and registers `missed`, a node joins
+/// and registers `newcomer`, and `removed` is removed. Then stops all, and leaves the survivor as if it had died when
+/// it had received these entries and applied none of them.
+async fn die_while_catching_up(cluster: &mut TestCluster, survivor: u64, removed: Option<u64>) {
+    cluster.register(survivor, "early").await;
+    cluster.stop(survivor).await;
+    cluster.stop(2).await;
+    cluster.start(2).await;
+    cluster.register(2, "missed").await;
+    let newcomer = cluster.join(None, true).await;
+    cluster.register(newcomer, "newcomer").await;
+    if let Some(id) = removed {
+        if id == newcomer {
+            cluster.stop(id).await;
+        }
+        let change = cluster.change(1, ClusterChange::Remove { id }).await;
+        change.unwrap();
+    }
+    cluster.register(1, "last").await;
+    for id in cluster.ids() {
+        cluster.stop(id).await;
+    }
+    let (ahead, behind) = (
+        open_store(cluster, 1).await,
+        open_store(cluster, survivor).await,
+    );
+    let (log, entries) = (behind.log(), ahead.log().read(..).unwrap());
+    log.truncate_after(None).unwrap();
+    log.append(entries, Box::new(|_| ())).unwrap();
+    log.sync().unwrap();
+    cluster.nodes.retain(|&id, _| id == survivor);
+    let config = &mut cluster.nodes.get_mut(&survivor).unwrap().config;
+    config.cluster.as_mut().unwrap().bootstrap = Bootstrap::Done;
+}
+
+/// Recovers `survivor` after [`die_while_catching_up`], and checks that it and a node that joins have all names and one
+/// state. Returns the number of snapshots that this node needed.
+async fn recover_all_names(mut cluster: TestCluster, survivor: u64) -> u64 {
+    let recovery = Recovery::open(&folder(&cluster.nodes[&survivor].config)).unwrap();
+    let text = recovery.consequences().unwrap().join("\n");
+    assert!(text.contains("later entries of its log are kept"), "{text}");
+    let new = recovery.carry_out().unwrap();
+    cluster.start(survivor).await;
+    let joined = cluster.join(None, false).await;
+    for id in [survivor, joined] {
+        for name in ["early", "missed", "newcomer", "last"] {
+            assert!(cluster.has(id, name).await, "{name} at node {id}");
+        }
+    }
+    assert_eq!(new.name_count, 4);
+    cluster.settle().await;
+    let install_count = cluster.node(joined).status().install_count;
+    cluster.shutdown().await;
+    install_count
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_keeps_the_unapplied_writes_of_nodes_that_restarted_joined_and_left() {
+    let mut cluster = TestCluster::founded(3).await;
+    die_while_catching_up(&mut cluster, 3, Some(4)).await;
+    assert_eq!(recover_all_names(cluster, 3).await, 0, "it replays the log");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_is_recovered_with_its_unapplied_writes() {
+    let mut cluster = TestCluster::founded(2).await;
+    let learner = cluster.join(None, true).await;
+    die_while_catching_up(&mut cluster, learner, None).await;
+    recover_all_names(cluster, learner).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_survivor_whose_log_has_its_own_removal_is_recovered() {
+    let mut cluster = TestCluster::founded(3).await;
+    die_while_catching_up(&mut cluster, 3, Some(3)).await;
+    let install_count = recover_all_names(cluster, 3).await;
+    assert!(install_count > 0, "it never sees its leader removed");
+}
+
+/// Returns the numbers in the line of `verify` about the last entry: term, leader and index.
+fn last_entry(folder: &Path) -> Vec<u64> {
+    let lines = offline::verify(folder).unwrap().lines;
+    let line = lines
+        .iter()
+        .find(|line| line.starts_with("last entry: term "));
+    let words = line
+        .unwrap_or_else(|| panic!("{lines:?}"))
+        .split([' ', ',']);
+    words.filter_map(|word| word.parse().ok()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn verify_and_recover_name_the_term_of_the_last_entry() {
+    let mut cluster = TestCluster::founded(3).await;
+    let old = cluster.leader().await;
+    cluster.register(old, "early").await;
+    cluster.stop(old).await;
+    let other = cluster.ids()[0];
+    cluster.register(other, "acknowledged").await;
+    let before = cluster.node(other).status();
+    for id in cluster.ids() {
+        cluster.stop(id).await;
+    }
+    let [old, other] = [old, other].map(|id| folder(&cluster.nodes[&id].config));
+    let (behind, ahead) = (last_entry(&old), last_entry(&other));
+    assert!(ahead[..2] > behind[..2], "{ahead:?}, {behind:?}");
+    assert!(ahead[2] >= before.last_applied, "{ahead:?}, {before:?}");
+    let text = Recovery::open(&old).unwrap().consequences().unwrap();
+    let text = text.join("\n");
+    let own = format!(
+        "term {}, leader {}, index {}",
+        behind[0], behind[1], behind[2]
+    );
+    assert!(
+        text.contains(&own) && text.contains("higher term"),
+        "{text}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
