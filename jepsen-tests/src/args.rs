@@ -6,6 +6,7 @@ use clap::{Args as ClapArgs, Parser, Subcommand};
 use hearth_jepsen_tests::artifacts::Network;
 use hearth_jepsen_tests::campaign;
 use hearth_jepsen_tests::nemesis;
+use hearth_jepsen_tests::operator::Step;
 use hearth_jepsen_tests::{sim, workload};
 
 /// Tests real nodes of Hearth under real faults, and judges the results
@@ -28,6 +29,9 @@ pub(crate) enum Command {
     /// Send every kind of wrong request from clients without a key, while faults are injected and other clients
     /// work. At the end every node must restart in time, with bounded memory and log size
     Stranger(StrangerArgs),
+    /// Restore, roll back, clone, wipe, recover and move nodes while clients write, and check what `health` says
+    /// and which writes are lost. HEARTH_BIN_DIR names the directory of other programs to test
+    Operator(OperatorArgs),
     /// Run simulated clusters, each of which is fully determined by its seed
     Simulate {
         /// Seeds: a range A..B, or one seed
@@ -259,6 +263,26 @@ impl StrangerArgs {
             restart_max: Some(self.restart_max),
         }
     }
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct OperatorArgs {
+    /// Number of voters; a list means one run after the other
+    #[arg(long, default_value = "3,5", value_delimiter = ',', value_parser = clap::value_parser!(u64).range(3..=7))]
+    pub(crate) nodes: Vec<u64>,
+    /// Time in which steps begin, in seconds per run. Each step gets one turn in any case
+    #[arg(long, default_value_t = 1_200)]
+    pub(crate) seconds: u64,
+    /// Seed of all random choices; printed at the beginning of each run
+    #[arg(long)]
+    pub(crate) seed: Option<u64>,
+    /// List of steps
+    #[arg(long, value_delimiter = ',', default_values_t = Step::all(), hide_default_value = true)]
+    pub(crate) steps: Vec<Step>,
+    /// Directory for the results; by default a new one in the current directory. Several runs use
+    /// subdirectories
+    #[arg(long)]
+    pub(crate) folder: Option<PathBuf>,
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@
 //! consists of real `hearthd` processes, on loopback addresses or on a [`net::Net`] of its own, which can be
 //! partitioned. [`client::Client`]s record their operations as a [`history`], and the checkers in [`check`]
 //! decide whether one name server that never fails can have produced it. [`campaign::run`] runs [`workload`]s
-//! and [`nemesis`]es at the same time and writes the [`artifacts`]. The program `hearth-jepsen-tests` is its
-//! command line.
+//! and [`nemesis`]es at the same time and writes the [`artifacts`]. [`operator::run`] makes an operator's
+//! mistakes instead. The program `hearth-jepsen-tests` is the command line of both.
 
 pub mod artifacts;
 pub mod campaign;
@@ -19,6 +19,7 @@ pub mod load;
 pub mod nemesis;
 pub mod net;
 pub mod node;
+pub mod operator;
 pub mod preload;
 pub mod process;
 pub mod programs;

@@ -15,11 +15,11 @@ use clap::Parser;
 use hearth_jepsen_tests::artifacts::{OutcomeKind, RunDir, Valid, Verdict};
 use hearth_jepsen_tests::campaign::{self, Options, verdict};
 use hearth_jepsen_tests::nemesis;
-use hearth_jepsen_tests::{report, sim, workload};
+use hearth_jepsen_tests::{operator, report, sim, workload};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use args::{Args, Command, RunArgs};
+use args::{Args, Command, OperatorArgs, RunArgs};
 
 fn main() -> ExitCode {
     if let Some(code) = sim::run_if_told() {
@@ -41,6 +41,7 @@ fn work(command: Command) -> Result<ExitCode> {
         Command::Run(args) => runtime.block_on(run(&args, 0)),
         Command::Nightly(args) => runtime.block_on(run(&args.to_run(), args.min_installed)),
         Command::Stranger(args) => runtime.block_on(run(&args.to_run(), 0)),
+        Command::Operator(args) => runtime.block_on(operate(&args)),
         Command::Simulate { seeds } => simulate(seeds),
         Command::List => {
             list();
@@ -118,9 +119,43 @@ async fn run(args: &RunArgs, least: u64) -> Result<ExitCode> {
         }
         Ok(exit_code(worst))
     };
+    unless_aborted(runs, interrupted.twice).await
+}
+
+/// Carries out one run with an operator for each number of voters.
+async fn operate(args: &OperatorArgs) -> Result<ExitCode> {
+    let interrupted = interruptions()?;
+    let runs = async {
+        let mut worst = Valid::True;
+        for &voters in &args.nodes {
+            if *interrupted.once.borrow() {
+                break;
+            }
+            let seed = args.seed.unwrap_or_else(rand::random);
+            let options = operator::Options {
+                voters,
+                time: Duration::from_secs(args.seconds),
+                seed,
+                steps: args.steps.clone(),
+                folder: folder(args.folder.as_deref(), &args.nodes, voters, seed),
+            };
+            println!("{voters} voters, seed {seed}");
+            let report = operator::run(&options, interrupted.once.clone()).await?;
+            println!("\n{report}; see {}", options.folder.display());
+            worst = worst.and(report.valid());
+        }
+        Ok(exit_code(worst))
+    };
+    unless_aborted(runs, interrupted.twice).await
+}
+
+async fn unless_aborted(
+    runs: impl Future<Output = Result<ExitCode>>,
+    aborted: impl Future<Output = ()>,
+) -> Result<ExitCode> {
     tokio::select! {
         code = runs => code,
-        () = interrupted.twice => {
+        () = aborted => {
             anyhow::bail!("interrupted twice: the run was aborted, and everything that it created is removed")
         }
     }
@@ -128,11 +163,7 @@ async fn run(args: &RunArgs, least: u64) -> Result<ExitCode> {
 
 fn options(args: &RunArgs, nodes: u64, least: u64) -> Options {
     let seed = args.seed.unwrap_or_else(rand::random);
-    let folder = match &args.folder {
-        Some(folder) if args.nodes.len() > 1 => folder.join(format!("{nodes}-nodes")),
-        Some(folder) => folder.clone(),
-        None => new_folder(seed),
-    };
+    let folder = folder(args.folder.as_deref(), &args.nodes, nodes, seed);
     Options {
         nodes,
         seconds: args.seconds,
@@ -152,6 +183,15 @@ fn options(args: &RunArgs, nodes: u64, least: u64) -> Options {
         resident_max: args.memory_max.map(|megabytes| megabytes << 20),
         restart_max: args.restart_max.map(Duration::from_secs),
         arguments: std::env::args().skip(1).collect(),
+    }
+}
+
+/// Returns the directory of the run with `nodes` nodes, which is one of the runs with `sizes` nodes.
+fn folder(given: Option<&Path>, sizes: &[u64], nodes: u64, seed: u64) -> PathBuf {
+    match given {
+        Some(folder) if sizes.len() > 1 => folder.join(format!("{nodes}-nodes")),
+        Some(folder) => folder.to_owned(),
+        None => new_folder(seed),
     }
 }
 

@@ -101,7 +101,7 @@ pub fn processes(cluster: &mut Cluster) -> CheckerVerdict {
         let log = std::fs::read(log).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);
         snapshots += log.matches("a snapshot is installed").count();
-        if let Some(line) = log.lines().find(|line| line.contains("panicked at")) {
+        if let Some(line) = crate::node::panic_in(&log) {
             violations.push(format!("node {place}: {line}"));
         }
     }

@@ -12,6 +12,8 @@
 //! | [`durable`] | acknowledged changes are present at the end |
 //! | [`monotonic`] | stale reads at one node never go back in time |
 //! | [`discovery`] | nodes answer broadcasts only while they can serve |
+//! | [`health`] | a node says "healthy" only while all voters serve one registry |
+//! | [`kept`] | an operator's steps lose only the writes that they must lose |
 //!
 //! `name` and `group` also detect commands that are executed twice: a safe register is then refused because of
 //! its own entry, or a removal finds nothing to remove. An acknowledged change that is lost is detected by the
@@ -20,6 +22,8 @@
 pub mod discovery;
 pub mod durable;
 pub mod group;
+pub mod health;
+pub mod kept;
 pub mod list_order;
 pub mod monotonic;
 pub mod name;

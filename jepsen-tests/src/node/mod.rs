@@ -359,9 +359,10 @@ impl Node {
         if self.identity.iter().any(is_one_of_several) {
             command.arg("--cluster-key-file").arg(key_file(&self.run));
         }
-        command
-            .arg("-s")
-            .arg(format!("rocksdb:{}", self.data().display()));
+        if !self.identity.iter().any(|word| word == "-s") {
+            let storage = format!("rocksdb:{}", self.data().display());
+            command.args(["-s", &storage]);
+        }
         if !self.settings.broadcast {
             command.arg("-x");
         }
@@ -374,6 +375,12 @@ impl Node {
         }
         command
     }
+}
+
+/// Returns the first line of a node's log that reports a panic: in the words of `hearthd`, or in Rust's own.
+pub(crate) fn panic_in(log: &str) -> Option<&str> {
+    let is_panic = |line: &&str| line.contains(": panic thread=") || line.contains("panicked at");
+    log.lines().find(is_panic)
 }
 
 impl Drop for Node {

@@ -5,6 +5,8 @@
 //! another rate. Both read their orders from a file in the node's directory of the run, so that orders survive
 //! a restart of the node. Both pass every call through until they receive an order.
 
+mod surroundings;
+
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -13,6 +15,8 @@ use std::process::Command;
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::error::{Result, RigError};
+
+pub(crate) use surroundings::{LAST_WRITE, Surroundings};
 
 /// The two libraries, compiled for one run.
 #[derive(Debug, Clone)]
@@ -33,16 +37,7 @@ impl Shims {
     /// the sources.
     pub fn compile(folder: &Path) -> std::result::Result<Self, String> {
         for (name, source) in SHIMS {
-            let text = folder.join(format!("{name}.c"));
-            fs::write(&text, source).map_err(|error| format!("{}: {error}", text.display()))?;
-            let mut compiler = Command::new("cc");
-            compiler
-                .args(["-shared", "-fPIC", "-O1", "-Wall", "-Werror", "-o"])
-                .arg(folder.join(format!("{name}.so")))
-                .arg(&text)
-                .arg("-ldl");
-            crate::programs::run(&mut compiler)
-                .map_err(|error| format!("the shims need a C compiler: {error}"))?;
+            compile(folder, name, source)?;
         }
         Ok(Self {
             folder: folder.to_owned(),
@@ -72,6 +67,21 @@ impl Shims {
     fn library(&self, name: &str) -> PathBuf {
         self.folder.join(format!("{name}.so"))
     }
+}
+
+/// Compiles the source of a library to `name.so` in `folder`.
+fn compile(folder: &Path, name: &str, source: &str) -> std::result::Result<(), String> {
+    let text = folder.join(format!("{name}.c"));
+    fs::write(&text, source).map_err(|error| format!("{}: {error}", text.display()))?;
+    let mut compiler = Command::new("cc");
+    compiler
+        .args(["-shared", "-fPIC", "-O1", "-Wall", "-Werror", "-o"])
+        .arg(folder.join(format!("{name}.so")))
+        .arg(&text)
+        .arg("-ldl");
+    crate::programs::run(&mut compiler)
+        .map_err(|error| format!("the shims need a C compiler: {error}"))?;
+    Ok(())
 }
 
 fn disk_order(folder: &Path) -> PathBuf {

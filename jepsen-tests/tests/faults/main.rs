@@ -3,6 +3,7 @@
 mod mixture;
 mod mutants;
 mod nemesis;
+mod operator;
 mod rig;
 mod simulation;
 
