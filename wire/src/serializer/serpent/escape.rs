@@ -52,10 +52,13 @@ pub(super) fn unescape_text(body: &str, out: &mut TextBuilder) -> Result<(), Str
                     .filter(|_| digits == len)
                     .and_then(|hex| u32::from_str_radix(hex, 16).ok())
                     .ok_or_else(|| fail(2 + digits, what))?;
+                let tail = tail.get(len..).unwrap_or_default();
+                let pair = (kind == 'u').then(|| pair(point, tail)).flatten();
+                let (point, tail) = pair.unwrap_or((point, tail));
                 if !out.push_point(point) {
                     return Err(fail(2 + len, "illegal Unicode character"));
                 }
-                tail.get(len..).unwrap_or_default()
+                tail
             }
             'N' => {
                 let Some((name, tail)) =
@@ -95,6 +98,18 @@ pub(super) fn unescape_text(body: &str, out: &mut TextBuilder) -> Result<(), Str
     }
     out.push_str(rest);
     Ok(())
+}
+
+/// Returns the code point of a pair of surrogates and the text behind it, if `high` is the first half and `rest`
+/// begins with the `\u` escape of the second.
+///
+/// Python keeps the halves apart. But the serpent of Java and .NET writes each character beyond U+FFFF in this way, and
+/// their programs must mean the same names as those in Python.
+fn pair(high: u32, rest: &str) -> Option<(u32, &str)> {
+    let (digits, rest) = rest.strip_prefix("\\u")?.split_at_checked(4)?;
+    let low = u32::from_str_radix(digits, 16).ok()?;
+    let is_pair = (0xd800..0xdc00).contains(&high) && (0xdc00..0xe000).contains(&low);
+    is_pair.then(|| (0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00), rest))
 }
 
 /// Returns the character with this name or alias. Like Python, it ignores case and nothing else.

@@ -21,6 +21,28 @@ fn check(cases: &[(&str, &str)]) {
     }
 }
 
+/// Python would keep the two halves. Java's serpent means one character by them.
+#[test]
+fn two_escapes_of_a_surrogate_pair_are_one_character() {
+    for (text, expected) in [
+        (r"'\ud83d\ude00'", "\u{1f600}"),
+        (r"'a\uD800\uDC00\udbff\udfffb'", "a\u{10000}\u{10ffff}b"),
+    ] {
+        assert_eq!(read(text).unwrap(), Value::from(expected), "{text}");
+    }
+    for (text, points) in [
+        (r"'\ud83d'", &[0xd83d][..]),
+        (r"'\ude00\ud83d'", &[0xde00, 0xd83d]),
+        (r"'\ud83d \ude00'", &[0xd83d, 0x20, 0xde00]),
+        (r"'\ud83d\u0041'", &[0xd83d, 0x41]),
+        (r"'\ud83d\ud83d\ude00'", &[0xd83d, 0x1f600]),
+    ] {
+        let expected = Value::SurrogateStr(points.iter().copied().collect());
+        assert_eq!(read(text).unwrap(), expected, "{text}");
+    }
+    assert!(shown(r"'\ud83d\ude0'").contains("truncated"));
+}
+
 /// The expected texts are those of CPython 3.11 for `repr(ast.literal_eval(text))`.
 #[test]
 fn literals_mean_what_they_mean_in_python() {
@@ -103,7 +125,6 @@ fn strings_mean_what_they_mean_in_python() {
         (r"Rb'\x' bR'y'", r"b'\\xy'"),
         ("'\u{1}\u{7f}\t\u{85}\u{2028}'", r"'\x01\x7f\t\x85\u2028'"),
         // The two halves of a pair stay two code points if they are written as escapes.
-        (r"'\ud83d\ude00'", r"'\ud83d\ude00'"),
         (r"'\ud800é'", r"'\ud800é'"),
     ]);
 }
