@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import atexit
+import contextlib
 import json
 import logging
 import os
@@ -183,6 +184,10 @@ class Server:
                 return
             self._log.must_go_on = False
             self._process.terminate()
+            # The server ignores SIGTERM if this program does, but never the end of its standard input.
+            assert self._lifeline is not None
+            with contextlib.suppress(OSError):
+                self._lifeline.shutdown(socket.SHUT_WR)
             try:
                 self._process.wait(_STOP_TIMEOUT)
             except subprocess.TimeoutExpired:

@@ -141,6 +141,18 @@ def test_a_default_timeout_of_sockets_does_not_stop_the_server() -> None:
         socket.setdefaulttimeout(None)
 
 
+def test_a_program_that_ignores_sigterm_stops_its_server_in_good_order() -> None:
+    server = hearth.Server(["-n", "127.0.0.1", "-p", "0"])
+    handler = signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    try:
+        server.start(PATIENCE)
+    finally:
+        signal.signal(signal.SIGTERM, handler)
+    process = server._process
+    server.stop()
+    assert process is not None and process.returncode == 0
+
+
 def test_an_error_has_the_text_of_the_server() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
