@@ -115,6 +115,9 @@ pub enum StoreError {
     /// Something else was committed since the change began; the change is not written.
     #[error("the registry was changed by another writer since this change began")]
     Overtaken,
+    /// A scan of a [brief view](crate::Store::brief_view) has used up its steps. The store is sound.
+    #[error("the scan takes more steps than a brief view allows")]
+    NotBrief,
     /// A snapshot to install is incomplete or altered. The state is unchanged.
     #[error("snapshot refused: {reason}")]
     Snapshot {

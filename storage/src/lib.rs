@@ -43,7 +43,9 @@ pub use removal::Removal;
 pub use rules::{OWNER_RULES, RULES};
 pub use snapshot::{ChunkCursor, Installation, SnapshotHeader, StateSnapshot};
 pub use space::{DiskSpace, Reserve};
-pub use store::file::{EntryFile, FileChanges, FileStore, FileVisitor, SqliteFile, open_dbm};
+pub use store::file::{
+    EntryFile, FileChanges, FileStore, FileVisitor, Room, SqliteFile, WriteCost, open_dbm,
+};
 pub use store::rocks::{
     DataFiles, EntryJudge, Findings, FolderCopy, Location, RocksOptions, RocksStore,
 };

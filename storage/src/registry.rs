@@ -104,6 +104,23 @@ impl Registry {
         Ok(listed.map_or_else(Answer::Refused, Answer::Entries))
     }
 
+    /// Answers as [`Self::list`] does if that takes few steps, and returns `None` otherwise. Even a short list may take
+    /// many after many removals.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub fn list_briefly(
+        &self,
+        filter: &Filter,
+        bounds: Bounds<'_>,
+    ) -> Result<Option<Answer>, StoreError> {
+        match list::entries(&*self.shared.store.brief_view()?, filter, bounds) {
+            Ok(listed) => Ok(Some(listed.map_or_else(Answer::Refused, Answer::Entries))),
+            Err(StoreError::NotBrief) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Returns a part of the registry in the order of names: the entries whose name is not below `from`, up to
     /// `count_max` entries or about `len_max` bytes, but at least one. Also returns the name at which the next part
     /// begins, if there is one.

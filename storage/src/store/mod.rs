@@ -69,6 +69,22 @@ pub trait Store: Send + Sync {
     /// [`StoreError`].
     fn view(&self) -> Result<Box<dyn View>, StoreError>;
 
+    /// Returns a view for a thread that must not be held up. Its scans fail with [`StoreError::NotBrief`] after some
+    /// hundred steps, which include those over what removed entries have left. A store whose scans cost no more than
+    /// the entries that they visit need not count.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    fn brief_view(&self) -> Result<Box<dyn View>, StoreError> {
+        self.view()
+    }
+
+    /// Returns the room that the next batch needs on the disk and has, if even a small batch may need much. Does not
+    /// wait for a write.
+    fn room(&self) -> Option<file::Room> {
+        None
+    }
+
     /// Writes all of `batch` or nothing. Readers see the whole batch once this returns. It need not be durable
     /// then: after a crash the store holds the result of some earlier batch, unless the store promises more.
     ///

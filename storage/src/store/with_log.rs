@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::file::Room;
 use super::rocks::{Location, RocksOptions, RocksStore};
 use super::{Batch, Home, Install, LogHome, Store, View};
 use crate::error::StoreError;
@@ -46,6 +47,14 @@ impl Store for StoreWithLog {
 
     fn view(&self) -> Result<Box<dyn View>, StoreError> {
         self.store.view()
+    }
+
+    fn brief_view(&self) -> Result<Box<dyn View>, StoreError> {
+        self.store.brief_view()
+    }
+
+    fn room(&self) -> Option<Room> {
+        self.store.room()
     }
 
     fn commit(&self, batch: Batch) -> Result<(), StoreError> {

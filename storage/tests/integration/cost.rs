@@ -4,10 +4,11 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hearth_storage::{
-    Answer, Command, Filter, IfTaken, Location, Pattern, Query, Registry, Revision, RocksOptions,
-    RocksStore,
+    Answer, Bounds, Command, Filter, IfTaken, Location, Pattern, Query, RULES, Registry, Revision,
+    RocksOptions, RocksStore,
 };
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
@@ -27,6 +28,10 @@ fn tags(number: u64) -> Vec<String> {
 
 fn filled() -> Registry {
     let store = RocksStore::open(&Location::Memory, &RocksOptions::default()).unwrap();
+    fill(store)
+}
+
+fn fill(store: RocksStore) -> Registry {
     let registry = Registry::new(Arc::new(store));
     for hundred in 0..NAME_COUNT / 100 {
         let mut change = registry.begin().unwrap();
@@ -137,4 +142,100 @@ fn removal_by_prefix_costs_what_it_removes() {
             .unwrap()
     });
     assert!(cost < 22 * 200, "removing 20 names cost {cost}");
+}
+
+/// Removes all names but the last twenty, at once or one by one.
+fn empty(registry: &Registry, at_once: bool) {
+    let kept = NAME_COUNT - 20;
+    let mut commands = vec![Command::UseRules { rules: RULES }];
+    if at_once {
+        let prefixes = (0..kept / 20).map(|group| format!("group{group:03}."));
+        let prefixes = prefixes.collect();
+        commands.push(Command::RemovePrefix { prefixes });
+    } else {
+        commands.extend((0..kept).map(|number| Command::Remove {
+            name: format!("group{:03}.object{number:05}", number / 20),
+        }));
+    }
+    let mut change = registry.begin().unwrap();
+    for (index, command) in (NAME_COUNT..).zip(&commands) {
+        change.apply(Revision::new(index, 0), command).unwrap();
+    }
+    registry.commit(change).unwrap();
+}
+
+fn filters_of_the_rest() -> [Filter; 4] {
+    [
+        Filter::All,
+        Filter::Prefix(owned(&["group"])),
+        Filter::TagsAll(owned(&["common"])),
+        Filter::TagsAny(owned(&["common", "half"])),
+    ]
+}
+
+/// Returns the number of records that `work` steps over on this thread, seen or not, and its result.
+fn steps<T>(work: impl FnOnce() -> T) -> (u64, T) {
+    set_perf_stats(PerfStatsLevel::EnableCount);
+    let mut context = PerfContext::default();
+    context.reset();
+    let result = work();
+    let count = context.metric(PerfMetric::InternalKeySkippedCount)
+        + context.metric(PerfMetric::InternalDeleteSkippedCount);
+    set_perf_stats(PerfStatsLevel::Disable);
+    (count, result)
+}
+
+#[test]
+fn a_brief_list_gives_up_among_removed_names() {
+    // The names are hidden in the one case, and tombstones in the other.
+    for at_once in [true, false] {
+        let options = RocksOptions {
+            erase_pause: Duration::from_secs(3600),
+            compacts: false,
+            ..RocksOptions::default()
+        };
+        let registry = fill(RocksStore::open(&Location::Memory, &options).unwrap());
+        empty(&registry, at_once);
+        let briefly = |filter| registry.list_briefly(filter, Bounds::default()).unwrap();
+        let filters = filters_of_the_rest();
+        for filter in &filters {
+            let (cost, answer) = steps(|| registry.list(filter, Bounds::default()).unwrap());
+            assert!(matches!(answer, Answer::Entries(entries) if entries.len() == 20));
+            assert!(cost >= NAME_COUNT / 2, "{filter:?} cost {cost}");
+            let (cost, answer) = steps(|| briefly(filter));
+            assert_eq!(answer, None, "{filter:?}");
+            assert!(cost < 1000, "{filter:?} cost {cost}");
+        }
+        let beside = Filter::Prefix(owned(&["group999."]));
+        assert!(matches!(briefly(&beside), Some(Answer::Entries(entries)) if entries.len() == 20));
+    }
+}
+
+#[test]
+fn lists_become_cheap_again_after_many_removals() {
+    for (at_once, restarts) in [(true, false), (false, false), (false, true)] {
+        let folder = tempfile::tempdir().unwrap();
+        let open = |compacts| {
+            let options = RocksOptions {
+                compacts,
+                ..RocksOptions::default()
+            };
+            RocksStore::open(&Location::Directory(folder.path().to_owned()), &options).unwrap()
+        };
+        let mut registry = fill(open(!restarts));
+        empty(&registry, at_once);
+        if restarts {
+            drop(registry);
+            registry = Registry::new(Arc::new(open(true)));
+        }
+        let is_cheap = |filter: &Filter| {
+            let answer = registry.list_briefly(filter, Bounds::default()).unwrap();
+            matches!(answer, Some(Answer::Entries(entries)) if entries.len() == 20)
+        };
+        let became_cheap = (0..3000).any(|_| {
+            std::thread::sleep(Duration::from_millis(20));
+            filters_of_the_rest().iter().all(is_cheap)
+        });
+        assert!(became_cheap, "at once: {at_once}, restarts: {restarts}");
+    }
 }

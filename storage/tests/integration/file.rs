@@ -205,7 +205,8 @@ fn a_file_that_cannot_be_used_is_refused_with_the_reason() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);
     for (name, content) in [
-        ("ndbm.db", "anything"),
+        ("ndbm.db", "\0\0\0\0\x01\0\0\0\0\0\0\0\x61\x15\x06\0"),
+        ("bsd.db", "\0\x06\x15\x61"),
         ("text", "no database at all"),
         ("half.dir", "'a', (0, 12"),
         ("half.dat", "PYRO:o@h:1"),
@@ -216,6 +217,7 @@ fn a_file_that_cannot_be_used_is_refused_with_the_reason() {
     }
     for (name, part) in [
         ("ndbm", "nsctl import"),
+        ("bsd", "nsctl import"),
         ("text", "not a file of Python's dbm"),
         ("half", "line 1 is damaged"),
         ("short", "shorter"),
@@ -378,4 +380,44 @@ fn a_key_that_is_text_in_a_file_of_python_3_13_can_be_removed() {
     file.write(&change_of("b")).unwrap();
     file.close().unwrap();
     assert!(uris().is_empty());
+}
+
+#[test]
+fn a_dumb_file_uses_the_room_of_old_values_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let open = || Arc::new(FileStore::open(dbm(folder.path(), None)).unwrap());
+    let commands: Vec<Command> = (0..60)
+        .map(|round| Command::Register {
+            name: format!("name {}", round % 3),
+            uri: format!("PYRO:{}@h:{round}", "o".repeat(600 + round * 370 % 1400)),
+            tags: Tags::new(),
+            if_taken: IfTaken::Replace,
+        })
+        .collect();
+    let store = open();
+    let registry = Registry::new(Arc::clone(&store) as Arc<dyn Store>);
+    apply(&registry, &commands);
+    let expected = without_tags(&registry);
+    store.close().unwrap();
+    assert_eq!(without_tags(&Registry::new(open())), expected);
+    // Three values of up to four blocks, their successor, and gaps between them.
+    let len = fs::metadata(folder.path().join("names.dat")).unwrap().len();
+    assert!(len <= 7 * 2048, "{len} bytes");
+}
+
+#[test]
+fn a_gnu_file_stays_locked_while_it_is_replaced() {
+    let folder = copies();
+    let path = folder.path().join("gnu.dbm");
+    let mut first = open_dbm(&path).unwrap();
+    let second = std::thread::spawn(move || open_dbm(&path).err());
+    while !second.is_finished() {
+        std::thread::sleep(std::time::Duration::from_millis(50));
+        first.write(&change_of("a")).unwrap();
+    }
+    let refused = second.join().unwrap();
+    assert!(
+        matches!(refused, Some(StoreError::Locked { .. })),
+        "{refused:?}"
+    );
 }

@@ -2,7 +2,7 @@
 //!
 //! | format | files | recognised as Python does, by |
 //! |---|---|---|
-//! | `dbm.ndbm` | `FILE.db`, or `FILE.pag` and `FILE.dir` | these names; it is refused |
+//! | `dbm.ndbm` | `FILE.db`, or `FILE.pag` and `FILE.dir` | these names, and the first bytes of `FILE.db`; it is refused |
 //! | `dbm.dumb` | `FILE.dir`, `FILE.dat` | these names; see [`dumb`](super::dumb) |
 //! | `dbm.gnu` | `FILE` | its first four bytes |
 //! | `dbm.sqlite3`, Python 3.13 | `FILE` | its first 16 bytes |
@@ -27,6 +27,10 @@ const SQLITE_MAGIC: &[u8] = b"SQLite format 3\0";
 /// The first four bytes of a GNU dbm file, in either byte order. Python checks the same.
 const GNU_MAGIC: [u32; 3] = [0x1357_9ace, 0x1357_9acd, 0x1357_9acf];
 
+/// The number that marks a hash table of Berkeley DB, which is what ndbm keeps in `FILE.db`. It is in the first four
+/// bytes (BSD, macOS) or in the last four of 16, in either byte order.
+const BERKELEY_MAGIC: u32 = 0x0006_1561;
+
 /// Opens a file of Python's `dbm`, or creates one if there is none. Other programs that lock such files are locked
 /// out.
 ///
@@ -35,7 +39,17 @@ const GNU_MAGIC: [u32; 3] = [0x1357_9ace, 0x1357_9acd, 0x1357_9acf];
 pub fn open_dbm(path: &Path) -> Result<Box<dyn EntryFile>, StoreError> {
     let failed = |error: io::Error| StoreError::file(path, error);
     let has = |extension| with_extension(path, extension).exists();
-    if has("db") || has("pag") && has("dir") {
+    let is_dumb = has("dat") && has("dir");
+    let berkeley = with_extension(path, "db");
+    let is_ndbm = match berkeley.is_file().then(|| start_of(&berkeley)) {
+        Some(Ok(start)) => is_berkeley(&start),
+        // The names may be in it, unless they are in another file.
+        Some(Err(error)) if !is_dumb && !path.exists() => {
+            return Err(StoreError::file(&berkeley, error));
+        }
+        _ => false,
+    };
+    if is_ndbm || has("pag") && has("dir") {
         return Err(StoreError::file(
             path,
             format!(
@@ -45,7 +59,14 @@ pub fn open_dbm(path: &Path) -> Result<Box<dyn EntryFile>, StoreError> {
             ),
         ));
     }
-    if has("dat") && has("dir") || !path.exists() {
+    if !is_dumb && path.is_symlink() && !path.exists() {
+        return Err(StoreError::file(
+            path,
+            "this is a link to a file that does not exist; put the file back, or remove the link to begin without \
+             names",
+        ));
+    }
+    if is_dumb || !path.exists() {
         return Ok(Box::new(DumbFile::open(path)?));
     }
     let start = start_of(path).map_err(failed)?;
@@ -82,6 +103,12 @@ fn is_gnu(start: &[u8]) -> bool {
     GNU_MAGIC.contains(&u32::from_le_bytes(magic)) || GNU_MAGIC.contains(&u32::from_be_bytes(magic))
 }
 
+fn is_berkeley(start: &[u8]) -> bool {
+    let forms = [BERKELEY_MAGIC.to_le_bytes(), BERKELEY_MAGIC.to_be_bytes()];
+    let places = [start.get(..4), start.get(12..16)];
+    forms.iter().any(|form| places.contains(&Some(&form[..])))
+}
+
 /// Returns `FILE.extension`, whatever `FILE` ends with.
 pub(super) fn with_extension(path: &Path, extension: &str) -> PathBuf {
     let mut name = OsString::from(path);
@@ -107,12 +134,4 @@ pub(super) fn pass_to(
             Ok(())
         }
     }
-}
-
-/// Makes the names of new and replaced files in the folder of `path` durable.
-pub(super) fn sync_folder(path: &Path) -> io::Result<()> {
-    let folder = path
-        .parent()
-        .filter(|folder| !folder.as_os_str().is_empty());
-    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
 }

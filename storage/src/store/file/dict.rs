@@ -1,12 +1,12 @@
 //! The format `dbm.sqlite3` of Python 3.13: one table in a sqlite file.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use rusqlite::{Connection, TransactionBehavior};
 
 use super::dbm::pass_to;
-use super::sqlite::{FileError, NAMES, close_locked, connection, failed, has_only, open_locked};
-use super::{EntryFile, FileChanges, FileVisitor};
+use super::sqlite::{FileError, LockedFile, NAMES, has_only};
+use super::{EntryFile, FileChanges, FileVisitor, WriteCost};
 use crate::error::StoreError;
 
 /// The name of the table.
@@ -23,11 +23,7 @@ const KEYS_TO_BLOBS: &str = "
 
 /// An open file.
 #[derive(Debug)]
-pub(super) struct DictFile {
-    path: PathBuf,
-    /// `None` once it is closed.
-    connection: Option<Connection>,
-}
+pub(super) struct DictFile(LockedFile);
 
 impl DictFile {
     pub(super) fn open(path: &Path) -> Result<Self, StoreError> {
@@ -39,31 +35,33 @@ impl DictFile {
             let reason = format!("this is a sqlite file of pyro4-ns or pyro5-ns; use {option}");
             Err(StoreError::file(path, reason).into())
         };
-        let opened = open_locked(path, check, |transaction| {
+        let opened = LockedFile::open(path, check, |transaction| {
             transaction.execute_batch(SCHEMA)?;
             transaction.execute_batch(KEYS_TO_BLOBS)
         });
-        Ok(Self {
-            connection: Some(opened.map_err(|error| error.at(path))?),
-            path: path.to_owned(),
-        })
+        opened.map(Self)
     }
 }
 
 impl EntryFile for DictFile {
     fn load(&mut self, visit: &mut FileVisitor<'_>) -> Result<(), StoreError> {
-        let connection = connection(&mut self.connection)?;
-        load(connection, visit).map_err(|error| error.at(&self.path))
+        self.0.read(|connection| load(connection, visit))
     }
 
     fn write(&mut self, changes: &FileChanges<'_>) -> Result<(), StoreError> {
-        let connection = connection(&mut self.connection)?;
-        write(connection, changes).map_err(|error| failed(&self.path, &error))
+        self.0.write(|connection| write(connection, changes))
+    }
+
+    fn check(&self) -> Result<(), StoreError> {
+        self.0.check()
+    }
+
+    fn cost(&self) -> Option<WriteCost> {
+        Some(self.0.cost(0))
     }
 
     fn close(&mut self) -> Result<(), StoreError> {
-        let closed = self.connection.take().map_or(Ok(()), close_locked);
-        closed.map_err(|error| failed(&self.path, &error))
+        self.0.close()
     }
 }
 

@@ -7,15 +7,17 @@
 //! ```
 //! A value is never overwritten while `FILE.dir` names it, and `FILE.dir` is replaced as a whole, so that the files
 //! agree after a crash. Python does not lock them: a change by another program is noticed before the next write.
+//! As in Python, `FILE.bak` is `FILE.dir` as it was before the last write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use super::dbm::{pass_to, sync_folder, with_extension};
-use super::{EntryFile, FileChanges, FileVisitor};
+use super::dbm::{pass_to, with_extension};
+use super::held::Held;
+use super::{EntryFile, FileChanges, FileVisitor, WriteCost};
 use crate::error::StoreError;
 
 const BLOCK_LEN: u64 = 512;
@@ -26,25 +28,25 @@ const MODE: u32 = 0o600;
 /// The offset and length of a value in bytes.
 type Place = (u64, u64);
 
-/// The state of a file that another program would change: inode, length, and time of the last change.
-type Stamp = (u64, u64, i64, i64);
-
 /// Open files. `FILE.dat` is locked, for other servers that lock it.
 #[derive(Debug)]
 pub(super) struct DumbFile {
     path: PathBuf,
     data: File,
+    held_data: Held,
+    held_index: Held,
+    /// The path of `FILE.bak`.
+    backup: PathBuf,
     index: BTreeMap<Vec<u8>, Place>,
-    /// The blocks of `FILE.dat` without a value.
-    free: BTreeSet<u64>,
-    /// Number of blocks of `FILE.dat`.
-    block_count: u64,
-    stamp: Stamp,
+    /// Number of bytes of `index` as it is written.
+    index_len: u64,
 }
 
 impl DumbFile {
+    /// Opens the files, or creates them if neither has any content. Fails if `FILE.dir` cannot be replaced.
     pub(super) fn open(path: &Path) -> Result<Self, StoreError> {
         let failed = |error| StoreError::file(path, error);
+        check_pair(path)?;
         let mut options = File::options();
         let options = options
             .read(true)
@@ -52,7 +54,8 @@ impl DumbFile {
             .create(true)
             .truncate(false)
             .mode(MODE);
-        let data = options.open(with_extension(path, "dat")).map_err(failed)?;
+        let values = with_extension(path, "dat");
+        let data = options.open(&values).map_err(failed)?;
         match data.try_lock() {
             Err(TryLockError::WouldBlock) => {
                 return Err(StoreError::Locked {
@@ -64,7 +67,9 @@ impl DumbFile {
         }
         let listing = with_extension(path, "dir");
         options.open(&listing).map_err(failed)?;
-        let index = read_index(&fs::read(&listing).map_err(failed)?)
+        let mut held_index = Held::new(&listing).map_err(failed)?;
+        let text = fs::read(&listing).map_err(failed)?;
+        let index = read_index(&text)
             .map_err(|line| StoreError::file(&listing, format!("line {line} is damaged")))?;
         let data_len = data.metadata().map_err(failed)?.len();
         if index
@@ -76,18 +81,17 @@ impl DumbFile {
                 "its .dat file is shorter than its .dir file says",
             ));
         }
-        let block_count = data_len.div_ceil(BLOCK_LEN);
-        let mut free: BTreeSet<u64> = (0..block_count).collect();
-        for block in index.values().copied().flat_map(blocks) {
-            free.remove(&block);
+        if let Err(error) = held_index.replace(|file, _| file.write_all(&text)) {
+            held_index.judge_trial(&error).map_err(failed)?;
         }
         Ok(Self {
-            stamp: stamp(&listing).map_err(failed)?,
             path: path.to_owned(),
             data,
+            held_data: Held::new(&values).map_err(failed)?,
+            held_index,
+            backup: std::path::absolute(with_extension(path, "bak")).map_err(failed)?,
+            index_len: write_index(&index).len() as u64,
             index,
-            free,
-            block_count,
         })
     }
 
@@ -98,48 +102,31 @@ impl DumbFile {
         Ok(value)
     }
 
-    /// Writes a value to blocks that no line of `FILE.dir` names.
-    fn put(&mut self, value: &[u8]) -> io::Result<Place> {
-        let len = value.len() as u64;
-        let count = len.div_ceil(BLOCK_LEN);
-        let reused = if count <= 1 {
-            self.free.pop_first()
-        } else {
-            None
-        };
-        let block = reused.unwrap_or(self.block_count);
-        self.block_count = self.block_count.max(block + count.max(1));
-        self.data.write_all_at(value, block * BLOCK_LEN)?;
-        Ok((block * BLOCK_LEN, len))
+    fn check_both(&self) -> io::Result<()> {
+        self.held_index.check()?;
+        self.held_data.check()
     }
 
     fn change(&mut self, changes: &FileChanges<'_>) -> io::Result<()> {
-        let listing = with_extension(&self.path, "dir");
-        if stamp(&listing)? != self.stamp {
-            return Err(io::Error::other(
-                "another program, perhaps pyro4-ns, has changed this file; stop it and start hearthd again",
-            ));
-        }
-        let mut replaced = Vec::new();
+        self.check_both()?;
+        // The values that only the backup names may be overwritten now. There may be none.
+        let _ = fs::remove_file(&self.backup);
+        let mut gaps = Gaps::between(self.index.values().copied());
         for name in &changes.removed {
-            replaced.extend(self.index.remove(name.as_bytes()));
+            self.index.remove(name.as_bytes());
         }
         for (name, entry) in changes.put() {
-            let place = self.put(entry.uri.as_bytes())?;
-            replaced.extend(self.index.insert(name.as_bytes().to_vec(), place));
+            let place = gaps.take(entry.uri.len() as u64);
+            self.data.write_all_at(entry.uri.as_bytes(), place.0)?;
+            self.index.insert(name.as_bytes().to_vec(), place);
         }
         self.data.sync_data()?;
-        let next = with_extension(&self.path, "hearth-new");
-        let mut options = File::options();
-        let options = options.write(true).create(true).truncate(true).mode(MODE);
-        let mut file = options.open(&next)?;
-        file.write_all(&write_index(&self.index))?;
-        file.sync_all()?;
-        fs::rename(&next, &listing)?;
-        sync_folder(&listing)?;
-        self.stamp = stamp(&listing)?;
-        self.free.extend(replaced.into_iter().flat_map(blocks));
-        Ok(())
+        let text = write_index(&self.index);
+        self.index_len = text.len() as u64;
+        // A file system without hard links gets no backup.
+        let _ = fs::hard_link(self.held_index.real(), &self.backup);
+        self.held_index.replace(|file, _| file.write_all(&text))?;
+        self.held_data.written()
     }
 }
 
@@ -158,15 +145,82 @@ impl EntryFile for DumbFile {
         self.change(changes)
             .map_err(|error| StoreError::file(&self.path, error))
     }
+
+    fn check(&self) -> Result<(), StoreError> {
+        self.check_both()
+            .map_err(|error| StoreError::file(&self.path, error))
+    }
+
+    fn cost(&self) -> Option<WriteCost> {
+        Some(WriteCost::of_copy(self.held_index.folder(), self.index_len))
+    }
 }
 
-fn blocks((offset, len): Place) -> std::ops::Range<u64> {
-    offset / BLOCK_LEN..offset.saturating_add(len.max(1)).div_ceil(BLOCK_LEN)
+/// Refuses a file with content whose partner is missing: that is a damaged store, and not a new one.
+fn check_pair(path: &Path) -> Result<(), StoreError> {
+    let [values, listing, backup] = ["dat", "dir", "bak"].map(|end| with_extension(path, end));
+    let has_content = |file: &Path| fs::metadata(file).is_ok_and(|file| file.len() > 0);
+    let is_missing = |file: &Path| matches!(file.try_exists(), Ok(false));
+    let (missing, left) = if is_missing(&listing) && has_content(&values) {
+        (&listing, &values)
+    } else if is_missing(&values) && has_content(&listing) {
+        (&values, &listing)
+    } else {
+        return Ok(());
+    };
+    let mut remedy = "put it back from a backup".to_owned();
+    if missing == &listing && backup.exists() {
+        remedy += &format!(
+            ", or copy {} to it, which is an earlier version, and check the names",
+            backup.display()
+        );
+    }
+    let (missing, left) = (missing.display(), left.display());
+    Err(StoreError::file(
+        path,
+        format!(
+            "{missing} is missing, and {left} is not empty. Nothing was changed; {remedy}. To begin without names, \
+             move {left} away"
+        ),
+    ))
 }
 
-fn stamp(path: &Path) -> io::Result<Stamp> {
-    let file = fs::metadata(path)?;
-    Ok((file.ino(), file.len(), file.mtime(), file.mtime_nsec()))
+/// The blocks of `FILE.dat` that no line of `FILE.dir` names.
+struct Gaps {
+    /// The number of blocks and the first block of each gap between two values.
+    inner: BTreeSet<(u64, u64)>,
+    /// The first block behind all values.
+    end: u64,
+}
+
+impl Gaps {
+    fn between(places: impl Iterator<Item = Place>) -> Self {
+        let mut places: Vec<Place> = places.collect();
+        places.sort_unstable();
+        let (mut inner, mut end) = (BTreeSet::new(), 0);
+        for (offset, len) in places {
+            let first = offset / BLOCK_LEN;
+            if first > end {
+                inner.insert((first - end, end));
+            }
+            end = end.max(offset.saturating_add(len.max(1)).div_ceil(BLOCK_LEN));
+        }
+        Self { inner, end }
+    }
+
+    /// Returns a place for `len` bytes, in the smallest gap that holds them.
+    fn take(&mut self, len: u64) -> Place {
+        let count = len.div_ceil(BLOCK_LEN).max(1);
+        let Some(&(gap_count, first)) = self.inner.range((count, 0)..).next() else {
+            self.end += count;
+            return ((self.end - count) * BLOCK_LEN, len);
+        };
+        self.inner.remove(&(gap_count, first));
+        if gap_count > count {
+            self.inner.insert((gap_count - count, first + count));
+        }
+        (first * BLOCK_LEN, len)
+    }
 }
 
 /// Returns the lines of `index`. All bytes but plain ASCII are escaped, which every Python reads.

@@ -8,6 +8,8 @@ mod dbm;
 mod dict;
 mod dumb;
 mod gnu;
+mod held;
+mod room;
 mod sqlite;
 
 use std::collections::BTreeMap;
@@ -18,8 +20,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 pub use self::dbm::open_dbm;
+pub use self::room::{Room, WriteCost};
 pub use self::sqlite::SqliteFile;
 
+use self::room::Gauge;
 use super::rocks::{Location, RocksOptions, RocksStore};
 use super::{Batch, EntryChange, Install, Store, View};
 use crate::error::StoreError;
@@ -50,6 +54,20 @@ pub trait EntryFile: Send {
     /// # Errors
     /// [`StoreError`]; nothing is written to the file after one.
     fn write(&mut self, changes: &FileChanges<'_>) -> Result<(), StoreError>;
+
+    /// Checks that the file is still the one that the next start will read. Called in place of [`Self::write`] for a
+    /// batch that changes nothing: its client relies on the file all the same.
+    ///
+    /// # Errors
+    /// [`StoreError`]; nothing is written to the file after one.
+    fn check(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// Returns the room that the next write takes on the disk, if that is known.
+    fn cost(&self) -> Option<WriteCost> {
+        None
+    }
 
     /// Releases the file for other programs. Called once, after the last write.
     ///
@@ -106,6 +124,7 @@ impl<'a> FileChanges<'a> {
 pub struct FileStore {
     /// `None` after a failed write, and after [`Store::close`].
     file: Arc<Mutex<Option<Box<dyn EntryFile>>>>,
+    gauge: Arc<Mutex<Gauge>>,
     state: RocksStore,
 }
 
@@ -152,8 +171,11 @@ impl FileStore {
         })?;
         install.put_entries(&chunk)?;
         install.finish(BTreeMap::new(), summary)?;
+        let mut gauge = Gauge::default();
+        gauge.rest(file.cost());
         Ok(Self {
             file: Arc::new(Mutex::new(Some(file))),
+            gauge: Arc::new(Mutex::new(gauge)),
             state,
         })
     }
@@ -213,16 +235,25 @@ impl Store for FileStore {
         self.state.view()
     }
 
+    fn brief_view(&self) -> Result<Box<dyn View>, StoreError> {
+        self.state.brief_view()
+    }
+
+    fn room(&self) -> Option<Room> {
+        self.gauge.lock().room()
+    }
+
     fn commit(&self, batch: Batch) -> Result<(), StoreError> {
         let mut file = self.file.lock();
         let changes = self.changes(&batch)?;
-        write(&mut file, &changes)?;
+        write(&mut file, &self.gauge, &changes)?;
         self.state.commit(batch)
     }
 
     fn begin_install(&self) -> Result<Box<dyn Install>, StoreError> {
         Ok(Box::new(FileInstall {
             file: Arc::clone(&self.file),
+            gauge: Arc::clone(&self.gauge),
             state: self.state.clone(),
             install: self.state.begin_install()?,
             entries: Vec::new(),
@@ -234,7 +265,14 @@ impl Store for FileStore {
     }
 
     fn close(&self) -> Result<(), StoreError> {
-        let closed = self.file.lock().take().map(|mut file| file.close());
+        let closed = self.file.lock().take().map(|mut file| match file.check() {
+            Ok(()) => file.close(),
+            // What lies beside the file, such as a journal, may belong to its successor.
+            Err(error) => {
+                tracing::warn!(%error, "the next start may find other names than this server had");
+                Ok(())
+            }
+        });
         self.state.close()?;
         closed.unwrap_or(Ok(()))
     }
@@ -249,6 +287,7 @@ impl fmt::Debug for FileStore {
 /// Writes changes, unless there are none. The file is closed after a failure.
 fn write(
     file: &mut Option<Box<dyn EntryFile>>,
+    gauge: &Mutex<Gauge>,
     changes: &FileChanges<'_>,
 ) -> Result<(), StoreError> {
     let Some(open) = file else {
@@ -256,10 +295,14 @@ fn write(
             reason: "the file with the names is closed".into(),
         });
     };
-    if changes.is_empty() {
-        return Ok(());
-    }
-    let written = open.write(changes);
+    let written = if changes.is_empty() {
+        open.check()
+    } else {
+        gauge.lock().begin_write();
+        let written = open.write(changes);
+        gauge.lock().rest(open.cost());
+        written
+    };
     if written.is_err() {
         *file = None;
     }
@@ -270,6 +313,7 @@ fn write(
 /// runs.
 struct FileInstall {
     file: Arc<Mutex<Option<Box<dyn EntryFile>>>>,
+    gauge: Arc<Mutex<Gauge>>,
     state: RocksStore,
     install: Box<dyn Install>,
     entries: Vec<(Name, Entry)>,
@@ -305,7 +349,7 @@ impl Install for FileInstall {
             .map(|(name, entry)| (name.as_str(), entry))
             .collect();
         changes.created.sort_by_key(|(_, entry)| entry.created);
-        write(&mut file, &changes)?;
+        write(&mut file, &self.gauge, &changes)?;
         self.install.finish(meta, summary)
     }
 }

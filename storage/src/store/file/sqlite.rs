@@ -1,7 +1,7 @@
 //! The sqlite files of `pyro4-ns -s sql:FILE` and `pyro5-ns -s sql:FILE`.
 //!
-//! Hearth holds sqlite's exclusive lock for as long as it has the file open, so no other program can change it
-//! unseen, and none can delay a commit. A Pyro server on the same file gets "database is locked".
+//! Hearth holds sqlite's exclusive lock for as long as it has the file open, so no other user of sqlite can change it,
+//! and none can delay a commit. A Pyro server on the same file gets "database is locked".
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,7 +13,8 @@ use rusqlite::{
 
 use super::dbm::is_dumb_or_gnu;
 use super::dict::DICT;
-use super::{EntryFile, FileChanges, FileVisitor, OWN_NAME};
+use super::held::Held;
+use super::{EntryFile, FileChanges, FileVisitor, OWN_NAME, WriteCost};
 use crate::error::StoreError;
 use crate::model::Tags;
 
@@ -61,12 +62,19 @@ const NOTICE_COUNT_MAX: u64 = 20;
 /// Length in bytes to which the journal is cut after a larger transaction.
 const JOURNAL_LEN_MAX: u32 = 1 << 20;
 
+/// Number of pages that the change of one name rewrites, generously: a leaf, its siblings and their parents, in each
+/// table and each index.
+const NAME_PAGE_COUNT: u64 = 32;
+
+/// Bytes that the rows of a tag take in its table and its index, besides its text.
+const TAG_OVERHEAD: u64 = 32;
+
 /// An open sqlite file with the tables of Pyro.
 #[derive(Debug)]
 pub struct SqliteFile {
-    path: PathBuf,
-    /// `None` once it is closed.
-    connection: Option<Connection>,
+    file: LockedFile,
+    /// Bytes of the tags of the name that has had the most.
+    tags_len_max: u64,
 }
 
 impl SqliteFile {
@@ -90,7 +98,7 @@ impl SqliteFile {
             true => Err(is_dbm().into()),
             false => Ok(()),
         };
-        let opened = open_locked(path, check, |transaction| {
+        let file = LockedFile::open(path, check, |transaction| {
             if !transaction.table_exists(None, NAMES)? {
                 transaction.execute_batch(SCHEMA)?;
             } else if !transaction.table_exists(None, "pyro_metadata")? {
@@ -99,35 +107,116 @@ impl SqliteFile {
                 transaction.execute_batch(COPY_OLD)?;
             }
             transaction.execute_batch(INDEX)
-        });
+        })?;
         Ok(Self {
-            connection: Some(opened.map_err(|error| error.at(path))?),
-            path: path.to_owned(),
+            file,
+            tags_len_max: 0,
         })
     }
 }
 
 impl EntryFile for SqliteFile {
     fn load(&mut self, visit: &mut FileVisitor<'_>) -> Result<(), StoreError> {
-        let connection = connection(&mut self.connection)?;
-        load(connection, visit).map_err(|error| error.at(&self.path))
+        let len_max = &mut self.tags_len_max;
+        self.file.read(|connection| {
+            load(connection, &mut |name, uri, tags| {
+                *len_max = tags_len(&tags).max(*len_max);
+                visit(name, uri, tags)
+            })
+        })
     }
 
     fn write(&mut self, changes: &FileChanges<'_>) -> Result<(), StoreError> {
-        let connection = connection(&mut self.connection)?;
-        write(connection, changes).map_err(|error| failed(&self.path, &error))
+        let lens = changes.put().map(|(_, entry)| tags_len(&entry.tags));
+        self.tags_len_max = lens.fold(self.tags_len_max, u64::max);
+        self.file.write(|connection| write(connection, changes))
+    }
+
+    fn check(&self) -> Result<(), StoreError> {
+        self.file.check()
+    }
+
+    fn cost(&self) -> Option<WriteCost> {
+        // Pages may be half empty.
+        Some(self.file.cost(2 * self.tags_len_max))
     }
 
     fn close(&mut self) -> Result<(), StoreError> {
-        let closed = self.connection.take().map_or(Ok(()), close_locked);
-        closed.map_err(|error| failed(&self.path, &error))
+        self.file.close()
     }
 }
 
-pub(super) fn connection(open: &mut Option<Connection>) -> Result<&mut Connection, StoreError> {
-    open.as_mut().ok_or_else(|| StoreError::Stopped {
-        reason: "the sqlite file is closed".into(),
-    })
+fn tags_len(tags: &Tags) -> u64 {
+    tags.iter().map(|tag| tag.len() as u64 + TAG_OVERHEAD).sum()
+}
+
+/// A sqlite file with any tables, under an exclusive lock that lasts until it is closed.
+#[derive(Debug)]
+pub(super) struct LockedFile {
+    path: PathBuf,
+    held: Held,
+    page_len: u32,
+    /// `None` once it is closed.
+    connection: Option<Connection>,
+}
+
+impl LockedFile {
+    /// Opens a file and prepares its tables. If `check` refuses the file, nothing is changed. Fails if the file cannot
+    /// be written.
+    pub(super) fn open(
+        path: &Path,
+        check: impl FnOnce(&Connection) -> Result<(), FileError>,
+        prepare: impl FnOnce(&Transaction<'_>) -> rusqlite::Result<()>,
+    ) -> Result<Self, StoreError> {
+        let connection = open_locked(path, check, prepare).map_err(|error| error.at(path))?;
+        let page_len = connection.pragma_query_value(None, "page_size", |row| row.get(0));
+        Ok(Self {
+            path: path.to_owned(),
+            held: Held::new(path).map_err(|error| StoreError::file(path, error))?,
+            page_len: page_len.map_err(|error| failed(path, &error))?,
+            connection: Some(connection),
+        })
+    }
+
+    pub(super) fn read(
+        &mut self,
+        read: impl FnOnce(&Connection) -> Result<(), FileError>,
+    ) -> Result<(), StoreError> {
+        read(self.connection()?).map_err(|error| error.at(&self.path))
+    }
+
+    /// Runs a transaction. Fails if the path does not name the file before or after it.
+    pub(super) fn write(
+        &mut self,
+        write: impl FnOnce(&mut Connection) -> rusqlite::Result<()>,
+    ) -> Result<(), StoreError> {
+        self.check()?;
+        write(self.connection()?).map_err(|error| failed(&self.path, &error))?;
+        let written = self.held.written();
+        written.map_err(|error| StoreError::file(&self.path, error))
+    }
+
+    pub(super) fn check(&self) -> Result<(), StoreError> {
+        let checked = self.held.check();
+        checked.map_err(|error| StoreError::file(&self.path, error))
+    }
+
+    /// Returns the cost of a write, if a name has up to `rows_len` bytes in further rows.
+    pub(super) fn cost(&self, rows_len: u64) -> WriteCost {
+        let name_len = NAME_PAGE_COUNT * u64::from(self.page_len) + rows_len;
+        WriteCost::of_journal(self.held.folder(), self.held.len(), name_len)
+    }
+
+    pub(super) fn close(&mut self) -> Result<(), StoreError> {
+        let closed = self.connection.take().map_or(Ok(()), close_locked);
+        closed.map_err(|error| failed(&self.path, &error))
+    }
+
+    fn connection(&mut self) -> Result<&mut Connection, StoreError> {
+        self.connection.as_mut().ok_or_else(|| StoreError::Stopped {
+            reason: "the sqlite file is closed".into(),
+        })
+    }
 }
 
 /// Returns true if a file has the table `other` and not `own`.
@@ -135,9 +224,7 @@ pub(super) fn has_only(file: &Connection, other: &str, own: &str) -> rusqlite::R
     Ok(file.table_exists(None, other)? && !file.table_exists(None, own)?)
 }
 
-/// Opens a file under an exclusive lock that lasts until it is closed, and prepares its tables. If `check` refuses the
-/// file, nothing is changed. Fails if the file cannot be written.
-pub(super) fn open_locked(
+fn open_locked(
     path: &Path,
     check: impl FnOnce(&Connection) -> Result<(), FileError>,
     prepare: impl FnOnce(&Transaction<'_>) -> rusqlite::Result<()>,
@@ -164,13 +251,13 @@ pub(super) fn open_locked(
 }
 
 /// Closes a file and deletes its empty journal.
-pub(super) fn close_locked(connection: Connection) -> rusqlite::Result<()> {
+fn close_locked(connection: Connection) -> rusqlite::Result<()> {
     connection.pragma_update(None, "locking_mode", "NORMAL")?;
     connection.pragma_update(None, "journal_mode", "DELETE")?;
     connection.close().map_err(|(_, error)| error)
 }
 
-pub(super) fn failed(path: &Path, error: &rusqlite::Error) -> StoreError {
+fn failed(path: &Path, error: &rusqlite::Error) -> StoreError {
     match error.sqlite_error_code() {
         Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => StoreError::Locked {
             path: path.to_owned(),
@@ -192,7 +279,7 @@ pub(super) enum FileError {
 }
 
 impl FileError {
-    pub(super) fn at(self, path: &Path) -> StoreError {
+    fn at(self, path: &Path) -> StoreError {
         match self {
             Self::Sqlite(error) => failed(path, &error),
             Self::Content(error) => error,

@@ -12,6 +12,7 @@ use super::data_dir::{self, DataDir};
 use super::health::Health;
 use super::options::RocksOptions;
 use super::tail::{Cut, Tail};
+use super::tombstones::Tombstones;
 use super::tuning::Tuning;
 use super::{record_check, synced};
 use crate::crash::crash_point;
@@ -29,6 +30,7 @@ pub(super) struct Database {
     pub(super) path: PathBuf,
     pub(super) tuning: Tuning,
     pub(super) health: Health,
+    pub(super) tombstones: Tombstones,
     pub(super) read_options: ReadOptions,
     /// The column families that existed, or were created, when the database was opened.
     pub(super) opened: BTreeSet<String>,
@@ -127,6 +129,7 @@ impl Database {
             path,
             tuning,
             health: Health::default(),
+            tombstones: Tombstones::new(options),
             read_options: ReadOptions::default(),
             opened: names,
             _folder: data_dir,

@@ -8,6 +8,8 @@
 //! A hidden entry stays under its key until it is erased, and its tags stay in the index. If its name is
 //! registered again before that, the new entry takes its place, and the same batch removes the traces of the
 //! old one (see `state.rs`).
+//!
+//! The same thread compacts the tables after many removals, large or small (see `tombstones.rs`).
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -38,6 +40,9 @@ const ERASED_LEN_MAX: usize = 64 << 10;
 /// Maximum number of removals that wait to be erased: each lookup is compared with all of them. When it is
 /// reached, the first one is finished before another one is written.
 pub(super) const WAITING_COUNT_MAX: usize = 16;
+
+/// The pause before a compaction, in which more removals may come.
+const COMPACTION_PAUSE: Duration = Duration::from_secs(2);
 
 /// The removals that are not erased yet, oldest first.
 #[derive(Debug, Clone, Default)]
@@ -122,6 +127,14 @@ impl Context {
             removal,
             at: Place::default(),
         })
+    }
+
+    /// Returns the present generation, if its tombstones are worth a compaction.
+    fn to_compact(&self) -> Option<Arc<Generation>> {
+        let database = self.fixed.borrow_owner();
+        let generation = Arc::clone(&self.current.read().generation);
+        let is_due = database.tombstones.are_due(database, &generation);
+        (is_due && database.health.check().is_ok()).then_some(generation)
     }
 
     /// Erases all of the first removal that waits. The caller must hold the writer's lock.
@@ -216,6 +229,7 @@ impl Task {
         }
         let mut portion = Portion::default();
         let finished = self.fill(context, &mut portion)?;
+        database.tombstones.add(portion.erased_count as u64);
         crash_point("erase");
         if !finished {
             database.write(portion.batch)?;
@@ -309,7 +323,7 @@ impl Eraser {
         Ok(eraser)
     }
 
-    /// Tells the thread that there is something to erase.
+    /// Tells the thread that there is something to erase or to compact.
     pub(super) fn wake(&self) {
         self.signal.state.lock().work = true;
         self.signal.changed.notify_one();
@@ -353,6 +367,16 @@ impl Signal {
                     }
                 }
                 task.log();
+            }
+            if context.to_compact().is_none() {
+                continue;
+            }
+            if !self.wait(Some(COMPACTION_PAUSE)) {
+                return;
+            }
+            if let Some(generation) = context.to_compact() {
+                let database = context.fixed.borrow_owner();
+                database.tombstones.compact(database, &generation);
             }
         }
     }

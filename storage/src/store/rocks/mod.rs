@@ -38,6 +38,7 @@ mod state;
 mod sync;
 mod synced;
 mod tail;
+mod tombstones;
 mod tuning;
 mod verify;
 mod wal;
@@ -127,6 +128,8 @@ impl RocksStore {
         })?);
         crash_point("open-recovered");
         let generation = generation::open_generation(&fixed)?;
+        let database = fixed.borrow_owner();
+        database.tombstones.recover(database, &generation);
         let next_generation = AtomicU64::new(generation.number() + 1);
         let log_ends = LogEnds::recover(&fixed)?;
         let for_log = ForLog::default();

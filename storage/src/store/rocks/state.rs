@@ -1,8 +1,11 @@
 //! The registry's data in RocksDB: lookups, batches and views.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
-use rocksdb::{DBRawIteratorWithThreadMode, ReadOptions, SnapshotWithThreadMode, WriteBatch};
+use rocksdb::{
+    DBRawIteratorWithThreadMode, ErrorKind, ReadOptions, SnapshotWithThreadMode, WriteBatch,
+};
 use self_cell::self_cell;
 
 use super::database::{Database, Db, Family, Fixed, record_name};
@@ -25,6 +28,12 @@ use crate::summary::Summary;
 
 pub(super) const SUMMARY: &[u8] = b"summary";
 const META: &[u8] = b"meta/";
+
+/// Number of steps of all iterators of a brief view.
+const BRIEF_STEP_COUNT: u32 = 256;
+
+/// Number of tombstones and outdated records that one such step may pass.
+const BRIEF_SKIP_COUNT: u64 = 64;
 
 impl Store for RocksStore {
     fn entry(&self, name: &str) -> Result<Option<Entry>, StoreError> {
@@ -67,16 +76,11 @@ impl Store for RocksStore {
     }
 
     fn view(&self) -> Result<Box<dyn View>, StoreError> {
-        // The lock keeps an install from switching, and a removal from beginning, between these steps.
-        let current = self.shared.current();
-        let view = SnapshotCell::new(Arc::clone(&self.shared.fixed), |fixed| {
-            fixed.borrow_owner().db.snapshot()
-        });
-        Ok(Box::new(RocksView {
-            snapshot: view,
-            generation: Arc::clone(&current.generation),
-            removals: current.removals.clone(),
-        }))
+        Ok(Box::new(self.view_within(None)))
+    }
+
+    fn brief_view(&self) -> Result<Box<dyn View>, StoreError> {
+        Ok(Box::new(self.view_within(Some(BRIEF_STEP_COUNT))))
     }
 
     fn commit(&self, batch: Batch) -> Result<(), StoreError> {
@@ -102,6 +106,11 @@ impl Store for RocksStore {
                     erase_traces(&mut writes, families, name, &old, Some(new));
                 }
             }
+        }
+        let changes = batch.entries.values();
+        let removed_count = changes.filter(|change| change.after.is_none()).count();
+        if database.tombstones.add(removed_count as u64) {
+            self.shared.eraser.wake();
         }
         for (key, value) in &batch.extras {
             match value {
@@ -150,6 +159,21 @@ impl Store for RocksStore {
 }
 
 impl RocksStore {
+    /// Returns a view whose scans may take `step_count` steps together, or any number.
+    fn view_within(&self, step_count: Option<u32>) -> RocksView {
+        // The lock keeps an install from switching, and a removal from beginning, between these steps.
+        let current = self.shared.current();
+        let view = SnapshotCell::new(Arc::clone(&self.shared.fixed), |fixed| {
+            fixed.borrow_owner().db.snapshot()
+        });
+        RocksView {
+            snapshot: view,
+            generation: Arc::clone(&current.generation),
+            removals: current.removals.clone(),
+            steps_left: step_count.map(AtomicU32::new),
+        }
+    }
+
     /// Returns the entry that is stored under `name` and hidden by a large removal, if there is one.
     fn hidden_entry(
         &self,
@@ -238,9 +262,31 @@ struct RocksView {
     snapshot: SnapshotCell,
     generation: Arc<Generation>,
     removals: Removals,
+    /// `None` unless the view is brief.
+    steps_left: Option<AtomicU32>,
 }
 
 impl RocksView {
+    /// Counts a step of an iterator.
+    fn step(&self) -> Result<(), StoreError> {
+        let Some(left) = &self.steps_left else {
+            return Ok(());
+        };
+        let rest = left.load(Ordering::Relaxed).checked_sub(1);
+        left.store(rest.ok_or(StoreError::NotBrief)?, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Counts the last step of an iterator, and checks that it has reached its end.
+    fn ended(&self, iterator: &Iter<'_>) -> Result<(), StoreError> {
+        match iterator.status() {
+            Err(error) if self.steps_left.is_some() && error.kind() == ErrorKind::Incomplete => {
+                Err(StoreError::NotBrief)
+            }
+            status => self.database().read(status).and_then(|()| self.step()),
+        }
+    }
+
     fn database(&self) -> &Database {
         self.snapshot.borrow_owner().borrow_owner()
     }
@@ -261,6 +307,9 @@ impl RocksView {
     }
 
     fn iterator(&self, family: &Family<'_>, mut options: ReadOptions) -> Iter<'_> {
+        if self.steps_left.is_some() {
+            options.set_max_skippable_internal_keys(BRIEF_SKIP_COUNT);
+        }
         self.snapshot
             .with_dependent(|_, snapshot| options.set_snapshot(snapshot));
         self.database().db.raw_iterator_cf_opt(family, options)
@@ -282,13 +331,14 @@ impl RocksView {
     ) -> Result<(), StoreError> {
         let mut iterator = self.scan(family, prefix, from);
         while let Some((key, record)) = iterator.item() {
+            self.step()?;
             let payload = format::unseal_named(record, || record_name(key));
             if visit(key, self.database().decoded(payload)?)?.is_break() {
                 return Ok(());
             }
             iterator.next();
         }
-        self.database().read(iterator.status())
+        self.ended(&iterator)
     }
 }
 
@@ -329,6 +379,7 @@ impl View for RocksView {
         let state = &self.generation.families().state;
         let mut iterator = self.scan(state, prefix.as_bytes(), from.as_bytes());
         while let Some((key, record)) = iterator.item() {
+            self.step()?;
             let name = self.database().decoded(name_in(key))?;
             let is_hidden = self.removals.cover(name) && {
                 let entry = self
@@ -341,7 +392,7 @@ impl View for RocksView {
             }
             iterator.next();
         }
-        self.database().read(iterator.status())
+        self.ended(&iterator)
     }
 
     fn tagged(&self, tag: &str) -> Result<Box<dyn NameCursor + '_>, StoreError> {
@@ -373,13 +424,14 @@ impl View for RocksView {
         let created = &self.generation.families().created;
         let mut iterator = self.scan(created, &[], &from.to_be_bytes());
         while let Some(key) = iterator.key() {
+            self.step()?;
             let (created, name) = self.database().decoded(created_in(key))?;
             if !self.removals.take(name, created) && visit(created, name)?.is_break() {
                 return Ok(());
             }
             iterator.next();
         }
-        self.database().read(iterator.status())
+        self.ended(&iterator)
     }
 
     fn extras(
@@ -408,6 +460,7 @@ impl TagCursor<'_> {
     fn current(&mut self) -> Result<Option<Name>, StoreError> {
         let database = self.view.database();
         while let Some(key) = self.iterator.key() {
+            self.view.step()?;
             // The bounds of the iterator limit it to keys that begin with the tag.
             let name = key.get(self.tag_len..).unwrap_or_default();
             let name = database.decoded(name_in(name))?;
@@ -416,7 +469,7 @@ impl TagCursor<'_> {
             }
             self.iterator.next();
         }
-        database.read(self.iterator.status())?;
+        self.view.ended(&self.iterator)?;
         Ok(None)
     }
 }
