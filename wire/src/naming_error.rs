@@ -95,6 +95,18 @@ impl Exception {
     pub fn naming_of(kind: NamingErrorKind, detail: impl Display) -> Self {
         Self::naming(format!("{}{detail}", kind.prefix()))
     }
+
+    /// Returns true if a server has turned the call away because it gets too many, from this client or from all. The
+    /// call changed nothing, and may be repeated after a pause.
+    pub fn is_busy(&self) -> bool {
+        let starts = [
+            "too many calls from ",
+            "too many large calls are under way",
+            "too many large answers are waiting",
+        ];
+        matches!(self.class, ExceptionClass::Pyro(PyroClass::NamingError))
+            && starts.iter().any(|start| self.text().starts_with(start))
+    }
 }
 
 #[cfg(test)]
