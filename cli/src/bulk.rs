@@ -1,6 +1,7 @@
 //! Methods of a name server for many entries at once: batches of calls, and lists of any length.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use hearth_wire::{Exception, Uri, Value};
 
@@ -15,6 +16,10 @@ const PREFIX_LEN_MAX: usize = 200;
 
 /// The characters by which names are divided. One pattern selects the names that continue differently.
 const DIVIDING: std::ops::RangeInclusive<char> = ' '..='~';
+
+/// The pause before a list is requested again from a busy server, and the maximum number of such pauses for one list.
+const BUSY_PAUSE: Duration = Duration::from_millis(250);
+const BUSY_PAUSE_COUNT_MAX: u32 = 120;
 
 impl NameServer {
     /// Registers entries in order, in one message. The results end with the first exception; the entries after it
@@ -87,7 +92,8 @@ impl NameServer {
     }
 
     /// Returns all entries with their tags. A server that refuses the list because of its length is asked for
-    /// parts of it; the parts are then of different moments.
+    /// parts of it; the parts are then of different moments. A server that is busy, or limits calls, is asked
+    /// again for half a minute.
     ///
     /// # Errors
     /// Those of [`NameServer::list`].
@@ -99,11 +105,11 @@ impl NameServer {
                 "" => Filter::All,
                 prefix => Filter::Prefix(prefix),
             };
-            match self.list(filter).await {
+            match self.list_in_turn(filter).await {
                 Ok(mut part) => listing.append(&mut part),
                 Err(error) if may_be_too_long(&error) && prefix.len() < PREFIX_LEN_MAX => {
                     let rest = rest_pattern(&prefix);
-                    listing.append(&mut self.list(Filter::Regex(&rest)).await?);
+                    listing.append(&mut self.list_in_turn(Filter::Regex(&rest)).await?);
                     prefixes.extend(DIVIDING.map(|next| format!("{prefix}{next}")));
                 }
                 Err(error) => return Err(error),
@@ -111,11 +117,23 @@ impl NameServer {
         }
         Ok(listing)
     }
+
+    async fn list_in_turn(&mut self, filter: Filter<'_>) -> Result<Listing, ClientError> {
+        for _ in 0..BUSY_PAUSE_COUNT_MAX {
+            match self.list(filter).await {
+                Err(error) if error.exception().is_some_and(Exception::is_busy) => {}
+                listed => return listed,
+            }
+            tokio::time::sleep(BUSY_PAUSE).await;
+        }
+        self.list(filter).await
+    }
 }
 
 /// Returns true for an exception with which a server may refuse a long list. Hearth's has no kind of its own.
 fn may_be_too_long(error: &ClientError) -> bool {
-    let is_naming_error = |exception: &Exception| exception.class.name() == "NamingError";
+    let is_naming_error =
+        |exception: &Exception| exception.class.name() == "NamingError" && !exception.is_busy();
     error.exception().is_some_and(is_naming_error) && error.naming_kind().is_none()
 }
 

@@ -19,7 +19,15 @@ use crate::transfer::lines;
 
 /// Prints `outcome` on standard output.
 pub(crate) fn show(outcome: &Outcome, format: Format) -> io::Result<()> {
-    let mut out = io::stdout().lock();
+    show_on(io::stdout().lock(), outcome, format)
+}
+
+/// Prints `outcome` on a standard stream.
+pub(crate) fn show_on(
+    mut out: impl Write + IsTerminal,
+    outcome: &Outcome,
+    format: Format,
+) -> io::Result<()> {
     if !out.is_terminal() {
         return print(outcome, format, as_it_is, &mut out);
     }

@@ -83,6 +83,8 @@ pub(crate) struct Session {
     pub(crate) config: Config,
     /// The output format.
     pub(crate) format: Format,
+    /// True if standard output gets the data of the command. All else goes to standard error then.
+    pub(crate) is_output_taken: bool,
     /// The reason for which TLS cannot be used, although it is switched on. Only with `ignores_bad_variables`.
     pub(crate) tls_mistake: Option<String>,
     /// Keys of the cluster; one of them is proved before a change.
@@ -172,6 +174,7 @@ impl Session {
             place,
             config,
             format: global.output,
+            is_output_taken: false,
             tls_mistake,
             cluster_keys,
             yes: global.yes,
@@ -181,7 +184,11 @@ impl Session {
 
     /// Prints the result of a command and returns the exit code.
     pub(crate) fn print(&self, outcome: &Outcome) -> Result<u8, Failure> {
-        output::show(outcome, self.format)?;
+        if self.is_output_taken && !matches!(outcome, Outcome::Lines(_)) {
+            output::show_on(io::stderr().lock(), outcome, self.format)?;
+        } else {
+            output::show(outcome, self.format)?;
+        }
         self.say("Done.")?;
         Ok(outcome.exit_code())
     }
@@ -319,8 +326,10 @@ impl Session {
     fn say(&self, line: &str) -> io::Result<()> {
         match (self.verbose, self.format) {
             (false, _) => Ok(()),
-            (true, Format::Text) => output::line(line, &mut io::stdout().lock()),
-            (true, Format::Table | Format::Json) => output::line(line, &mut io::stderr().lock()),
+            (true, Format::Text) if !self.is_output_taken => {
+                output::line(line, &mut io::stdout().lock())
+            }
+            (true, _) => output::line(line, &mut io::stderr().lock()),
         }
     }
 }

@@ -1,15 +1,16 @@
 //! The `export` command.
 
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use clap::Args;
-use hearth_cli::{NAME_SERVER, NameServer};
+use hearth_cli::{Listing, NAME_SERVER, NameServer};
 use serde_json::json;
 
 use crate::confirm::Confirm;
-use crate::draft::{Draft, named};
+use crate::draft::{Access, Destination, Draft, named};
 use crate::failure::Failure;
 use crate::outcome::Outcome;
 use crate::output::write_lines;
@@ -23,7 +24,8 @@ Examples:
   nsctl export sql:names.sqlite         for `pyro4-ns -s sql:names.sqlite` or `pyro5-ns -s sql:names.sqlite`
   nsctl -n a export | nsctl -n b import -
 
-FILE appears only when it is complete. An existing one is replaced only with --yes. The entry Pyro.NameServer, by \
+FILE appears only when it is complete. An existing one is replaced only with --yes, and never while a running \
+hearthd serves it. Links are followed; pipes and devices are written to. The entry Pyro.NameServer, by \
 which each name server lists itself, is left out.
 
 Format, one name per line, ordered by name:
@@ -66,47 +68,75 @@ impl FromStr for Target {
 impl Export {
     /// Returns true if the names go to standard output.
     pub(crate) fn prints_names(&self) -> bool {
-        matches!(self.target, None | Some(Target::StandardOutput))
+        match &self.target {
+            None | Some(Target::StandardOutput) => true,
+            Some(Target::Lines(path)) => {
+                matches!(Destination::of(path), Ok(Destination::StandardOutput))
+            }
+            Some(Target::Sqlite(_)) => false,
+        }
     }
 
     pub(crate) async fn run(self, session: &Session) -> Result<Outcome, Failure> {
         let path = match &self.target {
-            None | Some(Target::StandardOutput) => None,
-            Some(Target::Lines(path) | Target::Sqlite(path)) => Some(path),
+            Some(Target::Lines(path) | Target::Sqlite(path)) if !self.prints_names() => path,
+            _ => return Ok(Outcome::Lines(names(session).await?)),
         };
-        let may_replace = session.confirm() == Confirm::Assumed;
-        let is_taken = |path: &Path| !may_replace && path.symlink_metadata().is_ok();
-        if let Some(path) = path
-            && is_taken(path)
-        {
-            return Err(Failure::FileExists(path.clone()));
-        }
-        let work = async |server: &mut NameServer| Ok(server.list_all().await?);
-        let (_, mut listing) = session.on_name_server(Effect::Reads, work).await?;
-        listing.remove(NAME_SERVER);
-        let Some(path) = path else {
-            return Ok(Outcome::Lines(listing));
-        };
-        let mut draft = Draft::create(path).map_err(|error| named(path, error))?;
-        let written = match &self.target {
-            Some(Target::Sqlite(_)) => {
-                sqlite::write(&listing, draft.part()).map_err(io::Error::other)
+        let failed = |error| named(path, error);
+        let is_sqlite = matches!(self.target, Some(Target::Sqlite(_)));
+        let destination = Destination::of(path).map_err(failed)?;
+        let regular = match &destination {
+            Destination::File(file) => Some(file),
+            _ if is_sqlite => {
+                let reason = "sql: needs a regular file; without sql:, JSON lines go to any stream";
+                return Err(failed(io::Error::other(reason)));
             }
-            _ => write_lines(&listing, &mut draft.file),
+            _ => None,
         };
-        if let Err(error) = written {
-            draft.discard();
-            return Err(named(path, error));
+        let check_free = || match regular {
+            Some(file) if session.confirm() != Confirm::Assumed && file.exists() => {
+                Err(Failure::FileExists(path.clone()))
+            }
+            _ => Ok(()),
+        };
+        check_free()?;
+        let listing = names(session).await?;
+        let mut draft = Draft::create(&destination, Access::Kept(0o666)).map_err(failed)?;
+        let written = match draft.part().filter(|_| is_sqlite) {
+            Some(part) => sqlite::write(&listing, part).map_err(io::Error::other),
+            None => write_lines(&listing, &mut draft.file),
+        };
+        written.map_err(failed)?;
+        check_free()?;
+        draft.finish().map_err(failed)?;
+        if let Some(file) = regular.filter(|_| is_sqlite) {
+            remove_journals(file).map_err(failed)?;
         }
-        if is_taken(path) {
-            draft.discard();
-            return Err(Failure::FileExists(path.clone()));
-        }
-        draft.finish(path).map_err(|error| named(path, error))?;
         let file = path.display().to_string();
         Ok(Outcome::done(
             format!("Exported {} names to {file}", listing.len()),
             json!({"file": file, "names": listing.len()}),
         ))
     }
+}
+
+/// Returns all names but that of the name server itself.
+async fn names(session: &Session) -> Result<Listing, Failure> {
+    let work = async |server: &mut NameServer| Ok(server.list_all().await?);
+    let (_, mut listing) = session.on_name_server(Effect::Reads, work).await?;
+    listing.remove(NAME_SERVER);
+    Ok(listing)
+}
+
+/// Removes what a killed server has left beside the file that was replaced. sqlite would apply it to the new one.
+fn remove_journals(file: &Path) -> io::Result<()> {
+    for ending in ["-journal", "-wal", "-shm"] {
+        let mut journal = file.as_os_str().to_owned();
+        journal.push(ending);
+        match fs::remove_file(journal) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
 }

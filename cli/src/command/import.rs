@@ -19,7 +19,8 @@ Examples:
 An import may be repeated: names that are registered already with the same URI and tags are left as they are. \
 Each refused entry is reported on standard error with its line or name, and the others are imported. The exit code \
 is 1 if any entry was refused, and 4 for a conflict with `--on-conflict fail`. The entry Pyro.NameServer, by which \
-each name server lists itself, is never imported.
+each name server lists itself, is never imported. While the name server limits calls or cannot serve, the import \
+waits; it ends after 30 seconds without progress.
 
 JSON: {\"added\": 12, \"equal\": 0, \"overwritten\": 0, \"skipped\": 0, \"conflicts\": 0, \"refused\": 0, \"dry_run\": false}";
 

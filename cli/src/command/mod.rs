@@ -39,7 +39,7 @@ pub(crate) use resolve::Resolve;
 pub(crate) use set_metadata::SetMetadata;
 pub(crate) use yplookup::{YplookupAll, YplookupAny};
 
-use crate::args::{Format, Global};
+use crate::args::Global;
 use crate::failure::Failure;
 use crate::outcome::Outcome;
 use crate::session::{Effect, Session};
@@ -129,10 +129,11 @@ impl Cli {
                 return ExitCode::from(EXIT_USAGE);
             }
         };
-        if matches!(&self.command, Command::Export(command) if command.prints_names()) {
-            // The lines of `-v` go to standard error then.
-            session.format = Format::Json;
-        }
+        session.is_output_taken = match &self.command {
+            Command::Export(command) => command.prints_names(),
+            Command::Snapshot(command) => command.prints_snapshot(),
+            _ => false,
+        };
         let result = self.command.run(&session).await;
         match result.and_then(|outcome| session.print(&outcome)) {
             Ok(exit_code) => ExitCode::from(exit_code),

@@ -1,7 +1,7 @@
 //! The `snapshot` commands, about files that hold a whole registry.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -9,10 +9,11 @@ use hearth_cli::{Cluster, SnapshotAbout};
 use hearth_wire::snapshot::{Section, SnapshotError, SnapshotReader};
 use serde_json::{Value as Json, json};
 
-use crate::draft::{Draft, named};
+use crate::draft::{Access, Destination, Draft, named};
 use crate::failure::Failure;
 use crate::outcome::Outcome;
 use crate::session::Session;
+use crate::transfer::in_turn;
 
 /// Number of bytes of a file that are read at once.
 const PIECE_LEN: usize = 1 << 20;
@@ -20,10 +21,12 @@ const PIECE_LEN: usize = 1 << 20;
 const EXAMPLES: &str = "\
 Examples:
   nsctl snapshot save names.snap        from any node, while it serves
+  nsctl snapshot save - > names.snap    to standard output; the summary goes to standard error
   nsctl snapshot status names.snap      contents of the file; contacts no server
 
 A snapshot is consistent: it holds all names as of one moment. Its parts are verified as they arrive, and \
-FILE appears only when it is complete. `hearthd restore names.snap -s rocksdb:DIR` restores it as a new \
+FILE appears only when it is complete, readable by its owner alone. A pipe or a device gets the parts as they \
+arrive: only exit code 0 says that they are all. `hearthd restore names.snap -s rocksdb:DIR` restores it as a new \
 cluster. Saving requires administrator rights: use --cluster-key-file, or connect to a node at localhost.
 
 JSON: {\"file\": \"names.snap\", \"bytes\": 4711, \"cluster\": \"hearth\", \"names\": 12, \
@@ -41,22 +44,27 @@ pub(crate) struct SnapshotCommand {
 enum Subject {
     /// Save the registry to a file
     Save {
-        /// The file; an existing one is replaced when the new one is complete
+        /// The file, or - for standard output; an existing file is replaced when the new one is complete
         file: PathBuf,
     },
     /// Verify a file and describe its contents
     Status {
-        /// The file
+        /// The file, or - for standard input
         file: PathBuf,
     },
 }
 
 impl SnapshotCommand {
+    /// Returns true if the snapshot goes to standard output.
+    pub(crate) fn prints_snapshot(&self) -> bool {
+        matches!(&self.subject, Subject::Save { file }
+            if matches!(Destination::of(file), Ok(Destination::StandardOutput)))
+    }
+
     pub(crate) async fn run(self, session: &Session) -> Result<Outcome, Failure> {
         match self.subject {
             Subject::Save { file } => {
-                let work = async |cluster: &mut Cluster<'_>| save(cluster, &file).await;
-                let (about, len) = session.on_cluster_as_admin(work).await?;
+                let (about, len) = save(session, &file).await?;
                 Ok(outcome("Saved", &about, &file, len))
             }
             Subject::Status { file } => {
@@ -89,54 +97,65 @@ fn outcome(done: &str, about: &SnapshotAbout, file: &Path, len: u64) -> Outcome 
     Outcome::done(text, json)
 }
 
-async fn save(cluster: &mut Cluster<'_>, path: &Path) -> Result<(SnapshotAbout, u64), Failure> {
-    let mut draft = Draft::create(path).map_err(|error| named(path, error))?;
-    let begun = match cluster.snapshot_begin().await {
-        Ok(begun) => begun,
-        Err(error) => {
-            draft.discard();
-            return Err(error.into());
-        }
-    };
-    let fetched = fetch(cluster, &begun.id, &mut draft.file).await;
-    // Without this call the node drops the snapshot by itself after a while.
-    let _ = cluster.snapshot_end(&begun.id).await;
-    match fetched {
-        Ok(found) => {
-            draft.finish(path).map_err(|error| named(path, error))?;
-            Ok(found)
-        }
-        Err(failure) => {
-            draft.discard();
-            Err(failure)
-        }
+async fn save(session: &Session, path: &Path) -> Result<(SnapshotAbout, u64), Failure> {
+    let failed = |error| named(path, error);
+    let destination = Destination::of(path).map_err(failed)?;
+    let mut draft = Draft::create(&destination, Access::Private).map_err(failed)?;
+    if draft.file.is_terminal() {
+        return Err(failed(io::Error::other(
+            "a snapshot is binary, and this is a terminal; redirect it to a file, and run docker exec or kubectl exec \
+             without -t",
+        )));
     }
+    let work = async |cluster: &mut Cluster<'_>| {
+        // Another node may have failed halfway.
+        draft.rewind().map_err(failed)?;
+        let begun = in_turn(async || cluster.snapshot_begin().await).await?;
+        let fetched = fetch(cluster, &begun.id, &mut draft, path).await;
+        // Without this call the node drops the snapshot by itself after a while.
+        let _ = in_turn(async || cluster.snapshot_end(&begun.id).await).await;
+        fetched
+    };
+    let found = session.on_cluster_as_admin(work).await?;
+    draft.finish().map_err(failed)?;
+    Ok(found)
 }
 
 async fn fetch(
     cluster: &mut Cluster<'_>,
     id: &str,
-    file: &mut File,
+    draft: &mut Draft,
+    path: &Path,
 ) -> Result<(SnapshotAbout, u64), Failure> {
     let mut check = Check::default();
     for number in 0.. {
-        let piece = cluster.snapshot_piece(id, number).await?;
+        let piece = match in_turn(async || cluster.snapshot_piece(id, number).await).await {
+            Ok(piece) => piece,
+            // The snapshot of another node cannot follow the beginning of this one.
+            Err(error) if number > 0 && draft.part().is_none() => return Err(arrived(&error)),
+            Err(error) => return Err(error.into()),
+        };
         if piece.is_empty() {
             break;
         }
         check.take(&piece).map_err(|error| arrived(&error))?;
-        file.write_all(&piece)?;
+        let written = draft.file.write_all(&piece);
+        written.map_err(|error| named(path, error))?;
     }
     check.finish().map_err(|error| arrived(&error))
 }
 
-fn arrived(error: &SnapshotError) -> Failure {
+fn arrived(error: &dyn std::error::Error) -> Failure {
     Failure::Snapshot(format!("the snapshot was not received completely: {error}"))
 }
 
 fn verify(path: &Path) -> Result<(SnapshotAbout, u64), Failure> {
     let unfit = |error: SnapshotError| Failure::Snapshot(format!("{}: {error}", path.display()));
-    let mut file = File::open(path).map_err(|error| named(path, error))?;
+    let mut file: Box<dyn Read> = if path == Path::new("-") {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(path).map_err(|error| named(path, error))?)
+    };
     let mut check = Check::default();
     let mut piece = vec![0; PIECE_LEN];
     loop {

@@ -5,6 +5,9 @@
 //! keeps its entry, and a repeated import continues where the last one ended. Both kinds of calls end a batch at the
 //! first name of the other kind. An import meets long runs of one kind, so each batch is of the kind that the last
 //! entry turned out to be.
+//!
+//! A call that fails for the state of the server, such as a limit on calls or an election, is repeated after a pause.
+//! That is safe even if its outcome is unknown: the name is then found to be taken, and equal.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,7 +18,8 @@ use hearth_cli::{ClientError, IfTaken, NameServer};
 use hearth_wire::{Exception, NamingErrorKind, Uri};
 use tokio::sync::{mpsc, watch};
 
-use super::{Entry, Tally};
+use super::patience::{Patience, may_pass};
+use super::{Counts, Entry, Tally};
 
 /// Maximum number of entries of one batch.
 const ENTRY_COUNT_MAX: usize = 512;
@@ -83,6 +87,10 @@ pub(super) struct Batches {
     expects_present: bool,
     /// The number of entries of the next batch, 1 to [`ENTRY_COUNT_MAX`].
     entry_count: usize,
+    /// The exception of the last call, if it may pass.
+    hindrance: Option<Exception>,
+    /// Since the first of several such exceptions in a row: the pauses, and the counts of all connections at the last.
+    waiting: Option<(Patience, Counts)>,
 }
 
 impl Batches {
@@ -102,6 +110,8 @@ impl Batches {
             queue: VecDeque::new(),
             expects_present: false,
             entry_count: ENTRY_COUNT_FIRST,
+            hindrance: None,
+            waiting: None,
         }
     }
 
@@ -113,8 +123,35 @@ impl Batches {
             } else {
                 self.add().await?;
             }
+            self.pause().await?;
         }
         Ok(())
+    }
+
+    /// Waits if the last call met a hindrance.
+    ///
+    /// # Errors
+    /// The hindrance, if no connection has got on for a long time.
+    async fn pause(&mut self) -> Result<(), Ended> {
+        let counts = self.tally.counts();
+        let Some(exception) = self.hindrance.take() else {
+            // Lookups may succeed while no write does.
+            self.waiting.take_if(|(_, seen)| *seen != counts);
+            return Ok(());
+        };
+        // A large batch may never get its turn beside other clients.
+        self.entry_count = (self.entry_count / 2).max(1);
+        let (patience, seen) = self.waiting.get_or_insert((Patience::new(), counts));
+        if std::mem::replace(seen, counts) != counts {
+            patience.extend();
+        }
+        if patience.wait().await {
+            return Ok(());
+        }
+        Err(Ended::Failed(ClientError::Remote {
+            address: self.target.address().clone(),
+            exception: Box::new(exception),
+        }))
     }
 
     /// Fills the queue. Returns false if there is nothing more to do.
@@ -159,7 +196,11 @@ impl Batches {
                     self.expects_present = true;
                     self.queue.push_front(entry);
                 }
-                Err(exception) => self.refuse(&entry, exception)?,
+                Err(exception) => {
+                    if let Some(entry) = self.refuse(entry, exception) {
+                        self.queue.push_front(entry);
+                    }
+                }
             }
         }
         Ok(())
@@ -207,7 +248,11 @@ impl Batches {
                         self.queue.push_front(entry);
                     }
                 }
-                Err(exception) => self.refuse(&entry, exception)?,
+                Err(exception) => {
+                    if let Some(entry) = self.refuse(entry, exception) {
+                        self.queue.push_front(entry);
+                    }
+                }
             }
         }
         self.replace(replacements).await
@@ -231,7 +276,8 @@ impl Batches {
 
     /// Registers entries in place of those that the name server has.
     async fn replace(&mut self, mut entries: VecDeque<Entry>) -> Result<(), Ended> {
-        while !entries.is_empty() {
+        while !entries.is_empty() && !*self.stop.borrow() {
+            self.pause().await?;
             let count = fitting(&entries, self.entry_count);
             let begin = Instant::now();
             let batch = entries.iter().take(count).map(pair);
@@ -247,7 +293,11 @@ impl Batches {
                 };
                 match result {
                     Ok(()) => self.tally.overwritten(&entry),
-                    Err(exception) => self.refuse(&entry, exception)?,
+                    Err(exception) => {
+                        if let Some(entry) = self.refuse(entry, exception) {
+                            entries.push_front(entry);
+                        }
+                    }
                 }
             }
         }
@@ -256,7 +306,7 @@ impl Batches {
 
     /// Chooses the size of the next batch by the result of one that took since `begin`. Returns `None` if the batch
     /// as a whole was refused, and is to be sent again in smaller ones. A single entry that is refused in this way
-    /// has an exception as its result.
+    /// for good has an exception as its result.
     fn judge<T>(
         &mut self,
         results: Result<Vec<Result<T, Exception>>, ClientError>,
@@ -277,27 +327,22 @@ impl Batches {
             Err(ClientError::Encode(error)) => Exception::value_error(error.to_string()),
             Err(error) => return Err(error.into()),
         };
+        if may_pass(&exception) {
+            self.hindrance = Some(exception);
+            return Ok(None);
+        }
         self.entry_count = 1;
         Ok((count == 1).then(|| vec![Err(exception)]))
     }
 
-    /// Reports an entry that the name server refused.
-    ///
-    /// # Errors
-    /// The exception, if it is not about the entry: the name server cannot serve.
-    fn refuse(&self, entry: &Entry, exception: Exception) -> Result<(), Ended> {
-        let is_about_server = match NamingErrorKind::of(&exception) {
-            Some(kind) => kind.is_unserved() || kind == NamingErrorKind::OutcomeUnknown,
-            None => exception.class.name() == "TimeoutError",
-        };
-        if is_about_server {
-            return Err(Ended::Failed(ClientError::Remote {
-                address: self.target.address().clone(),
-                exception: Box::new(exception),
-            }));
+    /// Reports an entry that the name server refused. Returns it, to be sent again, if the exception is not about it.
+    fn refuse(&mut self, entry: Entry, exception: Exception) -> Option<Entry> {
+        if may_pass(&exception) {
+            self.hindrance = Some(exception);
+            return Some(entry);
         }
-        self.tally.refused(entry, &exception.text());
-        Ok(())
+        self.tally.refused(&entry, &exception.text());
+        None
     }
 }
 

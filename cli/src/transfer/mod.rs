@@ -3,6 +3,7 @@
 mod batches;
 mod import;
 pub(crate) mod lines;
+mod patience;
 mod source;
 pub(crate) mod sqlite;
 mod tally;
@@ -15,6 +16,7 @@ use hearth_wire::repr::str_repr;
 
 pub(crate) use batches::{OnConflict, Rules};
 pub(crate) use import::import;
+pub(crate) use patience::in_turn;
 pub(crate) use source::Source;
 pub(crate) use tally::{Counts, Tally};
 

@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::io::Write;
+use std::os::unix::fs::{FileTypeExt, PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -362,6 +363,10 @@ impl Drop for Node {
 
 /// Starts the `hearthd` that was built beside `nsctl`.
 fn hearthd(port: &str) -> Option<Node> {
+    hearthd_with(port, &[])
+}
+
+fn hearthd_with(port: &str, options: &[&str]) -> Option<Node> {
     let program = nsctl().with_file_name("hearthd");
     if !Path::new(&program).exists() {
         hearth_skipped::skipped("hearthd has not been built");
@@ -369,6 +374,7 @@ fn hearthd(port: &str) -> Option<Node> {
     }
     let node = Command::new(program)
         .args(["-n", "127.0.0.1", "-p", port])
+        .args(options)
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
@@ -402,6 +408,197 @@ fn a_lab_moves_to_hearth_and_back() {
     let arguments = ["-n", "127.0.0.1", "-p", "0", "-s", &sql];
     let back = RealServer::start_with(&python, "pyro4-ns", &arguments, &[]);
     assert_eq!(on(&back, &["export"], "").done(), registry);
+}
+
+/// A `hearthd` that answers, and a directory in which commands run.
+struct Bench {
+    _node: Node,
+    port: String,
+    folder: tempfile::TempDir,
+}
+
+impl Bench {
+    /// Starts the server. `FOLDER` in an option stands for the directory.
+    fn start(options: &[&str]) -> Option<Self> {
+        let folder = tempfile::tempdir().expect("a folder");
+        let port = reserved_port().to_string();
+        let in_folder = |option: &&str| option.replace("FOLDER", &path(&folder, ""));
+        let options: Vec<String> = options.iter().map(in_folder).collect();
+        let options: Vec<&str> = options.iter().map(String::as_str).collect();
+        let _node = hearthd_with(&port, &options)?;
+        let bench = Self {
+            _node,
+            port,
+            folder,
+        };
+        wait_until("hearthd answers", || {
+            bench.sh("ns register a PYRO:o@h:1").code == Some(0)
+        });
+        Some(bench)
+    }
+
+    /// Runs a shell script in which `ns` is `nsctl` for this server.
+    fn sh(&self, script: &str) -> Finished {
+        let script = format!(
+            "cd '{}'; ns() {{ '{}' -n 127.0.0.1 -p {} \"$@\"; }}; {script}",
+            self.folder.path().display(),
+            nsctl().display(),
+            self.port
+        );
+        run(Path::new("/bin/sh"), &["-ec", &script], &[], "")
+    }
+
+    fn file(&self, name: &str) -> std::path::PathBuf {
+        self.folder.path().join(name)
+    }
+}
+
+#[test]
+fn an_import_waits_for_a_server_that_limits_calls() {
+    let Some(bench) = Bench::start(&["--limit-calls", "1000"]) else {
+        return;
+    };
+    let lines = |uri: &str| -> String {
+        let line = |number| json_line(&format!("n{number:04}"), uri, &[]) + "\n";
+        (0..2000).map(line).collect()
+    };
+    for (uri, expected) in [
+        ("PYRO:o@h:1", counts(2000, 0, 0, 0, 0)),
+        ("PYRO:o@h:2", counts(0, 0, 2000, 0, 0)),
+    ] {
+        fs::write(bench.file("lines"), lines(uri)).expect("a file");
+        let imported = bench.sh("ns -o json import --on-conflict overwrite lines");
+        assert_eq!(document(&imported), expected);
+        assert!(bench.sh("ns export").done().ends_with(&lines(uri)));
+    }
+}
+
+#[test]
+fn a_snapshot_goes_through_standard_output_pipes_and_links() {
+    let Some(bench) = Bench::start(&[]) else {
+        return;
+    };
+    let holds_it = |file: &str| {
+        let status = bench.sh(&format!("ns snapshot status - < {file}")).done();
+        assert!(status.starts_with("Holds 1 names"), "{file}: {status}");
+    };
+    let saved = bench.sh("ns -v snapshot save - > dash");
+    assert!(saved.stderr.contains("Saved 1 names"), "{saved:?}");
+    assert!(!bench.file("-").exists());
+    holds_it("dash");
+
+    // A link like /dev/stdout, to a file and to a pipe.
+    symlink("/dev/fd/1", bench.file("out")).expect("a link");
+    let saved = bench.sh(
+        "ns -o json snapshot save out > direct; ns snapshot save out 2> /dev/null | cat > piped",
+    );
+    assert!(saved.stderr.contains("\"names\""), "{saved:?}");
+    assert!(bench.file("out").is_symlink());
+    holds_it("direct");
+    holds_it("piped");
+
+    bench
+        .sh("mkfifo pipe; timeout 60 cat pipe > read & ns snapshot save pipe; wait")
+        .done();
+    assert!(fs::metadata(bench.file("pipe")).is_ok_and(|pipe| pipe.file_type().is_fifo()));
+    holds_it("read");
+
+    // The link leads nowhere at first, and to the file afterwards.
+    symlink("real", bench.file("link")).expect("a link");
+    for _ in 0..2 {
+        bench.sh("umask 022; ns snapshot save link").done();
+        assert!(bench.file("link").is_symlink());
+        let mode = fs::metadata(bench.file("real"))
+            .expect("a file")
+            .permissions()
+            .mode();
+        assert_eq!(mode & 0o777, 0o600);
+        holds_it("real");
+    }
+
+    let refused = bench.sh("mkdir folder; ns snapshot save folder");
+    assert!(
+        refused.code == Some(1) && refused.stderr.contains("a directory"),
+        "{refused:?}"
+    );
+    // The only reader has gone before the first byte.
+    let unread = bench.sh("exec 3<> pipe 4> pipe 3<&-; ns snapshot save - >&4");
+    assert_eq!(unread.code, Some(1), "{unread:?}");
+}
+
+#[test]
+fn an_export_goes_through_pipes_and_links_and_keeps_the_mode() {
+    let Some(bench) = Bench::start(&[]) else {
+        return;
+    };
+    let lines = bench.sh("ns export").done();
+    symlink("/dev/fd/1", bench.file("out")).expect("a link");
+    assert_eq!(bench.sh("ns --yes export out").done(), lines);
+    bench
+        .sh("mkfifo pipe; timeout 60 cat pipe > read & ns export pipe; wait")
+        .done();
+    bench
+        .sh("echo old > real; chmod 640 real; ln -s real link; ns --yes export link")
+        .done();
+    for file in ["read", "real"] {
+        assert_eq!(
+            fs::read_to_string(bench.file(file)).ok().as_ref(),
+            Some(&lines)
+        );
+    }
+    let mode = fs::metadata(bench.file("real"))
+        .expect("a file")
+        .permissions()
+        .mode();
+    assert_eq!(mode & 0o777, 0o640);
+    for target in ["sql:pipe", "sql:-"] {
+        let refused = bench.sh(&format!("ns --yes export {target}"));
+        assert!(
+            refused.stderr.contains("needs a regular file"),
+            "{refused:?}"
+        );
+    }
+    bench.sh("test -p pipe; test -L link; test -L out").done();
+}
+
+#[test]
+fn a_file_that_is_served_is_not_replaced() {
+    let Some(bench) = Bench::start(&["-s", "sql:FOLDER/names"]) else {
+        return;
+    };
+    for command in ["export sql:names", "export names", "snapshot save names"] {
+        let refused = bench.sh(&format!("ns --yes {command}"));
+        assert_eq!(refused.code, Some(1), "{refused:?}");
+        assert!(
+            refused.stderr.contains("has locked this file"),
+            "{refused:?}"
+        );
+    }
+    bench.sh("ns register b PYRO:o@h:1").done();
+    bench
+        .sh("touch other other-journal; ns --yes export sql:other; test ! -e other-journal")
+        .done();
+}
+
+#[test]
+fn a_certificate_is_renewed_behind_its_link() {
+    let Some(bench) = Bench::start(&[]) else {
+        return;
+    };
+    let renewed = bench.sh(
+        "ns certs init; ns certs node neptune; mv neptune.pem real; cp real old; chmod 640 real; ln -s real neptune.pem
+         ns certs renew neptune.pem; test -L neptune.pem",
+    );
+    assert_eq!(renewed.code, Some(0), "{renewed:?}");
+    assert_ne!(
+        fs::read(bench.file("real")).ok(),
+        fs::read(bench.file("old")).ok()
+    );
+    let mode = fs::metadata(bench.file("real"))
+        .expect("a file")
+        .permissions()
+        .mode();
+    assert_eq!(mode & 0o777, 0o640);
 }
 
 /// Answers a call of `list` as a server that refuses lists of more than two names.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use tempfile::{Builder, NamedTempFile};
 
 use super::authority::Made;
-use crate::draft::named;
+use crate::draft::{Access, Destination, Draft, named};
 use crate::failure::{EXIT_CONFLICT, Failure};
 
 /// The paths of a certificate and its key.
@@ -72,13 +72,15 @@ impl Pair {
         })
     }
 
-    /// Writes the certificate in place of the existing one.
+    /// Writes the certificate in place of the existing one. A link to it stays, and so do its owner and its mode.
     pub(super) fn replace_certificate(&self, made: &Made) -> Result<(), Failure> {
         let path = &self.certificate;
-        let file = draft(path, &made.certificate, 0o644)?;
-        file.persist(path)
-            .map_err(|failed| named(path, failed.error))?;
-        Ok(())
+        let replace = || {
+            let mut draft = Draft::create(&Destination::of(path)?, Access::Kept(0o644))?;
+            draft.file.write_all(made.certificate.as_bytes())?;
+            draft.finish()
+        };
+        replace().map_err(|error| named(path, error))
     }
 }
 

@@ -1,0 +1,66 @@
+//! Waiting for a name server that cannot take calls at the moment.
+
+use std::time::{Duration, Instant};
+
+use hearth_cli::ClientError;
+use hearth_wire::{Exception, NamingErrorKind};
+
+/// The longest time that a transfer waits without any progress.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// The first and the longest pause between two attempts. Limits on calls count per second.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+
+/// The pauses since the last progress.
+#[derive(Debug)]
+pub(super) struct Patience {
+    since: Instant,
+    pause: Duration,
+}
+
+impl Patience {
+    pub(super) fn new() -> Self {
+        Self {
+            since: Instant::now(),
+            pause: PAUSE.0,
+        }
+    }
+
+    /// Records the progress of another connection: the server works, and this one will have its turn.
+    pub(super) fn extend(&mut self) {
+        self.since = Instant::now();
+    }
+
+    /// Pauses before the next attempt. Returns false at once if there should be none.
+    pub(super) async fn wait(&mut self) -> bool {
+        if self.since.elapsed() >= WAIT_MAX {
+            return false;
+        }
+        // Connections that were refused together do not come back together.
+        tokio::time::sleep(self.pause.mul_f64(0.5 + rand::random::<f64>() / 2.0)).await;
+        self.pause = (self.pause * 2).min(PAUSE.1);
+        true
+    }
+}
+
+/// Returns true if an exception is about the state of the server and not about the call, so that it may pass.
+pub(super) fn may_pass(exception: &Exception) -> bool {
+    match NamingErrorKind::of(exception) {
+        Some(kind) => kind.is_unserved() || kind == NamingErrorKind::OutcomeUnknown,
+        None => exception.is_busy() || exception.class.name() == "TimeoutError",
+    }
+}
+
+/// Repeats a call while the server is too busy for it.
+pub(crate) async fn in_turn<T>(
+    mut call: impl AsyncFnMut() -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    let mut patience = Patience::new();
+    loop {
+        let result = call().await;
+        let exception = result.as_ref().err().and_then(ClientError::exception);
+        if !(exception.is_some_and(Exception::is_busy) && patience.wait().await) {
+            return result;
+        }
+    }
+}
