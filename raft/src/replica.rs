@@ -226,9 +226,10 @@ impl Replica {
 
     async fn write_one(&self, command: Command, deadline: Instant) -> Result<Reply, WriteError> {
         let services = &self.shared.services;
+        let mut claim = services.disk.claim();
         services
             .disk
-            .admits(&command)
+            .admits_within(&command, &mut claim)
             .map_err(WriteError::DiskFull)?;
         if command.needs_owners() {
             Box::pin(self.allow_owners(deadline)).await?;
@@ -264,8 +265,9 @@ impl Replica {
         {
             return (Vec::new(), Some(error));
         }
+        let mut claim = services.disk.claim();
         let refused = commands.iter().enumerate().find_map(|(index, command)| {
-            let refused = services.disk.admits(command).err();
+            let refused = services.disk.admits_within(command, &mut claim).err();
             refused.map(|reason| (index, WriteError::DiskFull(reason)))
         });
         if let Some((admitted_count, _)) = refused {
@@ -305,7 +307,16 @@ impl Replica {
         if let Some(reason) = services.failure.borrow().clone() {
             return Err(ReadError::Stopping(reason));
         }
-        services.reads.barrier(timeout).await
+        let confirmed = services.reads.barrier(services.disk.patience(timeout));
+        confirmed
+            .await
+            .map_err(|error| services.disk.explain(error))
+    }
+
+    /// Returns true if this node has refused log entries because its disk is full. Until there is room again, it is not
+    /// ready, and [`Self::read_barrier`] fails.
+    pub fn is_stalled_by_disk(&self) -> bool {
+        self.shared.services.disk.is_stalled()
     }
 
     /// Answers a query from this node's own copy. Blocks on the disk. Call [`Self::read_barrier`] first for a
@@ -323,6 +334,18 @@ impl Replica {
     /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`].
     pub fn list(&self, filter: &Filter, bounds: Bounds<'_>) -> Result<Answer, StoreError> {
         self.shared.storage()?.registry.list(filter, bounds)
+    }
+
+    /// Lists as [`Self::list`] does if that takes few enough steps for a reactor thread, and returns `None` otherwise.
+    ///
+    /// # Errors
+    /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`].
+    pub fn list_briefly(
+        &self,
+        filter: &Filter,
+        bounds: Bounds<'_>,
+    ) -> Result<Option<Answer>, StoreError> {
+        self.shared.storage()?.registry.list_briefly(filter, bounds)
     }
 
     /// Returns a part of this node's own copy in the order of names: the entries from the name `from` on, up to
@@ -452,6 +475,7 @@ impl Replica {
         services.fast_path.is_open()
             || services.failure.borrow().is_none()
                 && services.removed.borrow().is_none()
+                && !services.disk.is_stalled()
                 && self
                     .shared
                     .open()

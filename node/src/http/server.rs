@@ -305,6 +305,8 @@ impl Server {
         let mut report = if is_ready { "ready\n" } else { "not ready\n" }.to_owned();
         report.push_str(if has_majority {
             "writes: a majority is reachable\n"
+        } else if self.replica.is_stalled_by_disk() {
+            "writes: the disk of this node is full; free some space there\n"
         } else {
             "writes: no majority is reachable\n"
         });

@@ -3,8 +3,8 @@
 
 use hearth_raft::Replica;
 use hearth_storage::{
-    Answer, Bounds, Entry, Filter, ListRefusal, Name, Pattern, PatternError, Query, Refusal, Steps,
-    StoreError, Tags, entries,
+    Answer, Bounds, Entries, Entry, Filter, ListRefusal, Name, Pattern, PatternError, Query,
+    Refusal, Steps, StoreError, Tags, entries,
 };
 use hearth_wire::{Exception, Family, NamingErrorKind, PyroClass, Uri, Value};
 
@@ -108,17 +108,27 @@ impl Listing {
         matches!(self.selection, Selection::Regex(_))
     }
 
-    /// Makes the list if it is short enough for a reactor thread: at most [`INLINE_LEN_MAX`] bytes. Otherwise
-    /// returns `None`.
+    /// Makes the list if it is cheap enough for a reactor thread: no pattern, at most [`INLINE_LEN_MAX`] bytes, and few
+    /// steps in the store, including those over removed names. Otherwise returns `None`.
     ///
     /// # Errors
-    /// Those of [`Self::make_within`], and the exception for a list that is refused for another reason than its
-    /// length.
-    pub(super) fn make_if_short(&self, presence: &Presence) -> Result<Option<Value>, Exception> {
-        match self.make_within(INLINE_LEN_MAX, presence)? {
-            Ok(list) => Ok(Some(list.into_value())),
-            Err(ListRefusal::TooLong { .. }) => Ok(None),
-            Err(refusal) => Err(list_refusal(refusal)),
+    /// `NamingError`.
+    pub(super) fn make_if_cheap(&self) -> Result<Option<Value>, Exception> {
+        let Selection::Filter(filter) = &self.selection else {
+            return Ok(None);
+        };
+        let bounds = Bounds {
+            len_max: INLINE_LEN_MAX,
+            ..Bounds::default()
+        };
+        let answer = self.replica.list_briefly(filter, bounds);
+        match answer.map_err(store_failure)? {
+            Some(Answer::Entries(entries)) => {
+                let holds_own = lets_through(filter, &self.own)?;
+                Ok(Some(self.dict(entries, holds_own).into_value()))
+            }
+            None | Some(Answer::Refused(_)) => Ok(None),
+            Some(other) => Err(unexpected(&other)),
         }
     }
 
@@ -158,12 +168,16 @@ impl Listing {
             Answer::Refused(refusal) => return Ok(Err(refusal)),
             other => return Err(unexpected(&other)),
         };
-        Ok(Ok(Made::Dict(Items {
+        Ok(Ok(self.dict(entries, holds_own)))
+    }
+
+    fn dict(&self, entries: Entries, holds_own: bool) -> Made {
+        Made::Dict(Items {
             own: holds_own.then(|| self.own.clone()),
             entries: entries.into_iter(),
             with_tags: self.with_tags,
             family: self.family,
-        })))
+        })
     }
 
     fn one(

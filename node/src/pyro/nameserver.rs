@@ -604,7 +604,7 @@ impl NameServer<'_> {
                 _ => false,
             },
         };
-        if is_cheap && let Some(list) = listing.make_if_short(self.caller.presence())? {
+        if is_cheap && let Some(list) = listing.make_if_cheap()? {
             return Ok(Outcome::Now(list));
         }
         Ok(Outcome::Later(listing))

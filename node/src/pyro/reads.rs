@@ -65,7 +65,13 @@ impl ReadPolicy {
             ReadMode::Available => Box::pin(self.confirm_if_possible(replica)).await,
             ReadMode::Stale => Ok(()),
         }
-        .map_err(|error| refusal(&error))
+        .map_err(|error| match error {
+            // The majority is there, and other nodes answer.
+            ReadError::NoQuorum(reason) if replica.is_stalled_by_disk() => {
+                Exception::naming_of(NamingErrorKind::CannotAnswer, reason)
+            }
+            error => refusal(&error),
+        })
     }
 
     /// Number of answers from this node's own copy that were given because the node was cut off.

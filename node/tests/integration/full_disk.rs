@@ -8,10 +8,17 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::support::client::Client;
+use hearth_ports::{reserved_addr, reserved_addrs};
+use hearth_wire::Value;
+
+use crate::pyro_files::{KINDS, recorded};
+use crate::support::client::{Client, Entry};
+use crate::support::cluster::{TIMING, founders, item};
 use crate::support::load::{Load, assert_all_there, entry};
 use crate::support::small_disk::SmallDisk;
 use crate::support::{PATIENCE, Server, hearthd};
@@ -321,5 +328,131 @@ fn a_full_disk_under_a_sqlite_file_ends_no_lookup() {
         let server = Server::start(&["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
         let mut client = Client::connect(server.port()).unwrap();
         assert_all_there(&mut client, &["before".to_owned(), "after".to_owned()]);
+    });
+}
+
+#[test]
+fn a_removal_that_has_no_room_in_a_file_is_refused_and_the_server_goes_on() {
+    let long = |index: usize| format!("name.{index:03}.{}", "n".repeat(4000));
+    let plain = Entry {
+        uri: "PYRO:o@h:1".to_owned(),
+        tags: BTreeSet::new(),
+    };
+    for kind @ (option, name, _) in KINDS {
+        let disk = match SmallDisk::tmpfs(16) {
+            Ok(disk) => disk,
+            Err(reason) => return hearth_skipped::skipped(reason),
+        };
+        let storage = recorded(&disk.path(), kind);
+        let server = Server::start(&["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
+        let mut client = Client::connect(server.port()).unwrap();
+        for index in 0..200 {
+            client.register(&long(index), &plain).unwrap();
+        }
+        let remove_all =
+            |client: &mut Client| client.call("remove", vec![], vec![("prefix", "name.".into())]);
+        disk.fill(300_000);
+        wait_until("the alarm is raised", || {
+            server.log_so_far().contains("free some space")
+        });
+        let refused = remove_all(&mut client).unwrap_err().to_string();
+        for part in ["nothing was changed", "free some space"] {
+            assert!(refused.contains(part), "{name}: {refused}");
+        }
+        assert_eq!(client.lookup(&long(0)).unwrap(), plain.uri);
+        // A journal has room for one name. A copy of the file has none.
+        let has_journal = option == "sql" || name == "python313.dbm";
+        assert_eq!(client.remove(&long(0)).is_ok(), has_journal, "{name}");
+        disk.clear();
+        wait_until("the removal is accepted", || {
+            remove_all(&mut client).is_ok()
+        });
+        client.lookup(&long(1)).unwrap_err();
+        let (status, _, log) = server.stop();
+        assert!(status.success(), "{log}");
+    }
+}
+
+/// Returns the answer to `GET /readyz`, with its head.
+fn readiness(address: &str) -> String {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let request = "GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    answer
+}
+
+#[test]
+fn a_follower_with_a_full_disk_says_why_it_cannot_answer_and_is_not_ready() {
+    let disk = match SmallDisk::tmpfs(64) {
+        Ok(disk) => disk,
+        Err(reason) => return hearth_skipped::skipped(reason),
+    };
+    let (roomy, addrs, http) = (
+        tempfile::tempdir().unwrap(),
+        reserved_addrs(3),
+        reserved_addr(),
+    );
+    let mut nodes = ["1", "2", "3"].map(|id| {
+        let folder = if id == "3" {
+            disk.path()
+        } else {
+            roomy.path().to_owned()
+        };
+        let storage = format!("rocksdb:{}", folder.join(id).display());
+        let mut command = hearthd(&TIMING);
+        command
+            .args([
+                "-n",
+                "127.0.0.1",
+                "-p",
+                "0",
+                "-s",
+                &storage,
+                "--reads",
+                "linearizable",
+            ])
+            .args(["--node-id", id, "--initial-cluster", &founders(&addrs)]);
+        if id == "3" {
+            command.args(["--http", &http]);
+        }
+        Server::spawn(command)
+    });
+    nodes.iter_mut().for_each(Server::wait_for_uri);
+    let [mut other, _, mut full] = nodes
+        .each_ref()
+        .map(|node| Client::connect(node.port()).unwrap());
+    // A leader hands over when its disk is low.
+    disk.fill(LOW / 2);
+    wait_until("another node leads", || {
+        let status = other.call_object("Hearth.Cluster", "status", vec![], vec![]);
+        matches!(item(&status.unwrap(), "leader"), Value::Int(1 | 2))
+    });
+    wait_until("the reserve is used up", || {
+        disk.fill(0);
+        nodes[2].log_so_far().contains("is full")
+    });
+    wait_until("the others take a write", || {
+        register(&mut other, "meanwhile").is_ok()
+    });
+    wait_until("the node is not ready because of its disk", || {
+        let answer = readiness(&http);
+        answer.starts_with("HTTP/1.1 503") && answer.contains("the disk of this node is full")
+    });
+    let refused = full.lookup("meanwhile").unwrap_err().to_string();
+    for part in [
+        "cannot answer: ",
+        "is full",
+        "free some space",
+        "ask another node",
+    ] {
+        assert!(refused.contains(part), "{part:?} in {refused}");
+    }
+    disk.clear();
+    wait_until("it answers again", || full.lookup("meanwhile").is_ok());
+    wait_until("it is ready again", || {
+        readiness(&http).starts_with("HTTP/1.1 200")
     });
 }

@@ -4,6 +4,8 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -343,5 +345,193 @@ fn a_failed_write_ends_the_server_and_loses_nothing_acknowledged() {
         acknowledged
             .iter()
             .all(|(name, entry)| found.get(name) == Some(entry))
+    );
+}
+
+/// The kinds of files: the option, the files of a real server to begin with, and the ending of each.
+pub(crate) const KINDS: [(&str, &str, &[&str]); 4] = [
+    ("sql", "pyro4.sqlite", &[""]),
+    ("dbm", "python313.dbm", &[""]),
+    ("dbm", "gnu.dbm", &[""]),
+    ("dbm", "dumb", &[".dir", ".dat"]),
+];
+
+/// Copies the files that a real server wrote into `folder`, and returns the storage option for them.
+pub(crate) fn recorded(folder: &Path, (option, name, endings): (&str, &str, &[&str])) -> String {
+    let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("../storage/tests/compat/pyro");
+    for ending in endings {
+        let file = format!("{name}{ending}");
+        fs::copy(from.join(&file), folder.join(&file)).unwrap();
+    }
+    format!("{option}:{}", folder.join(name).display())
+}
+
+/// Returns the log of a server that must not start.
+fn refusal(command: std::process::Command) -> String {
+    let mut server = Server::spawn(command);
+    crate::support::cluster::until("the server ends", || {
+        assert!(!server.has_printed_uri(), "the server has started");
+        server.has_ended()
+    });
+    let (status, _, log) = server.wait();
+    assert_eq!(status.code(), Some(1), "{log}");
+    log
+}
+
+#[test]
+fn no_write_is_acknowledged_into_a_file_that_was_replaced_or_removed() {
+    let uri = entry("PYRO:o@h:1", &[]);
+    for kind @ (_, name, endings) in KINDS {
+        for ending in endings {
+            for how in ["replaced", "removed", "changed"] {
+                let dir = tempfile::tempdir().unwrap();
+                let server = start(&recorded(dir.path(), kind));
+                let file = dir.path().join(format!("{name}{ending}"));
+                let copy = dir.path().join("copy");
+                fs::copy(&file, &copy).unwrap();
+                client(&server).register("a", &uri).unwrap();
+                match how {
+                    "replaced" => fs::rename(&copy, &file).unwrap(),
+                    "removed" => fs::remove_file(&file).unwrap(),
+                    _ => {
+                        // The clock of the file system has ticks of some milliseconds.
+                        std::thread::sleep(Duration::from_millis(20));
+                        fs::copy(&copy, &file).unwrap();
+                    }
+                }
+                let left = fs::read(&file).ok();
+                // The first name is in memory already, and would need no write.
+                let next = if how == "removed" { "a" } else { "b" };
+                let written = client(&server).register(next, &uri);
+                assert!(written.is_err(), "{name}{ending} was {how}");
+                let (status, _, log) = server.wait();
+                assert_eq!(status.code(), Some(1), "{log}");
+                assert!(log.contains(&format!("another program has {how}")), "{log}");
+                assert!(log.contains(&*file.to_string_lossy()), "{log}");
+                assert!(fs::read(&file).ok() == left, "{name}{ending} was written");
+            }
+        }
+    }
+}
+
+#[test]
+fn links_owners_and_modes_of_the_files_stay() {
+    for kind @ (option, name, endings) in KINDS {
+        let (real, links) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let storage = recorded(real.path(), kind);
+        let files = || endings.iter().map(|ending| format!("{name}{ending}"));
+        for file in files() {
+            let path = real.path().join(&file);
+            symlink(&path, links.path().join(&file)).unwrap();
+            fs::set_permissions(&path, fs::Permissions::from_mode(0o660)).unwrap();
+            if rustix::process::geteuid().is_root() {
+                chown(&path, Some(4711), Some(4712)).unwrap();
+            }
+        }
+        let rights = || -> Vec<_> {
+            let found = files().map(|file| fs::metadata(real.path().join(file)).unwrap());
+            found
+                .map(|file| (file.uid(), file.gid(), file.mode()))
+                .collect()
+        };
+        let before = rights();
+        let server = start(&format!("{option}:{}", links.path().join(name).display()));
+        client(&server)
+            .register("new", &entry("PYRO:o@h:1", &[]))
+            .unwrap();
+        stop(server);
+        assert!(
+            files().all(|file| links.path().join(file).is_symlink()),
+            "{name}"
+        );
+        assert_eq!(rights(), before, "{name}");
+        assert_eq!(
+            client(&start(&storage)).lookup("new").unwrap(),
+            "PYRO:o@h:1"
+        );
+    }
+}
+
+#[test]
+fn a_dbm_file_that_cannot_be_replaced_is_refused_at_the_start() {
+    // The file alone is mounted, as by `docker run -v FILE:FILE`. Then it is writable in a directory that is not.
+    const ALONE: &str = "mount --bind \"$FILE\" \"$FILE\"";
+    const IN_FOREIGN: &str = "mount --bind \"$FILE\" \"$FILE\" && mount --rbind \"$FOLDER\" \"$FOLDER\" && \
+        mount -o remount,bind,ro \"$FOLDER\"";
+    let probe = std::process::Command::new("unshare")
+        .args(["--user", "--map-root-user", "--mount", "true"])
+        .output();
+    if !probe.is_ok_and(|output| output.status.success()) {
+        return hearth_skipped::skipped("no namespace for mounts can be made here");
+    }
+    for (kind, file) in [(KINDS[2], "gnu.dbm"), (KINDS[3], "dumb.dir")] {
+        // The other file of `dbm.dumb` would be read-only, too.
+        let cases = if file == kind.1 {
+            &[ALONE, IN_FOREIGN][..]
+        } else {
+            &[ALONE]
+        };
+        for mounts in cases {
+            let dir = tempfile::tempdir().unwrap();
+            let storage = recorded(dir.path(), kind);
+            let script = format!(
+                "exec unshare --user --map-root-user --mount sh -ec '{mounts} && exec \"$@\"' sh \"$@\""
+            );
+            let mut command = hearthd_by(&script, &["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
+            command
+                .env("FOLDER", dir.path())
+                .env("FILE", dir.path().join(file));
+            let log = refusal(command);
+            assert!(log.contains("mount the directory"), "{log}");
+            assert_eq!(fs::read_dir(dir.path()).unwrap().count(), kind.2.len());
+        }
+    }
+}
+
+#[test]
+fn an_unrelated_db_file_is_not_taken_for_ndbm() {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = recorded(dir.path(), KINDS[3]);
+    fs::write(dir.path().join("dumb.db"), "the file of another program").unwrap();
+    let found = client(&start(&storage)).lookup("sensor.1").unwrap();
+    assert_eq!(found, "PYRO:obj_1@host:4000");
+}
+
+#[test]
+fn half_a_dbm_store_is_not_taken_for_a_new_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name| dir.path().join(name);
+    let refused = |storage: &str| refusal(hearthd(&["-n", "127.0.0.1", "-p", "0", "-s", storage]));
+    let storage = recorded(dir.path(), KINDS[3]);
+    let server = start(&storage);
+    client(&server).remove("sensor.1").unwrap();
+    client(&server)
+        .register("a", &entry("PYRO:a@h:1", &[]))
+        .unwrap();
+    let before_last = client(&server).list().unwrap();
+    client(&server)
+        .register("a", &entry("PYRO:a@h:2", &[]))
+        .unwrap();
+    stop(server);
+
+    fs::remove_file(path("dumb.dir")).unwrap();
+    let log = refused(&storage);
+    assert!(
+        log.contains("dumb.dir is missing") && log.contains("dumb.bak"),
+        "{log}"
+    );
+    assert!(!path("dumb.dir").exists());
+    fs::copy(path("dumb.bak"), path("dumb.dir")).unwrap();
+    assert_eq!(client(&start(&storage)).list().unwrap(), before_last);
+
+    fs::remove_file(path("dumb.dat")).unwrap();
+    assert!(refused(&storage).contains("dumb.dat is missing"));
+    assert!(!path("dumb.dat").exists());
+
+    symlink(path("not mounted"), path("link")).unwrap();
+    let log = refused(&format!("dbm:{}", path("link").display()));
+    assert!(
+        log.contains("a link to a file that does not exist"),
+        "{log}"
     );
 }

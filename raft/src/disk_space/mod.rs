@@ -11,9 +11,14 @@
 //! | full | free < half the reserve | no commands of its clients are taken, and on a follower no log entries |
 //!
 //! A leader whose disk is low hands over to a voter whose disk is fine. If it finds no other leader in time, or
-//! if no majority of the voters is fine, accepting only removals from clients. If no majority has room for more
-//! log entries, nothing is taken. Reads are answered at every level. Each level ends by itself when there is
-//! room again.
+//! if no majority of the voters is fine, it accepts only removals from clients. If no majority has room for more
+//! log entries, nothing is taken. Each level ends by itself when there is room again.
+//!
+//! Reads need no room. But a follower that has refused log entries is *stalled*: it lacks writes that the others have
+//! acknowledged, so it cannot answer linearizable reads, and is not ready.
+//!
+//! A store that writes its file anew for each batch needs room for that copy: its disk is full below one copy, and low
+//! below two. On all stores over files, each write must also fit by itself (see [`claims`]).
 //!
 //! The *reserve* is a preallocated file beside the database. It is released when another program fills the disk
 //! to the last byte, so that there is room for removals then, and taken back when there is room again.
@@ -21,11 +26,13 @@
 //! The leader decides what the cluster takes from clients; a follower's disk matters only if no majority has
 //! room. It tells all members, so that each refuses its own clients at once.
 
+mod claims;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -33,10 +40,12 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use hearth_storage::{Command, DiskSpace, Home, Reserve};
+use hearth_storage::{Command, DiskSpace, Home, Reserve, WriteCost};
 
+use self::claims::{Claim, Claims};
 use crate::config::{DiskLimits, StorageLocation, Tuning};
 use crate::environment::spawn_blocking;
+use crate::error::ReadError;
 use crate::node::Node;
 use crate::rpc::message::{DiskNews, Level, Verdict};
 use crate::time::Moment;
@@ -61,6 +70,9 @@ const HAND_OVER_DURATION_MAX: Duration = Duration::from_secs(3);
 
 /// Timeout of the request for a member's disk status.
 const DISK_NEWS_DURATION_MAX: Duration = Duration::from_secs(1);
+
+/// The longest time that a read waits on a stalled node. It succeeds only if the refused entries were not committed.
+const STALLED_READ_DURATION_MAX: Duration = Duration::from_millis(500);
 
 /// Interval at which the log is shortened while the disk is not fine.
 const RELIEF_INTERVAL: Duration = Duration::from_secs(10);
@@ -112,6 +124,15 @@ impl DiskLimits {
 }
 
 impl Level {
+    /// Returns the level of a disk on which each write takes `write_len` bytes.
+    fn for_writes(write_len: u64, free: u64) -> Self {
+        match free.checked_div(write_len) {
+            Some(0) => Self::Full,
+            Some(1) => Self::Low,
+            _ => Self::Fine,
+        }
+    }
+
     fn of(number: u8) -> Self {
         match number {
             0 => Self::Fine,
@@ -136,6 +157,11 @@ pub(crate) struct Disk {
     limits: DiskLimits,
     /// The data directory, or the folder of the file with the names. `None` for a store in memory.
     data_dir: Option<PathBuf>,
+    /// The store, if it is one over a file. The disk outlives it, and must not keep the file open.
+    file_store: Option<Weak<dyn Home>>,
+    claims: Claims,
+    /// True if log entries were refused that the others may have committed, and the disk has been full since.
+    is_stalled: AtomicBool,
     /// The same as [`Local::level`], readable without the lock.
     level: AtomicU8,
     /// True if [`Shared::verdict`] is not open.
@@ -152,9 +178,18 @@ pub(crate) struct Disk {
 struct Local {
     level: Level,
     space: Option<DiskSpace>,
+    /// The cost of the next write to a store over a file.
+    cost: Option<WriteCost>,
     reserve: Option<Reserve>,
     /// True if the last look failed, which has been logged.
     blind: bool,
+}
+
+impl Local {
+    /// Returns the bytes that every write takes while it lasts.
+    fn write_len(&self) -> u64 {
+        self.cost.as_ref().map_or(0, |cost| cost.write_len)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -166,8 +201,20 @@ struct Shared {
 }
 
 impl Disk {
-    /// Opens the disk of a replica whose storage is open. Looks once.
+    /// Opens the disk of a store that needs no particular room.
+    #[cfg(test)]
     pub(crate) fn open(storage: &StorageLocation, limits: DiskLimits) -> Arc<Self> {
+        Self::open_for(None, storage, limits)
+    }
+
+    /// Opens the disk of a replica whose storage is open. Looks once.
+    fn open_for(
+        store: Option<&Arc<dyn Home>>,
+        storage: &StorageLocation,
+        limits: DiskLimits,
+    ) -> Arc<Self> {
+        let room = store.and_then(|store| store.room());
+        let file_store = store.filter(|_| room.is_some()).map(Arc::downgrade);
         let data_dir = match storage {
             StorageLocation::Memory | StorageLocation::Custom(_) => None,
             StorageLocation::Rocks(data_dir) => Some(data_dir.clone()),
@@ -178,11 +225,16 @@ impl Disk {
                 Some(folder.unwrap_or(Path::new(".")).to_owned())
             }
         };
+        // A link may lead to another disk.
+        let data_dir = room.map(|room| room.cost.folder.to_path_buf()).or(data_dir);
         // Only a data directory is a place for a file that nobody asked for.
         let reserve = storage.data_dir().map(Reserve::new);
         let disk = Self {
             limits,
             data_dir,
+            file_store,
+            claims: Claims::default(),
+            is_stalled: AtomicBool::new(false),
             level: AtomicU8::new(Level::Fine as u8),
             refuses: AtomicBool::new(false),
             unseen_len: AtomicU64::new(0),
@@ -190,6 +242,7 @@ impl Disk {
             local: Mutex::new(Local {
                 level: Level::Fine,
                 space: None,
+                cost: None,
                 reserve,
                 blind: false,
             }),
@@ -199,11 +252,46 @@ impl Disk {
         Arc::new(disk)
     }
 
-    /// Checks that a command of one of this node's clients may be proposed.
+    /// Returns an empty claim to room. A writer holds it until its commands are applied.
+    pub(crate) fn claim(&self) -> Claim<'_> {
+        self.claims.begin()
+    }
+
+    /// Checks that a command of one of this node's clients may be proposed, and adds the room for it to `claim`.
     ///
     /// # Errors
     /// The reason for the refusal, for operators.
-    pub(crate) fn admits(&self, command: &Command) -> Result<(), String> {
+    pub(crate) fn admits_within(
+        &self,
+        command: &Command,
+        claim: &mut Claim<'_>,
+    ) -> Result<(), String> {
+        self.admits(command)?;
+        if self.file_store.is_none() {
+            return Ok(());
+        }
+        let local = self.local.lock();
+        let (Some(cost), Some(space)) = (&local.cost, local.space) else {
+            return Ok(());
+        };
+        claim.add(command, cost, space.free).map_err(|needed| {
+            let smaller = if command.is_removal() && cost.len_for(1) <= space.free {
+                ", or remove the names one at a time"
+            } else {
+                ""
+            };
+            format!(
+                "{} has {} free, and the writes in progress may need {} for a journal or a copy of the file; free \
+                 some space there or enlarge the file system{smaller}",
+                self.place(),
+                bytes(space.free),
+                bytes(needed),
+            )
+        })
+    }
+
+    /// Checks a command against the verdict in force.
+    fn admits(&self, command: &Command) -> Result<(), String> {
         self.count(len_of(command));
         if !self.refuses.load(Ordering::Acquire) {
             return Ok(());
@@ -239,7 +327,33 @@ impl Disk {
         if self.level() < Level::Full {
             return Ok(());
         }
+        // While no majority has room, nothing is committed without this node.
+        if !matches!(self.shared.lock().heard, Some((_, Verdict::Nothing(_), _))) {
+            self.is_stalled.store(true, Ordering::Release);
+        }
         Err(self.alarm())
+    }
+
+    /// Returns true if this node lacks log entries because its disk is full.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Ordering::Acquire)
+    }
+
+    /// Returns how much of `timeout` a read should wait. On a stalled node its client had better ask another one.
+    pub(crate) fn patience(&self, timeout: Duration) -> Duration {
+        if self.is_stalled() {
+            timeout.min(STALLED_READ_DURATION_MAX)
+        } else {
+            timeout
+        }
+    }
+
+    /// Names this disk as the reason for a read that has failed on a stalled node.
+    pub(crate) fn explain(&self, error: ReadError) -> ReadError {
+        match error {
+            ReadError::NoQuorum(_) if self.is_stalled() => ReadError::NoQuorum(self.alarm()),
+            error => error,
+        }
     }
 
     /// Checks that there is room for `len` bytes at once, such as those of a snapshot. Looks at the disk.
@@ -333,8 +447,16 @@ impl Disk {
         let data_dir = self.data_dir.as_deref()?;
         self.unseen_len.store(0, Ordering::Relaxed);
         self.looked.set();
+        let file_store = self.file_store.as_ref().and_then(Weak::upgrade);
         let mut local = self.local.lock();
-        let mut space = match DiskSpace::of(data_dir) {
+        let found = match file_store.as_ref().and_then(|store| store.room()) {
+            Some(room) => {
+                local.cost = Some(room.cost);
+                Ok(room.space)
+            }
+            None => DiskSpace::of(data_dir),
+        };
+        let mut space = match found {
             Ok(space) => space,
             Err(error) => {
                 if !local.blind {
@@ -365,7 +487,8 @@ impl Disk {
         let before = local.level;
         let level = self
             .limits
-            .level(before, space, wanted.saturating_sub(held));
+            .level(before, space, wanted.saturating_sub(held))
+            .max(Level::for_writes(local.write_len(), space.free));
         local.level = level;
         local.space = Some(space);
         if level == Level::Fine && held != wanted {
@@ -373,6 +496,9 @@ impl Disk {
         }
         drop(local);
         self.level.store(level as u8, Ordering::Release);
+        if level < Level::Full {
+            self.is_stalled.store(false, Ordering::Release);
+        }
         if level > before {
             tracing::error!("{}", self.alarm());
         } else if level == Level::Fine && before > Level::Fine {
@@ -447,12 +573,22 @@ impl Disk {
         let Some(space) = local.space else {
             return format!("{} is full", self.place());
         };
+        let write_len = local.write_len();
         let (what, limit) = match local.level {
-            Level::Full => ("full", self.limits.full(space.total)),
-            _ => ("nearly full", self.limits.low(space.total)),
+            Level::Full => ("full", self.limits.full(space.total).max(write_len)),
+            _ => (
+                "nearly full",
+                self.limits.low(space.total).max(2 * write_len),
+            ),
         };
         let until = match local.level {
+            Level::Full if self.is_stalled() => {
+                "until then this node lacks the latest writes and cannot answer linearizable lookups: ask another node"
+            }
             Level::Full => "until then nothing is written",
+            _ if local.cost.is_some() => {
+                "until then names can be looked up, and removed as far as there is room for that"
+            }
             _ => "until then names can be looked up and removed",
         };
         format!(
@@ -566,7 +702,7 @@ pub(crate) fn start(
     store: Arc<dyn Home>,
     tasks: &mut JoinSet<()>,
 ) -> Arc<Disk> {
-    let disk = Disk::open(storage, tuning.disk.clone());
+    let disk = Disk::open_for(Some(&store), storage, tuning.disk.clone());
     let watch = Watch {
         disk: Arc::clone(&disk),
         node,
@@ -645,6 +781,8 @@ impl Watch {
             disk.follow();
             return;
         }
+        // A leader has all that is committed.
+        disk.is_stalled.store(false, Ordering::Release);
         let now = Instant::now();
         memory.low_since = match disk.level() {
             Level::Fine => None,
