@@ -164,6 +164,8 @@ struct Inner {
     /// The number of homes that were opened; only the last one may use the disk.
     opened: u64,
     closed: bool,
+    /// The number of writes since the disk was created after which the open home stops; see [`Disk::stop_after`].
+    stops_at: Option<u64>,
     stats: LogStats,
     sync_duration: (Duration, Duration),
 }
@@ -197,6 +199,7 @@ impl Disk {
                 waiting: VecDeque::new(),
                 opened: 0,
                 closed: true,
+                stops_at: None,
                 stats: LogStats::default(),
                 sync_duration: (Duration::from_micros(500), Duration::from_millis(3)),
             })),
@@ -227,6 +230,24 @@ impl Disk {
         self.lock().unsynced.len() as u64
     }
 
+    /// Returns the number of entries in the longest append that is not synced, and the number of unsynced writes up
+    /// to and including it.
+    pub fn longest_unsynced_append(&self) -> Option<(usize, u64)> {
+        let inner = self.lock();
+        let writes = inner.unsynced.iter().zip(1..);
+        let appends = writes.filter_map(|(write, number)| match write {
+            Write::Append(entries) => Some((entries.len(), number)),
+            _ => None,
+        });
+        appends.max()
+    }
+
+    /// Makes every call fail after `count` more writes, as if the program had ended there. Holds until the next crash.
+    pub fn stop_after(&self, count: u64) {
+        let mut inner = self.lock();
+        inner.stops_at = Some(inner.written + count);
+    }
+
     /// Simulates the end of the process or a power failure: of the writes that are not synced, the first `keep`
     /// survive, or all if there are fewer. Callers that wait for a sync get no answer.
     pub fn crash(&self, keep: u64) -> Loss {
@@ -243,6 +264,7 @@ impl Disk {
         inner.current = inner.durable.clone();
         (self.observer)(&inner.current.after_crash());
         inner.closed = true;
+        inner.stops_at = None;
         // The callbacks are dropped outside the lock.
         let waiting = std::mem::take(&mut inner.waiting);
         drop(inner);
@@ -319,6 +341,7 @@ impl SimulatedHome {
         (self.disk.observer)(&inner.current.change(&write));
         inner.unsynced.push_back(write);
         inner.written += 1;
+        inner.closed |= inner.stops_at == Some(inner.written);
     }
 
     fn then(&self, mut inner: MutexGuard<'_, Inner>, done: SyncDone) {

@@ -3,7 +3,8 @@
 //! A seed determines a cluster of three to five nodes, their clients, and the faults. Everything but the
 //! replication code is simulated: turmoil simulates the network and the clocks, [`disk`] the disks. At the end
 //! all faults are healed. Then every node must work within a time limit, all states must be equal, and the
-//! checkers of the rig judge the history that the clients recorded.
+//! checkers of the rig judge the history that the clients recorded. In some scenarios all hosts then die, and a
+//! new cluster is made by a recovery or a restore.
 //!
 //! Every random choice comes from the seed, including those inside tokio, openraft and the hash maps of the
 //! standard library: [`hearth_seeded`] replaces the system's randomness. It does so for a whole process, so
@@ -14,6 +15,7 @@
 pub mod disk;
 
 mod clients;
+mod disaster;
 mod faults;
 mod invariants;
 mod network;

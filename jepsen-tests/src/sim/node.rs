@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use hearth_raft::{
-    ClusterChange, ClusterReply, Environment, Replica, ReplicaConfig, StartError, Tuning,
+    Bootstrap, ClusterChange, ClusterReply, Environment, Replica, ReplicaConfig, StartError, Tuning,
 };
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -71,6 +71,8 @@ pub(super) struct Node {
     pub(super) disk: RefCell<Disk>,
     pub(super) config: RefCell<ReplicaConfig>,
     wipe_count: Cell<u64>,
+    is_wiped: Cell<bool>,
+    id: Cell<Option<u64>>,
     pub(super) phase: RefCell<Phase>,
     pub(super) replica: RefCell<Option<Replica>>,
     pub(super) has_finished: Cell<bool>,
@@ -98,6 +100,8 @@ impl Node {
             disk: RefCell::new(new_disk(number, 0, &world.record)),
             config: RefCell::new(config),
             wipe_count: Cell::new(0),
+            is_wiped: Cell::new(false),
+            id: Cell::new(None),
             phase: RefCell::new(Phase::Starting),
             replica: RefCell::new(None),
             has_finished: Cell::new(false),
@@ -113,11 +117,36 @@ impl Node {
         self.wipe_count.set(self.wipe_count.get() + 1);
         let disk = new_disk(self.number, self.wipe_count.get(), &self.world.record);
         self.disk.replace(disk);
+        self.is_wiped.set(true);
+    }
+
+    /// Gives the host the settings for a new cluster, which knows nothing of its past and must accept it.
+    pub(super) fn enlist(&self, bootstrap: Bootstrap) {
+        let mut config = self.config.borrow_mut();
+        config.node_id = None;
+        if let Some(cluster) = &mut config.cluster {
+            cluster.bootstrap = bootstrap;
+        }
+        self.is_wiped.set(false);
+        self.has_finished.set(false);
+        self.removed.borrow_mut().clear();
+    }
+
+    pub(super) fn disk_id(&self) -> DiskId {
+        DiskId {
+            host: self.number,
+            wipe_count: self.wipe_count.get(),
+        }
+    }
+
+    /// Returns the node id under which the host served last.
+    pub(super) fn id(&self) -> Option<u64> {
+        self.id.get()
     }
 
     /// Returns true if the host lost its data, so that the cluster may refuse its replica.
     pub(super) fn is_wiped(&self) -> bool {
-        self.wipe_count.get() > 0
+        self.is_wiped.get()
     }
 
     /// Sends an order to the replica. Returns false if the replica is not running.
@@ -188,6 +217,7 @@ impl Node {
                 return Ok(());
             }
         };
+        self.id.set(Some(replica.status().node_id));
         self.replica.replace(Some(replica.clone()));
         self.set(Phase::Serving);
         let (sender, orders) = mpsc::unbounded_channel();

@@ -96,6 +96,21 @@ impl Record {
         }
     }
 
+    /// See [`Invariants::has_committed`].
+    pub(super) fn has_committed(&self, disk: DiskId, index: u64) -> bool {
+        self.lock().invariants.has_committed(disk, index)
+    }
+
+    /// See [`Invariants::has_unapplied`].
+    pub(super) fn has_unapplied(&self, disk: DiskId) -> bool {
+        self.lock().invariants.has_unapplied(disk)
+    }
+
+    /// See [`Invariants::begin_anew`].
+    pub(super) fn begin_anew(&self, survivor: DiskId) {
+        self.lock().invariants.begin_anew(survivor);
+    }
+
     /// Returns the number of checks of each of Raft's invariants, by its name.
     pub(super) fn check_counts(&self) -> BTreeMap<String, u64> {
         self.lock().invariants.check_counts()

@@ -14,6 +14,7 @@ use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
 use super::clients::{Manner, Names};
+use super::disaster;
 use super::faults::Faults;
 use super::node::{Node, Order, Phase, World, host, peer_addr};
 use super::record::Record;
@@ -147,7 +148,7 @@ impl Scene<'_> {
     }
 
     /// Returns all hosts whose replica should serve at the end.
-    fn expected(&self) -> Vec<Rc<Node>> {
+    pub(super) fn expected(&self) -> Vec<Rc<Node>> {
         let removed: BTreeSet<u64> = self
             .nodes
             .iter()
@@ -176,7 +177,7 @@ impl Scene<'_> {
         counts.sum()
     }
 
-    fn step(&mut self) -> Result<(), String> {
+    pub(super) fn step(&mut self) -> Result<(), String> {
         self.sim.step().map(drop).map_err(|error| error.to_string())
     }
 }
@@ -233,13 +234,23 @@ pub(super) fn play(seed: u64) -> Report {
         faults.act(&mut scene, &mut random);
     };
     let disturbed = scene.sim.elapsed();
-    if let Err(error) = result.and_then(|()| heal(&mut scene, &mut faults)) {
+    let actions = |number| final_actions(number, &record.history());
+    if let Err(error) = result.and_then(|()| heal(&mut scene, &mut faults, &actions)) {
         record.problem(error);
     }
+    let healing = scene.sim.elapsed() - disturbed;
+    let installs = scene.install_count();
+    // A disaster loses acknowledged writes, so the checkers judge the history before it.
     let history = record.history();
+    let undecided = judge(&record, &history);
+    if record.problems().is_empty()
+        && random.random_ratio(1, 3)
+        && let Err(error) = outlive_disaster(&mut scene, &mut faults, &mut random)
+    {
+        record.problem(error);
+    }
     let simulated = scene.sim.elapsed();
     let nodes = scene.nodes.len() as u64;
-    let undecided = judge(&record, &history);
     let (trace_hash, event_count) = trace.finish();
     Report {
         seed,
@@ -247,8 +258,8 @@ pub(super) fn play(seed: u64) -> Report {
         events: event_count,
         nodes,
         simulated_ms: u64::try_from(simulated.as_millis()).unwrap_or(u64::MAX),
-        healing_ms: u64::try_from((simulated - disturbed).as_millis()).unwrap_or(u64::MAX),
-        installs: scene.install_count(),
+        healing_ms: u64::try_from(healing.as_millis()).unwrap_or(u64::MAX),
+        installs,
         operations: Counts::of(&history),
         applied: record.applied(),
         checks: record.check_counts(),
@@ -258,11 +269,34 @@ pub(super) fn play(seed: u64) -> Report {
     }
 }
 
-/// Ends all faults and waits until every node that belongs to the cluster works and all have the same state.
+/// Lets all hosts die, makes a new cluster of what is left, and checks it.
+///
+/// # Errors
+/// A description of the step that failed.
+fn outlive_disaster(
+    scene: &mut Scene<'_>,
+    faults: &mut Faults,
+    random: &mut SmallRng,
+) -> Result<(), String> {
+    let aftermath = disaster::strike(scene, random)?;
+    for name in &aftermath.happened {
+        faults.count(name);
+    }
+    let healed = heal(scene, faults, &|number| final_actions(number, &[]));
+    aftermath.check(scene);
+    healed.map_err(|error| format!("after {:?}: {error}", aftermath.happened))
+}
+
+/// Ends all faults and waits until every node that belongs to the cluster works and all have the same state. A node
+/// works when it has performed the `actions` for its number.
 ///
 /// # Errors
 /// A description of the nodes if this takes longer than [`LIVENESS_DURATION_MAX`].
-fn heal(scene: &mut Scene<'_>, faults: &mut Faults) -> Result<(), String> {
+fn heal(
+    scene: &mut Scene<'_>,
+    faults: &mut Faults,
+    actions: &dyn Fn(u64) -> Vec<Action>,
+) -> Result<(), String> {
     faults.heal(scene);
     scene.note(&"healed");
     scene.world.is_over.store(true, Ordering::Relaxed);
@@ -278,10 +312,7 @@ fn heal(scene: &mut Scene<'_>, faults: &mut Faults) -> Result<(), String> {
                 && scene.world.busy.get() == 0
                 && ordered.insert((node.number, node.boots()))
             {
-                node.order(Order::Finish(final_actions(
-                    node.number,
-                    &scene.world.record.history(),
-                )));
+                node.order(Order::Finish(actions(node.number)));
             }
         }
         let expected = scene.expected();

@@ -12,6 +12,7 @@ use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 
 use self::kind::{ALL, Kind};
+use super::disaster;
 use super::node::{Node, Order, Phase, host, peer_addr};
 use super::scene::Scene;
 
@@ -28,7 +29,7 @@ const LEADER_AWAY: Duration = Duration::from_secs(4);
 
 /// Returns the names of all faults.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
-    ALL.into_iter().map(Kind::name)
+    ALL.into_iter().map(Kind::name).chain(disaster::NAMES)
 }
 
 /// The action that ends a fault.
@@ -100,8 +101,13 @@ impl Faults {
         if let Some(&kind) = self.kinds.choose(random)
             && self.begin(kind, scene, random)
         {
-            *self.counts.entry(kind.name().to_owned()).or_default() += 1;
+            self.count(kind.name());
         }
+    }
+
+    /// Counts one injection of the fault `name`.
+    pub(super) fn count(&mut self, name: &str) {
+        *self.counts.entry(name.to_owned()).or_default() += 1;
     }
 
     /// Ends all faults.
@@ -221,7 +227,7 @@ impl Faults {
                 self.disk(scene, random, shuffled[0], long, long)
             }
             Kind::Transfer => {
-                let to = serving(scene).choose(random).and_then(|node| id(node));
+                let to = serving(scene).choose(random).and_then(|node| node.id());
                 let to = to.filter(|_| random.random());
                 order(scene, random, ClusterChange::TransferLeader { to })
             }
@@ -270,7 +276,7 @@ impl Faults {
         if self.lost >= LOST_COUNT_MAX {
             return false;
         }
-        let Some(id) = serving(scene).choose(random).and_then(|node| id(node)) else {
+        let Some(id) = serving(scene).choose(random).and_then(|node| node.id()) else {
             return false;
         };
         let sent = order(scene, random, ClusterChange::Remove { id });
@@ -434,11 +440,6 @@ fn serving(scene: &Scene<'_>) -> Vec<Rc<Node>> {
         .collect()
 }
 
-fn id(node: &Node) -> Option<u64> {
-    let replica = node.replica.borrow();
-    replica.as_ref().map(|replica| replica.status().node_id)
-}
-
 /// Returns the host of the leader that most nodes name.
 fn leader(scene: &Scene<'_>) -> Option<u64> {
     let serving = serving(scene);
@@ -450,7 +451,7 @@ fn leader(scene: &Scene<'_>) -> Option<u64> {
         }
     }
     let (leader, _) = votes.into_iter().max_by_key(|&(_, votes)| votes)?;
-    let node = serving.iter().find(|node| id(node) == Some(leader))?;
+    let node = serving.iter().find(|node| node.id() == Some(leader))?;
     Some(node.number)
 }
 

@@ -146,6 +146,34 @@ impl Invariants {
         texts
     }
 
+    /// Returns true if the entry that was committed at `index` is in the state or in the log on `disk`.
+    pub(super) fn has_committed(&self, disk: DiskId, index: u64) -> bool {
+        self.nodes.get(&disk).is_some_and(|node| {
+            let committed = self.state_machine_safety.entry(index);
+            node.applied.is_some_and(|applied| applied.index >= index)
+                || committed.is_some_and(|id| node.log.contains(id))
+        })
+    }
+
+    /// Returns true if the log on `disk` goes further than its state.
+    pub(super) fn has_unapplied(&self, disk: DiskId) -> bool {
+        self.nodes.get(&disk).is_some_and(|node| {
+            let last = node.log.entries.values().next_back();
+            last.map(|entry| entry.id) > node.applied
+        })
+    }
+
+    /// Forgets the cluster but for the content of one disk, from which a new one is made. That one may use the terms
+    /// and indexes that the disk does not know for other entries.
+    pub(super) fn begin_anew(&mut self, survivor: DiskId) {
+        let mut old = std::mem::take(self);
+        self.nodes.extend(old.nodes.remove_entry(&survivor));
+        self.election_safety.check_count = old.election_safety.check_count;
+        self.log_matching.check_count = old.log_matching.check_count;
+        self.leader_completeness.check_count = old.leader_completeness.check_count;
+        self.state_machine_safety.check_count = old.state_machine_safety.check_count;
+    }
+
     /// Returns the number of checks of each invariant, by its name.
     pub(super) fn check_counts(&self) -> BTreeMap<String, u64> {
         [

@@ -18,6 +18,11 @@ pub(super) struct StateMachineSafety {
 }
 
 impl StateMachineSafety {
+    /// Returns the id of the entry that was applied at `index`.
+    pub(super) fn entry(&self, index: u64) -> Option<LogId> {
+        self.entries.get(&index).map(|(_, entry)| entry.id)
+    }
+
     /// Checks an entry that the node on `disk` has applied.
     pub(super) fn applied(&mut self, disk: DiskId, entry: &LogEntry) -> Result<(), Violation> {
         self.check_count += 1;
