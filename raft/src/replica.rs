@@ -301,16 +301,20 @@ impl Replica {
         if services.fast_path.is_open() {
             return Ok(());
         }
+        let confirmed = self.confirm(services.disk.patience(timeout)).await;
+        confirmed.map_err(|error| services.disk.explain(error))
+    }
+
+    /// Waits for the round trip of [`Self::read_barrier`].
+    async fn confirm(&self, timeout: Duration) -> Result<(), ReadError> {
+        let services = &self.shared.services;
         if self.shared.running.lock().is_none() {
             return Err(ReadError::Stopping("it was shut down".to_owned()));
         }
         if let Some(reason) = services.failure.borrow().clone() {
             return Err(ReadError::Stopping(reason));
         }
-        let confirmed = services.reads.barrier(services.disk.patience(timeout));
-        confirmed
-            .await
-            .map_err(|error| services.disk.explain(error))
+        services.reads.barrier(timeout).await
     }
 
     /// Returns true if this node has refused log entries because its disk is full. Until there is room again, it is not
