@@ -1,7 +1,7 @@
 """Stands in for `docker compose` in the tests of the guide: runs the services of a compose file without containers.
 
 usage: compose.py compose up --detach --wait
-       compose.py compose exec SERVICE COMMAND...
+       compose.py compose exec [-T] SERVICE COMMAND...
 
 A service gets its command, environment, volumes, secrets and an address of its own; the image is that of this
 machine. An item of the file that neither this program nor `IGNORED` knows is an error, so that everything in the file
@@ -109,7 +109,7 @@ def main():
     match sys.argv[1:]:
         case ["compose", "up", "--detach", "--wait"]:
             up(services)
-        case ["compose", "exec", name, *command]:
+        case ["compose", "exec", "-T", name, *command] | ["compose", "exec", name, *command]:
             sys.exit(services[name].start(command).wait())
         case arguments:
             sys.exit(f"compose.py does not know {arguments}")
