@@ -333,7 +333,8 @@ fn a_full_disk_under_a_sqlite_file_ends_no_lookup() {
 
 #[test]
 fn a_removal_that_has_no_room_in_a_file_is_refused_and_the_server_goes_on() {
-    let long = |index: usize| format!("name.{index:03}.{}", "n".repeat(4000));
+    // sqlite keeps longer names in pages of their own, which it frees without a journal.
+    let long = |index: usize| format!("name.{index:03}.{}", "n".repeat(900));
     let plain = Entry {
         uri: "PYRO:o@h:1".to_owned(),
         tags: BTreeSet::new(),
@@ -346,7 +347,7 @@ fn a_removal_that_has_no_room_in_a_file_is_refused_and_the_server_goes_on() {
         let storage = recorded(&disk.path(), kind);
         let server = Server::start(&["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
         let mut client = Client::connect(server.port()).unwrap();
-        for index in 0..200 {
+        for index in 0..400 {
             client.register(&long(index), &plain).unwrap();
         }
         let remove_all =
