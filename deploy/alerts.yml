@@ -48,7 +48,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has no recent snapshot"
+          summary: "{{ $labels.instance }} has no recent snapshot, or lacks the names of its last one"
 
       - alert: HearthAuditLogFails
         expr: hearth_alarms{source="audit"} > 0

@@ -397,7 +397,7 @@ fn spawn_helpers(
         tasks.spawn("broadcast responder", task);
     }
     if let Some(backups) = config.backups.clone() {
-        let task = backups::keep(backups, replica.clone(), withdrawn.clone());
+        let task = backups::keep(backups, config, replica.clone(), withdrawn.clone());
         tasks.spawn("backups", task);
     }
     if audit.is_on() {

@@ -18,6 +18,8 @@ const CONFIRMATION_DURATION_MAX: Duration = Duration::from_secs(5);
 
 /// Number of bytes of a file per read.
 const READ_LEN: usize = 1 << 20;
+/// The same if only the description is wanted.
+const HEAD_READ_LEN: usize = 4 << 10;
 
 /// The reason why a replica cannot make the bytes of a snapshot.
 #[derive(Debug, thiserror::Error)]
@@ -136,6 +138,16 @@ impl<'a> Sections<'a> {
             source,
         })?;
         Ok(Self::of(path, file))
+    }
+
+    /// Opens the file for its first section, and reads little more than that.
+    ///
+    /// # Errors
+    /// [`OfflineError::Io`].
+    pub(crate) fn open_head(path: &'a Path) -> Result<Self, OfflineError> {
+        let mut sections = Self::open(path)?;
+        sections.piece.truncate(HEAD_READ_LEN);
+        Ok(sections)
     }
 
     /// Reads an open file or a pipe, which errors call `path`.

@@ -3,41 +3,36 @@
 //! A file appears under its name only when it is complete, synced and read back. The node keeps the newest ones of its
 //! own and touches no others, so that several nodes of a cluster can share a directory. The work is spread over time, so
 //! that lookups hardly notice it. Failures and overdue snapshots are alarms, and the next attempt comes soon.
+//!
+//! This file has the schedule and the alarms. `folder` has the files, `retention` decides which of them stay, and `loss`
+//! notices a registry that has begun without the names of its predecessor.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+mod folder;
+mod loss;
+mod retention;
+
+use std::io;
+use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
+use hearth_raft::Replica;
 use hearth_raft::offline::OfflineError;
-use hearth_raft::{DiskLimits, Replica};
-use hearth_storage::DiskSpace;
-use hearth_wire::snapshot::Section;
+use hearth_storage::{Answer, Query};
 use parking_lot::Mutex;
-use serde_json::{Map, Value};
+use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::config::BackupConfig;
-use crate::snapshot_file::{SaveError, Sections, SnapshotBytes};
+use self::folder::Folder;
+use self::loss::{Loss, LossWatch};
+use crate::config::{BackupConfig, NodeConfig, StorageLocation};
+use crate::snapshot_file::{SaveError, SnapshotBytes};
 
 /// The source of the alarms.
 const SOURCE: &str = "backups";
 
-/// Permissions of the files, and of the directory if it is created here. They hold every name.
-const FILE_MODE: u32 = 0o600;
-const DIR_MODE: u32 = 0o700;
-
-/// Beginning of the name of each file. That of an incomplete one has a dot in front.
-const PREFIX: &str = "hearth-";
-
-/// Number of bytes that are made at once.
-const PIECE_LEN: usize = 512 << 10;
-/// Number of bytes after which the file is synced. A sync of the whole file at its end would delay those of the log.
-const SYNC_LEN: usize = 8 << 20;
 /// The pause after each piece, in multiples of the time that the piece took, and the longest one.
 const PAUSE_FACTOR: u32 = 9;
 const PAUSE_MAX: Duration = Duration::from_millis(200);
@@ -48,6 +43,8 @@ const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(300);
 const JITTER_MAX: Duration = Duration::from_secs(10);
 /// Interval at which a snapshot under way is checked for being overdue.
 const LOOK_INTERVAL: Duration = Duration::from_secs(30);
+/// Interval at which the node checks whether the alarm about missing names has ended.
+const LOSS_LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The reason why there is no new snapshot.
 #[derive(Debug, thiserror::Error)]
@@ -76,6 +73,8 @@ enum BackupError {
         newest.display()
     )]
     Unconfirmed { newest: PathBuf },
+    #[error("the registry is empty, and its snapshot would pass for the newest backup")]
+    Empty,
     #[error("the registry cannot be read: {0}")]
     Unreadable(#[from] SaveError),
     #[error("the file was written and cannot be read back: {0}; check the disk")]
@@ -101,46 +100,48 @@ fn remedy(error: &io::Error) -> &'static str {
     }
 }
 
-/// Saves snapshots until `stopped` turns true. The schedule continues from the newest file in the directory.
-pub(crate) async fn keep(
+/// Returns the task that saves snapshots until `stopped` turns true. The schedule continues from the newest file in the
+/// directory. Must be called before clients are served, which would hide that the registry has begun empty.
+pub(crate) fn keep(
     config: BackupConfig,
+    node: &NodeConfig,
     replica: Replica,
-    mut stopped: watch::Receiver<bool>,
-) {
-    let folder = Folder {
-        dir: config.dir,
-        node_id: replica.node_id(),
-        lock: Arc::default(),
-    };
-    let started = SystemTime::now();
-    let mut backups = Backups {
-        folder: folder.clone(),
+    stopped: watch::Receiver<bool>,
+) -> impl Future<Output = ()> + use<> {
+    let has_data_dir = matches!(node.storage.location, StorageLocation::Rocks(_));
+    let is_alone = node.cluster.peers.is_none();
+    let folder = Folder::new(config.dir, replica.node_id(), !has_data_dir && !is_alone);
+    // It fails only once the node stops.
+    let registry = replica.cluster_id().unwrap_or_default();
+    let watch = LossWatch::new(
+        folder.note_path(),
+        registry.clone(),
+        name_count(&replica),
+        !has_data_dir && is_alone,
+    );
+    let backups = Backups {
+        shelf: Shelf {
+            folder,
+            keep_count: config.keep_count,
+            registry,
+            watch: Arc::new(Mutex::new(watch)),
+        },
         every: config.every,
-        keep_count: config.keep_count,
         replica,
-        started,
+        started: SystemTime::now(),
         latest: None,
         failure: None,
+        loss: None,
+        is_withheld: false,
     };
-    let opened = tokio::select! {
-        _ = stopped.wait_for(|&stops| stops) => return,
-        opened = backups.attend(off_reactor(move || folder.open(started))) => opened,
-    };
-    // An error shows again in the first snapshot, which reports it.
-    backups.latest = opened.unwrap_or_default();
-    let mut wait = first_wait(backups.latest, started, backups.every);
-    loop {
-        tokio::select! {
-            _ = stopped.wait_for(|&stops| stops) => return,
-            () = tokio::time::sleep(wait) => {}
-        }
-        let begun = Instant::now();
-        let taken = SystemTime::now();
-        let saved = backups.save(taken, &mut stopped).await;
-        wait = match backups.end(taken, saved) {
-            true => backups.every.saturating_sub(begun.elapsed()),
-            false => backups.every.min(RETRY_INTERVAL_MAX),
-        };
+    backups.run(stopped)
+}
+
+/// Returns the number of names. A store that cannot answer ends the node, and raises no alarm here.
+fn name_count(replica: &Replica) -> u64 {
+    match replica.answer(&Query::Count) {
+        Ok(Answer::Count(count)) => count,
+        _ => u64::MAX,
     }
 }
 
@@ -151,38 +152,152 @@ fn first_wait(latest: Option<SystemTime>, now: SystemTime, every: Duration) -> D
     due + (every / 10).min(JITTER_MAX).mul_f64(rand::random())
 }
 
+/// The directory together with the rules about its content. Its methods block.
+#[derive(Clone)]
+struct Shelf {
+    folder: Folder,
+    keep_count: usize,
+    /// The cluster id of the running registry.
+    registry: String,
+    watch: Arc<Mutex<LossWatch>>,
+}
+
+impl Shelf {
+    /// Removes the snapshots that need not stay, and returns the loss that the others show to a registry of `name_count`
+    /// names. The directory must be claimed.
+    fn tidy(&self, name_count: u64) -> Option<Loss> {
+        let saved = self.folder.saved(SystemTime::now());
+        let loss = self.watch.lock().look(&saved, name_count);
+        let missed = loss.as_ref().map(|loss| loss.snapshot.registry.as_str());
+        let surplus = retention::surplus(&saved, &self.registry, missed, self.keep_count);
+        self.folder.remove(&surplus);
+        loss
+    }
+
+    /// Logs the snapshots of other registries, and returns the time of the newest of all.
+    fn survey(&self, now: SystemTime) -> Option<SystemTime> {
+        let saved = self.folder.saved(now);
+        let mut others = saved.iter().filter(|saved| saved.registry != self.registry);
+        if let Some(newest) = others.next_back() {
+            tracing::warn!(
+                count = others.count() + 1,
+                newest = %newest.path.display(),
+                names = newest.name_count,
+                "found snapshots of an earlier registry (another cluster id); the last one with names stays"
+            );
+        }
+        saved.last().map(|newest| newest.time.min(now))
+    }
+}
+
 /// The schedule of a node, and what has become of it.
 struct Backups {
-    folder: Folder,
+    shelf: Shelf,
     every: Duration,
-    keep_count: usize,
     replica: Replica,
     started: SystemTime,
     /// The time of the newest complete snapshot.
     latest: Option<SystemTime>,
     /// The error of the last attempt.
     failure: Option<String>,
+    /// The names that an earlier registry had, and this one lacks.
+    loss: Option<Loss>,
+    /// True if the last snapshot was left out because of `loss`.
+    is_withheld: bool,
 }
 
 impl Backups {
+    async fn run(mut self, mut stopped: watch::Receiver<bool>) {
+        tokio::select! {
+            _ = stopped.wait_for(|&stops| stops) => return,
+            () = self.open() => {}
+        }
+        let mut wait = first_wait(self.latest, self.started, self.every);
+        loop {
+            tokio::select! {
+                _ = stopped.wait_for(|&stops| stops) => return,
+                () = self.rest(wait) => {}
+            }
+            let begun = Instant::now();
+            let taken = SystemTime::now();
+            let saved = self.save(taken, &mut stopped).await;
+            wait = match self.end(taken, saved) {
+                true => self.every.saturating_sub(begun.elapsed()),
+                false => self.every.min(RETRY_INTERVAL_MAX),
+            };
+        }
+    }
+
+    async fn open(&mut self) {
+        let (shelf, started) = (self.shelf.clone(), self.started);
+        let open = move || shelf.folder.open().map(|()| shelf.survey(started));
+        // An error shows again in the first snapshot, which reports it.
+        self.latest = self.attend(off_reactor(open)).await.unwrap_or_default();
+        let _ = self.tidy().await;
+    }
+
+    /// Waits until the next snapshot is due. The end of a loss makes it due: that snapshot keeps the next start from
+    /// finding the loss again.
+    async fn rest(&mut self, mut wait: Duration) {
+        while self.loss.is_some() && wait > LOSS_LOOK_INTERVAL {
+            let begun = Instant::now();
+            tokio::time::sleep(LOSS_LOOK_INTERVAL).await;
+            let _ = self.tidy().await;
+            if self.loss.is_none() {
+                return;
+            }
+            wait = wait.saturating_sub(begun.elapsed());
+        }
+        tokio::time::sleep(wait).await;
+    }
+
+    /// Claims the directory, removes old snapshots, and reports a loss.
+    async fn tidy(&mut self) -> Result<(), BackupError> {
+        let (shelf, name_count) = (self.shelf.clone(), name_count(&self.replica));
+        let tidy = move || shelf.folder.claim().map(|()| shelf.tidy(name_count));
+        let loss = self.attend(off_reactor(tidy)).await?;
+        if loss != self.loss {
+            if let Some(loss) = &loss {
+                tracing::error!("{loss}");
+            }
+            self.loss = loss;
+            // Otherwise a snapshot follows at once, and its end is reported.
+            if self.loss.is_some() {
+                self.report();
+            }
+        }
+        Ok(())
+    }
+
     /// Saves one snapshot and returns its path.
     async fn save(
-        &self,
+        &mut self,
         taken: SystemTime,
         stopped: &mut watch::Receiver<bool>,
     ) -> Result<PathBuf, BackupError> {
+        let begin = async {
+            // First, because the files that exceed the number may be what fills the disk.
+            self.tidy().await?;
+            Ok::<_, BackupError>(SnapshotBytes::begin(&self.replica).await?)
+        };
         let (bytes, about) = tokio::select! {
             _ = stopped.wait_for(|&stops| stops) => return Err(BackupError::Stopped),
-            begun = SnapshotBytes::begin(&self.replica) => begun?,
+            begun = begin => begun?,
         };
-        let (folder, keep_count, stopped) = (self.folder.clone(), self.keep_count, stopped.clone());
+        let name_count = about.get("names").and_then(Value::as_u64).unwrap_or(0);
+        if self.loss.is_some() && name_count == 0 {
+            return Err(BackupError::Empty);
+        }
+        let (shelf, stopped) = (self.shelf.clone(), stopped.clone());
         let work = move || {
-            folder.check_progress(taken, &about)?;
-            let pace = Pace { stopped };
-            folder.save(taken, bytes, keep_count, &pace)
+            shelf.folder.check_progress(taken, &about)?;
+            let path = shelf.folder.save(taken, bytes, &Pace { stopped })?;
+            Ok((path, shelf.tidy(name_count)))
         };
         // The state on disk is in use until this work has noticed that the node stops.
-        self.attend(off_reactor(work)).await
+        let (path, loss) = self.attend(off_reactor(work)).await?;
+        self.loss = loss;
+        Ok(path)
     }
 
     /// Waits for work in the directory, whose disk may never answer. Raises an alarm if a snapshot is overdue meanwhile.
@@ -198,6 +313,8 @@ impl Backups {
 
     /// Takes note of an attempt, in the log and in the alarms. Returns true if there is a new snapshot.
     fn end(&mut self, taken: SystemTime, saved: Result<PathBuf, BackupError>) -> bool {
+        let is_saved = saved.is_ok();
+        self.is_withheld = matches!(saved, Err(BackupError::Empty));
         let failure = match saved {
             Ok(path) => {
                 tracing::info!(file = %path.display(), "a snapshot was saved and verified");
@@ -205,6 +322,8 @@ impl Backups {
                 None
             }
             Err(BackupError::Stopped) => return false,
+            // The alarm about the loss says so.
+            Err(BackupError::Empty) => None,
             Err(error) => Some(error.to_string()),
         };
         if let Some(reason) = &failure
@@ -214,7 +333,7 @@ impl Backups {
         }
         self.failure = failure;
         self.report();
-        self.failure.is_none()
+        is_saved
     }
 
     fn report(&self) {
@@ -225,9 +344,10 @@ impl Backups {
     fn alarms(&self, now: SystemTime) -> Vec<String> {
         let failure = self.failure.iter();
         let failure = failure.map(|reason| format!("no snapshot could be saved: {reason}"));
-        failure
-            .chain(overdue(self.latest, self.started, now, self.every))
-            .collect()
+        let overdue = overdue(self.latest, self.started, now, self.every);
+        let overdue = overdue.filter(|_| !self.is_withheld);
+        let loss = self.loss.iter().map(Loss::to_string);
+        loss.chain(failure).chain(overdue).collect()
     }
 }
 
@@ -283,243 +403,6 @@ impl Pace {
     }
 }
 
-/// The directory of the snapshots, in which the files of one node are its own.
-#[derive(Debug, Clone)]
-struct Folder {
-    dir: PathBuf,
-    node_id: u64,
-    /// The locked file of [`Self::claim`].
-    lock: Arc<Mutex<Option<File>>>,
-}
-
-impl Folder {
-    /// Creates the directory if its parent exists, and returns the time of the newest complete snapshot.
-    fn open(&self, now: SystemTime) -> Result<Option<SystemTime>, BackupError> {
-        // An error shows again in the first snapshot, which reports it.
-        let _ = fs::DirBuilder::new().mode(DIR_MODE).create(&self.dir);
-        self.claim()?;
-        Ok(self.saved(now).last().map(|(time, _)| (*time).min(now)))
-    }
-
-    /// Keeps away other servers with this node id, as all have that run alone: they would take the files of this one for
-    /// their own. Then removes incomplete files, which a crash has left.
-    fn claim(&self) -> Result<(), BackupError> {
-        let mut lock = self.lock.lock();
-        // The directory may be another one by now, such as that of a disk that was mounted since.
-        *lock = None;
-        let file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(FILE_MODE)
-            .open(self.dir.join(format!(".{PREFIX}node{}.lock", self.node_id)));
-        // Other errors do not matter: some file systems have no locks, and if nothing can be written, the snapshot fails.
-        if let Ok(file) = file {
-            if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
-                let (dir, node_id) = (self.dir.clone(), self.node_id);
-                return Err(BackupError::Taken { dir, node_id });
-            }
-            *lock = Some(file);
-        }
-        for name in self.names() {
-            if name
-                .strip_prefix('.')
-                .and_then(|name| self.time_of(name))
-                .is_some()
-            {
-                let _ = fs::remove_file(self.dir.join(name));
-            }
-        }
-        Ok(())
-    }
-
-    /// Refuses a further copy of a state that no majority confirms. A node that is cut off would otherwise replace all
-    /// older snapshots by such copies, and pass them off as recent. `about` describes the state.
-    fn check_progress(
-        &self,
-        now: SystemTime,
-        about: &Map<String, Value>,
-    ) -> Result<(), BackupError> {
-        if about.get("confirmed") == Some(&Value::Bool(false))
-            && let Some((_, newest)) = self.saved(now).pop()
-            && let Some(saved) = description(&newest)
-            && saved.get("state_hash") == about.get("state_hash")
-        {
-            return Err(BackupError::Unconfirmed { newest });
-        }
-        Ok(())
-    }
-
-    /// Writes, verifies and names a snapshot, and removes old ones.
-    fn save(
-        &self,
-        taken: SystemTime,
-        bytes: SnapshotBytes,
-        keep_count: usize,
-        pace: &Pace,
-    ) -> Result<PathBuf, BackupError> {
-        self.claim()?;
-        let last = self.saved(taken).pop();
-        let last_len = last.and_then(|(_, path)| Some(fs::metadata(path).ok()?.len()));
-        self.check_room(last_len.unwrap_or_default())?;
-        let name = self.name_at(taken);
-        let draft = Draft(self.dir.join(format!(".{name}")));
-        self.write(&draft.0, bytes, pace)?;
-        verify(&draft.0, pace)?;
-        let path = self.dir.join(name);
-        fs::rename(&draft.0, &path)
-            .and_then(|()| sync_dir(&self.dir))
-            .map_err(|source| self.failure(source))?;
-        self.remove_old(taken, keep_count);
-        Ok(path)
-    }
-
-    fn write(&self, path: &Path, mut bytes: SnapshotBytes, pace: &Pace) -> Result<(), BackupError> {
-        let file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(FILE_MODE)
-            .open(path);
-        let mut file = file.map_err(|source| self.failure(source))?;
-        let mut unsynced_len = 0;
-        loop {
-            let began = Instant::now();
-            let piece = bytes.piece(PIECE_LEN)?;
-            if piece.is_empty() {
-                return file.sync_all().map_err(|source| self.failure(source));
-            }
-            let mut written = file.write_all(&piece);
-            unsynced_len += piece.len();
-            if unsynced_len >= SYNC_LEN {
-                unsynced_len = 0;
-                written = written.and_then(|()| file.sync_data());
-                self.check_room(0)?;
-            }
-            written.map_err(|source| self.failure(source))?;
-            pace.pause(began)?;
-        }
-    }
-
-    /// Checks that `needed` bytes leave the disk as much room as a node wants for its data, which may be there, too.
-    fn check_room(&self, needed: u64) -> Result<(), BackupError> {
-        let space = DiskSpace::of(&self.dir).map_err(|source| self.failure(source))?;
-        let limits = DiskLimits::default();
-        let reserve = limits
-            .low_len_max
-            .min(space.total / 100 * limits.low_percent);
-        if space.free >= reserve.saturating_add(needed) {
-            return Ok(());
-        }
-        Err(BackupError::NearlyFull {
-            dir: self.dir.clone(),
-            free: space.free,
-            needed,
-            reserve,
-        })
-    }
-
-    fn remove_old(&self, now: SystemTime, keep_count: usize) {
-        let saved = self.saved(now);
-        let old_count = saved.len().saturating_sub(keep_count);
-        for (_, path) in saved.into_iter().take(old_count) {
-            if let Err(error) = fs::remove_file(&path) {
-                tracing::warn!(file = %path.display(), %error, "cannot remove an old snapshot");
-            }
-        }
-    }
-
-    /// Returns the complete snapshots of this node, the oldest first. Those from the future, which a wrong clock has left,
-    /// count as the oldest.
-    fn saved(&self, now: SystemTime) -> Vec<(SystemTime, PathBuf)> {
-        let names = self.names().into_iter();
-        let mut saved: Vec<_> = names
-            .filter_map(|name| Some((self.time_of(&name)?, self.dir.join(name))))
-            .collect();
-        saved.sort_by_key(|(time, _)| (*time <= now, *time));
-        saved
-    }
-
-    fn names(&self) -> Vec<String> {
-        let entries = fs::read_dir(&self.dir).into_iter().flatten();
-        entries
-            .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
-            .collect()
-    }
-
-    /// Returns the name of a snapshot: `hearth-20260301T120000Z-node1.snapshot`.
-    fn name_at(&self, time: SystemTime) -> String {
-        let time = humantime::format_rfc3339_seconds(time).to_string();
-        format!("{PREFIX}{}{}", time.replace(['-', ':'], ""), self.suffix())
-    }
-
-    /// Returns the time in a name. `None` if it is not the name of a snapshot of this node.
-    fn time_of(&self, name: &str) -> Option<SystemTime> {
-        let time = name.strip_prefix(PREFIX)?.strip_suffix(&self.suffix())?;
-        let part = |from: usize, to: usize| time.get(from..to);
-        let text = format!(
-            "{}-{}-{}:{}:{}",
-            part(0, 4)?,
-            part(4, 6)?,
-            part(6, 11)?,
-            part(11, 13)?,
-            time.get(13..)?
-        );
-        let time = humantime::parse_rfc3339(&text).ok()?;
-        // A fraction of a second, for example, is not ours.
-        (self.name_at(time) == name).then_some(time)
-    }
-
-    fn suffix(&self) -> String {
-        format!("-node{}.snapshot", self.node_id)
-    }
-
-    fn failure(&self, source: io::Error) -> BackupError {
-        let dir = self.dir.clone();
-        BackupError::Io { dir, source }
-    }
-}
-
-/// Makes the names in a directory durable. Some network file systems cannot, and call the request invalid.
-fn sync_dir(dir: &Path) -> io::Result<()> {
-    use io::ErrorKind::{InvalidInput, Unsupported};
-    match File::open(dir)?.sync_all() {
-        Err(error) if matches!(error.kind(), InvalidInput | Unsupported) => Ok(()),
-        synced => synced,
-    }
-}
-
-/// The path of an incomplete snapshot, which is removed when this is dropped. After a rename there is nothing to remove.
-struct Draft(PathBuf);
-
-impl Drop for Draft {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.0);
-    }
-}
-
-/// Returns the description in a snapshot; `None` if it cannot be read.
-fn description(path: &Path) -> Option<Map<String, Value>> {
-    match Sections::open(path).ok()?.expect("description") {
-        Ok(Section::About(json)) => serde_json::from_slice(&json).ok(),
-        _ => None,
-    }
-}
-
-/// Reads a snapshot as a restore does, with all of its checksums.
-fn verify(path: &Path, pace: &Pace) -> Result<(), BackupError> {
-    let mut sections = Sections::open(path)?;
-    sections.expect("description")?;
-    sections.expect("header")?;
-    loop {
-        let began = Instant::now();
-        match sections.next() {
-            Some(chunk) => drop(chunk?),
-            None => return Ok(()),
-        }
-        pace.pause(began)?;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::UNIX_EPOCH;
@@ -528,81 +411,8 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    fn folder(dir: &Path) -> Folder {
-        Folder {
-            dir: dir.to_owned(),
-            node_id: 2,
-            lock: Arc::default(),
-        }
-    }
-
     fn at(hours: u32) -> SystemTime {
         UNIX_EPOCH + HOUR * 24 * 365 * 56 + HOUR * hours
-    }
-
-    #[test]
-    fn a_name_tells_time_and_node() {
-        let folder = folder(Path::new("dir"));
-        let name = folder.name_at(at(25));
-        assert_eq!(name, "hearth-20251219T010000Z-node2.snapshot");
-        assert_eq!(folder.time_of(&name), Some(at(25)));
-        for other in [
-            "hearth-20251219T010000Z-node12.snapshot",
-            "hearth-20251219T010000Z.snapshot",
-            "hearth-2025-12-19-node2.snapshot",
-            "hearth-üüüüüüüü-node2.snapshot",
-            "hearth-20251219T010000.5Z-node2.snapshot",
-            ".hearth-20251219T010000Z-node2.snapshot",
-            "names.snap",
-        ] {
-            assert_eq!(folder.time_of(other), None, "{other}");
-        }
-    }
-
-    #[test]
-    fn only_old_snapshots_of_this_node_go() {
-        let dir = tempfile::tempdir().unwrap();
-        let folder = folder(dir.path());
-        let put = |name: &str| fs::write(dir.path().join(name), "").unwrap();
-        // A clock that was wrong has left a file from the future.
-        for hours in [1, 2, 3, 4, 1000] {
-            put(&folder.name_at(at(hours)));
-        }
-        put("hearth-20200101T000000Z-node1.snapshot");
-        put("notes");
-        put(&format!(".{}", folder.name_at(at(4))));
-        assert_eq!(folder.open(at(5)).unwrap(), Some(at(4)));
-        folder.remove_old(at(5), 2);
-        let mut names = folder.names();
-        names.sort_unstable();
-        let expected = [
-            ".hearth-node2.lock".to_owned(),
-            "hearth-20200101T000000Z-node1.snapshot".to_owned(),
-            folder.name_at(at(3)),
-            folder.name_at(at(4)),
-            "notes".to_owned(),
-        ];
-        assert_eq!(names, expected);
-    }
-
-    #[test]
-    fn servers_with_the_same_id_do_not_share_a_directory() {
-        let dir = tempfile::tempdir().unwrap();
-        let (first, second) = (folder(dir.path()), folder(dir.path()));
-        first.claim().unwrap();
-        let draft = dir.path().join(format!(".{}", first.name_at(at(1))));
-        fs::write(&draft, "").unwrap();
-        let error = second.claim().unwrap_err().to_string();
-        assert!(error.contains("another server with node id 2"), "{error}");
-        assert!(draft.exists());
-        let other = Folder {
-            node_id: 3,
-            ..folder(dir.path())
-        };
-        other.claim().unwrap();
-        drop(first);
-        second.claim().unwrap();
-        assert!(!draft.exists());
     }
 
     #[test]

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, item, until};
-use crate::support::hearthd;
 use crate::support::load::entry;
+use crate::support::small_disk::SmallDisk;
+use crate::support::{Server, hearthd};
 use hearth_node::config::{BackupConfig, Bind, NodeConfig, StorageLocation};
 use hearth_node::{RunningNs, start_ns};
 use hearth_wire::Value;
@@ -24,9 +25,18 @@ struct Node {
 
 impl Node {
     fn start(data: &Path, dir: &Path, every: Duration, keep_count: usize) -> Self {
+        Self::start_on(
+            StorageLocation::Rocks(data.to_owned()),
+            dir,
+            every,
+            keep_count,
+        )
+    }
+
+    fn start_on(location: StorageLocation, dir: &Path, every: Duration, keep_count: usize) -> Self {
         let mut config = NodeConfig::default();
         config.listen.bind = Bind::tcp("127.0.0.1", 0);
-        config.storage.location = StorageLocation::Rocks(data.to_owned());
+        config.storage.location = location;
         config.backups = Some(BackupConfig {
             dir: dir.to_owned(),
             every,
@@ -51,6 +61,14 @@ impl Node {
     /// Returns the alarms as one text.
     fn alarms(&self) -> String {
         format!("{:?}", item(&self.ask("health"), "alarms"))
+    }
+
+    fn register(&self, count: usize) {
+        let mut client = self.client();
+        for index in 0..count {
+            let name = format!("name.{index}");
+            client.register(&name, &entry(&name)).unwrap();
+        }
     }
 
     fn stop(self) {
@@ -78,11 +96,7 @@ fn the_newest_snapshots_are_kept_and_the_last_one_restores_every_name() {
     let dir = folder.path().join("backups");
     let data = folder.path().join("data");
     let node = Node::start(&data, &dir, Duration::from_secs(1), 2);
-    let mut client = node.client();
-    for index in 0..100 {
-        let name = format!("name.{index}");
-        client.register(&name, &entry(&name)).unwrap();
-    }
+    node.register(100);
     let mut seen = BTreeSet::new();
     until("four snapshots", || {
         let found = snapshots(&dir);
@@ -186,4 +200,174 @@ fn a_node_without_a_majority_keeps_its_older_snapshots() {
         format!("{health:?}").contains("has its state already")
     });
     assert_eq!(snapshots(folder.path()), before);
+}
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Returns the number of names in each snapshot, the oldest first.
+fn name_counts(dir: &Path) -> Vec<u64> {
+    let count = |path: PathBuf| {
+        let bytes = std::fs::read(path).ok()?;
+        let text = String::from_utf8_lossy(&bytes);
+        let (_, rest) = text.split_once("\"names\":")?;
+        rest.split(',').next()?.parse().ok()
+    };
+    snapshots(dir).into_iter().filter_map(count).collect()
+}
+
+/// Waits until the node has saved `count` further snapshots.
+fn wait_for_snapshots(dir: &Path, count: usize) {
+    let mut seen = snapshots(dir);
+    let wanted = seen.len() + count;
+    until("further snapshots", || {
+        seen.extend(snapshots(dir));
+        seen.len() >= wanted
+    });
+}
+
+/// Leaves snapshots of a registry with 50 names.
+fn save_fifty(location: StorageLocation, dir: &Path, keep_count: usize) {
+    let node = Node::start_on(location, dir, SECOND, keep_count);
+    node.register(50);
+    until("their snapshot", || name_counts(dir).last() == Some(&50));
+    node.stop();
+}
+
+const LOSS: &str = "began without the 50 names";
+
+#[test]
+fn a_new_store_keeps_the_snapshots_of_the_old_one_and_is_an_alarm_until_a_restore() {
+    let folder = tempfile::tempdir().unwrap();
+    let [dir, lost, new, restored] =
+        ["backups", "lost", "new", "restored"].map(|name| folder.path().join(name));
+    save_fifty(StorageLocation::Rocks(lost), &dir, 2);
+    let good = snapshots(&dir);
+    let newest = good.last().unwrap().to_str().unwrap();
+
+    let node = Node::start(&new, &dir, SECOND, 2);
+    until("an alarm that names the file", || {
+        node.alarms().contains(newest)
+    });
+    // Two snapshots come due.
+    std::thread::sleep(SECOND * 5 / 2);
+    assert_eq!(
+        snapshots(&dir),
+        good,
+        "the newest file is the one to restore"
+    );
+    node.register(1);
+    wait_for_snapshots(&dir, 3);
+    node.stop();
+    assert!(snapshots(&dir).is_superset(&good));
+    let node = Node::start(&new, &dir, SECOND, 2);
+    until("the alarm after a restart", || node.alarms().contains(LOSS));
+    node.stop();
+
+    let storage = format!("rocksdb:{}", restored.display());
+    let restore = hearthd(&["restore", newest, "-s", &storage])
+        .output()
+        .unwrap();
+    assert!(restore.status.success(), "{restore:?}");
+    let node = Node::start(&restored, &dir, SECOND, 2);
+    until(
+        "the last of each earlier registry, and two new ones",
+        || name_counts(&dir) == [50, 1, 50, 50],
+    );
+    until("no alarm", || node.alarms() == "List([])");
+    node.stop();
+}
+
+#[test]
+fn restarts_in_memory_keep_the_good_snapshot_and_few_others() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path();
+    save_fifty(StorageLocation::Memory, dir, 1);
+    for count in 1..=4 {
+        let node = Node::start_on(StorageLocation::Memory, dir, SECOND, 1);
+        node.register(count);
+        until("a snapshot", || {
+            name_counts(dir).last() == Some(&(count as u64))
+        });
+        assert!(node.alarms().contains(LOSS), "{}", node.alarms());
+        node.stop();
+    }
+    assert_eq!(name_counts(dir), [50, 3, 4]);
+
+    let node = Node::start_on(StorageLocation::Memory, dir, SECOND * 3600, 1);
+    let note = dir.join("names-missing-node1");
+    until("the way out", || {
+        node.alarms()
+            .contains(&format!("remove {}", note.display()))
+    });
+    std::fs::remove_file(note).unwrap();
+    until("no alarm", || node.alarms() == "List([])");
+    until("the good one stays", || name_counts(dir) == [50, 4, 0]);
+    node.stop();
+}
+
+#[test]
+fn restarts_on_a_file_of_pyro_are_no_alarm_and_leave_few_snapshots() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path().join("backups");
+    let location = || StorageLocation::Sql(folder.path().join("names.sqlite"));
+    save_fifty(location(), &dir, 1);
+    for _ in 0..3 {
+        let node = Node::start_on(location(), &dir, SECOND, 1);
+        wait_for_snapshots(&dir, 1);
+        until("no alarm", || node.alarms() == "List([])");
+        node.stop();
+    }
+    assert_eq!(name_counts(&dir), [50, 50]);
+}
+
+#[test]
+fn keeping_fewer_snapshots_frees_a_full_disk() {
+    let disk = match SmallDisk::tmpfs(16) {
+        Ok(disk) => disk,
+        Err(reason) => return hearth_skipped::skipped(format_args!("{reason}")),
+    };
+    let (data, dir) = (tempfile::tempdir().unwrap(), disk.path().join("backups"));
+    let node = Node::start(data.path(), &dir, SECOND, 9);
+    wait_for_snapshots(&dir, 4);
+    node.stop();
+    disk.fill(0);
+    let newest: Vec<_> = snapshots(&dir).into_iter().rev().take(2).collect();
+    let node = Node::start(data.path(), &dir, SECOND, 2);
+    until("a full disk", || node.alarms().contains("keep fewer"));
+    assert_eq!(snapshots(&dir), newest.into_iter().collect());
+    node.stop();
+}
+
+#[test]
+fn learners_in_memory_leave_no_more_files_than_one_of_them() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path();
+    let cluster = Cluster::found(1);
+    for _ in 0..3 {
+        let before = snapshots(dir);
+        let mut command = hearthd(&[
+            "-n",
+            "127.0.0.1",
+            "-p",
+            "0",
+            "--learner",
+            "--join",
+            &cluster.addrs[0],
+        ]);
+        command.args(["--peer-addr", &hearth_ports::reserved_addr()]);
+        command.args(["--snapshot-every", "10s", "--snapshot-keep", "1"]);
+        command.arg("--snapshot-dir").arg(dir);
+        let learner = Server::run(command);
+        until("its snapshot", || !snapshots(dir).is_subset(&before));
+        learner.stop();
+        assert_eq!(
+            std::fs::read_dir(dir).unwrap().count(),
+            2,
+            "a snapshot and a lock"
+        );
+        // The next learner need not wait for the interval.
+        let saved = snapshots(dir).pop_first().unwrap();
+        let (_, node) = saved.to_str().unwrap().rsplit_once('-').unwrap();
+        std::fs::rename(&saved, dir.join(format!("hearth-20200101T000000Z-{node}"))).unwrap();
+    }
 }
