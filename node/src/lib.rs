@@ -30,6 +30,7 @@ mod own_address;
 mod peer_sockets;
 mod process;
 mod reload;
+mod revisions;
 mod service_manager;
 mod settings;
 mod snapshot_file;

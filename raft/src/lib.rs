@@ -14,6 +14,7 @@ pub mod replica;
 pub mod status;
 
 mod bootstrap;
+mod cluster_id;
 mod codec;
 mod disk_space;
 mod environment;
@@ -30,6 +31,7 @@ mod time;
 mod types;
 mod write;
 
+pub use cluster_id::revision_base;
 pub use config::{
     Bootstrap, ClusterConfig, ClusterKeys, CustomStore, DiskLimits, ReplicaConfig, StorageLocation,
     Tuning,

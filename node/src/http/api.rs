@@ -49,6 +49,8 @@ const REPORT_DURATION_MAX: Duration = Duration::from_millis(500);
 pub(super) struct NamePage {
     /// The last change that this page includes. Events after it are news.
     revision: String,
+    /// The same text on all nodes of a registry, and another one after a restore or with a new store.
+    run: String,
     /// The number of names that the conditions select, on all pages together.
     total: u64,
     /// False if there may be more than `total`.
@@ -206,7 +208,8 @@ fn page(server: &Server, request: PageRequest, is_lost: &AtomicBool) -> Result<V
         })?;
     let names = found.entries.into_iter();
     let page = NamePage {
-        revision: revision.to_string(),
+        revision: server.revisions.id(revision),
+        run: server.revisions.run(),
         total: found.total,
         total_is_exact: found.total_is_exact,
         registered: found.registered,
@@ -388,7 +391,7 @@ pub(super) async fn cluster(
         ReadMode::Available => "available",
         ReadMode::Stale => "stale",
     };
-    report.insert("revision".to_owned(), json!(revision.to_string()));
+    report.insert("revision".to_owned(), json!(server.revisions.id(revision)));
     report.insert("reads".to_owned(), json!(reads));
     report.insert("now".to_owned(), json!(rfc3339(SystemTime::now())));
     let json = serde_json::to_vec(&report).map_err(Problem::defect)?;
@@ -419,8 +422,8 @@ impl Server {
             uri: entry.uri,
             metadata: entry.tags.into_iter().collect(),
             changed_at: self.front.timeline().time_of(entry.revision).map(rfc3339),
-            revision: entry.revision.to_string(),
-            created: entry.created.to_string(),
+            revision: self.revisions.revision(entry.revision),
+            created: self.revisions.revision(entry.created),
         }
     }
 }

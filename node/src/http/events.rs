@@ -15,13 +15,15 @@ use hearth_raft::Replica;
 use hearth_storage::{Event, EventId, Events, StoreError};
 use serde_json::json;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::problem::Problem;
 use super::query::Parameters;
 use super::server::{Server, stopped};
 use super::shares::Place;
-use crate::pyro::{HttpCaller, is_of_other_registry};
+use crate::config::ReadMode;
+use crate::pyro::HttpCaller;
+use crate::revisions::{Revisions, is_of_other_registry};
 
 /// The shortest time between two batches of one stream.
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);
@@ -32,6 +34,12 @@ const BATCH_LEN_MAX: usize = 256 << 10;
 
 /// The longest silence of a stream. Proxies close connections that are silent for a minute.
 const SILENCE_DURATION_MAX: Duration = Duration::from_secs(15);
+
+/// Interval at which a silent stream checks that its node reaches a majority.
+const MAJORITY_LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The longest time that a stream waits for a majority. It outlasts an election.
+const MAJORITY_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// One stream.
 #[derive(Debug)]
@@ -51,16 +59,20 @@ struct Feed {
 }
 
 /// Answers `GET /api/v1/events`. With `is_head`, there is no stream.
-pub(super) fn events(
+pub(super) async fn events(
     server: &Arc<Server>,
     caller: HttpCaller,
     (query, headers): (Option<&str>, &HeaderMap),
     is_head: bool,
 ) -> Result<Response<Body>, Problem> {
     let mut parameters = Parameters::parse(query, &["since", "prefix"])?;
-    let since = start(parameters.one("since")?, headers)?;
+    let revisions = server.revisions;
+    let since = start(parameters.one("since")?, headers, revisions)?;
     let prefix = parameters.one("prefix")?.unwrap_or_default();
-    server.front.admit_reader(&caller)?;
+    match server.front.read_mode() {
+        ReadMode::Linearizable => server.front.read_point(&caller).await?,
+        ReadMode::Available | ReadMode::Stale => server.front.admit_reader(&caller)?,
+    }
     let body = if is_head {
         Body::empty()
     } else {
@@ -75,17 +87,18 @@ pub(super) fn events(
                 Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail)
             })?,
         };
+        let id = revisions.id(after);
         let greeting = json!({
-            "revision": after.to_string(),
+            "revision": id,
             "node": server.replica.node_id(),
-            "run": server.run,
+            "run": revisions.run(),
         });
         let feed = Feed {
             server: Arc::clone(server),
             caller,
             prefix: prefix.into(),
             after,
-            hello: Some(format!("id: {after}\nevent: hello\ndata: {greeting}\n\n")),
+            hello: Some(format!("id: {id}\nevent: hello\ndata: {greeting}\n\n")),
             applied_index: server.replica.applied_index(),
             stopping: server.stopping.clone(),
             next_batch: Instant::now(),
@@ -109,7 +122,11 @@ pub(super) fn events(
 
 /// Returns the id of the last event that the client has seen. A browser that connects again sends it as a header, and the
 /// address that it began with.
-fn start(since: Option<String>, headers: &HeaderMap) -> Result<Option<EventId>, Problem> {
+fn start(
+    since: Option<String>,
+    headers: &HeaderMap,
+    revisions: Revisions,
+) -> Result<Option<EventId>, Problem> {
     let last = match headers.get("last-event-id") {
         None => None,
         Some(value) => Some(
@@ -122,13 +139,15 @@ fn start(since: Option<String>, headers: &HeaderMap) -> Result<Option<EventId>, 
     let Some(text) = last.filter(|last| !last.is_empty()).or(since) else {
         return Ok(None);
     };
-    text.parse::<EventId>()
+    revisions
+        .parse(&text)
         .map(Some)
         .map_err(|error| Problem::invalid(format!("invalid event id: {error}")))
 }
 
 impl Feed {
-    /// Returns the next part of the stream. Returns `None` at its end: the node stops, or the client may no longer read.
+    /// Returns the next part of the stream. Returns `None` at its end: the node stops or is cut off, or the client
+    /// may no longer read.
     async fn next(&mut self) -> Option<String> {
         if let Some(hello) = self.hello.take() {
             return Some(hello);
@@ -161,6 +180,7 @@ impl Feed {
             }
             tokio::select! {
                 () = stopped(&mut self.stopping) => return None,
+                () = cut_off(&self.server) => return None,
                 changed = self.applied_index.changed() => changed.ok()?,
                 () = sleep_until(silent_until) => return Some(self.sign_of_life()),
             }
@@ -175,12 +195,15 @@ impl Feed {
             return None;
         }
         self.after = replica.latest_event().ok()?;
-        Some(reset(self.after))
+        Some(reset(self.after, self.server.revisions))
     }
 
     /// Returns a comment. The client also learns which events it need not ask for again, although it got none.
     fn sign_of_life(&self) -> String {
-        format!(": no news\nid: {}\n\n", self.after)
+        format!(
+            ": no news\nid: {}\n\n",
+            self.server.revisions.id(self.after)
+        )
     }
 
     /// Reads the next events, and returns those that the client wants. Returns `None` if the stream must end.
@@ -192,7 +215,8 @@ impl Feed {
             Arc::clone(&self.prefix),
             self.after,
         );
-        let reading = move || read_batch(&replica, &prefix, after);
+        let revisions = self.server.revisions;
+        let reading = move || read_batch(&replica, revisions, &prefix, after);
         // Without a turn, the client connects again later.
         match self.server.event_reads.run(reading).await.ok()? {
             Ok((text, upto)) => {
@@ -207,10 +231,23 @@ impl Feed {
     }
 }
 
+/// Resolves when a node with linearizable reads has lost its majority. Its silence would pass for the absence of changes,
+/// and the client should go to another node.
+async fn cut_off(server: &Server) {
+    if server.front.read_mode() != ReadMode::Linearizable {
+        return std::future::pending().await;
+    }
+    let replica = &server.replica;
+    while replica.is_ready() || replica.read_barrier(MAJORITY_WAIT_MAX).await.is_ok() {
+        sleep(MAJORITY_LOOK_INTERVAL).await;
+    }
+}
+
 /// Reads the events after `after`. Returns those of names that start with `prefix`, as they are sent, and the id up to
 /// which all were read. Blocks.
 fn read_batch(
     replica: &Replica,
+    revisions: Revisions,
     prefix: &str,
     after: EventId,
 ) -> Result<(String, EventId), StoreError> {
@@ -219,14 +256,14 @@ fn read_batch(
         Events::Next { events, upto } => {
             let wanted = events.iter();
             for event in wanted.filter(|event| event.name.starts_with(prefix)) {
-                write_event(&mut text, event);
+                write_event(&mut text, event, revisions);
             }
             upto
         }
         // A store without a history, such as that of an embedding program, answers so each time.
         Events::Reset { from } if from == after => from,
         Events::Reset { from } => {
-            text = reset(from);
+            text = reset(from, revisions);
             from
         }
     };
@@ -234,15 +271,16 @@ fn read_batch(
 }
 
 /// Returns the event that has a client list the names anew.
-fn reset(from: EventId) -> String {
-    let data = json!({"revision": from.to_string()});
+fn reset(from: EventId, revisions: Revisions) -> String {
+    let from = revisions.id(from);
+    let data = json!({"revision": from});
     format!("id: {from}\nevent: reset\ndata: {data}\n\n")
 }
 
-fn write_event(text: &mut String, event: &Event) {
+fn write_event(text: &mut String, event: &Event, revisions: Revisions) {
     // JSON has no line feeds outside of its texts, and escapes those in them.
     let data = json!({
-        "revision": event.id.revision.to_string(),
+        "revision": revisions.revision(event.id.revision),
         "name": event.name,
         "uri": event.uri,
         "metadata": event.tags,
@@ -251,7 +289,7 @@ fn write_event(text: &mut String, event: &Event) {
     let _ = write!(
         text,
         "id: {}\nevent: {}\ndata: {data}\n\n",
-        event.id,
+        revisions.id(event.id),
         event.kind.as_str()
     );
 }
@@ -272,7 +310,7 @@ mod tests {
             tags: ["x".to_owned()].into(),
         };
         let mut text = String::new();
-        write_event(&mut text, &event);
+        write_event(&mut text, &event, Revisions::default());
         let lines: Vec<&str> = text.split(['\r', '\n']).collect();
         let [id, kind, data, "", ""] = lines[..] else {
             panic!("{lines:?}");
@@ -288,11 +326,12 @@ mod tests {
     fn a_browser_that_returns_continues_where_it_was() {
         let mut headers = HeaderMap::new();
         let since = || Some("5.0".to_owned());
-        let started = |headers: &HeaderMap| start(since(), headers).expect("valid");
+        let started =
+            |headers: &HeaderMap| start(since(), headers, Revisions::default()).expect("valid");
         assert_eq!(started(&headers), "5.0".parse().ok());
         headers.insert("last-event-id", HeaderValue::from_static("9.2"));
         assert_eq!(started(&headers), "9.2".parse().ok());
         headers.insert("last-event-id", HeaderValue::from_static("9"));
-        assert!(start(None, &headers).is_err());
+        assert!(start(None, &headers, Revisions::default()).is_err());
     }
 }

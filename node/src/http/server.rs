@@ -23,6 +23,7 @@ use super::{api, events, openapi, page};
 use crate::config::ReadMode;
 use crate::metrics::Metrics;
 use crate::pyro::{Front, HttpCaller, Unwelcome};
+use crate::revisions::Revisions;
 
 /// Maximum number of event streams to other hosts, and to one of them.
 const STREAM_COUNT_MAX: usize = 64;
@@ -67,8 +68,7 @@ pub(super) struct Server {
     pub(super) replica: Replica,
     pub(super) metrics: Metrics,
     pub(super) guard: Guard,
-    /// Another text at each start. The revisions of a node alone in memory begin anew then.
-    pub(super) run: String,
+    pub(super) revisions: Revisions,
     pub(super) lists: Turns,
     /// What a list with a regular expression needs besides its turn among `lists`.
     pub(super) expressions: Turns,
@@ -165,10 +165,10 @@ impl Server {
     ) -> Self {
         Self {
             front,
+            revisions: Revisions::of(&replica),
             replica,
             metrics,
             guard,
-            run: format!("{:016x}", rand::random::<u64>()),
             lists: Turns::new(LIST_COUNT_MAX, TURN_DURATION_MAX),
             expressions: Turns::new(EXPRESSION_COUNT_MAX, TURN_DURATION_MAX),
             event_reads: Turns::new(EVENT_READ_COUNT_MAX, TURN_DURATION_MAX),
@@ -251,7 +251,7 @@ impl Server {
                 api::cluster(self, &caller).await
             }
             Resource::Events => {
-                events::events(self, caller, (query, headers), *method == Method::HEAD)
+                events::events(self, caller, (query, headers), *method == Method::HEAD).await
             }
             Resource::Name(name) => {
                 let name = query::name(name)?;

@@ -50,7 +50,7 @@ pub(crate) use by_http::{HttpCaller, NewEntry, Unwelcome};
 pub use config::FrontConfig;
 pub use listener::Listener;
 pub(crate) use places::network_of;
-pub(crate) use registry_object::{SEARCH_STEP_COUNT_MAX, is_of_other_registry};
+pub(crate) use registry_object::SEARCH_STEP_COUNT_MAX;
 
 use crate::audit::Audit;
 pub use crate::config::{ReadMode, SerializerSet, ServerType};

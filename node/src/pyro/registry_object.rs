@@ -5,13 +5,11 @@
 //! has applied so far; a node that lags behind tells the rest later. The name server's own entry is in neither.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use hearth_raft::Replica;
 use hearth_storage::pattern::STEP_COUNT_MAX;
-use hearth_storage::{Bounds, Entry, EventId, Events, Name, Pattern, Selection, Steps, Tags};
+use hearth_storage::{Bounds, Entry, Events, Name, Pattern, Selection, Steps, Tags};
 use hearth_wire::{Exception, Value};
-use tokio::time::timeout;
 
 use super::Front;
 use super::arguments::Arguments;
@@ -19,6 +17,7 @@ use super::caller::Caller;
 use super::cluster::{dict, number};
 use super::listing::{list_refusal, pattern_refusal, store_failure};
 use super::object::Method;
+use crate::revisions::{Revisions, is_of_other_registry};
 use crate::timeline::{Timeline, rfc3339};
 
 /// Number of names or changes in a result if the client does not say.
@@ -29,9 +28,6 @@ const COUNT_MAX: usize = 1000;
 const RESULT_LEN_MAX: usize = 8 << 20;
 /// Maximum number of steps of a pattern for one page, which may examine 30,000 names.
 pub(crate) const SEARCH_STEP_COUNT_MAX: u64 = STEP_COUNT_MAX / 16;
-/// The longest time to wait until this node has a change that a client has seen on another one, and then until a majority
-/// has confirmed that there is no such change.
-const ARRIVAL_DURATION_MAX: Duration = Duration::from_secs(2);
 /// Maximum number of tags in one condition.
 const TAG_COUNT_MAX: usize = 100;
 
@@ -94,9 +90,13 @@ fn page(
     let found = replica.find(selection, after, count_max, bounds);
     let found = found.map_err(store_failure)?.map_err(list_refusal)?;
     let names = found.entries.into_iter();
-    let names = names.map(|found| found_name(found, timeline)).collect();
+    let revisions = Revisions::of(replica);
+    let names = names
+        .map(|found| found_name(found, timeline, revisions))
+        .collect();
     Ok(dict([
-        ("revision", revision.to_string().into()),
+        ("revision", revisions.id(revision).into()),
+        ("run", revisions.run().into()),
         ("total", number(found.total)),
         ("total_is_exact", Value::Bool(found.total_is_exact)),
         ("registered", number(found.registered)),
@@ -105,14 +105,14 @@ fn page(
     ]))
 }
 
-fn found_name((name, entry): (Name, Entry), timeline: &Timeline) -> Value {
+fn found_name((name, entry): (Name, Entry), timeline: &Timeline, revisions: Revisions) -> Value {
     let changed_at = timeline.time_of(entry.revision).map(rfc3339);
     dict([
         ("name", name.into()),
         ("uri", entry.uri.into()),
         ("metadata", sorted(entry.tags)),
-        ("revision", entry.revision.to_string().into()),
-        ("created", entry.created.to_string().into()),
+        ("revision", revisions.revision(entry.revision).into()),
+        ("created", revisions.revision(entry.created).into()),
         ("changed_at", changed_at.map_or(Value::None, Value::Str)),
     ])
 }
@@ -123,7 +123,8 @@ async fn events(
     arguments: &mut Arguments,
 ) -> Result<Value, Exception> {
     let since = text_or_none("events() argument since", arguments.or_none(0))?;
-    let since = since.map(|text| text.parse::<EventId>()).transpose();
+    let revisions = Revisions::of(&front.replica);
+    let since = since.map(|text| revisions.parse(&text)).transpose();
     let since = since.map_err(|error| Exception::value_error(error.to_string()))?;
     let count_max = count("events", arguments.or_none(1))?;
     let replica = front.replica.clone();
@@ -133,7 +134,7 @@ async fn events(
         let events = replica.events(after, count_max, RESULT_LEN_MAX);
         let events = events.map_err(store_failure)?;
         let is_news = !matches!(&events, Events::Next { upto, .. } if *upto == after);
-        Ok((changes(events), is_news))
+        Ok((changes(events, revisions), is_news))
     });
     let (found, is_news) = work.await?;
     if let Some(since) = since
@@ -141,33 +142,19 @@ async fn events(
         && is_of_other_registry(&front.replica, since).await
     {
         let from = front.replica.latest_event().map_err(store_failure)?;
-        return Ok(changes(Events::Reset { from }));
+        return Ok(changes(Events::Reset { from }, revisions));
     }
     Ok(found)
 }
 
-/// Returns true if this registry never had the change `id`, for whose successors a client would wait in vain. It comes
-/// from another registry, which a backup may have replaced since.
-pub(crate) async fn is_of_other_registry(replica: &Replica, id: EventId) -> bool {
-    let index = id.revision.index;
-    let mut applied = replica.applied_index();
-    let arrival = async { applied.wait_for(|&applied| applied >= index).await.is_ok() };
-    if timeout(ARRIVAL_DURATION_MAX, arrival).await.is_ok() {
-        return false;
-    }
-    // After this, the node has all changes that the clients of any node had seen before.
-    let is_current = replica.read_barrier(ARRIVAL_DURATION_MAX).await.is_ok();
-    is_current && *replica.applied_index().borrow() < index
-}
-
-fn changes(events: Events) -> Value {
+fn changes(events: Events, revisions: Revisions) -> Value {
     let (events, upto, is_reset) = match events {
         Events::Next { events, upto } => (events, upto, false),
         Events::Reset { from } => (Vec::new(), from, true),
     };
     let events = events.into_iter().map(|event| {
         dict([
-            ("revision", event.id.to_string().into()),
+            ("revision", revisions.id(event.id).into()),
             ("event", event.kind.as_str().into()),
             ("name", event.name.into()),
             ("uri", event.uri.into()),
@@ -175,7 +162,8 @@ fn changes(events: Events) -> Value {
         ])
     });
     dict([
-        ("revision", upto.to_string().into()),
+        ("revision", revisions.id(upto).into()),
+        ("run", revisions.run().into()),
         ("reset", Value::Bool(is_reset)),
         ("events", Value::List(events.collect())),
     ])

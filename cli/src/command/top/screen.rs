@@ -405,7 +405,18 @@ fn draw_changes(state: &State, canvas: &mut Canvas<'_>) {
     let free = canvas.area.width.saturating_sub(6);
     // `register` is the longest of them.
     let event = free.min(8);
-    let revision = if free < 50 { 0 } else { 12 };
+    // Revisions are ASCII, and those of one registry have about the same length.
+    let is_long = state
+        .survey
+        .news
+        .revision
+        .as_ref()
+        .is_some_and(|it| it.len() > 12);
+    let revision = match (free < 50, is_long) {
+        (true, _) => 0,
+        (false, false) => 12,
+        (false, true) => 16,
+    };
     let rest = free.saturating_sub(event + revision);
     let columns = [
         column("CHANGE", event),

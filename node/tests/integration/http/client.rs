@@ -3,6 +3,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::time::Instant;
 
 use serde_json::Value;
 
@@ -163,6 +164,14 @@ impl Events {
         let hello = events.next();
         assert_eq!(hello.kind, "hello");
         (events, hello)
+    }
+
+    /// Waits until the server ends the stream.
+    pub(crate) fn wait_for_end(mut self) {
+        let deadline = Instant::now() + PATIENCE;
+        while self.0.read_line(&mut String::new()).unwrap() > 0 {
+            assert!(Instant::now() < deadline, "the stream stays open");
+        }
     }
 
     /// Waits for the next event.

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod client;
+mod registries;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
