@@ -37,6 +37,9 @@ use crate::tls;
 /// The time that tasks have to end, beyond the front end's own time to drain, before they are aborted.
 const STOP_GRACE: Duration = Duration::from_secs(2);
 
+/// The time that clients have to get their errors from a stopping node that has no majority.
+const FAREWELL_DURATION: Duration = Duration::from_millis(500);
+
 /// The longest time that a stopping leader waits for another node to take over.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -310,19 +313,31 @@ impl RunningNs {
 
     /// Stops the node. Discovery goes silent, another node takes over if this one leads, new clients are
     /// refused, calls in progress are answered, and then the storage is synced and closed. Clients are served
-    /// until another node leads.
+    /// until another node leads. If the majority is gone, calls that wait for it fail at once.
     pub async fn shutdown(mut self) {
         // A send fails only if there are no tasks left to receive it.
         let _ = self.withdraw.send(true);
-        if !self.has_failed {
-            self.replica.hand_over(HAND_OVER_TIMEOUT).await;
-        }
-        let _ = self.stop.send(true);
-        if self.is_lost {
+        let patience = self.drain_timeout + STOP_GRACE;
+        let in_order = async {
+            if !self.has_failed {
+                self.replica.hand_over(HAND_OVER_TIMEOUT).await;
+            }
+            let _ = self.stop.send(true);
+            if !self.is_lost {
+                self.tasks.stop(patience).await;
+            }
+        };
+        let has_majority = tokio::select! {
+            () = in_order => true,
+            () = self.replica.majority_lost() => false,
+        };
+        if has_majority {
             // Clients reconnect to another node as soon as their connections end.
             self.tasks.set.shutdown().await;
         } else {
-            self.tasks.stop(self.drain_timeout + STOP_GRACE).await;
+            tracing::info!("no majority answers; stopping without it");
+            let _ = self.stop.send(true);
+            self.replica.abandon_writes();
         }
         let status = self.replica.status();
         tracing::info!(
@@ -334,6 +349,9 @@ impl RunningNs {
         if closed.await.is_err() {
             tracing::error!(timeout = ?CLOSE_TIMEOUT, "the storage was not closed in time");
         }
+        // The calls that waited for a majority have failed with the end of the replica.
+        let _ = tokio::time::timeout(FAREWELL_DURATION, self.tasks.stop(patience)).await;
+        self.tasks.set.shutdown().await;
     }
 }
 

@@ -5,6 +5,7 @@
 //! sync thread of storage. [`Replica`] is the only interface to them.
 
 mod metrics;
+mod stopping;
 
 use std::fmt;
 use std::future::Future;
@@ -614,11 +615,16 @@ impl Replica {
         if shared.services.failure.borrow().is_some() {
             // No write can finish on this node any more.
             running.batcher.abort();
-        } else if tokio::time::timeout(STOP_DURATION_MAX, running.batcher)
-            .await
-            .is_err()
-        {
-            tracing::warn!("writes are still under way; stopping without them");
+        } else {
+            let is_done = tokio::select! {
+                biased;
+                done = tokio::time::timeout(STOP_DURATION_MAX, &mut running.batcher) => done.is_ok(),
+                () = self.majority_lost() => false,
+            };
+            if !is_done {
+                tracing::warn!("writes are still under way; stopping without them");
+                running.batcher.abort();
+            }
         }
         shared.services.fast_path.stop();
         running.incoming.stop();

@@ -11,6 +11,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use crate::support::client::{Client, Entry};
+use crate::support::cluster::Cluster;
 use crate::support::{PATIENCE, Server, hearthd, hearthd_by};
 use hearth_wire::Value;
 use rustix::process::{Pid, Signal, kill_process};
@@ -499,4 +500,27 @@ fn a_broadcast_finds_a_server_on_all_interfaces() {
     let expected = format!("PYRO:Pyro.NameServer@127.0.0.1:{}", server.port());
     assert_eq!(&reply[..len], expected.as_bytes());
     Client::connect(server.port()).unwrap();
+}
+
+#[test]
+fn the_last_node_to_stop_answers_its_writers_and_waits_for_no_majority() {
+    for is_leader in [true, false] {
+        let mut cluster = Cluster::found_with(3, |_| vec!["--call-timeout", "60"]);
+        let leader = cluster.leader(1);
+        let last = if is_leader { leader } else { leader % 3 + 1 };
+        let mut client = cluster.client(last);
+        for id in cluster.ids().into_iter().filter(|id| *id != last) {
+            cluster.take(id).kill();
+        }
+        client
+            .send_call("register", vec!["a".into(), "PYRO:a@h:1".into()])
+            .unwrap();
+        // The node has read the call once it has answered a later one.
+        cluster.ask(last, "status", vec![]).unwrap();
+        let (status, _, log) = cluster.take(last).stop();
+        assert!(status.success(), "{log}");
+        assert!(!log.contains("in time"), "{log}");
+        let error = client.receive().unwrap_err().to_string();
+        assert!(error.contains("this node is stopping"), "{error}");
+    }
 }
