@@ -9,6 +9,7 @@ pub mod config;
 mod checks;
 pub(crate) mod cluster;
 pub(crate) mod command_line;
+mod links;
 pub(crate) mod parse;
 mod pyro_items;
 mod report;

@@ -9,6 +9,7 @@ use std::ffi::OsString;
 use std::fmt;
 
 use super::command_line::Options;
+use super::links;
 use super::parse::truth;
 use super::pyro_items::{self, Meaning};
 use super::table::{AnySetting, CONFIG, LOG_LEVEL, Row, Setting, TABLE};
@@ -124,6 +125,15 @@ impl Sources {
                     .push(format!("{name}: the value is not valid UTF-8")),
             }
         }
+        for (name, value) in links::take_from(&mut self.environment) {
+            let text = format!(
+                "{name}={value} is ignored: it is how Kubernetes or Docker describes a service"
+            );
+            match is_setting(&name) {
+                true => self.notices.push(text),
+                false => self.remarks.push(text),
+            }
+        }
         for row in TABLE.iter().map(|setting| setting.row()) {
             for &variable in row.variables {
                 let Some(value) = self.environment.get(variable) else {
@@ -146,10 +156,7 @@ impl Sources {
             }
         }
         for (name, value) in &self.environment {
-            let is_setting = TABLE
-                .iter()
-                .any(|setting| setting.row().variables.contains(&name.as_str()));
-            if !is_setting {
+            if !is_setting(name) {
                 match pyro_items::judge(name, value) {
                     Ok(Meaning::Notice(notice)) => self.notices.push(notice),
                     Ok(Meaning::Remark(remark)) => self.remarks.push(remark),
@@ -253,6 +260,13 @@ impl Sources {
     pub(super) fn notice(&mut self, notice: impl Into<String>) {
         self.notices.push(notice.into());
     }
+}
+
+/// Returns true if a setting has this variable.
+fn is_setting(variable: &str) -> bool {
+    TABLE
+        .iter()
+        .any(|setting| setting.row().variables.contains(&variable))
 }
 
 /// Returns the setting with this name.

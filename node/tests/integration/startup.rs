@@ -503,6 +503,36 @@ fn a_broadcast_finds_a_server_on_all_interfaces() {
 }
 
 #[test]
+fn the_variables_of_a_kubernetes_service_are_no_settings() {
+    let mut command = hearthd(&["-n", "127.0.0.1"]);
+    command.env("PYRO_NS_PORT", "0").envs([
+        ("HEARTH_PORT", "tcp://10.96.0.7:9090"),
+        ("HEARTH_PORT_9090_TCP", "tcp://10.96.0.7:9090"),
+        ("HEARTH_PORT_9090_TCP_PORT", "9090"),
+        ("HEARTH_SERVICE_HOST", "10.96.0.7"),
+        ("HEARTH_SERVICE_PORT", "9090"),
+        ("HEARTH_SERVICE_PORT_PYRO", "9090"),
+        ("HEARTH_PEERS_PORT", "udp://10.96.0.8:9091"),
+        ("HEARTH_PEERS_SERVICE_HOST", "10.96.0.8"),
+        ("HEARTH_STORGE", "memory"),
+    ]);
+    let (status, _, log) = Server::run(command).stop();
+    assert!(status.success(), "{log}");
+    let notes: Vec<&str> = log
+        .lines()
+        .filter(|line| line.contains("HEARTH_"))
+        .collect();
+    let [link, mistake] = notes[..] else {
+        panic!("{log}");
+    };
+    assert!(
+        link.contains("HEARTH_PORT=tcp://10.96.0.7:9090 is ignored"),
+        "{log}"
+    );
+    assert!(mistake.contains("HEARTH_STORGE"), "{log}");
+}
+
+#[test]
 fn the_last_node_to_stop_answers_its_writers_and_waits_for_no_majority() {
     for is_leader in [true, false] {
         let mut cluster = Cluster::found_with(3, |_| vec!["--call-timeout", "60"]);
