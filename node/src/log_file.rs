@@ -9,6 +9,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use rustix::fs::OFlags;
+use rustix::io::{Errno, ioctl_fionbio};
+
+use crate::process::Unstopping;
+
+/// The warning about a named pipe.
+pub(crate) const NO_READER: &str = "nothing reads this named pipe; lines wait for a reader as long as there is room, and are then dropped";
+
 /// Permissions of a new file. Logs hold names and addresses of clients, so only the owner reads them.
 const MODE: u32 = 0o600;
 
@@ -43,16 +51,20 @@ pub(crate) struct LogFile {
     is_mid_line: bool,
     /// True if the last write failed, which is reported once.
     has_failed: Arc<AtomicBool>,
+    had_no_reader: bool,
 }
 
 impl LogFile {
-    /// Opens or creates the file.
+    /// Opens or creates the file. Does not wait for the reader of a named pipe.
     ///
     /// # Errors
     /// The error of the operating system.
     pub(crate) fn open(path: &Path, rotation: Option<Rotation>) -> io::Result<Self> {
         let generation = GENERATION.load(Ordering::Relaxed);
-        let file = append_to(path)?;
+        let (file, had_no_reader) = append_to(path)?;
+        if had_no_reader {
+            tracing::warn!(file = %path.display(), "{NO_READER}");
+        }
         let metadata = file.metadata()?;
         Ok(Self {
             path: path.to_owned(),
@@ -63,7 +75,13 @@ impl LogFile {
             generation,
             is_mid_line: false,
             has_failed: Arc::default(),
+            had_no_reader,
         })
+    }
+
+    /// Returns true if the file is a named pipe that nothing read when it was opened.
+    pub(crate) fn had_no_reader(&self) -> bool {
+        self.had_no_reader
     }
 
     /// Returns a flag that is true while lines cannot be written.
@@ -76,7 +94,7 @@ impl LogFile {
         let generation = GENERATION.load(Ordering::Relaxed);
         if self.generation != generation {
             self.generation = generation;
-            // A pipe or a terminal has no successor, and opening a pipe may block.
+            // A pipe or a terminal has no successor.
             let is_other = fs::metadata(&self.path).is_ok_and(|found| !found.is_file());
             if !is_other {
                 self.open_again();
@@ -92,7 +110,7 @@ impl LogFile {
 
     /// Opens the path again. After an error, lines go on to the old file.
     fn open_again(&mut self) {
-        let opened = append_to(&self.path).and_then(|file| Ok((file.metadata()?.len(), file)));
+        let opened = append_to(&self.path).and_then(|(file, _)| Ok((file.metadata()?.len(), file)));
         match opened {
             Ok((len, file)) => {
                 self.file = file;
@@ -129,7 +147,7 @@ impl Write for LogFile {
         if !self.is_mid_line {
             self.renew(bytes.len());
         }
-        let written = self.file.write(bytes);
+        let written = Unstopping(&self.file).write(bytes);
         match &written {
             Ok(len) => {
                 self.len += *len as u64;
@@ -179,12 +197,19 @@ fn numbered(path: &Path, number: usize) -> PathBuf {
     name.into()
 }
 
-fn append_to(path: &Path) -> io::Result<File> {
-    OpenOptions::new()
-        .create(true)
-        .append(true)
-        .mode(MODE)
-        .open(path)
+/// Opens the file. Also returns true if it is a named pipe without a reader, which this process then holds open itself.
+fn append_to(path: &Path) -> io::Result<(File, bool)> {
+    let mut options = OpenOptions::new();
+    options.create(true).append(true).mode(MODE);
+    options.custom_flags(OFlags::NONBLOCK.bits().cast_signed());
+    let (file, has_no_reader) = match options.open(path) {
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::NXIO) => {
+            (options.read(true).open(path)?, true)
+        }
+        opened => (opened?, false),
+    };
+    ioctl_fionbio(&file, false)?;
+    Ok((file, has_no_reader))
 }
 
 #[cfg(test)]

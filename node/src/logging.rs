@@ -14,7 +14,8 @@ pub use crate::config::{LogConfig, LogFormat};
 #[allow(deprecated)]
 pub use crate::deprecated::start;
 use crate::line_queue::LineQueue;
-use crate::log_file::LogFile;
+use crate::log_file::{LogFile, NO_READER};
+use crate::process::Unstopping;
 
 /// The longest time that the end of the process waits for unwritten lines.
 const LAST_LINES_TIMEOUT: Duration = Duration::from_millis(500);
@@ -39,7 +40,7 @@ impl Log {
     /// The error of the operating system if the thread that writes cannot be started.
     pub fn open() -> io::Result<Self> {
         Ok(Self {
-            stderr: LineQueue::start("hearth-stderr", io::stderr(), tell_dropped)?,
+            stderr: LineQueue::start("hearth-stderr", Unstopping(io::stderr()), tell_dropped)?,
             file: None,
         })
     }
@@ -63,6 +64,9 @@ impl Log {
         if let Some(path) = &config.file {
             match LogFile::open(path, None) {
                 Ok(file) => {
+                    if file.had_no_reader() {
+                        self.say(&format!("warning: {}: {NO_READER}", path.display()));
+                    }
                     self.file = Some(LineQueue::start("hearth-log", file, tell_dropped)?);
                 }
                 Err(error) if config.may_fall_back => self.say(&format!(

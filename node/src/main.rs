@@ -1,12 +1,13 @@
 //! The `hearthd` binary: arguments, logging and exit codes. The library does everything else.
 
+use std::ffi::OsString;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
 use hearth_node::config::{self, ConfigError, Request};
 use hearth_node::logging::Log;
-use hearth_node::{NodeError, legacy, offline, start_ns_loop};
+use hearth_node::{NodeError, legacy, offline, prepare_process, start_ns_loop};
 
 /// The global allocator. The workspace's `Cargo.toml` gives the reason.
 #[global_allocator]
@@ -21,15 +22,22 @@ const EXIT_REMOVED: u8 = 3;
 
 fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
+    let only_prints = |word: &OsString| {
+        ["-h", "--help", "-V", "--version"]
+            .iter()
+            .any(|it| word == it)
+    };
+    if !words.iter().any(only_prints)
+        && let Err(error) = prepare_process()
+    {
+        return cannot_start(&error);
+    }
     if let Some(ended) = legacy::run(&words).or_else(|| offline::run(&words)) {
         return ended;
     }
     let mut log = match Log::open() {
         Ok(log) => log,
-        Err(error) => {
-            let _ = writeln!(std::io::stderr(), "hearthd: cannot start: {error}");
-            return ExitCode::from(EXIT_FAILURE);
-        }
+        Err(error) => return cannot_start(&error),
     };
     let (config, notices) = match config::load(words, std::env::vars_os()) {
         Ok(Request::Run { config, notices }) => (*config, notices),
@@ -69,4 +77,9 @@ fn main() -> ExitCode {
             })
         }
     }
+}
+
+fn cannot_start(error: &std::io::Error) -> ExitCode {
+    let _ = writeln!(std::io::stderr(), "hearthd: cannot start: {error}");
+    ExitCode::from(EXIT_FAILURE)
 }

@@ -26,9 +26,10 @@ use crate::http::{HttpServer, ListeningHttpServer};
 use crate::line_queue::LineQueue;
 use crate::listen::{self, Bound, BoundSocket, SocketFile, is_local, location_text};
 use crate::metrics::Metrics;
+use crate::open_files;
 use crate::own_address;
 use crate::peer_sockets::TlsSockets;
-use crate::process::{self, IgnoredSignals, StopSignals};
+use crate::process::{self, IgnoredSignals, StopSignals, Unstopping};
 use crate::pyro::{Front, FrontConfig, Listener};
 use crate::reload::Reload;
 use crate::service_manager::ServiceManager;
@@ -212,17 +213,16 @@ pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
 /// [`NodeError`] if the node cannot start, fails while it runs, or is stopped by a second signal.
 pub fn start_ns_loop(config: NodeConfig) -> Result<(), NodeError> {
     let mut config = config.without_deprecated();
-    let clients = &mut config.clients;
-    clients.connection_count_max = process::make_room_for(clients.connection_count_max);
+    config.clients.connection_count_max = open_files::make_room_for(&config);
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(process::worker_count())
+        .worker_threads(process::worker_count().map_err(NodeError::Process)?)
         .thread_name("hearth-front")
         .enable_all()
         .build()
         .map_err(NodeError::Process)?;
     // A slow or closed standard output must not stop the service.
-    let output =
-        LineQueue::start("hearth-stdout", std::io::stdout(), |_| {}).map_err(NodeError::Process)?;
+    let output = LineQueue::start("hearth-stdout", Unstopping(std::io::stdout()), |_| {})
+        .map_err(NodeError::Process)?;
     let result = runtime.block_on(run(config, &output));
     output.flush(PRINT_TIMEOUT);
     match result {

@@ -1,76 +1,133 @@
-//! Process-wide resources of the operating system: signals, the limit of open files, threads.
+//! Process-wide resources of the operating system: signals, memory, threads.
 
-use std::io::{self, Read};
-use std::os::fd::AsRawFd;
+use std::io::{self, Read, Write};
+use std::os::fd::{AsFd, AsRawFd};
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
 
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use parking_lot::RwLock;
+use rustix::process::{Resource, geteuid, getpgrp, getrlimit};
+use rustix::termios::{LocalModes, tcgetattr, tcgetpgrp};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
-/// Number of open files that are not connections: RocksDB's tables, logs, sockets.
-const OTHER_FILES: u64 = 512;
+/// Number of threads that RocksDB has while it opens a database. Their stacks are as large as `ulimit -s` says.
+const STORE_THREAD_COUNT: usize = 18;
+/// Number of threads that a node starts besides those for connections: also for Raft, logs and blocking work.
+const OTHER_THREAD_COUNT: usize = STORE_THREAD_COUNT + 7;
 
-/// Raises the limit of open files to the hard limit, and returns the number of connections that it allows, at
-/// least 1 and at most `wanted`. A client beyond that number gets an error instead of waiting in the backlog.
-pub(crate) fn make_room_for(wanted: usize) -> usize {
-    let limit = getrlimit(Resource::Nofile);
-    let allowed = limit.maximum;
-    let current = match setrlimit(
-        Resource::Nofile,
-        Rlimit {
-            current: allowed,
-            maximum: allowed,
-        },
-    ) {
-        Ok(()) => allowed,
-        Err(error) => {
-            tracing::warn!(%error, "cannot raise the limit of open files");
-            limit.current
-        }
-    };
-    // `None` means that there is no limit.
-    let Some(current) = current else {
-        return wanted;
-    };
-    let room = room_within(current);
-    if room < wanted {
-        tracing::warn!(
-            "the limit of open files ({current}) leaves room for {room} connections, not {wanted}; raise it \
-             (ulimit -Hn, LimitNOFILE=) or lower --max-connections"
-        );
+/// Bytes of address space that a node reserves as it starts, without the stacks of RocksDB, and that each thread for
+/// connections adds. Little of it is ever used. `ulimit -v` and `ulimit -d` count it all the same.
+const RESERVED_LEN: u64 = 176 << 20;
+const WORKER_RESERVED_LEN: u64 = 16 << 20;
+/// Length of a stack if `ulimit -s` is unlimited.
+const STACK_LEN: u64 = 8 << 20;
+
+/// Interval at which a process in the background looks whether it may use its terminal again.
+const TERMINAL_LOOK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Prepares the process of a program that runs a node or opens a store. Afterwards, a write beyond the limit on the length
+/// of files (`ulimit -f`) fails and no longer ends the process. A library must not call it.
+///
+/// # Errors
+/// A limit on memory or threads is too low. RocksDB and the allocator would abort the process when they meet it.
+pub fn prepare_process() -> io::Result<()> {
+    signal_hook::flag::register(signal_hook::consts::SIGXFSZ, Arc::default())?;
+    workers_within_limits(1).map(drop)
+}
+
+/// Returns the number of threads that serve connections: one for each core, minus one core for the replica's own thread,
+/// at least 1, and no more than the limits of the process allow. More threads than cores wake each other for work that
+/// another thread has finished by then: on two cores, a second thread costs a quarter of the lookups.
+///
+/// # Errors
+/// The limits do not even allow one.
+pub(crate) fn worker_count() -> io::Result<usize> {
+    let wanted = thread::available_parallelism().map_or(1, |cores| cores.get() - 1);
+    workers_within_limits(wanted.max(1))
+}
+
+fn workers_within_limits(mut wanted: usize) -> io::Result<usize> {
+    for (resource, option) in [
+        (Resource::As, "-v, LimitAS="),
+        (Resource::Data, "-d, LimitDATA="),
+    ] {
+        let Some(limit) = getrlimit(resource).current else {
+            continue;
+        };
+        let stack_len = getrlimit(Resource::Stack).current.unwrap_or(STACK_LEN);
+        let stacks_len = stack_len.saturating_mul(STORE_THREAD_COUNT as u64);
+        let needed = stacks_len.saturating_add(RESERVED_LEN + WORKER_RESERVED_LEN);
+        let Some(spare) = limit.checked_sub(needed) else {
+            return Err(io::Error::other(format!(
+                "the limit on memory is {} KiB, and hearthd reserves {} KiB, although it uses far less; raise the limit \
+                 (ulimit {option})",
+                limit >> 10,
+                needed >> 10
+            )));
+        };
+        // Half of what is left stays for the names and the clients.
+        let further = usize::try_from(spare / 2 / WORKER_RESERVED_LEN).unwrap_or(wanted);
+        wanted = wanted.min(1 + further);
     }
-    room.min(wanted)
+    match startable_threads(OTHER_THREAD_COUNT + wanted) {
+        count if count > OTHER_THREAD_COUNT => Ok(count - OTHER_THREAD_COUNT),
+        count => Err(io::Error::other(format!(
+            "at most {count} more threads can be started, and hearthd needs {}; raise the limit on processes (ulimit -u, \
+             TasksMax=, --pids-limit)",
+            OTHER_THREAD_COUNT + 1
+        ))),
+    }
 }
 
-fn room_within(limit: u64) -> usize {
-    usize::try_from(limit - reserve_within(limit))
-        .unwrap_or(usize::MAX)
-        .max(1)
+/// Returns how many threads can run at once, up to `wanted`. Only a trial shows it: the limits count other processes, too.
+fn startable_threads(wanted: usize) -> usize {
+    // The allocator complains on standard error while a trial has taken all threads. No limit holds for root.
+    let limit = getrlimit(Resource::Nproc).current;
+    if let Some(limit) = limit.filter(|&limit| limit <= OTHER_THREAD_COUNT as u64)
+        && !geteuid().is_root()
+    {
+        return limit.saturating_sub(1) as usize;
+    }
+    let gate = RwLock::new(());
+    let closed = gate.write();
+    thread::scope(|scope| {
+        let start = |_| {
+            let builder = thread::Builder::new().stack_size(64 << 10);
+            builder.spawn_scoped(scope, || drop(gate.read())).ok()
+        };
+        let started: Vec<_> = (0..wanted).map_while(start).collect();
+        drop(closed);
+        started.into_iter().filter_map(|it| it.join().ok()).count()
+    })
 }
 
-/// Returns the number of open files that are left for other things than connections.
-fn reserve_within(limit: u64) -> u64 {
-    // A limit below twice the reserve is split in halves.
-    OTHER_FILES.min(limit / 2)
+/// Returns true if `stream` is the terminal of this process, and another job has it. The system stops the whole process
+/// if it reads from it then, and with `stty tostop` also if it writes.
+fn is_in_background(stream: impl AsFd) -> bool {
+    tcgetpgrp(stream).is_ok_and(|foreground| foreground != getpgrp())
 }
 
-/// Returns the number of sockets that this process may open besides the connections of its clients, at least 1 and at
-/// most `wanted`: half of the files that are not connections.
-pub(crate) fn spare_sockets(wanted: usize) -> usize {
-    let limit = getrlimit(Resource::Nofile).current;
-    let reserve = limit.map_or(OTHER_FILES, reserve_within);
-    usize::try_from(reserve / 2).map_or(wanted, |spare| spare.clamp(1, wanted))
-}
+/// A stream that may be a terminal. While a write to it would stop the process, the writing thread waits instead.
+#[derive(Debug)]
+pub(crate) struct Unstopping<W>(pub(crate) W);
 
-/// Number of threads that serve connections: one for each core, minus one core for the replica's own thread, at
-/// least 1. More threads than cores wake each other for work that another thread has finished by then: on two
-/// cores, a second thread costs a quarter of the lookups.
-pub(crate) fn worker_count() -> usize {
-    std::thread::available_parallelism()
-        .map_or(1, |cores| cores.get() - 1)
-        .max(1)
+impl<W: Write + AsFd> Write for Unstopping<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let stops =
+            |it: &W| tcgetattr(it).is_ok_and(|it| it.local_modes.contains(LocalModes::TOSTOP));
+        while is_in_background(&self.0) && stops(&self.0) {
+            thread::sleep(TERMINAL_LOOK_INTERVAL);
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
 }
 
 /// The signals that were ignored when this process started. Shells ignore SIGINT for background commands of a
@@ -192,6 +249,9 @@ fn end_of_stdin() -> io::Result<oneshot::Receiver<()>> {
     std::thread::Builder::new()
         .name("hearth-stdin".to_owned())
         .spawn(move || {
+            while is_in_background(io::stdin()) {
+                thread::sleep(TERMINAL_LOOK_INTERVAL);
+            }
             let _ = discard(io::stdin().lock());
             let _ = ended.send(());
         })?;
@@ -225,18 +285,10 @@ fn wait_for(input: &impl AsRawFd) -> io::Result<()> {
 mod tests {
     use std::io::Write;
     use std::os::unix::net::UnixStream;
-    use std::time::Duration;
 
     use rustix::process::{Signal, getpid, kill_process};
 
     use super::*;
-
-    #[test]
-    fn connections_leave_room_for_other_files() {
-        assert_eq!(room_within(20_000), 20_000 - 512);
-        assert_eq!(room_within(256), 128);
-        assert_eq!(room_within(0), 1);
-    }
 
     #[test]
     fn ignored_signals_are_read_from_the_mask() {
@@ -277,14 +329,5 @@ mod tests {
         }
         drop(ours);
         reader.join().unwrap().unwrap();
-    }
-
-    #[test]
-    fn the_limit_is_raised_to_the_hard_one() {
-        make_room_for(1);
-        let limit = getrlimit(Resource::Nofile);
-        assert_eq!(limit.current, limit.maximum);
-        assert_eq!(spare_sockets(1), 1);
-        assert!(spare_sockets(usize::MAX) <= 256);
     }
 }

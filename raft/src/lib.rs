@@ -42,6 +42,7 @@ pub use membership::VOTER_COUNT_MAX;
 pub use replica::{FailedWriteCounts, Replica, ReplicaMetrics, Status};
 #[cfg(fuzzing)]
 pub use rpc::handshake::fuzz::handshake_with;
+pub use rpc::server::peer_connection_count_max;
 pub use rpc::socket::{Connection, Listener, Pending, Reader, Sockets, Writer, listen};
 pub use status::{
     ClusterChange, ClusterError, ClusterReply, ClusterStatus, MemberInfo, MemberStatus, NodeReport,

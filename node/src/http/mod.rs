@@ -48,13 +48,13 @@ use crate::config::{Bind, NodeConfig, Tls};
 use crate::error::NodeError;
 use crate::listen::{self, Bound, Sockets};
 use crate::metrics::Metrics;
+use crate::open_files;
 use crate::pyro::Front;
 
 const OPTION: &str = "--http";
 
-/// Maximum number of connections from other hosts, and from one of them.
-const CONNECTION_COUNT_MAX: usize = 256;
-const CONNECTION_SHARE_MAX: usize = 64;
+/// One address on another host may have one in this many of the connections of such hosts.
+const SHARE_ONE_IN: usize = 4;
 
 /// The longest time that the TLS handshake and the head of a request may take, each. A connection without requests is
 /// closed after it as well.
@@ -173,7 +173,9 @@ impl ListeningHttpServer {
         let stopping = shutdown.clone();
         let server = Server::new(front, replica, metrics, self.guard, stopping);
         let server = Arc::new(server);
-        let shares = Shares::new(CONNECTION_COUNT_MAX, CONNECTION_SHARE_MAX);
+        // One half is for other hosts, and one for this host.
+        let count_max = open_files::HTTP.count() / 2;
+        let shares = Shares::new(count_max, count_max.div_ceil(SHARE_ONE_IN));
         let mut connections = JoinSet::new();
         loop {
             tokio::select! {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::watch;
-use tokio::task::{JoinError, JoinSet};
+use tokio::task::{JoinError, JoinSet, yield_now};
 use tokio::time::{sleep, timeout};
 
 use super::Front;
@@ -19,9 +19,6 @@ use super::places::NoPlace;
 use super::socket::{Peer, Socket};
 use crate::metrics::Dropped;
 
-/// Maximum number of clients beyond the limit that are refused with a reason at the same time. Further clients
-/// are closed without a reply.
-pub(super) const REFUSAL_COUNT_MAX: usize = 64;
 /// Pause after the first accept that failed for lack of resources. It doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The longest pause between two accepts.
@@ -55,47 +52,51 @@ impl Listener {
 const LATE_COUNT_MAX: usize = 8192;
 
 impl Listener {
-    /// Closes the listener and returns the clients that the system has already connected but this process has
+    /// Closes the listener after `take` has had the clients that the system has already connected but this process has
     /// not accepted. Closing the listener alone would reset their connections, although they may have sent a
     /// request by then.
-    fn close(self) -> Vec<(Socket, Peer)> {
+    async fn close(self, take: impl FnMut((Socket, Peer)) -> bool) -> io::Result<()> {
         // Accepts directly: the runtime may not know of these clients yet.
-        let accepted = match self {
-            Self::Tcp(listener) => listener.into_std().map(|listener| {
-                accept_waiting(|| {
+        match self {
+            Self::Tcp(listener) => {
+                let listener = listener.into_std()?;
+                let accept = || {
                     let (stream, address) = listener.accept()?;
                     stream.set_nonblocking(true)?;
                     let stream = TcpStream::from_std(stream)?;
                     Ok((Socket::tcp(stream)?, Peer::Tcp(address)))
-                })
-            }),
-            Self::Unix(listener) => listener.into_std().map(|listener| {
-                accept_waiting(|| {
+                };
+                accept_waiting(accept, take).await;
+            }
+            Self::Unix(listener) => {
+                let listener = listener.into_std()?;
+                let accept = || {
                     let (stream, _) = listener.accept()?;
                     stream.set_nonblocking(true)?;
                     Ok((Socket::Unix(UnixStream::from_std(stream)?), Peer::Unix))
-                })
-            }),
-        };
-        accepted.unwrap_or_else(|error| {
-            tracing::warn!(%error, "clients that were about to be accepted are not served");
-            Vec::new()
-        })
+                };
+                accept_waiting(accept, take).await;
+            }
+        }
+        Ok(())
     }
 }
 
-/// Accepts until no client waits any more.
-fn accept_waiting<T>(mut accept: impl FnMut() -> io::Result<T>) -> Vec<T> {
-    let mut accepted = Vec::new();
-    while accepted.len() < LATE_COUNT_MAX {
-        match accept() {
-            Ok(client) => accepted.push(client),
+/// Accepts until no client waits any more, one at a time, so that the limit on connections holds. `take` returns what
+/// [`start`] does.
+async fn accept_waiting<T>(
+    mut accept: impl FnMut() -> io::Result<T>,
+    mut take: impl FnMut(T) -> bool,
+) {
+    for _ in 0..LATE_COUNT_MAX {
+        match accept().map(&mut take) {
+            Ok(true) => yield_now().await,
+            Ok(false) => {}
             Err(error) if is_of_the_client(&error) => {}
             // No client waits, or there are no resources for another one.
             Err(_) => break,
         }
     }
-    accepted
 }
 
 /// The connections that are being served.
@@ -114,7 +115,9 @@ pub(super) async fn serve(front: Arc<Front>, listener: Listener, shutdown: watch
             accepted = listener.accept() => match accepted {
                 Ok((socket, peer)) => {
                     backoff = BACKOFF_MIN;
-                    start(&front, socket, peer, &shutdown, &mut served);
+                    if start(&front, socket, peer, &shutdown, &mut served) {
+                        yield_now().await;
+                    }
                 }
                 // The client left before it was accepted. The next client may already be waiting.
                 Err(error) if is_of_the_client(&error) => {
@@ -128,8 +131,9 @@ pub(super) async fn serve(front: Arc<Front>, listener: Listener, shutdown: watch
             },
         }
     }
-    for (socket, peer) in listener.close() {
-        start(&front, socket, peer, &shutdown, &mut served);
+    let take = |(socket, peer)| start(&front, socket, peer, &shutdown, &mut served);
+    if let Err(error) = listener.close(take).await {
+        tracing::warn!(%error, "clients that were about to be accepted are not served");
     }
     drain(&front, &mut served).await;
 }
@@ -152,13 +156,15 @@ async fn pause(
     }
 }
 
+/// Serves or refuses a client. Returns true if another connection has given way to it. That one keeps its file until its
+/// task runs, so the caller yields.
 fn start(
     front: &Arc<Front>,
     socket: Socket,
     peer: Peer,
     shutdown: &watch::Receiver<bool>,
     served: &mut Served,
-) {
+) -> bool {
     let no_place = match front.places.take(peer) {
         Ok((place, displaced)) => {
             front.metrics.accepted.add();
@@ -174,7 +180,8 @@ fn start(
                 let end = isolated(connection.serve(pin!(stopped(shutdown)))).await;
                 (peer, end)
             });
-            return key.set_task(task);
+            key.set_task(task);
+            return displaced.is_some();
         }
         Err(no_place) => no_place,
     };
@@ -198,6 +205,7 @@ fn start(
     } else {
         log_end(front, peer, &end);
     }
+    false
 }
 
 /// Runs a connection so that a panic in it ends only this connection.

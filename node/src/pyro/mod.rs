@@ -57,6 +57,7 @@ pub use crate::config::{ReadMode, SerializerSet, ServerType};
 #[allow(deprecated)]
 pub use crate::deprecated::DEFAULT_LIMITS;
 use crate::metrics::{FrontNumbers, Metrics};
+use crate::open_files;
 use crate::timeline::Timeline;
 
 /// The front end of one node. It may serve several listeners at once; they share its limits on connections and
@@ -127,7 +128,7 @@ impl Front {
                 .clients
                 .calls_per_second_max
                 .map(|count| rates::Rate::new(count, "calls", "--limit-calls")),
-            refusals: Arc::new(Semaphore::new(listener::REFUSAL_COUNT_MAX)),
+            refusals: Arc::new(Semaphore::new(open_files::REFUSALS.count())),
             reads,
             heavy: work::HeavyWork::new(),
             patterns: work::HeavyWork::new(),

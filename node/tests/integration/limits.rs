@@ -4,13 +4,15 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
+use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::support;
 use crate::support::client::{Client, Entry};
 use crate::support::cluster::{Cluster, item, until};
-use crate::support::{PATIENCE, Server, hearthd};
+use crate::support::{PATIENCE, Server, hearthd, hearthd_by};
+use hearth_ports::reserved_addr;
 use hearth_wire::Value;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
@@ -483,4 +485,41 @@ fn batches_that_look_up_much_end_before_they_take_much() {
     let grown = (support::memory_kib(server.id(), "VmHWM:") - before) >> 10;
     drop(waiting);
     assert!(grown < 300, "{grown} MiB more, for {CLIENT_COUNT} clients");
+}
+
+#[test]
+fn all_kinds_of_connections_together_leave_the_store_its_files() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = format!("rocksdb:{}", folder.path().join("data").display());
+    let (http, peer) = (reserved_addr(), reserved_addr());
+    let mut command = hearthd_by(
+        "ulimit -n 256; exec \"$@\"",
+        &["-n", "127.0.0.1", "-p", "0"],
+    );
+    command.args(["-s", &storage, "--http", &http, "--node-id", "1"]);
+    command.args(["--initial-cluster", &format!("1={peer}")]);
+    let server = Server::run(command);
+    let idle: Vec<_> = (0..150)
+        .map(|_| Client::connect(server.port()).unwrap())
+        .collect();
+    let mut writer = Client::connect(server.port()).unwrap();
+    let crowd = |address: &str| -> Vec<_> {
+        (0..120)
+            .map(|_| TcpStream::connect(address).unwrap())
+            .collect()
+    };
+    let silent = [crowd(&http), crowd(&peer)];
+    // Enough for RocksDB to begin another log.
+    let large = entry(&format!("PYRO:{}@h:1", "o".repeat(500_000)));
+    for number in 0..40 {
+        writer.register(&format!("name.{number}"), &large).unwrap();
+    }
+    let open_count = std::fs::read_dir(format!("/proc/{}/fd", server.id()))
+        .unwrap()
+        .count();
+    assert!(open_count < 200, "{open_count}");
+    drop((idle, silent));
+    let (status, _, log) = server.stop();
+    assert!(status.success(), "{log}");
+    assert!(log.contains("leaves room for 32 HTTP connections"), "{log}");
 }

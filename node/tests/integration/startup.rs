@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Write};
 use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt;
-use std::process::Stdio;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::support::client::{Client, Entry};
@@ -530,6 +531,28 @@ fn the_variables_of_a_kubernetes_service_are_no_settings() {
         "{log}"
     );
     assert!(mistake.contains("HEARTH_STORGE"), "{log}");
+}
+
+#[test]
+fn a_limit_that_is_too_low_is_named() {
+    for limit in ["-v 256000", "-d 100000", "-u 8"] {
+        let mut command = Command::new("bash");
+        command.args(["-c", &format!("ulimit {limit}; exec \"$@\""), "bash"]);
+        command.args([env!("CARGO_BIN_EXE_hearthd"), "-n", "127.0.0.1", "-p", "0"]);
+        // The limit on processes does not hold for root.
+        if limit.starts_with("-u") && rustix::process::geteuid().is_root() {
+            command.uid(65_534).current_dir("/");
+        }
+        let (status, _, log) = Server::spawn(command).wait();
+        if status.code() == Some(126) {
+            return hearth_skipped::skipped(format_args!("as another user: {log}"));
+        }
+        assert_eq!(status.code(), Some(1), "{limit}: {log}");
+        assert_eq!(log.lines().count(), 1, "{limit}: {log}");
+        assert!(log.contains(&format!("(ulimit {}", &limit[..2])), "{log}");
+    }
+    let server = Server::run(hearthd_by("ulimit -v 500000; exec \"$@\"", &["-p", "0"]));
+    assert!(server.stop().0.success());
 }
 
 #[test]

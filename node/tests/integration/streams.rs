@@ -9,11 +9,11 @@ use std::io::{PipeWriter, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Child, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::support::client::{Client, Entry};
-use crate::support::cluster::founders;
+use crate::support::cluster::{founders, until};
 use crate::support::{PATIENCE, Server, hearthd, hearthd_by};
 use hearth_ports::{reserved_addrs, reserved_port};
 use rustix::process::{Pid, Signal, kill_process};
@@ -148,16 +148,20 @@ fn nobody_reads_the_streams_of_three_nodes() {
     }
 }
 
-#[test]
-fn the_terminal_was_closed() {
+/// Returns both ends of a new terminal.
+fn terminal() -> (File, File) {
     let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
     grantpt(&master).unwrap();
     unlockpt(&master).unwrap();
     let name = ptsname(&master, Vec::new()).unwrap();
-    let terminal = File::options()
-        .write(true)
-        .open(name.to_str().unwrap())
-        .unwrap();
+    let mut options = File::options();
+    let terminal = options.read(true).write(true).open(name.to_str().unwrap());
+    (master.into(), terminal.unwrap())
+}
+
+#[test]
+fn the_terminal_was_closed() {
+    let (master, terminal) = terminal();
     let server = Unwatched::start(&[], terminal.try_clone().unwrap(), terminal);
     drop(master);
     for _ in 0..5 {
@@ -165,6 +169,90 @@ fn the_terminal_was_closed() {
     }
     Client::connect(server.port).unwrap().count().unwrap();
     assert_eq!(server.stop().code(), Some(0));
+}
+
+#[test]
+fn the_terminal_stops_jobs_in_the_background_that_use_it() {
+    let (mut master, terminal) = terminal();
+    let port = reserved_port();
+    // The shell waits for a line, and then ends its job.
+    let script = "set -m; stty tostop; \"$@\" & read line; kill -KILL $!";
+    let args = [
+        "-n",
+        "127.0.0.1",
+        "-p",
+        &port.to_string(),
+        "--exit-with-stdin",
+    ];
+    let mut shell = Command::new("setsid");
+    shell.args(["--ctty", "--wait", "bash", "-c", script, "bash"]);
+    shell
+        .arg(env!("CARGO_BIN_EXE_hearthd"))
+        .args(args)
+        .env_clear();
+    shell.env("PATH", std::env::var_os("PATH").unwrap());
+    let end = || terminal.try_clone().unwrap();
+    let mut shell = shell
+        .stdin(end())
+        .stdout(end())
+        .stderr(end())
+        .spawn()
+        .unwrap();
+    let served = std::panic::catch_unwind(|| {
+        until("it serves", || Client::connect(port).is_ok());
+        for _ in 0..5 {
+            knock_wrongly(port);
+            Client::connect(port).unwrap().count().unwrap();
+        }
+    });
+    master.write_all(b"\n").unwrap();
+    shell.wait().unwrap();
+    served.unwrap();
+}
+
+#[test]
+fn the_log_has_reached_the_limit_on_the_length_of_files() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&log, [b'\n'; 64 << 10]).unwrap();
+    let script = format!("ulimit -f 64; exec \"$@\" 2>>{}", log.path().display());
+    let server = Server::run(hearthd_by(&script, &["-n", "127.0.0.1", "-p", "0"]));
+    for _ in 0..5 {
+        knock_wrongly(server.port());
+    }
+    Client::connect(server.port()).unwrap().count().unwrap();
+    assert_eq!(server.stop().0.code(), Some(0));
+}
+
+#[test]
+fn a_named_pipe_gets_its_lines_when_a_reader_comes() {
+    for (option, word) in [("--log-file", "name server runs"), ("--audit-log", "lamp")] {
+        let dir = tempfile::tempdir().unwrap();
+        let pipe = dir.path().join("pipe");
+        rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, 0o600.into()).unwrap();
+        let args = [
+            "-n",
+            "127.0.0.1",
+            "-p",
+            "0",
+            "--log-level",
+            "info",
+            option,
+            pipe.to_str().unwrap(),
+        ];
+        let server = Server::start(&args);
+        let mut client = Client::connect(server.port()).unwrap();
+        client
+            .register("lamp", &crate::support::load::entry("lamp"))
+            .unwrap();
+        let reader = File::open(&pipe).unwrap();
+        let (status, _, stderr) = server.stop();
+        assert!(
+            status.success() && stderr.contains("nothing reads this named pipe"),
+            "{stderr}"
+        );
+        let lines = std::io::read_to_string(reader).unwrap();
+        assert!(lines.contains(word), "{lines}");
+    }
 }
 
 /// Writes until the pipe is full.

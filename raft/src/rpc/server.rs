@@ -54,15 +54,24 @@ pub(crate) struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
+        let connections = peer_connection_count_max();
         Self {
-            connections: 1024,
-            greetings: 64,
+            connections,
+            // Strangers leave room for members.
+            greetings: 64.min(connections / 2),
             greeting: Duration::from_secs(5),
             silence: Duration::from_secs(10),
             requests: 256,
             request_len: 2 * BODY_LEN_MAX,
         }
     }
+}
+
+/// Returns the number of connections that a node accepts from other nodes: 1,024, but no more than an eighth of the files
+/// that the process may open.
+pub fn peer_connection_count_max() -> usize {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    limit.map_or(1024, |limit| (limit / 8).clamp(16, 1024) as usize)
 }
 
 /// Pause after a failed `accept`.
