@@ -92,6 +92,7 @@ fn each_mutant_is_detected() {
         "local-reads",
         "reused-id",
         "no-switch",
+        "membership-apart",
     ] {
         let begin = Instant::now();
         let mut seen: Option<Report> = None;
