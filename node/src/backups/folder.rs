@@ -429,7 +429,7 @@ mod tests {
         for node_id in 1..=3 {
             put(dir, &name_of(at(node_id), node_id));
         }
-        assert_eq!(times(&opened(dir, 4, false)), []);
+        assert!(times(&opened(dir, 4, false)).is_empty());
         let learner = opened(dir, 5, true);
         assert_eq!(times(&learner), [at(3)]);
         learner.remove(&[]);
