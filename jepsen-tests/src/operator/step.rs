@@ -181,14 +181,15 @@ async fn roll_back(site: &mut Site, place: u64) -> Result<()> {
     let after = site.look(witness);
     // Only the leader that had the node's acknowledgements can know that they are gone.
     if after.term == before.term && before.leader != Some(before.id) {
-        if site.serves(place, 0) {
-            site.blame(place, "a voter that went back in time serves");
-        }
         let said = after.health.unwrap_or_default();
         if said.healthy || !said.reason.contains(&format!("node {}", before.id)) {
             let text = format!("health does not name a voter that went back in time: {said:?}");
             site.blame(place, &text);
         }
+    }
+    // It may catch up and serve, but then with all that it had forgotten.
+    if site.serves(place, 0) {
+        site.list(place).await?;
     }
     site.replace(place, before.id).await
 }
