@@ -5,6 +5,9 @@
 //! waits for the next round, which may begin before the first one ends. At most [`ROUND_COUNT_MAX`] rounds are
 //! under way at once, whatever the number of readers. The leader serves the ReadIndex requests of other nodes
 //! from the same rounds.
+//!
+//! A read index may be that of an entry which a later leader does not have. The reads that wait for it therefore ask
+//! again when the leader changes.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -13,7 +16,7 @@ use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::error::ReadError;
@@ -66,6 +69,20 @@ impl Reads {
         route: ReadRoute,
         tasks: &mut JoinSet<()>,
     ) -> Arc<Self> {
+        let (leadership, route) = (route.leadership.clone(), Arc::new(route));
+        let read_index = move || {
+            let route = Arc::clone(&route);
+            async move { route.read_index().await }
+        };
+        Self::start_with(counters, leadership, read_index, tasks)
+    }
+
+    fn start_with<F: Future<Output = Result<u64, String>> + Send + 'static>(
+        counters: Arc<Counters>,
+        leadership: Leadership,
+        read_index: impl Fn() -> F + Send + 'static,
+        tasks: &mut JoinSet<()>,
+    ) -> Arc<Self> {
         let reads = Arc::new(Self {
             waiting: Mutex::default(),
             arrived: Notify::new(),
@@ -73,9 +90,9 @@ impl Reads {
             confirmed_count: AtomicU64::new(0),
             failed_count: AtomicU64::new(0),
             counters,
-            leadership: route.leadership.clone(),
+            leadership,
         });
-        tasks.spawn(Arc::clone(&reads).run(route));
+        tasks.spawn(Arc::clone(&reads).run(read_index));
         reads
     }
 
@@ -160,15 +177,18 @@ impl Reads {
     }
 
     /// Runs rounds until the future is dropped.
-    async fn run(self: Arc<Self>, route: ReadRoute) {
+    async fn run<F: Future<Output = Result<u64, String>>>(
+        self: Arc<Self>,
+        read_index: impl Fn() -> F,
+    ) {
         let _release = ReleaseWaiting(&self);
         let mut rounds = FuturesUnordered::new();
         let mut applying = FuturesUnordered::new();
         loop {
             let probes = self.leadership.rounds_fail() && rounds.is_empty();
             let for_nobody = tokio::select! {
-                Some((readers, index)) = rounds.next(), if !rounds.is_empty() => {
-                    applying.push(self.apply(readers, index));
+                Some((readers, index, leader)) = rounds.next(), if !rounds.is_empty() => {
+                    applying.push(self.apply(readers, index, leader));
                     continue;
                 }
                 Some(()) = applying.next(), if !applying.is_empty() => continue,
@@ -181,34 +201,45 @@ impl Reads {
                 (for_index, std::mem::take(&mut waiting.for_applied))
             };
             if for_nobody || !waiting.0.is_empty() || !waiting.1.is_empty() {
-                rounds.push(self.round(&route, waiting.0, waiting.1));
+                rounds.push(self.round(read_index(), waiting.0, waiting.1));
             }
         }
     }
 
-    /// Runs one round: answers the `for_index` readers, and returns the `for_applied` readers with the result.
+    /// Runs one round: answers the `for_index` readers, and returns the `for_applied` readers with the result, and
+    /// a receiver of the changes of the leader since the round began.
     async fn round(
         &self,
-        route: &ReadRoute,
+        read_index: impl Future<Output = Result<u64, String>>,
         for_index: Vec<Reader>,
         for_applied: Vec<Reader>,
-    ) -> (Vec<Reader>, Result<u64, String>) {
+    ) -> (
+        Vec<Reader>,
+        Result<u64, String>,
+        watch::Receiver<Option<u64>>,
+    ) {
         self.round_count.fetch_add(1, Ordering::Relaxed);
-        let result = route.read_index().await;
+        let leader = self.leadership.watch();
+        let result = read_index.await;
         self.leadership.round(result.is_ok());
         answer(for_index, &result);
-        (for_applied, result)
+        (for_applied, result, leader)
     }
 
     fn apply(
         &self,
         readers: Vec<Reader>,
-        result: Result<u64, String>,
+        mut result: Result<u64, String>,
+        mut leader: watch::Receiver<Option<u64>>,
     ) -> impl Future<Output = ()> + use<> {
         let counters = Arc::clone(&self.counters);
         async move {
             if let Ok(index) = result {
-                counters.applied.reaches(index).await;
+                tokio::select! {
+                    biased;
+                    () = counters.applied.reaches(index) => {}
+                    _ = leader.changed() => result = Err("the leader has changed".to_owned()),
+                }
             }
             answer(readers, &result);
         }
@@ -233,3 +264,7 @@ impl Drop for ReleaseWaiting<'_> {
         };
     }
 }
+
+#[cfg(test)]
+#[path = "read_test.rs"]
+mod tests;

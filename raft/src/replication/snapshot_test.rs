@@ -25,6 +25,8 @@ use crate::types::{Membership, StoredMembership};
 
 #[path = "snapshot_crash_test.rs"]
 mod crash;
+#[path = "snapshot_sync_test.rs"]
+mod sync;
 
 /// The longest time that a test waits for a condition.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -102,9 +104,14 @@ impl Target {
                 Err(error) => panic!("{error}"),
             }
         };
+        let log = store.log();
+        Self::over(store, log).await
+    }
+
+    async fn over(store: RocksStore, log: hearth_storage::LogHome) -> Self {
         let registry = Registry::new(Arc::new(store.clone()));
         let fast_path = Arc::new(FastPath::new(2));
-        let log_store = LogStore::open(store.log(), Arc::clone(&fast_path)).unwrap();
+        let log_store = LogStore::open(log, Arc::clone(&fast_path)).unwrap();
         let counters = Arc::new(Counters::default());
         let state_machine =
             StateMachine::open(registry.clone(), fast_path, counters, Arc::default()).unwrap();
