@@ -7,11 +7,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use hearth_raft::{Connection, Listener, Pending, Reader, Sockets, Writer};
+use hearth_raft::{Connection, Listener, Pending, Reader, Sockets, Writer, connect};
 use hearth_tls::{ClientStream, Mode};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, join, split};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 
 use crate::tls::Tls;
 
@@ -34,15 +34,20 @@ impl TlsSockets {
         }
     }
 
-    async fn connect(&self, addr: &str) -> io::Result<Connection> {
+    /// Connects to `addr`. Each address of its host has `timeout`, and so has the handshake of TLS.
+    async fn open(&self, addr: &str, timeout: Duration) -> io::Result<Connection> {
         let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
         let config = self.tls.client().ok_or(io::ErrorKind::Unsupported)?;
-        let stream = connect(addr).await?;
-        match ClientStream::connect(stream, host, config).await {
+        let secured = ClientStream::connect(connect(addr, timeout).await?, host, config);
+        let Ok(secured) = tokio::time::timeout(timeout, secured).await else {
+            let text = format!("no TLS handshake within {timeout:?}");
+            return Err(io::Error::new(io::ErrorKind::TimedOut, text));
+        };
+        match secured {
             Ok(stream) => Ok(halves(stream)),
             Err(error) if self.tls.mode() == Mode::Optional => {
                 self.log(addr, &error);
-                Ok(halves(connect(addr).await?))
+                Ok(halves(connect(addr, timeout).await?))
             }
             Err(error) => Err(error),
         }
@@ -66,7 +71,15 @@ impl Sockets for TlsSockets {
     }
 
     fn connect<'a>(&'a self, addr: &'a str) -> Pending<'a, io::Result<Connection>> {
-        Box::pin(self.connect(addr))
+        self.connect_within(addr, Duration::MAX)
+    }
+
+    fn connect_within<'a>(
+        &'a self,
+        addr: &'a str,
+        timeout: Duration,
+    ) -> Pending<'a, io::Result<Connection>> {
+        Box::pin(self.open(addr, timeout))
     }
 }
 
@@ -78,7 +91,9 @@ struct TlsListener {
 impl Listener for TlsListener {
     fn accept(&self) -> Pending<'_, io::Result<(Connection, SocketAddr)>> {
         Box::pin(async move {
-            let (stream, from) = self.listener.accept().await?;
+            let (stream, mut from) = self.listener.accept().await?;
+            // A socket for both IP versions has IPv4 addresses in the form of IPv6.
+            from.set_ip(from.ip().to_canonical());
             // A connection that has already ended may return an error here; its reader will notice that.
             let _ = stream.set_nodelay(true);
             Ok((halves(self.tls.accept(stream)), from))
@@ -88,12 +103,6 @@ impl Listener for TlsListener {
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
     }
-}
-
-async fn connect(addr: &str) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(addr).await?;
-    stream.set_nodelay(true)?;
-    Ok(stream)
 }
 
 fn halves(stream: impl AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static) -> Connection {
@@ -109,6 +118,7 @@ mod tests {
     use hearth_tls::Mode;
     use rcgen::{CertificateParams, KeyPair};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
 
     use super::*;
     use crate::tls::TlsFiles;

@@ -7,10 +7,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use openraft::raft::responder::Responder;
-use openraft::{EntryPayload, OptionalSend, RaftTypeConfig, TokioRuntime};
+use openraft::{EntryPayload, OptionalSend, RaftTypeConfig};
 use serde::{Deserialize, Serialize};
 
 use hearth_storage::{Command, Reply};
+
+use crate::replication::runtime::PatientRuntime;
 
 /// The types that openraft is instantiated with.
 ///
@@ -30,7 +32,7 @@ impl RaftTypeConfig for TypeConfig {
     type Vote = Vote;
     type Payload = Payload;
     type Entry = LogEntry;
-    type AsyncRuntime = TokioRuntime;
+    type AsyncRuntime = PatientRuntime;
     type Responder<T>
         = Callback<T>
     where

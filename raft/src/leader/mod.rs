@@ -20,6 +20,8 @@ pub(crate) fn start(
     election_timeout: (Duration, Duration),
     tasks: &mut JoinSet<()>,
 ) -> Leadership {
+    // A member that is slow to answer must get the next heartbeat before it suspects the leader.
+    node.peers.set_round_trip_max(election_timeout.0 / 2);
     let leadership = Leadership::of(node, election_timeout.1);
     tasks.spawn(leadership.clone().follow(node.raft.clone()));
     let watch = Watch {

@@ -2,5 +2,6 @@
 
 pub(crate) mod network;
 pub(crate) mod retention;
+pub(crate) mod runtime;
 pub(crate) mod snapshot_receive;
 pub(crate) mod snapshot_send;

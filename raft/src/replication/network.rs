@@ -54,6 +54,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             target,
             peers: self.peers.clone(),
             snapshots: self.snapshots.clone(),
+            sends_heartbeats: false,
+        }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &Member) -> Client {
+        Client {
+            sends_heartbeats: true,
+            ..self.new_client(target, node).await
         }
     }
 }
@@ -64,6 +72,7 @@ pub(crate) struct Client {
     target: u64,
     peers: Peers,
     snapshots: Outgoing,
+    sends_heartbeats: bool,
 }
 
 type Called<T> = Result<T, RPCError<TypeConfig>>;
@@ -79,6 +88,11 @@ impl Client {
         })
     }
 
+    /// Returns the timeout of a request that takes a round trip, and as long again for a sync.
+    fn vote_timeout(&self, option: &RPCOption) -> Duration {
+        option.hard_ttl().max(2 * self.peers.round_trip_max())
+    }
+
     fn unreachable(&self, reason: &str) -> RPCError<TypeConfig> {
         Unreachable::from_string(format!("node {}: {reason}", self.target)).into()
     }
@@ -90,8 +104,13 @@ impl RaftNetworkV2<TypeConfig> for Client {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> Called<AppendEntriesResponse<TypeConfig>> {
+        // The next heartbeat waits for this one.
+        let timeout = match self.sends_heartbeats {
+            true => option.hard_ttl().max(self.peers.round_trip_max()),
+            false => APPEND_DURATION_MAX,
+        };
         let entries = rpc.entries.iter();
         let request = AppendAsk {
             vote: (&rpc.vote).into(),
@@ -102,7 +121,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             leader_commit: rpc.leader_commit.as_ref().map(LogIdRecord::from),
         };
         drop(rpc);
-        match self.call(request, APPEND_DURATION_MAX).await? {
+        match self.call(request, timeout).await? {
             AppendAnswer::Success => Ok(AppendEntriesResponse::Success),
             AppendAnswer::PartialSuccess(id) => {
                 Ok(AppendEntriesResponse::PartialSuccess(id.map(LogId::from)))
@@ -118,7 +137,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Called<VoteResponse<TypeConfig>> {
-        let answer = self.call(ask(&rpc), option.hard_ttl()).await?;
+        let answer = self.call(ask(&rpc), self.vote_timeout(&option)).await?;
         Ok(vote_response(answer))
     }
 
@@ -128,7 +147,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Called<VoteResponse<TypeConfig>> {
         let request = PreVoteAsk(ask(&rpc));
-        let answer = self.call(request, option.hard_ttl()).await?;
+        let answer = self.call(request, self.vote_timeout(&option)).await?;
         Ok(vote_response(answer))
     }
 
@@ -154,7 +173,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             to: *req.to_node_id(),
             last_log_id: req.last_log_id().map(LogIdRecord::from),
         };
-        if let Err(reason) = self.call(request, option.hard_ttl()).await? {
+        if let Err(reason) = self.call(request, self.vote_timeout(&option)).await? {
             // The request was delivered, and all that openraft does with a refusal is to log it.
             tracing::info!(node = self.target, reason, "the member refused leadership");
         }

@@ -28,7 +28,7 @@ use super::outbox::Outbox;
 use super::read_timeout::ReadTimeout;
 use super::refusal::Refusal;
 use super::seal::{Opener, Sealer, Seals};
-use super::socket::{self, Connection, Sockets};
+use super::socket::{Connection, Sockets};
 use super::{CallError, LinkState};
 use crate::codec;
 use crate::time::Backoff;
@@ -39,9 +39,9 @@ const QUEUE_LEN: usize = 256;
 /// The timeouts and intervals of a link.
 #[derive(Debug, Clone)]
 pub(crate) struct Timing {
-    /// Timeout of connecting.
+    /// Timeout of each step of connecting, after the host name is resolved.
     pub(crate) connect: Duration,
-    /// Timeout of the handshake.
+    /// Timeout of the handshake, which takes three round trips.
     pub(crate) greeting: Duration,
     /// Interval of pings.
     pub(crate) ping: Duration,
@@ -62,7 +62,7 @@ impl Default for Timing {
         let millis = Duration::from_millis;
         Self {
             connect: millis(1000),
-            greeting: millis(2000),
+            greeting: millis(3000),
             ping: millis(500),
             silence: millis(2000),
             standstill: millis(10_000),
@@ -584,14 +584,14 @@ async fn connect(
     wanted: Option<u64>,
     timing: &Timing,
 ) -> Result<(Connection, Greeted), HandshakeError> {
-    let mut stream = socket::connect(sockets, addr, timing.connect).await?;
+    let mut stream = sockets.connect_within(addr, timing.connect).await?;
     match in_time(timing, handshake::call(&mut stream, credentials, wanted)).await {
         Err(HandshakeError::Older) => {}
         result => return result.map(|greeted| (stream, greeted)),
     }
-    let mut stream = socket::connect(sockets, addr, timing.connect).await?;
+    let mut stream = sockets.connect_within(addr, timing.connect).await?;
     in_time(timing, clear_handshake::probe(&mut stream, credentials)).await?;
-    let mut stream = socket::connect(sockets, addr, timing.connect).await?;
+    let mut stream = sockets.connect_within(addr, timing.connect).await?;
     let called = clear_handshake::call(&mut stream, credentials, wanted);
     let greeted = in_time(timing, called).await?;
     Ok((stream, greeted))
@@ -610,7 +610,7 @@ async fn in_time<T>(
 /// Sends one request on a connection of its own to the node at `addr`. For nodes that have no cluster yet.
 ///
 /// # Errors
-/// [`HandshakeError`]: also if there is no response within `timeout`.
+/// [`HandshakeError`]: also if there is no response within `timeout` after the handshake.
 pub(crate) async fn ask(
     addr: &str,
     sockets: &dyn Sockets,
@@ -618,9 +618,8 @@ pub(crate) async fn ask(
     request: &Request,
     timeout: Duration,
 ) -> Result<Response, HandshakeError> {
+    let (stream, greeted) = connect(sockets, addr, credentials, None, &Timing::default()).await?;
     let exchange = async {
-        let timing = Timing::default();
-        let (stream, greeted) = connect(sockets, addr, credentials, None, &timing).await?;
         let message = Message::new(Kind::Request, 1, request.len_hint(), |out| {
             codec::encode_message(request, out);
         })?;

@@ -7,13 +7,15 @@
 //! ```
 //! `frame` has the bytes of a message on the wire, `seal` signs them, `message` defines the requests and
 //! responses, `handshake` authenticates the peer, `credentials` has this node's identity and its rules of
-//! admission, `link` is one outgoing connection, `server` accepts the incoming ones, `socket` creates them all.
+//! admission, `link` is one outgoing connection, `server` accepts the incoming ones, `socket` creates them all,
+//! and `names` resolves their host names.
 
 pub(crate) mod credentials;
 pub(crate) mod frame;
 pub(crate) mod handshake;
 pub(crate) mod link;
 pub(crate) mod message;
+pub(crate) mod names;
 pub(crate) mod refusal;
 pub(crate) mod server;
 pub(crate) mod socket;
@@ -113,6 +115,7 @@ struct Shared {
     links: RwLock<Links>,
     /// Number of connections that each member has open to this node.
     guests: Mutex<BTreeMap<u64, usize>>,
+    round_trip_max: Mutex<Duration>,
 }
 
 #[derive(Debug, Default)]
@@ -130,6 +133,7 @@ impl Peers {
                 credentials,
                 links: RwLock::default(),
                 guests: Mutex::default(),
+                round_trip_max: Mutex::default(),
             }),
         }
     }
@@ -184,6 +188,16 @@ impl Peers {
                 });
             }
         }
+    }
+
+    /// Sets the longest round trip that heartbeats and votes allow for.
+    pub(crate) fn set_round_trip_max(&self, round_trip: Duration) {
+        *self.shared.round_trip_max.lock() = round_trip;
+    }
+
+    /// Returns the longest round trip that heartbeats and votes allow for; zero until it is set.
+    pub(crate) fn round_trip_max(&self) -> Duration {
+        *self.shared.round_trip_max.lock()
     }
 
     /// Closes all connections for good.
@@ -293,7 +307,8 @@ pub(crate) struct Strangers {
 }
 
 impl Strangers {
-    /// Sends `request` to `addr` and waits for its response, at most `timeout`.
+    /// Sends `request` to `addr` and waits for its response, at most `timeout`. Resolving the name and
+    /// connecting have their own time before that.
     ///
     /// # Errors
     /// [`AskError`]; the request may have been handled.

@@ -7,8 +7,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
 use std::time::Duration;
 
+use futures::stream::{FuturesUnordered, StreamExt};
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, Join, join};
-use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::names::resolve;
+
+/// The time after which the next address of a host is tried beside one that has not answered (RFC 8305).
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
 /// Maximum number of connections that wait to be accepted.
 const BACKLOG: u32 = 128;
@@ -24,6 +31,16 @@ pub trait Sockets: fmt::Debug + Send + Sync {
 
     /// Connects to `addr`. Has no timeout.
     fn connect<'a>(&'a self, addr: &'a str) -> Pending<'a, io::Result<Connection>>;
+
+    /// Connects to `addr`, and fails with `TimedOut` if a step takes longer than `timeout`. By default all of
+    /// [`Self::connect`] is one step. Sockets that resolve host names give that its own time, as [`connect`] does.
+    fn connect_within<'a>(
+        &'a self,
+        addr: &'a str,
+        timeout: Duration,
+    ) -> Pending<'a, io::Result<Connection>> {
+        Box::pin(within(timeout, self.connect(addr)))
+    }
 }
 
 /// Accepts the connections that other nodes open.
@@ -60,7 +77,15 @@ impl Sockets for Tcp {
     }
 
     fn connect<'a>(&'a self, addr: &'a str) -> Pending<'a, io::Result<Connection>> {
-        Box::pin(async move { prepare(TcpStream::connect(addr).await?) })
+        self.connect_within(addr, Duration::MAX)
+    }
+
+    fn connect_within<'a>(
+        &'a self,
+        addr: &'a str,
+        timeout: Duration,
+    ) -> Pending<'a, io::Result<Connection>> {
+        Box::pin(async move { Ok(halves(connect(addr, timeout).await?)) })
     }
 }
 
@@ -70,7 +95,11 @@ impl Listener for TcpListener {
             let (stream, from) = self.accept().await?;
             // A connection that has already ended may return an error here; its reader will notice that.
             let _ = stream.set_nodelay(true);
-            Ok((halves(stream), from))
+            // A socket for both IP versions has IPv4 addresses in the form of IPv6.
+            Ok((
+                halves(stream),
+                (from.ip().to_canonical(), from.port()).into(),
+            ))
         })
     }
 
@@ -82,7 +111,7 @@ impl Listener for TcpListener {
 /// Listens on the port of `addr`. It listens on the host alone if the host is an address of this machine that
 /// others can reach, or if it was given as an address of this machine only (a loopback address, `localhost`).
 ///
-/// Otherwise it listens on all interfaces, and logs the reason: behind a NAT the address belongs to another
+/// Otherwise it listens on all interfaces, for IPv4 and IPv6, and logs the reason: behind a NAT the address belongs to another
 /// machine; a name may be known to other machines only; and the hosts file of Debian maps the machine's own
 /// name to 127.0.1.1, where no other machine reaches this node.
 ///
@@ -90,10 +119,7 @@ impl Listener for TcpListener {
 /// The errors of the system, in particular `AddrInUse`; `InvalidInput` if `addr` is not `HOST:PORT`.
 pub async fn listen(addr: &str) -> io::Result<TcpListener> {
     let (host, port) = split(addr)?;
-    let found: Vec<SocketAddr> = match lookup_host(addr).await {
-        Ok(found) => found.collect(),
-        Err(_) => Vec::new(),
-    };
+    let found = resolve(addr).await.unwrap_or_default();
     let stays_here = is_meant_for_this_machine(host);
     let candidates = found
         .iter()
@@ -118,12 +144,14 @@ pub async fn listen(addr: &str) -> io::Result<TcpListener> {
         reason,
         "listening for peers on all interfaces"
     );
-    if found.iter().any(SocketAddr::is_ipv6)
-        && let Ok(listener) = bind(SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)))
-    {
-        return Ok(listener);
-    }
-    bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)))
+    bind((Ipv6Addr::UNSPECIFIED, port).into()).or_else(|error| {
+        let listener = bind((Ipv4Addr::UNSPECIFIED, port).into())?;
+        // Any other error means that this machine has no IPv6.
+        if error.kind() == io::ErrorKind::AddrInUse {
+            tracing::warn!(port, %error, "listening for peers on IPv4 only");
+        }
+        Ok(listener)
+    })
 }
 
 /// Returns true if `host`, as it was given, names this machine only to itself.
@@ -142,33 +170,55 @@ fn bind(addr: SocketAddr) -> io::Result<TcpListener> {
         SocketAddr::V4(_) => tokio::net::TcpSocket::new_v4()?,
         SocketAddr::V6(_) => tokio::net::TcpSocket::new_v6()?,
     };
+    if addr.is_ipv6() && addr.ip().is_unspecified() {
+        SockRef::from(&socket).set_only_v6(false)?;
+    }
     socket.set_reuseaddr(true)?;
     socket.bind(addr)?;
     socket.listen(BACKLOG)
 }
 
-/// Connects to `addr`.
+/// Connects to `HOST:PORT`, with the options of a connection between nodes. The name has the time that [`resolve`] gives
+/// it, and then each of its addresses has `timeout`.
 ///
 /// # Errors
-/// The errors of the system, and `TimedOut` after `timeout`.
-pub(crate) async fn connect(
-    sockets: &dyn Sockets,
-    addr: &str,
-    timeout: Duration,
-) -> io::Result<Connection> {
-    match tokio::time::timeout(timeout, sockets.connect(addr)).await {
-        Ok(connected) => connected,
-        Err(_) => Err(io::Error::new(
-            io::ErrorKind::TimedOut,
-            format!("no connection within {timeout:?}"),
-        )),
+/// Those of [`resolve`]; the errors of the system; `TimedOut`.
+pub async fn connect(addr: &str, timeout: Duration) -> io::Result<TcpStream> {
+    let stream = connect_any(resolve(addr).await?, timeout).await?;
+    // Small messages must not be delayed.
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+/// Returns the first connection to one of `addresses`. Of several errors it returns a refusal, which tells that a process
+/// has ended.
+async fn connect_any(addresses: Vec<SocketAddr>, timeout: Duration) -> io::Result<TcpStream> {
+    let mut error = io::Error::from(io::ErrorKind::NotFound);
+    let mut addresses = addresses.into_iter();
+    let mut attempts = FuturesUnordered::new();
+    loop {
+        if let Some(address) = addresses.next() {
+            attempts.push(within(timeout, TcpStream::connect(address)));
+        }
+        tokio::select! {
+            ended = attempts.next() => match ended {
+                Some(Ok(stream)) => return Ok(stream),
+                Some(Err(_)) if error.kind() == io::ErrorKind::ConnectionRefused => {}
+                Some(Err(failure)) => error = failure,
+                None => return Err(error),
+            },
+            () = tokio::time::sleep(NEXT_ADDRESS_DELAY), if addresses.len() > 0 => {}
+        }
     }
 }
 
-/// Sets the options of a connection between nodes: small messages are not delayed.
-fn prepare(stream: TcpStream) -> io::Result<Connection> {
-    stream.set_nodelay(true)?;
-    Ok(halves(stream))
+async fn within<T>(timeout: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    tokio::time::timeout(timeout, step)
+        .await
+        .unwrap_or_else(|_| {
+            let text = format!("no connection within {timeout:?}");
+            Err(io::Error::new(io::ErrorKind::TimedOut, text))
+        })
 }
 
 fn halves(stream: TcpStream) -> Connection {
@@ -200,13 +250,29 @@ mod tests {
         let listener = listen("192.0.2.1:0").await.unwrap();
         let bound = listener.local_addr().unwrap();
         assert!(bound.ip().is_unspecified(), "{bound}");
-        connect(
-            &Tcp,
-            &format!("127.0.0.1:{}", bound.port()),
-            Duration::from_secs(10),
-        )
-        .await
-        .unwrap();
+        let has_ipv6 = std::net::TcpListener::bind("[::1]:0").is_ok();
+        for host in ["127.0.0.1"].into_iter().chain(has_ipv6.then_some("[::1]")) {
+            let addr = format!("{host}:{}", bound.port());
+            let stream = connect(&addr, Duration::from_secs(10)).await.unwrap();
+            let (_, from) = Listener::accept(&listener).await.unwrap();
+            assert_eq!(from, stream.local_addr().unwrap());
+        }
+    }
+
+    #[tokio::test]
+    async fn an_address_that_does_not_answer_leaves_the_next_one_its_time() {
+        // A listener whose queue is full drops further requests, as a firewall does.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let full = socket.listen(0).unwrap();
+        let silent = full.local_addr().unwrap();
+        let _queued = TcpStream::connect(silent).await.unwrap();
+        let listener = listen("127.0.0.1:0").await.unwrap();
+        let open = listener.local_addr().unwrap();
+        let stream = connect_any(vec![silent, silent, open], Duration::MAX).await;
+        assert_eq!(stream.unwrap().peer_addr().unwrap(), open);
+        let error = connect_any(vec![silent], Duration::from_millis(50)).await;
+        assert_eq!(error.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 
     #[tokio::test]

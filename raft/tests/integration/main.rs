@@ -6,6 +6,7 @@ mod support;
 mod cluster;
 mod cluster_writes;
 mod crash;
+mod distance;
 mod full_disk;
 mod recovery;
 mod replica;
