@@ -53,7 +53,8 @@ pub struct ConnectOptions {
     pub serializer: Serializer,
     /// Key that signs every message (Pyro4 only). An empty key means none.
     pub hmac_key: Option<Box<[u8]>>,
-    /// Longest time for connecting with its handshake, and for each call. `None` waits without a limit.
+    /// Longest time for resolving a host name, for connecting with the handshake, and for each call. `None` waits
+    /// without a limit.
     pub timeout: Option<Duration>,
     /// True to compress requests that become smaller by it.
     pub compress: bool,

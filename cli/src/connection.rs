@@ -14,7 +14,7 @@ use hearth_wire::{
     Call, Dialect, Exception, Family, Flags, Frame, MessageType, Serializer, Uri, Value,
 };
 
-use crate::stream::Stream;
+use crate::stream::{self, Stream};
 use crate::{Address, ClientError, ConnectOptions, Protocol};
 
 /// The method name that both families use for a batch.
@@ -111,14 +111,15 @@ impl Connection {
         object: &str,
         options: &ConnectOptions,
     ) -> Result<Self, ClientError> {
+        let failed = |source| ClientError::Connect {
+            address: address.clone(),
+            source,
+        };
+        let found = stream::addresses(address, options).await.map_err(failed)?;
         within(options.timeout, address, async {
-            let stream =
-                Stream::connect(address, options)
-                    .await
-                    .map_err(|source| ClientError::Connect {
-                        address: address.clone(),
-                        source,
-                    })?;
+            let stream = Stream::connect(address, found, options)
+                .await
+                .map_err(failed)?;
             let mut connection = Self {
                 stream,
                 decoder: FrameDecoder::new(options.limits, options.hmac_key.clone()),

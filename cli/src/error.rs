@@ -234,6 +234,9 @@ impl ClientError {
     pub fn is_timeout(&self) -> bool {
         match self {
             Self::TimedOut { .. } => true,
+            Self::Connect { source, .. } => source
+                .get_ref()
+                .is_some_and(|source| source.is::<crate::hosts::Unresolved>()),
             Self::NotLocated { attempts } => any_attempt(attempts, Self::is_timeout),
             _ => false,
         }

@@ -31,6 +31,7 @@ mod cluster;
 mod config;
 mod connection;
 mod error;
+mod hosts;
 mod locate;
 mod name_server;
 mod registry;
@@ -54,6 +55,7 @@ pub use config::{
 };
 pub use connection::{BatchCall, Connection, ObjectMetadata};
 pub use error::{Attempt, ClientError};
+pub use hosts::resolve_host;
 pub use locate::{
     BroadcastAnswer, broadcast_answers, locate_ns, locate_ns_at_port, own_name_address,
 };

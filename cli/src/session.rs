@@ -13,6 +13,7 @@ use hearth_cli::{
     is_pickle, locate_ns, locate_ns_at_port,
 };
 use hearth_wire::{Family, admin};
+use tokio::task::JoinSet;
 
 use crate::args::{Format, Global};
 use crate::confirm::Confirm;
@@ -229,9 +230,10 @@ impl Session {
         };
         let mut attempts = Vec::new();
         let mut refusal = None;
-        for (index, address) in endpoints.iter().enumerate() {
-            let is_last = index + 1 == endpoints.len();
-            let mut name_server = match self.connect(address, is_last).await {
+        let mut left = endpoints.clone();
+        while !left.is_empty() {
+            let address = &left.remove(self.next_endpoint(&left).await);
+            let mut name_server = match self.connect(address, left.is_empty()).await {
                 Ok(name_server) => name_server,
                 Err(error) => {
                     attempts.push(Attempt::Connect {
@@ -256,6 +258,35 @@ impl Session {
             Some(error) => Failure::Call(error),
             None => Failure::Locate(ClientError::NotLocated { attempts }),
         })
+    }
+
+    /// Returns the index of the endpoint to try next: the first one, unless its name is slow to resolve. Then it is the
+    /// one that resolves first, and the wait does not count as time for connecting.
+    async fn next_endpoint(&self, endpoints: &[Address]) -> usize {
+        let resolved = |index: usize, address: Address| async move {
+            if let Address::Tcp { host, port } = address {
+                // Connecting reports the error.
+                let _ = hearth_cli::resolve_host(&host, port).await;
+            }
+            index
+        };
+        let [first, _, ..] = endpoints else { return 0 };
+        let timeout = self.config.connect.timeout.unwrap_or(Duration::MAX);
+        let first = resolved(0, first.clone());
+        if tokio::time::timeout(timeout.min(ENDPOINT_TIMEOUT), first)
+            .await
+            .is_ok()
+        {
+            return 0;
+        }
+        let all = endpoints.iter().cloned().enumerate();
+        let mut all: JoinSet<usize> = all
+            .map(|(index, address)| resolved(index, address))
+            .collect();
+        match tokio::time::timeout(timeout, all.join_next()).await {
+            Ok(Some(Ok(index))) => index,
+            _ => 0,
+        }
     }
 
     /// Connects to one endpoint. A hanging node must not keep the others from being tried.

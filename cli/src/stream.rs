@@ -3,13 +3,19 @@
 use std::io;
 use std::mem::MaybeUninit;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
 
 use hearth_tls::ClientStream;
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UnixStream, lookup_host};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::task::JoinSet;
 
+use crate::hosts::{Unresolved, resolve_host};
 use crate::{Address, ConnectOptions, IpVersion, TlsFault};
+
+/// The time after which the next address of a host is tried beside one that has not answered (RFC 8305).
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) enum Stream {
@@ -19,13 +25,17 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
-    /// Connects; tries each address of the host name. A failure of TLS is a [`TlsFault`], here and in [`Self::read`].
-    pub(crate) async fn connect(address: &Address, options: &ConnectOptions) -> io::Result<Self> {
-        let (host, port) = match address {
+    /// Connects to `address`, which has resolved to `found`. A failure of TLS is a [`TlsFault`], here and in [`Self::read`].
+    pub(crate) async fn connect(
+        address: &Address,
+        found: Vec<SocketAddr>,
+        options: &ConnectOptions,
+    ) -> io::Result<Self> {
+        let host = match address {
             Address::Unix(path) => return Ok(Self::Unix(UnixStream::connect(path).await?)),
-            Address::Tcp { host, port } => (host.as_str(), *port),
+            Address::Tcp { host, .. } => host.as_str(),
         };
-        let stream = connect_tcp(host, port, options.ip_version).await?;
+        let stream = connect_tcp(found).await?;
         let Some(config) = &options.tls else {
             return Ok(Self::Tcp(stream));
         };
@@ -70,30 +80,50 @@ impl Stream {
     }
 }
 
-async fn connect_tcp(host: &str, port: u16, ip_version: IpVersion) -> io::Result<TcpStream> {
-    let mut error = None;
-    for address in resolve_host(host, port, ip_version).await? {
-        match TcpStream::connect(address).await {
-            Ok(stream) => {
-                // A call is one write and then a wait, which Nagle's algorithm can only delay.
-                stream.set_nodelay(true)?;
-                return Ok(stream);
-            }
-            Err(failure) => error = Some(failure),
+/// Returns the first connection to one of `addresses`, or the last error.
+async fn connect_tcp(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    let mut error = io::Error::new(io::ErrorKind::NotFound, "the host name has no address");
+    let mut addresses = addresses.into_iter();
+    let mut attempts = JoinSet::new();
+    loop {
+        if let Some(address) = addresses.next() {
+            attempts.spawn(TcpStream::connect(address));
+        }
+        tokio::select! {
+            ended = attempts.join_next() => match ended.transpose()? {
+                Some(Ok(stream)) => {
+                    // A call is one write and then a wait, which Nagle's algorithm can only delay.
+                    stream.set_nodelay(true)?;
+                    return Ok(stream);
+                }
+                Some(Err(failure)) => error = failure,
+                None => return Err(error),
+            },
+            () = tokio::time::sleep(NEXT_ADDRESS_DELAY), if addresses.len() > 0 => {}
         }
     }
-    Err(error
-        .unwrap_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the host name has no address")))
 }
 
-/// The addresses of `host`, those of the preferred IP version first. An empty host means this machine, as in
-/// Python's `connect(('', port))`.
-async fn resolve_host(host: &str, port: u16, ip_version: IpVersion) -> io::Result<Vec<SocketAddr>> {
+/// Returns the IP addresses of `address`, those of the preferred IP version first; none for a unix socket. An empty host
+/// means this machine, as in Python's `connect(('', port))`.
+///
+/// # Errors
+/// The error of the resolver, or [`Unresolved`] after the timeout of `options`.
+pub(crate) async fn addresses(
+    address: &Address,
+    options: &ConnectOptions,
+) -> io::Result<Vec<SocketAddr>> {
+    let Address::Tcp { host, port } = address else {
+        return Ok(Vec::new());
+    };
     if host.is_empty() {
-        return Ok(vec![(Ipv4Addr::UNSPECIFIED, port).into()]);
+        return Ok(vec![(Ipv4Addr::UNSPECIFIED, *port).into()]);
     }
-    let mut addresses: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
-    match ip_version {
+    let timeout = options.timeout.unwrap_or(Duration::MAX);
+    let found = tokio::time::timeout(timeout, resolve_host(host, *port)).await;
+    let mut addresses =
+        found.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, Unresolved(timeout)))??;
+    match options.ip_version {
         IpVersion::System => {}
         IpVersion::V4 => addresses.sort_by_key(SocketAddr::is_ipv6),
         IpVersion::V6 => addresses.sort_by_key(SocketAddr::is_ipv4),

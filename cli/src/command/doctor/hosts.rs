@@ -13,8 +13,8 @@ const HOSTS_FILE: &str = "/etc/hosts";
 /// Maximum number of bytes of the hosts file that are read.
 const HOSTS_LEN_MAX: u64 = 1 << 20;
 
-/// The longest time for one host name. Unreachable DNS servers may keep a program waiting for much longer.
-const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The longest time for one host name. Each DNS server that is down takes five seconds.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// The name of this machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -79,8 +79,8 @@ pub(super) async fn resolve(host: &str) -> Vec<IpAddr> {
     if let Ok(ip) = host.parse() {
         return vec![ip];
     }
-    let mut ips = match timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host((host, 0))).await {
-        Ok(Ok(found)) => found.map(|address| address.ip()).collect(),
+    let mut ips = match timeout(RESOLVE_TIMEOUT, hearth_cli::resolve_host(host, 0)).await {
+        Ok(Ok(found)) => found.iter().map(|address| address.ip()).collect(),
         _ => Vec::new(),
     };
     ips.dedup();

@@ -251,15 +251,23 @@ impl Objects {
 
 /// Returns true if something accepts connections at `address`.
 async fn answers(address: &Address) -> bool {
-    let connect = async {
-        match address {
-            Address::Tcp { host, port } => {
-                TcpStream::connect((host.as_str(), *port)).await.map(drop)
+    match address {
+        Address::Tcp { host, port } => {
+            for found in hearth_cli::resolve_host(host, *port)
+                .await
+                .unwrap_or_default()
+            {
+                if let Ok(Ok(_)) = timeout(DIAL_TIMEOUT, TcpStream::connect(found)).await {
+                    return true;
+                }
             }
-            Address::Unix(path) => UnixStream::connect(path).await.map(drop),
+            false
         }
-    };
-    matches!(timeout(DIAL_TIMEOUT, connect).await, Ok(Ok(())))
+        Address::Unix(path) => matches!(
+            timeout(DIAL_TIMEOUT, UnixStream::connect(path)).await,
+            Ok(Ok(_))
+        ),
+    }
 }
 
 #[cfg(test)]
