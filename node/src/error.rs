@@ -1,6 +1,7 @@
 //! The errors that keep a node from starting or stop it.
 
 use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use hearth_raft::StartError;
@@ -69,6 +70,15 @@ pub enum NodeError {
     /// A joining node cannot find the address at which other nodes reach it.
     #[error("no address at which the other nodes reach this one; set --peer-addr HOST:PORT: {0}")]
     PeerAddr(String),
+    /// Another address has taken the place of one at which this node of a cluster was reached. A new start follows it;
+    /// [`start_ns_loop`](crate::start_ns_loop) makes that start by itself.
+    #[error("the address of this machine has changed from {from} to {to}")]
+    Moved {
+        /// The address that is gone.
+        from: IpAddr,
+        /// The address in its place.
+        to: IpAddr,
+    },
     /// The open store cannot be read.
     #[error(transparent)]
     Store(#[from] hearth_storage::StoreError),

@@ -37,6 +37,7 @@ mod settings;
 mod snapshot_file;
 mod timeline;
 mod tls;
+mod whereabouts;
 
 pub use access::AccessRules;
 pub use error::NodeError;

@@ -3,6 +3,9 @@
 //! The location of the name server keeps the host as given (a host name stays a name, `0.0.0.0` stays
 //! `0.0.0.0`), as Pyro's does. Nothing is accepted here.
 //!
+//! "All interfaces" means IPv4 and IPv6, also if it is written as `0.0.0.0`. A node of a cluster that is given a host
+//! name listens at localhost too, and on all interfaces if the name leads to this machine's loopback only.
+//!
 //! A TCP socket is bound first, so that a port in use is reported at once. It listens only when the node can
 //! serve: until then clients are refused, and a client with several name servers tries the next one.
 
@@ -12,6 +15,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use dns_lookup::{AddrFamily, AddrInfoHints, SockType};
 use hearth_wire::Family;
@@ -19,15 +23,22 @@ use hearth_wire::uri::Location;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, UnixListener};
 
-use crate::config::{Bind, IpPreference, ListenConfig};
+use crate::config::{Bind, IpPreference, ListenConfig, NodeConfig, PeerConfig};
 use crate::error::NodeError;
 use crate::pyro::Listener;
+use crate::settings::cluster::is_on_one_host;
 
 /// Maximum number of connections that wait to be accepted; the system's own maximum may be lower.
 const BACKLOG: i32 = 4096;
 
 /// Number of attempts to find a port that is free at every address.
 const FREE_PORT_ATTEMPT_COUNT: usize = 16;
+
+/// The time after which a lookup is logged as slow.
+const SLOW_LOOKUP: Duration = Duration::from_secs(1);
+
+/// The address that the hosts file of Debian and Ubuntu gives to the machine's own name.
+const OWN_NAME_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 
 const TCP_OPTION: &str = "-p/--port or -n/--host";
 const UNIX_OPTION: &str = "-u/--unixsocket";
@@ -50,10 +61,32 @@ impl Bound {
     /// Returns the address at which the original of this family would listen. `None` for a unix socket.
     pub(crate) fn address_for(&self, family: Family) -> Option<SocketAddr> {
         match (&self.socket, family) {
-            (BoundSocket::Tcp(sockets), Family::Pyro5) => {
+            (BoundSocket::Tcp(sockets), Family::Pyro5) if !self.is_everywhere() => {
                 sockets.last().map(|(_, address)| *address)
             }
             _ => self.address,
+        }
+    }
+
+    /// Returns the host as it was given if it is a name, not an IP address.
+    pub(crate) fn name(&self) -> Option<&str> {
+        match &self.parts {
+            Location::Tcp { host, .. } if host.parse::<IpAddr>().is_err() => Some(host),
+            _ => None,
+        }
+    }
+
+    /// Returns true if the socket is on all interfaces.
+    pub(crate) fn is_everywhere(&self) -> bool {
+        self.address
+            .is_some_and(|address| address.ip().is_unspecified())
+    }
+
+    /// Returns the host to bind for another port of this node at `host`: all interfaces if the name stands for them here.
+    pub(crate) fn host_to_bind<'a>(&self, host: &'a str) -> &'a str {
+        match self.is_everywhere() && self.name() == Some(host) {
+            true => "",
+            false => host,
         }
     }
 }
@@ -113,21 +146,100 @@ pub(crate) async fn bind_port(
     option: &'static str,
 ) -> Result<(Sockets, SocketAddr), NodeError> {
     let addresses = resolve(host, port, config.prefer_ip_version).await?;
-    let sockets = bind_addresses(addresses, config.sock_reuse)
+    bind_resolved(addresses, config, option)
+}
+
+fn bind_resolved(
+    addresses: Addresses,
+    config: &ListenConfig,
+    option: &'static str,
+) -> Result<(Sockets, SocketAddr), NodeError> {
+    let mut sockets = bind_addresses(addresses, config.sock_reuse)
         .map_err(|(address, source)| listen_error(address.to_string(), option, source))?;
     let address = sockets.first().map_or(addresses.first, |(_, bound)| *bound);
+    if address.ip() == Ipv4Addr::UNSPECIFIED && config.prefer_ip_version != IpPreference::V4 {
+        let other = SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port()));
+        match bind_tcp(other, config.sock_reuse, true) {
+            Ok(socket) => sockets.push(socket),
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
+                tracing::warn!(address = %other, %error, "listening on IPv4 only");
+            }
+            Err(error) => tracing::info!(%error, "this machine has no IPv6"),
+        }
+    }
     Ok((sockets, address))
 }
 
-/// Binds the socket that `config` describes.
+/// Listens at localhost too, if this is a node of a cluster that is bound to the network address of a host name. Returns
+/// each listener with that address. Leaves localhost to another server that is there.
+pub(crate) fn listen_at_localhost(config: &NodeConfig, bound: &Bound) -> Vec<(Listener, IpAddr)> {
+    let is_named_member = config.cluster.peers.is_some() && bound.name().is_some();
+    let is_wanted =
+        |own: &SocketAddr| is_named_member && !is_local(own.ip()) && !bound.is_everywhere();
+    let Some(own) = bound.address.filter(is_wanted) else {
+        return Vec::new();
+    };
+    let (v4, v6) = (Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into());
+    let ips: &[IpAddr] = match config.listen.prefer_ip_version {
+        IpPreference::V4 => &[v4],
+        IpPreference::V6 => &[v6],
+        IpPreference::Any => &[v4, v6],
+    };
+    let mut listeners = Vec::new();
+    for &ip in ips {
+        let address = SocketAddr::new(ip, own.port());
+        let listening =
+            bind_tcp(address, config.listen.sock_reuse, true).and_then(|(socket, _)| {
+                socket.listen(BACKLOG)?;
+                TcpListener::from_std(socket.into())
+            });
+        match listening {
+            Ok(listener) => listeners.push((Listener::Tcp(listener), own.ip())),
+            Err(error) if is_absent(&error) => {}
+            // With one of the two addresses, Pyro4 and Pyro5 programs would find different servers.
+            Err(error) => {
+                tracing::warn!(%address, %error, "not listening at localhost");
+                return Vec::new();
+            }
+        }
+    }
+    listeners
+}
+
+/// Returns true if `host` is the name by which other machines of the cluster know this one, and resolves to the loopback
+/// address `ip` here.
+fn is_own_name_at_loopback(host: &str, ip: IpAddr, peers: &PeerConfig) -> bool {
+    let addr = peers.addr.as_deref();
+    let peer_host = addr.and_then(|addr| addr.rsplit_once(':'));
+    let is_own_name = ip == OWN_NAME_ADDRESS
+        || peer_host.is_some_and(|(peer_host, _)| peer_host.eq_ignore_ascii_case(host));
+    is_local(ip) && is_own_name && !is_local_name(host) && !is_on_one_host(addr, &peers.bootstrap)
+}
+
+/// Binds the socket that `config` describes, for a node that has these `peers`.
 ///
 /// # Errors
 /// [`NodeError`] with the address and the option that changes it, if the host does not resolve or the socket
 /// cannot be bound.
-pub(crate) async fn bind(config: &ListenConfig) -> Result<Bound, NodeError> {
+pub(crate) async fn bind(
+    config: &ListenConfig,
+    peers: Option<&PeerConfig>,
+) -> Result<Bound, NodeError> {
     match &config.bind {
         Bind::Tcp { host, port } => {
-            let (sockets, address) = bind_port(host, *port, config, TCP_OPTION).await?;
+            let mut addresses = resolve(host, *port, config.prefer_ip_version).await?;
+            let ip = addresses.first.ip();
+            if peers.is_some_and(|peers| is_own_name_at_loopback(host, ip, peers)) {
+                tracing::warn!(
+                    host,
+                    address = %ip,
+                    fix = "to listen on one interface, give the name that address in /etc/hosts",
+                    "listening for clients on all interfaces, because other machines cannot reach the address of the \
+                     host name"
+                );
+                addresses = resolve("", *port, config.prefer_ip_version).await?;
+            }
+            let (sockets, address) = bind_resolved(addresses, config, TCP_OPTION)?;
             if is_local(address.ip()) && !is_local_name(host) {
                 tracing::warn!(
                     host,
@@ -184,8 +296,8 @@ pub(crate) struct Addresses {
     pub(crate) second: Option<SocketAddr>,
 }
 
-/// Resolves `host` to the addresses to bind. An empty host means all IPv4 interfaces regardless of
-/// `preference`, as in Pyro.
+/// Resolves `host` to the addresses to bind. An empty host means `0.0.0.0`, and an IP address is used as it is,
+/// regardless of `preference`, as in Pyro.
 ///
 /// # Errors
 /// [`NodeError::Resolve`] if the host has no address of the required IP version.
@@ -194,9 +306,10 @@ pub(crate) async fn resolve(
     port: u16,
     preference: IpPreference,
 ) -> Result<Addresses, NodeError> {
-    if host.is_empty() {
+    let literal = if host.is_empty() { "0.0.0.0" } else { host };
+    if let Ok(ip) = literal.parse::<Ipv4Addr>() {
         return Ok(Addresses {
-            first: SocketAddr::from(([0, 0, 0, 0], port)),
+            first: SocketAddr::from((ip, port)),
             second: None,
         });
     }
@@ -206,13 +319,11 @@ pub(crate) async fn resolve(
     } else {
         // A lookup for IPv4 only may return an address that is in no other list, such as 127.0.0.1 where the
         // hosts file has only ::1 for localhost.
-        match lookup(host, port, Some(AddrFamily::Inet)).await {
-            Ok(v4) if preference == IpPreference::V4 => (Ok(v4), None),
-            Ok(v4) => {
-                let system = lookup(host, port, None).await;
-                (Ok(v4), system.ok().filter(|address| *address != v4))
-            }
-            Err(_) => (lookup(host, port, None).await, None),
+        let v4 = lookup(host, port, Some(AddrFamily::Inet));
+        match tokio::join!(v4, lookup(host, port, None)) {
+            (Ok(v4), _) if preference == IpPreference::V4 => (Ok(v4), None),
+            (Ok(v4), system) => (Ok(v4), system.ok().filter(|address| *address != v4)),
+            (Err(_), system) => (system, None),
         }
     };
     match first {
@@ -237,12 +348,24 @@ async fn lookup(host: &str, port: u16, family: Option<AddrFamily>) -> io::Result
         socktype: SockType::Stream.into(),
         ..AddrInfoHints::default()
     };
-    let host = host.to_owned();
+    let name = host.to_owned();
     let lookup = move || {
-        let mut found = dns_lookup::getaddrinfo(Some(&host), None, Some(hints))?;
+        let mut found = dns_lookup::getaddrinfo(Some(&name), None, Some(hints))?;
         found.next().ok_or(io::ErrorKind::NotFound)?
     };
-    let mut address = tokio::task::spawn_blocking(lookup).await??.sockaddr;
+    let mut lookup = tokio::task::spawn_blocking(lookup);
+    let found = match tokio::time::timeout(SLOW_LOOKUP, &mut lookup).await {
+        Ok(found) => found,
+        Err(_) => {
+            tracing::warn!(
+                host,
+                fix = "check the DNS servers in /etc/resolv.conf, or put the name into /etc/hosts",
+                "a host name is slow to resolve"
+            );
+            lookup.await
+        }
+    };
+    let mut address = found??.sockaddr;
     address.set_port(port);
     Ok(address)
 }
@@ -291,7 +414,7 @@ fn try_bind(addresses: Addresses, reuse: bool) -> Result<Sockets, (SocketAddr, i
 }
 
 /// Returns true if an address cannot be bound because this host has neither the address nor its IP version.
-fn is_absent(error: &io::Error) -> bool {
+pub(crate) fn is_absent(error: &io::Error) -> bool {
     let no_such_version = rustix::io::Errno::AFNOSUPPORT.raw_os_error();
     error.kind() == io::ErrorKind::AddrNotAvailable || error.raw_os_error() == Some(no_such_version)
 }
@@ -307,9 +430,9 @@ fn bind_tcp(
         Some(Protocol::TCP),
     )?;
     socket.set_reuse_address(reuse)?;
-    if address.is_ipv6() && is_one_of_two {
-        // The other socket serves IPv4.
-        socket.set_only_v6(true)?;
+    if address.is_ipv6() {
+        // Of two sockets, the other one serves IPv4. The system's default may be either.
+        socket.set_only_v6(is_one_of_two)?;
     }
     // Accepted connections inherit both options from the listening socket (on Linux), which saves two calls per
     // connection. Keep-alive detects clients that went away silently.
@@ -431,13 +554,20 @@ pub(crate) fn is_local(address: IpAddr) -> bool {
 }
 
 /// Returns true if the host as given means this host only.
-fn is_local_name(host: &str) -> bool {
-    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_local)
+pub(crate) fn is_local_name(host: &str) -> bool {
+    let name = host.trim_end_matches('.').to_ascii_lowercase();
+    matches!(name.as_str(), "localhost" | "ip6-localhost")
+        || name.ends_with(".localhost")
+        || host.parse().is_ok_and(is_local)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    async fn bind(config: &ListenConfig) -> Result<Bound, NodeError> {
+        super::bind(config, None).await
+    }
 
     fn tcp(host: &str, port: u16) -> ListenConfig {
         ListenConfig {
@@ -566,6 +696,8 @@ mod tests {
         for (host, preference) in [
             ("127.0.0.1", V4),
             ("127.0.0.1", Any),
+            ("127.0.0.1", V6),
+            ("0.0.0.0", V6),
             ("::1", V4),
             ("::1", V6),
             ("::1", Any),
@@ -577,7 +709,6 @@ mod tests {
             };
             assert_eq!(addresses, expected, "{host} {preference:?}");
         }
-        assert!(resolve("127.0.0.1", 7, V6).await.is_err());
         assert!(resolve("localhost", 7, V4).await.unwrap().first.is_ipv4());
     }
 

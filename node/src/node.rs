@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearth_raft::{Environment, Replica, ReplicaConfig, Tuning};
+use hearth_raft::{Bootstrap, Environment, Replica, ReplicaConfig, Tuning};
 use hearth_storage::{Answer, Query, StoreError};
 use hearth_wire::Uri;
 use hearth_wire::uri::{Location, Target};
@@ -30,10 +30,11 @@ use crate::open_files;
 use crate::own_address;
 use crate::peer_sockets::TlsSockets;
 use crate::process::{self, IgnoredSignals, StopSignals, Unstopping};
-use crate::pyro::{Front, FrontConfig, Listener};
+use crate::pyro::{Front, FrontConfig, Listener, serve_as};
 use crate::reload::Reload;
 use crate::service_manager::ServiceManager;
 use crate::tls;
+use crate::whereabouts::Whereabouts;
 
 /// The time that tasks have to end, beyond the front end's own time to drain, before they are aborted.
 const STOP_GRACE: Duration = Duration::from_secs(2);
@@ -50,6 +51,9 @@ const MAJORITY_WAIT_MIN: Duration = Duration::from_secs(2);
 /// The longest time that the storage may take to sync and close. Acknowledged writes are on disk already.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The time that a cancelled start has to release its storage and its ports.
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
+
 /// The longest time that the end of the process waits for a slow reader of standard output.
 const PRINT_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -65,6 +69,7 @@ pub struct RunningNs {
     http_address: Option<SocketAddr>,
     announcement: Vec<String>,
     replica: Replica,
+    whereabouts: Whereabouts,
     tasks: Tasks,
     /// Stops the broadcast responder and autoclean.
     withdraw: watch::Sender<bool>,
@@ -73,7 +78,7 @@ pub struct RunningNs {
     drain_timeout: Duration,
     /// True if the node can no longer serve, so that there is no leadership to hand over.
     has_failed: bool,
-    /// True if the replica has failed, so that a call that waits for it never gets an answer.
+    /// True if the replica has failed or cannot be reached, so that a call that waits for it never gets an answer.
     is_lost: bool,
     /// The file of a unix socket. Declared last, so that it is removed after everything that serves it has
     /// stopped.
@@ -105,7 +110,7 @@ pub struct RunningNs {
 /// bootstrap or join its cluster.
 pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
     let config = config.without_deprecated();
-    let bound = listen::bind(&config.listen).await?;
+    let bound = listen::bind(&config.listen, config.cluster.peers.as_ref()).await?;
     let (discovery, responder) = discovery(&config, &bound).await?;
     let http = HttpServer::bind(&config, &bound).await?;
     let http_address = http.as_ref().map(HttpServer::address);
@@ -118,7 +123,7 @@ pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
     let is_local_only =
         nat_location.is_none() && bound.address.is_some_and(|address| is_local(address.ip()));
     let audit = Audit::open(config.audit.as_ref()).map_err(NodeError::Process)?;
-    let replica = start_replica(&config, &bound, nat_location.as_deref()).await?;
+    let (replica, whereabouts) = start_replica(&config, &bound, nat_location.as_deref()).await?;
     let name_count = match count_names(&replica) {
         Ok(count) => count,
         Err(error) => {
@@ -138,6 +143,7 @@ pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
         nat_location: nat_location.as_deref(),
     }
     .lines();
+    let at_localhost = listen::listen_at_localhost(&config, &bound);
     let (listeners, http) = match start_listening(bound.socket, http) {
         Ok(listening) => listening,
         Err(error) => {
@@ -181,6 +187,11 @@ pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
         let task = Arc::clone(&front).serve(listener, stopped.clone());
         tasks.spawn("front end", task);
     }
+    for (listener, own) in at_localhost {
+        // Callers at localhost administer by default. These get no more rights than they have at the host's name.
+        let task = serve_as(Arc::clone(&front), listener, Some(own), stopped.clone());
+        tasks.spawn("front end", task);
+    }
     tracing::info!(%uri, storage = ?config.storage.location, "name server runs");
     if is_local_only {
         tracing::info!(
@@ -194,6 +205,7 @@ pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
         http_address,
         announcement,
         replica,
+        whereabouts,
         tasks,
         withdraw,
         stop,
@@ -208,6 +220,7 @@ pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
 /// [`NodeConfig::exits_with_stdin`] is set. As `hearthd` does, it runs on a runtime of its own, with the lines of
 /// `pyro4-ns` on standard output, and with as many open files as the system allows. A second signal
 /// ends it without waiting for its clients. A signal that was ignored when the process started stays ignored.
+/// A node of a cluster whose address has changed ([`NodeError::Moved`]) starts anew.
 ///
 /// # Errors
 /// [`NodeError`] if the node cannot start, fails while it runs, or is stopped by a second signal.
@@ -240,41 +253,68 @@ async fn run(config: NodeConfig, output: &LineQueue) -> Result<(), NodeError> {
     let reload = Reload::new(&config, ignored, manager.clone());
     let mut reload = reload.map_err(NodeError::Process)?;
     let mut reload = std::pin::pin!(reload.run());
-    manager.status("starting: opens the storage, and waits for a majority of its cluster");
-    let mut ns = tokio::select! {
-        started = start_ns(config) => started?,
-        signal = signals.next() => {
-            tracing::info!(signal, "stopped during the start");
-            return Ok(());
+    let mut printed = Vec::new();
+    let failure = loop {
+        manager.status("starting: opens the storage, and waits for a majority of its cluster");
+        let mut ns = tokio::select! {
+            started = start_where_it_is(&config) => started?,
+            signal = signals.next() => {
+                tracing::info!(signal, "stopped during the start");
+                return Ok(());
+            }
+            never = &mut reload => match never {},
+        };
+        // A new start prints its lines only if they end with another URI.
+        if printed.last() != ns.announcement.last() {
+            printed.clone_from(&ns.announcement);
+            for line in &printed {
+                output.push(format!("{line}\n").as_bytes());
+            }
         }
-        never = &mut reload => match never {},
-    };
-    for line in &ns.announcement {
-        output.push(format!("{line}\n").as_bytes());
-    }
-    manager.ready();
-    let mut attendance = std::pin::pin!(manager.attend(ns.replica.clone()));
-    let failure = tokio::select! {
-        signal = signals.next() => {
-            tracing::info!(signal, "stopping");
-            None
+        manager.ready();
+        let mut attendance = std::pin::pin!(manager.attend(ns.replica.clone()));
+        let mut failure = tokio::select! {
+            signal = signals.next() => {
+                tracing::info!(signal, "stopping");
+                None
+            }
+            failure = ns.failed() => Some(failure),
+            never = &mut reload => match never {},
+            never = &mut attendance => match never {},
+        };
+        let mut shutdown = std::pin::pin!(ns.shutdown());
+        if let Some(moved) = failure.take_if(|failure| matches!(failure, NodeError::Moved { .. })) {
+            tracing::warn!("{moved}; starting anew");
+            tokio::select! {
+                () = &mut shutdown => continue,
+                signal = signals.next() => tracing::info!(signal, "stopping"),
+                never = &mut attendance => match never {},
+            }
         }
-        failure = ns.failed() => Some(failure),
-        never = &mut reload => match never {},
-        never = &mut attendance => match never {},
+        manager.stopping();
+        tokio::select! {
+            () = shutdown => break failure,
+            () = signals.second_signal() => return Err(NodeError::Impatient),
+            never = &mut attendance => match never {},
+        }
     };
-    manager.stopping();
-    tokio::select! {
-        () = ns.shutdown() => {}
-        () = signals.second_signal() => return Err(NodeError::Impatient),
-        never = &mut attendance => match never {},
-    }
     manager.flush();
     if let Some(failure) = failure {
         return Err(failure);
     }
     output.push(format!("{SHUT_DOWN}\n").as_bytes());
     Ok(())
+}
+
+/// Starts a name server, and begins again if the address of this machine changes during the start.
+async fn start_where_it_is(config: &NodeConfig) -> Result<RunningNs, NodeError> {
+    loop {
+        match start_ns(config.clone()).await {
+            Err(moved @ NodeError::Moved { .. }) => tracing::warn!("{moved}; starting anew"),
+            started => return started,
+        }
+        tokio::time::sleep(RESTART_PAUSE).await;
+    }
 }
 
 impl RunningNs {
@@ -305,9 +345,11 @@ impl RunningNs {
             reason = self.replica.failed() => NodeError::Replica(reason),
             reason = self.replica.removed() => NodeError::Removed(reason),
             ended = self.tasks.next_end() => ended,
+            moved = self.whereabouts.moved() => moved,
         };
-        self.has_failed = true;
-        self.is_lost = matches!(failure, NodeError::Replica(_));
+        // A node that has moved still reaches the others.
+        self.has_failed = !matches!(failure, NodeError::Moved { .. });
+        self.is_lost = matches!(failure, NodeError::Replica(_) | NodeError::Moved { .. });
         failure
     }
 
@@ -434,19 +476,26 @@ fn spawn_helpers(
     }
 }
 
-/// Starts the replica. Returns when it has joined its cluster and recovered.
+/// Starts the replica. Returns when it has joined its cluster and recovered, with the addresses that it depends on.
 async fn start_replica(
     config: &NodeConfig,
     bound: &Bound,
     nat_location: Option<&str>,
-) -> Result<Replica, NodeError> {
+) -> Result<(Replica, Whereabouts), NodeError> {
     let NodeConfig {
         cluster, storage, ..
     } = config;
-    let peers = match &cluster.peers {
-        Some(peers) => Some(own_address::complete(peers, bound, nat_location).await?),
-        None => None,
+    let (peers, whereabouts) = match &cluster.peers {
+        Some(peers) => {
+            let (complete, whereabouts) = own_address::complete(peers, bound, nat_location).await?;
+            // A founder in memory would lose its names with a new start.
+            let can_start_anew = matches!(storage.location, hearth_raft::StorageLocation::Rocks(_))
+                || matches!(peers.bootstrap, Bootstrap::Join { .. });
+            (Some(complete), can_start_anew.then_some(whereabouts))
+        }
+        None => (None, None),
     };
+    let whereabouts = whereabouts.unwrap_or_default();
     let mut tuning = Tuning::default();
     tuning.election_timeout = cluster.election_timeout;
     tuning.heartbeat_interval = cluster.heartbeat_interval;
@@ -467,7 +516,11 @@ async fn start_replica(
     let environment = peer_tls.map_or_else(Environment::default, |tls| {
         Environment::with_sockets(Arc::new(TlsSockets::new(tls)))
     });
-    Ok(Replica::start_on(replica_config, tuning, environment).await?)
+    let replica = tokio::select! {
+        started = Replica::start_on(replica_config, tuning, environment) => started?,
+        moved = whereabouts.moved() => return Err(moved),
+    };
+    Ok((replica, whereabouts))
 }
 
 /// Starts to listen at the socket for clients, and at that of the HTTP server.
@@ -508,7 +561,7 @@ async fn discovery(
     let Some(broadcast) = &config.discovery else {
         return Ok((Discovery::Off, None));
     };
-    let host = if address.ip().is_unspecified() {
+    let host = if bound.is_everywhere() && bound.name().is_none() {
         None
     } else {
         Some(host.as_str())

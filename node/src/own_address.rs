@@ -1,38 +1,51 @@
 //! The addresses at which other nodes and clients reach this node, which the cluster is told.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use futures::future::join_all;
 use hearth_raft::{Bootstrap, ClusterConfig};
+use hearth_tls::Mode;
+use tokio::time::Instant;
 
 use crate::config::PeerConfig;
 use crate::error::NodeError;
-use crate::listen::{Bound, local_address_towards, location_text};
+use crate::listen::{Bound, is_local, is_local_name, local_address_towards, location_text};
 use crate::settings::cluster::PEER_PORT;
+use crate::tls::Tls;
+use crate::whereabouts::{Origin, Whereabouts, is_own, own_address_of};
 
-/// The longest time that a joining node searches for its own address.
+/// The time after which a joining node begins no further search for its own address.
 const SEARCH_DURATION_MAX: Duration = Duration::from_secs(30);
 
 /// Delay before the next attempt.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Completes the configuration of a cluster node, once the address for clients is known: `nat_location` behind a
-/// NAT, otherwise the address of `bound`.
+/// NAT, otherwise the address of `bound`. Also returns the addresses of this machine that the result depends on.
 ///
 /// # Errors
-/// [`NodeError::PeerAddr`] if the node has no peer address and finds none.
+/// [`NodeError::PeerAddr`] if the node has no peer address and finds none, or none that its certificate covers.
 pub(crate) async fn complete(
     peers: &PeerConfig,
     bound: &Bound,
     nat_location: Option<&str>,
-) -> Result<ClusterConfig, NodeError> {
+) -> Result<(ClusterConfig, Whereabouts), NodeError> {
+    let mut whereabouts = Whereabouts::default();
     let peer_addr = match (&peers.addr, &peers.bootstrap) {
         (Some(addr), _) => addr.clone(),
         // The address is in the data directory.
         (None, Bootstrap::Done) => String::new(),
         (None, Bootstrap::Join { seeds, .. }) => {
-            let host = address_towards(seeds).await?;
-            location_text(&host.to_string(), PEER_PORT)
+            let ip = address_towards(seeds).await?;
+            let host = match &peers.tls {
+                Some(tls) => covered_host(tls, ip, bound).await,
+                None => None,
+            };
+            if host.is_none() {
+                whereabouts.watch((ip, PEER_PORT).into(), Origin::Route(seeds.clone()));
+            }
+            location_text(&host.unwrap_or_else(|| ip.to_string()), PEER_PORT)
         }
         (None, Bootstrap::Found { .. }) => {
             return Err(NodeError::PeerAddr(
@@ -40,22 +53,89 @@ pub(crate) async fn complete(
             ));
         }
     };
-    Ok(ClusterConfig {
+    if let Some(tls) = peers.tls.as_ref().filter(|_| !peer_addr.is_empty())
+        && let Err(reason) = check_certificate(&peer_addr, tls)
+    {
+        if tls.mode() != Mode::Optional {
+            return Err(NodeError::PeerAddr(reason));
+        }
+        // The settings have reported an address that was given.
+        if peers.addr.is_none() {
+            tracing::warn!("{reason}");
+        }
+    }
+    if peer_addr.parse::<SocketAddr>().is_err()
+        && let Some(address) = own_address_of(&peer_addr).await
+    {
+        whereabouts.watch(address, Origin::Name(peer_addr.clone()));
+    }
+    if let (Some(_), Some(address)) = (bound.name(), bound.address) {
+        whereabouts.watch(address, Origin::Name(bound.location.clone()));
+    }
+    let config = ClusterConfig {
         ns_addr: ns_addr(bound, nat_location, &peer_addr),
         peer_addr,
         bootstrap: peers.bootstrap.clone(),
         keys: peers.keys.clone(),
-    })
+    };
+    Ok((config, whereabouts))
+}
+
+/// Checks that the other nodes accept this node's certificate at `peer_addr`.
+///
+/// # Errors
+/// The reason and the way out.
+pub(crate) fn check_certificate(peer_addr: &str, tls: &Tls) -> Result<(), String> {
+    let host = host_of(peer_addr).trim_matches(['[', ']']);
+    let identity = tls.identity();
+    if identity.covers(host) {
+        return Ok(());
+    }
+    Err(format!(
+        "the certificate for peers is for {}, not for {host}, so the other nodes cannot connect to {peer_addr} with \
+         TLS; use one of these names as the peer address, or a certificate for {host} (nsctl certs node {host})",
+        match identity.hosts().join(", ") {
+            hosts if hosts.is_empty() => "no host".to_owned(),
+            hosts => hosts,
+        }
+    ))
+}
+
+/// Returns a host to announce if the certificate does not cover `ip`: that of `-n`, or else one in the certificate that
+/// leads to this machine. `None` if `ip` is covered, or nothing is.
+async fn covered_host(tls: &Tls, ip: IpAddr, bound: &Bound) -> Option<String> {
+    let identity = tls.identity();
+    if identity.covers(&ip.to_string()) {
+        return None;
+    }
+    // Every certificate may name localhost, which serves only a cluster on one machine.
+    let is_usable = |host: &String| identity.covers(host) && (is_local(ip) || !is_local_name(host));
+    let given = bound.name().map(str::to_owned);
+    if let Some(host) = given.filter(is_usable) {
+        return Some(host);
+    }
+    // A wildcard may cover the name of the machine.
+    let hosts = identity.hosts().into_iter();
+    let hosts = hosts.chain(dns_lookup::get_hostname().ok());
+    let resolved = hosts.filter(is_usable).map(async |host| {
+        let found = hearth_raft::resolve(&location_text(&host, PEER_PORT)).await;
+        found.ok()?.into_iter().any(is_own).then_some(host)
+    });
+    let resolved: Vec<_> = resolved.collect();
+    join_all(resolved).await.into_iter().flatten().next()
+}
+
+fn host_of(addr: &str) -> &str {
+    addr.rsplit_once(':').map_or("", |(host, _)| host)
 }
 
 /// Returns the address at which clients reach this node. A socket on all interfaces has no address of its own, so
-/// the host of the peer address is used.
+/// without a host name the host of the peer address is used.
 fn ns_addr(bound: &Bound, nat_location: Option<&str>, peer_addr: &str) -> String {
     match (nat_location, bound.address) {
         (Some(location), _) => location.to_owned(),
-        (None, Some(address)) if address.ip().is_unspecified() => {
-            let host = peer_addr.rsplit_once(':').map_or("", |(host, _)| host);
-            format!("{host}:{}", address.port())
+        (None, Some(address)) if bound.is_everywhere() && bound.name().is_none() => {
+            format!("{}:{}", host_of(peer_addr), address.port())
         }
         (None, _) => bound.location.clone(),
     }
@@ -64,38 +144,33 @@ fn ns_addr(bound: &Bound, nat_location: Option<&str>, peer_addr: &str) -> String
 /// Returns this host's address on the route to the first of `seeds` that resolves. Retries, because names may
 /// resolve only some time after a host has started.
 async fn address_towards(seeds: &[String]) -> Result<IpAddr, NodeError> {
-    let search = async {
-        let mut last_reason = String::new();
-        loop {
-            for seed in seeds {
-                match route_to(seed).await {
-                    Ok(address) => return address,
-                    Err(reason) if reason == last_reason => {}
-                    Err(reason) => {
-                        tracing::warn!(
-                            "cannot determine this node's own address yet (--peer-addr sets it): {reason}"
-                        );
-                        last_reason = reason;
-                    }
+    let began = Instant::now();
+    let mut reasons = vec![String::new(); seeds.len()];
+    while began.elapsed() < SEARCH_DURATION_MAX {
+        for (seed, last_reason) in seeds.iter().zip(&mut reasons) {
+            match route_to(seed).await {
+                Ok(address) => return Ok(address),
+                Err(reason) if reason == *last_reason => {}
+                Err(reason) => {
+                    tracing::warn!(
+                        "cannot determine this node's own address yet (--peer-addr sets it): {reason}"
+                    );
+                    *last_reason = reason;
                 }
             }
-            tokio::time::sleep(RETRY_DELAY).await;
         }
-    };
-    tokio::time::timeout(SEARCH_DURATION_MAX, search)
-        .await
-        .map_err(|_| {
-            NodeError::PeerAddr(format!(
-                "found no route to any of {} within {SEARCH_DURATION_MAX:?}",
-                seeds.join(", ")
-            ))
-        })
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+    Err(NodeError::PeerAddr(format!(
+        "found no route to any of {} within {SEARCH_DURATION_MAX:?}",
+        seeds.join(", ")
+    )))
 }
 
 async fn route_to(seed: &str) -> Result<IpAddr, String> {
     let failed = |error: std::io::Error| format!("{seed}: {error}");
     let mut last_reason = format!("{seed}: it has no address");
-    for address in tokio::net::lookup_host(seed).await.map_err(failed)? {
+    for address in hearth_raft::resolve(seed).await.map_err(failed)? {
         match local_address_towards(address) {
             Ok(address) => return Ok(address),
             Err(error) => last_reason = failed(error),
@@ -153,7 +228,7 @@ mod tests {
             tls: None,
         };
         let bound = bound("localhost:9090", "127.0.0.1:9090");
-        let config = complete(&peers, &bound, None).await.unwrap();
+        let (config, _) = complete(&peers, &bound, None).await.unwrap();
         assert_eq!(config.peer_addr, "127.0.0.1:9092");
         assert_eq!(config.ns_addr, "localhost:9090");
     }

@@ -121,6 +121,11 @@ impl Tls {
         self.loaded.read().client.clone()
     }
 
+    /// Returns the node's certificate.
+    pub(crate) fn identity(&self) -> Identity {
+        self.loaded.read().identity.clone()
+    }
+
     /// Returns what is demanded of clients and peers.
     pub(crate) const fn mode(&self) -> Mode {
         self.mode

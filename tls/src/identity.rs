@@ -6,10 +6,11 @@ use std::sync::Arc;
 use pkcs8::EncryptedPrivateKeyInfoRef;
 use pkcs8::der::{Decode, SecretDocument};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName};
 use rustls::sign::CertifiedKey;
 
 use crate::config::provider;
+use crate::verify::check_name;
 use crate::{Certificate, TlsError, files};
 
 const ENCRYPTED_BEGIN: &str = "-----BEGIN ENCRYPTED PRIVATE KEY-----";
@@ -67,6 +68,25 @@ impl Identity {
                 )))
             }
             _ => Ok(identity),
+        }
+    }
+
+    /// Returns true if a client that connects to `host`, a name or an IP address, finds it in the certificate.
+    pub fn covers(&self, host: &str) -> bool {
+        match (self.key.cert.first(), ServerName::try_from(host)) {
+            (Some(der), Ok(host)) => check_name(der, &host).is_ok(),
+            _ => false,
+        }
+    }
+
+    /// Returns the hosts that the certificate names: its alternative names, or without any its common name.
+    pub fn hosts(&self) -> Vec<String> {
+        match self.certificate() {
+            Ok(certificate) if certificate.host_names.is_empty() => {
+                certificate.names.into_iter().take(1).collect()
+            }
+            Ok(certificate) => certificate.host_names,
+            Err(_) => Vec::new(),
         }
     }
 

@@ -205,7 +205,7 @@ fn check_validity(der: &CertificateDer<'_>, now: UnixTime) -> Result<(), Error> 
 
 /// Compares the alternative names with the host. A certificate without any is compared by its common name, as Python's
 /// clients do. The error has the names of the certificate as people write them.
-fn check_name(der: &CertificateDer<'_>, host: &ServerName<'_>) -> Result<(), Error> {
+pub(crate) fn check_name(der: &CertificateDer<'_>, host: &ServerName<'_>) -> Result<(), Error> {
     let certificate = describe(der)?;
     if let ServerName::DnsName(host) = host
         && certificate.host_names.is_empty()

@@ -116,7 +116,12 @@ impl HttpServer {
             }
             None => Vec::new(),
         };
-        let bind = listen::bind_port(host, wanted.port, &config.listen, OPTION);
+        let bind = listen::bind_port(
+            bound.host_to_bind(host),
+            wanted.port,
+            &config.listen,
+            OPTION,
+        );
         let (sockets, address) = bind.await.map_err(|error| match error {
             NodeError::Resolve { host, reason, .. } => NodeError::Resolve {
                 host,

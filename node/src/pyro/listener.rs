@@ -2,6 +2,7 @@
 
 use std::future::{Future, poll_fn};
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -104,6 +105,20 @@ type Served = JoinSet<(Peer, End)>;
 
 /// Accepts and serves clients until `shutdown` turns true, then waits for requests in progress.
 pub(super) async fn serve(front: Arc<Front>, listener: Listener, shutdown: watch::Receiver<bool>) {
+    serve_as(front, listener, None, shutdown).await;
+}
+
+/// Does as [`serve`]. With `source`, all clients count as coming from that address, and have its rights.
+pub(crate) async fn serve_as(
+    front: Arc<Front>,
+    listener: Listener,
+    source: Option<IpAddr>,
+    shutdown: watch::Receiver<bool>,
+) {
+    let seen = |peer| match (peer, source) {
+        (Peer::Tcp(address), Some(ip)) => Peer::Tcp(SocketAddr::new(ip, address.port())),
+        _ => peer,
+    };
     let mut stopping = pin!(stopped(shutdown.clone()));
     let mut served = Served::new();
     let mut backoff = BACKOFF_MIN;
@@ -115,7 +130,7 @@ pub(super) async fn serve(front: Arc<Front>, listener: Listener, shutdown: watch
             accepted = listener.accept() => match accepted {
                 Ok((socket, peer)) => {
                     backoff = BACKOFF_MIN;
-                    if start(&front, socket, peer, &shutdown, &mut served) {
+                    if start(&front, socket, seen(peer), &shutdown, &mut served) {
                         yield_now().await;
                     }
                 }
@@ -131,7 +146,7 @@ pub(super) async fn serve(front: Arc<Front>, listener: Listener, shutdown: watch
             },
         }
     }
-    let take = |(socket, peer)| start(&front, socket, peer, &shutdown, &mut served);
+    let take = |(socket, peer)| start(&front, socket, seen(peer), &shutdown, &mut served);
     if let Err(error) = listener.close(take).await {
         tracing::warn!(%error, "clients that were about to be accepted are not served");
     }

@@ -49,6 +49,7 @@ use tokio::sync::{Semaphore, watch};
 pub(crate) use by_http::{HttpCaller, NewEntry, Unwelcome};
 pub use config::FrontConfig;
 pub use listener::Listener;
+pub(crate) use listener::serve_as;
 pub(crate) use places::network_of;
 pub(crate) use registry_object::SEARCH_STEP_COUNT_MAX;
 

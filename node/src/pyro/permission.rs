@@ -86,8 +86,8 @@ impl Front {
             let ways = if self.config.clients.access_file.is_some() {
                 "the right admin by the access rules of this name server (--access)"
             } else {
-                "a connection to localhost on the node's own machine, the HMAC key, or proof of the cluster key \
-                 (nsctl --cluster-key-file FILE, or challenge() and authorize())"
+                "a connection to localhost on the node's own machine (if it has no -n, or -n 0.0.0.0), the HMAC key, \
+                 or proof of the cluster key (nsctl --cluster-key-file FILE, or challenge() and authorize())"
             };
             denied(&format!("{what} requires {ways}"))
         })

@@ -8,12 +8,13 @@ use hearth_raft::{
     Bootstrap, ClusterKeys, NODE_ID_MAX, PEER_ADDR_LEN_MAX, StorageLocation, VOTER_COUNT_MAX,
 };
 
-use super::config::{Bind, PeerConfig};
+use super::config::{Bind, PeerConfig, TlsMode};
 use super::parse::number;
 use super::sources::Sources;
 use super::table::*;
 use crate::cluster_keys;
 use crate::listen::is_local;
+use crate::own_address::check_certificate;
 
 /// The port of a peer address that has none.
 pub(crate) const PEER_PORT: u16 = 9092;
@@ -96,12 +97,21 @@ pub(super) fn peers(sources: &mut Sources) -> Option<PeerConfig> {
             );
         }
     }
+    let tls = super::tls::peers(sources);
+    if let (Some(addr), Some(tls)) = (&addr, &tls)
+        && let Err(reason) = check_certificate(addr, tls)
+    {
+        match tls.mode() {
+            TlsMode::Optional => sources.notice(reason),
+            _ => sources.mistake(&PEER_TLS_CERT, reason),
+        }
+    }
     Some(PeerConfig {
         addr,
         bootstrap,
         keys,
         key_file: sources.given(&CLUSTER_KEY_FILE),
-        tls: super::tls::peers(sources),
+        tls,
     })
 }
 
@@ -479,7 +489,7 @@ pub(super) fn heartbeat_interval(text: &str) -> Result<Duration, String> {
 }
 
 /// Returns true if all nodes of the cluster are on this host, as far as the settings tell.
-fn is_on_one_host(addr: Option<&str>, bootstrap: &Bootstrap) -> bool {
+pub(crate) fn is_on_one_host(addr: Option<&str>, bootstrap: &Bootstrap) -> bool {
     match (addr, bootstrap) {
         (Some(addr), _) => is_local_addr(addr),
         (None, Bootstrap::Join { seeds, .. }) => seeds.iter().all(|seed| is_local_addr(seed)),

@@ -1,6 +1,6 @@
 //! The addresses that a node listens on when the hosts file has two addresses for a name: Pyro4 and Pyro5
 //! programs must both find it. Each test has a hosts file of its own, in a mount namespace, which requires
-//! root.
+//! root. The scenes of `hosts/networks.py` have networks of their own too.
 
 #![allow(clippy::unwrap_used)]
 
@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::support::cluster::{founders, until};
-use crate::support::{Server, hearthd_by, python};
+use crate::support::{Server, hearthd, hearthd_by, python};
 use hearth_ports::reserved_addrs;
 use hearth_skipped::skipped;
 
@@ -226,4 +226,86 @@ fn other_nodes_reach_the_name_that_debian_has_as_127_0_1_1() {
         line.contains("127.0.1.1") && line.contains("/etc/hosts"),
         "{line}"
     );
+}
+
+/// Runs a scene of `hosts/networks.py` in namespaces of its own, with certificates for the hosts that it has.
+fn run_scene(scene: &str) {
+    let Some(python) = namespaces() else { return };
+    // All processes of the script end with it.
+    let unshared = |program: &str| {
+        let mut command = Command::new("unshare");
+        command.args([
+            "--mount",
+            "--net",
+            "--pid",
+            "--fork",
+            "--kill-child",
+            program,
+        ]);
+        command
+    };
+    let pair = "ip link add one type veth peer name two";
+    let possible = unshared("sh").args(["-ec", pair]).output();
+    if !possible.is_ok_and(|output| output.status.success()) {
+        return skipped("no network namespaces can be made and connected here");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let mut trusted = String::new();
+    for host in ["alpha", "beta", "stranger"] {
+        let made = rcgen::generate_simple_self_signed([host, "localhost"].map(str::to_owned));
+        let made = made.unwrap();
+        trusted += &made.cert.pem();
+        let text = made.cert.pem() + &made.signing_key.serialize_pem();
+        std::fs::write(dir.path().join(format!("{host}.pem")), text).unwrap();
+    }
+    std::fs::write(dir.path().join("ca.pem"), trusted).unwrap();
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration");
+    let output = unshared(&python)
+        .arg(folder.join("hosts/networks.py"))
+        .arg(hearthd(&[]).get_program())
+        .arg(scene)
+        .current_dir(dir.path())
+        .env("PYTHONPATH", folder.join("autoclean"))
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{text}{errors}");
+    assert!(text.contains("all is well"), "{text}{errors}");
+}
+
+#[test]
+fn a_cluster_forms_and_grows_while_names_are_slow_to_resolve() {
+    run_scene("slow_names");
+}
+
+#[test]
+fn all_interfaces_are_ipv4_and_ipv6() {
+    run_scene("both_versions");
+}
+
+#[test]
+fn a_cluster_with_the_hosts_file_of_debian_serves_other_machines() {
+    run_scene("debian");
+}
+
+#[test]
+fn a_named_node_serves_localhost_too_without_more_rights() {
+    run_scene("localhost");
+}
+
+#[test]
+fn a_joining_node_announces_what_its_certificate_covers_or_refuses() {
+    run_scene("certificates");
+}
+
+#[test]
+fn a_learner_follows_a_change_of_its_address() {
+    run_scene("new_address");
+}
+
+#[test]
+fn a_node_follows_its_name_to_a_new_address() {
+    run_scene("new_address_of_name");
 }

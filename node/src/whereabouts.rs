@@ -1,0 +1,95 @@
+//! Notices that this machine has another address than at the start, as a laptop that wakes in another network.
+//!
+//! Only addresses that the node has found itself are watched: the one on its route to the cluster, and those of its host
+//! names. An address that is gone is no reason to act, since it may come back and the node may serve from its own copy
+//! meanwhile. The node has moved when there is another address in its place.
+
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use crate::error::NodeError;
+use crate::listen::is_local;
+
+/// Interval at which the addresses are checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Timeout of connecting to a member from a new address.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The addresses that a node depends on, each with its origin.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Whereabouts(Vec<(SocketAddr, Origin)>);
+
+/// The way in which an address was found.
+#[derive(Debug, Clone)]
+pub(crate) enum Origin {
+    /// On the route to these members.
+    Route(Vec<String>),
+    /// By resolving this `HOST:PORT`.
+    Name(String),
+}
+
+impl Whereabouts {
+    /// Watches `address`, unless it is a loopback address or that of all interfaces.
+    pub(crate) fn watch(&mut self, address: SocketAddr, origin: Origin) {
+        if !is_local(address.ip()) && !address.ip().is_unspecified() {
+            self.0.push((address, origin));
+        }
+    }
+
+    /// Resolves with [`NodeError::Moved`] when another address has taken the place of a watched one.
+    pub(crate) async fn moved(&self) -> NodeError {
+        if self.0.is_empty() {
+            return std::future::pending().await;
+        }
+        let mut was_gone = false;
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let mut is_gone = false;
+            for (address, origin) in self.0.iter().filter(|(address, _)| !is_own(*address)) {
+                let from = address.ip();
+                if !was_gone {
+                    tracing::warn!(
+                        address = %from,
+                        "this machine has lost its address, so other nodes cannot reach this one; waiting for that or \
+                         another address"
+                    );
+                }
+                is_gone = true;
+                if let Some(to) = origin.find().await.filter(|to| *to != from) {
+                    return NodeError::Moved { from, to };
+                }
+            }
+            was_gone = is_gone;
+        }
+    }
+}
+
+impl Origin {
+    /// Returns the address that a start would find now. A route counts only if a member is at its end.
+    async fn find(&self) -> Option<IpAddr> {
+        match self {
+            Self::Route(seeds) => {
+                for seed in seeds {
+                    if let Ok(stream) = hearth_raft::connect(seed, CONNECT_TIMEOUT).await {
+                        return stream.local_addr().ok().map(|address| address.ip());
+                    }
+                }
+                None
+            }
+            Self::Name(addr) => own_address_of(addr).await.map(|address| address.ip()),
+        }
+    }
+}
+
+/// Returns the first address of `HOST:PORT` that this machine has and that others can reach.
+pub(crate) async fn own_address_of(addr: &str) -> Option<SocketAddr> {
+    let mut found = hearth_raft::resolve(addr).await.ok()?.into_iter();
+    found.find(|address| !is_local(address.ip()) && is_own(*address))
+}
+
+/// Returns false if this machine does not have the IP address. A lack of open files says nothing about that.
+pub(crate) fn is_own(mut address: SocketAddr) -> bool {
+    address.set_port(0);
+    !UdpSocket::bind(address).is_err_and(|error| crate::listen::is_absent(&error))
+}

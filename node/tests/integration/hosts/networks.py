@@ -1,0 +1,223 @@
+"""Nodes on networks that are slow, new or different: `networks.py HEARTHD SCENE`.
+
+The process runs in a folder, a network and mounts of its own. It is on the machine alpha (10.66.0.1), and the other
+machine is beta (10.66.0.2).
+"""
+
+import os
+import shlex
+import socket
+import struct
+import subprocess
+import sys
+import threading
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import Pyro4
+from machines import ENVIRONMENT, inside, run, until
+
+HEARTHD = sys.argv[1]
+HOSTS = "127.0.0.1 localhost\n10.66.0.1 alpha\n10.66.0.2 beta\n"
+Pyro4.config.COMMTIMEOUT = 20
+
+
+def set_hosts(text: str) -> None:
+    Path("hosts").write_text(text)
+
+
+def start(name: str, options: str, **variables: str) -> "subprocess.Popen[bytes]":
+    """Starts a node on this machine."""
+    with open(f"{name}.log", "w") as output:
+        command = [HEARTHD, *options.split()]
+        return subprocess.Popen(command, stdout=output, stderr=output, env={**ENVIRONMENT, **variables})
+
+
+def start_beta(options: str) -> None:
+    inside(f"{shlex.quote(HEARTHD)} {options} </dev/null >beta.log 2>&1 &")
+
+
+def log(name: str) -> str:
+    return Path(f"{name}.log").read_text()
+
+
+def wait_for(name: str, text: str = "URI = ") -> None:
+    until(f"{name} prints {text!r}", lambda: Path(f"{name}.log").exists() and text in log(name))
+
+
+@contextmanager
+def proxy(location: str, name: str = "Pyro.NameServer") -> Iterator[Any]:
+    with Pyro4.Proxy(f"PYRO:{name}@{location}") as made:
+        yield made
+
+
+def finds(location: str, name: str) -> bool:
+    try:
+        with proxy(location) as ns:
+            return bool(ns.lookup(name))
+    except Pyro4.errors.PyroError:
+        return False
+
+
+def register(location: str, name: str) -> None:
+    with proxy(location) as ns:
+        ns.register(name, "PYRO:object@host:1")
+
+
+def members(location: str) -> str:
+    with proxy(location, "Hearth.Cluster") as cluster:
+        return repr(cluster.members())
+
+
+def accepts(host: str, port: int) -> bool:
+    try:
+        socket.create_connection((host, port), 10).close()
+    except ConnectionRefusedError:
+        return False
+    return True
+
+
+def founder(number: int, founders: str) -> str:
+    return f"-s rocksdb:data{number} --insecure-peers --node-id {number} --initial-cluster {founders}"
+
+
+def serve_names(server: socket.socket) -> None:
+    """Answers each DNS query late; every name has the IPv4 address of alpha."""
+    while True:
+        query, asker = server.recvfrom(512)
+        question = query[12 : query.index(b"\0", 12) + 5]
+        is_ipv4 = question[-4:-2] == b"\0\1"
+        answer = query[:2] + struct.pack(">5H", 0x8180, 1, is_ipv4, 0, 0) + question
+        if is_ipv4:
+            answer += struct.pack(">HHHIH", 0xC00C, 1, 1, 0, 4) + socket.inet_aton("10.66.0.1")
+        threading.Timer(2.2, server.sendto, (answer, asker)).start()
+
+
+def slow_names() -> None:
+    server = socket.socket(type=socket.SOCK_DGRAM)
+    server.bind(("127.0.0.1", 53))
+    threading.Thread(target=serve_names, args=(server,), daemon=True).start()
+    for number in (1, 2, 3):
+        start(f"n{number}", f"-p 700{number} " + founder(number, "1=one:8001,2=two:8002,3=three:8003"))
+    start("learner", "-p 7004 --insecure-peers --learner --join one:8001")
+    for name in ("n1", "n2", "n3", "learner"):
+        wait_for(name)
+        assert "slow to resolve" in log(name)
+    register("localhost:7001", "a")
+    assert finds("localhost:7004", "a")
+
+
+def both_versions() -> None:
+    # The nodes' names appear after their start, with IPv6 addresses only.
+    for number in (1, 2):
+        options = f"-n 0.0.0.0 -x -p 700{number} --http 710{number} "
+        start(f"n{number}", options + founder(number, "1=one:8001,2=two:8002"))
+        wait_for(f"n{number}", "peers on all interfaces")
+    run("ip", "address", "add", "fd66::1/64", "dev", "lo", "nodad")
+    set_hosts(HOSTS + "fd66::1 one two\n")
+    wait_for("n1")
+    assert "NS running on 0.0.0.0:7001 (0.0.0.0)" in log("n1")
+    for host in ("[fd66::1]", "10.66.0.1"):
+        register(f"{host}:7001", "a")
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        assert direct.open(f"http://{host}:7101/livez").status == 200
+    for version, has_ipv6 in ((4, False), (6, True)):
+        start(f"v{version}", f"-n 0.0.0.0 -x -p 720{version}", PYRO_PREFER_IP_VERSION=str(version))
+        wait_for(f"v{version}")
+        assert accepts("10.66.0.1", 7200 + version)
+        assert accepts("fd66::1", 7200 + version) == has_ipv6
+
+
+def debian() -> None:
+    set_hosts(HOSTS.replace("10.66.0.1", "127.0.1.1"))
+    start("alpha", "-n alpha --http 9093 " + founder(1, "1=alpha:9092"))
+    start("alone", "-n alpha -p 7001")
+    wait_for("alpha", "URI = PYRO:Pyro.NameServer@alpha:9090")
+    assert "Broadcast server running" in log("alpha")
+    assert accepts("10.66.0.1", 9090) and accepts("10.66.0.1", 9093)
+    wait_for("alone")
+    assert not accepts("10.66.0.1", 7001)
+
+
+def localhost() -> None:
+    start("alpha", "-n alpha -x --http 9093 " + founder(1, "1=alpha:9092"))
+    wait_for("alpha")
+    register("localhost:9090", "a")
+    assert finds("alpha:9090", "a") and finds("[::1]:9090", "a")
+    assert not accepts("127.0.0.1", 9093)
+    for location in ("alpha:9090", "localhost:9090"):
+        with proxy(location, "Hearth.Cluster") as cluster:
+            try:
+                cluster.remove(7)
+            except Pyro4.errors.PyroError as error:
+                assert "denied" in str(error), error
+            else:
+                raise AssertionError("it may administer")
+
+    # An address means that address, and another server keeps localhost.
+    with socket.create_server(("127.0.0.1", 7002)):
+        for host, port in (("10.66.0.1", 7001), ("alpha", 7002)):
+            start(host, f"-n {host} -x -p {port} --insecure-peers --learner --join alpha --peer-addr alpha:1{port}")
+            wait_for(host)
+            assert finds(f"alpha:{port}", "a")
+    assert not accepts("127.0.0.1", 7001) and not accepts("::1", 7002)
+
+
+def certificates() -> None:
+    tls = "--insecure-peers --peer-tls-ca ca.pem --peer-tls-cert"
+    start_beta(f"-n beta -x -s rocksdb:data --node-id 1 --initial-cluster 1=beta:9092 {tls} beta.pem")
+    wait_for("beta")
+    register("beta:9090", "a")
+    for options, code in (("stranger.pem", 1), ("alpha.pem --peer-addr 10.66.0.1", 2)):
+        assert start("refused", f"--learner --join beta {tls} {options}").wait(60) == code
+        assert "not for 10.66.0.1" in log("refused") and "nsctl certs node" in log("refused")
+    assert "10.66.0.1" not in members("beta:9090")
+    for options in ("--learner", "-n alpha -x -s rocksdb:voter"):
+        node = start("alpha", f"{options} --join beta {tls} alpha.pem")
+        wait_for("alpha")
+        assert finds("localhost:9090", "a") and "alpha:9092" in members("beta:9090")
+        node.terminate()
+        node.wait()
+
+
+def move(options: str, location: str) -> None:
+    """Gives this machine another address while a learner runs on it."""
+    start_beta("-n beta -x " + founder(1, "1=beta:9092"))
+    learner = start("alpha", f"--insecure-peers --learner --join beta {options}")
+    wait_for("alpha")
+    run("ip", "address", "del", "10.66.0.1/24", "dev", "here")
+    wait_for("alpha", "has lost its address")
+    run("ip", "address", "add", "10.66.0.19/24", "dev", "here")
+    set_hosts(HOSTS.replace("10.66.0.1 ", "10.66.0.19 "))
+    register("beta:9090", "a")
+    until("the learner follows", lambda: finds(location, "a"))
+    register(location, "b")
+    assert "from 10.66.0.1 to 10.66.0.19" in log("alpha") and log("alpha").count("URI = ") == 1
+    learner.terminate()
+    assert learner.wait() == 0
+
+
+def new_address() -> None:
+    move("", "localhost:9090")
+
+
+def new_address_of_name() -> None:
+    move("-n alpha -x --peer-addr alpha -s rocksdb:learner", "alpha:9090")
+
+
+set_hosts(HOSTS)
+Path("resolv.conf").write_text("nameserver 127.0.0.1\n")
+Path("nsswitch.conf").write_text("hosts: files dns\n")
+for file in ("hosts", "resolv.conf", "nsswitch.conf"):
+    if os.path.exists(f"/etc/{file}"):
+        run("mount", "--bind", file, f"/etc/{file}")
+try:
+    globals()[sys.argv[2]]()
+except BaseException:
+    for path in Path().glob("*.log"):
+        print(f"--- {path}\n{path.read_text()}")
+    raise
+print("all is well")
