@@ -292,7 +292,7 @@ table! {
         .option(Argument::None).heading(CLUSTER).default("false");
     PEER_ADDR: String = Setting::new("peer-addr", &["HEARTH_PEER_ADDR"], peer_addr,
         "Address at which the other nodes reach this one (default port 9092; default host with --join: the \
-         address that routes to the other node)")
+         address that routes to the other node, or a host that --peer-tls-cert names)")
         .option(Text("HOST:PORT")).heading(CLUSTER);
     CLUSTER_KEY_FILE: String = Setting::new("cluster-key-file", &["HEARTH_CLUSTER_KEY_FILE"], text,
         "File of the secret that nodes and administrators prove, readable by its owner only. It may hold several \
