@@ -187,7 +187,7 @@ async fn a_follower_without_a_byte_stands_still_and_catches_up() {
         Err(WriteError::DiskFull(reason)) => reason,
         other => panic!("{other:?}"),
     };
-    assert!(reason.contains("nothing is written"), "{reason}");
+    assert!(reason.contains("lacks the latest writes"), "{reason}");
     assert!(!failed.is_finished(), "{:?}", failed.await);
 
     disks[&follower].clear();
