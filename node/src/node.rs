@@ -220,7 +220,8 @@ pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
 /// [`NodeConfig::exits_with_stdin`] is set. As `hearthd` does, it runs on a runtime of its own, with the lines of
 /// `pyro4-ns` on standard output, and with as many open files as the system allows. A second signal
 /// ends it without waiting for its clients. A signal that was ignored when the process started stays ignored.
-/// A node of a cluster whose address has changed ([`NodeError::Moved`]) starts anew.
+/// A node of a cluster whose address has changed ([`NodeError::Moved`]) starts anew, and so does a learner in memory
+/// that was removed while it was away, or whose cluster was restored or recovered.
 ///
 /// # Errors
 /// [`NodeError`] if the node cannot start, fails while it runs, or is stopped by a second signal.
@@ -282,9 +283,12 @@ async fn run(config: NodeConfig, output: &LineQueue) -> Result<(), NodeError> {
             never = &mut reload => match never {},
             never = &mut attendance => match never {},
         };
+        let may_rejoin = ns.replica.may_rejoin();
         let mut shutdown = std::pin::pin!(ns.shutdown());
-        if let Some(moved) = failure.take_if(|failure| matches!(failure, NodeError::Moved { .. })) {
-            tracing::warn!("{moved}; starting anew");
+        if let Some(reason) =
+            failure.take_if(|it| may_rejoin || matches!(it, NodeError::Moved { .. }))
+        {
+            tracing::warn!("{reason}; starting anew");
             tokio::select! {
                 () = &mut shutdown => continue,
                 signal = signals.next() => tracing::info!(signal, "stopping"),

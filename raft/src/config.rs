@@ -41,6 +41,9 @@ pub struct Tuning {
     /// The longest time that a start waits for a majority before the node serves the state that it has. `None`
     /// waits forever.
     pub majority_wait: Option<Duration>,
+    /// The time after which the leader removes a learner in memory that does not answer. If it still runs, it joins
+    /// again, which costs a copy of the registry.
+    pub learner_absence_max: Duration,
     /// Limits on the use of the disk.
     pub disk: DiskLimits,
     /// True to keep the latest changes of names, for [`Replica::events`](crate::Replica::events).
@@ -61,6 +64,7 @@ impl Default for Tuning {
             heartbeat_interval: Duration::from_millis(100),
             memory_may_vote: false,
             majority_wait: None,
+            learner_absence_max: Duration::from_secs(5 * 60),
             disk: DiskLimits::default(),
             keeps_events: false,
             rocks: RocksOptions::default(),
@@ -98,6 +102,9 @@ impl Tuning {
             // A restarted leader that continued in its old term would take the first index of that term as its
             // read barrier, although it may have lost unsynced state that it had already shown to clients.
             enable_leader_restore: Some(false),
+            // Otherwise the leader sends a member that has lost entries the later ones, without end. See
+            // `replication::reversions`.
+            allow_log_reversion: Some(true),
             ..Config::default()
         };
         let config = config
@@ -224,7 +231,8 @@ pub struct ClusterConfig {
     pub peer_addr: String,
     /// `HOST:PORT` at which clients reach this one. Reported to every client that asks for the members.
     pub ns_addr: String,
-    /// The action for a data directory without a cluster: bootstrap or join. Ignored if it has one.
+    /// The action for a data directory without a cluster: bootstrap or join. With a cluster, the nodes that it names
+    /// must belong to the same one.
     pub bootstrap: Bootstrap,
     /// The secrets that peers prove to each other. If there are none, anyone who reaches the peer port can take
     /// part.

@@ -6,9 +6,9 @@ use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 
 use crate::codec::Identity;
-use crate::rpc::Peers;
+use crate::rpc::{LinkState, Peers};
 use crate::store::Raft;
-use crate::types::TypeConfig;
+use crate::types::{TypeConfig, is_in_memory};
 
 /// This node in its cluster. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -32,6 +32,16 @@ impl Node {
     /// Returns the id of the leader that Raft knows, if any.
     pub(crate) fn leader(&self) -> Option<u64> {
         self.raft.metrics().borrow_watched().current_leader
+    }
+
+    /// Returns the state of the link to another member. `None` if there is no such member.
+    pub(crate) fn link(&self, id: u64) -> Option<LinkState> {
+        Some(self.peers.link_state(id)?.borrow().clone())
+    }
+
+    /// Returns true if this node has no vote and no disk, and so nothing to lose.
+    pub(crate) fn is_learner_in_memory(&self) -> bool {
+        is_in_memory(self.me.incarnation) && self.raft.voter_ids().all(|id| id != self.id())
     }
 
     /// Returns true if this node leads, as far as it knows.

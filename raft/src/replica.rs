@@ -228,6 +228,9 @@ impl Replica {
     async fn write_one(&self, command: Command, deadline: Instant) -> Result<Reply, WriteError> {
         let services = &self.shared.services;
         let mut claim = services.disk.claim();
+        if let Some(reason) = &*services.fence.borrow() {
+            return Err(not_proposed(reason));
+        }
         services
             .disk
             .admits_within(&command, &mut claim)
@@ -261,6 +264,9 @@ impl Replica {
         deadline: Instant,
     ) -> (Vec<Reply>, Option<WriteError>) {
         let services = &self.shared.services;
+        if let Some(reason) = &*services.fence.borrow() {
+            return (Vec::new(), Some(not_proposed(reason)));
+        }
         if commands.iter().any(Command::needs_owners)
             && let Err(error) = Box::pin(self.allow_owners(deadline)).await
         {
@@ -501,7 +507,7 @@ impl Replica {
     /// operator's attention, as sentences. They replace the ones that the same `source` set before.
     pub fn set_alarms(&self, source: &'static str, alarms: Vec<String>) {
         if let Some(open) = self.shared.open() {
-            open.reporter.raised.lock().insert(source, alarms);
+            open.reporter.raise(source, alarms);
         }
     }
 
@@ -556,6 +562,12 @@ impl Replica {
         until_some(self.shared.services.removed.clone()).await
     }
 
+    /// Returns true after [`Self::removed`] if no operator wanted that: this learner in memory was away for too long, or
+    /// its cluster was restored or recovered. A new replica with the same configuration takes its place.
+    pub fn may_rejoin(&self) -> bool {
+        self.shared.services.may_rejoin.load(Ordering::Acquire)
+    }
+
     /// Returns the id of this node.
     pub fn node_id(&self) -> u64 {
         self.shared.node_id
@@ -597,8 +609,8 @@ impl Replica {
         until_some(self.shared.services.failure.clone()).await
     }
 
-    /// Stops accepting commands, finishes those under way, syncs the log and closes the storage. The data
-    /// directory is free when this returns. A second call waits for the first.
+    /// Stops accepting commands, finishes those under way, syncs the log and closes the storage. A learner in
+    /// memory leaves its cluster. The data directory is free when this returns. A second call waits for the first.
     pub async fn shutdown(&self) {
         let shared = &self.shared;
         let running = shared.running.lock().take();
@@ -629,6 +641,12 @@ impl Replica {
         shared.services.fast_path.stop();
         running.incoming.stop();
         running.tasks.abort_all();
+        if running.node.is_learner_in_memory()
+            && shared.services.removed.borrow().is_none()
+            && let Some(admin) = shared.open().and_then(|open| open.admin.clone())
+        {
+            admin.leave().await;
+        }
         running.node.peers.close();
         if let Err(error) = running.node.raft.shutdown().await {
             tracing::warn!(%error, "Raft did not stop in order");

@@ -94,6 +94,22 @@ pub(crate) struct Member {
     pub(crate) promotes_itself: bool,
 }
 
+impl Member {
+    /// Returns true if the member keeps its state in memory, and so never returns once its process has ended.
+    pub(crate) fn is_in_memory(&self) -> bool {
+        is_in_memory(self.incarnation)
+    }
+}
+
+/// The upper half of the incarnation of a node of a cluster with its state in memory. The lower half is random. To earlier
+/// versions it is a number like any other.
+pub(crate) const IN_MEMORY: u128 = (u64::from_be_bytes(*b"inmemory") as u128) << 64;
+
+/// Returns true for the incarnation of such a node.
+pub(crate) fn is_in_memory(incarnation: u128) -> bool {
+    incarnation >> 64 == IN_MEMORY >> 64
+}
+
 /// The request that a log entry makes to the state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Proposal {

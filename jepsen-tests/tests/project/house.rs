@@ -164,18 +164,21 @@ const RAFT_ARROWS: [(&str, &str); 20] = [
     ("leader", "codec node rpc store time types"),
     ("write", "codec error leader rpc store time types"),
     ("read", "error leader store time"),
-    ("disk_space", "config environment node rpc store time types"),
+    (
+        "disk_space",
+        "config environment error node rpc store time types",
+    ),
     (
         "replication",
         "codec config disk_space environment rpc store time types",
     ),
     (
         "membership",
-        "codec error node rpc status store types write",
+        "codec error leader node rpc status store types write",
     ),
     (
         "report",
-        "codec disk_space leader membership node rpc status store types",
+        "codec disk_space leader membership node replication rpc status store types",
     ),
     (
         "service",

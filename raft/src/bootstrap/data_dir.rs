@@ -10,11 +10,11 @@ use tokio::sync::watch;
 use hearth_storage::{LogHome, StoreError};
 
 use crate::codec::{self, Identity, OwnerRecord};
-use crate::config::{Bootstrap, ClusterConfig, ReplicaConfig};
+use crate::config::{Bootstrap, ClusterConfig, ReplicaConfig, StorageLocation};
 use crate::error::StartError;
 use crate::rpc::message::{FoundAnswer, FoundAsk};
 use crate::store::roster::Roster;
-use crate::types::Member;
+use crate::types::{IN_MEMORY, Member};
 
 const NOT_A_FOUNDER: &str = "the node at this address was not started as a founder; give all founders the same --initial-cluster";
 
@@ -348,13 +348,15 @@ fn check(record: &OwnerRecord, config: &ReplicaConfig) -> Result<(), StartError>
     };
     if identity.cluster_name != config.cluster_name {
         return Err(StartError::Identity(format!(
-            "the data directory belongs to the cluster {:?}, but this node was started for {:?}",
+            "the data directory belongs to the cluster {:?}, but this node was started for {:?}; start it with \
+             --cluster-name {0:?}, or on an empty directory",
             identity.cluster_name, config.cluster_name
         )));
     }
     match config.node_id {
         Some(node_id) if node_id != identity.node_id => Err(StartError::Identity(format!(
-            "the data directory belongs to node {}, but this node was started as {node_id}",
+            "the data directory belongs to node {}, but this node was started as {node_id}; start it with \
+             --node-id {0}, or on an empty directory. hearthd dump saves the names of this one",
             identity.node_id
         ))),
         _ => Ok(()),
@@ -370,7 +372,10 @@ fn completed(record: OwnerRecord, config: &ReplicaConfig) -> Option<OwnerRecord>
             Some(sole_founder(new_identity(config)))
         }
         OwnerRecord::Blank { incarnation: 0 } => Some(OwnerRecord::Blank {
-            incarnation: random_incarnation(),
+            incarnation: match config.storage {
+                StorageLocation::Memory => IN_MEMORY | u128::from(rand::random::<u64>()),
+                _ => random_incarnation(),
+            },
         }),
         // Builds for a single node wrote no incarnation, and may have stopped before the first log entry was
         // written.

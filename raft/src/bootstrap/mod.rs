@@ -4,7 +4,8 @@
 pub(crate) mod data_dir;
 mod founding;
 mod joining;
-
+mod named;
+mod ran_alone;
 mod removal;
 mod waits;
 
@@ -12,6 +13,7 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -27,9 +29,11 @@ use hearth_storage::{
 
 use crate::bootstrap::data_dir::DataDir;
 use crate::bootstrap::founding::{commit_founding, identity_in_cluster};
+use crate::bootstrap::named::NamedNodes;
+use crate::bootstrap::removal::Farewell;
 use crate::bootstrap::waits::Waits;
 use crate::codec::{self, Identity, OwnerRecord};
-use crate::config::{Bootstrap, ReplicaConfig, StorageLocation, Tuning};
+use crate::config::{Bootstrap, ClusterConfig, ReplicaConfig, StorageLocation, Tuning};
 use crate::disk_space::{self, Disk};
 use crate::environment::Environment;
 use crate::error::{ReadError, StartError};
@@ -37,6 +41,7 @@ use crate::leader;
 use crate::leader::proposals::Proposals;
 use crate::leader::router::{ReadRoute, Route};
 use crate::leader::tracker::Leadership;
+use crate::membership::own_address::{has_twin_at, runs_twice};
 use crate::membership::rules::RulesKeeper;
 use crate::membership::{Admin, VoterStorage};
 use crate::node::Node;
@@ -44,6 +49,7 @@ use crate::offline::{last_membership, stand_alone};
 use crate::read::Reads;
 use crate::replication::network::Network;
 use crate::replication::retention::{Limits, keep_log_short};
+use crate::replication::reversions::Reversions;
 use crate::replication::snapshot_receive::Receiver;
 use crate::replication::snapshot_send::Outgoing;
 use crate::report::{Reporter, divergence, watch_divergence};
@@ -84,10 +90,14 @@ pub(crate) struct Services {
     pub(crate) outgoing: Outgoing,
     /// The times from an append to the log until it was durable.
     pub(crate) syncs: Arc<Durations>,
+    /// Set while this node accepts no writes because there is a second registry, with the reason.
+    pub(crate) fence: watch::Receiver<Option<String>>,
     /// Set when the storage or Raft has failed, with the reason.
     pub(crate) failure: watch::Receiver<Option<String>>,
     /// Set when the cluster has removed this node, with the reason.
     pub(crate) removed: watch::Receiver<Option<String>>,
+    /// True if a new node with the same configuration is to take the place of the removed one.
+    pub(crate) may_rejoin: Arc<AtomicBool>,
 }
 
 /// The parts that need the open storage.
@@ -138,16 +148,28 @@ async fn assemble_all(
     let started = async {
         let strangers = settled.peers.strangers();
         found_cluster(&settled.data_dir, &core.node.raft, &strangers).await?;
-        if let (Some(admin), Some(cluster)) = (&open.admin, &config.cluster) {
-            admin.start(&cluster.peer_addr, &mut tasks);
+        let asked = config.cluster.as_ref().map(|cluster| {
+            let asked = watch_members(&core, &open, cluster, &tuning, &mut tasks);
+            tokio::time::timeout(PATIENCE, asked)
+        });
+        take_part(&core, &services, majority_wait, &mut tasks).await?;
+        if let Some(asked) = asked {
+            // A node beside another registry does not call itself healthy even for a moment, unless that answers late.
+            let _ = asked.await;
         }
-        take_part(&core, &services, majority_wait, &mut tasks).await
+        Ok::<_, StartError>(())
     };
     tokio::select! {
         result = started => result?,
         reason = until_some(services.failure.clone()) => return Err(StartError::Raft(reason)),
-        reason = until_some(services.removed.clone()) => return Err(StartError::Removed(reason)),
+        reason = until_some(services.removed.clone()) => {
+            return Err(match services.may_rejoin.load(Ordering::Acquire) {
+                true => StartError::Identity(format!("{reason}; start this node again")),
+                false => StartError::Removed(reason),
+            });
+        }
     }
+    open.reporter.has_started.store(true, Ordering::Release);
     let limits = Limits::new(&tuning, config.storage.data_dir().is_none());
     let (raft, log) = (core.node.raft.clone(), settled.store.log());
     tasks.spawn(keep_log_short(raft, log, core.outgoing, limits));
@@ -163,6 +185,29 @@ async fn assemble_all(
         open,
         running,
     })
+}
+
+/// Starts the tasks that keep the membership true to the nodes. The result resolves when the nodes that the settings name
+/// were asked once.
+fn watch_members(
+    core: &Core,
+    open: &Open,
+    cluster: &ClusterConfig,
+    tuning: &Tuning,
+    tasks: &mut JoinSet<()>,
+) -> oneshot::Receiver<()> {
+    if let Some(admin) = &open.admin {
+        admin.start(tuning.learner_absence_max, tasks);
+        let (seeds, leadership) = (named::others(cluster), core.leadership.clone());
+        let refusal = Arc::clone(admin).keep_address(seeds, leadership);
+        let failure = Arc::clone(&core.failure);
+        tasks.spawn(async move { report(&failure, refusal.await) });
+    }
+    let (reporter, farewell) = (Arc::clone(&open.reporter), core.farewell.clone());
+    let named = NamedNodes::new(cluster.clone(), reporter, farewell);
+    let (sender, asked) = oneshot::channel();
+    tasks.spawn(named.run(sender));
+    asked
 }
 
 /// This node once it belongs to a cluster, before its Raft runs.
@@ -188,6 +233,7 @@ impl Settled {
             Some(home) => home,
             None => open_store(config, tuning).await?,
         };
+        ran_alone::make_way(&store, config)?;
         if let Some(cluster) = &mut config.cluster
             && cluster.peer_addr.is_empty()
         {
@@ -212,6 +258,13 @@ impl Settled {
                     peers.clone(),
                     Arc::clone(&incoming),
                 ));
+                // Before Raft runs, so that a copy never votes beside its original.
+                if let (Some(me), Ok(known)) = (data_dir.identity(), known_address(&*store))
+                    && known != *addr
+                    && has_twin_at(&peers, &known).await
+                {
+                    return Err(StartError::Identity(runs_twice(me.node_id, &known)));
+                }
                 identity_in_cluster(&data_dir, config, cluster, &peers.strangers()).await?
             }
             None => data_dir.identity().ok_or_else(|| {
@@ -244,7 +297,9 @@ struct Core {
     fast_path: Arc<FastPath>,
     counters: Arc<Counters>,
     outgoing: Outgoing,
-    failure: watch::Receiver<Option<String>>,
+    reversions: Reversions,
+    failure: Failure,
+    farewell: Farewell,
     /// True if the state was not empty at the start.
     has_state: bool,
 }
@@ -273,15 +328,14 @@ impl Core {
         let membership = last_membership(&store.log(), position)?;
         match &config.cluster {
             None => check_alone(&membership, id)?,
-            Some(cluster) => tell_ignored(&cluster.bootstrap, &membership),
+            Some(cluster) => named::tell_ignored(cluster, &membership, id),
         }
 
-        let (failure_sender, failure) = watch::channel(None);
-        let failure_sender: Failure = Arc::new(failure_sender);
-        stop_on_failure(&**store, &fast_path, &failure_sender);
-        let outgoing = Outgoing::default();
+        let failure = Failure::default();
+        stop_on_failure(&**store, &fast_path, &failure);
+        let (outgoing, reversions) = (Outgoing::default(), Reversions::default());
         let end = state_machine.end();
-        let network = Network::new(settled.peers.clone(), outgoing.clone());
+        let network = Network::new(settled.peers.clone(), outgoing.clone(), reversions.clone());
         let raft_config = tuning.to_openraft(&config.cluster_name)?;
         let raft = Raft::new(id, raft_config, network, log_store.clone(), state_machine)
             .await
@@ -291,11 +345,19 @@ impl Core {
             raft,
             peers: settled.peers.clone(),
         };
-        tasks.spawn(watch_core(node.raft.clone(), end, failure_sender));
+        tasks.spawn(watch_core(node.raft.clone(), end, Arc::clone(&failure)));
         let own_addr = config.cluster.as_ref().map(|it| it.peer_addr.clone());
-        tasks.spawn(follow_members(node.clone(), own_addr.unwrap_or_default()));
+        tasks.spawn(follow_members(
+            node.clone(),
+            own_addr.unwrap_or_default(),
+            reversions.clone(),
+        ));
+        let leadership = leader::start(&node, tuning.election_timeout, tasks);
+        let (data_dir, roster) = (Arc::clone(&settled.data_dir), Arc::clone(&settled.roster));
         Ok(Self {
-            leadership: leader::start(&node, tuning.election_timeout, tasks),
+            farewell: removal::start(data_dir, roster, node.clone(), leadership.clone(), tasks),
+            leadership,
+            reversions,
             node,
             registry,
             log_store,
@@ -324,8 +386,6 @@ fn start_services(
         ..
     } = core;
     let cluster = config.cluster.as_ref();
-    let (data_dir, roster) = (Arc::clone(&settled.data_dir), Arc::clone(&settled.roster));
-    let removed = removal::start(data_dir, roster, node.clone(), tasks);
     let proposals = Proposals::new(node.raft.clone());
     let route = Route {
         leadership: leadership.clone(),
@@ -348,13 +408,18 @@ fn start_services(
 
     let store = Arc::clone(&settled.store);
     let disk = disk_space::start(&config.storage, tuning, node.clone(), store, tasks);
-    let admin = cluster.map(|_| {
+    let admin = cluster.map(|cluster| {
         let storage = VoterStorage {
             is_durable: config.storage.data_dir().is_some(),
             memory_may_vote: tuning.memory_may_vote,
         };
         let silence_max = tuning.election_timeout.1;
-        Arc::new(Admin::new(node.clone(), silence_max, storage))
+        Arc::new(Admin::new(
+            node.clone(),
+            cluster.peer_addr.clone(),
+            silence_max,
+            storage,
+        ))
     });
     let reporter = Arc::new(Reporter {
         node: node.clone(),
@@ -362,6 +427,9 @@ fn start_services(
         registry: registry.clone(),
         disk: Arc::clone(&disk),
         found: divergence::Found::default(),
+        reversions: core.reversions.clone(),
+        fence: watch::Sender::default(),
+        has_started: AtomicBool::new(false),
         raised: Mutex::default(),
         fast_path: Arc::clone(&core.fast_path),
         leadership: leadership.clone(),
@@ -397,8 +465,10 @@ fn start_services(
         counters: Arc::clone(counters),
         outgoing: core.outgoing.clone(),
         syncs: core.log_store.syncs(),
-        failure: core.failure.clone(),
-        removed,
+        fence: reporter.fence.subscribe(),
+        failure: core.failure.subscribe(),
+        removed: core.farewell.reason.subscribe(),
+        may_rejoin: Arc::clone(&core.farewell.may_rejoin),
     };
     let open = Open {
         registry: registry.clone(),
@@ -601,22 +671,6 @@ fn check_alone(membership: &Membership, node_id: u64) -> Result<(), StartError> 
     )))
 }
 
-/// Logs that the list of founders is ignored because the cluster has other members by now, for example after a
-/// recovery.
-fn tell_ignored(bootstrap: &Bootstrap, membership: &Membership) {
-    let members: Vec<u64> = membership.nodes().map(|(&id, _)| id).collect();
-    if let Bootstrap::Found { founders } = bootstrap
-        && !members.is_empty()
-        && !members.iter().eq(founders.keys())
-    {
-        let founders: Vec<u64> = founders.keys().copied().collect();
-        tracing::info!(
-            "ignoring --initial-cluster with the nodes {founders:?}: the data directory belongs to \
-             a cluster with the members {members:?}"
-        );
-    }
-}
-
 /// Writes the first entry of the log if this node has to.
 async fn found_cluster(
     data_dir: &DataDir,
@@ -700,7 +754,7 @@ fn whom_it_waits_for(node: &Node, reason: &str) -> Vec<String> {
     let mut reasons: Vec<String> = others
         .filter_map(|id| {
             let addr = &membership.get_node(&id)?.peer_addr;
-            let state = node.peers.link_state(id)?.borrow().clone();
+            let state = node.link(id)?;
             (state != LinkState::Up).then(|| format!("voter {id} at {addr}: {state}"))
         })
         .collect();
@@ -712,13 +766,15 @@ fn whom_it_waits_for(node: &Node, reason: &str) -> Vec<String> {
 
 /// Keeps a connection to each current member. Another member at this node's own address is one whose place this node
 /// has taken, such as a learner in memory before its restart.
-async fn follow_members(node: Node, own_addr: String) {
+async fn follow_members(node: Node, own_addr: String, reversions: Reversions) {
     // This watch changes with roles and members, not with each entry, and ends with the core.
     let mut server = node.raft.server_metrics();
     loop {
         {
             let now = server.borrow_watched();
-            let nodes = now.membership_config.membership().nodes();
+            let membership = now.membership_config.membership();
+            reversions.keep(|id| membership.get_node(&id).is_some());
+            let nodes = membership.nodes();
             let others = nodes.filter(|(_, member)| member.peer_addr != own_addr);
             node.peers
                 .set_members(&others.map(|(&id, member)| (id, member.clone())).collect());

@@ -9,7 +9,10 @@
 //!
 //! Any node accepts requests. It passes them on to the leader until there is an answer.
 
+pub(crate) mod own_address;
 pub(crate) mod rules;
+
+mod learners;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -87,6 +90,8 @@ pub(crate) struct VoterStorage {
 #[derive(Debug)]
 pub(crate) struct Admin {
     node: Node,
+    /// The address at which the other nodes reach this one.
+    peer_addr: String,
     /// The longest time without an answer before a member counts as unreachable.
     silence_max: Duration,
     storage: VoterStorage,
@@ -96,20 +101,26 @@ pub(crate) struct Admin {
 
 impl Admin {
     /// Creates the service of `node`.
-    pub(crate) fn new(node: Node, silence_max: Duration, storage: VoterStorage) -> Self {
+    pub(crate) fn new(
+        node: Node,
+        peer_addr: String,
+        silence_max: Duration,
+        storage: VoterStorage,
+    ) -> Self {
         Self {
             node,
+            peer_addr,
             silence_max,
             storage,
             changing: Mutex::new(()),
         }
     }
 
-    /// Starts to promote learners, and to keep `peer_addr`, where other nodes reach this one, in the membership.
-    /// The cluster must have its first membership: while that is being written, any other one is refused.
-    pub(crate) fn start(self: &Arc<Self>, peer_addr: &str, tasks: &mut JoinSet<()>) {
+    /// Starts to promote learners, and to forget those that stay away for `absence_max`. The cluster must have its first
+    /// membership: while that is being written, any other one is refused.
+    pub(crate) fn start(self: &Arc<Self>, absence_max: Duration, tasks: &mut JoinSet<()>) {
         tasks.spawn(Arc::clone(self).promote_learners());
-        tasks.spawn(Arc::clone(self).introduce(peer_addr.to_owned()));
+        tasks.spawn(Arc::clone(self).forget_learners(absence_max));
     }
 
     /// Changes the cluster. May be called on any node. Tries again until `deadline` while nothing was done.
@@ -184,24 +195,42 @@ impl Admin {
         }
     }
 
-    /// Answers a node that wants to become a member, or a member that has moved. With `from_member` the request
-    /// came from a member, and is not passed on again.
-    pub(crate) async fn answer_join(&self, ask: JoinAsk, from_member: bool) -> JoinAnswer {
+    /// Answers a node that wants to become a member, or a member that has moved. With `is_passed_on` the request
+    /// came through another member, and is not passed on again.
+    pub(crate) async fn answer_join(&self, ask: JoinAsk, is_passed_on: bool) -> JoinAnswer {
         let later = JoinAnswer::Later;
         match self.node.leader() {
             Some(leader) if leader == self.node.id() => {
+                let welcome = |node_id| JoinAnswer::Welcome {
+                    cluster_id: self.node.me.cluster_id,
+                    node_id,
+                };
+                let members = nodes(&self.node.metrics().committed_membership_config);
+                let known = members
+                    .iter()
+                    .find(|(_, it)| it.incarnation == ask.incarnation);
+                if let Some((&id, member)) = known {
+                    // No lock is needed for this, so it cannot hinder a change.
+                    if member.peer_addr == ask.peer_addr && ask.node_id == Some(id) {
+                        return welcome(id);
+                    }
+                    let is_own = id == leader && ask.peer_addr == self.peer_addr;
+                    if !is_own
+                        && member.peer_addr != ask.peer_addr
+                        && let Some(answer) = self.obstacle_to_move(id, &member.peer_addr).await
+                    {
+                        return answer;
+                    }
+                }
                 let deadline = Instant::now() + FORWARDED_DURATION_MAX;
                 match self.admit(&ask, deadline).await {
-                    Ok(node_id) => JoinAnswer::Welcome {
-                        cluster_id: self.node.me.cluster_id,
-                        node_id,
-                    },
+                    Ok(node_id) => welcome(node_id),
                     Err(Stop::Failed(ClusterError::Refused(reason))) => JoinAnswer::Refused(reason),
                     Err(Stop::Failed(error)) => later(error.to_string()),
                     Err(Stop::TryAgain(reason)) => later(reason),
                 }
             }
-            Some(_) if from_member => later(self.not_the_leader()),
+            Some(_) if is_passed_on => later(self.not_the_leader()),
             Some(leader) => {
                 let answer = self
                     .node
@@ -257,54 +286,6 @@ impl Admin {
         self.promotion(id).await?;
         let deadline = Instant::now() + FORWARDED_DURATION_MAX;
         self.lead(&ClusterChange::Promote { id }, deadline).await
-    }
-
-    /// Writes this node's own address and incarnation into the membership if they are not there: in a
-    /// single-node cluster that had none, or after this node has moved. Returns when they are there, or refused.
-    async fn introduce(self: Arc<Self>, peer_addr: String) {
-        let refused = |reason: &str| {
-            tracing::error!(
-                peer_addr,
-                "the cluster refuses this node's peer address: {reason}"
-            );
-        };
-        let mut ask = JoinAsk {
-            cluster_name: self.node.me.cluster_name.clone(),
-            node_id: Some(self.node.id()),
-            incarnation: self.node.me.incarnation,
-            peer_addr: peer_addr.clone(),
-            learner: true,
-        };
-        loop {
-            let metrics = self.node.metrics();
-            let membership = metrics.membership_config.membership();
-            if let Some(member) = membership.get_node(&self.node.id()) {
-                if member.peer_addr == peer_addr && member.incarnation == self.node.me.incarnation {
-                    return;
-                }
-                ask.learner = !member.promotes_itself;
-                if metrics.current_leader == Some(self.node.id()) {
-                    let deadline = Instant::now() + FORWARDED_DURATION_MAX;
-                    match self.admit(&ask, deadline).await {
-                        Err(Stop::Failed(ClusterError::Refused(reason))) => {
-                            return refused(&reason);
-                        }
-                        Err(stop) => tracing::debug!(?stop, "the own address is not changed yet"),
-                        Ok(_) => {}
-                    }
-                } else {
-                    // The leader may not reach this node at its old address, so this node may not know the
-                    // leader.
-                    for (&id, _) in membership.nodes().filter(|&(&id, _)| id != self.node.id()) {
-                        let answer = self.node.peers.call(id, ask.clone(), FORWARD_DURATION_MAX);
-                        if let Ok(JoinAnswer::Refused(reason)) = answer.await {
-                            return refused(&reason);
-                        }
-                    }
-                }
-            }
-            tokio::time::sleep(PROMOTION_INTERVAL).await;
-        }
     }
 
     fn not_the_leader(&self) -> String {
@@ -564,7 +545,8 @@ impl Admin {
         // The holder may be another machine that knows its own address by the same name, such as a container. A
         // holder that has ended has no connection any more.
         if let Some(holder) = holder
-            && (self.node.peers.is_here(holder) || self.answers(holder).await)
+            && (self.node.peers.callers().connection_count(holder) > 0
+                || self.answers(holder).await)
         {
             return Err(Stop::TryAgain(format!(
                 "node {holder} is running with the peer address {}; give this node another one \

@@ -1,13 +1,14 @@
-//! Activates newer rules of the registry once every member supports them.
+//! Activates newer rules of the registry once the members support them.
 //!
 //! A member with an older program applies the log by older rules and cannot read the commands that need the
-//! newer ones; see [`hearth_storage::rules`]. The leader therefore waits until it is connected to all members
-//! and all of them speak a protocol that is new enough. Then it proposes the change like any other command.
-//! Every node applies the entries after that log entry by the newer rules, whenever it applies them. From then
-//! on a program without these rules can no longer join.
+//! newer ones; see [`hearth_storage::rules`]. The leader therefore waits until all voters, and all learners that run,
+//! speak a protocol that is new enough. Then it proposes the change like any other command. Every node applies the
+//! entries after that log entry by the newer rules, whenever it applies them. From then on a program without these
+//! rules can no longer join or catch up.
 //!
 //! The rules under which names have owners are left to the first command that needs them, on whichever node: few
-//! clusters do, and all others can still go back to an earlier version.
+//! clusters do, and all others can still go back to an earlier version. A client waits for that command, so it needs
+//! only a majority of the voters, and no running member that is older.
 
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::error::WriteError;
 use crate::node::Node;
+use crate::rpc::LinkState;
 use crate::rpc::handshake::PROTOCOL;
 use crate::write::Writer;
 
@@ -33,7 +35,7 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout of one proposal, after which the leader checks again.
 const WRITE_DURATION_MAX: Duration = Duration::from_secs(5);
 
-/// The longest time that a command which needs newer rules waits for connections to all members.
+/// The longest time that a command which needs newer rules waits for the first connections.
 const CONNECT_DURATION_MAX: Duration = Duration::from_secs(2);
 
 /// Proposes the usual rules once every member supports them.
@@ -57,9 +59,9 @@ impl RulesKeeper {
                     return;
                 }
             }
-            let missing = waits_for(&self.node, USUAL_PROTOCOL);
-            let outdated = missing.filter(|&(_, protocol)| protocol > 0 && self.node.leads());
-            if let (false, Some((id, protocol))) = (explained, outdated) {
+            let missing = holds_back(&peers_of(&self.node), USUAL_PROTOCOL);
+            let outdated = missing.filter(|peer| peer.protocol > 0 && self.node.leads());
+            if let (false, Some(Peer { id, protocol, .. })) = (explained, outdated) {
                 explained = true;
                 tracing::info!(
                     node = id,
@@ -80,7 +82,7 @@ impl RulesKeeper {
         if self.registry.rules()? >= USUAL_RULES {
             return Ok(true);
         }
-        if !self.node.leads() || waits_for(&self.node, USUAL_PROTOCOL).is_some() {
+        if !self.node.leads() || holds_back(&peers_of(&self.node), USUAL_PROTOCOL).is_some() {
             return Ok(false);
         }
         let command = Command::UseRules { rules: USUAL_RULES };
@@ -96,19 +98,29 @@ impl RulesKeeper {
 /// Puts [`OWNER_RULES`] in force, for the first command that needs them.
 ///
 /// # Errors
-/// [`WriteError`]: also if a member runs an earlier version, or is not reached in time.
+/// [`WriteError`]: also if a member runs an earlier version.
 pub(crate) async fn allow_owners(
     node: &Node,
     writer: &Writer,
     deadline: Instant,
 ) -> Result<(), WriteError> {
     let patience = deadline.min(Instant::now() + CONNECT_DURATION_MAX);
-    while let Some((id, protocol)) = waits_for(node, OWNER_PROTOCOL) {
-        if protocol > 0 || Instant::now() >= patience {
+    loop {
+        let peers = peers_of(node);
+        if let Some(Peer { id, .. }) = runs_older(&peers, OWNER_PROTOCOL) {
             return Err(WriteError::NotProposed(format!(
                 "names can have owners (write:own) only if every node runs this version, and node {id} runs an \
-                 earlier one or is not reached; upgrade or start it, or remove it from the cluster"
+                 earlier one; upgrade it, or remove it from the cluster"
             )));
+        }
+        let is_settled = Instant::now() >= patience || peers.iter().all(|peer| peer.runs.is_some());
+        if is_settled && has_majority(&peers, OWNER_PROTOCOL) {
+            break;
+        }
+        if Instant::now() + INTERVAL >= deadline {
+            let reason =
+                "the first name with an owner needs a connection to a majority of the voters";
+            return Err(WriteError::NoQuorum(reason.to_owned()));
         }
         sleep(INTERVAL).await;
     }
@@ -120,33 +132,92 @@ pub(crate) async fn allow_owners(
     Ok(())
 }
 
-/// Returns a member that is not known to speak this protocol version, with the version that it speaks: 0 if it has
-/// not been connected yet.
-fn waits_for(node: &Node, protocol_min: u32) -> Option<(u64, u32)> {
-    let metrics = node.metrics();
-    let members = metrics.membership_config.membership().nodes();
-    let others = members.map(|(&id, _)| id).filter(|&id| id != node.id());
-    first_without(protocol_min, others.map(|id| (id, node.peers.protocol(id))))
+/// What this node knows of the program of a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Peer {
+    id: u64,
+    votes: bool,
+    /// True if it is connected. `None` during the first attempt.
+    runs: Option<bool>,
+    /// The protocol version of its last connection; 0 if there was none.
+    protocol: u32,
 }
 
-/// Returns the first of the given nodes (id, protocol version) that is not known to speak this protocol version.
-fn first_without(
-    protocol_min: u32,
-    mut nodes: impl Iterator<Item = (u64, u32)>,
-) -> Option<(u64, u32)> {
-    nodes.find(|&(_, protocol)| protocol < protocol_min)
+/// Returns all members, including this node.
+fn peers_of(node: &Node) -> Vec<Peer> {
+    let metrics = node.metrics();
+    let membership = metrics.membership_config.membership();
+    let peer = |(&id, _)| {
+        let (runs, protocol) = match node.link(id) {
+            _ if id == node.id() => (Some(true), PROTOCOL),
+            None | Some(LinkState::Connecting) => (None, 0),
+            Some(link) => (Some(link == LinkState::Up), node.peers.protocol(id)),
+        };
+        Peer {
+            id,
+            votes: membership.voter_ids().any(|voter| voter == id),
+            runs,
+            protocol,
+        }
+    };
+    membership.nodes().map(peer).collect()
+}
+
+/// Returns a member that is not known to speak this protocol version, and is not a learner that is away.
+fn holds_back(peers: &[Peer], protocol_min: u32) -> Option<Peer> {
+    let mut peers = peers.iter().copied();
+    peers.find(|peer| peer.protocol < protocol_min && (peer.votes || peer.runs != Some(false)))
+}
+
+/// Returns a member that is connected, and does not speak this protocol version.
+fn runs_older(peers: &[Peer], protocol_min: u32) -> Option<Peer> {
+    let mut peers = peers.iter().copied();
+    peers.find(|peer| peer.protocol < protocol_min && peer.runs == Some(true))
+}
+
+/// Returns true if a majority of the voters is known to speak this protocol version.
+fn has_majority(peers: &[Peer], protocol_min: u32) -> bool {
+    let voters = peers.iter().filter(|peer| peer.votes);
+    let able = voters.clone().filter(|peer| peer.protocol >= protocol_min);
+    able.count() > voters.count() / 2
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn peer(id: u64, votes: bool, runs: Option<bool>, protocol: u32) -> Peer {
+        Peer {
+            id,
+            votes,
+            runs,
+            protocol,
+        }
+    }
+
     #[test]
-    fn every_member_must_have_them_and_one_that_was_never_seen_may_not() {
-        let without = |nodes: &[(u64, u32)]| first_without(3, nodes.iter().copied());
-        assert_eq!(without(&[]), None);
-        assert_eq!(without(&[(2, 3), (3, PROTOCOL)]), None);
-        assert_eq!(without(&[(2, 3), (3, 2)]), Some((3, 2)));
-        assert_eq!(without(&[(2, 0), (3, 3)]), Some((2, 0)));
+    fn the_usual_rules_wait_for_all_but_learners_that_are_away() {
+        let waits = |other| holds_back(&[peer(1, true, Some(true), 3), other], 3).is_some();
+        assert!(!waits(peer(2, true, Some(false), PROTOCOL)));
+        assert!(waits(peer(2, true, Some(false), 0)));
+        assert!(waits(peer(2, false, Some(true), 2)));
+        assert!(waits(peer(2, false, None, 0)));
+        assert!(!waits(peer(2, false, Some(false), 2)));
+    }
+
+    #[test]
+    fn owners_need_a_majority_and_no_older_member_that_runs() {
+        let mut peers = [
+            peer(1, true, Some(true), 4),
+            peer(2, true, Some(false), 0),
+            peer(3, true, Some(false), 3),
+            peer(4, false, Some(true), 4),
+        ];
+        assert!(!has_majority(&peers, 4));
+        peers[1] = peer(2, true, Some(true), 4);
+        assert!(has_majority(&peers, 4));
+        assert_eq!(runs_older(&peers, 4), None);
+        peers[3].protocol = 3;
+        assert_eq!(runs_older(&peers, 4), Some(peers[3]));
     }
 }

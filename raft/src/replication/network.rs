@@ -16,6 +16,7 @@ use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use serde_bytes::ByteBuf;
 
 use crate::codec::{self, LogIdRecord};
+use crate::replication::reversions::Reversions;
 use crate::replication::snapshot_send::Outgoing;
 use crate::rpc::message::{
     AppendAnswer, AppendAsk, PreVoteAsk, Rpc, TransferAsk, VoteAnswer, VoteAsk,
@@ -37,12 +38,17 @@ const BACKOFF: Duration = Duration::from_millis(50);
 pub(crate) struct Network {
     peers: Peers,
     snapshots: Outgoing,
+    reversions: Reversions,
 }
 
 impl Network {
     /// Returns the network over `peers`, which sends snapshots through `snapshots`.
-    pub(crate) fn new(peers: Peers, snapshots: Outgoing) -> Self {
-        Self { peers, snapshots }
+    pub(crate) fn new(peers: Peers, snapshots: Outgoing, reversions: Reversions) -> Self {
+        Self {
+            peers,
+            snapshots,
+            reversions,
+        }
     }
 }
 
@@ -54,6 +60,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             target,
             peers: self.peers.clone(),
             snapshots: self.snapshots.clone(),
+            reversions: self.reversions.clone(),
             sends_heartbeats: false,
         }
     }
@@ -72,6 +79,7 @@ pub(crate) struct Client {
     target: u64,
     peers: Peers,
     snapshots: Outgoing,
+    reversions: Reversions,
     sends_heartbeats: bool,
 }
 
@@ -86,6 +94,27 @@ impl Client {
             }
             error => RPCError::Network(NetworkError::from_string(error.to_string())),
         })
+    }
+
+    /// Sends entries or a heartbeat, and notes what the answer shows about the member's log.
+    async fn append(&self, request: AppendAsk, timeout: Duration) -> Called<AppendAnswer> {
+        let index = |id: LogIdRecord| LogId::from(id).index;
+        let (id, term) = (self.target, Vote::from(request.vote).leader_id.term);
+        let (prev, count) = (request.prev_log_id.map(index), request.entries.len() as u64);
+        let committed = request.leader_commit.map(index);
+        let must_have = self.reversions.must_have(id, term, committed);
+        let answer = self.call(request, timeout).await?;
+        match (&answer, prev) {
+            (AppendAnswer::Success, _) if count > 0 => {
+                let last = prev.map_or(count - 1, |prev| prev + count);
+                self.reversions.confirmed(id, term, last);
+            }
+            (AppendAnswer::Conflict, Some(prev)) if Some(prev) <= must_have => {
+                self.reversions.lost(id, prev);
+            }
+            _ => {}
+        }
+        Ok(answer)
     }
 
     /// Returns the timeout of a request that takes a round trip, and as long again for a sync.
@@ -121,7 +150,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             leader_commit: rpc.leader_commit.as_ref().map(LogIdRecord::from),
         };
         drop(rpc);
-        match self.call(request, timeout).await? {
+        match self.append(request, timeout).await? {
             AppendAnswer::Success => Ok(AppendEntriesResponse::Success),
             AppendAnswer::PartialSuccess(id) => {
                 Ok(AppendEntriesResponse::PartialSuccess(id.map(LogId::from)))

@@ -4,12 +4,14 @@ pub(crate) mod divergence;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{RaftMetrics, ServerState};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use hearth_storage::{Registry, StoreError, Summary};
 
@@ -18,7 +20,9 @@ use crate::disk_space::Disk;
 use crate::leader::tracker::Leadership;
 use crate::membership::lag;
 use crate::node::Node;
+use crate::replication::reversions::Reversions;
 use crate::report::divergence::{Found, Held, divergences};
+use crate::rpc::LinkState;
 use crate::rpc::handshake::PROTOCOL;
 use crate::rpc::message::ReportAsk;
 use crate::status::{ClusterStatus, MemberInfo, MemberStatus, NodeReport, Role};
@@ -32,6 +36,10 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(20);
 /// Limit on the wait for each member's report.
 const REPORT_DURATION_MAX: Duration = Duration::from_secs(2);
 
+/// The end of an alarm about two registries.
+pub(crate) const CHOOSE_A_REGISTRY: &str = "programs that reach different nodes do not find each other. Decide which \
+     registry is to stay; stop the nodes of the other one, empty their data directories, and start them with --join";
+
 /// Reports on this node, and asks the other members for their reports.
 pub(crate) struct Reporter {
     pub(crate) node: Node,
@@ -40,7 +48,12 @@ pub(crate) struct Reporter {
     pub(crate) disk: Arc<Disk>,
     /// Differences between the states of members that this node has found.
     pub(crate) found: Found,
-    /// The alarms of the program around the replica, by their source.
+    pub(crate) reversions: Reversions,
+    /// The reason why this node accepts neither writes nor new members, if there is one; see `bootstrap::named`.
+    pub(crate) fence: watch::Sender<Option<String>>,
+    /// True once the start has ended, so that this node may have clients.
+    pub(crate) has_started: AtomicBool,
+    /// The alarms that tasks and the program around the replica have set, by their source.
     pub(crate) raised: Mutex<BTreeMap<&'static str, Vec<String>>>,
     pub(crate) fast_path: Arc<FastPath>,
     pub(crate) leadership: Leadership,
@@ -54,6 +67,9 @@ impl Reporter {
     pub(crate) fn report(&self) -> Result<NodeReport, StoreError> {
         let metrics = self.node.metrics();
         let (last_applied, summary) = applied(&self.registry)?;
+        // A node that the leader calls, and that cannot call back, serves nobody.
+        let link = metrics.current_leader.and_then(|id| self.node.link(id));
+        let reaches_leader = link.is_none_or(|link| link == LinkState::Up);
         Ok(NodeReport {
             id: self.node.id(),
             ns_addr: self.ns_addr.clone(),
@@ -68,13 +84,8 @@ impl Reporter {
             purged_index: metrics.purged.map(|id| id.index),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             disk_free: self.disk.free(),
-            alarms: [
-                self.disk.alarms(),
-                self.found.alarms(),
-                self.raised.lock().values().flatten().cloned().collect(),
-            ]
-            .concat(),
-            ready: self.is_ready(),
+            alarms: self.alarms().into_iter().flat_map(|(_, all)| all).collect(),
+            ready: self.has_started.load(Ordering::Acquire) && self.is_ready() && reaches_leader,
         })
     }
 
@@ -84,24 +95,57 @@ impl Reporter {
             let metrics = self.node.raft.metrics();
             let metrics = metrics.borrow_watched();
             let applied = metrics.last_applied.map_or(0, |id| id.index);
-            metrics.running_state.is_ok() && !self.leadership.is_behind(applied)
+            metrics.running_state.is_ok()
+                && !self.disk.is_stalled()
+                && !self.leadership.is_behind(applied)
         };
         self.fast_path.is_open() || !self.leadership.is_cut_off() && is_up_to_date()
     }
 
+    /// Replaces the alarms of `source`.
+    pub(crate) fn raise(&self, source: &'static str, alarms: Vec<String>) {
+        self.raised.lock().insert(source, alarms);
+    }
+
     /// Returns the number of this node's alarms by their source.
     pub(crate) fn alarm_counts(&self) -> Vec<(&'static str, u64)> {
-        let mut counts = vec![
-            ("disk", self.disk.alarms().len() as u64),
-            ("divergence", self.found.alarms().len() as u64),
-        ];
-        let raised = self.raised.lock();
-        counts.extend(
-            raised
-                .iter()
-                .map(|(source, alarms)| (*source, alarms.len() as u64)),
-        );
-        counts
+        let all = self.alarms().into_iter();
+        all.map(|(source, alarms)| (source, alarms.len() as u64))
+            .collect()
+    }
+
+    /// Returns an alarm for each address from which a node of another cluster of the same name calls.
+    pub(crate) fn namesake_alarms(&self) -> impl Iterator<Item = String> {
+        let namesakes = self.node.peers.callers().namesakes().into_iter();
+        namesakes.map(|from| {
+            format!(
+                "a node at {from} calls with the key and the name of this cluster, and belongs to another registry; \
+                 {CHOOSE_A_REGISTRY}"
+            )
+        })
+    }
+
+    /// Returns this node's alarms by their source.
+    fn alarms(&self) -> BTreeMap<&'static str, Vec<String>> {
+        let mut all = self.raised.lock().clone();
+        all.insert("disk", self.disk.alarms());
+        all.insert("divergence", self.found.alarms());
+        all.entry("registry")
+            .or_default()
+            .extend(self.namesake_alarms());
+        let callers = self.node.peers.callers();
+        let twins = callers.twins().into_iter().map(|(id, addresses)| {
+            let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+            format!(
+                "node {id} runs twice, at {}: one has a copy of the other's data directory. Stop the copy; to add it as \
+                 a node, empty its directory and start it with --join and without --node-id",
+                addresses.join(" and at ")
+            )
+        });
+        let voters: Vec<u64> = self.node.raft.voter_ids().collect();
+        let reversions = self.reversions.alarms(|id| voters.contains(&id));
+        all.insert("members", twins.chain(reversions).collect());
+        all
     }
 
     /// Returns the cluster's identity as 32 hexadecimal digits.

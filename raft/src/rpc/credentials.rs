@@ -82,6 +82,17 @@ impl Credentials {
         }
     }
 
+    /// Returns the credentials of a node with the same keys and the same name of its cluster, that belongs to none yet.
+    pub(super) fn nameless(&self) -> Self {
+        let local = LocalNode {
+            cluster_id: None,
+            node_id: None,
+            incarnation: rand::random(),
+            ..self.local()
+        };
+        Self::new(local, self.shared.keys.clone(), Box::new(|_, _| Ok(())))
+    }
+
     /// Returns this node's current identity.
     pub(crate) fn local(&self) -> LocalNode {
         self.shared.local.read().clone()

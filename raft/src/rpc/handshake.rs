@@ -155,7 +155,7 @@ impl Introduction {
                 "another cluster of the same name: one node belongs to {our:032x}, the other to \
                  {their:032x}; empty a node's data directory to move it"
             );
-            return refuse(RefusalCode::OtherCluster, text);
+            return refuse(RefusalCode::Namesake, text);
         }
         if let (Some(wanted), Some(found)) = (self.wanted, theirs.node_id)
             && wanted != found

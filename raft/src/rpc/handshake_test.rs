@@ -98,7 +98,7 @@ async fn each_refusal_is_told_to_both_sides_after_both_proofs() {
         ),
         (
             with(|two| two.cluster_id = Some(8)),
-            RefusalCode::OtherCluster,
+            RefusalCode::Namesake,
             "another cluster",
         ),
         (

@@ -7,9 +7,10 @@
 //! ```
 //! `frame` has the bytes of a message on the wire, `seal` signs them, `message` defines the requests and
 //! responses, `handshake` authenticates the peer, `credentials` has this node's identity and its rules of
-//! admission, `link` is one outgoing connection, `server` accepts the incoming ones, `socket` creates them all,
-//! and `names` resolves their host names.
+//! admission, `link` is one outgoing connection, `server` accepts the incoming ones, `callers` has what those show,
+//! `socket` creates them all, and `names` resolves their host names.
 
+pub(crate) mod callers;
 pub(crate) mod credentials;
 pub(crate) mod frame;
 pub(crate) mod handshake;
@@ -41,10 +42,11 @@ use tokio::sync::watch;
 #[cfg(test)]
 use crate::config::ClusterKeys;
 use crate::types::Member;
+use callers::Callers;
 use credentials::Credentials;
 use handshake::HandshakeError;
 use link::{Link, Timing};
-use message::{Response, Rpc};
+use message::{JoinAnswer, JoinAsk, Request, Response, Rpc};
 use refusal::Refusal;
 use socket::Sockets;
 
@@ -113,8 +115,7 @@ struct Shared {
     sockets: Arc<dyn Sockets>,
     credentials: Credentials,
     links: RwLock<Links>,
-    /// Number of connections that each member has open to this node.
-    guests: Mutex<BTreeMap<u64, usize>>,
+    callers: Callers,
     round_trip_max: Mutex<Duration>,
 }
 
@@ -132,7 +133,7 @@ impl Peers {
                 sockets,
                 credentials,
                 links: RwLock::default(),
-                guests: Mutex::default(),
+                callers: Callers::default(),
                 round_trip_max: Mutex::default(),
             }),
         }
@@ -235,18 +236,9 @@ impl Peers {
         self.link(to).map(|link| link.state())
     }
 
-    /// Counts a connection that member `id` has opened, until the returned guest is dropped.
-    pub(crate) fn receive(&self, id: u64) -> Guest {
-        *self.shared.guests.lock().entry(id).or_default() += 1;
-        Guest {
-            shared: Arc::clone(&self.shared),
-            id,
-        }
-    }
-
-    /// Returns true if member `id` has a connection to this node open, from whatever address.
-    pub(crate) fn is_here(&self, id: u64) -> bool {
-        self.shared.guests.lock().contains_key(&id)
+    /// Returns what the incoming connections show.
+    pub(crate) fn callers(&self) -> &Callers {
+        &self.shared.callers
     }
 
     /// Makes the link to `to` retry at once if it is waiting: there was a sign of life from that member.
@@ -269,24 +261,24 @@ fn answer<R: Rpc>(response: Response) -> Result<R::Answer, CallError> {
     })
 }
 
-/// A member that has a connection to this node open.
+/// What is at an address.
 #[derive(Debug)]
-pub(crate) struct Guest {
-    shared: Arc<Shared>,
-    id: u64,
+pub(crate) enum Met {
+    /// A running member of this node's cluster.
+    Member,
+    /// A node with the cluster key. One side refuses the other.
+    Refusal {
+        /// The reason.
+        refusal: Refusal,
+        /// True if the peer refuses this node.
+        by_peer: bool,
+    },
+    /// Nothing that could be told.
+    Nobody,
 }
 
-impl Drop for Guest {
-    fn drop(&mut self) {
-        let mut guests = self.shared.guests.lock();
-        if let Some(count) = guests.get_mut(&self.id) {
-            *count -= 1;
-            if *count == 0 {
-                guests.remove(&self.id);
-            }
-        }
-    }
-}
+/// Limit on the wait for the answer in [`Strangers::meet`].
+const MEET_DURATION_MAX: Duration = Duration::from_secs(3);
 
 /// The reason why a node at an address has not answered a request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -307,6 +299,37 @@ pub(crate) struct Strangers {
 }
 
 impl Strangers {
+    /// Returns true if the node at `addr`, which belongs to another cluster, has a leader. Such a node takes only one
+    /// request from this one: to join. Only a leader refuses that, and one without a cluster's name changes nothing.
+    pub(crate) async fn finds_leader(&self, addr: &str) -> bool {
+        let nameless = Self {
+            credentials: self.credentials.nameless(),
+            sockets: Arc::clone(&self.sockets),
+        };
+        let ask = JoinAsk {
+            cluster_name: String::new(),
+            node_id: None,
+            incarnation: nameless.credentials.local().incarnation,
+            peer_addr: String::new(),
+            learner: true,
+        };
+        let answer = nameless.call(addr, ask, MEET_DURATION_MAX).await;
+        matches!(answer, Ok(JoinAnswer::Refused(_)))
+    }
+
+    /// Finds out what is at `addr`.
+    pub(crate) async fn meet(&self, addr: &str) -> Met {
+        let (sockets, credentials) = (&*self.sockets, &self.credentials);
+        let refused = |refusal, by_peer| Met::Refusal { refusal, by_peer };
+        let (request, timeout) = (Request::Report, MEET_DURATION_MAX);
+        match link::ask(addr, sockets, credentials, &request, timeout).await {
+            Ok(Response::Report(_)) => Met::Member,
+            Err(HandshakeError::Refused(refusal)) => refused(refusal, false),
+            Err(HandshakeError::RefusedByPeer(refusal)) => refused(refusal, true),
+            Ok(_) | Err(_) => Met::Nobody,
+        }
+    }
+
     /// Sends `request` to `addr` and waits for its response, at most `timeout`. Resolving the name and
     /// connecting have their own time before that.
     ///

@@ -42,7 +42,7 @@ impl fmt::Display for Refusal {
 pub(crate) enum RefusalCode {
     /// Any other reason.
     Other,
-    /// The nodes belong to different clusters.
+    /// The nodes belong to clusters of different names. Earlier versions also send this for [`Self::Namesake`].
     OtherCluster,
     /// A node has connected to itself.
     Itself,
@@ -54,10 +54,12 @@ pub(crate) enum RefusalCode {
     Replaced,
     /// The cluster key that the node proved is no longer accepted.
     KeyDropped,
+    /// The nodes belong to different clusters of the same name.
+    Namesake,
 }
 
 impl RefusalCode {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Other,
         Self::OtherCluster,
         Self::Itself,
@@ -65,19 +67,25 @@ impl RefusalCode {
         Self::Removed,
         Self::Replaced,
         Self::KeyDropped,
+        Self::Namesake,
     ];
 
     /// Returns the text of the code in logs.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Other => "refused",
-            Self::OtherCluster => "it belongs to another cluster",
+            Self::OtherCluster | Self::Namesake => "it belongs to another cluster",
             Self::Itself => "this node has connected to itself",
             Self::OtherNode => "it expected another node",
             Self::Removed => "its node was removed from the cluster",
             Self::Replaced => "its node has another data directory",
             Self::KeyDropped => "its cluster key is no longer accepted",
         }
+    }
+
+    /// Returns true if the two nodes serve different registries.
+    pub(crate) fn is_of_another_cluster(self) -> bool {
+        matches!(self, Self::OtherCluster | Self::Namesake)
     }
 
     /// Returns true if a node that a majority refuses for this reason can never take part again.

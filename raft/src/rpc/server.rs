@@ -23,9 +23,10 @@ use tokio::task::coop::unconstrained;
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::Peers;
+use super::callers::Guest;
 use super::credentials::{Credentials, Peer};
 use super::frame::{BODY_LEN_MAX, Kind, Message};
-use super::handshake::{self, Greeted};
+use super::handshake::{self, Greeted, HandshakeError};
 use super::message::{Request, Response};
 use super::outbox::Outbox;
 use super::read_timeout::ReadTimeout;
@@ -170,14 +171,15 @@ impl<A: Answer> Host<A> {
                     is_member: credentials.is_member(&peer),
                 };
                 let member = caller.node_id.filter(|_| caller.is_member);
-                let _guest = member.map(|id| {
+                let guest = member.map(|id| {
                     // The member is reachable now, so it is time to connect to it.
                     self.peers.hurry(id);
-                    self.peers.receive(id)
+                    self.peers.callers().receive(id, from.ip())
                 });
                 let connection = Connection {
                     caller,
                     peer,
+                    guest,
                     credentials,
                     answers: &self.answers,
                     limits: &self.limits,
@@ -187,7 +189,12 @@ impl<A: Answer> Host<A> {
                     tracing::info!(%from, node = caller.node_id, error, "peer connection ended");
                 }
             }
-            Err(cause) => self.rejection.note(from, &cause),
+            Err(cause) => {
+                if let Cause::Handshake(HandshakeError::Refused(refusal)) = &cause {
+                    self.peers.callers().refused(refusal.code, from.ip());
+                }
+                self.rejection.note(from, &cause);
+            }
         }
     }
 
@@ -206,6 +213,8 @@ impl<A: Answer> Host<A> {
 struct Connection<'a, A> {
     caller: Caller,
     peer: Peer,
+    /// `None` if the peer is no member.
+    guest: Option<Guest>,
     credentials: &'a Credentials,
     answers: &'a Arc<A>,
     limits: &'a Limits,
@@ -247,6 +256,9 @@ impl<A: Answer> Connection<'_, A> {
                 .map_err(|refusal| io::Error::new(io::ErrorKind::PermissionDenied, refusal.text))?;
             match frame.kind {
                 Kind::Ping => {
+                    if let Some(guest) = &self.guest {
+                        guest.pinged();
+                    }
                     send(responses, Message::empty(Kind::Pong, frame.id)).await?;
                     continue;
                 }

@@ -136,7 +136,17 @@ impl Services {
             }
             Request::Snapshot(part) => Response::Snapshot(self.snapshots.handle(part).await),
             Request::Report => Response::Report(Box::new(self.reporter.report().map_err(text)?)),
-            Request::Join(ask) => Response::Join(admin()?.answer_join(ask, caller.is_member).await),
+            Request::Join(ask) => {
+                // A request with another name only asks whether there is a leader.
+                if !caller.is_member
+                    && ask.cluster_name == self.reporter.node.me.cluster_name
+                    && let Some(reason) = self.reporter.fence.borrow().clone()
+                {
+                    return Err(reason);
+                }
+                let is_passed_on = caller.is_member && caller.incarnation != ask.incarnation;
+                Response::Join(admin()?.answer_join(ask, is_passed_on).await)
+            }
             Request::Change(change) => Response::Change(admin()?.answer_change(change).await?),
             Request::Disk(news) => {
                 let term = raft.metrics().borrow_watched().current_term;

@@ -8,6 +8,7 @@ mod cluster_writes;
 mod crash;
 mod distance;
 mod full_disk;
+mod learners;
 mod recovery;
 mod replica;
 mod snapshot_transfer;

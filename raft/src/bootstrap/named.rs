@@ -1,0 +1,192 @@
+//! Asks the nodes that `--join` or `--initial-cluster` names to which cluster they belong.
+//!
+//! A data directory with a cluster needs neither option. But if the nodes that they name serve another registry, programs
+//! that reach different nodes do not find each other, and that is an alarm. Nodes that do not answer prove nothing: after
+//! a restore or a recovery they are gone.
+//!
+//! One of the two registries will be given up, with all that was registered there. So a node that is the only voter of its
+//! registry also accepts no writes and no new members while the other one has a leader. The same holds for a node that has
+//! founded a cluster alone, while the members of an earlier one call it: its data directory was emptied.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+use crate::bootstrap::removal::Farewell;
+use crate::config::{Bootstrap, ClusterConfig};
+use crate::report::{CHOOSE_A_REGISTRY, Reporter};
+use crate::rpc::{LinkState, Met};
+use crate::types::Membership;
+
+/// Interval at which the nodes are asked.
+const ASK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Interval at which a node decides whether it accepts writes.
+const FENCE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The time without a leader after which a learner in memory leaves its cluster for the one that the nodes belong to now.
+const ORPHAN_DELAY: Duration = Duration::from_secs(4);
+
+/// Returns the option that stands for `bootstrap`.
+pub(super) fn option(bootstrap: &Bootstrap) -> &'static str {
+    match bootstrap {
+        Bootstrap::Found { .. } => "--initial-cluster",
+        Bootstrap::Join { .. } | Bootstrap::Done => "--join",
+    }
+}
+
+/// Returns the peer addresses that the settings name besides this node's own.
+pub(super) fn others(cluster: &ClusterConfig) -> Vec<String> {
+    let mut all: Vec<String> = match &cluster.bootstrap {
+        Bootstrap::Found { founders } => founders.values().cloned().collect(),
+        Bootstrap::Join { seeds, .. } => seeds.clone(),
+        Bootstrap::Done => Vec::new(),
+    };
+    all.retain(|addr| *addr != cluster.peer_addr);
+    all
+}
+
+/// Warns that an option has no effect, where it describes another cluster than that of the data directory.
+pub(super) fn tell_ignored(cluster: &ClusterConfig, membership: &Membership, node_id: u64) {
+    let voters: Vec<u64> = membership.voter_ids().collect();
+    let differs = match &cluster.bootstrap {
+        Bootstrap::Found { founders } => !voters.is_empty() && !voters.iter().eq(founders.keys()),
+        Bootstrap::Join { .. } => voters == [node_id],
+        Bootstrap::Done => false,
+    };
+    if differs {
+        tracing::warn!(
+            "ignoring {}: the data directory already belongs to a cluster, with the voters {voters:?}",
+            option(&cluster.bootstrap)
+        );
+    }
+}
+
+/// The watch over the named nodes.
+pub(super) struct NamedNodes {
+    cluster: ClusterConfig,
+    reporter: Arc<Reporter>,
+    farewell: Farewell,
+    /// The addresses that have answered for this cluster.
+    ours: BTreeSet<String>,
+    /// The addresses that answer for another one.
+    foreign: BTreeMap<String, Foreign>,
+    /// The last time at which this node was known to have a leader.
+    led: Instant,
+}
+
+/// A named node of another cluster.
+struct Foreign {
+    alarm: String,
+    /// True if its cluster has the name of this one, and a leader.
+    serves: bool,
+}
+
+impl NamedNodes {
+    pub(super) fn new(cluster: ClusterConfig, reporter: Arc<Reporter>, farewell: Farewell) -> Self {
+        Self {
+            cluster,
+            reporter,
+            farewell,
+            ours: BTreeSet::new(),
+            foreign: BTreeMap::new(),
+            led: Instant::now(),
+        }
+    }
+
+    /// Asks the nodes again and again. Drops `asked` when each was asked once. Never returns.
+    pub(super) async fn run(mut self, asked: oneshot::Sender<()>) {
+        let mut asked = Some(asked);
+        loop {
+            self.ask().await;
+            let next = Instant::now() + ASK_INTERVAL;
+            while Instant::now() < next {
+                self.reporter.fence.send_replace(self.fence());
+                asked.take();
+                sleep(FENCE_INTERVAL).await;
+            }
+        }
+    }
+
+    async fn ask(&mut self) {
+        let reporter = Arc::clone(&self.reporter);
+        let is_cut_off = reporter.leadership.is_cut_off();
+        if !is_cut_off {
+            self.led = Instant::now();
+        }
+        let is_orphan = self.led.elapsed() >= ORPHAN_DELAY;
+        let members = reporter.members();
+        let mut due = others(&self.cluster);
+        due.retain(|addr| {
+            // The link to a member asks by itself.
+            let is_member = members.iter().any(|member| member.peer_addr == *addr);
+            is_orphan || self.foreign.contains_key(addr) || !is_member && !self.ours.contains(addr)
+        });
+        let strangers = reporter.node.peers.strangers();
+        let answers = join_all(due.iter().map(|addr| strangers.meet(addr))).await;
+        for (addr, met) in due.into_iter().zip(answers) {
+            let known = self.foreign.remove(&addr);
+            match met {
+                Met::Refusal { refusal, .. } if refusal.code.is_of_another_cluster() => {
+                    let alarm = format!(
+                        "{} names {addr}, which belongs to another registry ({refusal}); {CHOOSE_A_REGISTRY}",
+                        option(&self.cluster.bootstrap)
+                    );
+                    if known.is_none() {
+                        tracing::error!("{alarm}");
+                    }
+                    let serves = strangers.finds_leader(&addr).await;
+                    self.foreign.insert(addr, Foreign { alarm, serves });
+                }
+                // A node that knows no member that it could ask believes those that it has joined through.
+                Met::Refusal { refusal, by_peer }
+                    if by_peer && refusal.code.is_final() && members.is_empty() =>
+                {
+                    self.farewell.removed(refusal.text, false);
+                }
+                Met::Member => {
+                    self.ours.insert(addr);
+                }
+                Met::Refusal { .. } | Met::Nobody => {}
+            }
+        }
+        let alarms = self.foreign.values().map(|it| it.alarm.clone());
+        reporter.raise("registry", alarms.collect());
+        if let Some((addr, _)) = self.foreign.iter().find(|(_, it)| it.serves)
+            && is_orphan
+            && reporter.node.is_learner_in_memory()
+            && !self.reaches_majority()
+        {
+            let reason = format!(
+                "the cluster of this learner is gone, and the node at {addr} serves a restored or recovered one"
+            );
+            self.farewell.removed(reason, true);
+        }
+    }
+
+    /// Returns the reason why this node accepts no writes, if there is one.
+    fn fence(&self) -> Option<String> {
+        let node = &self.reporter.node;
+        if !node.raft.voter_ids().eq([node.id()]) {
+            return None;
+        }
+        if let Some(foreign) = self.foreign.values().find(|it| it.serves) {
+            return Some(foreign.alarm.clone());
+        }
+        let alarm = self.reporter.namesake_alarms().next()?;
+        let membership = node.metrics().membership_config;
+        let is_first = membership.log_id().is_none_or(|id| id.index == 0);
+        is_first.then_some(alarm)
+    }
+
+    fn reaches_majority(&self) -> bool {
+        let node = &self.reporter.node;
+        let voters: Vec<u64> = node.raft.voter_ids().collect();
+        let is_there = |id: &&u64| node.link(**id) == Some(LinkState::Up);
+        voters.iter().filter(is_there).count() > voters.len() / 2
+    }
+}
