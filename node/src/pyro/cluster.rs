@@ -356,6 +356,8 @@ fn health(status: &ClusterStatus, ready: bool, reads: &ReadPolicy) -> Value {
     let node = status.answered_by;
     let voters = status.members.iter().filter(|member| member.member.voter);
     let voter_count = voters.clone().count();
+    let is_ready = |voter: &&MemberStatus| voter.report.as_ref().is_some_and(|it| it.ready);
+    let ready_count = voters.clone().filter(is_ready).count();
     let there_count = voters.filter(|voter| voter.report.is_some()).count();
     let needed_count = voter_count / 2 + 1;
     // A node that loses the majority keeps its last leader, which may be itself.
@@ -382,6 +384,15 @@ fn health(status: &ClusterStatus, ready: bool, reads: &ReadPolicy) -> Value {
         let id = member.member.id;
         match (&member.report, &member.unreachable) {
             (Some(report), _) => {
+                // Without a majority no voter is ready, and the reason is above.
+                if member.member.voter && !report.ready && ready {
+                    alarms.push(format!(
+                        "node {id} answers, but is not ready to serve: it has applied the log up to entry {}. Wait if \
+                         it has just started; otherwise read its log, and if that does not help, replace it: nsctl \
+                         cluster remove {id}, empty its data directory, and start it with --join",
+                        report.last_applied
+                    ));
+                }
                 alarms.extend(
                     report
                         .alarms
@@ -409,6 +420,12 @@ fn health(status: &ClusterStatus, ready: bool, reads: &ReadPolicy) -> Value {
         ("leader", number_or_none(leader)),
         ("alarms", texts(&alarms)),
         ("reason", text(&reasons.join("; "))),
+        ("voters", number(voter_count as u64)),
+        ("voters_ready", number(ready_count as u64)),
+        (
+            "may_fail",
+            number(ready_count.saturating_sub(needed_count) as u64),
+        ),
     ])
 }
 
@@ -597,6 +614,59 @@ mod tests {
         assert_eq!(*item(&value, "healthy"), Value::Bool(false));
         assert_eq!(*item(&value, "reason"), alarm.into());
         assert_eq!(*item(&value, "alarms"), Value::List(vec![alarm.into()]));
+    }
+
+    #[test]
+    fn a_voter_that_is_not_ready_is_an_alarm_and_may_not_fail() {
+        let health_with = |readies: &[bool]| {
+            let member_status = |(id, &ready)| MemberStatus {
+                member: member_of(id),
+                report: Some(NodeReport {
+                    alarms: Vec::new(),
+                    ready,
+                    ..report(id)
+                }),
+                unreachable: None,
+                lag: Some(0),
+            };
+            let status = ClusterStatus {
+                cluster_name: "hearth".to_owned(),
+                cluster_id: "ab".to_owned(),
+                answered_by: 1,
+                leader: Some(1),
+                term: 3,
+                members: (1..).zip(readies).map(member_status).collect(),
+                alarms: Vec::new(),
+            };
+            let reads = ReadPolicy::new(crate::config::ReadMode::Linearizable, Duration::ZERO);
+            health(&status, true, &reads)
+        };
+        for (readies, healthy, may_fail) in [
+            (&[true][..], true, 0),
+            (&[true; 2], true, 0),
+            (&[true; 3], true, 1),
+            (&[true; 5], true, 2),
+            (&[true, true, false], false, 0),
+            (&[true, true, false, true, true], false, 1),
+        ] {
+            let value = health_with(readies);
+            assert_eq!(
+                *item(&value, "healthy"),
+                Value::Bool(healthy),
+                "{readies:?}"
+            );
+            assert_eq!(
+                *item(&value, "may_fail"),
+                Value::Int(may_fail),
+                "{readies:?}"
+            );
+            let reason = item(&value, "reason").as_str().unwrap_or_default();
+            assert_eq!(
+                reason.contains("nsctl cluster remove 3"),
+                !healthy,
+                "{reason}"
+            );
+        }
     }
 
     #[test]

@@ -13,10 +13,11 @@ Examples:
   nsctl -n localhost cluster health || echo this node is unhealthy
   nsctl --endpoints a,b,c cluster health || echo the cluster is unhealthy
 
-The exit code is 0 if the node can serve reads and writes, every voter answers it and there is no alarm. \
-Otherwise, or if no node is reached, it is 5. With several endpoints, one healthy node is enough.
+The exit code is 0 if the node can serve reads and writes, every voter answers it and is ready, and there is \
+no alarm. Otherwise, or if no node is reached, it is 5. With several endpoints, one healthy node is enough.
 
-JSON: {\"healthy\": false, \"ready\": false, \"leader\": null, \"alarms\": [], \"reason\": \"...\"}";
+JSON: {\"healthy\": false, \"ready\": false, \"leader\": null, \"alarms\": [], \"reason\": \"...\", \
+\"voters\": 3, \"voters_ready\": 1, \"may_fail\": 0}";
 
 /// Check the cluster; the exit code is 0 if it is healthy
 #[derive(Debug, Args)]
@@ -46,6 +47,9 @@ impl Health {
                 format!("not healthy: {reason}")
             }
         };
+        if let Some(spares) = spares_text(&health) {
+            text.push_str(&format!("\n{spares}"));
+        }
         let told = |alarm: &&String| !text.contains(alarm.as_str());
         let untold: Vec<_> = health.alarms.iter().filter(told).cloned().collect();
         for alarm in untold {
@@ -60,4 +64,16 @@ impl Health {
             },
         })
     }
+}
+
+/// Says how many more voters may fail. `None` if the node is of a version that does not tell.
+fn spares_text(health: &hearth_cli::Health) -> Option<String> {
+    let count = |key: &str| health.more.get(key)?.as_u64();
+    let (voters, ready) = (count("voters")?, count("voters_ready")?);
+    let outlook = match count("may_fail")? {
+        _ if ready <= voters / 2 => "that is no majority".to_owned(),
+        0 => "none may fail".to_owned(),
+        count => format!("{count} may fail"),
+    };
+    Some(format!("voters ready: {ready} of {voters}; {outlook}"))
 }
