@@ -37,6 +37,8 @@ pub(crate) enum Failure {
     Unknown(ClientError),
     /// A node reported that it cannot serve; another node may be able to.
     NotHealthy,
+    /// An address stands for no member, or for several.
+    NoSingleMember(String),
     /// Standard input ended instead of answering a question.
     EndOfInput,
     /// An error of a local file or stream.
@@ -96,7 +98,7 @@ impl Failure {
             Self::NotHealthy => "Error: not healthy".into(),
             Self::EndOfInput => "Error: EOFError - EOF when reading a line".into(),
             Self::Io(error) => format!("Error: OSError - {error}"),
-            Self::Snapshot(reason) => format!("Error: {reason}"),
+            Self::Snapshot(reason) | Self::NoSingleMember(reason) => format!("Error: {reason}"),
             Self::FileExists(path) => format!("Error: {} exists", path.display()),
             Self::NoTerminal => "Error: standard output is not a terminal".into(),
             Self::Bench(error) => format!("Error: {error}"),
@@ -125,7 +127,7 @@ impl Failure {
             Self::NotHealthy => "not healthy".into(),
             Self::EndOfInput => "EOFError: EOF when reading a line".into(),
             Self::Io(error) => format!("OSError: {error}"),
-            Self::Snapshot(reason) => reason.clone(),
+            Self::Snapshot(reason) | Self::NoSingleMember(reason) => reason.clone(),
             Self::FileExists(path) => format!("{} exists", path.display()),
             Self::NoTerminal => "standard output is not a terminal".into(),
             Self::Bench(error) => error.to_string(),
@@ -139,6 +141,7 @@ impl Failure {
             Self::Locate(error) | Self::Call(error) => client_hint(error),
             Self::Unknown(_) => OUTCOME_UNKNOWN_HINT.into(),
             Self::NotHealthy => "`nsctl cluster status` shows the state of each member".into(),
+            Self::NoSingleMember(_) => "`nsctl cluster members` lists the members".into(),
             Self::EndOfInput => "--yes skips the confirmation".into(),
             Self::Io(_) => {
                 "this is an error of a local file or stream, not of the name server".into()
@@ -161,7 +164,7 @@ impl Failure {
         let error = match self {
             Self::Locate(error) | Self::Call(error) | Self::Interrupted { error, .. } => error,
             Self::FileExists(_) => return EXIT_CONFLICT,
-            Self::NoTerminal => return EXIT_USAGE,
+            Self::NoTerminal | Self::NoSingleMember(_) => return EXIT_USAGE,
             Self::Certificate { exit_code, .. } => return *exit_code,
             Self::Unknown(error) if error.is_timeout() => return EXIT_TIMED_OUT,
             _ => return EXIT_FAILED,

@@ -7,6 +7,7 @@ mod promote;
 mod remove;
 mod status;
 mod transfer_leader;
+mod which;
 
 use clap::{Args, Subcommand};
 

@@ -4,6 +4,7 @@ use clap::Args;
 use hearth_cli::Cluster;
 use serde_json::json;
 
+use super::which;
 use crate::failure::Failure;
 use crate::outcome::Outcome;
 use crate::session::{Effect, Session};
@@ -21,18 +22,19 @@ JSON: {\"promoted\": 4}";
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Promote {
-    /// The learner's node id
+    /// The learner's node id, or the host of its peer address
     #[arg(value_name = "N")]
-    node_id: u64,
+    node_id: String,
 }
 
 impl Promote {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
-        let work = async |cluster: &mut Cluster<'_>| Ok(cluster.promote(self.node_id).await?);
+        let node_id = which::node_id(session, &self.node_id).await?;
+        let work = async |cluster: &mut Cluster<'_>| Ok(cluster.promote(node_id).await?);
         session.on_cluster(Effect::Writes, work).await?;
         Ok(Outcome::done(
-            format!("Node {} is a voter", self.node_id),
-            json!({"promoted": self.node_id}),
+            format!("Node {} is a voter", node_id),
+            json!({"promoted": node_id}),
         ))
     }
 }

@@ -4,6 +4,7 @@ use clap::Args;
 use hearth_cli::Cluster;
 use serde_json::json;
 
+use super::which;
 use crate::failure::Failure;
 use crate::outcome::Outcome;
 use crate::session::{Effect, Session};
@@ -12,6 +13,7 @@ const EXAMPLES: &str = "\
 Examples:
   nsctl cluster remove 3          asks for confirmation
   nsctl --yes cluster remove 3    for scripts
+  nsctl cluster remove gamma      the member with that host in its peer address
 
 The removed node stops by itself. Its node id cannot be used again: to bring the machine back, empty its data \
 directory and let it join as a new node. A removal that would leave the cluster without a reachable majority \
@@ -27,9 +29,9 @@ if the majority is lost for good, see hearthd recover --help";
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Remove {
-    /// The node id
+    /// The node id, or the host of its peer address
     #[arg(value_name = "N")]
-    node_id: u64,
+    node_id: String,
 
     /// Deprecated, and without effect
     #[arg(long, hide = true)]
@@ -38,7 +40,7 @@ pub(crate) struct Remove {
 
 impl Remove {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
-        let node_id = self.node_id;
+        let node_id = which::node_id(session, &self.node_id).await?;
         if self.force {
             eprintln!("{FORCE_NOTE}");
         }

@@ -4,6 +4,7 @@ use clap::Args;
 use hearth_cli::Cluster;
 use serde_json::json;
 
+use super::which;
 use crate::failure::Failure;
 use crate::outcome::Outcome;
 use crate::session::{Effect, Session};
@@ -21,15 +22,18 @@ JSON: {\"leader\": 2}";
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct TransferLeader {
-    /// The voter's node id [default: the voter with the most complete log]
+    /// The voter's node id, or the host of its peer address [default: the voter with the most complete log]
     #[arg(value_name = "N")]
-    node_id: Option<u64>,
+    node_id: Option<String>,
 }
 
 impl TransferLeader {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
-        let work =
-            async |cluster: &mut Cluster<'_>| Ok(cluster.transfer_leader(self.node_id).await?);
+        let node_id = match &self.node_id {
+            Some(node) => Some(which::node_id(session, node).await?),
+            None => None,
+        };
+        let work = async |cluster: &mut Cluster<'_>| Ok(cluster.transfer_leader(node_id).await?);
         let leader = session.on_cluster(Effect::Writes, work).await?;
         Ok(Outcome::done(
             format!("Node {leader} leads"),
