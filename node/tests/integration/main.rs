@@ -21,6 +21,7 @@ mod legacy;
 mod limits;
 mod metrics;
 mod offline;
+mod operator;
 mod originals;
 mod own_store;
 mod page;
