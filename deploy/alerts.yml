@@ -30,6 +30,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reports that the nodes do not hold the same names"
 
+      - alert: HearthTwoRegistries
+        expr: hearth_alarms{source="registry"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has met a node of another registry"
+
+      - alert: HearthNodeIsACopy
+        expr: hearth_alarms{source="members"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reports a node that has gone back in time, or runs twice"
+
       - alert: HearthDiskNearlyFull
         expr: hearth_alarms{source="disk"} > 0
         labels: {severity: critical}
