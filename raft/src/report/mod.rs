@@ -84,7 +84,7 @@ impl Reporter {
             purged_index: metrics.purged.map(|id| id.index),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             disk_free: self.disk.free(),
-            alarms: self.alarms().into_iter().flat_map(|(_, all)| all).collect(),
+            alarms: self.alarms().into_values().flatten().collect(),
             ready: self.has_started.load(Ordering::Acquire) && self.is_ready() && reaches_leader,
         })
     }
