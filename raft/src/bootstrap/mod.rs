@@ -734,7 +734,9 @@ async fn no_majority(leadership: &Leadership, wait: Option<Duration>) {
 async fn catch_up(node: &Node, reads: &Reads) -> Result<(), StartError> {
     let mut waits = Waits::begin();
     loop {
-        match reads.barrier(PATIENCE).await {
+        // A read takes up to three round trips, which on a slow network is longer than the patience.
+        let factor = if node.leader().is_some() { 5 } else { 1 };
+        match reads.barrier(PATIENCE * factor).await {
             Ok(()) => return Ok(()),
             Err(ReadError::NoQuorum(reason)) => {
                 waits.say(&whom_it_waits_for(node, &reason));
