@@ -25,7 +25,7 @@ Every node answers for the whole cluster. Exit codes: 1 the change may or may no
 3 unknown member, 4 refused (the reason is printed), 5 no node reached or no quorum, 6 denied.
 
 Reading is open to every client. Changes require one of these: a connection to localhost on the node's \
-own machine, the node's HMAC key, or the cluster key (--cluster-key-file FILE or NSCTL_CLUSTER_KEY_FILE).";
+own machine (unless it was started with -n NAME), the node's HMAC key, or the cluster key (--cluster-key-file FILE or NSCTL_CLUSTER_KEY_FILE).";
 
 /// Inspect and change the cluster behind the name server
 #[derive(Debug, Args)]
