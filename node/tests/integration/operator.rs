@@ -87,9 +87,9 @@ impl Machine {
         answer.unwrap()
     }
 
-    fn member_count(&self) -> usize {
+    fn members(&self) -> Vec<Value> {
         match self.ask("members", vec![]) {
-            Value::List(members) => members.len(),
+            Value::List(members) => members,
             other => panic!("{other:?}"),
         }
     }
@@ -102,11 +102,11 @@ impl Machine {
         reason
     }
 
-    fn until_healthy(&self, voter_count: i64) {
+    fn until_healthy(&self, voter_count: usize) {
         until("it is healthy", || {
-            let health = self.ask("health", vec![]);
-            *item(&health, "healthy") == Value::Bool(true)
-                && *item(&health, "voters") == Value::Int(voter_count)
+            let is_voter = |it: &&Value| *item(it, "voter") == Value::Bool(true);
+            self.members().iter().filter(is_voter).count() == voter_count
+                && self.ailment().is_empty()
         });
     }
 
@@ -151,7 +151,7 @@ impl Founders {
     fn start(&self) -> Vec<Server> {
         let mut servers: Vec<Server> = (0..self.machines.len()).map(|i| self.node(i)).collect();
         servers.iter_mut().for_each(Server::wait_for_uri);
-        self.machines[0].until_healthy(servers.len() as i64);
+        self.machines[0].until_healthy(servers.len());
         servers
     }
 
@@ -363,7 +363,7 @@ fn another_name_for_the_same_address_is_no_copy() {
     beta.peer = beta.peer.replace("127.0.0.1", "localhost");
     let _server = beta.serving(&join);
     until("the cluster has the new name", || {
-        format!("{:?}", beta.ask("members", vec![])).contains(&beta.peer)
+        format!("{:?}", beta.members()).contains(&beta.peer)
     });
 }
 
@@ -390,11 +390,11 @@ fn a_learner_in_memory_leaves_when_it_stops_and_one_with_a_disk_stays() {
     let _servers = cluster.start();
     let (status, _, log) = laptop.learner(alpha).stop();
     assert!(status.success() && !log.contains("ERROR"), "{log}");
-    until("it has left", || alpha.member_count() == 1);
+    until("it has left", || alpha.members().len() == 1);
     let join = ["--join", &alpha.peer, "--learner"];
     desktop.serving(&join).stop();
     let _server = desktop.serving(&join);
-    assert_eq!(alpha.member_count(), 2);
+    assert_eq!(alpha.members().len(), 2);
 }
 
 #[test]
@@ -410,7 +410,7 @@ fn a_learner_that_was_removed_while_it_slept_joins_again() {
     std::thread::sleep(std::time::Duration::from_secs(11));
     learner.signal(Signal::CONT);
     until("it serves again", || laptop.has("lamp"));
-    assert_eq!(alpha.member_count(), 2);
+    assert_eq!(alpha.members().len(), 2);
 }
 
 #[test]
