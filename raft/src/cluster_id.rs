@@ -10,6 +10,11 @@ const MARK: u32 = 0x6865_6172;
 const BASE_STEP: u64 = 1_000_000;
 const BASE_STEPS: std::ops::Range<u64> = 100_000..1_000_000;
 
+/// Returns the id of a new cluster.
+pub(crate) fn random() -> u128 {
+    rand::random::<u128>() << 32 | u128::from(MARK)
+}
+
 /// Returns the number that clients see added to the log index in each revision of this cluster, so that the revisions of
 /// a registry differ from those of its predecessor. It is 0 for a cluster that an earlier release has founded.
 pub fn revision_base(cluster_id: u128) -> u64 {
@@ -26,6 +31,7 @@ mod tests {
 
     #[test]
     fn only_a_new_cluster_has_a_range_of_its_own() {
+        assert_eq!(revision_base(random()).to_string().len(), 12);
         // All versions must agree on these.
         assert_eq!(revision_base(0x7_0000_0000_6865_6172), 100_007_000_000);
         assert_eq!(revision_base(0x7_0000_0000_6865_6173), 0);

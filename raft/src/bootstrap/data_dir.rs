@@ -392,7 +392,7 @@ fn completed(record: OwnerRecord, config: &ReplicaConfig) -> Option<OwnerRecord>
 /// Returns the identity of a single node in a new cluster of its own.
 pub(super) fn new_identity(config: &ReplicaConfig) -> Identity {
     Identity {
-        cluster_id: rand::random(),
+        cluster_id: crate::cluster_id::random(),
         cluster_name: config.cluster_name.clone(),
         node_id: config.node_id.unwrap_or(1),
         incarnation: random_incarnation(),

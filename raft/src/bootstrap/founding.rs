@@ -100,7 +100,7 @@ async fn found(
         {
             let my_addr = founding.founders[&founding.node_id].clone();
             members.insert(founding.node_id, founder(my_addr, incarnation));
-            let identity = founding.identity(rand::random(), incarnation);
+            let identity = founding.identity(crate::cluster_id::random(), incarnation);
             tracing::info!(
                 cluster_id = %format_args!("{:032x}", identity.cluster_id),
                 founders = list(&founding.founders),

@@ -150,7 +150,7 @@ impl Recovery {
             }
         };
         let identity = Identity {
-            cluster_id: rand::random(),
+            cluster_id: crate::cluster_id::random(),
             ..self.survivor.identity
         };
         let member = self.survivor.membership.get_node(&identity.node_id);

@@ -83,7 +83,7 @@ pub fn restore_on(
         ));
     };
     let identity = Identity {
-        cluster_id: rand::random(),
+        cluster_id: crate::cluster_id::random(),
         cluster_name: who.cluster_name,
         node_id: who.node_id,
         incarnation: rand::random_range(1..=u128::MAX),
