@@ -448,7 +448,8 @@ impl Site {
         Ok(())
     }
 
-    /// Returns true if the node at a place has just ended by itself. It must have done so with the exit code 1.
+    /// Returns true if the node at a place has just ended by itself. It must have done so with the exit code 1, or
+    /// with 2 for a command line that is invalid: `--peer-addr` alone needs a directory.
     pub(super) fn has_ended(&mut self, place: u64) -> bool {
         let node = self.cluster.node(place);
         let Some(status) = node.process().and_then(|process| process.ended()) else {
@@ -456,9 +457,14 @@ impl Site {
         };
         node.kill();
         let tail = node.log_tail(1);
+        let is_invalid = matches!(self.lines[&place], Line::Restored) && !node.data().exists();
+        let code = if is_invalid { 2 } else { 1 };
         self.note(format!("place {place}: ended ({status}): {tail}"));
-        if status.code() != Some(1) {
-            self.blame(place, &format!("the node ended with {status}, expected 1"));
+        if status.code() != Some(code) {
+            self.blame(
+                place,
+                &format!("the node ended with {status}, expected {code}"),
+            );
         }
         true
     }
