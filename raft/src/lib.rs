@@ -25,6 +25,7 @@ mod read;
 mod replication;
 mod report;
 mod rpc;
+mod runtime;
 mod service;
 mod store;
 mod time;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use hearth_storage::{Command, Reply};
 
-use crate::replication::runtime::PatientRuntime;
+use crate::runtime::PatientRuntime;
 
 /// The types that openraft is instantiated with.
 ///

@@ -149,10 +149,11 @@ fn dependencies(room: &str) -> BTreeSet<String> {
 
 /// The folders and files of `raft/src`, each with those that its production code may use. A folder uses only folders
 /// that stand above it here, so there is no circle.
-const RAFT_ARROWS: [(&str, &str); 20] = [
+const RAFT_ARROWS: [(&str, &str); 21] = [
     ("error", ""),
     ("time", ""),
-    ("types", ""),
+    ("runtime", ""),
+    ("types", "runtime"),
     ("status", ""),
     ("config", "error"),
     ("codec", "types"),

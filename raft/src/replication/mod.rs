@@ -3,6 +3,5 @@
 pub(crate) mod network;
 pub(crate) mod retention;
 pub(crate) mod reversions;
-pub(crate) mod runtime;
 pub(crate) mod snapshot_receive;
 pub(crate) mod snapshot_send;

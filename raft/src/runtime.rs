@@ -2,7 +2,7 @@
 //!
 //! openraft gives up a heartbeat after one heartbeat interval, and a vote after little more than two. With a longer
 //! round trip no answer would ever count, and the cluster would elect without end. Here the call stays in flight until
-//! [`Client`](super::network::Client) ends it. An answer is still matched with its own request, and counts from the time
+//! `replication::network` ends it. An answer is still matched with its own request, and counts from the time
 //! at which that was sent, so it proves nothing for a read that began later.
 
 use std::time::Duration;
