@@ -912,7 +912,8 @@ async fn bytes_that_never_become_a_message_are_no_sign_of_life() {
     let trickle = async {
         for byte in long.as_slice() {
             if stream.write_all(&[*byte]).await.is_err() {
-                break;
+                // The link has closed the connection, and is about to say so.
+                std::future::pending::<()>().await;
             }
             tokio::time::sleep(millis(20)).await;
         }
