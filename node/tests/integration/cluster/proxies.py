@@ -78,6 +78,7 @@ def check(family, errors, make, serializer):
             health = cluster.health()
             assert health == {
                 "healthy": True, "ready": True, "leader": status["leader"], "alarms": [], "reason": "",
+                "voters": 3, "voters_ready": 3, "may_fail": 1,
             }, (where, health)
             for call, start in [
                 ((cluster.promote, 77), "unknown member: 77"),
