@@ -101,7 +101,9 @@ pub fn processes(cluster: &mut Cluster) -> CheckerVerdict {
         let log = std::fs::read(log).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);
         snapshots += log.matches("a snapshot is installed").count();
-        if let Some(line) = crate::node::panic_in(&log) {
+        // No fault may make a node lose entries that it has confirmed, and the leader would mend that unseen.
+        let reversion = || log.lines().find(|it| it.contains("has gone back in time"));
+        if let Some(line) = crate::node::panic_in(&log).or_else(reversion) {
             violations.push(format!("node {place}: {line}"));
         }
     }

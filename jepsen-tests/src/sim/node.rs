@@ -1,6 +1,7 @@
 //! A host of the simulation: a disk, a replica while it runs, and clients beside it.
 
 use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -23,6 +24,9 @@ use crate::history::Action;
 
 /// The longest time that a cluster change may take.
 const CHANGE_DURATION_MAX: Duration = Duration::from_secs(4);
+
+/// Interval at which the alarms of a replica are read.
+const ALARM_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The state that all nodes share.
 pub(super) struct World {
@@ -232,6 +236,7 @@ impl Node {
                 Phase::Gone(reason)
             }
             reason = replica.removed() => Phase::Gone(reason),
+            never = self.watch_members(&replica) => match never {},
             () = Rc::clone(&self).obey(orders, replica.clone()) => Phase::Ended,
         };
         for client in clients {
@@ -243,6 +248,20 @@ impl Node {
         serving.abort();
         self.set(end);
         Ok(())
+    }
+
+    /// Records it as a problem if the replica reports a member that has lost confirmed entries or runs twice. No fault
+    /// of the simulation may cause either, and the leader would mend the first one unseen.
+    async fn watch_members(&self, replica: &Replica) -> Infallible {
+        let has_alarm = |&(source, count): &(&str, u64)| source == "members" && count > 0;
+        while !replica.metrics().alarm_counts.iter().any(has_alarm) {
+            tokio::time::sleep(ALARM_INTERVAL).await;
+        }
+        let number = self.number;
+        let text =
+            format!("node {number} reports a member that has gone back in time or runs twice");
+        self.world.record.problem(text);
+        std::future::pending().await
     }
 
     fn rejection(&self, error: &StartError) {
