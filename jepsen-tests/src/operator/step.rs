@@ -151,8 +151,12 @@ async fn restore_all(site: &mut Site, places: &[u64]) -> Result<()> {
         site.start(place)?;
     }
     let mut running = watch(site, places).await?;
-    // The operator keeps the registry that works best.
-    running.sort_by_key(|&place| site.look(place).healthy_at().is_none());
+    // The operator keeps the registry that still takes writes.
+    running.sort_by_key(|&place| {
+        let process = site.clients.post(place).process;
+        let writes = site.clients.writes.lock();
+        std::cmp::Reverse(writes.iter().rposition(|write| write.process == process))
+    });
     let kept = running.first().copied().unwrap_or(places[0]);
     let others = site.others(kept);
     site.destroy(&others)?;

@@ -37,8 +37,9 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(20);
 const REPORT_DURATION_MAX: Duration = Duration::from_secs(2);
 
 /// The end of an alarm about two registries.
-pub(crate) const CHOOSE_A_REGISTRY: &str = "programs that reach different nodes do not find each other. Decide which \
-     registry is to stay; stop the nodes of the other one, empty their data directories, and start them with --join";
+pub(crate) const CHOOSE_A_REGISTRY: &str = "programs that reach different nodes do not find each other. Keep the \
+     registry that still accepts writes, or choose one; stop the nodes of the other, empty their data directories, and \
+     start them with --join";
 
 /// Reports on this node, and asks the other members for their reports.
 pub(crate) struct Reporter {
