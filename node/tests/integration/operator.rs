@@ -264,6 +264,28 @@ fn a_node_that_was_left_behind_is_an_alarm_and_does_not_stop_the_recovered_one()
 }
 
 #[test]
+fn a_node_that_is_recovered_beside_its_working_cluster_takes_no_writes() {
+    let cluster = Founders::new(3);
+    let mut servers = cluster.start();
+    let (leader, index) = cluster.leader_and_follower();
+    let (leader, follower) = (&cluster.machines[leader], &cluster.machines[index]);
+    servers.remove(index).stop();
+    follower.recover();
+    // Its settings name no other node.
+    let _recovered = follower.serving(&[]);
+    until("it refuses writes", || {
+        let result = follower.register("lamp");
+        result.is_err_and(|error| error.to_string().contains("another registry"))
+    });
+    leader.register("dome").unwrap();
+    assert!(
+        leader
+            .ailment()
+            .contains("another cluster of the same name")
+    );
+}
+
+#[test]
 fn a_founder_whose_directory_was_emptied_notices_the_members_that_call_it() {
     let (cluster, beta) = (Founders::new(1), Machine::new());
     let alpha = &cluster.machines[0];

@@ -5,20 +5,23 @@
 //! a restore or a recovery they are gone.
 //!
 //! One of the two registries will be given up, with all that was registered there. So a node that is the only voter of its
-//! registry also accepts no writes and no new members while the other one has a leader. The same holds for a node that has
-//! founded a cluster alone, while the members of an earlier one call it: its data directory was emptied.
+//! registry also accepts no writes and no new members while the other one has a leader. The same holds while the leader of
+//! another one calls it as a member, and for a node that has founded a cluster alone, while any member of an earlier one
+//! calls it: its data directory was emptied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use crate::bootstrap::removal::Farewell;
 use crate::config::{Bootstrap, ClusterConfig};
-use crate::report::{CHOOSE_A_REGISTRY, Reporter};
+use crate::node::Node;
+use crate::report::{CHOOSE_A_REGISTRY, Reporter, namesake_alarm};
 use crate::rpc::{LinkState, Met};
 use crate::types::Membership;
 
@@ -100,16 +103,28 @@ impl NamedNodes {
 
     /// Asks the nodes again and again. Drops `asked` when each was asked once. Never returns.
     pub(super) async fn run(mut self, asked: oneshot::Sender<()>) {
-        let mut asked = Some(asked);
-        loop {
-            self.ask().await;
-            let next = Instant::now() + ASK_INTERVAL;
-            while Instant::now() < next {
-                self.reporter.fence.send_replace(self.fence());
+        let reporter = Arc::clone(&self.reporter);
+        // The alarm about a named node whose registry has a leader.
+        let rival = Mutex::new(None);
+        let asking = async {
+            let mut asked = Some(asked);
+            loop {
+                self.ask().await;
+                let serving = self.foreign.values().find(|it| it.serves);
+                *rival.lock() = serving.map(|it| it.alarm.clone());
+                update_fence(&reporter, &rival);
                 asked.take();
+                sleep(ASK_INTERVAL).await;
+            }
+        };
+        // Apart from the questions, which may wait long for a resolver.
+        let fencing = async {
+            loop {
+                update_fence(&reporter, &rival);
                 sleep(FENCE_INTERVAL).await;
             }
-        }
+        };
+        tokio::join!(biased; asking, fencing);
     }
 
     async fn ask(&mut self) {
@@ -168,25 +183,38 @@ impl NamedNodes {
         }
     }
 
-    /// Returns the reason why this node accepts no writes, if there is one.
-    fn fence(&self) -> Option<String> {
-        let node = &self.reporter.node;
-        if !node.raft.voter_ids().eq([node.id()]) {
-            return None;
-        }
-        if let Some(foreign) = self.foreign.values().find(|it| it.serves) {
-            return Some(foreign.alarm.clone());
-        }
-        let alarm = self.reporter.namesake_alarms().next()?;
-        let membership = node.metrics().membership_config;
-        let is_first = membership.log_id().is_none_or(|id| id.index == 0);
-        is_first.then_some(alarm)
-    }
-
     fn reaches_majority(&self) -> bool {
         let node = &self.reporter.node;
         let voters: Vec<u64> = node.raft.voter_ids().collect();
         let is_there = |id: &&u64| node.link(**id) == Some(LinkState::Up);
         voters.iter().filter(is_there).count() > voters.len() / 2
     }
+}
+
+/// Decides whether this node accepts writes, and whether it tells those that it calls that it leads.
+fn update_fence(reporter: &Reporter, rival: &Mutex<Option<String>>) {
+    let node = &reporter.node;
+    let leads = node.leads() && !reporter.leadership.is_cut_off();
+    node.peers.credentials().set_leads(leads);
+    reporter
+        .fence
+        .send_replace(fence(node, rival.lock().clone()));
+}
+
+/// Returns the reason why this node accepts no writes, if there is one.
+fn fence(node: &Node, rival: Option<String>) -> Option<String> {
+    if !node.raft.voter_ids().eq([node.id()]) {
+        return None;
+    }
+    if rival.is_some() {
+        return rival;
+    }
+    let callers = node.peers.callers();
+    if let Some(from) = callers.leading_namesake() {
+        return Some(namesake_alarm(from));
+    }
+    let from = callers.namesakes().pop()?;
+    let membership = node.metrics().membership_config;
+    let is_first = membership.log_id().is_none_or(|id| id.index == 0);
+    is_first.then(|| namesake_alarm(from))
 }

@@ -3,6 +3,7 @@
 pub(crate) mod divergence;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -40,6 +41,14 @@ const REPORT_DURATION_MAX: Duration = Duration::from_secs(2);
 pub(crate) const CHOOSE_A_REGISTRY: &str = "programs that reach different nodes do not find each other. Keep the \
      registry that still accepts writes, or choose one; stop the nodes of the other, empty their data directories, and \
      start them with --join";
+
+/// Returns the alarm about a node of another cluster of the same name that calls this one.
+pub(crate) fn namesake_alarm(from: IpAddr) -> String {
+    format!(
+        "a node at {from} calls with the key and the name of this cluster, and belongs to another registry; \
+         {CHOOSE_A_REGISTRY}"
+    )
+}
 
 /// Reports on this node, and asks the other members for their reports.
 pub(crate) struct Reporter {
@@ -115,26 +124,14 @@ impl Reporter {
             .collect()
     }
 
-    /// Returns an alarm for each address from which a node of another cluster of the same name calls.
-    pub(crate) fn namesake_alarms(&self) -> impl Iterator<Item = String> {
-        let namesakes = self.node.peers.callers().namesakes().into_iter();
-        namesakes.map(|from| {
-            format!(
-                "a node at {from} calls with the key and the name of this cluster, and belongs to another registry; \
-                 {CHOOSE_A_REGISTRY}"
-            )
-        })
-    }
-
     /// Returns this node's alarms by their source.
     fn alarms(&self) -> BTreeMap<&'static str, Vec<String>> {
         let mut all = self.raised.lock().clone();
         all.insert("disk", self.disk.alarms());
         all.insert("divergence", self.found.alarms());
-        all.entry("registry")
-            .or_default()
-            .extend(self.namesake_alarms());
         let callers = self.node.peers.callers();
+        let namesakes = callers.namesakes().into_iter().map(namesake_alarm);
+        all.entry("registry").or_default().extend(namesakes);
         let twins = callers.twins().into_iter().map(|(id, addresses)| {
             let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
             format!(

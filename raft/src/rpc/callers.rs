@@ -35,6 +35,8 @@ struct Seen {
     visit_count: u64,
     /// The last call from each address with a node of another cluster of the same name.
     namesakes: BTreeMap<IpAddr, Instant>,
+    /// The last call from the leader of such a cluster.
+    leading_namesake: Option<(IpAddr, Instant)>,
     own_call_count: u64,
 }
 
@@ -73,8 +75,12 @@ impl Callers {
         let mut seen = self.0.lock();
         match code {
             RefusalCode::Itself => seen.own_call_count += 1,
-            RefusalCode::Namesake => {
-                let (namesakes, from) = (&mut seen.namesakes, from.to_canonical());
+            RefusalCode::Namesake | RefusalCode::LeadingNamesake => {
+                let from = from.to_canonical();
+                if code == RefusalCode::LeadingNamesake {
+                    seen.leading_namesake = Some((from, Instant::now()));
+                }
+                let namesakes = &mut seen.namesakes;
                 namesakes.retain(|_, at| at.elapsed() <= NAMESAKE_AGE_MAX);
                 if namesakes.len() < NAMESAKE_COUNT_MAX || namesakes.contains_key(&from) {
                     namesakes.insert(from, Instant::now());
@@ -109,6 +115,12 @@ impl Callers {
         let all = seen.namesakes.iter();
         let recent = all.filter(|(_, at)| at.elapsed() <= NAMESAKE_AGE_MAX);
         recent.map(|(&from, _)| from).collect()
+    }
+
+    /// Returns the address from which the leader of such a cluster keeps calling, for a member that was here before.
+    pub(crate) fn leading_namesake(&self) -> Option<IpAddr> {
+        let (from, at) = self.0.lock().leading_namesake?;
+        (at.elapsed() <= NAMESAKE_AGE_MAX).then_some(from)
     }
 
     /// Returns the number of calls so far from a node with the data directory of this one.

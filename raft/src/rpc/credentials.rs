@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::refusal::{Refusal, RefusalCode};
 use crate::config::{ClusterKeys, Key};
@@ -57,6 +58,7 @@ pub(crate) struct Credentials {
 
 struct Shared {
     local: RwLock<LocalNode>,
+    leads: AtomicBool,
     keys: ClusterKeys,
     admission: Box<Admission>,
 }
@@ -76,6 +78,7 @@ impl Credentials {
         Self {
             shared: Arc::new(Shared {
                 local: RwLock::new(local),
+                leads: AtomicBool::new(false),
                 keys,
                 admission,
             }),
@@ -101,6 +104,16 @@ impl Credentials {
     /// Replaces this node's identity. Must be called when the node belongs to a cluster.
     pub(crate) fn set_local(&self, local: LocalNode) {
         *self.shared.local.write() = local;
+    }
+
+    /// Records whether this node leads a cluster with a majority.
+    pub(crate) fn set_leads(&self, leads: bool) {
+        self.shared.leads.store(leads, Ordering::Relaxed);
+    }
+
+    /// Returns true if this node led a cluster with a majority a moment ago.
+    pub(super) fn leads(&self) -> bool {
+        self.shared.leads.load(Ordering::Relaxed)
     }
 
     /// Returns the key to prove; the empty key if there is none.

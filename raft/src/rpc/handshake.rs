@@ -110,6 +110,10 @@ pub(super) struct Introduction {
     pub(super) wanted: Option<u64>,
     /// The reason why the server refuses the client, if it does.
     pub(super) refusal: Option<Refusal>,
+    /// True if the client leads a cluster with a majority, and calls one of its members. It is sent as one more byte, 1,
+    /// which earlier versions neither send nor read.
+    #[serde(skip)]
+    pub(super) leads: bool,
 }
 
 impl Introduction {
@@ -122,12 +126,19 @@ impl Introduction {
             incarnation: local.incarnation,
             wanted,
             refusal: None,
+            leads: false,
         }
     }
 
     fn read(frame: &Frame) -> io::Result<Self> {
         match frame.kind {
-            Kind::Introduction => decode("the introduction of a node", &frame.body),
+            Kind::Introduction => {
+                let what = "the introduction of a node";
+                match decode::<(Self, bool)>(what, &frame.body) {
+                    Ok((start, leads)) => Ok(Self { leads, ..start }),
+                    Err(_) => decode(what, &frame.body),
+                }
+            }
             other => Err(unexpected(other, Kind::Introduction)),
         }
     }
@@ -155,7 +166,10 @@ impl Introduction {
                 "another cluster of the same name: one node belongs to {our:032x}, the other to \
                  {their:032x}; empty a node's data directory to move it"
             );
-            return refuse(RefusalCode::Namesake, text);
+            return match self.leads {
+                true => refuse(RefusalCode::LeadingNamesake, text),
+                false => refuse(RefusalCode::Namesake, text),
+            };
         }
         if let (Some(wanted), Some(found)) = (self.wanted, theirs.node_id)
             && wanted != found
@@ -250,7 +264,8 @@ pub(crate) async fn call<S: AsyncRead + AsyncWrite + Unpin>(
     }
 
     let mut seals = Seals::signed(Side::Caller, &key, &ours, &theirs);
-    let ours = Introduction::new(credentials.local(), wanted);
+    let mut ours = Introduction::new(credentials.local(), wanted);
+    ours.leads = wanted.is_some() && credentials.leads();
     introduce(stream, &mut seals.sealer, &ours).await?;
     let theirs = receive_signed(stream, &mut seals.opener).await?;
     let theirs = Introduction::read(&theirs)?;
@@ -332,6 +347,7 @@ async fn introduce<S: AsyncWrite + Unpin>(
 ) -> io::Result<()> {
     let message = Message::new(Kind::Introduction, 0, 256, |out| {
         codec::encode_message(introduction, out);
+        out.extend(introduction.leads.then_some(1));
     })?;
     send_signed(stream, sealer, message).await
 }

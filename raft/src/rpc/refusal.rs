@@ -56,10 +56,12 @@ pub(crate) enum RefusalCode {
     KeyDropped,
     /// The nodes belong to different clusters of the same name.
     Namesake,
+    /// The same, and the client leads its cluster and takes the server's address for that of a member.
+    LeadingNamesake,
 }
 
 impl RefusalCode {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Other,
         Self::OtherCluster,
         Self::Itself,
@@ -68,13 +70,16 @@ impl RefusalCode {
         Self::Replaced,
         Self::KeyDropped,
         Self::Namesake,
+        Self::LeadingNamesake,
     ];
 
     /// Returns the text of the code in logs.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Other => "refused",
-            Self::OtherCluster | Self::Namesake => "it belongs to another cluster",
+            Self::OtherCluster | Self::Namesake | Self::LeadingNamesake => {
+                "it belongs to another cluster"
+            }
             Self::Itself => "this node has connected to itself",
             Self::OtherNode => "it expected another node",
             Self::Removed => "its node was removed from the cluster",
@@ -85,7 +90,10 @@ impl RefusalCode {
 
     /// Returns true if the two nodes serve different registries.
     pub(crate) fn is_of_another_cluster(self) -> bool {
-        matches!(self, Self::OtherCluster | Self::Namesake)
+        matches!(
+            self,
+            Self::OtherCluster | Self::Namesake | Self::LeadingNamesake
+        )
     }
 
     /// Returns true if a node that a majority refuses for this reason can never take part again.
