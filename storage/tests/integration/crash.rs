@@ -136,6 +136,7 @@ fn writer() {
     let Ok(folder) = std::env::var(FOLDER) else {
         return;
     };
+    std::panic::set_hook(Box::new(|panic| println!("{panic}")));
     let seed = std::env::var(SEED).unwrap().parse().unwrap();
     let store = open(Path::new(&folder));
     store.on_failure(|reason| {
@@ -252,7 +253,7 @@ impl Writer {
             let line = self
                 .said
                 .recv_timeout(DEADLINE)
-                .expect("the writer should go on");
+                .unwrap_or_else(|error| panic!("the writer should go on: {error}: {lines:?}"));
             acknowledged += u64::from(line.starts_with("acknowledged"));
             lines.push(line);
         }

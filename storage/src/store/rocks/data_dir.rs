@@ -28,7 +28,14 @@ pub(super) const TITLE: &str = "hearth data folder";
 /// An open data directory. Nothing else can open it until this is dropped.
 pub(super) struct DataDir {
     path: PathBuf,
-    _lock: File,
+    lock: File,
+}
+
+impl Drop for DataDir {
+    fn drop(&mut self) {
+        // Closing is not enough: a process that another thread is starting has a copy of the file until it runs.
+        let _ = self.lock.unlock();
+    }
 }
 
 impl DataDir {
@@ -37,7 +44,7 @@ impl DataDir {
         create_private(path).map_err(at(path))?;
         let data_dir = Self {
             path: path.to_owned(),
-            _lock: lock(path)?,
+            lock: lock(path)?,
         };
         data_dir.check_format()?;
         Reserve::new(path).make_room();
@@ -245,5 +252,20 @@ pub(super) fn at(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     move |source| StoreError::Io {
         path: path.to_owned(),
         source,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_of_the_lock_file_does_not_keep_a_closed_directory_in_use() {
+        let folder = tempfile::tempdir().unwrap();
+        let data_dir = DataDir::open(folder.path()).unwrap();
+        let _inherited = data_dir.lock.try_clone().unwrap();
+        assert!(DataDir::open(folder.path()).is_err());
+        drop(data_dir);
+        assert!(DataDir::open(folder.path()).is_ok());
     }
 }
