@@ -149,10 +149,11 @@ fn dependencies(room: &str) -> BTreeSet<String> {
 
 /// The folders and files of `raft/src`, each with those that its production code may use. A folder uses only folders
 /// that stand above it here, so there is no circle.
-const RAFT_ARROWS: [(&str, &str); 21] = [
+const RAFT_ARROWS: [(&str, &str); 22] = [
     ("error", ""),
     ("time", ""),
     ("runtime", ""),
+    ("cluster_id", ""),
     ("types", "runtime"),
     ("status", ""),
     ("config", "error"),
@@ -161,7 +162,7 @@ const RAFT_ARROWS: [(&str, &str); 21] = [
     ("environment", "rpc"),
     ("store", "codec types"),
     ("node", "codec rpc store types"),
-    ("offline", "codec store types"),
+    ("offline", "cluster_id codec store types"),
     ("leader", "codec node rpc store time types"),
     ("write", "codec error leader rpc store time types"),
     ("read", "error leader store time"),
@@ -187,7 +188,7 @@ const RAFT_ARROWS: [(&str, &str); 21] = [
     ),
     (
         "bootstrap",
-        "codec config disk_space environment error leader membership node offline read replication report \
+        "cluster_id codec config disk_space environment error leader membership node offline read replication report \
          rpc service store time types write",
     ),
 ];
