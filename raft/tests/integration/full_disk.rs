@@ -183,11 +183,15 @@ async fn a_follower_without_a_byte_stands_still_and_catches_up() {
     );
     // It does not let a client wait for a result that the client cannot see, not even for a
     // removal.
-    let reason = match write(&cluster, follower, remove("name.7")).await {
-        Err(WriteError::DiskFull(reason)) => reason,
-        other => panic!("{other:?}"),
-    };
-    assert!(reason.contains("lacks the latest writes"), "{reason}");
+    // It learns that it is behind from the entries that it refuses, which arrive in their own time.
+    until("the follower says that it is behind", || async {
+        match write(&cluster, follower, remove("name.7")).await {
+            Err(WriteError::DiskFull(reason)) if reason.contains("lacks the latest") => Ok(()),
+            Err(WriteError::DiskFull(reason)) => Err(reason),
+            other => panic!("{other:?}"),
+        }
+    })
+    .await;
     assert!(!failed.is_finished(), "{:?}", failed.await);
 
     disks[&follower].clear();
