@@ -7,7 +7,10 @@ use std::time::{Duration, SystemTime};
 
 use hearth_raft::Replica;
 use hearth_tls::rustls::{ClientConfig, ServerConfig};
-use hearth_tls::{Identity, Mode, Roots, ServerStream, TlsError, client_config, server_config};
+use hearth_tls::{
+    Identity, Mode, Roots, ServerStream, TlsError, client_config, server_config,
+    server_config_for_anonymous_clients,
+};
 use parking_lot::RwLock;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -67,6 +70,8 @@ struct Loaded {
     identity: Identity,
     roots: Option<Roots>,
     server: Arc<ServerConfig>,
+    /// As `server`, but a client may come without a certificate.
+    lenient_server: Arc<ServerConfig>,
     /// Present if there are authorities.
     client: Option<Arc<ClientConfig>>,
 }
@@ -78,6 +83,7 @@ impl Loaded {
         let roots = files.authorities.as_deref().map(Roots::read).transpose()?;
         Ok(Self {
             server: server_config(&identity, roots.as_ref())?,
+            lenient_server: server_config_for_anonymous_clients(&identity, roots.as_ref())?,
             client: roots
                 .as_ref()
                 .map(|roots| client_config(Some(&identity), roots))
@@ -114,6 +120,19 @@ impl Tls {
             Arc::clone(&self.loaded.read().server),
             Mode::Required,
         )
+    }
+
+    /// Returns the connection of a client that may come without TLS, or without a certificate; one that is not trusted
+    /// is still refused. The caller must check [`ServerStream::is_secure`] and, if [`Self::demands_certificate`],
+    /// [`ServerStream::has_client_certificate`] before it serves anything that TLS protects.
+    pub(crate) fn accept_anyone(&self, stream: TcpStream) -> ServerStream {
+        let config = Arc::clone(&self.loaded.read().lenient_server);
+        ServerStream::new(stream, config, Mode::Optional)
+    }
+
+    /// Returns true if clients must present a certificate.
+    pub(crate) fn demands_certificate(&self) -> bool {
+        self.files.authorities.is_some()
     }
 
     /// Returns the configuration for connections to peers; `None` without authorities.

@@ -23,10 +23,32 @@ pub fn server_config(
     identity: &Identity,
     clients: Option<&Roots>,
 ) -> Result<Arc<ServerConfig>, TlsError> {
+    configure_server(identity, clients, true)
+}
+
+/// As [`server_config`], but a client may present no certificate at all; one that it presents must be trusted. The
+/// caller decides what such a client may do: see [`crate::ServerStream::has_client_certificate`].
+///
+/// # Errors
+/// [`TlsError`] if `clients` trusts nobody.
+pub fn server_config_for_anonymous_clients(
+    identity: &Identity,
+    clients: Option<&Roots>,
+) -> Result<Arc<ServerConfig>, TlsError> {
+    configure_server(identity, clients, false)
+}
+
+fn configure_server(
+    identity: &Identity,
+    clients: Option<&Roots>,
+    demands_certificate: bool,
+) -> Result<Arc<ServerConfig>, TlsError> {
     let builder =
         ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     let builder = match clients {
-        Some(roots) => builder.with_client_cert_verifier(Arc::new(Clients::new(roots)?)),
+        Some(roots) => {
+            builder.with_client_cert_verifier(Arc::new(Clients::new(roots, demands_certificate)?))
+        }
         None => builder.with_no_client_auth(),
     };
     let resolver = SingleCertAndKey::from(Arc::clone(&identity.key));

@@ -17,7 +17,7 @@ mod stream;
 mod verify;
 
 pub use certificate::Certificate;
-pub use config::{client_config, server_config};
+pub use config::{client_config, server_config, server_config_for_anonymous_clients};
 pub use error::TlsError;
 pub use identity::Identity;
 pub use roots::Roots;

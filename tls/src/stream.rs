@@ -78,6 +78,20 @@ impl ServerStream {
             .map_or_else(Vec::new, Certificate::names_of)
     }
 
+    /// Returns true if the handshake of TLS is done; false before, and for a plain connection.
+    pub fn is_secure(&self) -> bool {
+        matches!(self.state, State::Secure(_))
+    }
+
+    /// Returns true if the client has presented a certificate, which was verified. It may have no names.
+    pub fn has_client_certificate(&self) -> bool {
+        let State::Secure(stream) = &self.state else {
+            return false;
+        };
+        let certificates = stream.get_ref().1.peer_certificates();
+        certificates.is_some_and(|certificates| !certificates.is_empty())
+    }
+
     /// Returns true if nothing that was written waits to be sent.
     pub fn is_flushed(&self) -> bool {
         match &self.state {

@@ -22,10 +22,11 @@ use crate::{Certificate, Roots, TlsError};
 pub(crate) struct Clients {
     trusted: Vec<CertificateDer<'static>>,
     chains: Arc<dyn ClientCertVerifier>,
+    demands_certificate: bool,
 }
 
 impl Clients {
-    pub(crate) fn new(roots: &Roots) -> Result<Self, TlsError> {
+    pub(crate) fn new(roots: &Roots, demands_certificate: bool) -> Result<Self, TlsError> {
         let chains =
             WebPkiClientVerifier::builder_with_provider(Arc::new(roots.store()), provider())
                 // The hints would name every trusted certificate in each handshake, and clients have one certificate.
@@ -35,11 +36,16 @@ impl Clients {
         Ok(Self {
             trusted: roots.certificates.clone(),
             chains,
+            demands_certificate,
         })
     }
 }
 
 impl ClientCertVerifier for Clients {
+    fn client_auth_mandatory(&self) -> bool {
+        self.demands_certificate
+    }
+
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.chains.root_hint_subjects()
     }
