@@ -109,6 +109,7 @@ fn every_source_folder_and_crate_root_is_on_the_map() {
     let mut unnamed = Vec::new();
     for room in [
         "wire",
+        "text",
         "originals",
         "tls",
         "storage",
@@ -269,7 +270,8 @@ fn the_arrows_between_the_rooms_hold() {
     let arrows = [
         ("wire", &[] as &[&str]),
         ("originals", &["hearth-wire"]),
-        ("tls", &[]),
+        ("text", &[]),
+        ("tls", &["hearth-text"]),
         ("storage", &["hearth-wire"]),
         ("raft", &["hearth-storage"]),
         (
@@ -277,13 +279,22 @@ fn the_arrows_between_the_rooms_hold() {
             &[
                 "hearth-wire",
                 "hearth-originals",
+                "hearth-text",
                 "hearth-tls",
                 "hearth-storage",
                 "hearth-raft",
                 "hearth-allocator",
             ],
         ),
-        ("cli", &["hearth-wire", "hearth-originals", "hearth-tls"]),
+        (
+            "cli",
+            &[
+                "hearth-wire",
+                "hearth-originals",
+                "hearth-text",
+                "hearth-tls",
+            ],
+        ),
         (
             "jepsen-tests",
             // The simulation runs the replication code itself.
@@ -339,6 +350,7 @@ fn no_test_skips_itself_uncounted() {
     let mut files = Vec::new();
     for room in [
         "wire",
+        "text",
         "originals",
         "tls",
         "storage",

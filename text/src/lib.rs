@@ -1,0 +1,24 @@
+//! The one reader of the text that users give to Hearth: keys, tokens, passwords, PEM, TOML, JSON.
+//!
+//! Editors and shells save the same text in several ways: Notepad may put a byte order mark in front, PowerShell's `>`
+//! writes UTF-16, and both end lines with CRLF. All of them give the same `String` here. Nothing is replaced or guessed:
+//! other bytes are an error that names the line or the encoding.
+//!
+//! - [`decode`] turns bytes into text, and [`content_lines`] leaves out its comments.
+//! - [`TextFile`] reads a file within a bound, and its errors name the file and the option.
+//! - [`Lines`] reads an input of any length, line by line.
+//!
+//! ```
+//! let text = hearth_text::decode(b"\xef\xbb\xbf# the lab\r\nsecret\r\n")?;
+//! assert_eq!(text, "# the lab\nsecret\n");
+//! assert!(hearth_text::content_lines(&text).eq([(2, "secret")]));
+//! # Ok::<(), hearth_text::DecodeError>(())
+//! ```
+
+mod encoding;
+mod file;
+mod lines;
+
+pub use encoding::{DecodeError, decode};
+pub use file::{FileError, FileProblem, TextFile};
+pub use lines::{Line, Lines, content_lines};

@@ -1,0 +1,113 @@
+//! Text in each form that people save, through each way to read it.
+
+#![allow(clippy::unwrap_used)]
+
+use std::io::BufReader;
+
+use hearth_text::{DecodeError, Lines, TextFile, content_lines, decode};
+
+/// U+010A and U+0A05 have the byte of a line end in UTF-16, and the last character takes two units.
+const TEXT: &str = "# Schlüssel\n\n  one \u{10a}\u{a05}\u{100}\ntwo # \u{1f600}\n";
+
+fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    text.encode_utf16().flat_map(bytes).collect()
+}
+
+fn forms(text: &str) -> Vec<Vec<u8>> {
+    let mut forms = Vec::new();
+    for mark in ["", "\u{feff}"] {
+        for end in ["\n", "\r\n", "\r\r\n"] {
+            let text = format!("{mark}{}", text.replace('\n', end));
+            forms.push(utf16(&text, u16::to_le_bytes));
+            forms.push(utf16(&text, u16::to_be_bytes));
+            forms.push(text.into_bytes());
+        }
+    }
+    forms
+}
+
+/// Reads the lines from an input that gives one byte at a time.
+fn lines(bytes: &[u8], len_max: usize) -> Vec<Result<String, DecodeError>> {
+    let lines = Lines::new(BufReader::with_capacity(1, bytes), len_max).unwrap();
+    lines.map(|line| line.unwrap().text).collect()
+}
+
+#[test]
+fn every_form_gives_the_same_text_also_when_files_are_joined() {
+    for text in [TEXT, "a", "\n", ""] {
+        for form in forms(text) {
+            assert_eq!(decode(&form).as_deref(), Ok(text), "{form:x?}");
+        }
+    }
+    let twice = TEXT.repeat(2);
+    for form in forms(TEXT) {
+        let joined = form.repeat(2);
+        assert_eq!(decode(&joined).as_ref(), Ok(&twice), "{form:x?}");
+        let expected: Vec<_> = twice.lines().map(|line| Ok(line.to_owned())).collect();
+        assert_eq!(lines(&joined, 100), expected, "{form:x?}");
+    }
+}
+
+#[test]
+fn other_bytes_are_named_by_line_or_encoding() {
+    let appended = |text| [b"one\n".to_vec(), utf16(text, u16::to_le_bytes)].concat();
+    let not_utf8 = DecodeError::NotUtf8 {
+        line: 2,
+        byte: 0xfc,
+    };
+    for (bytes, error) in [
+        (&b"one\nSchl\xfcssel\n"[..], not_utf8),
+        (&appended("two"), DecodeError::Zero { line: 2 }),
+        (&appended("\u{feff}two"), DecodeError::Zero { line: 2 }),
+        (b"\xff\xfea\0\n\0b", DecodeError::NotUtf16 { line: 2 }),
+        (b"\xfe\xff\xd8\x00\0a", DecodeError::NotUtf16 { line: 1 }),
+        (b"\xff\xfe\0\0a\0\0\0", DecodeError::Utf32),
+        (b"\0\0\0a", DecodeError::Utf32),
+    ] {
+        assert_eq!(decode(bytes), Err(error), "{bytes:x?}");
+        match Lines::new(bytes, 100) {
+            Ok(_) => assert_eq!(lines(bytes, 100).pop(), Some(Err(error))),
+            Err(found) => assert_eq!(found.to_string(), error.to_string()),
+        }
+    }
+}
+
+#[test]
+fn the_lines_after_a_long_one_are_read() {
+    for form in forms(&format!("a\n{}\nb", "x".repeat(50))) {
+        let too_long = DecodeError::LineTooLong {
+            line: 2,
+            len_max: 10,
+        };
+        let expected = [Ok("a".to_owned()), Err(too_long), Ok("b".to_owned())];
+        assert_eq!(lines(&form, 10), expected, "{form:x?}");
+    }
+    assert!(matches!(
+        lines(b"abc\nabcd\nabcd", 4)[..],
+        [Ok(_), Err(_), Ok(_)]
+    ));
+}
+
+#[test]
+fn comments_and_blank_lines_are_no_content() {
+    let found: Vec<_> = content_lines("#a\n\t# b\n \n c \nd # e").collect();
+    assert_eq!(found, [(4, "c"), (5, "d # e")]);
+}
+
+#[test]
+fn an_error_names_the_option_and_the_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("rules");
+    let name = path.display();
+    let file = TextFile::new(&path, 4).named_by("--access");
+    let error = || file.read().unwrap_err().to_string();
+    assert!(error().starts_with(&format!("--access: cannot read {name}: No such file")));
+    std::fs::write(&path, b"a\n\xe4").unwrap();
+    assert!(error().starts_with(&format!("--access: {name}: line 2 is not UTF-8")));
+    std::fs::write(&path, "abcde").unwrap();
+    assert!(error().starts_with(&format!("--access: {name} has more than 4 bytes")));
+    std::fs::write(&path, "ab\r\n").unwrap();
+    assert_eq!(file.read().unwrap(), "ab\n");
+    let endless = TextFile::new("/dev/zero", 4).read().unwrap_err();
+    assert!(endless.to_string().starts_with("/dev/zero has more"));
+}
