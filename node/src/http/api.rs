@@ -5,24 +5,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use axum::body::{Body, Bytes};
-use axum::http::{HeaderMap, Response, StatusCode, header};
+use axum::body::{Body, Bytes, HttpBody};
+use axum::http::{HeaderMap, Response, StatusCode, Uri, header};
 use hearth_storage::{
     Bounds, Entry, IfTaken, ListRefusal, Name, Pattern, Selection, Steps, StoreError,
 };
 use hearth_wire::Value;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use hyper::body::{Body as _, Incoming};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, json};
 use tokio::time::timeout;
 use utoipa::ToSchema;
 
+use super::openapi::Cluster;
 use super::problem::Problem;
-use super::query::Parameters;
-use super::server::{Server, reply, text};
+use super::query::{self, Parameters};
+use super::server::{Call, Server, reply, text};
 use crate::config::ReadMode;
-use crate::pyro::{HttpCaller, NewEntry, SEARCH_STEP_COUNT_MAX};
+use crate::pyro::{NewEntry, SEARCH_STEP_COUNT_MAX};
 use crate::timeline::rfc3339;
 
 /// Maximum number of names on a page, and their number without `limit`.
@@ -141,16 +141,25 @@ impl PageRequest {
     }
 }
 
-/// Answers `GET /api/v1/names`.
-pub(super) async fn names(
-    server: &Arc<Server>,
-    caller: &HttpCaller,
-    query: Option<&str>,
+/// Lists the names that satisfy all conditions, a page at a time
+#[utoipa::path(get, path = "/api/v1/names",
+    params(
+        ("prefix" = Option<String>, Query, description = "The start of the name"),
+        ("contains" = Option<String>, Query, description = "A part of the name"),
+        ("regex" = Option<String>, Query, description = "A regular expression in Python's syntax, which must match at the start of the name"),
+        ("metadata_all" = Option<Vec<String>>, Query, description = "Tags that the name must all have; repeat the parameter for several"),
+        ("metadata_any" = Option<Vec<String>>, Query, description = "Tags of which the name must have one"),
+        ("limit" = Option<u16>, Query, minimum = 1, maximum = 1000, description = "Maximum number of names on the page; by default 100"),
+        ("after" = Option<String>, Query, description = "`next` of the page before")),
+    responses((status = 200, description = "A page", body = NamePage)))]
+pub(super) async fn list_names(
+    Call(server, caller): Call,
+    uri: Uri,
 ) -> Result<Response<Body>, Problem> {
-    let request = PageRequest::parse(query)?;
-    server.front.read_point(caller).await?;
+    let request = PageRequest::parse(uri.query())?;
+    server.front.read_point(&caller).await?;
     let interest = Interest::default();
-    let (own, is_lost) = (Arc::clone(server), Arc::clone(&interest.is_lost));
+    let (own, is_lost) = (Arc::clone(&server), Arc::clone(&interest.is_lost));
     let expression = match request.regex {
         Some(_) => Some(server.expressions.take().await?),
         None => None,
@@ -241,13 +250,17 @@ fn store_problem(error: StoreError) -> Problem {
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail)
 }
 
-/// Answers `GET /api/v1/names/{name}`.
-pub(super) async fn name(
-    server: &Server,
-    caller: &HttpCaller,
-    name: String,
+/// Looks a name up
+#[utoipa::path(get, path = "/api/v1/names/{name}",
+    params(("name" = String, Path, description = "The name, percent-encoded: any text")),
+    responses((status = 200, description = "The name", body = NameRecord), (status = 404)))]
+pub(super) async fn get_name(
+    Call(server, caller): Call,
+    uri: Uri,
 ) -> Result<Response<Body>, Problem> {
-    server.front.read_point(caller).await?;
+    let name = query::name(uri.path())?;
+    Parameters::parse(uri.query(), &[])?;
+    server.front.read_point(&caller).await?;
     let entry = server.front.entry(&name)?;
     let record = server.record(name, entry);
     let json = serde_json::to_vec(&record).map_err(Problem::defect)?;
@@ -255,15 +268,21 @@ pub(super) async fn name(
     Ok(reply(StatusCode::OK, json, memory))
 }
 
-/// Answers `PUT /api/v1/names/{name}`.
+/// Registers a name
+#[utoipa::path(put, path = "/api/v1/names/{name}", request_body = Registration,
+    params(("name" = String, Path, description = "The name, percent-encoded: any text"),
+        ("if_absent" = Option<bool>, Query, description = "True if a name that is registered already must stay as it is")),
+    responses((status = 200, description = "The name was registered before, and has been replaced", body = NameRecord),
+        (status = 201, description = "The name is new", body = NameRecord),
+        (status = 408), (status = 409), (status = 413), (status = 415), (status = 504)))]
 pub(super) async fn put_name(
-    server: &Server,
-    caller: HttpCaller,
-    name: String,
-    request: (Option<&str>, &HeaderMap, Incoming),
+    Call(server, caller): Call,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Body,
 ) -> Result<Response<Body>, Problem> {
-    let (query, headers, body) = request;
-    let if_taken = match Parameters::parse(query, &["if_absent"])?
+    let name = query::name(uri.path())?;
+    let if_taken = match Parameters::parse(uri.query(), &["if_absent"])?
         .one("if_absent")?
         .as_deref()
     {
@@ -287,7 +306,7 @@ pub(super) async fn put_name(
             "the body must have Content-Type: application/json",
         ));
     }
-    let body = read_body(server, caller.address(), body).await?;
+    let body = read_body(&server, caller.address(), body).await?;
     let new: Registration = serde_json::from_slice(&body)
         .map_err(|error| Problem::invalid(format!("invalid registration: {error}")))?;
     let new = NewEntry {
@@ -312,12 +331,16 @@ pub(super) async fn put_name(
     Ok(reply(status, json, memory))
 }
 
-/// Answers `DELETE /api/v1/names/{name}`.
+/// Removes a name
+#[utoipa::path(delete, path = "/api/v1/names/{name}",
+    params(("name" = String, Path, description = "The name, percent-encoded: any text")),
+    responses((status = 204, description = "The name was removed"), (status = 404), (status = 504)))]
 pub(super) async fn delete_name(
-    server: &Server,
-    caller: HttpCaller,
-    name: String,
+    Call(server, caller): Call,
+    uri: Uri,
 ) -> Result<Response<Body>, Problem> {
+    let name = query::name(uri.path())?;
+    Parameters::parse(uri.query(), &[])?;
     let front = Arc::clone(&server.front);
     server
         .carry_out(async move { front.remove_by_http(&caller, &name).await })
@@ -328,7 +351,7 @@ pub(super) async fn delete_name(
 }
 
 /// Reads the body of a registration.
-async fn read_body(server: &Server, address: IpAddr, body: Incoming) -> Result<Bytes, Problem> {
+async fn read_body(server: &Server, address: IpAddr, body: Body) -> Result<Bytes, Problem> {
     // In JSON, a byte of a text takes six at most; such texts are short.
     let len_max = 2 * server.front.registration_len_max() + SMALL_BODY_LEN_MAX as usize;
     let too_large = || {
@@ -361,12 +384,14 @@ async fn read_body(server: &Server, address: IpAddr, body: Incoming) -> Result<B
 /// A report about the cluster, and the time when it was made.
 pub(super) type Report = (Instant, Map<String, serde_json::Value>);
 
-/// Answers `GET /api/v1/cluster`.
-pub(super) async fn cluster(
-    server: &Server,
-    caller: &HttpCaller,
+/// Describes the nodes
+#[utoipa::path(get, path = "/api/v1/cluster", responses((status = 200, description = "The nodes", body = Cluster)))]
+pub(super) async fn get_cluster(
+    Call(server, caller): Call,
+    uri: Uri,
 ) -> Result<Response<Body>, Problem> {
-    server.front.admit_reader(caller)?;
+    Parameters::parse(uri.query(), &[])?;
+    server.front.admit_reader(&caller)?;
     // Requests that come meanwhile wait here, and get the same report.
     let mut last = server.report.lock().await;
     let mut report = match &*last {

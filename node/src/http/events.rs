@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, header};
 use futures::stream;
 use hearth_raft::Replica;
 use hearth_storage::{Event, EventId, Events, StoreError};
@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::problem::Problem;
 use super::query::Parameters;
-use super::server::{Server, stopped};
+use super::server::{Call, Server, stopped};
 use super::shares::Place;
 use crate::config::ReadMode;
 use crate::pyro::HttpCaller;
@@ -58,23 +58,37 @@ struct Feed {
     _place: Place,
 }
 
-/// Answers `GET /api/v1/events`. With `is_head`, there is no stream.
-pub(super) async fn events(
-    server: &Arc<Server>,
-    caller: HttpCaller,
-    (query, headers): (Option<&str>, &HeaderMap),
-    is_head: bool,
+/// Streams changes as they happen, as server-sent events
+///
+/// `register`, `remove` and `metadata` have the data `{"revision", "name", "uri", "metadata"}`. `hello` comes first, with
+/// `{"revision", "node", "run"}`. After `reset`, with `{"revision"}`, list the names anew: this node no longer has the
+/// events since the given one, or that one is of another registry. With linearizable reads, the stream ends when the node
+/// loses its majority.
+#[utoipa::path(get, path = "/api/v1/events",
+    params(
+        ("since" = Option<String>, Query, pattern = r"^[0-9]{1,19}\.[0-9]{1,10}(:[0-9]{1,9})?$",
+            description = "The id of the last event that the client has seen; by default the latest one"),
+        ("prefix" = Option<String>, Query, description = "The start of the names whose events the client wants"),
+        ("Last-Event-ID" = Option<String>, Header, nullable = false, pattern = r"^[0-9]{1,19}\.[0-9]{1,10}(:[0-9]{1,9})?$",
+            description = "Like `since`, and stronger; browsers send it when they connect again")),
+    responses((status = 200, description = "The stream", body = String, content_type = "text/event-stream")))]
+pub(super) async fn get_events(
+    Call(server, caller): Call,
+    method: Method,
+    uri: Uri,
+    headers: HeaderMap,
 ) -> Result<Response<Body>, Problem> {
-    let mut parameters = Parameters::parse(query, &["since", "prefix"])?;
+    let mut parameters = Parameters::parse(uri.query(), &["since", "prefix"])?;
     let revisions = server.revisions;
-    let since = start(parameters.one("since")?, headers, revisions)?;
+    let since = start(parameters.one("since")?, &headers, revisions)?;
     let prefix = parameters.one("prefix")?.unwrap_or_default();
     match server.front.read_mode() {
         ReadMode::Linearizable => server.front.read_point(&caller).await?,
         ReadMode::Available | ReadMode::Stale => server.front.admit_reader(&caller)?,
     }
-    let body = if is_head {
-        Body::empty()
+    let body = if method == Method::HEAD {
+        // Of unknown length, as the stream is.
+        Body::from_stream(stream::empty::<Result<String, Infallible>>())
     } else {
         let place = server.streams.take(caller.address()).ok_or_else(|| {
             let detail = "too many event streams; close another one, or ask another node";
@@ -94,7 +108,7 @@ pub(super) async fn events(
             "run": revisions.run(),
         });
         let feed = Feed {
-            server: Arc::clone(server),
+            server: Arc::clone(&server),
             caller,
             prefix: prefix.into(),
             after,

@@ -4,7 +4,7 @@
 //! memory are its own, and lists are made on few other threads, so that little of what happens at this port slows Pyro
 //! programs down.
 //!
-//! `server` finds the answer to a request. `guard` refuses those that pages of other servers send. `api` has the names
+//! `router` finds the handler of a request. `guard` refuses those that pages of other servers send. `api` has the names
 //! and the cluster, `events` the changes, `openapi` their description, and `page` the web page. `problem` reports errors.
 //! `docs/http.md` is the reference for users.
 
@@ -13,13 +13,14 @@ mod events;
 mod guard;
 mod openapi;
 mod page;
+mod probes;
 mod problem;
 mod query;
+mod router;
 mod server;
 mod shares;
 mod socket;
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
@@ -30,9 +31,12 @@ use std::time::Duration;
 
 use hearth_raft::Replica;
 use hearth_wire::uri::Location;
+use hyper::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
-use hyper::service::service_fn;
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -243,9 +247,11 @@ async fn serve_client(server: Arc<Server>, mut socket: Socket, address: SocketAd
     };
     let mut stopping = server.stopping.clone();
     let client = Arc::new(Client { address, names });
-    let service = service_fn(move |request| {
-        let (server, client) = (Arc::clone(&server), Arc::clone(&client));
-        async move { Ok::<_, Infallible>(server.answer(&client, request).await) }
+    let router = TowerToHyperService::new(router::ROUTES.0.clone());
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(Arc::clone(&server));
+        request.extensions_mut().insert(Arc::clone(&client));
+        router.call(request)
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())

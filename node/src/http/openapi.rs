@@ -1,71 +1,161 @@
-//! The description of the HTTP API, in the format of OpenAPI 3.1: the paths in `openapi.json`, and the schemas of the
-//! types that are sent.
+//! The description of the HTTP API, in the format of OpenAPI 3.1. Each handler describes its operation; this file adds
+//! what they share.
 
 use std::sync::LazyLock;
 
+use axum::http::{StatusCode, Uri};
+use axum::response::Response;
 use serde_json::{Value, json};
-use utoipa::OpenApi;
+use utoipa::{OpenApi, ToSchema};
 
-use super::api::{NamePage, NameRecord, Registration};
 use super::problem::{Problem, ProblemDetails};
+use super::query::Parameters;
+use super::router::ROUTES;
+use super::server::text;
 
-/// The types whose schemas the paths refer to.
+/// The status, name and meaning of each problem. A handler that has one lists its status without a description.
+#[rustfmt::skip]
+const PROBLEMS: [(&str, &str, &str); 15] = [
+    ("400", "Invalid", "A parameter, a header, the name or the body is not valid"),
+    ("401", "Unauthorized", "The bearer token is wrong, or one is needed"),
+    ("403", "Denied", "The access rules deny it, or the request comes from a page of another server"),
+    ("404", "Unknown", "There is no such name"),
+    ("405", "MethodNotAllowed", "The resource does not have this method"),
+    ("408", "Late", "The body took too long"),
+    ("409", "Conflict", "The name is taken, or is Pyro.NameServer, which each node answers for itself"),
+    ("412", "PreconditionFailed", "A condition of the request does not hold. Nothing was changed"),
+    ("413", "TooLarge", "The body, or the registration, is too large"),
+    ("415", "MediaType", "The body is not application/json"),
+    ("429", "TooOften", "The client has made too many requests, or has too many event streams"),
+    ("431", "HeadersTooLarge", "The headers have more than 16 KiB"),
+    ("500", "Defect", "A defect of this server, which its log describes"),
+    ("503", "Unserved", "No majority is reachable, or this node starts or is busy. Nothing was changed"),
+    ("504", "OutcomeUnknown", "The change may or may not have been made"),
+];
+
+/// The problems of every operation, and those of every operation that recognises its client.
+const OF_ALL: [&str; 4] = ["400", "405", "431", "500"];
+const OF_CALLS: [&str; 4] = ["401", "403", "429", "503"];
+
 #[derive(OpenApi)]
-#[openapi(components(schemas(NamePage, NameRecord, Registration, ProblemDetails)))]
-struct Types;
+#[openapi(
+    info(title = "Hearth", description = "Names of Pyro objects, the nodes that keep them, and changes as they happen."),
+    servers((url = "/")), security((), ("token" = [])), components(schemas(ProblemDetails))
+)]
+struct Frame;
 
-static DESCRIPTION: LazyLock<Result<String, serde_json::Error>> = LazyLock::new(|| {
-    let mut description: Value = serde_json::from_str(include_str!("openapi.json"))?;
-    let mut types = serde_json::to_value(Types::openapi())?;
-    if let Value::Object(schemas) = types["components"]["schemas"].take() {
-        for (name, schema) in schemas {
-            description["components"]["schemas"][name] = schema;
-        }
-    }
-    description["info"]["version"] = json!(env!("CARGO_PKG_VERSION"));
-    serde_json::to_string_pretty(&description)
-});
-
-/// Returns the description.
-///
-/// # Errors
-/// [`Problem`] if this program was built with an invalid one, which its tests exclude.
-pub(super) fn description() -> Result<&'static str, Problem> {
-    match &*DESCRIPTION {
-        Ok(description) => Ok(description),
-        Err(error) => Err(Problem::defect(error)),
-    }
+/// Returns the description without paths.
+pub(super) fn frame() -> utoipa::openapi::OpenApi {
+    Frame::openapi()
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Collects all references to components.
-    fn references(value: &Value, found: &mut Vec<String>) {
-        match value {
-            Value::Object(items) => {
-                if let Some(Value::String(reference)) = items.get("$ref") {
-                    found.push(reference.clone());
-                }
-                items.values().for_each(|item| references(item, found));
+static DESCRIPTION: LazyLock<String> = LazyLock::new(|| {
+    let mut all = json!(ROUTES.1);
+    all["components"]["securitySchemes"]["token"] = json!({"type": "http", "scheme": "bearer", "description": "The token of --http-token-file"});
+    for (status, name, meaning) in PROBLEMS {
+        let schema = json!({"$ref": "#/components/schemas/ProblemDetails"});
+        let mut response = json!({"description": meaning, "content": {"application/problem+json": {"schema": schema}}});
+        let header = match status {
+            "401" => Some("WWW-Authenticate"),
+            "405" => Some("Allow"),
+            "429" | "503" => Some("Retry-After"),
+            _ => None,
+        };
+        if let Some(header) = header {
+            response["headers"][header] = json!({"schema": {"type": "string"}});
+        }
+        all["components"]["responses"][name] = response;
+    }
+    for (method, operation) in items(&mut all["paths"]).flat_map(|(_, path)| items(path)) {
+        // The handlers of the probes serve two methods.
+        if let (Value::String(id), "options") = (&mut operation["operationId"], method.as_str()) {
+            *id = id.replace("get", "options");
+        }
+        let is_call = operation.get("security").is_none();
+        for (status, name, _) in PROBLEMS {
+            let is_listed = (operation["responses"].get(status))
+                .map(|own| own["description"].as_str().is_none_or(str::is_empty));
+            let is_common = OF_ALL.contains(&status) || is_call && OF_CALLS.contains(&status);
+            if is_listed.unwrap_or(is_common) {
+                let reference = format!("#/components/responses/{name}");
+                operation["responses"][status] = json!({"$ref": reference});
             }
-            Value::Array(items) => items.iter().for_each(|item| references(item, found)),
-            _ => {}
         }
     }
+    format!("{all:#}")
+});
 
-    #[test]
-    fn every_reference_leads_somewhere() {
-        let description: Value = serde_json::from_str(description().expect("valid")).expect("JSON");
-        let mut found = Vec::new();
-        references(&description, &mut found);
-        assert!(found.len() > 20, "{found:?}");
-        for reference in found {
-            let path = reference.strip_prefix('#').expect("local");
-            assert!(description.pointer(path).is_some(), "{reference}");
-        }
-        let page = &description["components"]["schemas"]["NamePage"]["properties"];
-        assert_eq!(page["total"]["type"], "integer");
-    }
+fn items(object: &mut Value) -> impl Iterator<Item = (&String, &mut Value)> {
+    object.as_object_mut().into_iter().flatten()
+}
+
+/// This description
+#[utoipa::path(get, path = "/openapi.json", security(()),
+    responses((status = 200, description = "The description", body = Object), (status = 403)))]
+pub(super) async fn get_openapi(uri: Uri) -> Result<Response, Problem> {
+    Parameters::parse(uri.query(), &[])?;
+    let description = DESCRIPTION.as_str();
+    Ok(text(StatusCode::OK, "application/json", description))
+}
+
+/// The nodes of the cluster
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "describes the report that Pyro clients get, too")]
+pub(super) struct Cluster {
+    cluster: String,
+    cluster_id: String,
+    answered_by: u64,
+    #[schema(required)]
+    leader: Option<u64>,
+    term: u64,
+    members: Vec<Member>,
+    health: Health,
+    /// The last change that this node has applied
+    revision: String,
+    #[schema(pattern = "^(linearizable|available|stale)$")]
+    reads: String,
+    #[schema(format = DateTime)]
+    now: String,
+}
+
+/// The problems that this node knows of
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "a part of `Cluster`")]
+struct Health {
+    healthy: bool,
+    ready: bool,
+    #[schema(required)]
+    leader: Option<u64>,
+    alarms: Vec<String>,
+    reason: String,
+    voters: u64,
+    voters_ready: u64,
+    /// The number of further voters that may fail
+    may_fail: i64,
+}
+
+/// A node, as it reports itself. What it does not tell is null
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "a part of `Cluster`")]
+struct Member {
+    id: u64,
+    peer_addr: String,
+    ns_addr: Option<String>,
+    role: Option<String>,
+    term: Option<u64>,
+    voter: bool,
+    promotes_itself: bool,
+    last_applied: Option<u64>,
+    last_log_index: Option<u64>,
+    lag: Option<u64>,
+    state_hash: Option<String>,
+    name_count: Option<u64>,
+    snapshot_index: Option<u64>,
+    purged_index: Option<u64>,
+    version: Option<String>,
+    disk_free: Option<u64>,
+    ready: bool,
+    alarms: Vec<String>,
+    reachable: bool,
+    error: Option<String>,
 }

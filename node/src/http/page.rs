@@ -19,8 +19,10 @@ static POLICY: LazyLock<Option<HeaderValue>> = LazyLock::new(|| {
     HeaderValue::from_str(&policy).ok()
 });
 
-/// Returns the answer with the page.
-pub(super) fn page() -> Response<Body> {
+/// The web page, which keeps its state in the query of its address
+#[utoipa::path(get, path = "/", security(()),
+    responses((status = 200, description = "The page", body = String, content_type = "text/html"), (status = 403)))]
+pub(super) async fn get_page() -> Response<Body> {
     let mut response = Response::new(Body::from(PAGE));
     let headers = response.headers_mut();
     headers.insert(

@@ -2,6 +2,7 @@
 
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};
+use axum::response::IntoResponse;
 use hearth_wire::{Exception, ExceptionClass, NamingErrorKind, PyroClass};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -76,9 +77,10 @@ impl Problem {
         let detail = "a defect of this server; its log has the details";
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, detail)
     }
+}
 
-    /// Returns the answer that reports this problem.
-    pub(super) fn into_response(self) -> Response<Body> {
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response<Body> {
         let details = ProblemDetails {
             kind: "about:blank",
             title: self.status.canonical_reason().unwrap_or("Error"),

@@ -62,11 +62,12 @@ impl Parameters {
     }
 }
 
-/// Decodes a percent-encoded name in a path.
+/// Decodes the name in the path of a request, which is everything behind `/api/v1/names/`.
 ///
 /// # Errors
 /// [`Problem`] if it is not UTF-8.
-pub(super) fn name(encoded: &str) -> Result<String, Problem> {
+pub(super) fn name(path: &str) -> Result<String, Problem> {
+    let encoded = path.strip_prefix("/api/v1/names/").unwrap_or(path);
     decoded(encoded, false)
         .ok_or_else(|| Problem::invalid("invalid name in the path: expected percent-encoded UTF-8"))
 }

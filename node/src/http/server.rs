@@ -1,4 +1,4 @@
-//! The answer to each request: its resource and method, who may use them, and the limits on what answers cost.
+//! What the handlers share: the node, who asks, and the limits on what answers cost.
 
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
@@ -6,20 +6,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
+use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use axum::http::{HeaderValue, Response, StatusCode, header};
 use futures::stream;
 use hearth_raft::Replica;
 use hearth_wire::Exception;
-use hyper::body::Incoming;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 
-use super::guard::{Guard, Token, protect};
+use super::api;
+use super::guard::{Guard, Token};
 use super::problem::Problem;
-use super::query::{self, Parameters};
+use super::query::Parameters;
 use super::shares::{Place, Shares};
-use super::{api, events, openapi, page};
 use crate::config::ReadMode;
 use crate::metrics::Metrics;
 use crate::pyro::{Front, HttpCaller, Unwelcome};
@@ -44,9 +44,6 @@ const CHANGE_COUNT_MAX: usize = 256;
 const LARGE_BODY_COUNT_MAX: usize = 8;
 const LARGE_BODY_SHARE_MAX: usize = 4;
 
-/// Maximum length of all headers of a request in bytes.
-const HEADERS_LEN_MAX: usize = 16 << 10;
-
 /// The longest time that a request waits for its turn.
 const TURN_DURATION_MAX: Duration = Duration::from_secs(5);
 
@@ -57,9 +54,6 @@ const ANSWER_PIECE_SHARE_MAX: usize = 128;
 
 /// An answer up to this length is sent as a whole, a longer one in pieces.
 const PIECE_LEN: usize = 64 << 10;
-
-/// The prefix of the path of a name.
-const NAMES: &str = "/api/v1/names/";
 
 /// The state that all connections share.
 #[derive(Debug)]
@@ -91,66 +85,18 @@ pub(super) struct Client {
     pub(super) names: Vec<String>,
 }
 
-/// A part of this server that has a path.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Resource<'a> {
-    Page,
-    Livez,
-    Readyz,
-    Metrics,
-    OpenApi,
-    Names,
-    /// A name, still encoded.
-    Name(&'a str),
-    Cluster,
-    Events,
-}
+/// The server, and the client of a request that it has recognised.
+pub(super) struct Call(pub(super) Arc<Server>, pub(super) HttpCaller);
 
-impl<'a> Resource<'a> {
-    fn at(path: &'a str) -> Option<Self> {
-        // Comes first and takes the rest as it is: a name may have slashes, and may be empty.
-        if let Some(name) = path.strip_prefix(NAMES) {
-            return Some(Self::Name(name));
-        }
-        Some(match path {
-            "/" => Self::Page,
-            "/livez" => Self::Livez,
-            "/readyz" => Self::Readyz,
-            "/metrics" => Self::Metrics,
-            "/openapi.json" => Self::OpenApi,
-            "/api/v1/names" => Self::Names,
-            "/api/v1/cluster" => Self::Cluster,
-            "/api/v1/events" => Self::Events,
-            _ => return None,
-        })
-    }
+impl FromRequestParts<()> for Call {
+    type Rejection = Problem;
 
-    /// Returns the path without what a client chooses, for metrics.
-    const fn route(self) -> &'static str {
-        match self {
-            Self::Page => "/",
-            Self::Livez => "/livez",
-            Self::Readyz => "/readyz",
-            Self::Metrics => "/metrics",
-            Self::OpenApi => "/openapi.json",
-            Self::Names => "/api/v1/names",
-            Self::Name(_) => "/api/v1/names/{name}",
-            Self::Cluster => "/api/v1/cluster",
-            Self::Events => "/api/v1/events",
-        }
-    }
-
-    /// Returns the methods, as the header `Allow` lists them.
-    const fn methods(self) -> &'static str {
-        match self {
-            Self::Name(_) => "GET, HEAD, PUT, DELETE",
-            _ => "GET, HEAD",
-        }
-    }
-
-    /// Returns true for what a load balancer asks, which knows no name of this server.
-    const fn is_probe(self) -> bool {
-        matches!(self, Self::Livez | Self::Readyz)
+    async fn from_request_parts(request: &mut Parts, (): &()) -> Result<Self, Problem> {
+        let server = request.extensions.get::<Arc<Server>>();
+        let Some((server, client)) = server.zip(request.extensions.get::<Arc<Client>>()) else {
+            return Err(Problem::defect("a request without its connection"));
+        };
+        Ok(Self(Arc::clone(server), server.recognise(client, request)?))
     }
 }
 
@@ -181,93 +127,6 @@ impl Server {
         }
     }
 
-    /// Answers a request.
-    pub(super) async fn answer(
-        self: &Arc<Self>,
-        client: &Client,
-        request: Request<Incoming>,
-    ) -> Response<Body> {
-        let (request, body) = request.into_parts();
-        let resource = Resource::at(request.uri.path());
-        let answered = self.dispatch(client, resource, &request, body).await;
-        let mut response = answered.unwrap_or_else(Problem::into_response);
-        protect(response.headers_mut());
-        let route = resource.map_or("other", Resource::route);
-        self.metrics.http_request(route, response.status().as_u16());
-        response
-    }
-
-    async fn dispatch(
-        self: &Arc<Self>,
-        client: &Client,
-        resource: Option<Resource<'_>>,
-        request: &Parts,
-        body: Incoming,
-    ) -> Result<Response<Body>, Problem> {
-        let lines = request.headers.iter();
-        let head_len: usize = lines
-            .map(|(name, value)| name.as_str().len() + value.len())
-            .sum();
-        if head_len > HEADERS_LEN_MAX {
-            let detail = format!("the headers have more than {HEADERS_LEN_MAX} bytes");
-            let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
-            return Err(Problem::new(status, detail));
-        }
-        if !resource.is_some_and(Resource::is_probe) {
-            self.guard.check_source(request)?;
-        }
-        let Some(resource) = resource else {
-            let detail = "there is nothing at this path; /openapi.json describes what there is";
-            return Err(Problem::new(StatusCode::NOT_FOUND, detail));
-        };
-        let (method, query, headers) = (&request.method, request.uri.query(), &request.headers);
-        let is_read = *method == Method::GET || *method == Method::HEAD;
-        let is_change = matches!(resource, Resource::Name(_))
-            && (*method == Method::PUT || *method == Method::DELETE);
-        if !is_read && !is_change {
-            return Err(Problem::method(resource.methods()));
-        }
-        match resource {
-            // The page keeps its state in the query of its address.
-            Resource::Page => return Ok(page::page()),
-            Resource::Livez => {
-                Parameters::parse(query, &["verbose"])?;
-                return Ok(text(StatusCode::OK, "text/plain; charset=utf-8", "alive\n"));
-            }
-            Resource::Readyz => return self.readiness(query),
-            Resource::OpenApi => {
-                Parameters::parse(query, &[])?;
-                let description = openapi::description()?;
-                return Ok(text(StatusCode::OK, "application/json", description));
-            }
-            _ => {}
-        }
-        let caller = self.recognise(client, request)?;
-        match resource {
-            Resource::Metrics => self.scrape(&caller, query).await,
-            Resource::Names => api::names(self, &caller, query).await,
-            Resource::Cluster => {
-                Parameters::parse(query, &[])?;
-                api::cluster(self, &caller).await
-            }
-            Resource::Events => {
-                events::events(self, caller, (query, headers), *method == Method::HEAD).await
-            }
-            Resource::Name(name) => {
-                let name = query::name(name)?;
-                if *method == Method::PUT {
-                    return api::put_name(self, caller, name, (query, headers, body)).await;
-                }
-                Parameters::parse(query, &[])?;
-                if *method == Method::DELETE {
-                    return api::delete_name(self, caller, name).await;
-                }
-                api::name(self, &caller, name).await
-            }
-            _ => Err(Problem::defect("a resource without an answer")),
-        }
-    }
-
     /// Recognises the client by its address, its certificate and its token.
     fn recognise(&self, client: &Client, request: &Parts) -> Result<HttpCaller, Problem> {
         let token = self.guard.token(&request.headers);
@@ -290,7 +149,7 @@ impl Server {
     }
 
     /// Answers `GET /readyz`.
-    fn readiness(&self, query: Option<&str>) -> Result<Response<Body>, Problem> {
+    pub(super) fn readiness(&self, query: Option<&str>) -> Result<Response<Body>, Problem> {
         let is_verbose = Parameters::parse(query, &["verbose"])?
             .one("verbose")?
             .is_some();
@@ -329,7 +188,7 @@ impl Server {
     }
 
     /// Answers `GET /metrics`.
-    async fn scrape(
+    pub(super) async fn scrape(
         &self,
         caller: &HttpCaller,
         query: Option<&str>,
@@ -463,22 +322,6 @@ pub(super) fn text(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_path_of_a_name_is_everything_behind_the_prefix() {
-        for (path, name) in [
-            ("/api/v1/names/", ""),
-            ("/api/v1/names/a", "a"),
-            ("/api/v1/names/a/../b//", "a/../b//"),
-            ("/api/v1/names/%2e%2E%2f", "%2e%2E%2f"),
-        ] {
-            assert_eq!(Resource::at(path), Some(Resource::Name(name)));
-        }
-        assert_eq!(Resource::at("/api/v1/names"), Some(Resource::Names));
-        for path in ["", "*", "//", "/livez/", "/api/v1/", "/api/v1/namesx"] {
-            assert_eq!(Resource::at(path), None, "{path}");
-        }
-    }
 
     #[tokio::test]
     async fn work_waits_for_a_turn_and_is_refused_after_a_while() {

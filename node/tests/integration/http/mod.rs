@@ -328,6 +328,12 @@ fn odd_requests_get_documented_answers() {
         ("BREW", "/api/v1/cluster", 405),
         ("OPTIONS", "/", 405),
         ("PUT", "/livez", 405),
+        ("OPTIONS", "/livez", 200),
+        ("OPTIONS", "/readyz", 200),
+        ("OPTIONS", "*", 404),
+        ("GET", "//", 404),
+        ("GET", "/livez/", 404),
+        ("GET", "/api/v1/namesx", 404),
         ("GET", "/api/v1/names/%zz", 400),
         ("GET", "/api/v1/names/%ff", 400),
         ("GET", "/api/v1/names/x?y=1", 400),
@@ -362,6 +368,54 @@ fn odd_requests_get_documented_answers() {
     assert!([400, 413].contains(&large.status), "{large:?}");
     let many = Request::new(&http, "GET", "/livez").header("X-Long", &"x".repeat(20_000));
     assert_eq!(many.send().status, 431);
+}
+
+/// Collects all references to components.
+fn references<'a>(value: &'a Value, found: &mut Vec<&'a str>) {
+    match value {
+        Value::Object(items) => {
+            found.extend(items.get("$ref").and_then(Value::as_str));
+            items.values().for_each(|item| references(item, found));
+        }
+        Value::Array(items) => items.iter().for_each(|item| references(item, found)),
+        _ => {}
+    }
+}
+
+#[test]
+fn each_route_has_the_methods_of_its_description_and_counts_under_its_path() {
+    let (_server, http) = server(&[]);
+    let description = get(&http, "/openapi.json").json();
+    let mut found = Vec::new();
+    references(&description, &mut found);
+    assert!(found.len() > 20, "{found:?}");
+    for reference in found {
+        let path = reference.strip_prefix('#').unwrap();
+        assert!(description.pointer(path).is_some(), "{reference}");
+    }
+    let mut ids = BTreeSet::new();
+    for (path, item) in description["paths"].as_object().unwrap() {
+        let mut described = BTreeSet::from(["HEAD".to_owned()]);
+        for (method, operation) in item.as_object().unwrap() {
+            described.insert(method.to_uppercase());
+            assert!(ids.insert(operation["operationId"].as_str().unwrap()));
+            for (status, response) in operation["responses"].as_object().unwrap() {
+                let meaning = response.get("$ref").unwrap_or(&response["description"]);
+                assert_ne!(meaning.as_str().unwrap(), "", "{method} {path} {status}");
+            }
+        }
+        let names = ["", "a", "/a/../b//"].map(|name| path.replace("{name}", name));
+        for target in &names {
+            let refused = Request::new(&http, "POST", target).send();
+            let allowed = refused.header("allow").unwrap().split(", ");
+            assert_eq!(described, allowed.map(str::to_owned).collect(), "{target}");
+        }
+        let (label, metrics) = (format!("method=\"{path}\""), get(&http, "/metrics").body);
+        let mut counts = metrics.lines().filter(|line| line.contains(&label));
+        assert!(counts.any(|line| line.ends_with(" 3")), "{path}: {metrics}");
+    }
+    let kept = "list_names get_name put_name delete_name get_cluster get_events get_livez get_readyz get_metrics get_openapi";
+    assert!(kept.split(' ').all(|id| ids.contains(id)), "{ids:?}");
 }
 
 #[test]
