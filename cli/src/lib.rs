@@ -24,44 +24,32 @@
 //! # }
 //! ```
 
-mod address;
 pub mod bench;
-mod bulk;
-mod cluster;
-mod config;
-mod connection;
-mod error;
-mod hosts;
-mod locate;
-mod name_server;
-mod registry;
-mod resolve;
-mod stream;
-mod tls_fault;
+mod client;
 
 /// Certificates, keys and trust, for [`ConnectOptions::tls`].
 pub use hearth_tls as tls;
 /// The types of call arguments and results: values, families, serializers, frames.
 pub use hearth_wire as wire;
 
-pub use address::{Address, AddressError};
-pub use cluster::{
+pub use client::address::{Address, AddressError};
+pub use client::cluster::{
     CLUSTER, Cluster, ClusterStatus, Health, Member, MemberStatus, Role, SnapshotAbout,
     SnapshotBegun,
 };
-pub use config::{
+pub use client::config::{
     Config, ConfigError, ConnectOptions, Expected, IpVersion, NS_BCPORT, NS_PORT, Protocol,
     hmac_key, is_pickle, python_int, serializer, variable,
 };
-pub use connection::{BatchCall, Connection, ObjectMetadata};
-pub use error::{Attempt, ClientError};
-pub use hosts::resolve_host;
-pub use locate::{
+pub use client::connection::{BatchCall, Connection, ObjectMetadata};
+pub use client::error::{Attempt, ClientError};
+pub use client::hosts::resolve_host;
+pub use client::locate::{
     BroadcastAnswer, broadcast_answers, locate_ns, locate_ns_at_port, own_name_address,
 };
-pub use name_server::{
+pub use client::name_server::{
     Filter, IfTaken, Listing, NAME_SERVER, NameServer, Registration, Removal, list_repr, set_repr,
 };
-pub use registry::{Change, Changes, FoundName, FoundNames, NameQuery, REGISTRY, Registry};
-pub use resolve::{resolve, resolve_at};
-pub use tls_fault::TlsFault;
+pub use client::registry::{Change, Changes, FoundName, FoundNames, NameQuery, REGISTRY, Registry};
+pub use client::resolve::{resolve, resolve_at};
+pub use client::tls_fault::TlsFault;

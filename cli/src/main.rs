@@ -3,16 +3,7 @@
 //! If the program is called `pyro4-nsc` or `pyro5-nsc`, it behaves as that program, with its
 //! options, streams and exit codes, so that scripts keep working without changes.
 
-mod args;
-mod command;
-mod confirm;
-mod draft;
-mod failure;
-mod legacy;
-mod outcome;
-mod output;
-mod session;
-mod transfer;
+mod nsctl;
 
 use std::env;
 use std::process::ExitCode;
@@ -21,7 +12,8 @@ use anyhow::Context;
 use clap::{CommandFactory, FromArgMatches};
 use hearth_originals::ProgramName;
 
-use crate::command::Cli;
+use crate::nsctl::command::Cli;
+use crate::nsctl::legacy;
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = env::args_os().collect();

@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
 use super::{BenchError, Plan};
-use crate::TlsFault;
+use crate::client::tls_fault::TlsFault;
 
 /// The object of all calls of a load.
 const NAME_SERVER: &str = "Pyro.NameServer";

@@ -1,0 +1,15 @@
+//! The client: finds name servers, resolves names and calls objects. The crate's root exports its items.
+
+pub(crate) mod address;
+mod bulk;
+pub(crate) mod cluster;
+pub(crate) mod config;
+pub(crate) mod connection;
+pub(crate) mod error;
+pub(crate) mod hosts;
+pub(crate) mod locate;
+pub(crate) mod name_server;
+pub(crate) mod registry;
+pub(crate) mod resolve;
+mod stream;
+pub(crate) mod tls_fault;

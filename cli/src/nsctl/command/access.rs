@@ -1,0 +1,158 @@
+//! The `access` commands, about the access file of a name server.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::{Args, Subcommand, ValueEnum};
+use hearth_wire::access::{Access, Ask, Identity};
+use serde_json::json;
+
+use crate::nsctl::failure::{EXIT_DENIED, Failure};
+use crate::nsctl::outcome::Outcome;
+
+const EXAMPLES: &str = "\
+Examples:
+  nsctl access check --access rules.toml 10.1.7.12 write telescope.dome
+  nsctl access check --access rules.toml unix admin
+  nsctl access check 10.1.7.12+cluster-key admin       the rules of a server without an access file
+
+Contacts no server. Exit codes: 0 allowed, 1 the file has mistakes, 6 denied.
+
+JSON: {\"allowed\": true, \"own_names_only\": false, \"line\": 12, \"who\": \"10.1.7.0/24\"}";
+
+/// Check the access rules of a name server (hearthd --access)
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct AccessCommand {
+    #[command(subcommand)]
+    subject: Subject,
+}
+
+#[derive(Debug, Subcommand)]
+enum Subject {
+    /// Report whether a client may make a call, and which rule decides
+    Check {
+        /// The client: its address, unix or loopback. +key: it signs with the HMAC key; +cluster-key: it proves that key;
+        /// +cert:NAME: it has a certificate with this name
+        #[arg(value_parser = identity)]
+        who: Identity,
+        /// The right that the call requires
+        #[arg(value_enum)]
+        right: Right,
+        /// The name to change [default: every name]
+        name: Option<String>,
+        /// The access file [default: the rules of a server without one]
+        #[arg(
+            long,
+            value_name = "FILE",
+            env = "HEARTH_ACCESS",
+            hide_env_values = true
+        )]
+        access: Option<PathBuf>,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Right {
+    /// Look up, list and count names
+    Read,
+    /// Register, change and remove names
+    Write,
+    /// Change the cluster, and save snapshots
+    Admin,
+}
+
+impl AccessCommand {
+    pub(crate) fn run(self) -> Result<Outcome, Failure> {
+        let Subject::Check {
+            who,
+            right,
+            name,
+            access: file,
+        } = self.subject;
+        let access = match &file {
+            Some(file) => {
+                let text = std::fs::read_to_string(file)?;
+                Access::parse(&text).map_err(|mistakes| {
+                    let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
+                    let text = format!("{}: {}", file.display(), lines.join("; "));
+                    io::Error::new(io::ErrorKind::InvalidData, text)
+                })?
+            }
+            None => Access::default(),
+        };
+        let ask = match (right, name.as_deref()) {
+            (Right::Read, _) => Ask::Read,
+            (Right::Admin, _) => Ask::Admin,
+            (Right::Write, Some(name)) => Ask::Write(name),
+            (Right::Write, None) => Ask::WriteAll(""),
+        };
+        let decision = access.decide(&who, ask);
+        let line = decision.by.and_then(|(rule, _)| rule.line());
+        let group = decision.by.map(|(_, who)| who.to_string());
+        let verdict = match (decision.is_allowed, decision.is_for_own) {
+            (false, _) => "denied",
+            (true, false) => "allowed",
+            (true, true) => "allowed for free names and its own",
+        };
+        let reason = match (&group, line, &file) {
+            (Some(group), Some(line), Some(file)) => {
+                format!(
+                    "by the rule on line {line} of {}, for {group}",
+                    file.display()
+                )
+            }
+            (Some(group), ..) => format!("by the default rules, for {group}"),
+            (None, ..) => "no rule allows it".to_owned(),
+        };
+        Ok(Outcome::Message {
+            text: Some(format!("{verdict}: {reason}")),
+            json: json!({
+                "allowed": decision.is_allowed,
+                "own_names_only": decision.is_for_own,
+                "line": line,
+                "who": group,
+            }),
+            exit_code: if decision.is_allowed { 0 } else { EXIT_DENIED },
+        })
+    }
+}
+
+/// Reads a client such as `10.1.7.12`, `unix` or `loopback+key`.
+fn identity(text: &str) -> Result<Identity, String> {
+    let mut parts = text.split('+');
+    let address = match parts.next().unwrap_or_default() {
+        "unix" => None,
+        "loopback" => Some(IpAddr::V4(Ipv4Addr::LOCALHOST)),
+        address => Some(address.parse().map_err(|_| {
+            format!(
+                "'{address}' is no address; expected one such as 10.1.7.12, or unix or loopback"
+            )
+        })?),
+    };
+    let mut identity = Identity {
+        address,
+        has_key: false,
+        has_cluster_key: false,
+        certificate_names: Arc::default(),
+    };
+    let mut names = Vec::new();
+    for proof in parts {
+        match proof {
+            "key" => identity.has_key = true,
+            "cluster-key" => identity.has_cluster_key = true,
+            _ => match proof.strip_prefix("cert:") {
+                Some(name) => names.push(name.to_owned()),
+                None => {
+                    return Err(format!(
+                        "unknown proof '{proof}'; expected key, cluster-key or cert:NAME"
+                    ));
+                }
+            },
+        }
+    }
+    identity.certificate_names = names.into();
+    Ok(identity)
+}

@@ -1,0 +1,113 @@
+//! The files of a certificate and its key. They appear whole, and keys belong to their owner alone.
+
+use std::fs::Permissions;
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use tempfile::{Builder, NamedTempFile};
+
+use super::authority::Made;
+use crate::nsctl::draft::{Access, Destination, Draft, named};
+use crate::nsctl::failure::{EXIT_CONFLICT, Failure};
+
+/// The paths of a certificate and its key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Pair {
+    pub(super) certificate: PathBuf,
+    pub(super) key: PathBuf,
+}
+
+impl Pair {
+    /// Returns the files of the authority in `dir`.
+    pub(super) fn of_authority(dir: &Path) -> Self {
+        Self::new(dir, "ca")
+    }
+
+    /// Returns the files for the owner `name`. Characters that paths or shells treat specially become `_`.
+    pub(super) fn new(dir: &Path, name: &str) -> Self {
+        let is_plain = |c: char| c.is_alphanumeric() || "-_.@+".contains(c);
+        let name: String = name
+            .chars()
+            .map(|c| if is_plain(c) { c } else { '_' })
+            .collect();
+        let name = match name.strip_prefix(['.', '-']) {
+            Some(rest) => format!("_{rest}"),
+            None => name,
+        };
+        let dir = if dir == Path::new(".") {
+            Path::new("")
+        } else {
+            dir
+        };
+        Self {
+            certificate: dir.join(format!("{name}.pem")),
+            key: dir.join(format!("{name}-key.pem")),
+        }
+    }
+
+    /// Checks that neither file exists.
+    pub(super) fn check_free(&self) -> Result<(), Failure> {
+        let all = [&self.certificate, &self.key];
+        match all.into_iter().find(|path| path.symlink_metadata().is_ok()) {
+            Some(path) => Err(exists(path)),
+            None => Ok(()),
+        }
+    }
+
+    /// Writes both files, or none.
+    pub(super) fn write(&self, made: &Made) -> Result<(), Failure> {
+        let key = made.key.as_deref().unwrap_or_default();
+        let key = draft(&self.key, key, 0o600)?;
+        let certificate = draft(&self.certificate, &made.certificate, 0o644)?;
+        let add = |file: NamedTempFile, path: &Path| match file.persist_noclobber(path) {
+            Ok(_) => Ok(()),
+            Err(failed) if failed.error.kind() == io::ErrorKind::AlreadyExists => Err(exists(path)),
+            Err(failed) => Err(named(path, failed.error)),
+        };
+        add(key, &self.key)?;
+        add(certificate, &self.certificate).inspect_err(|_| {
+            // A key without a certificate is of no use. One that cannot be removed will be named by the next attempt.
+            let _ = std::fs::remove_file(&self.key);
+        })
+    }
+
+    /// Writes the certificate in place of the existing one. A link to it stays, and so do its owner and its mode.
+    pub(super) fn replace_certificate(&self, made: &Made) -> Result<(), Failure> {
+        let path = &self.certificate;
+        let replace = || {
+            let mut draft = Draft::create(&Destination::of(path)?, Access::Kept(0o644))?;
+            draft.file.write_all(made.certificate.as_bytes())?;
+            draft.finish()
+        };
+        replace().map_err(|error| named(path, error))
+    }
+}
+
+/// Writes a file without a lasting name beside `path`.
+fn draft(path: &Path, text: &str, mode: u32) -> Result<NamedTempFile, Failure> {
+    let dir = match path.parent() {
+        Some(dir) if dir != Path::new("") => dir,
+        _ => Path::new("."),
+    };
+    let write = || {
+        std::fs::create_dir_all(dir)?;
+        let mut file = Builder::new()
+            .permissions(Permissions::from_mode(mode))
+            .tempfile_in(dir)?;
+        file.write_all(text.as_bytes())?;
+        file.as_file().sync_all()?;
+        Ok(file)
+    };
+    write().map_err(|error| named(path, error))
+}
+
+fn exists(path: &Path) -> Failure {
+    Failure::Certificate {
+        reason: format!("{} exists", path.display()),
+        hint: "no key and no certificate is overwritten: move it away, or use another --dir; `nsctl certs renew FILE` \
+               gives a certificate a new lifetime"
+            .to_owned(),
+        exit_code: EXIT_CONFLICT,
+    }
+}

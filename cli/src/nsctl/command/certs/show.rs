@@ -1,0 +1,205 @@
+//! The description of a certificate for people.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use hearth_cli::tls::{Certificate, Identity};
+use serde_json::{Value as Json, json};
+
+use super::authority::{Subject, date, refused};
+use super::files::Pair;
+use crate::nsctl::failure::Failure;
+use crate::nsctl::outcome::Outcome;
+
+const DAY_SECONDS: u64 = 24 * 3600;
+
+/// The remaining time from which on a new certificate is due, the same as in hearthd.
+const EXPIRY_NOTICE: Duration = Duration::from_secs(30 * DAY_SECONDS);
+
+/// Maximum number of files of a directory in which the key is searched.
+const FILE_COUNT_MAX: usize = 1000;
+
+/// Describes the certificates in `file`, and the key of the first.
+pub(super) fn run(file: &Path, now: SystemTime) -> Result<Outcome, Failure> {
+    let certificates = read(file)?;
+    let key = find_key(file);
+    let mut lines = Vec::new();
+    let mut documents = Vec::new();
+    for (index, certificate) in certificates.iter().enumerate() {
+        if index > 0 {
+            lines.push(String::new());
+        }
+        let key = match (index, &key) {
+            (0, Some(key)) => Some(key.display().to_string()),
+            (0, None) => Some("none in this directory, or only an encrypted one".to_owned()),
+            _ => None,
+        };
+        let facts = [
+            ("owner", Some(certificate.subject.clone())),
+            ("good for", Some(purpose(certificate).to_owned())),
+            ("hosts", list(&certificate.host_names)),
+            ("signed by", Some(issuer(certificate).to_owned())),
+            ("valid", Some(validity(certificate, now))),
+            ("key", key),
+        ];
+        for (name, value) in facts {
+            lines.extend(value.map(|value| format!("{:<11}{value}", format!("{name}:"))));
+        }
+        let warnings = warnings(certificate, now);
+        lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
+        documents.push(document(certificate, now, &warnings));
+    }
+    let is_valid = certificates
+        .first()
+        .is_some_and(|first| first.not_before <= now && now <= first.not_after);
+    Ok(Outcome::Report {
+        lines,
+        json: json!({
+            "file": file.display().to_string(),
+            "key": key.map(|key| key.display().to_string()),
+            "certificates": documents,
+        }),
+        exit_code: u8::from(!is_valid),
+    })
+}
+
+/// Returns the owner of the certificate in `file`, and its files.
+///
+/// # Errors
+/// [`Failure::Certificate`] if the certificate cannot be made again.
+pub(super) fn subject(file: &Path) -> Result<(Subject, Pair), Failure> {
+    let certificates = read(file)?;
+    let key = find_key(file).filter(|key| key != file);
+    let (Some(key), [certificate]) = (key, certificates.as_slice()) else {
+        return Err(refused(
+            format!("{} cannot be renewed", file.display()),
+            "its key must be in another file of the same directory, as `nsctl certs` makes it",
+        ));
+    };
+    let subject = match certificate.names.first() {
+        _ if certificate.is_authority => None,
+        Some(_) if !certificate.host_names.is_empty() => {
+            Some(Subject::Node(certificate.host_names.clone()))
+        }
+        Some(name) => Some(Subject::Client(name.clone())),
+        None => None,
+    };
+    let subject = subject.ok_or_else(|| {
+        refused(
+            format!("{} is the certificate of an authority", file.display()),
+            "make a new authority in another directory, and trust both until all certificates are new",
+        )
+    })?;
+    let certificate = file.to_owned();
+    Ok((subject, Pair { certificate, key }))
+}
+
+fn read(file: &Path) -> Result<Vec<Certificate>, Failure> {
+    Certificate::read(file).map_err(|error| {
+        refused(
+            error.to_string(),
+            "expected a file that begins with -----BEGIN CERTIFICATE-----",
+        )
+    })
+}
+
+/// Returns the file in the directory of `file` that has the key of its first certificate. The name that `nsctl certs`
+/// gives a key comes first.
+fn find_key(file: &Path) -> Option<PathBuf> {
+    let dir = file.parent().filter(|dir| *dir != Path::new(""));
+    let stem = file.file_stem()?.to_string_lossy();
+    let usual = file.with_file_name(format!("{stem}-key.pem"));
+    let mut others: Vec<PathBuf> = std::fs::read_dir(dir.unwrap_or(Path::new(".")))
+        .ok()?
+        .filter_map(Result::ok)
+        .map(|entry| file.with_file_name(entry.file_name()))
+        .take(FILE_COUNT_MAX)
+        .collect();
+    others.sort_unstable();
+    let mut candidates = [usual, file.to_owned()].into_iter().chain(others);
+    candidates.find(|key| key.is_file() && Identity::read(file, Some(key), None).is_ok())
+}
+
+fn purpose(certificate: &Certificate) -> &'static str {
+    match (certificate.is_for_servers, certificate.is_for_clients) {
+        _ if certificate.is_authority => "signing other certificates, as an authority",
+        (true, true) => "name servers, nodes of a cluster, and clients",
+        (true, false) => "name servers; nodes of a cluster need one for clients as well",
+        (false, true) => "clients",
+        (false, false) => "neither servers nor clients",
+    }
+}
+
+fn issuer(certificate: &Certificate) -> &str {
+    match certificate.issuer == certificate.subject {
+        true => "itself",
+        false => &certificate.issuer,
+    }
+}
+
+fn validity(certificate: &Certificate, now: SystemTime) -> String {
+    let (from, until) = (date(certificate.not_before), date(certificate.not_after));
+    match certificate.not_after.duration_since(now) {
+        _ if now < certificate.not_before => format!("from {from} until {until}"),
+        Ok(left) => format!("until {until}, {} days", left.as_secs() / DAY_SECONDS),
+        Err(_) => format!("until {until}, which is over"),
+    }
+}
+
+fn warnings(certificate: &Certificate, now: SystemTime) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let left = certificate.not_after.duration_since(now);
+    if now < certificate.not_before {
+        warnings.push("it is not valid yet: compare the clocks of the machines".to_owned());
+    } else if left.is_err() {
+        warnings.push("it has expired, so nobody accepts it".to_owned());
+    } else if left.is_ok_and(|left| left < EXPIRY_NOTICE) {
+        warnings.push("it expires soon: `nsctl certs renew` gives it a new lifetime".to_owned());
+    }
+    let is_for_servers = certificate.is_for_servers && !certificate.is_authority;
+    if is_for_servers && certificate.host_names.is_empty() {
+        warnings.push(
+            "it names no host, only an owner: programs accept a server with it at the host of that name alone".to_owned(),
+        );
+    }
+    let missing = certificate.missing_extensions.join(" and ");
+    if certificate.version < 3 {
+        warnings.push(format!(
+            "it has version {}, which Python 3.13 and later refuse",
+            certificate.version
+        ));
+    } else if certificate.is_authority && !missing.is_empty() {
+        warnings.push(format!(
+            "Python 3.13 and later refuse all certificates that it signed, because it lacks the extension {missing}"
+        ));
+    } else if !missing.is_empty() {
+        warnings.push(format!(
+            "Python 3.13 and later refuse it, because it lacks the extension {missing}"
+        ));
+    }
+    warnings
+}
+
+fn list(items: &[String]) -> Option<String> {
+    Some(items.join(", ")).filter(|text| !text.is_empty())
+}
+
+fn document(certificate: &Certificate, now: SystemTime, warnings: &[String]) -> Json {
+    let days_left = match certificate.not_after.duration_since(now) {
+        Ok(left) => left.as_secs() / DAY_SECONDS,
+        Err(_) => 0,
+    };
+    json!({
+        "owner": certificate.subject,
+        "issuer": certificate.issuer,
+        "names": certificate.names,
+        "hosts": certificate.host_names,
+        "for_servers": certificate.is_for_servers,
+        "for_clients": certificate.is_for_clients,
+        "authority": certificate.is_authority,
+        "valid_from": date(certificate.not_before),
+        "valid_until": date(certificate.not_after),
+        "days_left": days_left,
+        "warnings": warnings,
+    })
+}

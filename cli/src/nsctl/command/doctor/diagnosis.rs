@@ -1,0 +1,514 @@
+//! The findings about name servers, as pure functions of the facts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hearth_cli::Address;
+use hearth_wire::Family;
+use hearth_wire::frame::Foreign;
+
+use super::finding::{Finding, excerpt, some_of};
+use super::hosts;
+use super::server::{Server, State, Trouble};
+use super::survey::{Broadcast, Place, Source, Survey, address_of};
+use crate::nsctl::failure::tls_hint;
+
+/// Judges the facts.
+pub(super) fn findings(survey: &Survey, has_key: bool) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for place in &survey.places {
+        findings.extend(place_finding(survey, place, has_key));
+    }
+    findings.extend(registries(survey));
+    findings.extend(clusters(survey));
+    findings.extend(tls(survey));
+    findings.extend(broadcast(survey));
+    findings.extend(own_name(survey));
+    findings.extend(nothing_found(survey, &findings));
+    // Several places may be one server.
+    let mut known = Vec::new();
+    findings.retain(|finding| {
+        let is_new = !known.contains(finding);
+        known.push(finding.clone());
+        is_new
+    });
+    findings
+}
+
+/// Returns the place as its user knows it.
+fn label(place: &Place) -> String {
+    let address = &place.address;
+    match place.answerer() {
+        _ if place.is_from(Source::NsHost) => format!("{address} (PYRO_NS_HOST)"),
+        Some(from) => format!("{address} (in the broadcast answer of {from})"),
+        None => address.to_string(),
+    }
+}
+
+fn place_finding(survey: &Survey, place: &Place, has_key: bool) -> Vec<Finding> {
+    match &place.state {
+        State::Serves(server) => {
+            let mut findings: Vec<_> = server
+                .troubles
+                .iter()
+                .filter_map(|(family, trouble)| {
+                    let programs = format!("{family:?} programs");
+                    explain(&programs, &label(place), trouble, has_key)
+                })
+                .collect();
+            findings.extend(trapped_server(survey, place, server));
+            findings
+        }
+        // Another finding says why this environment cannot use TLS.
+        State::Fails(Trouble::Foreign(Foreign::Tls)) if survey.tls_mistake.is_some() => Vec::new(),
+        State::Fails(Trouble::NotListening) => not_listening(survey, place).into_iter().collect(),
+        State::Fails(trouble) => explain("Programs", &label(place), trouble, has_key)
+            .into_iter()
+            .collect(),
+    }
+}
+
+/// Judges a port at which nobody listens. That is no fault on localhost, where programs only try their luck.
+fn not_listening(survey: &Survey, place: &Place) -> Option<Finding> {
+    let is_promised = |source: &Source| !matches!(source, Source::Localhost | Source::OwnHost);
+    if !place.sources.iter().any(is_promised) {
+        return None;
+    }
+    let label = label(place);
+    if let Some(from) = place.answerer() {
+        return Some(Finding::problem(
+            "broadcast_answer",
+            format!(
+                "The name server at {from} answers broadcasts, but refuses connections at the address that it gives: {label}."
+            ),
+            "Start that server with `-n` and an address at which this machine reaches it, and open its TCP port in the \
+             firewall.",
+        ));
+    }
+    let local = survey
+        .serving()
+        .find(|(other, _)| other.is_from(Source::Localhost));
+    let host = match &place.address {
+        Address::Tcp { host, .. } => host.as_str(),
+        Address::Unix(path) => {
+            return Some(Finding::problem(
+                "not_listening",
+                format!(
+                    "No name server listens at the unix socket {}.",
+                    path.display()
+                ),
+                format!(
+                    "Start one with `hearthd -u {}`, or correct the path.",
+                    path.display()
+                ),
+            ));
+        }
+    };
+    let own_trap = survey.own_name.as_ref().filter(|own| own.is_trap());
+    let is_own_trap = own_trap.is_some_and(|own| own.name.eq_ignore_ascii_case(host));
+    Some(match local {
+        Some((local, server)) if place.is_here() && server.is_local_only => {
+            let hosts_fix = match own_trap {
+                Some(own) if is_own_trap => format!("{} Then start", own.fix()),
+                _ => "Start".to_owned(),
+            };
+            Finding::problem(
+                "localhost_only",
+                format!(
+                    "{label} is an address of this machine, but its name server listens on localhost only ({}), which \
+                     is the default of all Pyro name servers. Programs that use this address do not find it.",
+                    local.address
+                ),
+                format!("{hosts_fix} the name server with `-n {host}`."),
+            )
+        }
+        _ if place.is_here() => Finding::problem(
+            "not_listening",
+            format!("No name server runs at {label}, an address of this machine."),
+            format!("Start one with `hearthd -n {host}`, or correct the address."),
+        ),
+        _ => Finding::problem(
+            "not_listening",
+            format!(
+                "The machine of {label} refuses connections: no name server runs there, or it listens on localhost \
+                 only, which is the default of all Pyro name servers."
+            ),
+            format!(
+                "On that machine, start the name server with `-n {host}`. If it runs so, check the port."
+            ),
+        ),
+    })
+}
+
+/// Explains why programs cannot use a server. `who` begins the sentence: `Programs`, `Pyro4 programs`.
+fn explain(who: &str, label: &str, trouble: &Trouble, has_key: bool) -> Option<Finding> {
+    let (cause, text, fix) = match trouble {
+        Trouble::NotListening => return None,
+        Trouble::NoAddress => (
+            "no_address",
+            format!("{who} cannot find {label}: the host name has no address on this machine."),
+            "Correct the name, or add it to DNS or /etc/hosts.".to_owned(),
+        ),
+        Trouble::Silent => (
+            "silent",
+            format!("{label} does not answer at all: its machine is off, or a firewall drops connections."),
+            "Check the machine, and open the name server's TCP port (9090) in its firewall.".to_owned(),
+        ),
+        Trouble::Mute => (
+            "mute",
+            format!("{label} accepts connections, but no name server answers there: it hangs, or another program has the port."),
+            "On that machine, `ss -ltnp` shows the program; restart the name server, or correct the port.".to_owned(),
+        ),
+        Trouble::Unreachable(reason) => (
+            "unreachable",
+            format!("{who} cannot reach {label}: {reason}."),
+            "Check the address and the network of this machine.".to_owned(),
+        ),
+        Trouble::Foreign(Foreign::Tls) => (
+            "tls",
+            format!("The server at {label} speaks TLS only, and programs in this environment do not."),
+            "Set PYRO_SSL=1 and PYRO_SSL_CACERTS for your programs, or let the server accept both (hearthd --tls \
+             optional)."
+                .to_owned(),
+        ),
+        Trouble::Foreign(found) => (
+            "no_pyro",
+            format!(
+                "The server at {label} is no Pyro name server{}.",
+                if *found == Foreign::Http { ", but a web server" } else { "" }
+            ),
+            "Correct the port, or move one of the two to another one.".to_owned(),
+        ),
+        Trouble::OtherFamily(spoken) => other_family(label, *spoken, has_key),
+        Trouble::Version(version) => (
+            "version",
+            format!(
+                "The server at {label} speaks version {version} of Pyro's protocol; current programs speak {} (Pyro4) \
+                 or {} (Pyro5).",
+                Family::Pyro4.version(),
+                Family::Pyro5.version()
+            ),
+            "Upgrade Pyro on that machine, or run hearthd there.".to_owned(),
+        ),
+        Trouble::Tls(fault) => (
+            "tls",
+            format!("{who} cannot use {label} with TLS. They get the error \"{fault}\"."),
+            sentence(&tls_hint(fault)),
+        ),
+        Trouble::Key(reason) => key(who, label, reason, has_key),
+        Trouble::Denied(reason) => (
+            "denied",
+            format!("{who} on this machine may not look up names at {label}. It answers \"{reason}\"."),
+            "On the server's machine, add a rule for this address with may = [\"read\"] at the beginning of the access file, \
+             and send SIGHUP to hearthd. `nsctl access check --access FILE ADDRESS read` shows which rule decides."
+                .to_owned(),
+        ),
+        Trouble::Serializer(name) => (
+            "serializer",
+            format!("{who} in this environment use the serializer {name}, which {label} does not accept."),
+            format!(
+                "Unset PYRO_SERIALIZER for calls of the name server, or start the server with \
+                 PYRO_SERIALIZERS_ACCEPTED=serpent,marshal,json,{name}."
+            ),
+        ),
+        Trouble::Busy(reason) => (
+            "busy",
+            format!("{who} get no connection to {label}, because all are taken: {reason}."),
+            "End programs that keep proxies they no longer use (_pyroRelease() or a `with` block), or raise the limit: \
+             --max-connections of hearthd, PYRO_THREADPOOL_SIZE of pyro4-ns and pyro5-ns."
+                .to_owned(),
+        ),
+        Trouble::Other(reason) => (
+            "refused",
+            format!("{who} cannot use {label}: {reason}."),
+            "The log of the server has a line about it.".to_owned(),
+        ),
+    };
+    Some(Finding::problem(cause, text, fix))
+}
+
+/// Makes a sentence of a hint.
+fn sentence(hint: &str) -> String {
+    let (first, rest) = hint.split_at_checked(1).unwrap_or((hint, ""));
+    format!("{}{rest}.", first.to_uppercase())
+}
+
+fn other_family(label: &str, spoken: Family, has_key: bool) -> (&'static str, String, String) {
+    let text = format!("The server at {label} is for {spoken:?} programs only.");
+    let fix = match has_key {
+        true => {
+            "This environment has an HMAC key, which only Pyro4 can use: unset it, or use a server for Pyro4."
+        }
+        false => "Use a name server of the other family, or hearthd, which serves both.",
+    };
+    ("family", text, fix.to_owned())
+}
+
+fn key(who: &str, label: &str, reason: &str, has_key: bool) -> (&'static str, String, String) {
+    let text = match (has_key, reason.contains("mismatch")) {
+        (false, _) => {
+            format!("{label} requires an HMAC key, and there is none in this environment.")
+        }
+        (true, true) => format!("{label} has another HMAC key than this environment."),
+        (true, false) => format!("{label} has no HMAC key, but this environment has one."),
+    };
+    let fix = match has_key && !reason.contains("mismatch") {
+        true => "Unset PYRO_HMAC_KEY here, or start the server with the same key.".to_owned(),
+        false => format!(
+            "{who} need the server's key: Pyro4.locateNS(hmac_key=...), and PYRO_HMAC_KEY for nsctl and pyro4-nsc. Pyro5 \
+             has no keys and needs a server without one."
+        ),
+    };
+    ("hmac_key", text, fix)
+}
+
+/// Judges a server that was told to listen at a name which means this machine only.
+fn trapped_server(survey: &Survey, place: &Place, server: &Server) -> Option<Finding> {
+    let own_host = server.own_host.as_deref()?;
+    let is_trapped = server.is_local_only
+        && !hosts::is_local(own_host)
+        && matches!(place.address, Address::Tcp { .. });
+    let own_name = survey
+        .own_name
+        .as_ref()
+        .filter(|own| own.name.eq_ignore_ascii_case(own_host));
+    is_trapped.then(|| {
+        Finding::problem(
+            "hosts_file",
+            format!(
+                "The name server on this machine was told to listen at '{own_host}', but here this name has the address \
+                 {}, so other machines cannot reach it.",
+                own_name.map_or_else(|| "of localhost".to_owned(), |own| some_of(&own.ips, 2)),
+            ),
+            match own_name {
+                Some(own) => format!("{} Then start the name server again.", own.fix()),
+                None => format!("Give '{own_host}' an address in the network, or start the server with an address."),
+            },
+        )
+    })
+}
+
+/// Judges name servers that do not know each other's names.
+fn registries(survey: &Survey) -> Option<Finding> {
+    let mut registries: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    let relevant = |place: &Place| survey.is_searched(place) || place.is_from(Source::Given);
+    for (place, server) in survey.serving().filter(|(place, _)| relevant(place)) {
+        registries
+            .entry(&server.registry)
+            .or_default()
+            .push(label(place));
+    }
+    if registries.len() < 2 {
+        return None;
+    }
+    let servers: Vec<String> = registries
+        .values()
+        .map(|labels| some_of(labels, 3))
+        .collect();
+    let used = match first_found(survey) {
+        Some(place) if place.answerer().is_some() && !place.is_from(Source::Localhost) => {
+            " A program here that names no host uses the first that answers its broadcast, even if PYRO_NS_HOST names \
+             another one."
+                .to_owned()
+        }
+        Some(place) => format!(" A program here that names no host uses {}.", label(place)),
+        None => String::new(),
+    };
+    Some(Finding::problem(
+        "registries",
+        format!(
+            "There are {} separate name servers, and none knows the names of the others: {}.{used}",
+            registries.len(),
+            servers.join("; ")
+        ),
+        "Stop the one that nobody needs, or start it with -x, so that it does not answer broadcasts. If all are needed, \
+         name the host in each program: locate_ns(HOST), PYRONAME:name@HOST.",
+    ))
+}
+
+/// Returns the place whose name server a program without arguments uses.
+fn first_found(survey: &Survey) -> Option<&Place> {
+    let rank = |place: &Place| match place.is_from(Source::Localhost) {
+        true => 0,
+        false if place.answerer().is_some() => 1,
+        false => 2,
+    };
+    let searched = survey.serving().map(|(place, _)| place);
+    searched
+        .filter(|place| survey.is_searched(place))
+        .min_by_key(|place| rank(place))
+}
+
+fn clusters(survey: &Survey) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut told = BTreeSet::new();
+    for (place, server) in survey.serving() {
+        if let Some(health) = server.health.as_ref().filter(|health| !health.healthy) {
+            let reason = health.reason.clone().filter(|reason| !reason.is_empty());
+            let reason = excerpt(&reason.unwrap_or_else(|| health.alarms.join("; ")));
+            // All nodes of a cluster report the same node that is missing.
+            if told.insert((&server.registry, reason.clone())) {
+                findings.push(Finding::problem(
+                    "cluster",
+                    format!("The cluster of {} is not healthy: {reason}.", label(place)),
+                    "`nsctl cluster status` shows the state of each node.",
+                ));
+            }
+        }
+        let members = server.status.iter().flat_map(|status| &status.members);
+        let mut versions: Vec<&str> = members.filter_map(|m| m.version.as_deref()).collect();
+        versions.sort_unstable();
+        versions.dedup();
+        if versions.len() > 1 {
+            findings.push(Finding::note(
+                "cluster_versions",
+                format!(
+                    "The nodes of the cluster run different versions: {}.",
+                    versions.join(", ")
+                ),
+                "Upgrade the others, one at a time.",
+            ));
+        }
+    }
+    findings
+}
+
+fn tls(survey: &Survey) -> Option<Finding> {
+    if let Some(reason) = &survey.tls_mistake {
+        return Some(Finding::problem(
+            "tls",
+            format!("Programs in this environment cannot connect with TLS (PYRO_SSL): {reason}."),
+            "Correct PYRO_SSL_CACERTS, PYRO_SSL_CLIENTCERT and PYRO_SSL_CLIENTKEY, or the files that they name.",
+        ));
+    }
+    let is_plain = |(place, server): &(&Place, &Server)| {
+        !server.speaks_tls && matches!(place.address, Address::Tcp { .. })
+    };
+    let plain = survey.serving().filter(is_plain);
+    let plain: Vec<String> = plain.map(|(place, _)| label(place)).collect();
+    (survey.uses_tls && !plain.is_empty()).then(|| {
+        Finding::problem(
+            "tls",
+            format!(
+                "Programs in this environment speak TLS (PYRO_SSL), and this name server does not: {}.",
+                some_of(&plain, 3)
+            ),
+            "Unset PYRO_SSL for your programs, or start the server with a certificate (hearthd --tls-cert).",
+        )
+    })
+}
+
+/// Judges the answers to the broadcast, or their absence although there is a server for other machines.
+fn broadcast(survey: &Survey) -> Vec<Finding> {
+    let port = survey.broadcast_port;
+    let reason = match &survey.broadcast {
+        Broadcast::Off => return Vec::new(),
+        Broadcast::Failed(reason) => format!("This machine cannot send broadcasts ({reason})"),
+        Broadcast::Answers(answers) if answers.is_empty() => {
+            format!("Nobody answers the broadcast on UDP port {port}")
+        }
+        Broadcast::Answers(answers) => {
+            let unusable = answers
+                .iter()
+                .filter(|answer| address_of(&answer.uri, 0).is_none());
+            return unusable
+                .map(|answer| {
+                    Finding::problem(
+                        "broadcast_answer",
+                        format!("{} answers broadcasts with '{}', which is no URI.", answer.from, answer.uri),
+                        "Find the program on that machine and stop it: Pyro programs fail with its answer.",
+                    )
+                })
+                .collect();
+        }
+    };
+    let shared = survey.serving().find(|(_, server)| !server.is_local_only);
+    let Some((place, _)) = shared else {
+        return Vec::new();
+    };
+    let host = match &place.address {
+        Address::Tcp { host, .. } if !hosts::is_local(host) => host.as_str(),
+        _ => "HOST",
+    };
+    let label = label(place);
+    let fix = format!(
+        "Set PYRO_NS_HOST={host} for programs on other machines than the server's, or call locate_ns(\"{host}\"). For the \
+         broadcast to work, the server must run without -x, in the same network, and UDP port {port} must be open in \
+         its firewall."
+    );
+    vec![if first_found(survey).is_some() {
+        Finding::note(
+            "broadcast",
+            format!(
+                "{reason}, although a name server runs at {label}. Programs need its host name, and those that get it \
+                 from PYRO_NS_HOST alone search for two seconds first."
+            ),
+            fix,
+        )
+    } else {
+        Finding::problem(
+            "broadcast",
+            format!(
+                "{reason}, although a name server runs at {label}. Programs that do not name its host fail with \
+                 \"Failed to locate the nameserver\"."
+            ),
+            fix,
+        )
+    }]
+}
+
+/// Mentions a hosts file that will be a trap for servers on this machine.
+fn own_name(survey: &Survey) -> Option<Finding> {
+    let own = survey.own_name.as_ref().filter(|own| own.is_trap())?;
+    Some(Finding::note(
+        "hosts_file",
+        format!(
+            "On this machine, its own name '{}' has the address {}. Servers that listen at this name are reachable from \
+             this machine only.",
+            own.name,
+            some_of(&own.ips, 2)
+        ),
+        format!(
+            "Nothing, if programs on other machines call no objects here. Otherwise: {}",
+            own.fix()
+        ),
+    ))
+}
+
+fn nothing_found(survey: &Survey, findings: &[Finding]) -> Option<Finding> {
+    let is_explained = findings.iter().any(Finding::is_problem);
+    let is_tls =
+        |place: &Place| matches!(place.state, State::Fails(Trouble::Foreign(Foreign::Tls)));
+    if is_explained || survey.serving().next().is_some() || survey.places.iter().any(is_tls) {
+        return None;
+    }
+    let here = survey
+        .places
+        .iter()
+        .filter(|place| place.is_from(Source::Localhost));
+    let here: Vec<&Address> = here.map(|place| &place.address).collect();
+    Some(Finding::problem(
+        "not_found",
+        format!(
+            "There is no name server: none at {}, and {}.",
+            some_of(&here, 2),
+            match &survey.broadcast {
+                Broadcast::Off =>
+                    "this environment sends no broadcasts, because it prefers IPv6".to_owned(),
+                Broadcast::Failed(reason) =>
+                    format!("the network carries no broadcasts ({reason})"),
+                Broadcast::Answers(_) => {
+                    format!(
+                        "none answers the broadcast on UDP port {}",
+                        survey.broadcast_port
+                    )
+                }
+            }
+        ),
+        "Start one with `hearthd`, or with `hearthd -n HOST` if other machines shall use it. If one runs at another port \
+         or host, tell your programs: PYRO_NS_PORT=9100, PYRO_NS_HOST=neptune.",
+    ))
+}
+
+#[cfg(test)]
+#[path = "diagnosis_test.rs"]
+mod tests;

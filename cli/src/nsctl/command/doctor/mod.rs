@@ -1,0 +1,260 @@
+//! The `doctor` command: examines from where it runs what keeps Pyro programs from finding and using their name server.
+//!
+//! `survey` and `objects` collect the facts, `diagnosis` and `environment` judge them. The texts of the findings are
+//! the documentation of each cause.
+
+mod diagnosis;
+mod environment;
+mod finding;
+mod hosts;
+mod objects;
+mod server;
+mod survey;
+
+use std::collections::BTreeMap;
+use std::env;
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+use clap::Args;
+use hearth_cli::Protocol;
+use hearth_wire::{Family, Serializer};
+use indicatif::ProgressBar;
+use serde_json::{Value as Json, json};
+use tokio::task::JoinSet;
+
+use self::environment::Programs;
+use self::finding::Finding;
+use self::objects::{Objects, Registry};
+use self::server::{State, Trouble};
+use self::survey::{Broadcast, Plan, Survey};
+use crate::nsctl::failure::EXIT_FAILED;
+use crate::nsctl::outcome::Outcome;
+use crate::nsctl::session::Session;
+
+/// The longest time for connecting and for each call, unless `--timeout` is shorter. A name server in use answers much
+/// faster.
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Maximum number of name servers whose names are examined.
+const REGISTRY_COUNT_MAX: usize = 4;
+
+/// Interval at which the progress on a terminal moves.
+const TICK: Duration = Duration::from_millis(100);
+
+const EXAMPLES: &str = "\
+Examples:
+  nsctl doctor                     the name server that programs on this machine find
+  nsctl -n neptune doctor          also the one on host neptune
+  nsctl --endpoints a,b,c doctor   also these, and whether they are one cluster
+  nsctl doctor --protocol pyro4    for an environment with Pyro4 programs only
+
+Run it where the program runs that fails, with the same PYRO_ variables. It works with pyro4-ns and pyro5-ns, too, and \
+changes nothing. It usually takes three seconds.
+
+It looks for name servers on this machine, by broadcast, at PYRO_NS_HOST and at the hosts given; compares keys, \
+serializers, protocol versions and TLS; and checks the PYRO_ variables, the hosts file and the addresses of the \
+registered objects. The exit code is 0 if there is no problem, and 1 if there is one; notes do not count.
+
+JSON: {\"healthy\": false, \"findings\": [{\"severity\": \"problem\", \"cause\": \"hmac_key\", \"text\": \"...\", \
+\"fix\": \"...\"}], \"places\": [...], \"objects\": [...]}";
+
+/// Find out why programs miss their name server or objects
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Doctor {}
+
+impl Doctor {
+    pub(crate) async fn run(&self, session: &Session) -> Outcome {
+        let mut config = session.config.clone();
+        let asked = config.connect.timeout.unwrap_or(CALL_TIMEOUT);
+        config.connect.timeout = Some(asked.min(CALL_TIMEOUT));
+        let has_key = config.connect.hmac_key.is_some();
+        let variables = variables();
+        let value = |name: &str| {
+            let mut variables = variables.iter();
+            variables
+                .find(|(known, _)| known == name)
+                .map(|(_, value)| value.as_str())
+        };
+        let plan = Plan {
+            config: &config,
+            place: &session.place,
+            pickle: value("PYRO_SERIALIZER").and_then(pickle),
+            tls_mistake: session.tls_mistake.as_deref(),
+        };
+        let progress = match io::stderr().is_terminal() {
+            true => ProgressBar::new_spinner(),
+            false => ProgressBar::hidden(),
+        };
+        progress.enable_steady_tick(TICK);
+        progress.set_message("looking for name servers");
+        let survey = plan.survey().await;
+        progress.set_message("calling the registered objects");
+        let objects = examine_objects(&survey, &config.connect).await;
+        progress.finish_and_clear();
+
+        let programs = match config.connect.protocol {
+            Protocol::Only(Family::Pyro5) => Programs::Pyro5,
+            Protocol::Only(Family::Pyro4) => Programs::Pyro4,
+            Protocol::Auto if has_key => Programs::Pyro4,
+            Protocol::Auto => Programs::Both,
+        };
+        let mut findings = environment::findings(&variables, programs);
+        findings.extend(diagnosis::findings(&survey, has_key));
+        let own_name = survey.own_name.as_ref();
+        findings.extend(
+            objects
+                .iter()
+                .flat_map(|objects| objects.findings(own_name)),
+        );
+        findings.sort_by_key(|finding| finding.severity);
+        let trap = |finding: &Finding| finding.cause == "hosts_file";
+        if findings.iter().any(|f| trap(f) && f.is_problem()) {
+            findings.retain(|finding| finding.is_problem() || !trap(finding));
+        }
+        outcome(&survey, &objects, &findings)
+    }
+}
+
+/// Returns the `PYRO_` variables of this process in the order of their names.
+fn variables() -> Vec<(String, String)> {
+    let all = env::vars_os().map(|(name, value)| {
+        let text = |part: std::ffi::OsString| part.to_string_lossy().into_owned();
+        (text(name), text(value))
+    });
+    let mut variables: Vec<_> = all.filter(|(name, _)| name.starts_with("PYRO_")).collect();
+    variables.sort();
+    variables
+}
+
+fn pickle(name: &str) -> Option<Serializer> {
+    [
+        Serializer::Pickle,
+        Serializer::Cloudpickle,
+        Serializer::Dill,
+    ]
+    .into_iter()
+    .find(|serializer| serializer.name() == name)
+}
+
+/// Examines the objects of each registry once.
+async fn examine_objects(survey: &Survey, options: &hearth_cli::ConnectOptions) -> Vec<Objects> {
+    let mut registries: BTreeMap<&str, Registry> = BTreeMap::new();
+    for (place, server) in survey.serving() {
+        let mut options = options.clone();
+        if let Some(family) = server.families.first() {
+            options.protocol = Protocol::Only(*family);
+        }
+        if !server.speaks_tls {
+            options.tls = None;
+        }
+        let registry = registries
+            .entry(&server.registry)
+            .or_insert_with(|| Registry {
+                address: place.address.clone(),
+                options,
+                name_count: server.name_count,
+                is_shared: false,
+                is_here: place.is_here(),
+            });
+        registry.is_shared |= !server.is_local_only;
+    }
+    let mut tasks = JoinSet::new();
+    // A server without a majority has no count, and would not list its names either.
+    let countable = registries
+        .into_values()
+        .filter(|registry| registry.name_count.is_some());
+    for registry in countable.take(REGISTRY_COUNT_MAX) {
+        let own_name = survey.own_name.clone();
+        tasks.spawn(async move { Objects::examine(&registry, own_name.as_ref()).await });
+    }
+    let mut objects = Vec::new();
+    while let Some(done) = tasks.join_next().await {
+        // A task that panics has printed its message.
+        objects.extend(done);
+    }
+    objects
+}
+
+fn outcome(survey: &Survey, objects: &[Objects], findings: &[Finding]) -> Outcome {
+    let places = places(survey);
+    let width = places
+        .iter()
+        .map(|(place, _)| place.chars().count())
+        .max()
+        .unwrap_or(0);
+    let mut lines: Vec<String> = places
+        .iter()
+        .map(|(place, state)| format!("{place:width$}  {state}"))
+        .collect();
+    for finding in findings {
+        lines.extend([
+            String::new(),
+            finding.to_string(),
+            format!("  -> {}", finding.fix),
+        ]);
+    }
+    let problem_count = findings
+        .iter()
+        .filter(|finding| finding.is_problem())
+        .count();
+    lines.push(String::new());
+    lines.push(match problem_count {
+        0 => "No problem found.".to_owned(),
+        1 => "1 problem found.".to_owned(),
+        count => format!("{count} problems found."),
+    });
+    let places: Vec<Json> = places
+        .iter()
+        .map(|(place, state)| json!({"place": place, "state": state}))
+        .collect();
+    Outcome::Report {
+        lines,
+        json: json!({
+            "healthy": problem_count == 0,
+            "findings": findings,
+            "places": places,
+            "objects": objects,
+        }),
+        exit_code: if problem_count == 0 { 0 } else { EXIT_FAILED },
+    }
+}
+
+/// The places that were examined, each with what is there.
+fn places(survey: &Survey) -> Vec<(String, String)> {
+    let state = |state: &State| match state {
+        State::Serves(server) => server.describe(),
+        State::Fails(Trouble::NotListening) => "no server".to_owned(),
+        State::Fails(Trouble::Key(_)) => {
+            "name server, refuses the HMAC key or its absence".to_owned()
+        }
+        State::Fails(Trouble::Tls(_)) => "TLS, which fails".to_owned(),
+        State::Fails(Trouble::Denied(_)) => "Hearth, denies reading names".to_owned(),
+        State::Fails(Trouble::Foreign(_)) => "another protocol".to_owned(),
+        State::Fails(Trouble::NoAddress) => "no such host".to_owned(),
+        State::Fails(_) => "not usable".to_owned(),
+    };
+    let mut places: Vec<_> = survey
+        .places
+        .iter()
+        .map(|place| (place.address.to_string(), state(&place.state)))
+        .collect();
+    let broadcast = match &survey.broadcast {
+        Broadcast::Off => "not sent, because PYRO_PREFER_IP_VERSION is 6".to_owned(),
+        Broadcast::Failed(reason) => format!("cannot be sent: {reason}"),
+        Broadcast::Answers(answers) if answers.is_empty() => "no answer".to_owned(),
+        Broadcast::Answers(answers) => {
+            let answers: Vec<_> = answers
+                .iter()
+                .map(|a| format!("{} from {}", a.uri, a.from))
+                .collect();
+            finding::some_of(&answers, 4)
+        }
+    };
+    places.push((
+        format!("broadcast, UDP port {}", survey.broadcast_port),
+        broadcast,
+    ));
+    places
+}

@@ -1,0 +1,316 @@
+//! The facts: what answers at each place where a Pyro program may look for its name server.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use hearth_cli::{
+    Address, BroadcastAnswer, Config, IpVersion, broadcast_answers, own_name_address,
+};
+use hearth_wire::{Serializer, Uri};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::finding::system_text;
+use super::hosts::{self, OwnName};
+use super::server::{Server, State, Trouble, examine};
+use crate::nsctl::session;
+
+/// Maximum number of servers that answer a broadcast and are examined.
+const ANSWERER_COUNT_MAX: usize = 16;
+
+/// The longest time for one place.
+const PLACE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The reason why a place was examined.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    /// Programs try this machine.
+    Localhost,
+    /// `PYRO_NS_HOST` and `PYRO_NS_PORT` name it.
+    NsHost,
+    /// It is the own name of this machine, or its address in the network. Programs do not try it, but a server there
+    /// explains what they miss.
+    OwnHost,
+    /// The command line names it.
+    Given,
+    /// The server at this address named it in its answer to a broadcast.
+    Broadcast(IpAddr),
+}
+
+/// An address, and what is there.
+#[derive(Debug)]
+pub(super) struct Place {
+    pub(super) address: Address,
+    pub(super) sources: Vec<Source>,
+    /// The addresses of the host. Empty for a unix socket.
+    pub(super) ips: Vec<IpAddr>,
+    pub(super) state: State,
+}
+
+/// The result of the broadcast.
+#[derive(Debug)]
+pub(super) enum Broadcast {
+    /// Programs send none in this environment, because they prefer IPv6.
+    Off,
+    /// The network does not carry it, for this reason.
+    Failed(String),
+    /// These answers came, perhaps none.
+    Answers(Vec<BroadcastAnswer>),
+}
+
+/// All facts about name servers.
+#[derive(Debug)]
+pub(super) struct Survey {
+    /// In the order in which programs try them; those that only the command line names come last.
+    pub(super) places: Vec<Place>,
+    pub(super) broadcast: Broadcast,
+    pub(super) broadcast_port: u16,
+    pub(super) own_name: Option<OwnName>,
+    /// The value of `NS_HOST`.
+    pub(super) ns_host: String,
+    /// True if `PYRO_SSL` is on, so that Pyro programs speak TLS.
+    pub(super) uses_tls: bool,
+    /// The reason why they cannot, if a file of TLS cannot be used.
+    pub(super) tls_mistake: Option<String>,
+}
+
+/// The settings of an examination.
+#[derive(Debug)]
+pub(super) struct Plan<'a> {
+    pub(super) config: &'a Config,
+    pub(super) place: &'a session::Place,
+    /// The serializer of Pyro4 programs, if it is one of the pickle family.
+    pub(super) pickle: Option<Serializer>,
+    pub(super) tls_mistake: Option<&'a str>,
+}
+
+impl Plan<'_> {
+    /// Looks at all places at the same time, and then at those that the broadcast named.
+    pub(super) async fn survey(&self) -> Survey {
+        let config = self.config;
+        let own_name = OwnName::find().await;
+        let broadcast_port = config.ns_bcport;
+        let own_name_address = timeout(PLACE_TIMEOUT, own_name_address()).await;
+        let targets = self.targets(own_name.as_ref(), own_name_address.ok().flatten());
+        let (mut places, broadcast) = tokio::join!(self.examine_all(targets), async {
+            if config.connect.ip_version == IpVersion::V6 {
+                return Broadcast::Off;
+            }
+            match broadcast_answers(broadcast_port, config).await {
+                Ok(answers) => Broadcast::Answers(answers),
+                Err(error) => Broadcast::Failed(system_text(&error)),
+            }
+        });
+        if let Broadcast::Answers(answers) = &broadcast {
+            let mut named = Vec::new();
+            for answer in answers.iter().take(ANSWERER_COUNT_MAX) {
+                // An answer that is no URI is a finding of its own.
+                let Some(address) = address_of(&answer.uri, config.ns_port) else {
+                    continue;
+                };
+                let source = Source::Broadcast(answer.from);
+                match places.iter_mut().find(|place| place.address == address) {
+                    Some(place) => place.sources.push(source),
+                    None => add(&mut named, source, address),
+                }
+            }
+            places.extend(self.examine_all(named).await);
+        }
+        let mut survey = Survey {
+            places,
+            broadcast,
+            broadcast_port,
+            own_name,
+            ns_host: config.ns_host.clone(),
+            uses_tls: config.connect.tls.is_some() || self.tls_mistake.is_some(),
+            tls_mistake: self.tls_mistake.map(str::to_owned),
+        };
+        survey.tell_registries_apart();
+        survey.forget_own_host();
+        survey
+    }
+
+    /// Returns the port of the command line if there is no host: it is that of this machine's name server.
+    fn port(&self) -> Option<u16> {
+        match self.place {
+            session::Place::Pyro { host: None, port } => port.filter(|port| *port != 0),
+            _ => None,
+        }
+    }
+
+    fn targets(
+        &self,
+        own_name: Option<&OwnName>,
+        own_name_address: Option<&str>,
+    ) -> Vec<(Vec<Source>, Address)> {
+        let config = self.config;
+        let port = self.port().unwrap_or(config.ns_port);
+        let mut targets = Vec::new();
+        let is_local = hosts::is_local(&config.ns_host);
+        let host = match is_local {
+            true => config.ns_host.as_str(),
+            false => "localhost",
+        };
+        add(&mut targets, Source::Localhost, Address::tcp(host, port));
+        if let Some(host) = own_name_address {
+            add(&mut targets, Source::Localhost, Address::tcp(host, port));
+        }
+        if let Some(own) = own_name.filter(|own| !own.ips.is_empty() && !own.is_trap()) {
+            add(&mut targets, Source::OwnHost, Address::tcp(&own.name, port));
+        }
+        for ip in hosts::own_ips() {
+            add(
+                &mut targets,
+                Source::OwnHost,
+                Address::tcp(ip.to_string(), port),
+            );
+        }
+        if !is_local && let Ok(address) = Address::from_host(&config.ns_host, config.ns_port) {
+            add(&mut targets, Source::NsHost, address);
+        }
+        match self.place {
+            session::Place::Endpoints(endpoints) => {
+                for address in endpoints {
+                    add(&mut targets, Source::Given, address.clone());
+                }
+            }
+            session::Place::Pyro {
+                host: Some(host),
+                port,
+            } => {
+                if let Ok(address) = Address::from_host(host, port.unwrap_or(config.ns_port)) {
+                    add(&mut targets, Source::Given, address);
+                }
+            }
+            session::Place::Pyro { host: None, .. } => {}
+        }
+        targets
+    }
+
+    async fn examine_all(&self, targets: Vec<(Vec<Source>, Address)>) -> Vec<Place> {
+        let mut tasks = JoinSet::new();
+        for (index, (sources, address)) in targets.into_iter().enumerate() {
+            let (options, pickle) = (self.config.connect.clone(), self.pickle);
+            tasks.spawn(async move {
+                let ips = match &address {
+                    Address::Tcp { host, .. } => hosts::resolve(host).await,
+                    Address::Unix(_) => Vec::new(),
+                };
+                let state = timeout(PLACE_TIMEOUT, examine(&address, &ips, &options, pickle)).await;
+                let state = state.unwrap_or(State::Fails(Trouble::Silent));
+                let place = Place {
+                    address,
+                    sources,
+                    ips,
+                    state,
+                };
+                (index, place)
+            });
+        }
+        let mut places = Vec::new();
+        while let Some(done) = tasks.join_next().await {
+            // A task that panics has printed its message.
+            places.extend(done);
+        }
+        places.sort_by_key(|(index, _)| *index);
+        places.into_iter().map(|(_, place)| place).collect()
+    }
+}
+
+/// Adds a place, or another reason for a place that is there already.
+fn add(targets: &mut Vec<(Vec<Source>, Address)>, source: Source, address: Address) {
+    match targets.iter_mut().find(|(_, known)| *known == address) {
+        Some((sources, _)) => sources.push(source),
+        None => targets.push((vec![source], address)),
+    }
+}
+
+/// Returns the address in the URI of an answer.
+pub(super) fn address_of(uri: &str, ns_port: u16) -> Option<Address> {
+    let uri = Uri::parse(uri, ns_port).ok()?;
+    Address::from_location(uri.location.as_ref()?).ok()
+}
+
+impl Survey {
+    /// The places where a name server answers, and the servers.
+    pub(super) fn serving(&self) -> impl Iterator<Item = (&Place, &Server)> {
+        self.places.iter().filter_map(|place| match &place.state {
+            State::Serves(server) => Some((place, server.as_ref())),
+            State::Fails(_) => None,
+        })
+    }
+
+    /// Makes [`Server::registry`] unique. Servers whose own URIs are equal are one if they have an address in common: a
+    /// host name may have more addresses than the answer to a broadcast.
+    pub(super) fn tell_registries_apart(&mut self) {
+        let servers = self
+            .places
+            .iter_mut()
+            .filter_map(|place| match &mut place.state {
+                State::Serves(server) if !server.registry_ips.is_empty() => Some(server),
+                _ => None,
+            });
+        let mut servers: Vec<_> = servers.collect();
+        // The URI and all addresses of each registry.
+        let mut registries: Vec<(String, Vec<IpAddr>)> = Vec::new();
+        for server in &servers {
+            let mut ips = server.registry_ips.clone();
+            // This server may connect some that had nothing in common.
+            for (_, known) in registries.extract_if(.., |registry| server.is_part_of(registry)) {
+                ips.extend(known);
+            }
+            registries.push((server.registry.clone(), ips));
+        }
+        for server in &mut servers {
+            let registry = registries
+                .iter()
+                .find(|registry| server.is_part_of(registry));
+            if let Some((uri, ips)) = registry {
+                server.registry = format!("{uri} on {ips:?}");
+            }
+        }
+    }
+
+    /// Removes the own name and addresses of this machine from the places if they lead to nothing new.
+    fn forget_own_host(&mut self) {
+        let is_extra = |place: &Place| place.sources == [Source::OwnHost];
+        let others = self.serving().filter(|(place, _)| !is_extra(place));
+        let mut known: Vec<String> = others.map(|(_, server)| server.registry.clone()).collect();
+        self.places.retain(|place| match &place.state {
+            _ if !is_extra(place) => true,
+            State::Serves(server) if !known.contains(&server.registry) => {
+                known.push(server.registry.clone());
+                true
+            }
+            _ => false,
+        });
+    }
+
+    /// Returns true if a program without arguments tries this place.
+    pub(super) fn is_searched(&self, place: &Place) -> bool {
+        place.sources.iter().any(|source| match source {
+            Source::Localhost => hosts::is_local(&self.ns_host),
+            Source::NsHost | Source::Broadcast(_) => true,
+            Source::Given | Source::OwnHost => false,
+        })
+    }
+}
+
+impl Place {
+    pub(super) fn is_from(&self, source: Source) -> bool {
+        self.sources.contains(&source)
+    }
+
+    /// The server that named this place in its answer to a broadcast.
+    pub(super) fn answerer(&self) -> Option<IpAddr> {
+        self.sources.iter().find_map(|source| match source {
+            Source::Broadcast(from) => Some(*from),
+            _ => None,
+        })
+    }
+
+    /// Returns true if the place is on this machine.
+    pub(super) fn is_here(&self) -> bool {
+        self.ips.iter().all(|ip| hosts::is_own(*ip))
+    }
+}

@@ -1,0 +1,142 @@
+//! The `export` command.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+
+use clap::Args;
+use hearth_cli::{Listing, NAME_SERVER, NameServer};
+use serde_json::json;
+
+use crate::nsctl::confirm::Confirm;
+use crate::nsctl::draft::{Access, Destination, Draft, named};
+use crate::nsctl::failure::Failure;
+use crate::nsctl::outcome::Outcome;
+use crate::nsctl::output::write_lines;
+use crate::nsctl::session::{Effect, Session};
+use crate::nsctl::transfer::{NO_DBM, lines_path, sqlite};
+
+const EXAMPLES: &str = "\
+Examples:
+  nsctl export                          JSON lines on standard output
+  nsctl export names.jsonl              into a file
+  nsctl export sql:names.sqlite         for `pyro4-ns -s sql:names.sqlite` or `pyro5-ns -s sql:names.sqlite`
+  nsctl -n a export | nsctl -n b import -
+
+FILE appears only when it is complete. An existing one is replaced only with --yes, and never while a running \
+hearthd serves it. Links are followed; pipes and devices are written to. The entry Pyro.NameServer, by \
+which each name server lists itself, is left out.
+
+Format, one name per line, ordered by name:
+  {\"name\":\"a\",\"uri\":\"PYRO:obj@host:4000\",\"metadata\":[\"tag\"]}
+
+JSON, if there is a FILE: {\"file\": \"names.jsonl\", \"names\": 12}";
+
+/// Write all names to a file or to standard output
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Export {
+    /// A file of JSON lines, or sql:FILE [default: JSON lines on standard output]
+    #[arg(value_name = "FILE")]
+    target: Option<Target>,
+}
+
+#[derive(Debug, Clone)]
+enum Target {
+    StandardOutput,
+    Lines(PathBuf),
+    Sqlite(PathBuf),
+}
+
+impl FromStr for Target {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if let Some(path) = text.strip_prefix("sql:") {
+            Ok(Self::Sqlite(path.into()))
+        } else if text.starts_with("dbm:") {
+            Err(NO_DBM.into())
+        } else if text == "-" {
+            Ok(Self::StandardOutput)
+        } else {
+            lines_path(text, "sql:FILE").map(Self::Lines)
+        }
+    }
+}
+
+impl Export {
+    /// Returns true if the names go to standard output.
+    pub(crate) fn prints_names(&self) -> bool {
+        match &self.target {
+            None | Some(Target::StandardOutput) => true,
+            Some(Target::Lines(path)) => {
+                matches!(Destination::of(path), Ok(Destination::StandardOutput))
+            }
+            Some(Target::Sqlite(_)) => false,
+        }
+    }
+
+    pub(crate) async fn run(self, session: &Session) -> Result<Outcome, Failure> {
+        let path = match &self.target {
+            Some(Target::Lines(path) | Target::Sqlite(path)) if !self.prints_names() => path,
+            _ => return Ok(Outcome::Lines(names(session).await?)),
+        };
+        let failed = |error| named(path, error);
+        let is_sqlite = matches!(self.target, Some(Target::Sqlite(_)));
+        let destination = Destination::of(path).map_err(failed)?;
+        let regular = match &destination {
+            Destination::File(file) => Some(file),
+            _ if is_sqlite => {
+                let reason = "sql: needs a regular file; without sql:, JSON lines go to any stream";
+                return Err(failed(io::Error::other(reason)));
+            }
+            _ => None,
+        };
+        let check_free = || match regular {
+            Some(file) if session.confirm() != Confirm::Assumed && file.exists() => {
+                Err(Failure::FileExists(path.clone()))
+            }
+            _ => Ok(()),
+        };
+        check_free()?;
+        let listing = names(session).await?;
+        let mut draft = Draft::create(&destination, Access::Kept(0o666)).map_err(failed)?;
+        let written = match draft.part().filter(|_| is_sqlite) {
+            Some(part) => sqlite::write(&listing, part).map_err(io::Error::other),
+            None => write_lines(&listing, &mut draft.file),
+        };
+        written.map_err(failed)?;
+        check_free()?;
+        draft.finish().map_err(failed)?;
+        if let Some(file) = regular.filter(|_| is_sqlite) {
+            remove_journals(file).map_err(failed)?;
+        }
+        let file = path.display().to_string();
+        Ok(Outcome::done(
+            format!("Exported {} names to {file}", listing.len()),
+            json!({"file": file, "names": listing.len()}),
+        ))
+    }
+}
+
+/// Returns all names but that of the name server itself.
+async fn names(session: &Session) -> Result<Listing, Failure> {
+    let work = async |server: &mut NameServer| Ok(server.list_all().await?);
+    let (_, mut listing) = session.on_name_server(Effect::Reads, work).await?;
+    listing.remove(NAME_SERVER);
+    Ok(listing)
+}
+
+/// Removes what a killed server has left beside the file that was replaced. sqlite would apply it to the new one.
+fn remove_journals(file: &Path) -> io::Result<()> {
+    for ending in ["-journal", "-wal", "-shm"] {
+        let mut journal = file.as_os_str().to_owned();
+        journal.push(ending);
+        match fs::remove_file(journal) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! The `import` command.
+
+use clap::Args;
+use serde_json::{Value as Json, json};
+
+use crate::nsctl::failure::{EXIT_CONFLICT, EXIT_FAILED, Failure};
+use crate::nsctl::outcome::Outcome;
+use crate::nsctl::session::Session;
+use crate::nsctl::transfer::{self, Counts, OnConflict, Rules, Source};
+
+const EXAMPLES: &str = "\
+Examples:
+  nsctl import pyro4://oldhost:9090       from a running pyro4-ns
+  nsctl import pyro5://oldhost            from a running pyro5-ns, on its default port
+  nsctl import sql:/var/lib/names.sqlite  from the file of `pyro4-ns -s sql:FILE` or `pyro5-ns -s sql:FILE`
+  nsctl import names.jsonl                from JSON lines, as `nsctl export` writes them
+  nsctl import --dry-run names.jsonl      compares, and changes nothing
+
+An import may be repeated: names that are registered already with the same URI and tags are left as they are. \
+Each refused entry is reported on standard error with its line or name, and the others are imported. The exit code \
+is 1 if any entry was refused, and 4 for a conflict with `--on-conflict fail`. The entry Pyro.NameServer, by which \
+each name server lists itself, is never imported. While the name server limits calls or cannot serve, the import \
+waits; it ends after 30 seconds without progress.
+
+JSON: {\"added\": 12, \"equal\": 0, \"overwritten\": 0, \"skipped\": 0, \"conflicts\": 0, \"refused\": 0, \"dry_run\": false}";
+
+/// Register the names of another name server or of a file
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Import {
+    /// pyro4://HOST:PORT, pyro5://HOST:PORT, sql:FILE, or a file of JSON lines; - is standard input
+    source: Source,
+
+    /// What to do if a name is registered with another URI or other tags
+    #[arg(long, value_enum, value_name = "RULE", default_value_t)]
+    on_conflict: OnConflict,
+
+    /// Read and compare everything, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Import {
+    pub(crate) async fn run(self, session: &Session) -> Result<Outcome, Failure> {
+        let rules = Rules {
+            on_conflict: self.on_conflict,
+            is_dry_run: self.dry_run,
+            ns_port: session.config.ns_port,
+        };
+        let counts = transfer::import(&self.source, rules, session).await?;
+        Ok(outcome(counts, self.dry_run))
+    }
+}
+
+fn outcome(counts: Counts, is_dry_run: bool) -> Outcome {
+    let mut json = serde_json::to_value(counts).unwrap_or_default();
+    if let Json::Object(items) = &mut json {
+        items.insert("dry_run".to_owned(), json!(is_dry_run));
+    }
+    let begin = if is_dry_run {
+        "Dry run, nothing was changed: "
+    } else {
+        ""
+    };
+    Outcome::Message {
+        text: Some(format!("{begin}{counts}")),
+        json,
+        exit_code: match counts {
+            Counts { conflicts: 1.., .. } => EXIT_CONFLICT,
+            Counts { refused: 1.., .. } => EXIT_FAILED,
+            _ => 0,
+        },
+    }
+}

@@ -1,0 +1,232 @@
+//! The command line of `nsctl`, with one file per command. Each command turns its arguments into calls and the
+//! replies into an [`Outcome`]. None prints. The doc comments are the help texts.
+
+mod access;
+mod bench;
+mod certs;
+mod cluster;
+mod completions;
+mod count;
+mod doctor;
+mod export;
+mod import;
+mod list;
+mod lookup;
+mod man;
+mod ping;
+mod register;
+mod remove;
+mod resolve;
+mod set_metadata;
+mod snapshot;
+mod top;
+mod yplookup;
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Parser, Subcommand};
+use hearth_cli::NameServer;
+
+pub(crate) use count::Count;
+pub(crate) use list::{List, ListMatching};
+pub(crate) use lookup::Lookup;
+pub(crate) use ping::Ping;
+pub(crate) use register::Register;
+pub(crate) use remove::{Remove, RemoveMatching};
+pub(crate) use resolve::Resolve;
+pub(crate) use set_metadata::SetMetadata;
+pub(crate) use yplookup::{YplookupAll, YplookupAny};
+
+use crate::nsctl::args::Global;
+use crate::nsctl::failure::Failure;
+use crate::nsctl::outcome::Outcome;
+use crate::nsctl::session::{Effect, Session};
+
+/// Exit code for options and arguments that cannot be used like this.
+pub(crate) const EXIT_USAGE: u8 = 2;
+
+/// The end of the help text. Its lines have at most 80 columns, because clap would break longer ones in the
+/// middle of an example.
+const AFTER_HELP: &str = "\
+Exit codes:
+  0 done   1 failed   2 wrong usage   3 not found   4 conflict, or refused
+  5 no name server reached, or no quorum   6 denied   124 timed out
+
+Environment:
+  PYRO_NS_HOST, PYRO_NS_PORT, PYRO_NS_BCPORT, PYRO_BROADCAST_ADDRS,
+  PYRO_NS_LOOKUP_DELAY, PYRO_COMMTIMEOUT, PYRO_SERIALIZER, PYRO_HMAC_KEY,
+  PYRO_COMPRESSION, PYRO_MAX_MESSAGE_SIZE, PYRO_PREFER_IP_VERSION, PYRO_SSL,
+  PYRO_SSL_CACERTS, PYRO_SSL_CLIENTCERT, PYRO_SSL_CLIENTKEY and
+  PYRO_SSL_CLIENTKEYPASSWD have the same meaning as in Pyro. Options override
+  the environment.
+
+Examples:
+  nsctl list                         all names of the server Pyro would find
+  nsctl -n neptune lookup sensor.1   one name, from the server on host neptune
+  nsctl --endpoints a,b,c -o json list sens
+                                     as JSON, from the first that answers
+  nsctl help register                details of one command";
+
+/// Queries and manages Pyro name servers.
+///
+/// Works with every Pyro4 and Pyro5 name server, and finds it as Pyro's own clients do: on this
+/// machine, by broadcast, then at PYRO_NS_HOST.
+#[derive(Debug, Parser)]
+#[command(name = "nsctl", version, after_help = AFTER_HELP)]
+pub(crate) struct Cli {
+    #[command(flatten)]
+    pub(crate) global: Global,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+/// The commands.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    Ping(Ping),
+    Count(Count),
+    List(List),
+    #[command(name = "listmatching")]
+    ListMatching(ListMatching),
+    Lookup(Lookup),
+    Register(Register),
+    Remove(Remove),
+    #[command(name = "removematching")]
+    RemoveMatching(RemoveMatching),
+    #[command(name = "setmeta")]
+    SetMetadata(SetMetadata),
+    #[command(name = "yplookup_all", visible_alias = "listmeta_all")]
+    YplookupAll(YplookupAll),
+    #[command(name = "yplookup_any", visible_alias = "listmeta_any")]
+    YplookupAny(YplookupAny),
+    Resolve(Resolve),
+    Doctor(doctor::Doctor),
+    Cluster(cluster::ClusterCommand),
+    Top(top::Top),
+    Import(import::Import),
+    Export(export::Export),
+    Snapshot(snapshot::SnapshotCommand),
+    Access(access::AccessCommand),
+    Certs(certs::CertsCommand),
+    Bench(bench::Bench),
+    Completions(completions::Completions),
+    Man(man::Man),
+}
+
+impl Cli {
+    /// Runs the command and reports its result.
+    pub(crate) async fn run(self, matches: &ArgMatches) -> ExitCode {
+        // The doctor reports invalid variables as findings, and certificates are made before variables name them.
+        let ignores_bad_variables = matches!(self.command, Command::Doctor(_) | Command::Certs(_));
+        let mut session = match Session::new(&self.global, matches, ignores_bad_variables) {
+            Ok(session) => session,
+            Err(mistakes) => {
+                for mistake in mistakes {
+                    eprintln!("error: {mistake}");
+                }
+                return ExitCode::from(EXIT_USAGE);
+            }
+        };
+        session.is_output_taken = match &self.command {
+            Command::Export(command) => command.prints_names(),
+            Command::Snapshot(command) => command.prints_snapshot(),
+            _ => false,
+        };
+        let result = self.command.run(&session).await;
+        match result.and_then(|outcome| session.print(&outcome)) {
+            Ok(exit_code) => ExitCode::from(exit_code),
+            // The reader of the output has seen enough.
+            Err(Failure::Io(error)) if error.kind() == ErrorKind::BrokenPipe => ExitCode::SUCCESS,
+            Err(failure) => {
+                eprintln!("{}", failure.line());
+                eprintln!("hint: {}", failure.hint());
+                ExitCode::from(failure.exit_code())
+            }
+        }
+    }
+}
+
+impl Command {
+    pub(crate) async fn run(self, session: &Session) -> Result<Outcome, Failure> {
+        macro_rules! on_name_server {
+            ($effect:ident, $command:expr) => {{
+                let work = async |server: &mut NameServer| $command.run(server).await;
+                session
+                    .on_name_server(Effect::$effect, work)
+                    .await
+                    .map(|(_, done)| done)
+            }};
+        }
+        match self {
+            Self::Ping(command) => on_name_server!(Reads, command),
+            Self::Count(command) => on_name_server!(Reads, command),
+            Self::List(command) => on_name_server!(Reads, command),
+            Self::ListMatching(command) => on_name_server!(Reads, command),
+            Self::Lookup(command) => on_name_server!(Reads, command),
+            Self::Register(command) => on_name_server!(Writes, command),
+            Self::Remove(command) => on_name_server!(Writes, command),
+            Self::RemoveMatching(command) => {
+                let mut confirm = session.confirm();
+                let work = async |server: &mut NameServer| command.run(server, &mut confirm).await;
+                let done = session.on_name_server(Effect::Writes, work).await;
+                done.map(|(_, done)| done)
+            }
+            Self::SetMetadata(command) => on_name_server!(Writes, command),
+            Self::YplookupAll(command) => on_name_server!(Reads, command),
+            Self::YplookupAny(command) => on_name_server!(Reads, command),
+            Self::Resolve(command) => command.run(session).await,
+            Self::Doctor(command) => Ok(command.run(session).await),
+            Self::Cluster(command) => command.run(session).await,
+            Self::Top(command) => command.run(session).await,
+            Self::Import(command) => command.run(session).await,
+            Self::Export(command) => command.run(session).await,
+            Self::Snapshot(command) => command.run(session).await,
+            Self::Access(command) => command.run(),
+            Self::Certs(command) => command.run(),
+            Self::Bench(command) => command.run(session).await,
+            Self::Completions(command) => command.run(),
+            Self::Man(command) => command.run(),
+        }
+    }
+}
+
+fn tag_set(tags: &[String]) -> BTreeSet<String> {
+    tags.iter().cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+
+    #[test]
+    fn the_definitions_are_consistent() {
+        Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn paragraphs_of_the_help_are_wrapped_by_the_terminal_only() {
+        fn check(command: &clap::Command) {
+            let help = command.get_after_help().map(ToString::to_string);
+            let lines: Vec<&str> = help.iter().flat_map(|help| help.lines()).collect();
+            let is_text = |line: &str| !line.is_empty() && !line.starts_with(' ');
+            for pair in lines.windows(2) {
+                let is_broken = is_text(pair[0]) && is_text(pair[1]) && !pair[0].ends_with(':');
+                assert!(!is_broken, "{}: {pair:?}", command.get_name());
+            }
+            command.get_subcommands().for_each(check);
+        }
+        check(&Cli::command());
+    }
+
+    #[test]
+    fn options_may_stand_after_the_command() {
+        let cli = Cli::try_parse_from(["nsctl", "lookup", "-n", "h", "x", "-p", "1"])
+            .expect("valid arguments");
+        assert_eq!(cli.global.host.as_deref(), Some("h"));
+        assert_eq!(cli.global.port, Some(1));
+    }
+}

@@ -1,0 +1,12 @@
+//! The program `nsctl`. It uses the library as any other program does, through the public items of `hearth_cli`.
+
+mod args;
+pub(crate) mod command;
+mod confirm;
+mod draft;
+mod failure;
+pub(crate) mod legacy;
+mod outcome;
+mod output;
+mod session;
+mod transfer;

@@ -1,0 +1,390 @@
+//! The settings of one run of `nsctl`, and its way to the name server.
+
+use std::env;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+use std::time::Duration;
+
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use hearth_cli::{
+    Address, Attempt, ClientError, Cluster, Config, ConfigError, NameServer, Protocol, hmac_key,
+    is_pickle, locate_ns, locate_ns_at_port,
+};
+use hearth_wire::{Family, admin};
+use tokio::task::JoinSet;
+
+use crate::nsctl::args::{Format, Global};
+use crate::nsctl::confirm::Confirm;
+use crate::nsctl::failure::Failure;
+use crate::nsctl::outcome::Outcome;
+use crate::nsctl::output;
+
+/// Longest time for connecting and for each call if neither options nor environment set one. Pyro waits without
+/// a limit by default, which is of no use in a script.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Longest time for connecting to an endpoint while there are others to try.
+const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Maximum length of a key file in bytes, the same limit as in hearthd.
+const KEY_FILE_LEN_MAX: u64 = 4096;
+
+/// Pyro's prefix of a unix socket that is given as a host.
+const UNIX_PREFIX: &str = "./u:";
+
+/// The place of the name server.
+#[derive(Debug)]
+pub(crate) enum Place {
+    /// These addresses, in this order.
+    Endpoints(Vec<Address>),
+    /// This host, which may be `./u:path`, or the places that Pyro's clients try.
+    Pyro {
+        /// The host, if one was given.
+        host: Option<String>,
+        /// The port, if one was given.
+        port: Option<u16>,
+    },
+}
+
+/// The effect of a command on the registry or the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Effect {
+    /// The command only reads.
+    Reads,
+    /// The command changes something.
+    Writes,
+}
+
+impl Effect {
+    /// Returns true if another endpoint may be asked after this error of a call.
+    fn may_ask_another(self, error: &ClientError) -> bool {
+        let is_read_lost = self == Self::Reads && error.is_communication();
+        is_read_lost || error.is_unserved()
+    }
+
+    /// Marks the failure of a change that may have been made.
+    fn judge(self, failure: Failure) -> Failure {
+        match failure {
+            Failure::Call(error) if self == Self::Writes && error.is_outcome_unknown() => {
+                Failure::Unknown(error)
+            }
+            failure => failure,
+        }
+    }
+}
+
+/// The settings that options and environment give for every command.
+#[derive(Debug)]
+pub(crate) struct Session {
+    /// The place of the name server.
+    pub(crate) place: Place,
+    /// The settings for finding and calling it.
+    pub(crate) config: Config,
+    /// The output format.
+    pub(crate) format: Format,
+    /// True if standard output gets the data of the command. All else goes to standard error then.
+    pub(crate) is_output_taken: bool,
+    /// The reason for which TLS cannot be used, although it is switched on. Only with `ignores_bad_variables`.
+    pub(crate) tls_mistake: Option<String>,
+    /// Keys of the cluster; one of them is proved before a change.
+    cluster_keys: Vec<Vec<u8>>,
+    yes: bool,
+    verbose: bool,
+}
+
+impl Session {
+    /// Checks the options against each other and adds the settings of the environment. With `ignores_bad_variables`,
+    /// variables with an invalid value count as unset.
+    ///
+    /// # Errors
+    /// All mistakes, one per line.
+    pub(crate) fn new(
+        global: &Global,
+        matches: &ArgMatches,
+        ignores_bad_variables: bool,
+    ) -> Result<Self, Vec<String>> {
+        let mut mistakes = Vec::new();
+        let (mut config, errors) = Config::from_valid_variables(|name| global.pyro_variable(name));
+        let tls_mistake = errors.iter().find_map(|error| match error {
+            ConfigError::Tls(reason) => Some(reason.clone()),
+            _ => None,
+        });
+        if !ignores_bad_variables {
+            mistakes.extend(errors.iter().map(ToString::to_string));
+        }
+        let connect = &mut config.connect;
+        connect.protocol = global.protocol.into();
+        if let Some(serializer) = global.serializer {
+            connect.serializer = serializer.into();
+        }
+        let timeout = global.timeout.or(connect.timeout);
+        connect.timeout = Some(timeout.unwrap_or(DEFAULT_TIMEOUT)).filter(|time| !time.is_zero());
+        if let Some(key) = &global.key {
+            if env::var_os("PYRO_HMAC_KEY").is_some() {
+                mistakes.push("don't use -k and PYRO_HMAC_KEY at the same time".into());
+            }
+            if connect.protocol == Protocol::Only(Family::Pyro5) {
+                mistakes.push("-k requires Pyro4: the Pyro5 protocol has no signatures".into());
+            }
+            connect.hmac_key = hmac_key(key);
+        }
+        if global.tls_key.is_some() && global.pyro_variable("PYRO_SSL_CLIENTCERT").is_none() {
+            mistakes.push("--tls-key requires --tls-cert".into());
+        }
+        let is_one_place =
+            global.host.is_some() || global.unixsocket.is_some() || global.port.is_some();
+        let endpoints_are_typed =
+            matches.value_source("endpoints") == Some(ValueSource::CommandLine);
+        if is_one_place && endpoints_are_typed {
+            mistakes.push("--endpoints cannot be used with -n, -p or -u".into());
+        }
+        let place = if is_one_place || global.endpoints.is_empty() {
+            let socket = global.unixsocket.as_ref();
+            let socket = socket.map(|path| format!("{UNIX_PREFIX}{path}"));
+            Place::Pyro {
+                host: socket.or_else(|| global.host.clone()),
+                port: global.port,
+            }
+        } else {
+            Place::Endpoints(global.endpoints.clone())
+        };
+        let cluster_keys = match global.cluster_key_file.as_deref().map(read_keys) {
+            Some(Ok(keys)) => keys,
+            Some(Err(mistake)) => {
+                mistakes.push(format!("--cluster-key-file: {mistake}"));
+                Vec::new()
+            }
+            None => Vec::new(),
+        };
+        if !mistakes.is_empty() {
+            return Err(mistakes);
+        }
+        if global.verbose
+            && global.serializer.is_none()
+            && let Ok(name) = env::var("PYRO_SERIALIZER")
+            && is_pickle(&name)
+        {
+            eprintln!(
+                "note: PYRO_SERIALIZER={name} is not supported by nsctl, which uses serpent instead; \
+                 --serializer selects another one"
+            );
+        }
+        Ok(Self {
+            place,
+            config,
+            format: global.output,
+            is_output_taken: false,
+            tls_mistake,
+            cluster_keys,
+            yes: global.yes,
+            verbose: global.verbose,
+        })
+    }
+
+    /// Prints the result of a command and returns the exit code.
+    pub(crate) fn print(&self, outcome: &Outcome) -> Result<u8, Failure> {
+        if self.is_output_taken && !matches!(outcome, Outcome::Lines(_)) {
+            output::show_on(io::stderr().lock(), outcome, self.format)?;
+        } else {
+            output::show(outcome, self.format)?;
+        }
+        self.say("Done.")?;
+        Ok(outcome.exit_code())
+    }
+
+    /// Finds the name server and connects to it.
+    pub(crate) async fn locate(&self) -> Result<NameServer, Failure> {
+        self.on_name_server(Effect::Reads, async |_| Ok(()))
+            .await
+            .map(|(name_server, ())| name_server)
+    }
+
+    /// Runs `work` on the name server. If there are several endpoints, each is tried in turn, until one has
+    /// done the work or may have done it: a change whose outcome is unknown is never requested again.
+    pub(crate) async fn on_name_server<T>(
+        &self,
+        effect: Effect,
+        mut work: impl AsyncFnMut(&mut NameServer) -> Result<T, Failure>,
+    ) -> Result<(NameServer, T), Failure> {
+        self.say("Locating name server...")?;
+        let endpoints = match &self.place {
+            Place::Pyro { host, port } => {
+                let found = match (host, port) {
+                    // A command must not reach a server at another port instead.
+                    (None, Some(port @ 1..)) => locate_ns_at_port(*port, &self.config).await,
+                    (host, port) => locate_ns(host.as_deref(), *port, &self.config).await,
+                };
+                let mut name_server = found.map_err(Failure::Locate)?;
+                self.say(&format!("Name server found: {}", name_server.uri()))?;
+                // A name server found by broadcast is not connected yet.
+                name_server.connection().await?;
+                let done = work(&mut name_server).await;
+                return match done.map_err(|failure| effect.judge(failure)) {
+                    Ok(done) => Ok((name_server, done)),
+                    Err(failure) => Err(failure),
+                };
+            }
+            Place::Endpoints(endpoints) => endpoints,
+        };
+        let mut attempts = Vec::new();
+        let mut refusal = None;
+        let mut left = endpoints.clone();
+        while !left.is_empty() {
+            let address = &left.remove(self.next_endpoint(&left).await);
+            let mut name_server = match self.connect(address, left.is_empty()).await {
+                Ok(name_server) => name_server,
+                Err(error) => {
+                    attempts.push(Attempt::Connect {
+                        address: address.clone(),
+                        error: Box::new(error),
+                    });
+                    continue;
+                }
+            };
+            self.say(&format!("Name server found: {}", name_server.uri()))?;
+            match work(&mut name_server).await {
+                Ok(done) => return Ok((name_server, done)),
+                Err(Failure::Call(error)) if effect.may_ask_another(&error) => {
+                    self.say(&format!("{address}: {error}"))?;
+                    refusal = Some(error);
+                }
+                Err(Failure::NotHealthy) => {}
+                Err(failure) => return Err(effect.judge(failure)),
+            }
+        }
+        Err(match refusal {
+            Some(error) => Failure::Call(error),
+            None => Failure::Locate(ClientError::NotLocated { attempts }),
+        })
+    }
+
+    /// Returns the index of the endpoint to try next: the first one, unless its name is slow to resolve. Then it is the
+    /// one that resolves first, and the wait does not count as time for connecting.
+    async fn next_endpoint(&self, endpoints: &[Address]) -> usize {
+        let resolved = |index: usize, address: Address| async move {
+            if let Address::Tcp { host, port } = address {
+                // Connecting reports the error.
+                let _ = hearth_cli::resolve_host(&host, port).await;
+            }
+            index
+        };
+        let [first, _, ..] = endpoints else { return 0 };
+        let timeout = self.config.connect.timeout.unwrap_or(Duration::MAX);
+        let first = resolved(0, first.clone());
+        if tokio::time::timeout(timeout.min(ENDPOINT_TIMEOUT), first)
+            .await
+            .is_ok()
+        {
+            return 0;
+        }
+        let all = endpoints.iter().cloned().enumerate();
+        let mut all: JoinSet<usize> = all
+            .map(|(index, address)| resolved(index, address))
+            .collect();
+        match tokio::time::timeout(timeout, all.join_next()).await {
+            Ok(Some(Ok(index))) => index,
+            _ => 0,
+        }
+    }
+
+    /// Connects to one endpoint. A hanging node must not keep the others from being tried.
+    async fn connect(&self, address: &Address, is_last: bool) -> Result<NameServer, ClientError> {
+        let connecting = NameServer::connect(address, &self.config.connect);
+        if is_last {
+            return connecting.await;
+        }
+        let in_time = tokio::time::timeout(ENDPOINT_TIMEOUT, connecting).await;
+        in_time.unwrap_or_else(|_| {
+            Err(ClientError::TimedOut {
+                address: address.clone(),
+                waited: ENDPOINT_TIMEOUT,
+            })
+        })
+    }
+
+    /// Runs `work` on the cluster of the name server, with the rules of [`Session::on_name_server`].
+    pub(crate) async fn on_cluster<T>(
+        &self,
+        effect: Effect,
+        mut work: impl AsyncFnMut(&mut Cluster<'_>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let work = async |name_server: &mut NameServer| {
+            let mut cluster = Cluster::on(name_server.connection().await?);
+            if effect == Effect::Writes {
+                // Nothing has been changed yet, even if the connection is lost here.
+                let proved = cluster.prove(&self.cluster_keys).await;
+                proved.map_err(|error| match error.is_communication() {
+                    true => Failure::Locate(error),
+                    false => Failure::Call(error),
+                })?;
+            }
+            work(&mut cluster).await
+        };
+        let (_, done) = self.on_name_server(effect, work).await?;
+        Ok(done)
+    }
+
+    /// Runs `work` as [`Session::on_cluster`] does, for reads that are allowed for administrators only.
+    pub(crate) async fn on_cluster_as_admin<T>(
+        &self,
+        mut work: impl AsyncFnMut(&mut Cluster<'_>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let work = async |cluster: &mut Cluster<'_>| {
+            cluster.prove(&self.cluster_keys).await?;
+            work(cluster).await
+        };
+        self.on_cluster(Effect::Reads, work).await
+    }
+
+    /// The form of confirmation for a command that removes many entries. A question on standard output would
+    /// spoil a JSON document.
+    pub(crate) fn confirm(&self) -> Confirm {
+        match (self.yes, self.format) {
+            (true, _) => Confirm::Assumed,
+            (false, Format::Json) => Confirm::AskOnStderr,
+            (false, Format::Text | Format::Table) => Confirm::AskOnStdout,
+        }
+    }
+
+    /// Returns true if `-v` is given.
+    pub(crate) fn is_verbose(&self) -> bool {
+        self.verbose
+    }
+
+    /// Prints a line if `-v` is given. The original tools print such lines on standard output.
+    fn say(&self, line: &str) -> io::Result<()> {
+        match (self.verbose, self.format) {
+            (false, _) => Ok(()),
+            (true, Format::Text) if !self.is_output_taken => {
+                output::line(line, &mut io::stdout().lock())
+            }
+            (true, _) => output::line(line, &mut io::stderr().lock()),
+        }
+    }
+}
+
+/// Reads the keys in a cluster key file.
+fn read_keys(path: &Path) -> Result<Vec<Vec<u8>>, String> {
+    let path_text = path.display();
+    let unreadable = |error: io::Error| format!("cannot read {path_text}: {error}");
+    let mut content = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(KEY_FILE_LEN_MAX + 1).read_to_end(&mut content))
+        .map_err(unreadable)?;
+    if content.len() as u64 > KEY_FILE_LEN_MAX {
+        return Err(format!(
+            "{path_text} is too large for a key file: the limit is {KEY_FILE_LEN_MAX} bytes"
+        ));
+    }
+    let keys = admin::keys_of_file(&content);
+    if !(1..=admin::KEY_COUNT_MAX).contains(&keys.len()) {
+        return Err(format!(
+            "{path_text} has {} keys: expected 1 to {}, one per line",
+            keys.len(),
+            admin::KEY_COUNT_MAX
+        ));
+    }
+    Ok(keys.into_iter().map(<[u8]>::to_vec).collect())
+}

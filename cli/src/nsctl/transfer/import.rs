@@ -1,0 +1,144 @@
+//! An import: a thread reads the source, and several connections register its entries.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use hearth_cli::{ClientError, Cluster, ConnectOptions, NAME_SERVER, NameServer, Protocol};
+use hearth_wire::Uri;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+
+use super::batches::{Batches, Ended, Rules};
+use super::source::Content;
+use super::{Counts, Entry, Source, Tally, Unreadable};
+use crate::nsctl::failure::Failure;
+use crate::nsctl::session::Session;
+
+/// Number of connections to a cluster, which commits concurrent registrations together.
+const HEARTH_CONNECTION_COUNT: u64 = 64;
+
+/// Number of connections to an original name server, which has a thread for each and no more than 40 by default.
+const PYRO_CONNECTION_COUNT: u64 = 8;
+
+/// Number of entries for which one more connection is worth its handshake.
+const ENTRIES_PER_CONNECTION: u64 = 16;
+
+/// Number of entries that wait for one connection.
+const WAITING_COUNT_MAX: usize = 512;
+
+/// Imports the entries of `source` into the name server of the session. The name server's own entry is left out.
+///
+/// # Errors
+/// [`Failure::Interrupted`] if the name server failed during the import, and the errors of the source.
+pub(crate) async fn import(
+    source: &Source,
+    rules: Rules,
+    session: &Session,
+) -> Result<Counts, Failure> {
+    let content = source.open(session).await?;
+    let target = session.locate().await?;
+    let entry_count = content.count();
+    let targets = connect(target, entry_count, &session.config.connect).await?;
+    let tally = Arc::new(Tally::new(entry_count, session.is_verbose()));
+    let (stop, stopped) = watch::channel(false);
+    let mut connections = JoinSet::new();
+    let mut senders = Vec::with_capacity(targets.len());
+    for target in targets {
+        let (sender, incoming) = mpsc::channel(WAITING_COUNT_MAX);
+        senders.push(sender);
+        let batches = Batches::new(target, incoming, stopped.clone(), rules, tally.clone());
+        connections.spawn(batches.run());
+    }
+    let source = read(content, senders, rules.ns_port, tally.clone());
+    let mut first_end = None;
+    while let Some(joined) = connections.join_next().await {
+        if let Err(ended) = joined.map_err(io::Error::from)? {
+            // The others finish their batches, so that every registration is counted.
+            stop.send_replace(true);
+            first_end.get_or_insert(ended);
+        }
+    }
+    tally.finish();
+    let counts = tally.counts();
+    match first_end {
+        // The thread may still wait for its input.
+        Some(Ended::Conflict) => Ok(counts),
+        Some(Ended::Failed(error)) => Err(Failure::Interrupted {
+            error,
+            counts: Box::new(counts),
+        }),
+        None => {
+            let ended = source.await;
+            ended.map_err(|_| io::Error::other("the source was not read to its end"))??;
+            // The thread may have refused lines after the last connection ended.
+            Ok(tally.counts())
+        }
+    }
+}
+
+/// Opens more connections to the name server of `first`. Those that it refuses are done without.
+async fn connect(
+    mut first: NameServer,
+    entry_count: Option<u64>,
+    options: &ConnectOptions,
+) -> Result<Vec<NameServer>, ClientError> {
+    let connection = first.connection().await?;
+    let mut options = options.clone();
+    options.protocol = Protocol::Only(connection.family());
+    let status = Cluster::on(connection).status().await;
+    let count_max = match status {
+        Err(ClientError::NotHearth { .. }) => PYRO_CONNECTION_COUNT,
+        _ => HEARTH_CONNECTION_COUNT,
+    };
+    let useful = entry_count.map_or(count_max, |count| count / ENTRIES_PER_CONNECTION);
+    let address = first.address().clone();
+    let mut all = vec![first];
+    for _ in 1..useful.min(count_max) {
+        match NameServer::connect(&address, &options).await {
+            Ok(next) => all.push(next),
+            Err(_) => break,
+        }
+    }
+    Ok(all)
+}
+
+/// Reads the source in a thread of its own, because reading may block for any time. Entries of one name go to one
+/// connection, which keeps their order.
+fn read(
+    content: Content,
+    senders: Vec<mpsc::Sender<Entry>>,
+    ns_port: u16,
+    tally: Arc<Tally>,
+) -> oneshot::Receiver<Result<(), Failure>> {
+    let (done, receiver) = oneshot::channel();
+    std::thread::spawn(move || {
+        let mut take = |entry: Result<Entry, Unreadable>| {
+            let entry = match entry {
+                Ok(entry) if entry.name == NAME_SERVER => return ControlFlow::Continue(()),
+                Ok(entry) => entry,
+                Err(Unreadable { place, reason }) => {
+                    tally.refused(&place, &reason);
+                    return ControlFlow::Continue(());
+                }
+            };
+            if let Err(error) = Uri::parse(&entry.registration.uri, ns_port) {
+                tally.refused(&entry, &error.to_string());
+                return ControlFlow::Continue(());
+            }
+            let mut hasher = DefaultHasher::new();
+            entry.name.hash(&mut hasher);
+            let index = hasher.finish() % senders.len() as u64;
+            let sender = usize::try_from(index).ok().and_then(|i| senders.get(i));
+            match sender.map(|sender| sender.blocking_send(entry)) {
+                Some(Ok(())) => ControlFlow::Continue(()),
+                _ => ControlFlow::Break(()),
+            }
+        };
+        let result = content.read(&mut take);
+        // The import may have ended already.
+        let _ = done.send(result);
+    });
+    receiver
+}
