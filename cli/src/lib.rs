@@ -34,8 +34,7 @@ pub use hearth_wire as wire;
 
 pub use client::address::{Address, AddressError};
 pub use client::cluster::{
-    CLUSTER, Cluster, ClusterStatus, Health, Member, MemberStatus, Role, SnapshotAbout,
-    SnapshotBegun,
+    Cluster, ClusterStatus, Health, Member, MemberStatus, Role, SnapshotAbout, SnapshotBegun,
 };
 pub use client::config::{
     Config, ConfigError, ConnectOptions, Expected, IpVersion, NS_BCPORT, NS_PORT, Protocol,
@@ -47,9 +46,9 @@ pub use client::hosts::resolve_host;
 pub use client::locate::{
     BroadcastAnswer, broadcast_answers, locate_ns, locate_ns_at_port, own_name_address,
 };
-pub use client::name_server::{
-    Filter, IfTaken, Listing, NAME_SERVER, NameServer, Registration, Removal, list_repr, set_repr,
-};
-pub use client::registry::{Change, Changes, FoundName, FoundNames, NameQuery, REGISTRY, Registry};
+pub use client::name_server::{Filter, IfTaken, Listing, NameServer, Registration, Removal};
+pub use client::object_ids::{CLUSTER, NAME_SERVER, REGISTRY};
+pub use client::registry::{Change, Changes, FoundName, FoundNames, NameQuery, Registry};
+pub use client::repr::{list_repr, set_repr};
 pub use client::resolve::{resolve, resolve_at};
 pub use client::tls_fault::TlsFault;

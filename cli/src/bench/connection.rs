@@ -13,11 +13,10 @@ use hearth_wire::{Call, Exception, Family, Flags, Frame, Limits, MessageType, Va
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
-use super::{BenchError, Plan};
+use super::error::BenchError;
+use super::plan::Plan;
+use crate::client::object_ids::NAME_SERVER;
 use crate::client::tls_fault::TlsFault;
-
-/// The object of all calls of a load.
-const NAME_SERVER: &str = "Pyro.NameServer";
 
 /// The address of a server, with host names already resolved.
 #[derive(Debug, Clone)]

@@ -28,7 +28,7 @@ impl Gap {
         let Some(since) = instant.checked_duration_since(self.start) else {
             return;
         };
-        let now = super::nanoseconds(since);
+        let now = nanoseconds(since);
         let last = self.last.fetch_max(now, Ordering::Relaxed);
         self.longest
             .fetch_max(now.saturating_sub(last), Ordering::Relaxed);
@@ -37,6 +37,11 @@ impl Gap {
     pub(super) fn longest(&self) -> Duration {
         Duration::from_nanos(self.longest.load(Ordering::Relaxed))
     }
+}
+
+/// Returns a duration in nanoseconds, or the largest number if it has more.
+pub(super) fn nanoseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hearth_wire::{Dialect, Family, Serializer};
 
-use super::BenchError;
+use super::error::BenchError;
 
 /// The operation of each call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::{Endpoint, Plan, Tally};
+use super::connection::Endpoint;
+use super::plan::Plan;
+use super::tally::Tally;
 
 /// Latencies of calls in microseconds, from the first byte sent to the last byte checked.
 #[derive(Debug, Clone, PartialEq, Serialize)]

@@ -5,7 +5,8 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use super::connection::{Endpoint, RawConnection, encode_call};
-use super::{BenchError, Operation, Plan};
+use super::error::BenchError;
+use super::plan::{Operation, Plan};
 
 /// Prefix of every name of a load, by which the names are removed.
 const PREFIX: &str = "hearth.bench.";

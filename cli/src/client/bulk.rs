@@ -8,9 +8,9 @@ use hearth_wire::{Exception, Uri, Value};
 use super::connection::BatchCall;
 use super::error::ClientError;
 use super::name_server::{
-    Filter, IfTaken, Listing, NAME_SERVER, NameServer, Registration, pair_of, tag_set,
-    with_metadata,
+    Filter, IfTaken, Listing, NameServer, Registration, pair_of, tag_set, with_metadata,
 };
+use super::object_ids::NAME_SERVER;
 
 /// Maximum length, in characters, of a prefix by which a long list is divided. It ends the search for a part that
 /// the server accepts if the server refuses all of them.

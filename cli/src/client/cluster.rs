@@ -12,9 +12,7 @@ use serde_json::Value as Json;
 
 use super::connection::Connection;
 use super::error::ClientError;
-
-/// Id of the object that every Hearth node serves beside the name server.
-pub const CLUSTER: &str = "Hearth.Cluster";
+use super::object_ids::CLUSTER;
 
 /// The Raft role of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

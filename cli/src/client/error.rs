@@ -112,7 +112,7 @@ pub enum ClientError {
     /// A cluster method was called on a name server that is not Hearth.
     #[error(
         "the name server at {address} is not Hearth: it has no object {}",
-        super::cluster::CLUSTER
+        super::object_ids::CLUSTER
     )]
     NotHearth {
         /// The server.
@@ -130,7 +130,7 @@ pub enum ClientError {
     /// No entry has all the tags of a `PYROMETA:` URI.
     #[error(
         "no registrations available with desired metadata properties {}",
-        super::name_server::set_repr(tags.iter().map(String::as_str))
+        super::repr::set_repr(tags.iter().map(String::as_str))
     )]
     NoCandidate {
         /// The tags.

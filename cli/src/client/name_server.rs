@@ -2,16 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hearth_wire::repr::{str_repr, text};
+use hearth_wire::repr::text;
 use hearth_wire::{Family, Serializer, Uri, Value};
 
 use super::address::Address;
 use super::config::ConnectOptions;
 use super::connection::Connection;
 use super::error::ClientError;
-
-/// Id of the object that every name server serves, and the name under which it lists itself.
-pub const NAME_SERVER: &str = "Pyro.NameServer";
+use super::object_ids::NAME_SERVER;
 
 /// The entry that is registered under a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -348,24 +346,6 @@ impl NameServer {
             found: found.type_name().to_owned(),
         }
     }
-}
-
-/// Python's `repr` of a set of texts, in the given order: `{'a', 'b'}`, and `set()` for none.
-pub fn set_repr<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
-    match joined_reprs(texts) {
-        items if items.is_empty() => "set()".into(),
-        items => format!("{{{items}}}"),
-    }
-}
-
-/// Python's `repr` of a list of texts: `['a', 'b']`.
-pub fn list_repr<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
-    format!("[{}]", joined_reprs(texts))
-}
-
-fn joined_reprs<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
-    let items: Vec<String> = texts.into_iter().map(str_repr).collect();
-    items.join(", ")
 }
 
 pub(crate) fn with_metadata() -> Vec<(String, Value)> {

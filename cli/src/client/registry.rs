@@ -7,9 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::cluster::ask;
 use super::connection::Connection;
 use super::error::ClientError;
-
-/// Id of the object that every Hearth node serves beside the name server.
-pub const REGISTRY: &str = "Hearth.Registry";
+use super::object_ids::REGISTRY;
 
 /// The conditions for a page of names; every one must hold. Empty conditions select all names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
