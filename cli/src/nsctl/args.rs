@@ -1,6 +1,7 @@
 //! The options that all commands of `nsctl` share. The doc comments in this file are help texts; man pages and
 //! completions show them as well.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -210,4 +211,9 @@ pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
         .ok()
         .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
         .ok_or_else(|| "expected a number of seconds, 0 or more".into())
+}
+
+/// Returns the tags of a command line, each once.
+pub(crate) fn tag_set(tags: &[String]) -> BTreeSet<String> {
+    tags.iter().cloned().collect()
 }

@@ -9,15 +9,10 @@ use hearth_cli::{Address, Attempt, ClientError, TlsFault};
 use hearth_wire::NamingErrorKind;
 use hearth_wire::repr::str_repr;
 
-use crate::nsctl::command::EXIT_USAGE;
-use crate::nsctl::outcome::EXIT_NOT_FOUND;
-use crate::nsctl::transfer::Counts;
-
-pub(crate) const EXIT_FAILED: u8 = 1;
-pub(crate) const EXIT_CONFLICT: u8 = 4;
-pub(crate) const EXIT_UNREACHABLE: u8 = 5;
-pub(crate) const EXIT_DENIED: u8 = 6;
-const EXIT_TIMED_OUT: u8 = 124;
+use crate::nsctl::exit_code::{
+    EXIT_CONFLICT, EXIT_DENIED, EXIT_FAILED, EXIT_NOT_FOUND, EXIT_TIMED_OUT, EXIT_UNREACHABLE,
+    EXIT_USAGE,
+};
 
 const OUTCOME_UNKNOWN_HINT: &str =
     "the change may or may not have been applied; check before you retry";
@@ -49,8 +44,8 @@ pub(crate) enum Failure {
     Interrupted {
         /// The error that ended it.
         error: ClientError,
-        /// What was done before.
-        counts: Box<Counts>,
+        /// What was done before, as a sentence.
+        counts: String,
     },
     /// A file that would be overwritten.
     FileExists(PathBuf),

@@ -6,9 +6,6 @@ use hearth_cli::{Listing, NameServer};
 use hearth_wire::{Family, Serializer};
 use serde_json::Value as Json;
 
-/// Exit code for an entry or member that does not exist.
-pub(crate) const EXIT_NOT_FOUND: u8 = 3;
-
 /// The form of metadata tags in text output: as Python prints the value that a Python client would
 /// get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,8 +14,8 @@ use hearth_cli::{Listing, list_repr, set_repr};
 use serde_json::json;
 
 use crate::nsctl::args::Format;
+use crate::nsctl::formats::lines;
 use crate::nsctl::outcome::{Outcome, TagStyle};
-use crate::nsctl::transfer::lines;
 
 /// Prints `outcome` on standard output.
 pub(crate) fn show(outcome: &Outcome, format: Format) -> io::Result<()> {

@@ -9,7 +9,8 @@ use clap::{Args, Subcommand, ValueEnum};
 use hearth_wire::access::{Access, Ask, Identity};
 use serde_json::json;
 
-use crate::nsctl::failure::{EXIT_DENIED, Failure};
+use crate::nsctl::exit_code::EXIT_DENIED;
+use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 
 const EXAMPLES: &str = "\

@@ -1,10 +1,9 @@
 //! The `completions` command.
 
-use clap::{Args, CommandFactory};
+use clap::{Args, Command};
 use clap_complete::Shell;
 use serde_json::json;
 
-use super::Cli;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 
@@ -24,9 +23,10 @@ pub(crate) struct Completions {
 }
 
 impl Completions {
-    pub(crate) fn run(&self) -> Result<Outcome, Failure> {
+    /// `nsctl` is the definition of the whole command line.
+    pub(crate) fn run(&self, mut nsctl: Command) -> Result<Outcome, Failure> {
         let mut script = Vec::new();
-        clap_complete::generate(self.shell, &mut Cli::command(), "nsctl", &mut script);
+        clap_complete::generate(self.shell, &mut nsctl, "nsctl", &mut script);
         let script = String::from_utf8_lossy(&script);
         let script = script.trim_end();
         Ok(Outcome::done(script, json!({"script": script})))

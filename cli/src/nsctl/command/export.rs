@@ -12,10 +12,10 @@ use serde_json::json;
 use crate::nsctl::confirm::Confirm;
 use crate::nsctl::draft::{Access, Destination, Draft, named};
 use crate::nsctl::failure::Failure;
+use crate::nsctl::formats::{NO_DBM, lines_path, sqlite};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output::write_lines;
 use crate::nsctl::session::{Effect, Session};
-use crate::nsctl::transfer::{NO_DBM, lines_path, sqlite};
 
 const EXAMPLES: &str = "\
 Examples:

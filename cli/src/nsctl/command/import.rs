@@ -3,7 +3,8 @@
 use clap::Args;
 use serde_json::{Value as Json, json};
 
-use crate::nsctl::failure::{EXIT_CONFLICT, EXIT_FAILED, Failure};
+use crate::nsctl::exit_code::{EXIT_CONFLICT, EXIT_FAILED};
+use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
 use crate::nsctl::transfer::{self, Counts, OnConflict, Rules, Source};

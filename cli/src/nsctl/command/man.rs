@@ -3,10 +3,9 @@
 use std::fs;
 use std::path::PathBuf;
 
-use clap::{Args, CommandFactory};
+use clap::{Args, Command};
 use serde_json::json;
 
-use super::Cli;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 
@@ -26,9 +25,10 @@ pub(crate) struct Man {
 }
 
 impl Man {
-    pub(crate) fn run(&self) -> Result<Outcome, Failure> {
+    /// `nsctl` is the definition of the whole command line.
+    pub(crate) fn run(&self, nsctl: Command) -> Result<Outcome, Failure> {
         fs::create_dir_all(&self.directory)?;
-        clap_mangen::generate_to(Cli::command(), &self.directory)?;
+        clap_mangen::generate_to(nsctl, &self.directory)?;
         let directory = self.directory.display().to_string();
         Ok(Outcome::done(
             format!("Manual pages written to {directory}"),

@@ -22,11 +22,10 @@ mod snapshot;
 mod top;
 mod yplookup;
 
-use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::process::ExitCode;
 
-use clap::{ArgMatches, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, Parser, Subcommand};
 use hearth_cli::NameServer;
 
 pub(crate) use count::Count;
@@ -40,12 +39,10 @@ pub(crate) use set_metadata::SetMetadata;
 pub(crate) use yplookup::{YplookupAll, YplookupAny};
 
 use crate::nsctl::args::Global;
+use crate::nsctl::exit_code::EXIT_USAGE;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::{Effect, Session};
-
-/// Exit code for options and arguments that cannot be used like this.
-pub(crate) const EXIT_USAGE: u8 = 2;
 
 /// The end of the help text. Its lines have at most 80 columns, because clap would break longer ones in the
 /// middle of an example.
@@ -186,20 +183,14 @@ impl Command {
             Self::Access(command) => command.run(),
             Self::Certs(command) => command.run(),
             Self::Bench(command) => command.run(session).await,
-            Self::Completions(command) => command.run(),
-            Self::Man(command) => command.run(),
+            Self::Completions(command) => command.run(Cli::command()),
+            Self::Man(command) => command.run(Cli::command()),
         }
     }
 }
 
-fn tag_set(tags: &[String]) -> BTreeSet<String> {
-    tags.iter().cloned().collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]

@@ -4,7 +4,7 @@ use clap::Args;
 use hearth_cli::{IfTaken, NameServer};
 use serde_json::json;
 
-use super::tag_set;
+use crate::nsctl::args::tag_set;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 

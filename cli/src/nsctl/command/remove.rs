@@ -5,8 +5,9 @@ use hearth_cli::{NameServer, Removal};
 use serde_json::json;
 
 use crate::nsctl::confirm::Confirm;
+use crate::nsctl::exit_code::EXIT_NOT_FOUND;
 use crate::nsctl::failure::Failure;
-use crate::nsctl::outcome::{EXIT_NOT_FOUND, Outcome};
+use crate::nsctl::outcome::Outcome;
 
 const REMOVE_EXAMPLES: &str = "\
 Examples:

@@ -19,7 +19,8 @@ use hearth_wire::{Exception, NamingErrorKind, Uri};
 use tokio::sync::{mpsc, watch};
 
 use super::patience::{Patience, may_pass};
-use super::{Counts, Entry, Tally};
+use super::tally::{Counts, Tally};
+use crate::nsctl::formats::entry::Entry;
 
 /// Maximum number of entries of one batch.
 const ENTRY_COUNT_MAX: usize = 512;

@@ -11,9 +11,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use super::batches::{Batches, Ended, Rules};
-use super::source::Content;
-use super::{Counts, Entry, Source, Tally, Unreadable};
+use super::source::{Content, Source};
+use super::tally::{Counts, Tally};
 use crate::nsctl::failure::Failure;
+use crate::nsctl::formats::entry::{Entry, Unreadable};
 use crate::nsctl::session::Session;
 
 /// Number of connections to a cluster, which commits concurrent registrations together.
@@ -67,7 +68,7 @@ pub(crate) async fn import(
         Some(Ended::Conflict) => Ok(counts),
         Some(Ended::Failed(error)) => Err(Failure::Interrupted {
             error,
-            counts: Box::new(counts),
+            counts: counts.to_string(),
         }),
         None => {
             let ended = source.await;

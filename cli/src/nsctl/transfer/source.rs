@@ -9,9 +9,10 @@ use std::str::FromStr;
 use hearth_cli::{Address, Listing, NameServer, Protocol};
 use hearth_wire::Family;
 
-use super::{Entry, NO_DBM, Unreadable, lines, lines_path, sqlite};
 use crate::nsctl::draft::named;
 use crate::nsctl::failure::Failure;
+use crate::nsctl::formats::entry::{Entry, Unreadable};
+use crate::nsctl::formats::{NO_DBM, lines, lines_path, sqlite};
 use crate::nsctl::session::Session;
 
 /// The place from which names are imported.

@@ -13,8 +13,9 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType,
 };
 
-use super::files::Pair;
-use crate::nsctl::failure::{EXIT_FAILED, Failure};
+use super::files::{Made, Pair};
+use crate::nsctl::exit_code::EXIT_FAILED;
+use crate::nsctl::failure::Failure;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -40,15 +41,6 @@ pub(super) enum Subject {
     Node(Vec<String>),
     /// A program of this name.
     Client(String),
-}
-
-/// A new certificate in PEM format.
-pub(super) struct Made {
-    pub(super) certificate: String,
-    /// The private key; `None` if the certificate has an existing one.
-    pub(super) key: Option<String>,
-    pub(super) names: Vec<String>,
-    pub(super) not_after: SystemTime,
 }
 
 impl Subject {

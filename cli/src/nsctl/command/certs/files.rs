@@ -4,12 +4,22 @@ use std::fs::Permissions;
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use tempfile::{Builder, NamedTempFile};
 
-use super::authority::Made;
 use crate::nsctl::draft::{Access, Destination, Draft, named};
-use crate::nsctl::failure::{EXIT_CONFLICT, Failure};
+use crate::nsctl::exit_code::EXIT_CONFLICT;
+use crate::nsctl::failure::Failure;
+
+/// A new certificate in PEM format.
+pub(super) struct Made {
+    pub(super) certificate: String,
+    /// The private key; `None` if the certificate has an existing one.
+    pub(super) key: Option<String>,
+    pub(super) names: Vec<String>,
+    pub(super) not_after: SystemTime,
+}
 
 /// The paths of a certificate and its key.
 #[derive(Debug, Clone, PartialEq, Eq)]

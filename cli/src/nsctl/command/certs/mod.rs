@@ -10,8 +10,8 @@ use std::time::SystemTime;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use self::authority::{Authority, Made, Subject};
-use self::files::Pair;
+use self::authority::{Authority, Subject};
+use self::files::{Made, Pair};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 

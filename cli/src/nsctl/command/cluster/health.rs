@@ -3,8 +3,9 @@
 use clap::Args;
 use hearth_cli::Cluster;
 
-use super::leader_text;
-use crate::nsctl::failure::{EXIT_UNREACHABLE, Failure};
+use super::cells::leader_text;
+use crate::nsctl::exit_code::EXIT_UNREACHABLE;
+use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::{Effect, Session};
 

@@ -3,7 +3,7 @@
 use clap::Args;
 use hearth_cli::Cluster;
 
-use super::{or_absent, yes_or_no};
+use super::cells::{or_absent, yes_or_no};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::{Effect, Session};

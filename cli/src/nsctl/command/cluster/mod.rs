@@ -1,6 +1,7 @@
 //! The `cluster` commands, about the nodes behind the name server. Each command has its own file.
 
 mod add;
+mod cells;
 mod health;
 mod members;
 mod promote;
@@ -58,23 +59,4 @@ impl ClusterCommand {
             Subject::TransferLeader(command) => command.run(session).await,
         }
     }
-}
-
-/// The text for an unknown value in a table.
-const ABSENT: &str = "-";
-
-fn or_absent(value: Option<impl ToString>) -> String {
-    value.map_or_else(|| ABSENT.to_owned(), |value| value.to_string())
-}
-
-fn yes_or_no(is: bool) -> String {
-    match is {
-        true => "yes".into(),
-        false => "no".into(),
-    }
-}
-
-/// `leader node 2`, or `no leader`.
-fn leader_text(leader: Option<u64>) -> String {
-    leader.map_or_else(|| "no leader".into(), |id| format!("leader node {id}"))
 }

@@ -28,7 +28,7 @@ use self::finding::Finding;
 use self::objects::{Objects, Registry};
 use self::server::{State, Trouble};
 use self::survey::{Broadcast, Plan, Survey};
-use crate::nsctl::failure::EXIT_FAILED;
+use crate::nsctl::exit_code::EXIT_FAILED;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
 

@@ -3,7 +3,6 @@
 use hearth_cli::{Change, FoundName, MemberStatus};
 
 use super::reporter::Survey;
-use super::state::{Pane, State, node_uri};
 use super::visible::quoted;
 
 /// The details of a name, a change or a node.
@@ -17,21 +16,7 @@ pub(super) struct Details {
     pub(super) uri: Option<String>,
 }
 
-impl Details {
-    /// Returns the details of the selected entry; `None` if its list is empty.
-    pub(super) fn of_selected(state: &State) -> Option<Self> {
-        let nsctl = &state.nsctl;
-        match state.pane {
-            Pane::Names => state.selected_name().map(|name| of_name(name, nsctl)),
-            Pane::Changes => state.selected_change().map(|it| of_change(it, nsctl)),
-            Pane::Nodes => state
-                .selected_node()
-                .map(|it| of_node(&state.survey, it, nsctl)),
-        }
-    }
-}
-
-fn of_name(name: &FoundName, nsctl: &str) -> Details {
+pub(super) fn of_name(name: &FoundName, nsctl: &str) -> Details {
     let changed = match &name.changed_at {
         Some(time) => format!("revision {}, {time}", name.revision),
         None => format!("revision {}", name.revision),
@@ -52,7 +37,7 @@ fn of_name(name: &FoundName, nsctl: &str) -> Details {
     }
 }
 
-fn of_change(change: &Change, nsctl: &str) -> Details {
+pub(super) fn of_change(change: &Change, nsctl: &str) -> Details {
     let (uri, tags) = match change.event.as_str() {
         "remove" => ("URI before", "tags before"),
         _ => ("URI", "tags"),
@@ -70,7 +55,7 @@ fn of_change(change: &Change, nsctl: &str) -> Details {
     }
 }
 
-fn of_node(survey: &Survey, node: &MemberStatus, nsctl: &str) -> Details {
+pub(super) fn of_node(survey: &Survey, node: &MemberStatus, nsctl: &str) -> Details {
     let id = node.id;
     let mut facts = vec![("node", id.to_string())];
     let mut add = |label, text: Option<String>| facts.extend(text.map(|text| (label, text)));
@@ -105,6 +90,12 @@ fn of_node(survey: &Survey, node: &MemberStatus, nsctl: &str) -> Details {
         commands,
         uri: node_uri(survey, node),
     }
+}
+
+/// Returns the URI of the name server of a node.
+pub(super) fn node_uri(survey: &Survey, node: &MemberStatus) -> Option<String> {
+    let address = survey.client_address(node)?;
+    Some(format!("PYRO:{}@{address}", hearth_cli::NAME_SERVER))
 }
 
 fn command(nsctl: &str, verb: &str, name: &str) -> String {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use hearth_cli::{Change, FoundName, MemberStatus};
 
-use super::details::Details;
+use super::details::{self, Details, node_uri};
 use super::reporter::{Loss, NAME_COUNT_MAX, NAME_PAGE_LEN, Names, News, Report, Survey, Wishes};
 use super::search::Search;
 
@@ -241,7 +241,7 @@ impl State {
             KeyCode::Char('?') => self.toggle(Overlay::Help),
             KeyCode::Enter if self.overlay.is_some() => self.overlay = None,
             KeyCode::Enter => {
-                if let Some(details) = Details::of_selected(self) {
+                if let Some(details) = self.selected_details() {
                     self.toggle(Overlay::Details(Box::new(details)));
                 }
             }
@@ -320,6 +320,16 @@ impl State {
         }
     }
 
+    /// Returns the details of the selected entry; `None` if its list is empty.
+    fn selected_details(&self) -> Option<Details> {
+        let nsctl = &self.nsctl;
+        Some(match self.pane {
+            Pane::Names => details::of_name(self.selected_name()?, nsctl),
+            Pane::Changes => details::of_change(self.selected_change()?, nsctl),
+            Pane::Nodes => details::of_node(&self.survey, self.selected_node()?, nsctl),
+        })
+    }
+
     fn copy(&mut self) -> Option<Deed> {
         let uri = match &self.overlay {
             Some(Overlay::Details(details)) => details.uri.clone(),
@@ -353,12 +363,6 @@ impl State {
     pub(super) fn selected_node(&self) -> Option<&MemberStatus> {
         self.survey.status.members.get(self.node.index)
     }
-}
-
-/// Returns the URI of the name server of a node.
-pub(super) fn node_uri(survey: &Survey, node: &MemberStatus) -> Option<String> {
-    let address = survey.client_address(node)?;
-    Some(format!("PYRO:{}@{address}", hearth_cli::NAME_SERVER))
 }
 
 fn rate(news: &News, elapsed: Duration) -> Option<Rate> {

@@ -10,7 +10,7 @@ use rusqlite::backup::Backup;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, OpenFlags, Row};
 
-use super::{Entry, Unreadable};
+use super::entry::{Entry, Unreadable};
 
 /// The tables as both families create them.
 const SCHEMA: &str = "
@@ -39,7 +39,7 @@ const BUSY_PAUSE: Duration = Duration::from_millis(20);
 
 /// A copy of the names in a file, as of one moment.
 #[derive(Debug)]
-pub(super) struct Names {
+pub(crate) struct Names {
     copy: Connection,
     has_metadata: bool,
 }
@@ -47,7 +47,7 @@ pub(super) struct Names {
 impl Names {
     /// Copies the content of a file, which a server may have open, to a temporary file. The server cannot write
     /// while a file is read, so it is not read for as long as the import takes.
-    pub(super) fn open(path: &Path) -> rusqlite::Result<Self> {
+    pub(crate) fn open(path: &Path) -> rusqlite::Result<Self> {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let file = Connection::open_with_flags(path, flags)?;
         // This gives up after some seconds. The backup would wait for as long as a hearthd has the file open.
@@ -60,14 +60,14 @@ impl Names {
     }
 
     /// The number of names.
-    pub(super) fn count(&self) -> rusqlite::Result<u64> {
+    pub(crate) fn count(&self) -> rusqlite::Result<u64> {
         let count = "SELECT count(*) FROM pyro_names";
         let count: i64 = self.copy.query_row(count, [], |row| row.get(0))?;
         Ok(count.unsigned_abs())
     }
 
     /// Passes each entry to `take`, until it breaks.
-    pub(super) fn read(
+    pub(crate) fn read(
         &self,
         take: &mut dyn FnMut(Result<Entry, Unreadable>) -> ControlFlow<()>,
     ) -> rusqlite::Result<()> {

@@ -11,7 +11,7 @@ use std::ops::ControlFlow;
 use hearth_cli::{Listing, Registration};
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Unreadable};
+use super::entry::{Entry, Unreadable};
 
 /// Maximum length of a line in bytes. Hearth's default limit of a registration is 1 MiB, and JSON may need six
 /// bytes for one.
@@ -51,7 +51,7 @@ pub(crate) fn write(listing: &Listing, out: &mut impl Write) -> io::Result<()> {
 ///
 /// # Errors
 /// The error of reading. A line that is not an entry is passed to `take` as such.
-pub(super) fn read(
+pub(crate) fn read(
     mut input: impl BufRead,
     take: &mut dyn FnMut(Result<Entry, Unreadable>) -> ControlFlow<()>,
 ) -> io::Result<()> {
