@@ -29,7 +29,8 @@ def reserved_port():
 class Node:
     """A process of hearthd. It can be killed and started again on the same ports."""
 
-    def __init__(self, folder, name, arguments=()):
+    def __init__(self, folder, name, arguments=(), token=None):
+        self.token = token
         port, http = reserved_port(), reserved_port()
         self.url = "http://127.0.0.1:%d/" % http
         self.log = os.path.join(folder, name + ".log")
@@ -62,6 +63,8 @@ class Node:
     def request(self, method, path, body=None):
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.url + "api/v1/" + path, data, {"Content-Type": "application/json"}, method=method)
+        if self.token:
+            request.add_header("Authorization", "Bearer " + self.token.encode().decode("latin-1"))
         with urllib.request.urlopen(request, timeout=30) as answer:
             text = answer.read()
         return json.loads(text) if text else None

@@ -2,6 +2,7 @@
 
 import re
 import subprocess
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
@@ -302,6 +303,52 @@ def test_a_lost_server_leaves_the_names_and_comes_back(visit, tmp_path):
         expect(page.locator("#banner")).to_be_hidden()
         expect(names(page)).to_have_text(["lamp", "lamp.2"])
         expect(page.locator("#live")).to_have_text("live")
+    finally:
+        node.kill()
+
+
+@pytest.mark.parametrize("protection", ["key", "rules"])
+def test_the_page_asks_for_the_token_and_works_with_it(visit: Visit, tmp_path: Path, protection: str) -> None:
+    visit.expected = ["status of 401", "status of 403", "net::ERR_"]
+    token, file, rules = "0123456789abcdef c/\u20ac", tmp_path / "token", tmp_path / "rules"
+    file.touch(0o600)
+    file.write_text(token + "\n", encoding="utf-8")
+    rules.touch(0o600)
+    rules.write_text('[[rule]]\nwho = "key"\nmay = ["read", "write"]\n')
+    options = ["-k", "secret"] if protection == "key" else ["--access", str(rules)]
+    node = servers.Node(str(tmp_path), "node", [*options, "--http-token-file", str(file)], token)
+    try:
+        node.wait_ready()
+        node.register("lamp")
+        page = visit.open(node.url)
+        field = page.get_by_label("Token", exact=True)
+        field.fill("wrong")
+        field.press("Enter")
+        expect(page.locator("#token-note")).to_contain_text("refused")
+        assert not Axe().run(page).response["violations"]
+        # Key by key, because some of them are commands elsewhere on the page.
+        field.press_sequentially(token)
+        field.press("Enter")
+        expect(names(page)).to_have_text(["lamp"])
+        expect(page.locator("#node-1")).to_contain_text("ready")
+        expect(page.locator("#live")).to_have_text("live")
+        expect(field).to_be_hidden()
+        node.register("lamp.\u2028two")
+        expect(page.locator("#recent")).to_contain_text("lamp.U+2028two")
+        page.reload()
+        expect(names(page)).to_have_count(2)
+        page.get_by_role("button", name="Forget the token").click()
+        expect(field).to_be_visible()
+        expect(names(page)).to_have_count(0)
+
+        field.fill(token)
+        field.press("Enter")
+        expect(page.locator("#live")).to_have_text("live")
+        node.kill()
+        file.write_text("another token of this server\n")
+        node.start()
+        expect(field).to_be_visible(timeout=40_000)
+        assert not [url for url in [*visit.urls, page.url] if "0123456789abcdef" in url]
     finally:
         node.kill()
 
