@@ -1,8 +1,12 @@
 //! Both programs together, as the documents describe them; the Python package; the scripts.
 
+mod arrows;
 mod doctor;
 mod guide;
 mod house;
+mod imports;
 mod python_package;
 mod recovery_guide;
 mod scripts;
+mod skips;
+mod workspace;
