@@ -29,7 +29,7 @@ pub mod summary;
 
 pub use change::Change;
 pub use command::{Command, IfTaken, Refusal, Reply};
-pub use durations::{DURATION_BOUNDS, DurationCounts, Durations};
+pub use durations::{DURATION_BOUNDS, DurationCounts, Durations, Histogram};
 pub use entries::Entries;
 pub use error::StoreError;
 pub use find::{FoundPage, Selection};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hearth_storage::{DurationCounts, Durations};
+use hearth_storage::{Durations, Histogram};
 use hearth_wire::{Dialect, Exception, ExceptionClass, NamingErrorKind, PyroClass, Serializer};
 use parking_lot::Mutex;
 
@@ -220,9 +220,9 @@ impl Calls {
     }
 
     /// Returns the durations of each group.
-    pub(super) fn durations(&self) -> impl Iterator<Item = (&'static str, DurationCounts)> {
+    pub(super) fn durations(&self) -> impl Iterator<Item = (&'static str, Histogram)> {
         let groups = CallGroup::TEXTS.iter().copied();
-        groups.zip(self.durations.iter().map(Durations::counts))
+        groups.zip(self.durations.iter().map(Durations::histogram))
     }
 }
 

@@ -113,6 +113,7 @@ async fn the_text_follows_the_rules_of_prometheus() {
         r#"hearth_requests_total{method="/api/v1/names/{name}",protocol="http",serializer="json",result="error"} 1"#,
         r#"hearth_request_duration_seconds_bucket{group="lookup",le="0.0025"} 0"#,
         r#"hearth_request_duration_seconds_bucket{group="lookup",le="0.005"} 2"#,
+        r#"hearth_request_duration_seconds_bucket{group="lookup",le="0.25"} 2"#,
         r#"hearth_request_duration_seconds_bucket{group="lookup",le="+Inf"} 2"#,
         r#"hearth_request_duration_seconds_count{group="lookup"} 2"#,
         r#"hearth_connections_refused_total{reason="address_share"} 1"#,

@@ -132,7 +132,7 @@ impl Metrics {
     /// Returns all metrics of this node as text. The cost does not depend on the number of names. Blocks shortly on the
     /// disk.
     pub(crate) fn scrape(&self, replica: &Replica) -> String {
-        text::render(self, replica.metrics())
+        text::render(self, replica)
     }
 
     /// Counts a request over HTTP. `route` is the pattern that the request matched, and not its path.

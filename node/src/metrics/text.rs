@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 
 use hearth_raft::{ReplicaMetrics, Role};
-use hearth_storage::{DURATION_BOUNDS, DurationCounts};
+use hearth_storage::Histogram;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, EncodeLabelValue, NoLabelSet,
@@ -22,11 +22,13 @@ use super::process::ProcessNumbers;
 const TEXT_LEN: usize = 32 << 10;
 
 /// Returns the metrics of a node.
-pub(super) fn render(metrics: &Metrics, replica: ReplicaMetrics) -> String {
+pub(super) fn render(metrics: &Metrics, replica: &hearth_raft::Replica) -> String {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Scrape {
         metrics: metrics.clone(),
-        replica,
+        replica: replica.metrics(),
+        syncs: replica.sync_durations(),
+        sent_snapshots: replica.sent_snapshot_durations(),
         process: ProcessNumbers::read(),
     }));
     let mut text = String::with_capacity(TEXT_LEN);
@@ -42,6 +44,8 @@ pub(super) fn render(metrics: &Metrics, replica: ReplicaMetrics) -> String {
 struct Scrape {
     metrics: Metrics,
     replica: ReplicaMetrics,
+    syncs: Histogram,
+    sent_snapshots: Histogram,
     process: Option<ProcessNumbers>,
 }
 
@@ -248,12 +252,12 @@ impl Scrape {
         out.histograms(
             "hearth_log_sync_duration_seconds",
             "Time from an append to the log until the disk has it",
-            [(NONE, replica.syncs)],
+            [(NONE, self.syncs)],
         )?;
         out.histograms(
             "hearth_snapshot_send_duration_seconds",
             "Duration of the snapshots that this node has sent to other members",
-            [(NONE, replica.sent_snapshots)],
+            [(NONE, self.sent_snapshots)],
         )?;
         out.counter(
             "hearth_snapshots_installed",
@@ -393,19 +397,30 @@ impl Writer<'_> {
         &mut self,
         name: &str,
         help: &str,
-        series: impl IntoIterator<Item = (Labels<&'static str, N>, DurationCounts)>,
+        series: impl IntoIterator<Item = (Labels<&'static str, N>, Histogram)>,
     ) -> fmt::Result {
         let mut metric = self
             .0
             .encode_descriptor(name, help, None, MetricType::Histogram)?;
-        let bounds = DURATION_BOUNDS.iter().map(|bound| bound.as_secs_f64());
-        let bounds = bounds.chain([f64::INFINITY]);
         for (labels, counts) in series {
-            let buckets: Vec<(f64, u64)> = bounds.clone().zip(counts.buckets).collect();
-            let count = counts.buckets.iter().sum();
+            let buckets: Vec<(f64, u64)> = counts
+                .buckets()
+                .map(|(bound, count)| {
+                    (
+                        bound.map_or(f64::INFINITY, |bound| bound.as_secs_f64()),
+                        count,
+                    )
+                })
+                .collect();
+            let count = buckets.iter().map(|(_, count)| count).sum();
             metric
                 .encode_family(&labels)?
-                .encode_histogram::<NoLabelSet>(counts.sum.as_secs_f64(), count, &buckets, None)?;
+                .encode_histogram::<NoLabelSet>(
+                    counts.sum().as_secs_f64(),
+                    count,
+                    &buckets,
+                    None,
+                )?;
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use openraft::async_runtime::WatchReceiver;
 
-use hearth_storage::{Answer, DurationCounts, EngineStats, Query};
+use hearth_storage::{Answer, DurationCounts, EngineStats, Histogram, Query};
 
 use super::{Replica, Status};
 use crate::error::WriteError;
@@ -96,6 +96,16 @@ impl FailedWrites {
 }
 
 impl Replica {
+    /// Returns [`ReplicaMetrics::syncs`] with all buckets.
+    pub fn sync_durations(&self) -> Histogram {
+        self.shared.services.syncs.histogram()
+    }
+
+    /// Returns [`ReplicaMetrics::sent_snapshots`] with all buckets.
+    pub fn sent_snapshot_durations(&self) -> Histogram {
+        self.shared.services.outgoing.durations()
+    }
+
     /// Returns the numbers for metrics. Reads a little from the disk; the cost does not depend on the number of names.
     pub fn metrics(&self) -> ReplicaMetrics {
         let status = self.status();
@@ -134,7 +144,7 @@ impl Replica {
             confirmed_read_count,
             failed_read_count,
             syncs: services.syncs.counts(),
-            sent_snapshots: services.outgoing.durations(),
+            sent_snapshots: services.outgoing.durations().into(),
             engine: open.as_ref().and_then(|open| open.log.engine_stats()),
             alarm_counts: open.map_or_else(Vec::new, |open| open.reporter.alarm_counts()),
             status,

@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use hearth_storage::snapshot::ChunkCursor;
-use hearth_storage::{DurationCounts, Durations, StateSnapshot, StoreError};
+use hearth_storage::{Durations, Histogram, StateSnapshot, StoreError};
 
 use crate::codec::{self, LogIdRecord, VoteRecord};
 use crate::environment::spawn_blocking;
@@ -116,8 +116,8 @@ impl Outgoing {
     }
 
     /// Returns the durations of the transfers whose snapshot has arrived.
-    pub(crate) fn durations(&self) -> DurationCounts {
-        self.0.durations.counts()
+    pub(crate) fn durations(&self) -> Histogram {
+        self.0.durations.histogram()
     }
 
     /// Returns the index behind which the log is needed by members that are being sent a snapshot.
