@@ -22,7 +22,7 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use hearth_storage::Command;
+use hearth_storage::{Action, Command, Edit, Term};
 
 use crate::types::{
     LeaderId, LogEntry, LogId, Member, Membership, NumberedCommand, Payload, Proposal,
@@ -411,9 +411,31 @@ pub(crate) fn command_len(command: &Command) -> usize {
             text_len(name) + texts_len(tags) + text_len(owner)
         }
         Command::RemoveOwn { names, owner } => texts_len(names) + text_len(owner),
+        Command::Edit(edit) => edit_len(edit),
     };
     // At most two enum tags, of one byte each.
     texts + 2
+}
+
+/// Returns an upper bound of the bytes of an edit, without the tag of its action.
+fn edit_len(edit: &Edit) -> usize {
+    /// Maximum number of bytes of the length of a list.
+    const COUNT_LEN_MAX: usize = 9;
+    let term_len = |term: &Term| match term {
+        Term::Owner(owner) => 1 + text_len(owner),
+        Term::Absent | Term::Present => 1,
+        Term::RevisionIn(revisions) | Term::RevisionNotIn(revisions) => {
+            1 + COUNT_LEN_MAX + revisions.len() * REVISION_LEN_MAX
+        }
+    };
+    let action_len = match &edit.action {
+        Action::Register { uri, tags } => text_len(uri) + texts_len(tags),
+        Action::Remove => 0,
+    };
+    text_len(&edit.name)
+        + action_len
+        + COUNT_LEN_MAX
+        + edit.terms.iter().map(term_len).sum::<usize>()
 }
 
 /// Maximum number of bytes of a revision: two integers, of at most nine and five bytes.

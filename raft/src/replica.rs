@@ -6,6 +6,7 @@
 
 mod metrics;
 mod stopping;
+mod writes;
 
 use std::fmt;
 use std::future::Future;
@@ -21,7 +22,7 @@ use tokio::task::JoinHandle;
 
 use hearth_storage::{
     Answer, Bounds, Command, Entries, EventId, Events, Filter, FoundPage, ListRefusal, Name,
-    OWNER_RULES, Pattern, Query, Reply, Revision, Selection, StoreError,
+    Pattern, Query, Reply, Revision, Selection, StoreError,
 };
 
 pub use self::metrics::{FailedWriteCounts, ReplicaMetrics};
@@ -32,9 +33,10 @@ use crate::config::Tuning;
 pub use crate::config::{ReplicaConfig, StorageLocation};
 use crate::environment::Environment;
 use crate::error::{ReadError, StartError, WriteError};
-use crate::membership::rules;
+use crate::membership::rules::Feature;
 use crate::report;
 use crate::status::{ClusterChange, ClusterError, ClusterReply, ClusterStatus, MemberInfo};
+use crate::store::receipts::Receipt;
 use crate::store::saved_state::SavedState;
 use crate::types::TypeConfig;
 
@@ -221,11 +223,16 @@ impl Replica {
     /// # Errors
     /// [`WriteError`]: also if there is no reply by `deadline`, or if the replica stops.
     pub async fn write(&self, command: Command, deadline: Instant) -> Result<Reply, WriteError> {
-        let written = self.write_one(command, deadline).await;
+        let written = self.write_one(command, None, deadline).await;
         written.inspect_err(|error| self.shared.failed_writes.add(error))
     }
 
-    async fn write_one(&self, command: Command, deadline: Instant) -> Result<Reply, WriteError> {
+    async fn write_one(
+        &self,
+        command: Command,
+        receipt: Option<Arc<Receipt>>,
+        deadline: Instant,
+    ) -> Result<Reply, WriteError> {
         let services = &self.shared.services;
         let mut claim = services.disk.claim();
         if let Some(reason) = &*services.fence.borrow() {
@@ -235,10 +242,15 @@ impl Replica {
             .disk
             .admits_within(&command, &mut claim)
             .map_err(WriteError::DiskFull)?;
-        if command.needs_owners() {
-            Box::pin(self.allow_owners(deadline)).await?;
+        if let Some(feature) = Feature::of(&command)
+            && let Some(reply) = Box::pin(self.allow(feature, Some(&command), deadline)).await?
+        {
+            return Ok(reply);
         }
-        services.writer.write(command, deadline.into()).await
+        services
+            .writer
+            .write_with(command, receipt, deadline.into())
+            .await
     }
 
     /// Applies `commands` exactly once each and in order, as many together as go into one log entry. Returns the
@@ -267,8 +279,9 @@ impl Replica {
         if let Some(reason) = &*services.fence.borrow() {
             return (Vec::new(), Some(not_proposed(reason)));
         }
-        if commands.iter().any(Command::needs_owners)
-            && let Err(error) = Box::pin(self.allow_owners(deadline)).await
+        let features = commands.iter().filter_map(Feature::of);
+        if let Some(feature) = features.max_by_key(|feature| feature.rules)
+            && let Err(error) = Box::pin(self.allow(feature, None, deadline)).await
         {
             return (Vec::new(), Some(error));
         }
@@ -282,20 +295,6 @@ impl Replica {
         }
         let (replies, error) = services.writer.write_all(commands, deadline.into()).await;
         (replies, error.or(refused.map(|(_, error)| error)))
-    }
-
-    /// Ensures that commands with owners can be proposed.
-    async fn allow_owners(&self, deadline: Instant) -> Result<(), WriteError> {
-        let open = self.shared.storage().map_err(not_proposed)?;
-        if open.registry.rules().map_err(not_proposed)? >= OWNER_RULES {
-            return Ok(());
-        }
-        let node = open.reporter.node.clone();
-        drop(open);
-        // A member that has just joined counts, too.
-        let timeout = deadline.saturating_duration_since(Instant::now());
-        self.read_barrier(timeout).await.map_err(not_proposed)?;
-        rules::allow_owners(&node, &self.shared.services.writer, deadline.into()).await
     }
 
     /// Waits until the state of this node includes every write that was acknowledged anywhere before this call

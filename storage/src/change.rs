@@ -11,6 +11,7 @@ use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
 use crate::command::{Command, IfTaken, Refusal, Reply};
+use crate::edit::{Action, Edit};
 use crate::error::StoreError;
 use crate::format;
 use crate::history::{EventKind, NewEvents};
@@ -165,6 +166,20 @@ impl Change {
                 self.set_metadata(revision, name, tags)
             }
             Command::RemoveOwn { names, owner } => self.remove_own(revision, names, owner),
+            Command::Edit(edit) => self.edit(revision, edit),
+        }
+    }
+
+    fn edit(&mut self, revision: Revision, edit: &Edit) -> Result<Reply, StoreError> {
+        let name = &edit.name;
+        if let Some(reply) = edit.reply_without_effect(self.slot(name)?.0.current()) {
+            return Ok(reply);
+        }
+        match &edit.action {
+            Action::Register { uri, tags } => {
+                self.register(revision, name, uri, tags, IfTaken::Replace, edit.owner())
+            }
+            Action::Remove => self.remove_if(revision, name, |_| true),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::edit::{Action, Edit};
 use crate::model::{Name, Revision, Tags};
 
 /// The effect of `register` on a name that is already registered.
@@ -115,6 +116,9 @@ pub enum Command {
         /// The client.
         owner: String,
     },
+    /// Registers or removes one name if it meets some terms. Proposed only under
+    /// [`EDIT_RULES`](crate::EDIT_RULES).
+    Edit(Edit),
 }
 
 impl Command {
@@ -133,15 +137,42 @@ impl Command {
             | Self::RemoveIfUnchanged { .. }
             | Self::RemoveListed { .. }
             | Self::RemoveOwn { .. } => true,
+            Self::Edit(edit) => edit.action == Action::Remove,
+        }
+    }
+
+    /// Returns the name, the URI and the tags, if the command registers a name.
+    pub fn registration(&self) -> Option<(&str, &str, &Tags)> {
+        match self {
+            Self::Register {
+                name, uri, tags, ..
+            }
+            | Self::RegisterOwn {
+                name, uri, tags, ..
+            }
+            | Self::Edit(Edit {
+                name,
+                action: Action::Register { uri, tags },
+                ..
+            }) => Some((name, uri, tags)),
+            _ => None,
+        }
+    }
+
+    /// Returns the client, if the command is that of one that may change only its own names.
+    pub fn owner(&self) -> Option<&str> {
+        match self {
+            Self::RegisterOwn { owner, .. }
+            | Self::SetOwnMetadata { owner, .. }
+            | Self::RemoveOwn { owner, .. } => Some(owner),
+            Self::Edit(edit) => edit.owner(),
+            _ => None,
         }
     }
 
     /// Returns true if the command may be proposed only under [`OWNER_RULES`](crate::OWNER_RULES).
     pub fn needs_owners(&self) -> bool {
-        matches!(
-            self,
-            Self::RegisterOwn { .. } | Self::SetOwnMetadata { .. } | Self::RemoveOwn { .. }
-        )
+        self.owner().is_some()
     }
 }
 
@@ -178,6 +209,8 @@ pub enum Refusal {
     Changed,
     /// The client may change only its own names, and this one belongs to another client or to nobody.
     NotOwner,
+    /// The name does not meet a [`Term`](crate::Term) about its presence or its revision.
+    Unmet,
 }
 
 impl Refusal {

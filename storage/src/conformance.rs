@@ -22,6 +22,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use crate::command::{Command, IfTaken, Refusal, Reply};
+use crate::edit::{Action, Edit, Term};
 use crate::error::StoreError;
 use crate::history::{EventId, EventKind, Events};
 use crate::model::{Entry, Name, Revision, Tags};
@@ -81,6 +82,7 @@ macro_rules! conformance_suite {
             remove_listed_is_refused_when_names_came
             remove_listed_looks_through_so_many
             owners_change_their_own_names_only
+            an_edit_needs_all_of_its_terms
             prefixes_end_where_they_should
             lists_by_pattern_match_at_the_start
             tags_find_their_entries
@@ -814,6 +816,86 @@ pub fn owners_change_their_own_names_only(open: &Opener<'_>) -> Outcome {
         let entry = bench.lookup("b.1")?;
         assert_eq!(entry.map(|entry| entry.owner), Some(owner));
     }
+    Ok(())
+}
+
+/// The first term that is not met refuses an edit, which then changes nothing.
+#[doc(hidden)]
+pub fn an_edit_needs_all_of_its_terms(open: &Opener<'_>) -> Outcome {
+    use Term::{Absent, Owner, Present, RevisionIn, RevisionNotIn};
+    let mut bench = Bench::new(open);
+    bench.apply(use_rules())?;
+    let edit = |name: &str, action, terms: &[Term]| {
+        let (name, terms) = (name.to_owned(), terms.to_vec());
+        Command::Edit(Edit {
+            name,
+            action,
+            terms,
+        })
+    };
+    let put = |name, terms: &[Term]| {
+        let (uri, tags) = ("PYRO:o@h:1".to_owned(), set(&["t"]));
+        edit(name, Action::Register { uri, tags }, terms)
+    };
+    let (mine, theirs) = (Owner("me".to_owned()), Owner("they".to_owned()));
+    assert_eq!(bench.apply(put("a", &[Absent, mine.clone()]))?, Reply::Done);
+    let first = bench.lookup("a")?.expect("it was registered");
+    assert_eq!(first.owner.as_deref(), Some("me"));
+    let (right, wrong) = (first.revision, Revision::new(first.revision.index, 9));
+
+    let before = bench.registry.summary()?;
+    for (terms, refusal) in [
+        (vec![Absent], Refusal::name_taken()),
+        (vec![RevisionIn(vec![])], Refusal::Unmet),
+        (
+            vec![RevisionIn(vec![wrong]), theirs.clone()],
+            Refusal::Unmet,
+        ),
+        (vec![theirs, RevisionIn(vec![wrong])], Refusal::NotOwner),
+        (
+            vec![Present, RevisionNotIn(vec![wrong, right])],
+            Refusal::Unmet,
+        ),
+    ] {
+        for command in [put("a", &terms), edit("a", Action::Remove, &terms)] {
+            assert_eq!(
+                bench.apply(command)?,
+                Reply::Refused(refusal.clone()),
+                "{terms:?}"
+            );
+        }
+    }
+    for terms in [[Present], [RevisionIn(vec![right])]] {
+        assert_eq!(
+            bench.apply(put("gone", &terms))?,
+            Reply::Refused(Refusal::Unmet)
+        );
+        assert_eq!(
+            bench.apply(edit("gone", Action::Remove, &terms))?,
+            Reply::Removed(0)
+        );
+    }
+    assert_eq!(bench.registry.summary()?, before);
+
+    let terms = [
+        mine,
+        RevisionIn(vec![wrong, right]),
+        RevisionNotIn(vec![wrong]),
+    ];
+    assert_eq!(bench.apply(put("a", &terms))?, Reply::Done);
+    assert_eq!(
+        bench.apply(put("a", &terms))?,
+        Reply::Refused(Refusal::Unmet)
+    );
+    let second = bench.lookup("a")?.expect("it is still registered");
+    assert_eq!((second.created, second.owner), (first.created, first.owner));
+    let removal = edit("a", Action::Remove, &[RevisionIn(vec![second.revision])]);
+    assert_eq!(bench.apply(removal)?, Reply::Removed(1));
+    assert_eq!(
+        bench.apply(put("a", &[RevisionNotIn(vec![right])]))?,
+        Reply::Done
+    );
+    assert_eq!(bench.lookup("a")?.map(|entry| entry.owner), Some(None));
     Ok(())
 }
 

@@ -235,6 +235,7 @@ async fn write(replica: &Replica, command: Option<Command>, patience: Duration) 
         Ok(Reply::Refused(Refusal::Pattern(reason))) => Outcome::Failed(reason),
         Ok(Reply::Refused(Refusal::Changed)) => Outcome::Failed("names came meanwhile".to_owned()),
         Ok(Reply::Refused(Refusal::NotOwner)) => Outcome::Failed("another's name".to_owned()),
+        Ok(Reply::Refused(Refusal::Unmet)) => Outcome::Failed("a term is not met".to_owned()),
         Err(error @ WriteError::Unknown(_)) => Outcome::Unknown(error.to_string()),
         Err(error) => Outcome::Failed(error.to_string()),
     }

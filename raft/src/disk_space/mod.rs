@@ -613,18 +613,15 @@ impl fmt::Debug for Disk {
 
 /// Returns the number of bytes that a command takes on disk, approximately.
 fn len_of(command: &Command) -> u64 {
-    let len = match command {
-        Command::Register {
-            name, uri, tags, ..
-        }
-        | Command::RegisterOwn {
-            name, uri, tags, ..
-        } => name.len() + uri.len() + tags.iter().map(String::len).sum::<usize>(),
-        Command::SetMetadata { name, tags } | Command::SetOwnMetadata { name, tags, .. } => {
-            name.len() + tags.iter().map(String::len).sum::<usize>()
-        }
-        _ => 0,
+    let (name, uri, tags) = match (command, command.registration()) {
+        (_, Some((name, uri, tags))) => (name, uri, Some(tags)),
+        (
+            Command::SetMetadata { name, tags } | Command::SetOwnMetadata { name, tags, .. },
+            None,
+        ) => (name.as_str(), "", Some(tags)),
+        _ => ("", "", None),
     };
+    let len = name.len() + uri.len() + tags.into_iter().flatten().map(String::len).sum::<usize>();
     // A command takes room in the log, the state and the index.
     3 * len as u64 + 256
 }

@@ -6,13 +6,13 @@
 //! entries after that log entry by the newer rules, whenever it applies them. From then on a program without these
 //! rules can no longer join or catch up.
 //!
-//! The rules under which names have owners are left to the first command that needs them, on whichever node: few
+//! The rules of a [`Feature`] are left to the first command that needs them, on whichever node: few
 //! clusters do, and all others can still go back to an earlier version. A client waits for that command, so it needs
 //! only a majority of the voters, and no running member that is older.
 
 use std::time::Duration;
 
-use hearth_storage::{Command, OWNER_RULES, RULES, Registry, StoreError};
+use hearth_storage::{Command, EDIT_RULES, OWNER_RULES, RULES, Registry, StoreError};
 use tokio::time::{Instant, sleep};
 
 use crate::error::WriteError;
@@ -25,9 +25,39 @@ use crate::write::Writer;
 const USUAL_RULES: u32 = 2;
 const USUAL_PROTOCOL: u32 = 3;
 
-/// The first protocol version whose programs support [`OWNER_RULES`].
-const OWNER_PROTOCOL: u32 = 4;
-const _: () = assert!(RULES == OWNER_RULES && PROTOCOL >= OWNER_PROTOCOL);
+/// Something that needs more than the usual rules.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Feature {
+    pub(crate) rules: u32,
+    /// The first protocol version whose programs support these rules.
+    protocol: u32,
+    /// What becomes possible, for operators.
+    what: &'static str,
+}
+
+const OWNERS: Feature = Feature {
+    rules: OWNER_RULES,
+    protocol: 4,
+    what: "names can have owners (write:own)",
+};
+
+const EDITS: Feature = Feature {
+    rules: EDIT_RULES,
+    protocol: 5,
+    what: "writes can have conditions (If-Match, If-None-Match)",
+};
+
+const _: () = assert!(RULES == EDITS.rules && PROTOCOL >= EDITS.protocol);
+
+impl Feature {
+    /// Returns the feature that a command needs, if any.
+    pub(crate) fn of(command: &Command) -> Option<Self> {
+        match command {
+            Command::Edit(_) => Some(EDITS),
+            _ => command.needs_owners().then_some(OWNERS),
+        }
+    }
+}
 
 /// Interval at which a node checks whether all members support newer rules.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -95,11 +125,16 @@ impl RulesKeeper {
     }
 }
 
-/// Puts [`OWNER_RULES`] in force, for the first command that needs them.
+/// Puts the rules of a feature in force, for the first command that needs them.
 ///
 /// # Errors
 /// [`WriteError`]: also if a member runs an earlier version.
-pub(crate) async fn allow_owners(
+pub(crate) async fn allow(
+    Feature {
+        rules,
+        protocol,
+        what,
+    }: Feature,
     node: &Node,
     writer: &Writer,
     deadline: Instant,
@@ -107,27 +142,27 @@ pub(crate) async fn allow_owners(
     let patience = deadline.min(Instant::now() + CONNECT_DURATION_MAX);
     loop {
         let peers = peers_of(node);
-        if let Some(Peer { id, .. }) = runs_older(&peers, OWNER_PROTOCOL) {
+        if let Some(Peer { id, .. }) = runs_older(&peers, protocol) {
             return Err(WriteError::NotProposed(format!(
-                "names can have owners (write:own) only if every node runs this version, and node {id} runs an \
-                 earlier one; upgrade it, or remove it from the cluster"
+                "{what} only if every node runs this version, and node {id} runs an earlier one; upgrade it, or \
+                 remove it from the cluster"
             )));
         }
         let is_settled = Instant::now() >= patience || peers.iter().all(|peer| peer.runs.is_some());
-        if is_settled && has_majority(&peers, OWNER_PROTOCOL) {
+        if is_settled && has_majority(&peers, protocol) {
             break;
         }
         if Instant::now() + INTERVAL >= deadline {
-            let reason =
-                "the first name with an owner needs a connection to a majority of the voters";
-            return Err(WriteError::NoQuorum(reason.to_owned()));
+            return Err(WriteError::NoQuorum(format!(
+                "before {what}, this node needs a connection to a majority of the voters"
+            )));
         }
         sleep(INTERVAL).await;
     }
-    let command = Command::UseRules { rules: OWNER_RULES };
+    let command = Command::UseRules { rules };
     writer.write(command, deadline).await?;
     tracing::warn!(
-        "names have owners from now on; earlier versions can no longer join this cluster or open its data"
+        "{what} from now on; earlier versions can no longer join this cluster or open its data"
     );
     Ok(())
 }

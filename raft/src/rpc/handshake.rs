@@ -54,7 +54,8 @@ use crate::config::Key;
 /// | 2 | `Request::AcknowledgedReadIndex` |
 /// | 3 | hellos without an identity, signed frames, refusals with a code; rules 2 of the registry |
 /// | 4 | rules 3 of the registry |
-pub(crate) const PROTOCOL: u32 = 4;
+/// | 5 | rules 4 of the registry |
+pub(crate) const PROTOCOL: u32 = 5;
 
 /// The oldest protocol version that this program speaks.
 pub(crate) const PROTOCOL_MIN: u32 = 1;

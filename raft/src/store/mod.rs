@@ -3,6 +3,7 @@
 pub mod inspect;
 pub(crate) mod log_store;
 pub(crate) mod node_ids;
+pub(crate) mod receipts;
 pub(crate) mod roster;
 pub(crate) mod saved_state;
 pub(crate) mod session;

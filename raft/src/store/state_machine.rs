@@ -20,6 +20,7 @@ use hearth_storage::{Change, Command, Extras, Registry, Revision, StoreError};
 use crate::codec;
 use crate::store::log_store::io_error;
 use crate::store::node_ids::{self, NodeIds};
+use crate::store::receipts::Receipts;
 use crate::store::roster::Roster;
 use crate::store::session::{self, Admission, Sessions};
 use crate::store::snapshot::{self, Position, Snapshot, SnapshotBuilder, SnapshotData};
@@ -33,7 +34,7 @@ use crate::types::{
 /// commands wait for the batch.
 const BATCH_LEN_MAX: usize = 2 << 20;
 
-/// Counters that may be read while they change.
+/// What other tasks may read of the state machine while it runs.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     /// Index of the last applied entry.
@@ -42,6 +43,8 @@ pub(crate) struct Counters {
     pub(crate) command_count: AtomicU64,
     /// Snapshots installed since the start.
     pub(crate) install_count: AtomicU64,
+    /// The receipts that this node's writer waits for.
+    pub(crate) receipts: Receipts,
 }
 
 /// The index of the last applied entry, whose effects are visible to readers.
@@ -282,6 +285,12 @@ impl StateMachine {
                 } else {
                     change.apply(revision, command)?
                 };
+                if let Some(receipt) = self.counters.receipts.get((*session, *seq))
+                    && let Some((name, ..)) = command.registration()
+                    && let Some(entry) = change.entry(name)?
+                {
+                    receipt.note_entry(&entry);
+                }
                 self.sessions.executed(*session, *seq, reply.clone());
                 pending.command_count += 1;
                 NumberedReply::Applied(reply)

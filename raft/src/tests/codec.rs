@@ -1,6 +1,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use hearth_storage::{Command, IfTaken, Revision};
+use hearth_storage::{Command, IfTaken, Refusal, Reply, Revision};
 use proptest::prelude::*;
 
 use super::*;
@@ -30,7 +30,27 @@ fn command() -> impl Strategy<Value = Command> {
         }),
         (names, text).prop_map(|(names, owner)| Command::RemoveOwn { names, owner }),
     ];
+    let action = prop_oneof![
+        (text, tags.clone()).prop_map(|(uri, tags)| Action::Register { uri, tags }),
+        Just(Action::Remove),
+    ];
+    // One revision: each may be counted with a few bytes too many.
+    let term = prop_oneof![
+        text.prop_map(Term::Owner),
+        Just(Term::Absent),
+        Just(Term::Present),
+        revision().prop_map(|revision| Term::RevisionIn(vec![revision])),
+    ];
+    let edit =
+        (text, action, prop::collection::vec(term, 0..3)).prop_map(|(name, action, terms)| {
+            Command::Edit(Edit {
+                name,
+                action,
+                terms,
+            })
+        });
     prop_oneof![
+        edit,
         (text, text, tags.clone(), any::<bool>()).prop_map(|(name, uri, tags, refuse)| {
             let if_taken = if refuse {
                 IfTaken::Refuse
@@ -313,4 +333,44 @@ fn the_bytes_of_layout_2_stay_as_they_are() {
         assert_eq!(encode_owner(&record), bytes);
         assert_eq!(decode_owner(&bytes).unwrap(), record);
     }
+}
+
+/// The command and the reply of rules 4, as logs, sessions and peer protocol 5 have them.
+#[test]
+fn the_bytes_of_an_edit_stay_as_they_are() {
+    let edit = |action, terms| {
+        let name = "n".to_owned();
+        Command::Edit(Edit {
+            name,
+            action,
+            terms,
+        })
+    };
+    let register = Action::Register {
+        uri: "u".to_owned(),
+        tags: ["t".to_owned()].into(),
+    };
+    let terms = vec![
+        Term::Owner("o".to_owned()),
+        Term::Absent,
+        Term::Present,
+        Term::RevisionIn(vec![Revision::new(300, 7)]),
+        Term::RevisionNotIn(vec![]),
+    ];
+    let terms_bytes = [5, 0, 1, b'o', 1, 2, 3, 1, 251, 44, 1, 7, 4, 0];
+    for (command, bytes) in [
+        (
+            edit(register, vec![]),
+            vec![2, 12, 1, b'n', 0, 1, b'u', 1, 1, b't', 0],
+        ),
+        (
+            edit(Action::Remove, terms),
+            [&[2, 12, 1, b'n', 1][..], &terms_bytes].concat(),
+        ),
+    ] {
+        assert_eq!(encode_record(&command), bytes);
+        assert!(command_len(&command) >= bytes.len() - 1);
+        assert_eq!(decode_record("a command", &bytes), Ok(command));
+    }
+    assert_eq!(encode_record(&Reply::Refused(Refusal::Unmet)), [2, 2, 5]);
 }

@@ -50,8 +50,13 @@ impl Numbers {
         usize::try_from(WINDOW - (self.last - self.acked_upto)).unwrap_or(usize::MAX)
     }
 
+    /// Returns the number that is given out next.
+    fn next(&self) -> u64 {
+        self.last + 1
+    }
+
     pub(crate) fn give(&mut self) -> u64 {
-        self.last += 1;
+        self.last = self.next();
         self.last
     }
 
@@ -384,11 +389,19 @@ impl Batcher {
         let acked_upto = self.numbers.acked_upto;
         while len < ENTRY_LEN_MAX {
             let fits = |waiting: &mut Group| list.len() + waiting.commands.len() <= count_max;
-            let Some(Group { commands, caller }) = self.gathered.pop_front_if(fits) else {
+            let Some(Group {
+                commands,
+                mut caller,
+            }) = self.gathered.pop_front_if(fits)
+            else {
                 break;
             };
             if !caller.propose() {
                 continue;
+            }
+            if let Some(receipt) = caller.receipt.clone() {
+                let number = (session, self.numbers.next());
+                caller.filed = Some(self.counters.receipts.file(number, receipt));
             }
             callers.push((caller, commands.len()));
             for command in commands {
@@ -500,6 +513,7 @@ impl Batcher {
                 if self.leads(asked) {
                     return package.with_replies(replies).answer();
                 }
+                package.note_places(index);
                 if replies
                     .iter()
                     .all(|reply| matches!(reply, NumberedReply::Applied(_)))

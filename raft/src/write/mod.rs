@@ -37,6 +37,7 @@ use crate::codec;
 use crate::error::WriteError;
 use crate::leader::router::{NO_LEADER, Route};
 use crate::leader::tracker::Leadership;
+use crate::store::receipts::Receipt;
 use crate::store::state_machine::Counters;
 use crate::write::batcher::Batcher;
 use crate::write::limits::{COMMAND_LEN_MAX, ENTRY_COMMANDS_MAX, ENTRY_LEN_MAX};
@@ -149,8 +150,20 @@ impl Writer {
         command: Command,
         deadline: Instant,
     ) -> Result<Reply, WriteError> {
+        self.write_with(command, None, deadline).await
+    }
+
+    /// Applies a command as [`Self::write`] does, and has its `receipt` filled in.
+    pub(crate) async fn write_with(
+        &self,
+        command: Command,
+        receipt: Option<Arc<Receipt>>,
+        deadline: Instant,
+    ) -> Result<Reply, WriteError> {
         let len = check_len(&command)?;
-        let replies = self.write_group(vec![command], len, deadline).await?;
+        let replies = self
+            .write_group(vec![command], len, receipt, deadline)
+            .await?;
         // There are as many replies as commands.
         let lost = || WriteError::Unknown("the reply was lost".to_owned());
         replies.into_iter().next().ok_or_else(lost)
@@ -169,7 +182,7 @@ impl Writer {
                 Ok(group) => group,
                 Err(error) => return (replies, Some(error)),
             };
-            match self.write_group(group, len, deadline).await {
+            match self.write_group(group, len, None, deadline).await {
                 Ok(more) => replies.extend(more),
                 Err(error) => return (replies, Some(error)),
             }
@@ -182,6 +195,7 @@ impl Writer {
         &self,
         commands: Vec<Command>,
         len: usize,
+        receipt: Option<Arc<Receipt>>,
         deadline: Instant,
     ) -> Result<Vec<Reply>, WriteError> {
         let began = (
@@ -205,6 +219,8 @@ impl Writer {
             tracker: tracker.clone(),
             reply,
             _room: room,
+            receipt,
+            filed: None,
         };
         let waiting = Group { commands, caller };
         match tokio::time::timeout_at(deadline, self.queue.send(waiting)).await {

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use hearth_storage::{Command, Reply};
+use hearth_storage::{Command, Reply, Revision};
 
 use crate::error::WriteError;
+use crate::store::receipts::{Filed, Receipt};
 use crate::types::{NumberedCommand, NumberedReply};
 
 /// Commands that go into one log entry, one after the other, and whose caller waits for their replies.
@@ -25,6 +26,10 @@ pub(super) struct Caller {
     pub(super) reply: oneshot::Sender<Result<Vec<Reply>, WriteError>>,
     /// The permits of the group, released when the caller has its replies.
     pub(super) _room: Option<OwnedSemaphorePermit>,
+    /// The receipt for the first command, if the caller wants one.
+    pub(super) receipt: Option<Arc<Receipt>>,
+    /// Keeps the receipt under the present number of that command.
+    pub(super) filed: Option<Filed>,
 }
 
 /// The stage that a group has reached.
@@ -93,6 +98,20 @@ impl Package {
     pub(super) fn is_in_doubt(&self) -> bool {
         let first = self.callers.first();
         first.is_some_and(|(caller, _)| *caller.tracker.0.lock() == Stage::InDoubt)
+    }
+
+    /// Notes in the receipts that the package is the log entry at `index`, unless it may also be an earlier one.
+    pub(super) fn note_places(&self, index: u64) {
+        let mut position = 0;
+        for (caller, count) in &self.callers {
+            if let Some(receipt) = &caller.receipt
+                && let Ok(position) = u32::try_from(position)
+                && !self.is_in_doubt()
+            {
+                receipt.note_place(Revision::new(index, position));
+            }
+            position += count;
+        }
     }
 
     /// Drops the commands, and keeps the callers with `replies`, which has one reply for each command.

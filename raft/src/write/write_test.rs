@@ -740,3 +740,37 @@ fn a_command_is_withdrawn_or_proposed_never_both() {
     assert_eq!(after(&[Proposed, InDoubt, Waiting, Withdrawn]), InDoubt);
     assert_eq!(after(&[Proposed, InDoubt, Applied, Withdrawn]), Applied);
 }
+
+/// The fake never executes a command on this node, as if each one came inside a snapshot.
+#[tokio::test(start_paused = true)]
+async fn the_place_of_a_command_is_known_only_if_it_is_in_one_log_entry() {
+    use hearth_storage::{Entry, Revision};
+    let fake = Fake::new(1, 0, true);
+    fake.leadership.set_leader(Some(2));
+    let (writer, _batcher) = fake.start().await;
+    let session = writer.session().await.unwrap();
+    for (seq, fate, is_known) in [(1, Fate::Refused, true), (2, Fate::ReplyLost, false)] {
+        fake.script(&[fate]);
+        let receipt = Arc::<Receipt>::default();
+        let deadline = Instant::now() + Duration::from_secs(5);
+        let command = Command::Remove {
+            name: "a".to_owned(),
+        };
+        let write = writer.write_with(command, Some(Arc::clone(&receipt)), deadline);
+        assert_eq!(write.await, Ok(Reply::Done));
+        let (first, place) = (
+            Revision::new(1, 0),
+            Revision::new(fake.shared.log.lock().index, 0),
+        );
+        let entry = Entry {
+            uri: String::new(),
+            tags: [].into(),
+            revision: Revision::new(99, 0),
+            created: first,
+            owner: None,
+        };
+        let revisions = receipt.revisions(|| Ok(Some(entry))).unwrap();
+        assert_eq!(revisions, is_known.then_some((place, first)), "{fate:?}");
+        assert!(fake.shared.counters.receipts.get((session, seq)).is_none());
+    }
+}

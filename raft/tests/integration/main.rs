@@ -5,6 +5,7 @@ mod support;
 
 mod cluster;
 mod cluster_writes;
+mod conditions;
 mod crash;
 mod distance;
 mod full_disk;

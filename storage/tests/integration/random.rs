@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_storage::{
-    Answer, Command, Entry, Filter, IfTaken, Location, Name, Pattern, Query, RULES, Refusal,
-    Registry, Reply, Revision, RocksOptions, RocksStore, Summary, Tags,
+    Action, Answer, Command, Edit, Entry, Filter, IfTaken, Location, Name, Pattern, Query, RULES,
+    Refusal, Registry, Reply, Revision, RocksOptions, RocksStore, Summary, Tags, Term,
 };
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
@@ -67,6 +67,7 @@ impl Rules {
             own @ (Command::RegisterOwn { .. }
             | Command::SetOwnMetadata { .. }
             | Command::RemoveOwn { .. }) => self.apply_own(revision, own),
+            Command::Edit(edit) => self.apply_edit(revision, edit),
             Command::SetMetadata { name, tags } => {
                 let (revision, created) = stamp(self.entries.get(&name));
                 let Some(entry) = self.entries.get_mut(&name) else {
@@ -147,6 +148,53 @@ impl Rules {
             }
             other => panic!("{other:?} has no owner"),
         }
+    }
+
+    fn apply_edit(
+        &mut self,
+        revision: Revision,
+        Edit {
+            name,
+            action,
+            terms,
+        }: Edit,
+    ) -> Reply {
+        let found = self.entries.get(&name).map(|entry| entry.revision);
+        if action == Action::Remove && found.is_none() {
+            return Reply::Removed(0);
+        }
+        let mut owner = None;
+        for term in terms {
+            let is_met = match term {
+                Term::Owner(client) if self.is_foreign(&name, &client) => {
+                    return Reply::Refused(Refusal::NotOwner);
+                }
+                Term::Owner(client) => {
+                    owner.get_or_insert(client);
+                    true
+                }
+                Term::Absent if found.is_some() => return Reply::Refused(Refusal::name_taken()),
+                Term::Absent => true,
+                Term::Present => found.is_some(),
+                Term::RevisionIn(some) => some.iter().any(|&one| Some(one) == found),
+                Term::RevisionNotIn(some) => some.iter().all(|&one| Some(one) != found),
+            };
+            if !is_met {
+                return Reply::Refused(Refusal::Unmet);
+            }
+        }
+        let Action::Register { uri, tags } = action else {
+            return self.remove(|n, _| *n == name);
+        };
+        let register = Command::Register {
+            name: name.clone(),
+            uri,
+            tags,
+            if_taken: IfTaken::Replace,
+        };
+        let reply = self.apply(revision, &register);
+        self.entries.get_mut(&name).unwrap().owner = owner;
+        reply
     }
 
     fn is_foreign(&self, name: &str, owner: &str) -> bool {
@@ -267,6 +315,27 @@ fn own_command() -> impl Strategy<Value = Command> {
     ]
 }
 
+fn edit() -> impl Strategy<Value = Command> {
+    let action = prop_oneof![
+        2 => (uri(), tags()).prop_map(|(uri, tags)| Action::Register { uri, tags }),
+        1 => Just(Action::Remove),
+    ];
+    let term = prop_oneof![
+        "[op]".prop_map(Term::Owner),
+        Just(Term::Absent),
+        Just(Term::Present),
+        vec(revision(), 0..40).prop_map(Term::RevisionIn),
+        vec(revision(), 0..40).prop_map(Term::RevisionNotIn),
+    ];
+    (text(), action, vec(term, 0..3)).prop_map(|(name, action, terms)| {
+        Command::Edit(Edit {
+            name,
+            action,
+            terms,
+        })
+    })
+}
+
 fn command() -> impl Strategy<Value = Command> {
     let register = (text(), uri(), tags(), if_taken());
     prop_oneof![
@@ -297,6 +366,7 @@ fn command() -> impl Strategy<Value = Command> {
             }
         }),
         4 => own_command(),
+        3 => edit(),
     ]
 }
 

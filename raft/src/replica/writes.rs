@@ -1,0 +1,101 @@
+//! Writes that need more than a reply from the writer: newer rules before it, or the revisions of their entry after it.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use hearth_storage::{Answer, Command, Entry, Query, Refusal, Reply, StoreError};
+
+use super::{Replica, not_proposed};
+use crate::error::WriteError;
+use crate::membership::rules::{self, Feature};
+use crate::store::receipts::Receipt;
+
+impl Replica {
+    /// Applies a command that registers a name, as [`Self::write`] does. Returns the entry that this command wrote,
+    /// whatever other clients have done to the name since, or the refusal.
+    ///
+    /// # Errors
+    /// [`WriteError`]: also if the command is no registration. [`WriteError::Unknown`] also if this node was so far
+    /// behind that the command reached it inside a snapshot, and that does not show its revisions.
+    pub async fn register(
+        &self,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<Result<Entry, Refusal>, WriteError> {
+        let written = self.register_one(command, deadline).await;
+        written.inspect_err(|error| self.shared.failed_writes.add(error))
+    }
+
+    async fn register_one(
+        &self,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<Result<Entry, Refusal>, WriteError> {
+        let Some((name, uri, tags)) = command.registration() else {
+            return Err(not_proposed("the command registers no name"));
+        };
+        let (name, uri, tags) = (name.to_owned(), uri.to_owned(), tags.clone());
+        let owner = command.owner().map(str::to_owned);
+        let receipt = Arc::<Receipt>::default();
+        let write = self.write_one(command, Some(Arc::clone(&receipt)), deadline);
+        if let Reply::Refused(refusal) = write.await? {
+            return Ok(Err(refusal));
+        }
+        let unknown = |reason: &dyn std::fmt::Display| {
+            WriteError::Unknown(format!(
+                "the name was registered, but this node cannot tell at which revision: {reason}"
+            ))
+        };
+        let (revision, created) = receipt
+            .revisions(|| self.entry(name))
+            .map_err(|error| unknown(&error))?
+            .ok_or_else(|| unknown(&"it has caught up by a snapshot meanwhile"))?;
+        Ok(Ok(Entry {
+            uri,
+            tags,
+            revision,
+            created,
+            owner,
+        }))
+    }
+
+    /// Ensures that commands which need `feature` can be proposed.
+    ///
+    /// New rules cannot be taken back, so an edit that would change nothing does not bring them in. If `alone`, the only
+    /// command to be written, is such an edit, its reply is returned, as that of a linearizable read.
+    pub(super) async fn allow(
+        &self,
+        feature: Feature,
+        alone: Option<&Command>,
+        deadline: Instant,
+    ) -> Result<Option<Reply>, WriteError> {
+        if self.rules().map_err(not_proposed)? >= feature.rules {
+            return Ok(None);
+        }
+        // A member that has just joined counts, too.
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        self.read_barrier(timeout).await.map_err(not_proposed)?;
+        if let Some(Command::Edit(edit)) = alone {
+            let entry = self.entry(edit.name.clone()).map_err(not_proposed)?;
+            if let Some(reply) = edit.reply_without_effect(entry.as_ref()) {
+                return Ok(Some(reply));
+            }
+        }
+        // The barrier may have brought them.
+        if self.rules().map_err(not_proposed)? < feature.rules {
+            let open = self.shared.storage().map_err(not_proposed)?;
+            let node = open.reporter.node.clone();
+            drop(open);
+            let writer = &self.shared.services.writer;
+            rules::allow(feature, &node, writer, deadline.into()).await?;
+        }
+        Ok(None)
+    }
+
+    fn entry(&self, name: String) -> Result<Option<Entry>, StoreError> {
+        Ok(match self.answer(&Query::Lookup(name))? {
+            Answer::Entry(entry) => entry,
+            _ => None,
+        })
+    }
+}

@@ -1,0 +1,95 @@
+//! The revisions that a command has given its entry, on their way from the state machine to this node's writer.
+//!
+//! A [`Reply`](hearth_storage::Reply) has no revisions: replies are replicated, so nodes of all versions must give the
+//! same ones. But a node answers its client only after it has applied the command itself, so its state machine can note
+//! the revisions for the few commands whose callers want them. It does so when it executes the command, which happens
+//! once, however often the command is proposed.
+//!
+//! A node that gets the effect of the command inside a snapshot executes nothing. [`Receipt::revisions`] then concludes
+//! them from the place of the command in the log, where that is possible.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+
+use hearth_storage::{Entry, Revision, StoreError};
+
+/// The session of a command, and its number there.
+type Number = (u64, u64);
+
+/// The receipts of the commands that are under way and have one.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Receipts(Arc<Mutex<BTreeMap<Number, Arc<Receipt>>>>);
+
+/// What this node has learned about one registration.
+#[derive(Debug, Default)]
+pub(crate) struct Receipt {
+    /// The revision and the creation of the entry that this node's state machine wrote.
+    written: OnceLock<(Revision, Revision)>,
+    /// The place of the command in the log, if it is in one log entry only.
+    place: OnceLock<Revision>,
+}
+
+/// Keeps a receipt among the [`Receipts`] until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Filed {
+    receipts: Receipts,
+    number: Number,
+}
+
+impl Receipts {
+    /// Has the state machine fill in `receipt` when it executes the command with this number.
+    pub(crate) fn file(&self, number: Number, receipt: Arc<Receipt>) -> Filed {
+        self.0.lock().insert(number, receipt);
+        let receipts = self.clone();
+        Filed { receipts, number }
+    }
+
+    /// Returns the receipt of the command with this number, if it has one.
+    pub(crate) fn get(&self, number: Number) -> Option<Arc<Receipt>> {
+        self.0.lock().get(&number).cloned()
+    }
+}
+
+impl Drop for Filed {
+    fn drop(&mut self) {
+        self.receipts.0.lock().remove(&self.number);
+    }
+}
+
+impl Receipt {
+    /// Notes the entry that the command has left.
+    pub(crate) fn note_entry(&self, entry: &Entry) {
+        // A command is executed once.
+        let _ = self.written.set((entry.revision, entry.created));
+    }
+
+    /// Notes the only place of the command in the log.
+    pub(crate) fn note_place(&self, place: Revision) {
+        // A command has one final reply.
+        let _ = self.place.set(place);
+    }
+
+    /// Returns the revision and the creation of the entry that an applied registration wrote. `present` reads the entry
+    /// that the name has now, and is called only if this node has not executed the command. The result is `None` if,
+    /// moreover, the command was proposed twice or the name was removed since.
+    ///
+    /// # Errors
+    /// Those of `present`.
+    pub(crate) fn revisions(
+        &self,
+        present: impl FnOnce() -> Result<Option<Entry>, StoreError>,
+    ) -> Result<Option<(Revision, Revision)>, StoreError> {
+        if let Some(&written) = self.written.get() {
+            return Ok(Some(written));
+        }
+        let Some(&place) = self.place.get() else {
+            return Ok(None);
+        };
+        // An entry that has existed since then still has the creation that it had then.
+        let lasted = |entry: &Entry| (entry.created..=entry.revision).contains(&place);
+        let entry = present()?.filter(lasted);
+        Ok(entry.map(|entry| (place, entry.created)))
+    }
+}
