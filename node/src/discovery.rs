@@ -21,8 +21,8 @@ use tokio::sync::watch;
 
 use crate::config::{Broadcast, IpPreference};
 use crate::error::NodeError;
-use crate::listen::{local_address_towards, location_text, resolve};
 use crate::metrics::{Broadcast as Datagram, Metrics};
+use crate::network::listen::{local_address_towards, location_text, resolve};
 
 /// The request datagram of a client.
 const REQUEST: &[u8] = b"GET_NSURI";

@@ -24,8 +24,8 @@ use tokio::sync::{OnceCell, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::listen::{is_local, local_address_towards};
-use crate::open_files::spare_sockets;
+use crate::network::listen::{is_local, local_address_towards};
+use crate::process::open_files::spare_sockets;
 
 /// Maximum number of checks at the same time. Each has one socket. Fewer where few files may be open.
 pub(super) const CHECK_COUNT_MAX: usize = 256;

@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 
 use super::retention::Saved;
 use super::{BackupError, Pace};
-use crate::snapshot_file::{Sections, SnapshotBytes};
+use crate::service::snapshot_file::{Sections, SnapshotBytes};
 
 /// Permissions of the files, and of the directory if it is created here. They hold every name.
 const FILE_MODE: u32 = 0o600;

@@ -28,7 +28,7 @@ use tokio::sync::watch;
 use self::folder::Folder;
 use self::loss::{Loss, LossWatch};
 use crate::config::{BackupConfig, NodeConfig, StorageLocation};
-use crate::snapshot_file::{SaveError, SnapshotBytes};
+use crate::service::snapshot_file::{SaveError, SnapshotBytes};
 
 /// The source of the alarms.
 const SOURCE: &str = "backups";

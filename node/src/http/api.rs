@@ -23,7 +23,7 @@ use super::query::{self, Parameters};
 use super::server::{Call, Server, reply, text};
 use crate::config::ReadMode;
 use crate::pyro::{NewEntry, SEARCH_STEP_COUNT_MAX};
-use crate::timeline::rfc3339;
+use crate::service::timeline::rfc3339;
 
 /// Maximum number of names on a page, and their number without `limit`.
 const PAGE_COUNT_MAX: usize = 1000;

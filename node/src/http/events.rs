@@ -23,7 +23,7 @@ use super::server::{Call, Server, stopped};
 use super::shares::Place;
 use crate::config::ReadMode;
 use crate::pyro::HttpCaller;
-use crate::revisions::{Revisions, is_of_other_registry};
+use crate::service::revisions::{Revisions, is_of_other_registry};
 
 /// The shortest time between two batches of one stream.
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);

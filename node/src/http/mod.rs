@@ -47,12 +47,12 @@ use self::guard::Guard;
 use self::server::{Client, Server, stopped};
 use self::shares::{Place, Shares};
 use self::socket::Socket;
-use crate::cluster_keys;
 use crate::config::{Bind, NodeConfig, Tls};
+use crate::credentials::cluster_keys;
 use crate::error::NodeError;
-use crate::listen::{self, Bound, Sockets};
 use crate::metrics::Metrics;
-use crate::open_files;
+use crate::network::listen::{self, Bound, Sockets};
+use crate::process::open_files;
 use crate::pyro::Front;
 
 const OPTION: &str = "--http";

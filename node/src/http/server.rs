@@ -23,7 +23,7 @@ use super::shares::{Place, Shares};
 use crate::config::ReadMode;
 use crate::metrics::Metrics;
 use crate::pyro::{Front, HttpCaller, Unwelcome};
-use crate::revisions::Revisions;
+use crate::service::revisions::Revisions;
 
 /// Maximum number of event streams to other hosts, and to one of them.
 const STREAM_COUNT_MAX: usize = 64;

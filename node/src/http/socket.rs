@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 
-use crate::tls::Tls;
+use crate::credentials::tls::Tls;
 
 /// The longest time for which a client may leave an answer unread before its connection is closed.
 const UNREAD_DURATION_MAX: Duration = Duration::from_secs(30);

@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use super::{Outcome, owner, tell};
 use crate::config::NodeConfig;
-use crate::snapshot_file::Sections;
+use crate::service::snapshot_file::Sections;
 
 /// The part of a snapshot's description that a restore uses.
 #[derive(Debug, Default, Deserialize)]

@@ -14,7 +14,7 @@ use super::arguments::Arguments;
 use super::caller::Caller;
 use super::object::Method;
 use super::socket::Peer;
-use crate::audit::{Audit, Deed, Removal, TAG_COUNT_MAX, cut};
+use crate::service::audit::{Audit, Deed, Removal, TAG_COUNT_MAX, cut};
 
 const REMOVE: &str = "remove";
 

@@ -17,8 +17,8 @@ use super::listing::{store_failure, unexpected, unknown_name};
 use super::nameserver::{NameServer, Plan, int};
 use super::object::{Method, NAME_SERVER, Object};
 use super::socket::Peer;
-use crate::audit::Deed;
 use crate::config::ReadMode;
+use crate::service::audit::Deed;
 
 /// The client of an HTTP request.
 #[derive(Debug)]

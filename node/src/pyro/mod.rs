@@ -53,13 +53,13 @@ pub(crate) use listener::serve_as;
 pub(crate) use places::network_of;
 pub(crate) use registry_object::SEARCH_STEP_COUNT_MAX;
 
-use crate::audit::Audit;
 pub use crate::config::{ReadMode, SerializerSet, ServerType};
 #[allow(deprecated)]
 pub use crate::deprecated::DEFAULT_LIMITS;
 use crate::metrics::{FrontNumbers, Metrics};
-use crate::open_files;
-use crate::timeline::Timeline;
+use crate::process::open_files;
+use crate::service::audit::Audit;
+use crate::service::timeline::Timeline;
 
 /// The front end of one node. It may serve several listeners at once; they share its limits on connections and
 /// memory.

@@ -17,8 +17,8 @@ use super::caller::Caller;
 use super::cluster::{dict, number};
 use super::listing::{list_refusal, pattern_refusal, store_failure};
 use super::object::Method;
-use crate::revisions::{Revisions, is_of_other_registry};
-use crate::timeline::{Timeline, rfc3339};
+use crate::service::revisions::{Revisions, is_of_other_registry};
+use crate::service::timeline::{Timeline, rfc3339};
 
 /// Number of names or changes in a result if the client does not say.
 const COUNT_DEFAULT: usize = 100;

@@ -13,7 +13,7 @@ use hearth_raft::Replica;
 use hearth_wire::{Exception, NamingErrorKind, Value};
 use parking_lot::Mutex;
 
-use crate::snapshot_file::SnapshotBytes;
+use crate::service::snapshot_file::SnapshotBytes;
 
 /// Maximum number of downloads at the same time.
 const COUNT_MAX: usize = 2;

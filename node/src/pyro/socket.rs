@@ -13,7 +13,7 @@ use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
-use crate::tls::Tls;
+use crate::credentials::tls::Tls;
 
 /// Idle time after which TCP checks that the peer still exists. A peer that vanished without closing its
 /// connection would otherwise keep its slot for ever.

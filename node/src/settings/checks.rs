@@ -10,7 +10,7 @@ use hearth_wire::Limits;
 use super::config::{AuditConfig, AutocleanConfig, BackupConfig, Bind, Broadcast, Nat};
 use super::sources::{Given, Origin, Sources};
 use super::table::*;
-use crate::access::{self, AccessRules};
+use crate::credentials::access::{self, AccessRules};
 
 /// Maximum length of a client's message in bytes, whatever `max-message-size` says: its content must fit into one
 /// command. A command also holds the lengths of its texts, of up to [`TEXT_OVERHEAD`] bytes each.

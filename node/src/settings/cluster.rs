@@ -12,9 +12,9 @@ use super::config::{Bind, PeerConfig, TlsMode};
 use super::parse::number;
 use super::sources::Sources;
 use super::table::*;
-use crate::cluster_keys;
-use crate::listen::is_local;
-use crate::own_address::check_certificate;
+use crate::credentials::cluster_keys;
+use crate::network::listen::is_local;
+use crate::network::own_address::check_certificate;
 
 /// The port of a peer address that has none.
 pub(crate) const PEER_PORT: u16 = 9092;

@@ -18,12 +18,12 @@ use hearth_wire::{Limits, Serializer};
 use super::sources::Sources;
 use super::table::*;
 pub use super::{ConfigError, Request, load};
-use crate::access::AccessRules;
+use crate::credentials::access::AccessRules;
+pub use crate::credentials::tls::{Tls, TlsFiles};
 #[allow(deprecated)]
 use crate::deprecated::DEFAULT_LIMITS;
 #[allow(deprecated)]
 pub use crate::deprecated::{Birth, DEFAULTS, Defaults};
-pub use crate::tls::{Tls, TlsFiles};
 
 /// Declares groups of settings. A field is declared as `name: type = value`, where the value is read from the
 /// sources of the settings. `read` evaluates the values in the order of the fields; `Default` does so without

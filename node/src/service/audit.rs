@@ -22,8 +22,8 @@ use serde_json::ser::{Formatter, Serializer};
 use tokio::sync::watch;
 
 use crate::config::AuditConfig;
-use crate::line_queue::LineQueue;
-use crate::log_file::{LogFile, Rotation};
+use crate::logging::line_queue::LineQueue;
+use crate::logging::log_file::{LogFile, Rotation};
 
 /// Maximum length of each text in a line, in bytes.
 const TEXT_LEN_MAX: usize = 1024;

@@ -11,13 +11,15 @@ use std::time::Duration;
 use hearth_raft::{ClusterKeys, StorageLocation};
 use tokio::signal::unix::SignalKind;
 
-use crate::access::{self, AccessRules};
 use crate::config::{LogConfig, NodeConfig};
+use crate::credentials::access::{self, AccessRules};
+use crate::credentials::cluster_keys;
+use crate::credentials::tls::{self, Tls};
+use crate::logging::{self, log_file};
+use crate::node::service_manager::ServiceManager;
 use crate::process::{IgnoredSignals, Listened};
-use crate::service_manager::ServiceManager;
+use crate::settings;
 use crate::settings::FoundFilter;
-use crate::tls::{self, Tls};
-use crate::{cluster_keys, log_file, logging, settings};
 
 /// The longest time that a file may take.
 const READ_DURATION_MAX: Duration = Duration::from_secs(10);

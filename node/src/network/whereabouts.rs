@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use crate::error::NodeError;
-use crate::listen::is_local;
+use crate::network::listen::is_local;
 
 /// Interval at which the addresses are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -91,5 +91,5 @@ pub(crate) async fn own_address_of(addr: &str) -> Option<SocketAddr> {
 /// Returns false if this machine does not have the IP address. A lack of open files says nothing about that.
 pub(crate) fn is_own(mut address: SocketAddr) -> bool {
     address.set_port(0);
-    !UdpSocket::bind(address).is_err_and(|error| crate::listen::is_absent(&error))
+    !UdpSocket::bind(address).is_err_and(|error| crate::network::listen::is_absent(&error))
 }

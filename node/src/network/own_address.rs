@@ -9,11 +9,13 @@ use hearth_tls::Mode;
 use tokio::time::Instant;
 
 use crate::config::PeerConfig;
+use crate::credentials::tls::Tls;
 use crate::error::NodeError;
-use crate::listen::{Bound, is_local, is_local_name, local_address_towards, location_text};
+use crate::network::listen::{
+    Bound, is_local, is_local_name, local_address_towards, location_text,
+};
+use crate::network::whereabouts::{Origin, Whereabouts, is_own, own_address_of};
 use crate::settings::cluster::PEER_PORT;
-use crate::tls::Tls;
-use crate::whereabouts::{Origin, Whereabouts, is_own, own_address_of};
 
 /// The time after which a joining node begins no further search for its own address.
 const SEARCH_DURATION_MAX: Duration = Duration::from_secs(30);
@@ -186,7 +188,7 @@ mod tests {
     use socket2::{Domain, Socket, Type};
 
     use super::*;
-    use crate::listen::BoundSocket;
+    use crate::network::listen::BoundSocket;
 
     fn bound(location: &str, address: &str) -> Bound {
         let address = address.parse().unwrap();

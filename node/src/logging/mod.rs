@@ -2,6 +2,9 @@
 //!
 //! A failure of the log neither ends nor delays the service: lines go through a `LineQueue`.
 
+pub(crate) mod line_queue;
+pub(crate) mod log_file;
+
 use std::borrow::Cow;
 use std::io::{self, IsTerminal};
 use std::panic::{self, PanicHookInfo};
@@ -13,8 +16,8 @@ use tracing_subscriber::{EnvFilter, reload};
 pub use crate::config::{LogConfig, LogFormat};
 #[allow(deprecated)]
 pub use crate::deprecated::start;
-use crate::line_queue::LineQueue;
-use crate::log_file::{LogFile, NO_READER};
+use crate::logging::line_queue::LineQueue;
+use crate::logging::log_file::{LogFile, NO_READER};
 use crate::process::Unstopping;
 
 /// The longest time that the end of the process waits for unwritten lines.

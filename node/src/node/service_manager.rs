@@ -15,7 +15,7 @@ use hearth_raft::Replica;
 use hearth_storage::{Answer, Query};
 use sd_notify::NotifyState;
 
-use crate::line_queue::LineQueue;
+use crate::logging::line_queue::LineQueue;
 
 /// Interval at which the status is told again if it has changed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(10);

@@ -3,6 +3,10 @@
 //! A task that ends early stops the node: a name server that serves only a part of its functions is worse than
 //! one that is visibly down.
 
+mod announce;
+mod reload;
+mod service_manager;
+
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,26 +19,26 @@ use hearth_wire::uri::{Location, Target};
 use tokio::sync::watch;
 use tokio::task::{Id, JoinSet};
 
-use crate::announce::{Announcement, Discovery, SHUT_DOWN, uri_at};
-use crate::audit::Audit;
+use self::announce::{Announcement, Discovery, SHUT_DOWN, uri_at};
+use self::reload::Reload;
+use self::service_manager::ServiceManager;
 use crate::autoclean;
 use crate::backups;
 use crate::config::{Bind, Nat, NodeConfig, ReadMode};
+use crate::credentials::tls;
 use crate::discovery::{Reply, Responder};
 use crate::error::NodeError;
 use crate::http::{HttpServer, ListeningHttpServer};
-use crate::line_queue::LineQueue;
-use crate::listen::{self, Bound, BoundSocket, SocketFile, is_local, location_text};
+use crate::logging::line_queue::LineQueue;
 use crate::metrics::Metrics;
-use crate::open_files;
-use crate::own_address;
-use crate::peer_sockets::TlsSockets;
+use crate::network::listen::{self, Bound, BoundSocket, SocketFile, is_local, location_text};
+use crate::network::own_address;
+use crate::network::peer_sockets::TlsSockets;
+use crate::network::whereabouts::Whereabouts;
+use crate::process::open_files;
 use crate::process::{self, IgnoredSignals, StopSignals, Unstopping};
 use crate::pyro::{Front, FrontConfig, Listener, serve_as};
-use crate::reload::Reload;
-use crate::service_manager::ServiceManager;
-use crate::tls;
-use crate::whereabouts::Whereabouts;
+use crate::service::audit::Audit;
 
 /// The time that tasks have to end, beyond the front end's own time to drain, before they are aborted.
 const STOP_GRACE: Duration = Duration::from_secs(2);

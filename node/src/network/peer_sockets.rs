@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, join, split};
 use tokio::net::TcpListener;
 
-use crate::tls::Tls;
+use crate::credentials::tls::Tls;
 
 /// Interval at which connections without TLS are logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -121,7 +121,7 @@ mod tests {
     use tokio::net::TcpStream;
 
     use super::*;
-    use crate::tls::TlsFiles;
+    use crate::credentials::tls::TlsFiles;
 
     /// A man in the middle: forwards one connection to `addr`, with the bytes of the client changed by `change`, and
     /// returns what the client sent.

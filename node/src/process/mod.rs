@@ -1,5 +1,7 @@
 //! Process-wide resources of the operating system: signals, memory, threads.
 
+pub(crate) mod open_files;
+
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd};
 use std::sync::Arc;

@@ -1,0 +1,5 @@
+//! Keys, certificates and access rules: read from their files, and replaceable while a node runs.
+
+pub(crate) mod access;
+pub(crate) mod cluster_keys;
+pub(crate) mod tls;
