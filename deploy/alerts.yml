@@ -1,14 +1,22 @@
-# Alerts for Prometheus about servers that it scrapes as the job `hearth`. docs/guide/monitoring.md says of each what it
-# means and what to do; docs/metrics.md describes the metrics.
+# Alerts for Prometheus about servers that it scrapes as the job `hearth`, or as pods with the label `app: hearth`.
+# docs/guide/monitoring.md says of each what it means and what to do; docs/metrics.md describes the metrics.
 groups:
   - name: hearth
     rules:
       - alert: HearthNodeDown
-        expr: up{job="hearth"} == 0
+        expr: up{job="hearth"} == 0 or up{app="hearth"} == 0
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer"
+
+      # A node that does not answer has no series that could be 0.
+      - alert: HearthNoNodeReady
+        expr: absent(hearth_ready == 1)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of the name server is ready"
 
       - alert: HearthNotReady
         expr: hearth_ready == 0

@@ -17,7 +17,27 @@ tests:
           - exp_labels: {severity: warning, job: hearth, instance: "beta:9093"}
             exp_annotations: {summary: "beta:9093 does not answer"}
       - {eval_time: 20m, alertname: HearthNotReady, exp_alerts: []}
+      - {eval_time: 20m, alertname: HearthNoNodeReady, exp_alerts: []}
       - {eval_time: 20m, alertname: HearthWritesFail, exp_alerts: []}
+
+  - name: it is critical if all nodes are gone, also as pods under a common job
+    interval: 1m
+    input_series:
+      - {series: 'up{job="kubernetes-pods", app="hearth", instance="10.0.0.1:9093"}', values: "1x5 0x14"}
+      - {series: 'up{job="kubernetes-pods", app="other", instance="10.0.0.2:80"}', values: "0x20"}
+      - {series: 'hearth_ready{job="kubernetes-pods", app="hearth", instance="10.0.0.1:9093"}', values: "1x5 stale"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: HearthNoNodeReady, exp_alerts: []}
+      - eval_time: 9m
+        alertname: HearthNoNodeReady
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: {summary: "No node of the name server is ready"}
+      - eval_time: 9m
+        alertname: HearthNodeDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kubernetes-pods, app: hearth, instance: "10.0.0.1:9093"}
+            exp_annotations: {summary: "10.0.0.1:9093 does not answer"}
 
   - name: the lag of a member is the one that the present leader knows
     interval: 1m
