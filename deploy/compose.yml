@@ -25,7 +25,7 @@ services:
     hostname: alpha
     command: [hearthd, --host=alpha, --node-id=1]
     environment: *settings
-    healthcheck: {test: [CMD, nsctl, -n, alpha, ping], interval: 10s}
+    healthcheck: {test: [CMD, hearthd, probe, "alpha:9093"], interval: 10s}
     volumes: ["alpha:/var/lib/hearth"]
     ports: ["9090:9090", "127.0.0.1:9093:9093"]
   beta:
@@ -33,14 +33,14 @@ services:
     hostname: beta
     command: [hearthd, --host=beta, --node-id=2]
     environment: *settings
-    healthcheck: {test: [CMD, nsctl, -n, beta, ping], interval: 10s}
+    healthcheck: {test: [CMD, hearthd, probe, "beta:9093"], interval: 10s}
     volumes: ["beta:/var/lib/hearth"]
   gamma:
     <<: *node
     hostname: gamma
     command: [hearthd, --host=gamma, --node-id=3]
     environment: *settings
-    healthcheck: {test: [CMD, nsctl, -n, gamma, ping], interval: 10s}
+    healthcheck: {test: [CMD, hearthd, probe, "gamma:9093"], interval: 10s}
     volumes: ["gamma:/var/lib/hearth"]
 
   thermometer:

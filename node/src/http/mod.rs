@@ -196,8 +196,7 @@ impl ListeningHttpServer {
                             turn_away(&stream, address, self.tls.is_some());
                             continue;
                         };
-                        let socket = Socket::new(stream, self.tls.as_ref());
-                        connections.spawn(serve_client(Arc::clone(&server), socket, address, place));
+                        connections.spawn(serve_client(Arc::clone(&server), stream, self.tls.clone(), address, place));
                     }
                     Err(error) => {
                         tracing::debug!(%error, "cannot accept an HTTP client");
@@ -237,7 +236,14 @@ fn turn_away(stream: &TcpStream, address: SocketAddr, is_secure: bool) {
 }
 
 /// Serves one connection until it ends, or until the request in progress is answered after the node was stopped.
-async fn serve_client(server: Arc<Server>, mut socket: Socket, address: SocketAddr, _place: Place) {
+async fn serve_client(
+    server: Arc<Server>,
+    stream: TcpStream,
+    tls: Option<Tls>,
+    address: SocketAddr,
+    _place: Place,
+) {
+    let mut socket = Socket::new(stream, tls.as_ref());
     let names = match timeout(HEAD_DURATION_MAX, socket.open()).await {
         Ok(Ok(names)) => names,
         Ok(Err(error)) => {
@@ -247,13 +253,19 @@ async fn serve_client(server: Arc<Server>, mut socket: Socket, address: SocketAd
     };
     let mut stopping = server.stopping.clone();
     let client = Arc::new(Client { address, names });
+    let lack = socket.lack(tls.as_ref());
     let router = TowerToHyperService::new(router::ROUTES.0.clone());
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(Arc::clone(&server));
         request.extensions_mut().insert(Arc::clone(&client));
+        if let Some(lack) = lack {
+            request.extensions_mut().insert(lack);
+        }
         router.call(request)
     });
     let connection = http1::Builder::new()
+        // A client that has proved nothing keeps no place.
+        .keep_alive(lack.is_none())
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_DURATION_MAX)
         .max_header_size(HEAD_LEN_MAX)

@@ -14,6 +14,7 @@ use utoipa_axum::routes;
 use super::guard::protect;
 use super::problem::Problem;
 use super::server::Server;
+use super::socket::Lack;
 use super::{api, events, openapi, page, probes};
 
 /// Maximum length of all headers of a request in bytes.
@@ -80,7 +81,16 @@ async fn around(
     } else if probes::ROUTES.contains(&route) {
         Ok(())
     } else {
-        server.guard.check_source(&head)
+        match head.extensions.get() {
+            Some(Lack::Tls) => Err(Problem::invalid(
+                "this port speaks TLS (--tls-cert): use https; only /livez and /readyz answer in the clear",
+            )),
+            Some(Lack::Certificate) => Err(Problem::new(
+                StatusCode::FORBIDDEN,
+                "this server needs a client certificate (--tls-client-ca); only /livez and /readyz answer without one",
+            )),
+            None => server.guard.check_source(&head),
+        }
     };
     let mut response = match checked {
         Ok(()) => handler.run(Request::from_parts(head, body)).await,

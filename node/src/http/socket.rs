@@ -32,6 +32,14 @@ enum Stream {
     Tls(Box<ServerStream>),
 }
 
+/// What a connection lacks that this server demands. Only the probes answer there: those who ask them have no
+/// certificate, and are set up without knowing of TLS.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Lack {
+    Tls,
+    Certificate,
+}
+
 /// Calls a method of either kind of stream.
 macro_rules! on_stream {
     ($socket:expr, $method:ident($($argument:expr),*)) => {
@@ -43,7 +51,7 @@ macro_rules! on_stream {
 }
 
 impl Socket {
-    /// Wraps a connection that has been accepted. With `tls`, it speaks TLS only.
+    /// Wraps a connection that has been accepted. With `tls`, [`Self::lack`] tells whether the client may be served.
     pub(super) fn new(stream: TcpStream, tls: Option<&Tls>) -> Self {
         // A client that has vanished confirms nothing, and what an event stream sends never fills the buffers. If this fails,
         // its place is free after a quarter of an hour.
@@ -51,7 +59,7 @@ impl Socket {
         let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(UNREAD_DURATION_MAX));
         Self {
             stream: match tls {
-                Some(tls) => Stream::Tls(Box::new(tls.accept_secure(stream))),
+                Some(tls) => Stream::Tls(Box::new(tls.accept_anyone(stream))),
                 None => Stream::Plain(stream),
             },
             patience: None,
@@ -69,6 +77,17 @@ impl Socket {
         // Writing nothing waits for the handshake.
         poll_fn(|cx| Pin::new(&mut **stream).poll_write(cx, &[])).await?;
         Ok(stream.client_names())
+    }
+
+    /// Returns what the open connection lacks for a server with `tls`.
+    pub(super) fn lack(&self, tls: Option<&Tls>) -> Option<Lack> {
+        let demands_certificate = tls?.demands_certificate();
+        match &self.stream {
+            Stream::Tls(stream) if stream.is_secure() => (demands_certificate
+                && !stream.has_client_certificate())
+            .then_some(Lack::Certificate),
+            _ => Some(Lack::Tls),
+        }
     }
 
     /// Turns a write that has waited for too long into an error.

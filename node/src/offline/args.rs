@@ -1,16 +1,16 @@
-//! The command lines of the offline commands. All but `man` work on a data directory.
+//! The command lines of the offline commands. All but `man` and `probe` work on a data directory.
 
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 use hearth_raft::NODE_ID_MAX;
 
-use crate::config::StorageLocation;
+use crate::config::{HttpAddress, StorageLocation};
 use crate::settings::cluster::cluster_name;
-use crate::settings::parse::{number, storage};
+use crate::settings::parse::{http_address, number, storage};
 
 /// The names of the commands. No first argument of a node is one of these words.
-pub(super) const NAMES: [&str; 5] = ["verify", "dump", "recover", "restore", "man"];
+pub(super) const NAMES: [&str; 6] = ["verify", "dump", "recover", "restore", "man", "probe"];
 
 #[derive(Debug, Parser)]
 #[command(name = "hearthd", version, disable_help_subcommand = true)]
@@ -67,6 +67,15 @@ pub(super) enum Command {
         /// The directory; created if it does not exist
         #[arg(value_name = "DIR")]
         directory: PathBuf,
+    },
+    /// Ask a running node whether it is ready, and exit with 0 or 1. Needs no key, token or certificate
+    Probe {
+        /// The address of its --http (default host: localhost)
+        #[arg(value_name = "[HOST:]PORT", value_parser = http_address)]
+        address: HttpAddress,
+        /// If no HTTP server is there, succeed if this port, that of -p, accepts connections
+        #[arg(long, value_name = "PORT")]
+        or_port: Option<u16>,
     },
 }
 

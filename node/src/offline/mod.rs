@@ -1,5 +1,5 @@
 //! The offline commands of `hearthd`, which need a data directory that no node uses: `verify`, `dump`,
-//! `recover` and `restore`. `man` writes the manual pages and needs no data.
+//! `recover` and `restore`. `man` writes the manual pages and `probe` asks a node; they need no data.
 //!
 //! [`hearth_raft::offline`] does the work; this module is its command line.
 
@@ -7,6 +7,7 @@ mod args;
 mod dump;
 mod manual;
 mod owner;
+mod probe;
 mod restore;
 
 use std::ffi::{OsStr, OsString};
@@ -77,6 +78,15 @@ pub fn run(words: &[OsString]) -> Option<ExitCode> {
             cluster_name,
         } => restore::run(&file, &storage.0, node_id, cluster_name),
         Command::Man { directory } => manual::run(&directory),
+        Command::Probe { address, or_port } => match probe::run(&address, or_port) {
+            Ok(report) => writeln!(io::stdout(), "{report}")
+                .map(|()| ExitCode::SUCCESS)
+                .map_err(on_stdout),
+            Err(reason) => {
+                say(&reason);
+                Ok(ExitCode::from(EXIT_FAILURE))
+            }
+        },
     };
     Some(done.unwrap_or_else(|error| {
         say(&error);

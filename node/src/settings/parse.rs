@@ -195,7 +195,7 @@ pub(super) fn snapshot_interval(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses `[HOST:]PORT`, with an IPv6 address in brackets.
-pub(super) fn http_address(text: &str) -> Result<HttpAddress, String> {
+pub(crate) fn http_address(text: &str) -> Result<HttpAddress, String> {
     let text = text.trim();
     let (host, port) = match text.rsplit_once(':') {
         Some((host, port)) => (Some(host), port),

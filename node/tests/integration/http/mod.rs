@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod client;
+mod probes;
 mod registries;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::support::authority::Authority;
+use crate::support::authority::{Authority, Files};
 use crate::support::client::{Client, Entry};
 use crate::support::cluster::{Cluster, until};
 use crate::support::{PATIENCE, Server, hearthd};
@@ -21,7 +22,7 @@ use client::{Events, Request, connect, encoded, get, put, reply};
 use hearth_ports::{reserved_addr, reserved_addrs};
 use hearth_tls::rustls::pki_types::ServerName;
 use hearth_tls::rustls::{ClientConnection, StreamOwned};
-use hearth_tls::{Roots, client_config};
+use hearth_tls::{Identity, Roots, client_config};
 use serde_json::{Value, json};
 
 const URI: &str = "PYRO:obj_7@10.0.0.9:4000";
@@ -585,10 +586,17 @@ fn streams_are_limited_and_end_with_the_node() {
     assert!(began.elapsed() < Duration::from_secs(4), "streams delay it");
 }
 
-/// Connects with TLS, as a client that trusts `authority`.
-fn secure(address: &str, authority: &str) -> StreamOwned<ClientConnection, std::net::TcpStream> {
+/// Connects with TLS, as a client that trusts `authority` and may have a certificate.
+fn secure(
+    address: &str,
+    authority: &str,
+    own: Option<&Files>,
+) -> StreamOwned<ClientConnection, std::net::TcpStream> {
     let roots = Roots::read(Path::new(authority)).unwrap();
-    let config = client_config(None, &roots).unwrap();
+    let own = own.map(|own| {
+        Identity::read(Path::new(&own.certificate), Some(Path::new(&own.key)), None).unwrap()
+    });
+    let config = client_config(own.as_ref(), &roots).unwrap();
     let name = ServerName::try_from("localhost").unwrap();
     let connection = ClientConnection::new(Arc::clone(&config), name).unwrap();
     StreamOwned::new(connection, connect(address))
@@ -602,12 +610,12 @@ fn with_a_certificate_the_port_speaks_tls_only() {
     let certificate = ["--tls-cert", &files.certificate, "--tls-key", &files.key];
     let (_server, http) = server(&[&certificate[..], &["--tls", "optional"]].concat());
     let names = Request::new(&http, "GET", "/api/v1/names");
-    let answer = names.exchange(&mut secure(&http, &lab.file));
+    let answer = names.exchange(&mut secure(&http, &lab.file, None));
     assert_eq!(answer.status, 200);
     assert_eq!(answer.json()["registered"], 0);
-    let mut plain = connect(&http);
-    plain.write_all(names.text().as_bytes()).unwrap();
-    assert_eq!(plain.read(&mut [0; 1]).unwrap_or(0), 0, "no answer");
+    let plain = names.send();
+    assert_eq!(plain.status, 400, "{plain:?}");
+    assert!(plain.body.contains("use https"), "{plain:?}");
 }
 
 #[test]
