@@ -95,6 +95,8 @@ mod tests {
                 tracker: Tracker::default(),
                 reply: oneshot::channel().0,
                 _room: None,
+                receipt: None,
+                filed: None,
             },
         }
     }
