@@ -397,6 +397,35 @@ fn access_rules_are_checked_without_a_server() {
 }
 
 #[test]
+fn the_check_of_access_rules_warns_and_knows_servers_with_a_key() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("access.toml");
+    let path = file.to_str().expect("a path in Unicode");
+    let rules = "[[rule]]\nwho = 'anyone'\nmay = 'write'\nmay_not = 'write:telescope.*'\n\
+        [[rule]]\nwho = 'anyone'\nmay = 'read'\nwithout_key = true\n";
+    std::fs::write(&file, rules).expect("a new file");
+    let check = |arguments: &[&str]| {
+        alone(
+            &[&["access", "check", "--access", path], arguments].concat(),
+            &[],
+        )
+    };
+    let warned = check(&["10.1.7.3", "write", "telescope.dome"]);
+    assert_eq!(warned.code, Some(0), "{warned:?}");
+    let beginning = format!("warning: {path}: line 4: ");
+    assert!(warned.stderr.starts_with(&beginning), "{warned:?}");
+    for (who, right, code) in [
+        ("10.1.7.3", "read", 0),
+        ("10.1.7.3", "write", 6),
+        ("10.1.7.3+key", "write", 0),
+        ("10.1.7.3+cert:dome", "write", 0),
+    ] {
+        let checked = check(&["--server-has-key", who, right, "lamp"]);
+        assert_eq!(checked.code, Some(code), "{who} {right}: {checked:?}");
+    }
+}
+
+#[test]
 fn wrong_usage_is_exit_code_2() {
     for arguments in [
         &[][..],

@@ -8,12 +8,13 @@ use ipnet::IpNet;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::{Grant, Rule, Who};
+use super::warnings::doubt_about;
+use super::{Access, Grant, Rule, Who};
 
 /// Maximum length of an access file in bytes. The rules are searched for each call.
 pub const FILE_LEN_MAX: usize = 64 << 10;
 
-/// A mistake in an access file.
+/// A mistake in an access file, or a warning about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mistake {
     /// The line, from 1.
@@ -32,10 +33,11 @@ impl fmt::Display for Mistake {
 ///
 /// # Errors
 /// All mistakes, in the order of their lines.
-pub(super) fn parse(text: &str) -> Result<Vec<Rule>, Vec<Mistake>> {
+pub(super) fn parse(text: &str) -> Result<Access, Vec<Mistake>> {
     let mut reader = Reader {
         text,
         mistakes: Vec::new(),
+        doubts: Vec::new(),
     };
     if text.len() > FILE_LEN_MAX {
         reader.mistake(
@@ -52,7 +54,8 @@ pub(super) fn parse(text: &str) -> Result<Vec<Rule>, Vec<Mistake>> {
         }
     };
     if reader.mistakes.is_empty() {
-        return Ok(rules);
+        let doubts = reader.doubts;
+        return Ok(Access { rules, doubts });
     }
     reader.mistakes.sort_by_key(|mistake| mistake.line);
     Err(reader.mistakes)
@@ -61,6 +64,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Rule>, Vec<Mistake>> {
 struct Reader<'t> {
     text: &'t str,
     mistakes: Vec<Mistake>,
+    doubts: Vec<Mistake>,
 }
 
 impl Reader<'_> {
@@ -97,20 +101,32 @@ impl Reader<'_> {
             who: Vec::new(),
             may: Vec::new(),
             may_not: Vec::new(),
+            is_without_key: false,
         };
         for (key, value) in table {
             match key.get_ref().as_ref() {
                 "who" => rule.who = self.texts(value, who),
                 "may" => rule.may = self.texts(value, grant),
                 "may_not" => rule.may_not = self.texts(value, ban),
+                "without_key" => match value.get_ref() {
+                    DeValue::Boolean(is_set) => rule.is_without_key = *is_set,
+                    _ => self.mistake(value.span(), "expected true or false, without quotes"),
+                },
                 other => self.mistake(
                     key.span(),
-                    format!("unknown key '{other}'; a rule has who, may and may_not"),
+                    format!("unknown key '{other}'; a rule has who, may, may_not and without_key"),
                 ),
             }
         }
         if !table.contains_key("who") {
             self.mistake(span.clone(), "the rule does not say who");
+        }
+        let is_proof = |who: &Who| matches!(who, Who::Key | Who::Certificate(_));
+        if rule.is_without_key && !rule.who.is_empty() && rule.who.iter().all(is_proof) {
+            self.mistake(
+                span.clone(),
+                "without_key admits nobody, because the rule is for clients with the key or a certificate",
+            );
         }
         if !table.contains_key("may") && !table.contains_key("may_not") {
             self.mistake(span, "the rule has neither may nor may_not");
@@ -118,7 +134,7 @@ impl Reader<'_> {
         rule
     }
 
-    /// Reads a text or a list of texts.
+    /// Reads a text or a list of texts. `{ literal = TEXT }` is a text that is meant as it stands.
     fn texts<T>(
         &mut self,
         value: &Spanned<DeValue<'_>>,
@@ -130,10 +146,23 @@ impl Reader<'_> {
         };
         let mut all = Vec::with_capacity(items.len());
         for item in items {
-            match item.get_ref().as_str().map(parse) {
-                Some(Ok(parsed)) => all.push(parsed),
+            let (text, is_literal) = match item.get_ref() {
+                DeValue::Table(table) if table.len() == 1 => {
+                    let text = table.get("literal");
+                    (text.and_then(|text| text.get_ref().as_str()), true)
+                }
+                other => (other.as_str(), false),
+            };
+            match text.map(parse) {
+                Some(Ok(parsed)) => {
+                    all.push(parsed);
+                    if let Some(reason) = text.filter(|_| !is_literal).and_then(doubt_about) {
+                        let line = self.line(&item.span());
+                        self.doubts.push(Mistake { line, reason });
+                    }
+                }
                 Some(Err(reason)) => self.mistake(item.span(), reason),
-                None => self.mistake(item.span(), "expected a string or a list of strings"),
+                None => self.mistake(item.span(), "expected a string or a list of strings; in place of a string, { literal = \"TEXT\" }"),
             }
         }
         all
@@ -236,6 +265,15 @@ mod tests {
             ("rule = ['anyone']", 1),
             ("[[rule]]\nwho = 'cert:'\nmay = 'read'\n", 2),
             ("[[rule]]\nwho = 'anyone'\nmay_not = 'write:own'\n", 3),
+            ("[[rule]]\nwho = 'unix'\nmay = { literally = 'read' }\n", 3),
+            (
+                "[[rule]]\nwho = 'unix'\nmay = 'read'\nwithout_key = 'false'\n",
+                4,
+            ),
+            (
+                "[[rule]]\nwho = 'key'\nmay = 'read'\nwithout_key = true\n",
+                1,
+            ),
         ] {
             let mistakes = parse(text).unwrap_err();
             assert_eq!(mistakes[0].line, line, "{text:?}: {mistakes:?}");

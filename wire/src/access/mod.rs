@@ -37,10 +37,16 @@
 //! The first rule that matches the caller and the call decides: its `may_not` forbids, its `may` allows. A call that no
 //! rule matches is denied. Without a file, [`Access::default`] applies.
 //!
+//! On a server with an HMAC key, a caller that has neither the key nor a certificate gets only what rules with
+//! `without_key = true` allow ([`Access::decide_keyed`]).
+//!
+//! A file that is valid may still not do what it seems to: [`Access::warnings`] says where.
+//!
 //! The rules do not know who registered a name. They answer that a call is allowed for the caller's own names, and the
-//! registry keeps [`Identity::owner`] with each name that was registered by such a right.
+//! registry keeps an owner with each name that was registered by such a right.
 
 mod file;
+mod warnings;
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -49,11 +55,14 @@ use std::sync::Arc;
 use ipnet::IpNet;
 
 pub use file::{FILE_LEN_MAX, Mistake};
+pub use warnings::Entrances;
 
 /// The access rules of a name server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Access {
     rules: Vec<Rule>,
+    /// The warnings about single texts of the file.
+    doubts: Vec<Mistake>,
 }
 
 /// One rule.
@@ -64,6 +73,8 @@ pub struct Rule {
     who: Vec<Who>,
     may: Vec<Grant>,
     may_not: Vec<Grant>,
+    /// True if `may` also holds for callers without proof on a server with an HMAC key.
+    is_without_key: bool,
 }
 
 /// A group of callers.
@@ -111,6 +122,11 @@ pub struct Identity {
 }
 
 impl Identity {
+    /// Returns true if the caller has what a server with an HMAC key demands: the key, or a certificate.
+    pub fn has_proof(&self) -> bool {
+        self.has_key || !self.certificate_names.is_empty()
+    }
+
     /// Returns the text that stands for the caller as the owner of names: the first name in its certificate, or else
     /// its address. `node` is the id of the server's node, because `localhost` is another machine on each node.
     pub fn owner(&self, node: u64) -> String {
@@ -158,7 +174,7 @@ impl Access {
     /// # Errors
     /// All mistakes, in the order of their lines.
     pub fn parse(text: &str) -> Result<Self, Vec<Mistake>> {
-        file::parse(text).map(|rules| Self { rules })
+        file::parse(text)
     }
 
     /// Returns true if a rule depends on who registered a name.
@@ -169,12 +185,53 @@ impl Access {
 
     /// Decides whether `caller` may make a call.
     pub fn decide(&self, caller: &Identity, ask: Ask<'_>) -> Decision<'_> {
+        self.decide_by(|_| true, caller, ask)
+    }
+
+    /// Decides whether `caller` may make a call on a server with an HMAC key. A caller without
+    /// [proof](Identity::has_proof) needs a rule with `without_key`, and all other rules restrict it still.
+    pub fn decide_keyed(&self, caller: &Identity, ask: Ask<'_>) -> Decision<'_> {
+        let by_all = self.decide(caller, ask);
+        if caller.has_proof() || !by_all.is_allowed {
+            return by_all;
+        }
+        let may_count = |rule: &Rule| rule.is_without_key || rule.forbids(ask);
+        let mut decision = self.decide_by(may_count, caller, ask);
+        decision.is_for_own |= decision.is_allowed && by_all.is_for_own;
+        decision
+    }
+
+    /// Returns true for the rules that apply without a file.
+    pub fn is_built_in(&self) -> bool {
+        self.rules.iter().all(|rule| rule.line().is_none())
+    }
+
+    /// Returns true if a server with an HMAC key has a reason to listen to `caller`, which has no
+    /// [proof](Identity::has_proof): a rule with `without_key` names it, or will once it has proved the cluster key.
+    pub fn admits_without_key(&self, caller: &Identity) -> bool {
+        let open = self.rules.iter();
+        let open = open.filter(|rule| rule.is_without_key && !rule.may.is_empty());
+        open.flat_map(|rule| &rule.who)
+            .any(|who| *who == Who::ClusterKey || who.includes(caller))
+    }
+
+    /// Returns true if any rule has `without_key`.
+    pub fn has_rule_without_key(&self) -> bool {
+        self.rules.iter().any(|rule| rule.is_without_key)
+    }
+
+    fn decide_by(
+        &self,
+        counts: impl Fn(&Rule) -> bool,
+        caller: &Identity,
+        ask: Ask<'_>,
+    ) -> Decision<'_> {
         let is_write = matches!(ask, Ask::Write(_) | Ask::WriteAll(_));
-        for rule in &self.rules {
+        for rule in self.rules.iter().filter(|rule| counts(rule)) {
             let Some(who) = rule.who.iter().find(|who| who.includes(caller)) else {
                 continue;
             };
-            let is_forbidden = rule.may_not.iter().any(|grant| grant.touches(ask));
+            let is_forbidden = rule.forbids(ask);
             let is_covered = rule.may.iter().any(|grant| grant.covers(ask));
             let is_for_own = !is_covered && is_write && rule.may.contains(&Grant::WriteOwn);
             if is_forbidden || is_covered || is_for_own {
@@ -202,8 +259,10 @@ impl Default for Access {
             who: who.to_vec(),
             may: may.to_vec(),
             may_not: Vec::new(),
+            is_without_key: false,
         };
         Self {
+            doubts: Vec::new(),
             rules: vec![
                 rule(&[Who::Anyone], &[Grant::Read, Grant::Write(String::new())]),
                 rule(
@@ -219,6 +278,10 @@ impl Rule {
     /// Returns the line of the file on which the rule begins, from 1; `None` for a built-in rule.
     pub fn line(&self) -> Option<usize> {
         (self.line > 0).then_some(self.line)
+    }
+
+    fn forbids(&self, ask: Ask<'_>) -> bool {
+        self.may_not.iter().any(|grant| grant.touches(ask))
     }
 }
 
@@ -251,6 +314,18 @@ impl fmt::Display for Who {
             Self::Key => f.write_str("key"),
             Self::ClusterKey => f.write_str("cluster-key"),
             Self::Certificate(name) => write!(f, "cert:{name}"),
+        }
+    }
+}
+
+impl fmt::Display for Grant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Read => f.write_str("read"),
+            Self::Write(prefix) if prefix.is_empty() => f.write_str("write"),
+            Self::Write(prefix) => write!(f, "write:{}", prefix.escape_debug()),
+            Self::WriteOwn => f.write_str("write:own"),
+            Self::Admin => f.write_str("admin"),
         }
     }
 }
@@ -419,6 +494,43 @@ mod tests {
             let found = (decision.is_allowed, decision.is_for_own);
             assert_eq!(found, (is_allowed, is_for_own), "{ask:?}");
         }
+    }
+
+    #[test]
+    fn a_caller_without_proof_gets_what_is_opened_and_never_more_than_one_with_it() {
+        let access = Access::parse(
+            r#"
+            [[rule]]
+            who = "10.1.0.0/16"
+            may = ["read", "write:own", "admin"]
+            may_not = "write:telescope."
+
+            [[rule]]
+            who = "10.0.0.0/8"
+            may = "write"
+            without_key = true
+            "#,
+        )
+        .unwrap();
+        let (lab, other) = (from("10.1.0.1"), from("10.2.0.1"));
+        let certified = Identity {
+            certificate_names: ["dome".to_owned()].into(),
+            ..lab.clone()
+        };
+        for (caller, ask, expected) in [
+            (&lab, Ask::Read, (false, false)),
+            (&lab, Ask::Admin, (false, false)),
+            (&lab, Ask::Write("telescope.dome"), (false, false)),
+            (&lab, Ask::Write("lamp"), (true, true)),
+            (&other, Ask::Write("telescope.dome"), (true, false)),
+            (&certified, Ask::Read, (true, false)),
+        ] {
+            let decision = access.decide_keyed(caller, ask);
+            let found = (decision.is_allowed, decision.is_for_own);
+            assert_eq!(found, expected, "{caller:?} {ask:?}");
+        }
+        assert!(access.admits_without_key(&other) && !access.admits_without_key(&unix()));
+        assert!(!Access::default().admits_without_key(&unix()));
     }
 
     #[test]

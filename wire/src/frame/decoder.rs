@@ -36,6 +36,8 @@ const ALL: &[MessageType] = &[
 pub struct FrameDecoder {
     limits: Limits,
     hmac_key: Option<Box<[u8]>>,
+    /// True if the next Pyro4 message may give up `hmac_key` by having no signature.
+    is_key_optional: bool,
     family: Option<Family>,
     accepted: &'static [MessageType],
     /// Received bytes; those before `start` are consumed.
@@ -54,6 +56,7 @@ impl FrameDecoder {
         Self {
             limits,
             hmac_key: hmac_key.filter(|key| !key.is_empty()),
+            is_key_optional: false,
             family: None,
             accepted: ALL,
             buffer: Vec::new(),
@@ -76,6 +79,18 @@ impl FrameDecoder {
     /// accepts CONNECT first, then INVOKE and PING.
     pub fn accept(&mut self, kinds: &'static [MessageType]) {
         self.accepted = kinds;
+    }
+
+    /// Lets the next message decide whether the connection is signed: if it has no signature, no later one may have
+    /// one, and otherwise all must. A wrong signature is an error as before.
+    pub fn make_key_optional(&mut self) {
+        self.is_key_optional = true;
+    }
+
+    /// Returns true if every message that this decoder returns from now on is signed with the key. The family must be
+    /// known.
+    pub fn is_signed(&self) -> bool {
+        self.family == Some(Family::Pyro4) && self.hmac_key.is_some() && !self.is_key_optional
     }
 
     /// Adds received bytes.
@@ -195,8 +210,12 @@ impl FrameDecoder {
         let payload = body.get(annotations_len..).unwrap_or(&[]);
 
         let mut correlation_id = header.correlation_id;
+        let mut is_key_given_up = false;
         if header.family == Family::Pyro4 {
-            self.check_hmac(&mut annotations, payload)?;
+            is_key_given_up = self.is_key_optional && annotations.get(HMAC).is_none();
+            if !is_key_given_up {
+                self.check_hmac(&mut annotations, payload)?;
+            }
             correlation_id = annotations.get(CORR).and_then(|id| id.try_into().ok());
             if correlation_id.is_some() {
                 annotations.remove(CORR);
@@ -217,6 +236,10 @@ impl FrameDecoder {
                 }
             }
         };
+        self.is_key_optional = false;
+        if is_key_given_up {
+            self.hmac_key = None;
+        }
         let frame = Frame {
             family: header.family,
             kind,

@@ -19,7 +19,8 @@ Examples:
   nsctl access check --access rules.toml unix admin
   nsctl access check 10.1.7.12+cluster-key admin       the rules of a server without an access file
 
-Contacts no server. Exit codes: 0 allowed, 1 the file has mistakes, 6 denied.
+Contacts no server. Warns of rules that do not do what they seem to; hearthd --check-config also knows which rules
+cannot apply with its settings. Exit codes: 0 allowed, 1 the file has mistakes, 6 denied.
 
 JSON: {\"allowed\": true, \"own_names_only\": false, \"line\": 12, \"who\": \"10.1.7.0/24\"}";
 
@@ -52,6 +53,9 @@ enum Subject {
             hide_env_values = true
         )]
         access: Option<PathBuf>,
+        /// Decide as a server with an HMAC key: a client with neither key nor certificate needs a rule with without_key
+        #[arg(long)]
+        server_has_key: bool,
     },
 }
 
@@ -72,6 +76,7 @@ impl AccessCommand {
             right,
             name,
             access: file,
+            server_has_key,
         } = self.subject;
         let access = match &file {
             Some(file) => {
@@ -84,13 +89,21 @@ impl AccessCommand {
             }
             None => Access::default(),
         };
+        if let Some(file) = &file {
+            for warning in access.warnings(None) {
+                eprintln!("warning: {}: {warning}", file.display());
+            }
+        }
         let ask = match (right, name.as_deref()) {
             (Right::Read, _) => Ask::Read,
             (Right::Admin, _) => Ask::Admin,
             (Right::Write, Some(name)) => Ask::Write(name),
             (Right::Write, None) => Ask::WriteAll(""),
         };
-        let decision = access.decide(&who, ask);
+        let decision = match server_has_key {
+            true => access.decide_keyed(&who, ask),
+            false => access.decide(&who, ask),
+        };
         let line = decision.by.and_then(|(rule, _)| rule.line());
         let group = decision.by.map(|(_, who)| who.to_string());
         let verdict = match (decision.is_allowed, decision.is_for_own) {
@@ -106,6 +119,9 @@ impl AccessCommand {
                 )
             }
             (Some(group), ..) => format!("by the default rules, for {group}"),
+            (None, ..) if server_has_key && !who.has_proof() => {
+                "no rule with without_key allows it".to_owned()
+            }
             (None, ..) => "no rule allows it".to_owned(),
         };
         Ok(Outcome::Message {

@@ -1,0 +1,213 @@
+//! Access files that are valid and do not do what they seem to, and signatures that a server leaves to the client.
+
+use hearth_wire::access::{Access, Ask, Entrances, Identity};
+use hearth_wire::frame::{EncodeOptions, FrameDecoder};
+use hearth_wire::{DecodeError, Family, Frame, Limits, MessageType};
+
+/// Reads rules that are written as `KEY = VALUE; …`, one rule a text. Each key gets a line.
+fn access(rules: &[&str]) -> Access {
+    let rules = rules.iter().map(|rule| rule.replace("; ", "\n"));
+    let text: String = rules.map(|rule| format!("[[rule]]\n{rule}\n")).collect();
+    Access::parse(&text).unwrap_or_else(|mistakes| panic!("{text}: {mistakes:?}"))
+}
+
+fn warnings(rules: &[&str], entrances: Option<&Entrances>) -> String {
+    let all = access(rules).warnings(entrances);
+    let all: Vec<String> = all.iter().map(ToString::to_string).collect();
+    all.join("\n")
+}
+
+#[test]
+fn a_text_that_is_unlikely_to_be_meant_has_a_warning_unless_it_is_literal() {
+    for (key, text, advice) in [
+        ("may_not", "write:telescope.*", "no wildcards"),
+        ("may_not", "write:*", "no wildcards"),
+        ("may_not", r"write:^telescope\.", "no wildcards"),
+        ("may_not", "write:dome[0-9]", "no wildcards"),
+        ("may_not", "write:dome.%", "no wildcards"),
+        ("may_not", "write:dome...", "no wildcards"),
+        ("may", "write:dome.?", "no wildcards"),
+        ("may_not", "write: telescope.", "spaces"),
+        ("may_not", "write:telescope. ", "spaces"),
+        ("may_not", "write:telescope. admin", "spaces"),
+        ("may_not", "write:\u{200b}telescope.", "invisible"),
+        ("may_not", "write:telescope., write:dome.", "in a list"),
+        ("may_not", "write:telescope.,dome.", "in a list"),
+        ("may_not", "write:telescope. write:dome.", "in a list"),
+        ("may", "write:own:lab.", "in a list"),
+        ("may_not", "write:\"telescope.\"", "quotes"),
+        ("who", "cert:*.lab", "no wildcards"),
+        ("who", "cert: guest", "spaces"),
+        ("who", "cert:guest, cert:visitor", "in a list"),
+        ("who", "cert:CN=guest", "without CN="),
+        ("who", "10.1.7.12/16", "whole network 10.1.0.0/16"),
+        ("who", "::ffff:10.1.0.0/112", "write 10.1.0.0/16"),
+        ("who", "0.0.0.0", "write anyone"),
+    ] {
+        let other = match key {
+            "who" => "may = 'read'",
+            _ => "who = 'anyone'",
+        };
+        let found = warnings(&[&format!("{other}; {key} = [\n'{text}']")], None);
+        assert!(found.starts_with("line 4: "), "{text}: {found}");
+        assert!(found.contains(advice), "{text}: {found}");
+        let literal = format!("{other}; {key} = {{ literal = '{text}' }}");
+        assert_eq!(warnings(&[&literal], None), "", "{text}");
+    }
+    let starred = access(&["who = 'unix'; may = [{ literal = 'write:a*' }]"]);
+    let caller = Identity {
+        address: None,
+        has_key: false,
+        has_cluster_key: false,
+        certificate_names: [].into(),
+    };
+    assert!(starred.decide(&caller, Ask::Write("a*b")).is_allowed);
+    assert!(!starred.decide(&caller, Ask::Write("ab")).is_allowed);
+}
+
+#[test]
+fn a_rule_that_others_undo_has_a_warning() {
+    let ban = "who = '10.1.0.0/16'; may_not = 'write:dome.'";
+    let open = "who = 'anyone'; may = ['read', 'write']";
+    let late =
+        "line 4: may_not 'write:dome.' does not hold for 10.1.0.0/16, because the rule on line 1 ";
+    for (rules, expected) in [
+        (&[open, ban][..], late),
+        (&["who = '10.0.0.0/8'; may = 'write:do'", ban], late),
+        (&["who = 'anyone'; may = 'write:own'", ban], late),
+        (
+            &["who = '0.0.0.0/0'; may_not = 'write'", open],
+            "line 1: may_not 'write' does not hold for clients that come by IPv6",
+        ),
+        (
+            &["who = 'anyone'; may = ['write', 'write:own']"],
+            "line 1: 'write:own' limits nothing beside 'write'",
+        ),
+        (
+            &["who = '10.1.0.0/16'; may = 'read'", open],
+            "line 1: this rule limits nothing: the rule on line 4 ",
+        ),
+        (
+            &[open, "who = 'loopback'; may = ['read', 'write:own']"],
+            "line 4: this rule limits nothing: the rule on line 1 ",
+        ),
+        (
+            &["who = '10.1.0.0/16'; may = []", open],
+            "line 1: the rule decides nothing",
+        ),
+        (
+            &["who = []; may_not = 'write'", open],
+            "line 1: the rule is for nobody",
+        ),
+    ] {
+        let found = warnings(rules, None);
+        assert!(found.starts_with(expected), "{rules:?}: {found}");
+        assert_eq!(found.lines().count(), 1, "{rules:?}: {found}");
+    }
+}
+
+#[test]
+fn sound_rules_have_no_warning() {
+    let open = "who = 'anyone'; may = ['read', 'write']";
+    for rules in [
+        &[
+            "who = ['unix', 'loopback']; may = ['read', 'write', 'admin']",
+            "who = '10.1.7.0/24'; may = ['read', 'write:telescope.']",
+            "who = '10.1.0.0/16'; may = ['read', 'write']; may_not = 'write:telescope.'",
+        ][..],
+        &[
+            "who = 'anyone'; may = 'write:dome.public.'",
+            "who = 'anyone'; may = 'write'; may_not = 'write:dome.'",
+        ],
+        &["who = '10.1.0.0/16'; may = ['read', 'write:own']", open],
+        &["who = ['0.0.0.0/0', '::/0']; may_not = 'write'", open],
+        &[
+            "who = '10.1.0.0/16'; may_not = 'write'",
+            "who = '10.1.0.0/16'; may = 'read'",
+            open,
+        ],
+        &[open, "who = 'loopback'; may = 'read'; without_key = true"],
+        &[
+            open,
+            "who = 'anyone'; may = 'write'; may_not = 'write:dome.'; without_key = true",
+        ],
+        &["who = 'cert:Dome Camera'; may = ['write:größe/a_b-c:', 'write:own']"],
+    ] {
+        assert_eq!(warnings(rules, None), "", "{rules:?}");
+    }
+    assert_eq!(Access::default().warnings(Some(&Entrances::default())), []);
+}
+
+#[test]
+fn a_group_that_cannot_come_to_a_server_has_a_warning() {
+    let mut plain = Entrances::default();
+    plain.has_tcp = true;
+    let mut full = plain;
+    (full.has_unix_socket, full.has_hmac_key) = (true, true);
+    (full.has_client_ca, full.has_cluster_key) = (true, true);
+    for (keys, way_out) in [
+        ("who = ['loopback', 'cert:guest']", "--tls-client-ca"),
+        ("who = 'key'", "PYRO_HMAC_KEY"),
+        ("who = 'cluster-key'", "--cluster-key-file"),
+        ("who = 'unix'", "(-u)"),
+        ("who = 'anyone'; without_key = true", "has no HMAC key"),
+    ] {
+        let rule = format!("{keys}; may = 'read'");
+        let found = warnings(&[&rule], Some(&plain));
+        assert!(found.starts_with("line 1: "), "{keys}: {found}");
+        assert!(found.contains(way_out), "{keys}: {found}");
+        assert_eq!(warnings(&[&rule], Some(&full)), "", "{keys}");
+    }
+    let both = "who = ['unix', 'loopback']; may = 'read'";
+    assert_eq!(warnings(&[both], Some(&plain)), "");
+}
+
+#[test]
+fn a_token_is_rewarded_if_some_client_gets_more_by_it() {
+    let (key, read) = ("who = 'key'; may = 'write'", "who = 'anyone'; may = 'read'");
+    let open = "who = 'anyone'; may = ['read', 'write']";
+    let opened = "who = 'anyone'; may = ['read', 'write']; without_key = true";
+    for (rules, has_hmac_key, expected) in [
+        (&[key, read][..], false, true),
+        (&[read], false, false),
+        (&[key, open], false, false),
+        (&["who = 'key'; may = 'admin'", read], false, false),
+        (&[key, "who = 'loopback'; may = 'write'"], false, true),
+        (&[key, "who = 'anyone'; may = 'write:own'"], false, true),
+        (
+            &[key, "who = '::/0'; may_not = 'write:a'", open],
+            false,
+            true,
+        ),
+        (&["who = '10.1.0.0/16'; may = 'read'"], true, true),
+        (&[key, opened], true, false),
+    ] {
+        let found = access(rules).rewards_token(has_hmac_key);
+        assert_eq!(found, expected, "{rules:?}");
+    }
+}
+
+#[test]
+fn with_an_optional_key_the_first_message_decides_for_the_connection() {
+    let (right, wrong) = (Some(&b"key"[..]), Some(&b"guess"[..]));
+    for (keys, expected) in [
+        ([None, None], Ok(false)),
+        ([right, right], Ok(true)),
+        ([right, None], Err(DecodeError::HmacMissing)),
+        ([None, right], Err(DecodeError::HmacUnexpected)),
+        ([wrong, right], Err(DecodeError::HmacMismatch)),
+    ] {
+        let mut decoder = FrameDecoder::new(Limits::default(), right.map(Into::into));
+        decoder.make_key_optional();
+        let read = keys.into_iter().try_for_each(|hmac_key| {
+            let options = EncodeOptions {
+                hmac_key,
+                ..EncodeOptions::default()
+            };
+            let frame = Frame::new(Family::Pyro4, MessageType::Ping, 1, 1, b"ping".to_vec());
+            frame.encode(&options, decoder.buffer_mut()).unwrap();
+            decoder.next_frame().map(|frame| assert!(frame.is_some()))
+        });
+        assert_eq!(read.map(|()| decoder.is_signed()), expected, "{keys:?}");
+    }
+}
