@@ -2,4 +2,5 @@
 
 pub(crate) mod access;
 pub(crate) mod cluster_keys;
+pub(crate) mod protection;
 pub(crate) mod tls;

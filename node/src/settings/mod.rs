@@ -22,6 +22,7 @@ use std::ffi::OsString;
 use self::command_line::{Options, Parsed};
 use self::config::NodeConfig;
 use self::sources::Sources;
+use crate::credentials::protection::Protection;
 
 /// All mistakes in a configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -121,6 +122,7 @@ fn read(
     let mut sources = Sources::read(options, environment);
     let config = Box::new(NodeConfig::read(&mut sources));
     if sources.mistakes.is_empty() {
+        sources.notices.extend(Protection::of(&config).warnings());
         Ok((config, sources))
     } else {
         let mistakes = sources.mistakes;

@@ -12,7 +12,7 @@ use hearth_wire::{Call, Dialect, Family, Flags, Frame, Limits, MessageType, Seri
 /// The read timeout: longer than any call takes, so that a hanging test fails at the call.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-trait Stream: Read + Write + Send {}
+pub trait Stream: Read + Write + Send {}
 impl<S: Read + Write + Send> Stream for S {}
 
 /// The URI and tags of a name.
@@ -28,6 +28,7 @@ pub struct Client {
     decoder: FrameDecoder,
     dialect: Dialect,
     seq: u16,
+    key: Option<Box<[u8]>>,
 }
 
 impl Client {
@@ -63,10 +64,26 @@ impl Client {
         Ok(client)
     }
 
+    /// Completes the handshake on a connection. With `key`, all messages are signed.
+    pub fn over(stream: Box<dyn Stream>, family: Family, key: Option<&[u8]>) -> io::Result<Self> {
+        let mut client = Self::ask_with_key(family, stream, key.map(Box::from))?;
+        client.wait_for_greeting()?;
+        Ok(client)
+    }
+
     fn ask_for_greeting(family: Family, stream: Box<dyn Stream>) -> io::Result<Self> {
+        Self::ask_with_key(family, stream, None)
+    }
+
+    fn ask_with_key(
+        family: Family,
+        stream: Box<dyn Stream>,
+        key: Option<Box<[u8]>>,
+    ) -> io::Result<Self> {
         let mut client = Self {
             stream,
-            decoder: FrameDecoder::new(Limits::default(), None),
+            decoder: FrameDecoder::new(Limits::default(), key.clone()),
+            key,
             dialect: Dialect::new(family, Serializer::Serpent),
             seq: 0,
         };
@@ -232,8 +249,12 @@ impl Client {
             payload,
         };
         let mut bytes = Vec::new();
+        let options = EncodeOptions {
+            hmac_key: self.key.as_deref(),
+            ..EncodeOptions::default()
+        };
         frame
-            .encode(&EncodeOptions::default(), &mut bytes)
+            .encode(&options, &mut bytes)
             .map_err(io::Error::other)?;
         self.stream.write_all(&bytes)
     }

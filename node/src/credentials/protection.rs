@@ -1,0 +1,83 @@
+//! Warnings about settings that look protective and are not.
+
+use hearth_wire::access::{Access, Entrances};
+
+use super::access::AccessRules;
+use super::tls::Tls;
+use crate::config::{Bind, NodeConfig};
+
+/// The settings that decide together who is admitted.
+#[derive(Debug, Clone)]
+pub(crate) struct Protection {
+    rules: AccessRules,
+    file: Option<String>,
+    entrances: Entrances,
+    has_http: bool,
+    has_token_file: bool,
+}
+
+impl Protection {
+    pub(crate) fn of(config: &NodeConfig) -> Self {
+        let (clients, peers) = (&config.clients, config.cluster.peers.as_ref());
+        let (has_http, has_token_file) =
+            (config.http.bind.is_some(), config.http.token_file.is_some());
+        let mut entrances = Entrances::default();
+        entrances.has_unix_socket = matches!(config.listen.bind, Bind::Unix(_));
+        entrances.has_tcp = has_http || !entrances.has_unix_socket;
+        entrances.has_hmac_key = clients.hmac_key.is_some();
+        entrances.has_token = has_http && has_token_file;
+        entrances.has_client_ca = clients.tls.as_ref().is_some_and(Tls::demands_certificate);
+        entrances.has_cluster_key = peers.is_some_and(|peers| !peers.keys.is_empty());
+        Self {
+            rules: clients.access.clone(),
+            file: clients.access_file.clone(),
+            entrances,
+            has_http,
+            has_token_file,
+        }
+    }
+
+    /// Returns the warnings for operators, with the rules in force.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        self.rules.with(|access| {
+            let file = self.file.as_deref().unwrap_or_default();
+            let about_rules = access.warnings(Some(&self.entrances)).into_iter();
+            let about_rules = about_rules.map(|warning| format!("{file}: {warning}"));
+            about_rules.chain(self.about_http(access)).collect()
+        })
+    }
+
+    fn about_http(&self, access: &Access) -> Option<String> {
+        let Entrances {
+            has_hmac_key,
+            has_token,
+            has_client_ca,
+            ..
+        } = self.entrances;
+        if self.has_token_file && !self.has_http {
+            return Some("--http-token-file has no effect without --http".to_owned());
+        }
+        let Some(file) = &self.file else {
+            return (has_token && !has_hmac_key).then(|| {
+                "--http-token-file protects changes over HTTP only: clients without the token still read all names \
+                 there, and read and change them at the Pyro port; close that with access rules (--access) in which \
+                 the token is who = \"key\", or with an HMAC key (PYRO_HMAC_KEY)"
+                    .to_owned()
+            });
+        };
+        if has_token && !access.rewards_token(has_hmac_key) {
+            return Some(format!(
+                "--http-token-file: the token protects nothing, because {file} allows HTTP clients as much without \
+                 it; give the rights that need it to who = \"key\" alone"
+            ));
+        }
+        let is_shut =
+            has_hmac_key && !has_token && !has_client_ca && !access.has_rule_without_key();
+        (self.has_http && is_shut).then(|| {
+            format!(
+                "this server has an HMAC key, so no HTTP client can read names or metrics, whatever {file} allows; \
+                 give them a token (--http-token-file), or add without_key = true to a rule for them"
+            )
+        })
+    }
+}
