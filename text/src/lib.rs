@@ -7,6 +7,7 @@
 //! - [`decode`] turns bytes into text, and [`content_lines`] leaves out its comments.
 //! - [`TextFile`] reads a file within a bound, and its errors name the file and the option.
 //! - [`Lines`] reads an input of any length, line by line.
+//! - [`Secrets`] are the keys or tokens of a file, which may also be binary.
 //!
 //! ```
 //! let text = hearth_text::decode(b"\xef\xbb\xbf# the lab\r\nsecret\r\n")?;
@@ -18,7 +19,9 @@
 mod encoding;
 mod file;
 mod lines;
+mod secrets;
 
 pub use encoding::{DecodeError, decode};
 pub use file::{FileError, FileProblem, TextFile};
 pub use lines::{Line, Lines, content_lines};
+pub use secrets::{Secrets, SecretsError};

@@ -4,7 +4,7 @@
 
 use std::io::BufReader;
 
-use hearth_text::{DecodeError, Lines, TextFile, content_lines, decode};
+use hearth_text::{DecodeError, Lines, Secrets, SecretsError, TextFile, content_lines, decode};
 
 /// U+010A and U+0A05 have the byte of a line end in UTF-16, and the last character takes two units.
 const TEXT: &str = "# Schlüssel\n\n  one \u{10a}\u{a05}\u{100}\ntwo # \u{1f600}\n";
@@ -110,4 +110,86 @@ fn an_error_names_the_option_and_the_file() {
     assert_eq!(file.read().unwrap(), "ab\n");
     let endless = TextFile::new("/dev/zero", 4).read().unwrap_err();
     assert!(endless.to_string().starts_with("/dev/zero has more"));
+}
+
+#[test]
+fn every_form_of_a_key_file_has_the_same_keys_and_no_comment_is_valid() {
+    for text in [
+        "# the lab\n\nfirst key\n  # old\n second \n",
+        "first key\nsecond\n# the lab",
+        "\nfirst key\nsecond",
+    ] {
+        for form in forms(text) {
+            let secrets = Secrets::parse(&form, 2).unwrap();
+            assert_eq!(secrets.listed, [&b"first key"[..], b"second"], "{form:x?}");
+            assert_eq!(secrets.begins_with_comment, text.starts_with('#'));
+            assert_eq!(secrets.is_terminated, !text.ends_with("second"));
+            for valid in secrets.undecoded {
+                let letters: Vec<u8> = valid.into_iter().filter(|&byte| byte != 0).collect();
+                assert!(String::from_utf8_lossy(&letters).contains("first key"));
+            }
+            let too_many = SecretsError::TooMany {
+                count: 2,
+                count_max: 1,
+            };
+            assert_eq!(Secrets::parse(&form, 1), Err(too_many));
+        }
+    }
+    let marked = Secrets::parse("\u{feff}key\r\n".as_bytes(), 1).unwrap();
+    assert_eq!(marked.into_all(), [b"key", "\u{feff}key".as_bytes()]);
+}
+
+#[test]
+fn a_file_without_a_key_is_refused_in_any_encoding() {
+    let mut comments = [forms("# the lab\n#old key\n"), forms("# ключ")].concat();
+    comments.extend([
+        b"#Schl\xfcssel des Labors\r\n".to_vec(),
+        b"# \xea\xeb\xfe\xf7\n".to_vec(),
+        b"#the lab\x1a".to_vec(),
+        b"\xff\xfe\0\0#\0\0\0a\0\0\0".to_vec(),
+    ]);
+    for form in comments {
+        let found = Secrets::parse(&form, 8);
+        assert_eq!(found, Err(SecretsError::OnlyComments), "{form:x?}");
+    }
+    for form in [forms(""), forms(" \n\n")].concat() {
+        assert_eq!(Secrets::parse(&form, 8), Err(SecretsError::Empty));
+    }
+}
+
+#[test]
+fn random_bytes_are_one_key_however_they_begin() {
+    let mut state = 1u64;
+    let mut random = || {
+        state = state
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
+        (state >> 56) as u8
+    };
+    let starts: [&[u8]; 7] = [
+        b"",
+        b"\xff\xfe",
+        b"\xfe\xff",
+        b"\xef\xbb\xbf",
+        b"a\0",
+        b"\0a",
+        b"#",
+    ];
+    for start in starts {
+        for _ in 0..2000 {
+            let key: Vec<u8> = start
+                .iter()
+                .copied()
+                .chain((0..32).map(|_| random()))
+                .collect();
+            let found = Secrets::parse(&key, 1).map(Secrets::into_all);
+            assert_eq!(found, Ok(vec![key.trim_ascii().to_vec()]), "{key:x?}");
+        }
+    }
+    let latin = Secrets::parse(b"# Schl\xfcssel\n0123456789abcdef\n", 1).unwrap();
+    assert_eq!(latin.listed, [b"# Schl\xfcssel\n0123456789abcdef"]);
+    assert!(matches!(
+        latin.flaw,
+        Some(DecodeError::NotUtf8 { line: 1, .. })
+    ));
 }
