@@ -1,8 +1,7 @@
 //! The settings of one run of `nsctl`, and its way to the name server.
 
 use std::env;
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use hearth_cli::{
     Address, Attempt, ClientError, Cluster, Config, ConfigError, NameServer, Protocol, hmac_key,
     is_pickle, locate_ns, locate_ns_at_port,
 };
+use hearth_text::{Secrets, TextFile};
 use hearth_wire::{Family, admin};
 use tokio::task::JoinSet;
 
@@ -27,9 +27,6 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Longest time for connecting to an endpoint while there are others to try.
 const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Maximum length of a key file in bytes, the same limit as in hearthd.
-const KEY_FILE_LEN_MAX: u64 = 4096;
 
 /// Pyro's prefix of a unix socket that is given as a host.
 const UNIX_PREFIX: &str = "./u:";
@@ -367,24 +364,9 @@ impl Session {
 
 /// Reads the keys in a cluster key file.
 fn read_keys(path: &Path) -> Result<Vec<Vec<u8>>, String> {
-    let path_text = path.display();
-    let unreadable = |error: io::Error| format!("cannot read {path_text}: {error}");
-    let mut content = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(KEY_FILE_LEN_MAX + 1).read_to_end(&mut content))
-        .map_err(unreadable)?;
-    if content.len() as u64 > KEY_FILE_LEN_MAX {
-        return Err(format!(
-            "{path_text} is too large for a key file: the limit is {KEY_FILE_LEN_MAX} bytes"
-        ));
-    }
-    let keys = admin::keys_of_file(&content);
-    if !(1..=admin::KEY_COUNT_MAX).contains(&keys.len()) {
-        return Err(format!(
-            "{path_text} has {} keys: expected 1 to {}, one per line",
-            keys.len(),
-            admin::KEY_COUNT_MAX
-        ));
-    }
-    Ok(keys.into_iter().map(<[u8]>::to_vec).collect())
+    let read = TextFile::new(path, Secrets::FILE_LEN_MAX).read_bytes();
+    let (bytes, _) = read.map_err(|error| error.to_string())?;
+    Secrets::parse(&bytes, admin::KEY_COUNT_MAX)
+        .map(Secrets::into_all)
+        .map_err(|error| format!("{} {error}", path.display()))
 }

@@ -232,13 +232,25 @@ fn a_key_of_the_cluster_is_proved_before_a_change() {
             "Error: NamingError - denied: this proves no key of this cluster",
             "--cluster-key-file",
         );
+        let saved = folder.path().join("saved");
+        let text = "\u{feff}# the lab\r\nthe second key\r\n";
+        let utf16 = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [text.replace("# the lab\r\n", "").into_bytes(), utf16] {
+            std::fs::write(&saved, bytes).expect("a file");
+            let done = with(saved.to_str().expect("a plain path"));
+            assert_eq!(done.stdout, "Removed node 8\n", "{done:?}");
+        }
         let environment = [("NSCTL_CLUSTER_KEY_FILE", right.as_str())];
         let endpoint = double.endpoint();
         let all = [&["--endpoints", &endpoint], &remove[..]].concat();
         let done = run(&nsctl(), &all, &environment, "");
         assert_eq!(done.code, Some(0), "{done:?}");
     }
-    for (content, part) in [("", "has 0 keys"), (&"k\n".repeat(9), "has 9 keys")] {
+    for (content, part) in [
+        ("", "is empty"),
+        ("# the lab\n", "has only comments"),
+        (&"k\n".repeat(9), "has 9 keys"),
+    ] {
         let bad = file("bad", content);
         let told = at("h:1", &["--cluster-key-file", &bad, "cluster", "add"], "");
         assert_eq!(told.code, Some(2), "{told:?}");

@@ -671,3 +671,52 @@ async fn a_server_that_refuses_every_list_is_given_up() {
         .expect_err("no part is short enough");
     assert_eq!(error.to_string(), "list too long");
 }
+
+#[test]
+fn an_import_reads_lines_as_windows_and_python_save_them() {
+    let Some(bench) = Bench::start(&[]) else {
+        return;
+    };
+    let text = "\u{feff}{\"name\":\"büro\",\"uri\":\"PYRO:o@h:1\",\"metadata\":null}\r\n\r\n\
+        {\"name\":\"\u{10a}\",\"uri\":\"PYRO:o@h:2\",\"metadata\":[\"t\"]}\r\n";
+    let utf16 = |text: &str, bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
+        text.encode_utf16().flat_map(bytes).collect()
+    };
+    let plain = json_line("büro", "PYRO:o@h:1", &[])
+        + "\n"
+        + &json_line("\u{10a}", "PYRO:o@h:2", &["t".into()]);
+    fs::write(bench.file("names"), plain).expect("a file");
+    assert_eq!(bench.sh("ns import names").code, Some(0));
+    for bytes in [
+        text.into(),
+        utf16(text, u16::to_le_bytes),
+        utf16(&text[3..], u16::to_be_bytes),
+    ] {
+        fs::write(bench.file("names"), bytes).expect("a file");
+        for script in ["ns -o json import names", "ns -o json import - < names"] {
+            assert_eq!(document(&bench.sh(script)), counts(0, 2, 0, 0, 0));
+        }
+    }
+    fs::write(bench.file("names"), b"\n{\"name\":\"b\xfcro\"}\n").expect("a file");
+    let told = bench.sh("ns import names 2>&1");
+    assert!(told.stdout.contains("line 2: not UTF-8"), "{told:?}");
+}
+
+#[test]
+fn access_rules_are_checked_in_utf16_and_another_encoding_is_named() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = path(&folder, "rules");
+    let check = |bytes: &[u8]| {
+        fs::write(&file, bytes).expect("a file");
+        let arguments = ["access", "check", "--access", &file, "unix", "read"];
+        run(&nsctl(), &arguments, &[], "")
+    };
+    let rules = "\u{feff}[[rule]]\r\nwho = 'unix'\r\nmay = 'read'\r\n".encode_utf16();
+    let allowed = check(&rules.flat_map(u16::to_le_bytes).collect::<Vec<_>>());
+    assert_eq!(allowed.code, Some(0), "{allowed:?}");
+    let told = check(b"# B\xfcro\n").stderr;
+    assert!(
+        told.contains(&format!("--access: {file}: line 1 is not UTF-8")),
+        "{told}"
+    );
+}

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::{Args, Subcommand, ValueEnum};
-use hearth_wire::access::{Access, Ask, Identity};
+use hearth_text::TextFile;
+use hearth_wire::access::{Access, Ask, FILE_LEN_MAX, Identity};
 use serde_json::json;
 
 use crate::nsctl::exit_code::EXIT_DENIED;
@@ -80,7 +81,9 @@ impl AccessCommand {
         } = self.subject;
         let access = match &file {
             Some(file) => {
-                let text = std::fs::read_to_string(file)?;
+                // The limit is on the text, and UTF-16 takes two bytes for most characters.
+                let source = TextFile::new(file, 2 * FILE_LEN_MAX as u64).named_by("--access");
+                let text = source.read().map_err(io::Error::other)?;
                 Access::parse(&text).map_err(|mistakes| {
                     let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
                     let text = format!("{}: {}", file.display(), lines.join("; "));

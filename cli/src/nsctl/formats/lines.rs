@@ -5,17 +5,18 @@
 //! registries give equal bytes.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufRead, Read, Write};
+use std::io::{self, BufRead, Write};
 use std::ops::ControlFlow;
 
 use hearth_cli::{Listing, Registration};
+use hearth_text::{DecodeError, Lines};
 use serde::{Deserialize, Serialize};
 
 use super::entry::{Entry, Unreadable};
 
 /// Maximum length of a line in bytes. Hearth's default limit of a registration is 1 MiB, and JSON may need six
 /// bytes for one.
-const LINE_LEN_MAX: u64 = 16 << 20;
+const LINE_LEN_MAX: usize = 16 << 20;
 
 #[derive(Serialize)]
 struct Line<'a> {
@@ -28,8 +29,8 @@ struct Line<'a> {
 struct OwnedLine {
     name: String,
     uri: String,
-    #[serde(default)]
-    metadata: BTreeSet<String>,
+    /// Python's `None` means no tags.
+    metadata: Option<BTreeSet<String>>,
 }
 
 /// Writes one line for each entry.
@@ -47,37 +48,26 @@ pub(crate) fn write(listing: &Listing, out: &mut impl Write) -> io::Result<()> {
 }
 
 /// Passes the entry of each line to `take`, until it breaks. Blank lines are ignored, and so are unknown items of
-/// an object.
+/// an object. The input may be UTF-8 or UTF-16.
 ///
 /// # Errors
 /// The error of reading. A line that is not an entry is passed to `take` as such.
 pub(crate) fn read(
-    mut input: impl BufRead,
+    input: impl BufRead,
     take: &mut dyn FnMut(Result<Entry, Unreadable>) -> ControlFlow<()>,
 ) -> io::Result<()> {
-    let mut line = Vec::new();
-    for number in 1.. {
-        line.clear();
-        let len = input
-            .by_ref()
-            .take(LINE_LEN_MAX)
-            .read_until(b'\n', &mut line)?;
-        if len == 0 {
-            break;
-        }
-        let entry = if len as u64 == LINE_LEN_MAX && !line.ends_with(b"\n") {
-            input.skip_until(b'\n')?;
-            Err(format!("longer than {LINE_LEN_MAX} bytes"))
-        } else if line.trim_ascii().is_empty() {
-            continue;
-        } else {
-            parse(&line)
+    for line in Lines::new(input, LINE_LEN_MAX)? {
+        let hearth_text::Line { number, text } = line?;
+        let entry = match text {
+            Ok(text) if text.trim().is_empty() => continue,
+            Ok(text) => parse(&text),
+            Err(error) => Err(without_line(error, number)),
         };
         let entry = entry.map(|line| Entry {
             name: line.name,
             registration: Registration {
                 uri: line.uri,
-                metadata: line.metadata,
+                metadata: line.metadata.unwrap_or_default(),
             },
             line: Some(number),
         });
@@ -92,8 +82,15 @@ pub(crate) fn read(
     Ok(())
 }
 
-fn parse(line: &[u8]) -> Result<OwnedLine, String> {
-    serde_json::from_slice(line).map_err(|error| {
+/// Returns the text of an error without the number of the line, which the place has.
+fn without_line(error: DecodeError, number: u64) -> String {
+    let text = error.to_string();
+    let reason = text.trim_start_matches(&format!("line {number} "));
+    reason.trim_start_matches("is ").to_owned()
+}
+
+fn parse(line: &str) -> Result<OwnedLine, String> {
+    serde_json::from_str(line).map_err(|error| {
         // The parser has seen one line only.
         let text = error.to_string();
         let reason = text.split(" at line ").next().unwrap_or_default();
@@ -146,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_line_that_is_not_an_entry_is_named() {
-        let long = vec![b'x'; usize::try_from(LINE_LEN_MAX).unwrap() + 9];
+        let long = vec![b'x'; LINE_LEN_MAX + 9];
         let text = [
             b"\n{\"name\": 1}\n\xff\n".as_slice(),
             &long,
@@ -164,7 +161,7 @@ mod tests {
             places,
             [
                 "line 2: invalid type: integer `1`, expected a string (column 10)",
-                "line 3: expected value (column 1)",
+                "line 3: not UTF-8: it has the byte 0xff, perhaps in Windows-1252 or Latin-1; save the text as UTF-8",
                 "line 4: longer than 16777216 bytes",
                 "line 5, 'a'",
             ]
