@@ -4,7 +4,8 @@
 //! is a key of the cluster's key file. Its message is `PURPOSE`, a zero byte, the cluster id as `status()`
 //! returns it, a zero byte, and the nonce. `Hearth.Cluster.authorize(proof)` takes the proof. In Python:
 //! ```python
-//! key = open("/etc/hearth.key", "rb").read().strip()
+//! lines = [line.strip() for line in open("/etc/hearth.key", encoding="utf-8-sig")]
+//! key = next(line for line in lines if line and not line.startswith("#")).encode()
 //! message = b"\0".join([b"hearth admin v1", cluster_id.encode(), nonce.encode()])
 //! proof = hmac.new(key, message, "sha256").hexdigest()
 //! ```
@@ -36,7 +37,11 @@ pub fn proves(key: &[u8], cluster_id: &str, nonce: &str, proof: &str) -> bool {
 }
 
 /// Returns the keys in the content of a key file: one key a line, without surrounding white space, the
-/// preferred key first. Empty lines are skipped. A file that is not text is one key.
+/// preferred key first. Empty lines, lines that begin with `#` and a byte order mark are skipped. A file that is not
+/// UTF-8 text is one key.
+#[deprecated(
+    note = "use `hearth_text::Secrets`, which reads a key file as `hearthd` does, also one in UTF-16"
+)]
 pub fn keys_of_file(content: &[u8]) -> Vec<&[u8]> {
     let is_text = str::from_utf8(content).is_ok_and(|text| {
         text.chars()
@@ -47,8 +52,12 @@ pub fn keys_of_file(content: &[u8]) -> Vec<&[u8]> {
     }
     content
         .split(|&byte| byte == b'\n')
-        .map(<[u8]>::trim_ascii)
-        .filter(|key| !key.is_empty())
+        .map(|line| {
+            line.strip_prefix(b"\xef\xbb\xbf")
+                .unwrap_or(line)
+                .trim_ascii()
+        })
+        .filter(|key| !key.is_empty() && !key.starts_with(b"#"))
         .collect()
 }
 
@@ -126,7 +135,9 @@ mod tests {
     }
 
     #[test]
+    #[allow(deprecated)]
     fn a_key_file_holds_one_key_a_line() {
+        assert_eq!(keys_of_file(b"\xef\xbb\xbf# a\none\n #b"), [b"one"]);
         assert_eq!(keys_of_file(b" one \r\n\n\ttwo\n"), [b"one", b"two"]);
         assert_eq!(keys_of_file(b"one"), [b"one"]);
         assert!(keys_of_file(b" \n \n").is_empty());
