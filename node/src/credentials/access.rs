@@ -1,13 +1,15 @@
 //! The access rules in force, and the file that they are read from.
 
-use std::fs::File;
-use std::io::{self, Read};
-use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
 use hearth_raft::StorageLocation;
+use hearth_text::TextFile;
 use hearth_wire::access::{Access, FILE_LEN_MAX};
 use parking_lot::RwLock;
+
+use super::file_mode;
+use super::followed::{Found, Replaceable};
+use super::protection::Protection;
 
 /// The access rules of a node. Clones share them: [`Self::set`] takes effect on all clones.
 #[derive(Debug, Clone, Default)]
@@ -51,21 +53,41 @@ pub(crate) fn read(file: &str, storage: &StorageLocation) -> Result<Access, Vec<
 }
 
 fn text(file: &str) -> Result<String, String> {
-    let unreadable = |error: io::Error| format!("cannot read {file}: {error}");
-    let opened = File::open(file).map_err(unreadable)?;
-    let metadata = opened.metadata().map_err(unreadable)?;
-    let mode = metadata.mode() & 0o7777;
-    // The mode of a pipe, or of a file that a service manager passes, says nothing.
-    if metadata.is_file() && mode & 0o022 != 0 {
-        return Err(format!(
-            "{file} has mode {mode:04o}, so other users of this machine can change the rules; run chmod go-w {file}"
-        ));
+    // The limit is on the text, and UTF-16 takes two bytes for most characters.
+    let source = TextFile::new(file, 2 * FILE_LEN_MAX as u64);
+    let (bytes, metadata) = source.read_bytes().map_err(|error| error.to_string())?;
+    file_mode::check_rules(file, &metadata)?;
+    source.decode(&bytes).map_err(|error| error.to_string())
+}
+
+/// The rules in use, and what a server checks new ones against.
+#[derive(Debug)]
+pub(crate) struct InUse {
+    pub(crate) rules: AccessRules,
+    pub(crate) storage: StorageLocation,
+    pub(crate) protection: Protection,
+}
+
+impl Replaceable for InUse {
+    type Value = Access;
+
+    fn names(&self) -> (&'static str, &'static str) {
+        ("the access rules", "--access")
     }
-    let mut text = String::new();
-    // One byte more shows that the file is too long.
-    opened
-        .take(FILE_LEN_MAX as u64 + 1)
-        .read_to_string(&mut text)
-        .map_err(unreadable)?;
-    Ok(text)
+
+    fn read(&self, file: &str) -> Result<Found<Access>, String> {
+        let value = read(file, &self.storage).map_err(|all| all.join("; "))?;
+        let warnings = Vec::new();
+        Ok(Found { value, warnings })
+    }
+
+    fn replace(&self, access: Access) -> bool {
+        let is_other = self.rules.with(|old| *old != access);
+        self.rules.set(access);
+        is_other
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.protection.warnings()
+    }
 }

@@ -1,106 +1,129 @@
-//! The file of cluster keys, which is read at the start and on SIGHUP.
+//! The files of cluster keys and of bearer tokens, which have the same form.
 
-use std::fs::{File, Metadata};
-use std::io::{self, Read};
-use std::os::unix::fs::MetadataExt;
+use hearth_raft::ClusterKeys;
+use hearth_text::{Secrets, TextFile};
+use hearth_wire::admin::KEY_COUNT_MAX;
 
-use hearth_wire::admin;
+use super::file_mode;
+use super::followed::{Found, Replaceable};
 
-/// Maximum length of the file in bytes. No file of keys is longer on purpose.
-const FILE_LEN_MAX: u64 = 4096;
+/// Length of a secret in bytes below which it could be guessed.
+const LEN_SAFE: usize = 16;
 
-/// Reads the keys in a file, one per line. The first one is the key that this node proves.
+/// What the secrets of a file are for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// `--cluster-key-file`. The first key is the one that this node proves.
+    Cluster,
+    /// `--http-token-file`.
+    Http,
+}
+
+/// Reads the secrets in a file.
 ///
 /// # Errors
-/// A text for operators if the file cannot be read, holds no keys or too many, or is open to other users.
-pub(crate) fn read(file: &str) -> Result<Vec<Vec<u8>>, String> {
-    let unreadable = |error: io::Error| format!("cannot read {file:?}: {error}");
-    let opened = File::open(file).map_err(unreadable)?;
-    check_access(file, &opened.metadata().map_err(unreadable)?)?;
-    let mut content = Vec::new();
-    opened
-        .take(FILE_LEN_MAX + 1)
-        .read_to_end(&mut content)
-        .map_err(unreadable)?;
-    if content.len() as u64 > FILE_LEN_MAX {
-        return Err(format!(
-            "{file} has more than {FILE_LEN_MAX} bytes, so it is probably not a file of keys"
-        ));
-    }
-    let keys = admin::keys_of_file(&content);
-    if keys.is_empty() {
-        return Err(format!(
-            "{file} is empty; create a key (openssl rand -hex 32) and give every node the same one"
-        ));
-    }
-    if keys.len() > admin::KEY_COUNT_MAX {
-        return Err(format!(
-            "{file} has {} keys, one per line; at most {} can be valid at once",
-            keys.len(),
-            admin::KEY_COUNT_MAX
-        ));
-    }
-    Ok(keys.into_iter().map(<[u8]>::to_vec).collect())
+/// A text for operators if the file cannot be read, holds no secrets or too many, or is open to other users.
+pub(crate) fn read(file: &str, purpose: Purpose) -> Result<Found<Secrets>, String> {
+    let read = TextFile::new(file, Secrets::FILE_LEN_MAX).read_bytes();
+    let (bytes, metadata) = read.map_err(|error| error.to_string())?;
+    file_mode::check_secret(file, &metadata)?;
+    let value = Secrets::parse(&bytes, KEY_COUNT_MAX).map_err(|error| format!("{file} {error}"))?;
+    let warnings = warnings(file, &value, purpose);
+    Ok(Found { value, warnings })
 }
 
-/// Refuses a file that other users can read or change, as ssh does.
-fn check_access(file: &str, metadata: &Metadata) -> Result<(), String> {
-    // The mode of a pipe, or of a file that a service manager passes, says nothing.
-    if !metadata.is_file() {
-        return Ok(());
-    }
-    let user = rustix::process::geteuid().as_raw();
-    check_mode(file, metadata.mode() & 0o7777, metadata.uid(), user)
-}
-
-/// Judges the mode and the owner of a file for a process of `user`.
-///
-/// A file of root may be readable by its group, as PostgreSQL allows it too: this is how Kubernetes passes a secret to a
-/// process that is not root.
-fn check_mode(file: &str, mode: u32, owner: u32, user: u32) -> Result<(), String> {
-    let is_passed_by_root = owner == 0 && user != 0;
-    let (forbidden, proper) = if is_passed_by_root {
-        (0o037, "640")
-    } else {
-        (0o077, "600")
+fn warnings(file: &str, secrets: &Secrets, purpose: Purpose) -> Vec<String> {
+    let noun = match purpose {
+        Purpose::Cluster => "cluster key",
+        Purpose::Http => "token",
     };
-    if mode & forbidden != 0 {
-        return Err(format!(
-            "{file} has mode {mode:04o}, so other users of this machine can use the key; run chmod {proper} {file}"
+    let mut warnings = Vec::new();
+    if let Some(len) = secrets
+        .listed
+        .iter()
+        .map(Vec::len)
+        .find(|&len| len < LEN_SAFE)
+    {
+        warnings.push(format!(
+            "{file}: a {noun} has only {len} bytes and could be guessed; use {LEN_SAFE} or more"
         ));
     }
-    if owner != user && owner != 0 {
-        return Err(format!(
-            "{file} belongs to user {owner}, who can use the key, and this process runs as user {user}; run \
-             chown {user} {file}"
+    let has_remark = |key: &Vec<u8>| {
+        str::from_utf8(key).is_ok_and(|key| key.contains(" #") || key.contains("\t#"))
+    };
+    if let Some(flaw) = secrets.flaw {
+        warnings.push(format!(
+            "{file} is one {noun} as a whole, with all its lines and comments: {flaw}"
+        ));
+    } else if secrets.listed.iter().any(has_remark) {
+        warnings.push(format!(
+            "{file}: the text after # belongs to the {noun} before it; a comment needs a line of its own"
         ));
     }
-    Ok(())
+    if purpose == Purpose::Cluster && secrets.begins_with_comment {
+        warnings.push(format!(
+            "{file} begins with a comment, which nodes of earlier releases prove as their key, and this node refuses \
+             them then; put the key first, on all nodes"
+        ));
+    } else if purpose == Purpose::Cluster && !secrets.undecoded.is_empty() {
+        warnings.push(format!(
+            "{file} has a byte order mark or is UTF-16, so nodes of earlier releases read another key from it and \
+             refuse this node; save it as UTF-8 without the mark, on all nodes"
+        ));
+    }
+    warnings
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The secrets in use.
+#[derive(Debug)]
+pub(crate) struct InUse {
+    pub(crate) purpose: Purpose,
+    pub(crate) keys: ClusterKeys,
+}
 
-    #[test]
-    fn a_group_may_read_only_a_file_that_root_passes_to_another_user() {
-        for (mode, owner, user, is_accepted) in [
-            (0o600, 1000, 1000, true),
-            (0o400, 0, 0, true),
-            (0o440, 0, 1000, true),
-            (0o640, 0, 1000, true),
-            (0o660, 0, 1000, false),
-            (0o444, 0, 1000, false),
-            (0o640, 0, 0, false),
-            (0o640, 1000, 1000, false),
-            (0o600, 1001, 1000, false),
-        ] {
-            let found = check_mode("key", mode, owner, user);
-            assert_eq!(
-                found.is_ok(),
-                is_accepted,
-                "{mode:o} {owner} {user}: {found:?}"
-            );
+impl InUse {
+    /// Returns how a file shows that it is damaged, although a start would take it.
+    fn damage(&self, new: &Secrets) -> Option<&'static str> {
+        let in_use = self.keys.all();
+        let any = |is: &dyn Fn(&[u8]) -> bool| in_use.iter().any(|key| is(key));
+        let last = new.listed.last()?;
+        if any(&|key| key == last) {
+            return None;
         }
+        let is_first_short = last.len() < LEN_SAFE && !any(&|key| key.len() < LEN_SAFE);
+        if !new.is_terminated && (is_first_short || any(&|key| key.starts_with(last))) {
+            return Some("seems to be cut off; if it is complete, end its last line");
+        }
+        // A line was added in another encoding.
+        let is_swallowed =
+            |key: &[u8]| !key.is_empty() && last.windows(key.len()).any(|part| part == key);
+        (new.flaw.is_some() && any(&is_swallowed)).then_some("is no longer text")
+    }
+}
+
+impl Replaceable for InUse {
+    type Value = Secrets;
+
+    fn names(&self) -> (&'static str, &'static str) {
+        match self.purpose {
+            Purpose::Cluster => ("the cluster keys", "--cluster-key-file"),
+            Purpose::Http => ("the HTTP tokens", "--http-token-file"),
+        }
+    }
+
+    fn read(&self, file: &str) -> Result<Found<Secrets>, String> {
+        let found = read(file, self.purpose)?;
+        match self.damage(&found.value) {
+            Some(damage) => Err([vec![format!("{file} {damage}")], found.warnings]
+                .concat()
+                .join("; ")),
+            None => Ok(found),
+        }
+    }
+
+    fn replace(&self, secrets: Secrets) -> bool {
+        let before = self.keys.all();
+        self.keys.set(secrets.into_all());
+        self.keys.all() != before
     }
 }

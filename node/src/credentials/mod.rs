@@ -1,6 +1,9 @@
-//! Keys, certificates and access rules: read from their files, and replaceable while a node runs.
+//! Keys, tokens, certificates and access rules: read from their files, and replaceable while a node runs.
 
 pub(crate) mod access;
 pub(crate) mod cluster_keys;
+mod file_mode;
+pub(crate) mod followed;
 pub(crate) mod protection;
 pub(crate) mod tls;
+pub(crate) mod tokens;

@@ -8,9 +8,9 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use sha2::{Digest, Sha256};
 
 use super::problem::Problem;
+use crate::credentials::tokens::Tokens;
 
 /// The policy for all answers but the page: a browser that shows one loads and runs nothing.
 const NOTHING: &str = "default-src 'none'; frame-ancestors 'none'";
@@ -25,8 +25,7 @@ pub(super) struct Guard {
     own_names: Vec<String>,
     /// The names of `--http-host`, which may be those of a proxy at another port.
     proxy_names: Vec<String>,
-    /// SHA-256 of each token. Comparing them tells nothing about the tokens.
-    tokens: Vec<[u8; 32]>,
+    tokens: Tokens,
 }
 
 /// The token of a request.
@@ -39,17 +38,13 @@ pub(super) enum Token {
 
 impl Guard {
     /// Creates the guard of a server with these names and tokens.
-    pub(super) fn new(
-        own_names: Vec<String>,
-        proxy_names: Vec<String>,
-        tokens: &[Vec<u8>],
-    ) -> Self {
+    pub(super) fn new(own_names: Vec<String>, proxy_names: Vec<String>, tokens: Tokens) -> Self {
         // A server at all addresses has the empty name.
         let own_names = own_names.into_iter().filter(|name| !name.is_empty());
         Self {
             own_names: own_names.collect(),
             proxy_names,
-            tokens: tokens.iter().map(|token| digest(token)).collect(),
+            tokens,
         }
     }
 
@@ -121,12 +116,7 @@ impl Guard {
         if !scheme.eq_ignore_ascii_case(BEARER) {
             return Token::Missing;
         }
-        let given = digest(token.trim_ascii());
-        // Examines all tokens, so that the time does not tell which one is nearest.
-        let is_right = self
-            .tokens
-            .iter()
-            .fold(false, |found, token| found | is_equal(token, &given));
+        let is_right = self.tokens.contain(token.trim_ascii());
         if is_right { Token::Right } else { Token::Wrong }
     }
 }
@@ -179,16 +169,6 @@ fn host_of(authority: &str) -> Option<&str> {
     is_port.then(|| host.strip_suffix('.').unwrap_or(host))
 }
 
-fn digest(token: &[u8]) -> [u8; 32] {
-    Sha256::digest(token).into()
-}
-
-/// Compares in a time that does not depend on the content.
-fn is_equal(one: &[u8; 32], other: &[u8; 32]) -> bool {
-    let pairs = one.iter().zip(other);
-    pairs.fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
-}
-
 /// Returns the beginning of a text from a client, for the client itself.
 fn beginning(text: &str) -> String {
     text.chars().take(100).collect()
@@ -205,7 +185,7 @@ mod tests {
         Guard::new(
             names("alpha.lab"),
             names("names.example"),
-            &[b"se cret".to_vec()],
+            Tokens::fixed(vec![b"se cret".to_vec()]),
         )
     }
 

@@ -48,7 +48,7 @@ use self::server::{Client, Server, stopped};
 use self::shares::{Place, Shares};
 use self::socket::Socket;
 use crate::config::{Bind, NodeConfig, Tls};
-use crate::credentials::cluster_keys;
+use crate::credentials::tokens::Tokens;
 use crate::error::NodeError;
 use crate::metrics::Metrics;
 use crate::network::listen::{self, Bound, Sockets};
@@ -115,10 +115,8 @@ impl HttpServer {
             (None, Bind::Unix(_)) => return Err(NodeError::HttpHost { port: wanted.port }),
         };
         let tokens = match &config.http.token_file {
-            Some(file) => {
-                cluster_keys::read(&file.to_string_lossy()).map_err(NodeError::HttpToken)?
-            }
-            None => Vec::new(),
+            Some(file) => Tokens::follow(file).map_err(NodeError::HttpToken)?,
+            None => Tokens::default(),
         };
         let bind = listen::bind_port(
             bound.host_to_bind(host),
@@ -142,7 +140,7 @@ impl HttpServer {
         Ok(Some(Self {
             sockets,
             address,
-            guard: Guard::new(names, config.http.hosts.clone(), &tokens),
+            guard: Guard::new(names, config.http.hosts.clone(), tokens),
             tls: config.clients.tls.clone(),
         }))
     }

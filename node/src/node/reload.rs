@@ -1,30 +1,25 @@
-//! Reload on SIGHUP: a running node reads its cluster keys, its access rules, its certificates and its log level again, and
-//! opens its log files anew.
-//!
-//! The files are read on a thread that may block, because clients are served meanwhile, and a network file system may
-//! never answer. A pipe is good for one start only, so it is refused here.
+//! Reloading: the cluster keys and the access rules of a running node follow their files. On SIGHUP it reads them at once,
+//! and also its tokens, its certificates and its log level, and opens its log files anew.
 
 use std::convert::Infallible;
 use std::io;
-use std::time::Duration;
 
-use hearth_raft::{ClusterKeys, StorageLocation};
 use tokio::signal::unix::SignalKind;
 
 use crate::config::{LogConfig, NodeConfig};
-use crate::credentials::access::{self, AccessRules};
-use crate::credentials::cluster_keys;
+use crate::credentials::access;
+use crate::credentials::cluster_keys::{self, Purpose};
+use crate::credentials::followed::{Followed, Replaceable, read};
+use crate::credentials::protection::Protection;
 use crate::credentials::tls::{self, Tls};
+use crate::credentials::tokens::Tokens;
 use crate::logging::{self, log_file};
 use crate::node::service_manager::ServiceManager;
 use crate::process::{IgnoredSignals, Listened};
 use crate::settings;
 use crate::settings::FoundFilter;
 
-/// The longest time that a file may take.
-const READ_DURATION_MAX: Duration = Duration::from_secs(10);
-
-/// The reaction to SIGHUP.
+/// The reaction to SIGHUP, and to changes of files.
 #[derive(Debug)]
 pub(crate) struct Reload {
     /// `None` without any file: SIGHUP has its default action then.
@@ -36,9 +31,10 @@ pub(crate) struct Reload {
 /// The files that are read again at each SIGHUP, each with the values in use.
 #[derive(Debug)]
 struct Files {
-    keys: Option<(String, ClusterKeys)>,
-    access: Option<(String, AccessRules)>,
-    storage: StorageLocation,
+    keys: Option<Followed<cluster_keys::InUse>>,
+    access: Option<Followed<access::InUse>>,
+    /// True if there is a file of tokens. The HTTP server has them.
+    has_tokens: bool,
     certificates: Vec<Tls>,
     logging: LogConfig,
     /// True if there is a log file that other programs may rename.
@@ -47,6 +43,8 @@ struct Files {
 
 impl Reload {
     /// Listens for SIGHUP if `config` names a file that can be read again, or if a service manager may send the signal.
+    /// With such a file it listens under `nohup` too: the signal ends nothing then, and to ignore it would keep rights that
+    /// were withdrawn.
     ///
     /// # Errors
     /// The error of the operating system if the signal cannot be listened for.
@@ -56,6 +54,10 @@ impl Reload {
         manager: ServiceManager,
     ) -> io::Result<Self> {
         let files = Files::of(config);
+        let ignored = match files.has_any() {
+            true => IgnoredSignals::default(),
+            false => ignored,
+        };
         let hangup = (files.has_any() || manager.is_there())
             .then(|| Listened::new(SignalKind::hangup(), ignored))
             .transpose()?;
@@ -66,17 +68,32 @@ impl Reload {
         })
     }
 
-    /// Reads the files at each SIGHUP. The values of a file that cannot be read stay in use.
+    /// Reads the files when they change, and at each SIGHUP. The values of a file that cannot be read stay in use.
     pub(crate) async fn run(&mut self) -> Infallible {
         let Some(hangup) = &mut self.hangup else {
             return std::future::pending().await;
         };
-        loop {
-            hangup.next().await;
-            self.manager.reloading();
-            self.files.read_again().await;
-            self.manager.reloaded();
+        let (files, manager) = (&self.files, &self.manager);
+        let signals = async {
+            loop {
+                hangup.next().await;
+                manager.reloading();
+                files.read_again().await;
+                manager.reloaded();
+            }
+        };
+        tokio::select! {
+            never = signals => never,
+            never = follow(files.keys.as_ref()) => never,
+            never = follow(files.access.as_ref()) => never,
         }
+    }
+}
+
+async fn follow(file: Option<&Followed<impl Replaceable>>) -> Infallible {
+    match file {
+        Some(file) => file.follow().await,
+        None => std::future::pending().await,
     }
 }
 
@@ -84,14 +101,26 @@ impl Files {
     fn of(config: &NodeConfig) -> Self {
         let peers = config.cluster.peers.as_ref();
         let clients = &config.clients;
-        let access = clients.access_file.clone();
+        let keys = peers.and_then(|peers| {
+            let (purpose, keys) = (Purpose::Cluster, peers.keys.clone());
+            let file = peers.key_file.clone()?;
+            Some(Followed::new(file, cluster_keys::InUse { purpose, keys }))
+        });
+        let access = clients.access_file.clone().map(|file| {
+            let in_use = access::InUse {
+                rules: clients.access.clone(),
+                storage: config.storage.location.clone(),
+                protection: Protection::of(config),
+            };
+            Followed::new(file, in_use)
+        });
         let logging = config.logging.clone();
         // A file that Pyro's own variables name does not change what the signal does.
         let has_log = logging.file.is_some() && !logging.may_fall_back;
         Self {
-            keys: peers.and_then(|peers| Some((peers.key_file.clone()?, peers.keys.clone()))),
-            access: access.map(|file| (file, clients.access.clone())),
-            storage: config.storage.location.clone(),
+            keys,
+            access,
+            has_tokens: config.http.bind.is_some() && config.http.token_file.is_some(),
             certificates: config.certificates(),
             logging,
             has_log_file: has_log || config.audit.is_some(),
@@ -101,6 +130,7 @@ impl Files {
     fn has_any(&self) -> bool {
         self.keys.is_some()
             || self.access.is_some()
+            || self.has_tokens
             || !self.certificates.is_empty()
             || self.logging.config_file.is_some()
             || self.has_log_file
@@ -112,32 +142,13 @@ impl Files {
         if self.has_log_file {
             tracing::warn!("the log files are opened again");
         }
-        if let Some((file, keys)) = &self.keys {
-            match read(file, cluster_keys::read).await {
-                Ok(read) => {
-                    let count = read.len();
-                    keys.set(read);
-                    tracing::warn!(file, count, "the cluster keys were read again");
-                }
-                Err(reason) => {
-                    tracing::error!(reason, "the cluster keys stay as they were");
-                }
-            }
+        if let Some(keys) = &self.keys {
+            keys.read_again().await;
         }
-        if let Some((file, rules)) = &self.access {
-            let storage = self.storage.clone();
-            let rules_of =
-                move |file: &str| access::read(file, &storage).map_err(|all| all.join("; "));
-            match read(file, rules_of).await {
-                Ok(access) => {
-                    rules.set(access);
-                    tracing::warn!(file, "the access rules were read again");
-                }
-                Err(reason) => {
-                    tracing::error!(reason, "the access rules stay as they were");
-                }
-            }
+        if let Some(access) = &self.access {
+            access.read_again().await;
         }
+        Tokens::read_all_again().await;
         for certificate in &self.certificates {
             if let Err(reason) = tls::reload(certificate).await {
                 tracing::error!(reason, "the certificate stays as it was");
@@ -176,32 +187,5 @@ impl Files {
             }
             Err(reason) => tracing::error!(reason, "the log level stays as it was"),
         }
-    }
-}
-
-/// Runs `parse` with the name of a regular file, on a thread that may block.
-///
-/// # Errors
-/// A text for operators, also if the file is of another kind or takes longer than [`READ_DURATION_MAX`].
-async fn read<T: Send + 'static>(
-    file: &str,
-    parse: impl FnOnce(&str) -> Result<T, String> + Send + 'static,
-) -> Result<T, String> {
-    let path = file.to_owned();
-    let reading = tokio::task::spawn_blocking(move || {
-        let metadata = std::fs::metadata(&path);
-        let metadata = metadata.map_err(|error| format!("cannot read {path}: {error}"))?;
-        if !metadata.is_file() {
-            return Err(format!(
-                "{path} is not a regular file, and only such a file can be read again; replace it, or restart the node"
-            ));
-        }
-        parse(&path)
-    });
-    match tokio::time::timeout(READ_DURATION_MAX, reading).await {
-        Ok(read) => read.map_err(|error| error.to_string())?,
-        Err(_) => Err(format!(
-            "{file} could not be read within {READ_DURATION_MAX:?}"
-        )),
     }
 }

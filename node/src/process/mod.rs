@@ -133,7 +133,7 @@ impl<W: Write + AsFd> Write for Unstopping<W> {
 }
 
 /// The signals that were ignored when this process started. Shells ignore SIGINT for background commands of a
-/// script, and `nohup` ignores SIGHUP. These signals stay ignored, as in Python.
+/// script, and `nohup` ignores SIGHUP. These signals stay ignored, as in Python, where they would end the process.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct IgnoredSignals(u64);
 

@@ -12,15 +12,12 @@ use super::config::{Bind, PeerConfig, TlsMode};
 use super::parse::number;
 use super::sources::Sources;
 use super::table::*;
-use crate::credentials::cluster_keys;
+use crate::credentials::cluster_keys::{self, Purpose};
 use crate::network::listen::is_local;
 use crate::network::own_address::check_certificate;
 
 /// The port of a peer address that has none.
 pub(crate) const PEER_PORT: u16 = 9092;
-
-/// Length of a key in bytes below which it could be guessed.
-const KEY_LEN_SAFE: usize = 16;
 
 /// Maximum length of a cluster's name in bytes.
 const CLUSTER_NAME_LEN_MAX: usize = 64;
@@ -286,15 +283,10 @@ fn read_keys(sources: &mut Sources) -> ClusterKeys {
     let Some(file) = sources.given(&CLUSTER_KEY_FILE) else {
         return ClusterKeys::default();
     };
-    match cluster_keys::read(&file) {
-        Ok(keys) => {
-            if let Some(key) = keys.iter().find(|key| key.len() < KEY_LEN_SAFE) {
-                sources.notice(format!(
-                    "a cluster key has only {} bytes and could be guessed; use {KEY_LEN_SAFE} or more",
-                    key.len()
-                ));
-            }
-            ClusterKeys::new(keys)
+    match cluster_keys::read(&file, Purpose::Cluster) {
+        Ok(found) => {
+            sources.notices.extend(found.warnings);
+            ClusterKeys::new(found.value.into_all())
         }
         Err(reason) => {
             sources.mistake(&CLUSTER_KEY_FILE, reason);

@@ -22,6 +22,7 @@ use std::ffi::OsString;
 use self::command_line::{Options, Parsed};
 use self::config::NodeConfig;
 use self::sources::Sources;
+use crate::credentials::cluster_keys::{self, Purpose};
 use crate::credentials::protection::Protection;
 
 /// All mistakes in a configuration.
@@ -60,12 +61,27 @@ pub fn load(
         Parsed::Options(options) => options,
     };
     let only_check = options.only_check;
-    let (config, sources) = read(options, environment)?;
+    let (config, mut sources) = read(options, environment)?;
     if only_check {
+        check_tokens(&config, &mut sources)?;
         return Ok(Request::Print(report::report(&sources)));
     }
     let notices = sources.notices;
     Ok(Request::Run { config, notices })
+}
+
+/// Checks the file of tokens. A node that starts leaves it to its HTTP server, because a pipe can be read only once.
+fn check_tokens(config: &NodeConfig, sources: &mut Sources) -> Result<(), ConfigError> {
+    let (Some(_), Some(file)) = (&config.http.bind, &config.http.token_file) else {
+        return Ok(());
+    };
+    let origin = sources.origin(&table::HTTP_TOKEN_FILE);
+    let found = cluster_keys::read(&file.to_string_lossy(), Purpose::Http);
+    let found = found.map_err(|reason| ConfigError {
+        mistakes: vec![format!("{origin}: {reason}")],
+    })?;
+    sources.notices.extend(found.warnings);
+    Ok(())
 }
 
 /// Reads the settings that were given, by name, and those of the environment. Returns the configuration and the

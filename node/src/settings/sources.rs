@@ -8,11 +8,16 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
 
+use hearth_text::TextFile;
+
 use super::command_line::Options;
 use super::links;
 use super::parse::truth;
 use super::pyro_items::{self, Meaning};
 use super::table::{AnySetting, CONFIG, LOG_LEVEL, Row, Setting, TABLE};
+
+/// Maximum length of the file of settings in bytes.
+const FILE_LEN_MAX: u64 = 1 << 20;
 
 /// The place where a text was given. Printed in front of a mistake in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -173,14 +178,9 @@ impl Sources {
     }
 
     fn read_file(&mut self, file: String) {
-        let text = match std::fs::read_to_string(&file) {
+        let text = match TextFile::new(&file, FILE_LEN_MAX).read() {
             Ok(text) => text,
-            Err(error) => {
-                return self.mistakes.push(format!(
-                    "{}: cannot read {file}: {error}",
-                    self.origin(&CONFIG)
-                ));
-            }
+            Err(error) => return self.mistake(&CONFIG, error),
         };
         let table: toml::Table = match text.parse() {
             Ok(table) => table,
@@ -192,11 +192,13 @@ impl Sources {
             }
         };
         for (key, value) in table {
-            let known = setting(&key).filter(|setting| setting.row().name != CONFIG.row.name);
-            let Some(setting) = known else {
-                self.mistakes.push(format!(
-                    "{file}: {key}: unknown key; the keys are the long options without the dashes"
-                ));
+            let Some(setting) = setting_of_file(&key) else {
+                let advice = match setting_of_file(&usual_spelling(&key)) {
+                    Some(meant) => format!("write {}", meant.row().name),
+                    None => "the keys are the long options without the dashes in front".to_owned(),
+                };
+                self.mistakes
+                    .push(format!("{file}: {key}: unknown key; {advice}"));
                 continue;
             };
             let row = setting.row();
@@ -275,6 +277,18 @@ fn setting(name: &str) -> Option<&'static dyn AnySetting> {
         .iter()
         .copied()
         .find(|setting| setting.row().name == name)
+}
+
+/// Returns the setting that this key of the file sets.
+fn setting_of_file(key: &str) -> Option<&'static dyn AnySetting> {
+    setting(key).filter(|setting| setting.row().name != CONFIG.row.name)
+}
+
+/// Returns `max-connections` for `max_connections`, `--max-connections` and `HEARTH_MAX_CONNECTIONS`.
+fn usual_spelling(key: &str) -> String {
+    let key = key.to_lowercase().replace(['_', ' '], "-");
+    let key = key.trim_start_matches('-');
+    key.strip_prefix("hearth-").unwrap_or(key).to_owned()
 }
 
 /// Returns a value of the file as the text that the environment would have.

@@ -33,4 +33,5 @@ mod service_manager;
 mod startup;
 mod strangers;
 mod streams;
+mod text_files;
 mod tls;

@@ -1,26 +1,131 @@
-//! The files that a running node reads again on SIGHUP: cluster keys and access rules.
+//! The files that a running node reads again, by itself and on SIGHUP: cluster keys, tokens and access rules.
 
 #![allow(clippy::unwrap_used)]
 
-use std::os::unix::fs::PermissionsExt;
+use std::io::Write;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::Command;
 
 use crate::support::client::Client;
 use crate::support::cluster::until;
-use crate::support::{Server, hearthd};
+use crate::support::{Server, hearthd, hearthd_by};
+use crate::text_files::{FORMS, KEY, Node, write};
 use hearth_ports::reserved_addrs;
 use rustix::process::{Pid, Signal, kill_process};
-
-fn write(file: &Path, keys: &str) {
-    std::fs::write(file, keys).unwrap();
-    std::fs::set_permissions(file, PermissionsExt::from_mode(0o600)).unwrap();
-}
 
 fn read_again(server: &Server, said: &str, count: usize) {
     let pid = Pid::from_raw(server.id().try_into().unwrap()).unwrap();
     kill_process(pid, Signal::HUP).unwrap();
-    until(said, || server.log_so_far().matches(said).count() == count);
+    until(said, || server.log_so_far().matches(said).count() >= count);
+}
+
+fn wait_for(server: &Server, said: &str) {
+    until(said, || server.log_so_far().contains(said));
+}
+
+const NEW: &str = "another secret of the lab";
+const MAY_READ: &str = "[[rule]]\nwho = 'anyone'\nmay = 'read'\n";
+const MAY_WRITE: &str = "[[rule]]\nwho = 'anyone'\nmay = ['read', 'write']\n";
+
+#[test]
+fn sighup_reloads_under_nohup_and_a_token_file_is_reason_enough() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("token");
+    write(&file, KEY);
+    for script in ["trap '' HUP; exec \"$@\"", "exec \"$@\""] {
+        let mut command = hearthd_by(script, &["-n", "127.0.0.1", "-p", "0", "--http", "0"]);
+        command.arg("--http-token-file").arg(&file);
+        let server = Server::run(command);
+        // The file has not changed, so only the signal explains the line.
+        read_again(&server, "the HTTP tokens were read again", 1);
+        assert!(server.stop().0.success());
+    }
+}
+
+#[test]
+fn keys_tokens_and_rules_follow_a_volume_of_kubernetes() {
+    let dir = tempfile::tempdir().unwrap();
+    let at = |name: &str| dir.path().join(name);
+    let publish = |version: &str, secret: &str, rules: &str| {
+        std::fs::create_dir(at(version)).unwrap();
+        for (name, content) in [("key", secret), ("token", secret), ("rules", rules)] {
+            write(&at(version).join(name), content);
+        }
+        symlink(version, at("..data_tmp")).unwrap();
+        std::fs::rename(at("..data_tmp"), at("..data")).unwrap();
+    };
+    publish("..1", KEY, MAY_READ);
+    for name in ["key", "token", "rules"] {
+        symlink(Path::new("..data").join(name), at(name)).unwrap();
+    }
+    let node = Node::start(dir.path());
+    assert_eq!(node.put(Some(KEY), "a", br#"{"uri":"PYRO:o@h:1"}"#).0, 403);
+
+    publish("..2", NEW, MAY_WRITE);
+    std::fs::remove_dir_all(at("..1")).unwrap();
+    for what in ["cluster keys", "HTTP tokens", "access rules"] {
+        wait_for(&node.server, &format!("the {what} were read again"));
+    }
+    assert!(node.takes_key(NEW.as_bytes()) && !node.takes_key(KEY.as_bytes()));
+    assert!(!node.takes_token(KEY));
+    assert_eq!(node.put(Some(NEW), "a", br#"{"uri":"PYRO:o@h:1"}"#).0, 201);
+    assert!(!node.server.log_so_far().contains("stay as they were"));
+}
+
+#[test]
+fn a_file_that_is_half_written_or_bad_changes_nothing_until_it_is_mended() {
+    let dir = tempfile::tempdir().unwrap();
+    let at = |name: &str| dir.path().join(name);
+    write(&at("key"), KEY);
+    write(&at("token"), format!("{KEY}\n"));
+    write(&at("rules"), MAY_READ);
+    let node = Node::start(dir.path());
+    let said = |text| wait_for(&node.server, text);
+    let all_is_as_before = || node.takes_key(KEY.as_bytes()) && node.takes_token(KEY);
+
+    write(&at("key"), &KEY[..5]);
+    // As PowerShell's `>>` does it.
+    let token = std::fs::File::options().append(true).open(at("token"));
+    token.unwrap().write_all(&FORMS[4](NEW)).unwrap();
+    write(&at("rules"), "");
+    said("key seems to be cut off");
+    said("token is no longer text");
+    said("rules is empty");
+    assert!(all_is_as_before());
+
+    std::fs::remove_file(at("key")).unwrap();
+    std::fs::write(at("token"), NEW).unwrap();
+    std::fs::set_permissions(at("token"), PermissionsExt::from_mode(0o644)).unwrap();
+    said("key: No such file");
+    said("token has mode 0644");
+    assert!(all_is_as_before());
+
+    write(&at("key"), "short\n");
+    std::fs::set_permissions(at("token"), PermissionsExt::from_mode(0o600)).unwrap();
+    said("the cluster keys were read again");
+    said("the HTTP tokens were read again");
+    assert!(node.takes_key(b"short") && node.takes_token(NEW));
+    let log = node.server.log_so_far();
+    assert!(log.contains("only 5 bytes and could be guessed"), "{log}");
+    assert_eq!(log.matches("rules is empty").count(), 1, "{log}");
+}
+
+#[test]
+fn sighup_has_the_checks_and_the_warnings_of_a_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let key = dir.path().join("key");
+    let rules = dir.path().join("rules");
+    write(&key, KEY);
+    write(&rules, MAY_READ);
+    let node = Node::start(dir.path());
+    write(&rules, format!("{MAY_WRITE}may_not = 'write:dome.*'\n"));
+    read_again(&node.server, "rules: line 4: ", 1);
+    write(&key, &KEY[..5]);
+    read_again(&node.server, "the cluster keys stay as they were", 1);
+    assert!(node.takes_key(KEY.as_bytes()));
+    write(&key, format!("{KEY}\nsix of\n"));
+    read_again(&node.server, "only 6 bytes and could be guessed", 1);
 }
 
 #[test]

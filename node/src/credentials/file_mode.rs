@@ -1,0 +1,105 @@
+//! Who else may read or change a file of secrets or rules, and how an operator changes that.
+
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use rustix::fs::{StatVfsMountFlags, statvfs};
+
+/// Refuses a file that other users can read or change, as ssh does.
+///
+/// # Errors
+/// A text for operators.
+pub(crate) fn check_secret(file: &str, metadata: &Metadata) -> Result<(), String> {
+    // The mode of a pipe, or of a file that a service manager passes, says nothing.
+    if !metadata.is_file() {
+        return Ok(());
+    }
+    let user = rustix::process::geteuid().as_raw();
+    check_mode(file, metadata.mode() & 0o7777, metadata.uid(), user)
+}
+
+/// Refuses a file that other users can change.
+///
+/// # Errors
+/// A text for operators.
+pub(crate) fn check_rules(file: &str, metadata: &Metadata) -> Result<(), String> {
+    let mode = metadata.mode() & 0o7777;
+    if metadata.is_file() && mode & 0o022 != 0 {
+        return Err(format!(
+            "{file} has mode {mode:04o}, so other users of this machine can change the rules; {}",
+            advice(
+                file.as_ref(),
+                "chmod go-w",
+                "defaultMode: 0444",
+                "mode: 0444"
+            )
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the advice to run `command`, or for a read-only mount, where that fails, what to write in its description.
+fn advice(file: &Path, command: &str, kubernetes: &str, compose: &str) -> String {
+    if !statvfs(file).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY)) {
+        return format!("run {command} {}", file.display());
+    }
+    format!(
+        "it is on a read-only mount, so change it where it comes from: `{kubernetes}` in Kubernetes, `{compose}` for a \
+         secret of Compose, or {command} on the file that is mounted"
+    )
+}
+
+/// Judges the mode and the owner of a file for a process of `user`.
+///
+/// A file of root may be readable by its group, as PostgreSQL allows it too: this is how Kubernetes passes a secret to a
+/// process that is not root.
+fn check_mode(file: &str, mode: u32, owner: u32, user: u32) -> Result<(), String> {
+    let is_passed_by_root = owner == 0 && user != 0;
+    let (forbidden, chmod, kubernetes) = if is_passed_by_root {
+        (0o037, "chmod 640", "defaultMode: 0440 and fsGroup")
+    } else {
+        (0o077, "chmod 600", "defaultMode: 0400")
+    };
+    if mode & forbidden != 0 {
+        return Err(format!(
+            "{file} has mode {mode:04o}, so other users of this machine can use the key; {}",
+            advice(file.as_ref(), chmod, kubernetes, "mode: 0400")
+        ));
+    }
+    if owner != user && owner != 0 {
+        let (chown, run_as) = (format!("chown {user}"), format!("runAsUser: {owner}"));
+        return Err(format!(
+            "{file} belongs to user {owner}, who can use the key, and this process runs as user {user}; {}",
+            advice(file.as_ref(), &chown, &run_as, &format!("uid: \"{user}\""))
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_may_read_only_a_file_that_root_passes_to_another_user() {
+        for (mode, owner, user, is_accepted) in [
+            (0o600, 1000, 1000, true),
+            (0o400, 0, 0, true),
+            (0o440, 0, 1000, true),
+            (0o640, 0, 1000, true),
+            (0o660, 0, 1000, false),
+            (0o444, 0, 1000, false),
+            (0o640, 0, 0, false),
+            (0o640, 1000, 1000, false),
+            (0o600, 1001, 1000, false),
+        ] {
+            let found = check_mode("key", mode, owner, user);
+            assert_eq!(
+                found.is_ok(),
+                is_accepted,
+                "{mode:o} {owner} {user}: {found:?}"
+            );
+        }
+    }
+}
