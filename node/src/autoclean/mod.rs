@@ -16,10 +16,10 @@ mod suspects;
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hearth_raft::Replica;
-use hearth_storage::{Command, Reply, Revision, StoreError};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
@@ -28,7 +28,8 @@ use self::guard::{Tallies, Trust, Trusted};
 use self::suspects::Suspects;
 use crate::config::AutocleanConfig;
 use crate::logging::excerpt;
-use crate::metrics::{Check, Metrics};
+use crate::metrics::Check;
+use crate::service::{NAME_SERVER, Registered, Service, ServiceError};
 
 /// Maximum number of entries of one round. The next round continues behind them.
 const ENTRY_COUNT_MAX: usize = 20_000;
@@ -46,9 +47,6 @@ const GAP_MAX: Duration = Duration::from_secs(60);
 /// The longest time that the majority may take to confirm the leader after a round.
 const CONFIRMATION_DURATION_MAX: Duration = Duration::from_secs(5);
 
-/// The longest time that a removal waits for the cluster.
-const WRITE_DEADLINE: Duration = Duration::from_secs(10);
-
 /// Maximum number of entries that are removed together.
 const REMOVAL_COUNT_MAX: usize = 1000;
 
@@ -56,21 +54,18 @@ const REMOVAL_COUNT_MAX: usize = 1000;
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Names that are never checked: they belong to the name server itself.
-const EXEMPT: [&str; 2] = ["Pyro.NameServer", "Pyro.Daemon"];
+const EXEMPT: [&str; 2] = [NAME_SERVER, "Pyro.Daemon"];
 
 /// Runs a round in each period until `shutdown` turns true.
 pub(crate) async fn run(
     config: AutocleanConfig,
-    ns_port: u16,
-    replica: Replica,
-    metrics: Metrics,
+    service: Arc<Service>,
     mut shutdown: watch::Receiver<bool>,
 ) {
     let mut autoclean = Autoclean {
         config,
-        ns_port,
-        replica,
-        metrics,
+        replica: service.replica().clone(),
+        service,
         checker: Checker::new(config.probe_timeout),
         term: 0,
         memory: Memory::default(),
@@ -85,9 +80,9 @@ pub(crate) async fn run(
 
 struct Autoclean {
     config: AutocleanConfig,
-    ns_port: u16,
+    service: Arc<Service>,
+    /// For leadership and the other members.
     replica: Replica,
-    metrics: Metrics,
     checker: Checker,
     /// The term in which `memory` was gathered.
     term: u64,
@@ -112,14 +107,6 @@ struct Memory {
     sweep_began: Option<Instant>,
     /// The name at which the next round begins.
     next: String,
-}
-
-/// An entry at the start of a round.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Registered {
-    name: String,
-    uri: String,
-    revision: Revision,
 }
 
 impl Memory {
@@ -192,7 +179,7 @@ impl Autoclean {
         let (entries, next) = match self.next_entries().await {
             Ok(part) => part,
             Err(reason) => {
-                tracing::warn!(reason, "autoclean cannot read the names");
+                tracing::warn!(%reason, "autoclean cannot read the names");
                 return;
             }
         };
@@ -226,26 +213,16 @@ impl Autoclean {
 
     /// Returns the next entries that have an address, and the name at which the round after this one begins. `None`:
     /// at the first one.
-    async fn next_entries(&self) -> Result<(Vec<(Registered, Address)>, Option<String>), String> {
-        let (replica, ns_port) = (self.replica.clone(), self.ns_port);
-        let from = self.memory.next.clone();
-        let read = move || {
-            let (entries, next) = replica.page(&from, ENTRY_COUNT_MAX, ENTRIES_LEN_MAX)?;
-            let entries = entries.into_iter().filter_map(|(name, entry)| {
-                let address = Address::of(&entry.uri, ns_port)?;
-                let registered = Registered {
-                    name,
-                    uri: entry.uri,
-                    revision: entry.revision,
-                };
-                let is_exempt = EXEMPT.contains(&registered.name.as_str());
-                (!is_exempt).then_some((registered, address))
-            });
-            Ok::<_, StoreError>((entries.collect(), next))
+    async fn next_entries(
+        &self,
+    ) -> Result<(Vec<(Registered, Address)>, Option<String>), ServiceError> {
+        let ns_port = self.service.clients().ns_port;
+        let with_address = move |entry: Registered| {
+            let address = Address::of(&entry.uri, ns_port)?;
+            (!EXEMPT.contains(&entry.name.as_str())).then_some((entry, address))
         };
-        let read = tokio::task::spawn_blocking(read).await;
-        read.map_err(|error| error.to_string())?
-            .map_err(|error| error.to_string())
+        let (from, bounds) = (self.memory.next.clone(), (ENTRY_COUNT_MAX, ENTRIES_LEN_MAX));
+        self.service.sweep(from, bounds, with_address).await
     }
 
     async fn check_all(&self, addresses: Vec<Address>) -> HashMap<Address, Finding> {
@@ -255,7 +232,7 @@ impl Autoclean {
             .check_all(addresses, ROUND_DURATION_MAX, is_spread)
             .await;
         for finding in findings.values() {
-            self.metrics.checks.add(match finding.verdict {
+            self.service.metrics().checks.add(match finding.verdict {
                 Verdict::Alive => Check::Alive,
                 Verdict::Refused | Verdict::Silent => Check::Unreachable,
                 Verdict::Hindered(_) | Verdict::Unclear => Check::Unclear,
@@ -333,7 +310,7 @@ impl Autoclean {
             Some(_) => {}
             None => tracing::info!("the guard of autoclean keeps no entries any more"),
         }
-        self.metrics.set_guarded(alarm.is_some());
+        self.service.metrics().set_guarded(alarm.is_some());
         self.replica
             .set_alarms("autoclean", alarm.iter().cloned().collect());
         self.alarm = alarm;
@@ -351,36 +328,17 @@ impl Autoclean {
             let finding = findings.get(address);
             finding.is_some_and(|finding| finding.verdict.is_failure())
         });
+        let gone: Vec<_> = gone.into_iter().map(|(entry, _)| entry).collect();
+        let removed = |entry: &Registered| {
+            self.service.metrics().autocleaned.add();
+            let (name, uri) = (&*excerpt(&entry.name), &*excerpt(&entry.uri));
+            tracing::info!(name, uri, "autoclean removed an entry");
+        };
         for part in gone.chunks(REMOVAL_COUNT_MAX) {
-            if let Err(reason) = self.remove_all(part).await {
-                tracing::warn!(reason, "autoclean cannot remove entries");
+            if let Err(reason) = self.service.remove_unchanged(part, removed).await {
+                tracing::warn!(%reason, "autoclean cannot remove entries");
                 return;
             }
         }
-    }
-
-    async fn remove_all(&self, gone: &[(Registered, Address)]) -> Result<(), String> {
-        // A member of an earlier version cannot read the other command.
-        let by_uri = self.replica.rules().map_err(|error| error.to_string())? < 2;
-        let removal = |(entry, _): &(Registered, Address)| {
-            let (name, revision) = (entry.name.clone(), entry.revision);
-            if by_uri {
-                let uri = entry.uri.clone();
-                return Command::RemoveIf { name, uri };
-            }
-            Command::RemoveIfUnchanged { name, revision }
-        };
-        let removals = gone.iter().map(removal).collect();
-        let deadline = Instant::now() + WRITE_DEADLINE;
-        let (replies, error) = self.replica.write_all(removals, deadline).await;
-        for ((entry, _), reply) in gone.iter().zip(replies) {
-            // Otherwise the name was registered again, or removed, after the check.
-            if reply == Reply::Removed(1) {
-                self.metrics.autocleaned.add();
-                let (name, uri) = (&*excerpt(&entry.name), &*excerpt(&entry.uri));
-                tracing::info!(name, uri, "autoclean removed an entry");
-            }
-        }
-        error.map_or(Ok(()), |error| Err(error.to_string()))
     }
 }

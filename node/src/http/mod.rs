@@ -1,8 +1,7 @@
 //! The HTTP server of `hearthd --http`: a web page, the names as JSON, changes as they happen, metrics and probes.
 //!
-//! It shares with the Pyro front end the rules about who may do what, and the threads for short work. Connections and
-//! memory are its own, and lists are made on few other threads, so that little of what happens at this port slows Pyro
-//! programs down.
+//! It translates requests to operations of the service, as the Pyro front end does. Its connections and their memory are
+//! its own, so that little of what happens at this port slows Pyro programs down.
 //!
 //! `router` finds the handler of a request. `guard` refuses those that pages of other servers send. `api` has the names
 //! and the cluster, `events` the changes, `openapi` their description, and `page` the web page. `problem` reports errors.
@@ -18,7 +17,6 @@ mod problem;
 mod query;
 mod router;
 mod server;
-mod shares;
 mod socket;
 
 use std::future::poll_fn;
@@ -29,12 +27,11 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use hearth_raft::Replica;
 use hearth_wire::uri::Location;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
-use hyper::service::{Service, service_fn};
+use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use socket2::SockRef;
@@ -45,15 +42,13 @@ use tokio::time::{sleep, timeout};
 
 use self::guard::Guard;
 use self::server::{Client, Server, stopped};
-use self::shares::{Place, Shares};
 use self::socket::Socket;
 use crate::config::{Bind, NodeConfig, Tls};
 use crate::credentials::tokens::Tokens;
 use crate::error::NodeError;
-use crate::metrics::Metrics;
 use crate::network::listen::{self, Bound, Sockets};
 use crate::process::open_files;
-use crate::pyro::Front;
+use crate::service::{Peer, Place, Service, Shares};
 
 const OPTION: &str = "--http";
 
@@ -171,14 +166,12 @@ impl ListeningHttpServer {
     /// answered.
     pub(crate) async fn serve(
         self,
-        front: Arc<Front>,
-        replica: Replica,
-        metrics: Metrics,
+        service: Arc<Service>,
+        drain_timeout: Duration,
         mut shutdown: watch::Receiver<bool>,
     ) {
-        let drain_timeout = front.drain_timeout();
         let stopping = shutdown.clone();
-        let server = Server::new(front, replica, metrics, self.guard, stopping);
+        let server = Server::new(service, self.guard, stopping);
         let server = Arc::new(server);
         // One half is for other hosts, and one for this host.
         let count_max = open_files::HTTP.count() / 2;
@@ -190,7 +183,7 @@ impl ListeningHttpServer {
                 Some(ended) = connections.join_next() => log_end(ended),
                 accepted = accept(&self.listeners) => match accepted {
                     Ok((stream, address)) => {
-                        let Some(place) = shares.take(address.ip()) else {
+                        let Some(place) = shares.take(Peer::Tcp(address)) else {
                             turn_away(&stream, address, self.tls.is_some());
                             continue;
                         };

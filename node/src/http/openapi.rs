@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use serde_json::{Value, json};
-use utoipa::{OpenApi, ToSchema};
+use utoipa::OpenApi;
 
 use super::problem::{Problem, ProblemDetails};
 use super::query::Parameters;
@@ -96,66 +96,4 @@ pub(super) async fn get_openapi(uri: Uri) -> Result<Response, Problem> {
     Parameters::parse(uri.query(), &[])?;
     let description = DESCRIPTION.as_str();
     Ok(text(StatusCode::OK, "application/json", description))
-}
-
-/// The nodes of the cluster
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "describes the report that Pyro clients get, too")]
-pub(super) struct Cluster {
-    cluster: String,
-    cluster_id: String,
-    answered_by: u64,
-    #[schema(required)]
-    leader: Option<u64>,
-    term: u64,
-    members: Vec<Member>,
-    health: Health,
-    /// The last change that this node has applied
-    revision: String,
-    #[schema(pattern = "^(linearizable|available|stale)$")]
-    reads: String,
-    #[schema(format = DateTime)]
-    now: String,
-}
-
-/// The problems that this node knows of
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "a part of `Cluster`")]
-struct Health {
-    healthy: bool,
-    ready: bool,
-    #[schema(required)]
-    leader: Option<u64>,
-    alarms: Vec<String>,
-    reason: String,
-    voters: u64,
-    voters_ready: u64,
-    /// The number of further voters that may fail
-    may_fail: i64,
-}
-
-/// A node, as it reports itself. What it does not tell is null
-#[derive(ToSchema)]
-#[allow(dead_code, reason = "a part of `Cluster`")]
-struct Member {
-    id: u64,
-    peer_addr: String,
-    ns_addr: Option<String>,
-    role: Option<String>,
-    term: Option<u64>,
-    voter: bool,
-    promotes_itself: bool,
-    last_applied: Option<u64>,
-    last_log_index: Option<u64>,
-    lag: Option<u64>,
-    state_hash: Option<String>,
-    name_count: Option<u64>,
-    snapshot_index: Option<u64>,
-    purged_index: Option<u64>,
-    version: Option<String>,
-    disk_free: Option<u64>,
-    ready: bool,
-    alarms: Vec<String>,
-    reachable: bool,
-    error: Option<String>,
 }

@@ -9,6 +9,7 @@ use axum::response::Response;
 use super::problem::Problem;
 use super::query::Parameters;
 use super::server::{Call, Server, text};
+use crate::metrics::Metrics;
 
 /// What a load balancer asks, which knows no name of this server.
 pub(super) const ROUTES: [&str; 2] = ["/livez", "/readyz"];
@@ -36,5 +37,7 @@ pub(super) async fn get_readyz(
 /// Metrics for Prometheus
 #[utoipa::path(get, path = "/metrics", responses((status = 200, description = "The metrics", body = String)))]
 pub(super) async fn get_metrics(Call(server, caller): Call, uri: Uri) -> Result<Response, Problem> {
-    server.scrape(&caller, uri.query()).await
+    Parameters::parse(uri.query(), &[])?;
+    let scraped = server.service.reader(&caller)?.scrape().await?;
+    Ok(text(StatusCode::OK, Metrics::CONTENT_TYPE, scraped))
 }

@@ -3,9 +3,10 @@
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};
 use axum::response::IntoResponse;
-use hearth_wire::{Exception, ExceptionClass, NamingErrorKind, PyroClass};
 use serde::Serialize;
 use utoipa::ToSchema;
+
+use crate::service::ServiceError;
 
 /// Seconds after which a client may try again what has failed for lack of a majority or of a turn.
 const RETRY_AFTER: &str = "2";
@@ -56,12 +57,6 @@ impl Problem {
         Self::new(StatusCode::BAD_REQUEST, detail)
     }
 
-    /// Creates the problem of a request that must wait for others.
-    pub(super) fn busy() -> Self {
-        let detail = "this node answers many such requests; try again, or ask another node";
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, detail)
-    }
-
     /// Creates the problem of a method that a resource does not have.
     pub(super) fn method(allowed: &'static str) -> Self {
         let detail = format!("this resource has the methods {allowed}");
@@ -103,27 +98,25 @@ impl IntoResponse for Problem {
     }
 }
 
-/// Reports the exception that a Pyro client would get.
-impl From<Exception> for Problem {
-    fn from(exception: Exception) -> Self {
-        use NamingErrorKind as Kind;
-        let status = match (NamingErrorKind::of(&exception), &exception.class) {
-            (Some(Kind::UnknownName | Kind::UnknownMember), _) => StatusCode::NOT_FOUND,
-            (Some(Kind::NameTaken | Kind::Refused), _) => StatusCode::CONFLICT,
-            (Some(Kind::InvalidRegex), _) => StatusCode::BAD_REQUEST,
-            (Some(Kind::Denied), _) => StatusCode::FORBIDDEN,
-            (Some(Kind::OutcomeUnknown), _) => StatusCode::GATEWAY_TIMEOUT,
-            // No majority, a full disk, a node that stops, or a store that fails.
-            (Some(_), _) | (None, ExceptionClass::Pyro(PyroClass::NamingError)) => {
+impl From<ServiceError> for Problem {
+    fn from(error: ServiceError) -> Self {
+        use ServiceError as E;
+        let status = match error {
+            E::Invalid(_) | E::InvalidUri(_) | E::Pattern(_) | E::PatternRefused(_) => {
+                StatusCode::BAD_REQUEST
+            }
+            E::Unproved => StatusCode::UNAUTHORIZED,
+            E::Denied(_) => StatusCode::FORBIDDEN,
+            E::UnknownName(_) | E::UnknownMember(_) => StatusCode::NOT_FOUND,
+            E::NameTaken(_) | E::Refused(_) => StatusCode::CONFLICT,
+            E::TooLarge { .. } | E::ListTooLong { .. } => StatusCode::PAYLOAD_TOO_LARGE,
+            E::TooMany(_) => StatusCode::TOO_MANY_REQUESTS,
+            E::Busy | E::NoQuorum(_) | E::CannotAnswer(_) | E::NothingChanged(_) | E::Store(_) => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
-            (None, ExceptionClass::Pyro(PyroClass::MessageTooLargeError)) => {
-                StatusCode::PAYLOAD_TOO_LARGE
-            }
-            // An invalid URI, or too many tags.
-            (None, _) => StatusCode::BAD_REQUEST,
+            E::OutcomeUnknown(_) => StatusCode::GATEWAY_TIMEOUT,
         };
-        Self::new(status, exception.text())
+        Self::new(status, error.to_string())
     }
 }
 
@@ -133,44 +126,28 @@ mod tests {
 
     #[test]
     fn each_error_has_the_status_that_programs_expect() {
-        for (exception, status, header) in [
+        for (error, status, header) in [
+            (ServiceError::UnknownName("x".into()), 404, None),
+            (ServiceError::NameTaken("x".into()), 409, None),
+            (ServiceError::Denied("x".into()), 403, None),
             (
-                Exception::naming_of(NamingErrorKind::UnknownName, "x"),
-                404,
-                None,
-            ),
-            (
-                Exception::naming_of(NamingErrorKind::NameTaken, "x"),
-                409,
-                None,
-            ),
-            (
-                Exception::naming_of(NamingErrorKind::Denied, "x"),
-                403,
-                None,
-            ),
-            (
-                Exception::naming_of(NamingErrorKind::NoQuorum, "x"),
+                ServiceError::NoQuorum("x".into()),
                 503,
                 Some(header::RETRY_AFTER),
             ),
+            (ServiceError::OutcomeUnknown("x".into()), 504, None),
+            (ServiceError::InvalidUri("x".into()), 400, None),
             (
-                Exception::naming_of(NamingErrorKind::OutcomeUnknown, "x"),
-                504,
-                None,
-            ),
-            (
-                Exception::pyro(PyroClass::PyroError, "invalid uri"),
-                400,
-                None,
-            ),
-            (
-                Exception::pyro(PyroClass::MessageTooLargeError, "x"),
+                ServiceError::TooLarge {
+                    len: 2,
+                    max: 1,
+                    detail: "x".into(),
+                },
                 413,
                 None,
             ),
         ] {
-            let response = Problem::from(exception).into_response();
+            let response = Problem::from(error).into_response();
             assert_eq!(response.status().as_u16(), status);
             if let Some(name) = header {
                 assert!(response.headers().contains_key(name));

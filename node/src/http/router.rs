@@ -98,6 +98,6 @@ async fn around(
     };
     protect(response.headers_mut());
     let status = response.status().as_u16();
-    server.metrics.http_request(route, status);
+    server.service.metrics().http_request(route, status);
     response
 }

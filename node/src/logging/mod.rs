@@ -2,6 +2,7 @@
 //!
 //! A failure of the log neither ends nor delays the service: lines go through a `LineQueue`.
 
+pub(crate) mod drops;
 pub(crate) mod line_queue;
 pub(crate) mod log_file;
 

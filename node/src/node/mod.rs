@@ -38,6 +38,7 @@ use crate::network::whereabouts::Whereabouts;
 use crate::process::open_files;
 use crate::process::{self, IgnoredSignals, StopSignals, Unstopping};
 use crate::pyro::{Front, FrontConfig, Listener, serve_as};
+use crate::service::Service;
 use crate::service::audit::Audit;
 
 /// The time that tasks have to end, beyond the front end's own time to drain, before they are aborted.
@@ -171,20 +172,26 @@ pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
         nat_location,
     );
     let drain_timeout = front_config.drain_timeout;
-    let front = Front::observed(front_config, replica.clone(), Metrics::new(), audit);
+    let front = Front::observed(front_config, replica.clone(), Metrics::new(), audit.clone());
     let front = Arc::new(front);
     let (withdraw, withdrawn) = watch::channel(false);
     let (stop, stopped) = watch::channel(false);
     let mut tasks = Tasks::default();
-    spawn_helpers(&mut tasks, &config, responder, &replica, &front, withdrawn);
+    spawn_helpers(
+        &mut tasks,
+        &config,
+        responder,
+        &front.service(),
+        audit,
+        withdrawn,
+    );
     let certificates = config.certificates();
     if !certificates.is_empty() {
         let task = tls::keep(certificates, replica.clone(), stopped.clone());
         tasks.spawn("certificates", task);
     }
     if let Some(http) = http {
-        let (replica, metrics) = (replica.clone(), front.metrics());
-        let task = http.serve(Arc::clone(&front), replica, metrics, stopped.clone());
+        let task = http.serve(front.service(), drain_timeout, stopped.clone());
         tasks.spawn("http server", task);
     }
     for listener in listeners {
@@ -452,11 +459,11 @@ fn spawn_helpers(
     tasks: &mut Tasks,
     config: &NodeConfig,
     responder: Option<Responder>,
-    replica: &Replica,
-    front: &Front,
+    service: &Arc<Service>,
+    audit: Audit,
     withdrawn: watch::Receiver<bool>,
 ) {
-    let (metrics, audit) = (front.metrics(), front.audit());
+    let (metrics, replica) = (service.metrics(), service.replica());
     if let Some(responder) = responder {
         let (reads, replica) = (config.clients.reads, replica.clone());
         let can_serve = move || reads != ReadMode::Linearizable || replica.is_ready();
@@ -473,13 +480,7 @@ fn spawn_helpers(
         tasks.spawn("audit log", task);
     }
     if let Some(autoclean) = config.autoclean {
-        let task = autoclean::run(
-            autoclean,
-            config.clients.ns_port,
-            replica.clone(),
-            metrics,
-            withdrawn,
-        );
+        let task = autoclean::run(autoclean, Arc::clone(service), withdrawn);
         tasks.spawn("autoclean", task);
     }
 }

@@ -42,11 +42,6 @@ impl Arguments {
         self.optional(index).unwrap_or(Value::None)
     }
 
-    /// Returns the argument and leaves it there. `None` if the client did not give one, or it was taken.
-    pub(super) fn peek(&self, index: usize) -> Option<&Value> {
-        self.0.get(index).and_then(Option::as_ref)
-    }
-
     /// Takes the argument, or returns `None` if the client did not give one.
     pub(super) fn optional(&mut self, index: usize) -> Option<Value> {
         self.0.get_mut(index).and_then(Option::take)

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use hearth_storage::ListRefusal;
 use hearth_wire::frame::FrameDecoder;
 use hearth_wire::{
     Call, DecodeError, Dialect, Exception, Family, Frame, Limits, MessageType, PyroClass,
@@ -23,20 +22,19 @@ use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
 
 use super::Front;
 use super::budget::Share;
-use super::caller::Caller;
 use super::dispatch;
-use super::drops::Cause;
 use super::handshake::{self, Greeting};
-use super::listing::{self, Items, Listing, Made};
+use super::listing::{Items, Later, Made};
 use super::measure::{Measure, result_of};
 use super::places::Place;
-use super::presence::{Presence, attended};
 use super::python;
 use super::reason::Reason;
 use super::reply::{self, Next, Outcome, Reply};
-use super::socket::{Peer, Socket};
+use super::socket::{Socket, attended};
 use super::wire_log;
+use crate::logging::drops::Cause;
 use crate::metrics::{CallResult, Dropped, Refused};
+use crate::service::{Caller, Peer, Presence, ServiceError, Via};
 
 /// The longest time that the node waits for a client's next call once it stops. A client that stays idle for
 /// this long is unlikely to call just as the connection closes.
@@ -148,7 +146,7 @@ impl Connection {
         let config = &front.config;
         let mut decoder = FrameDecoder::new(config.clients.limits, config.clients.hmac_key.clone());
         decoder.accept(&[MessageType::Connect]);
-        let caller = Caller::new(peer, config.clients.hmac_key.is_some());
+        let caller = Caller::new(peer, Via::Pyro4, config.clients.hmac_key.is_some());
         Self {
             request: front.requests.share(),
             answer: front.answers.share(),
@@ -375,8 +373,8 @@ impl Connection {
             Ok(Outcome::Large(value, memory)) => {
                 return Box::pin(self.write_large(reply, value, memory)).await;
             }
-            Ok(Outcome::Later(listing)) => {
-                return Box::pin(self.write_list(reply, listing)).await;
+            Ok(Outcome::Later(later)) => {
+                return Box::pin(self.write_list(reply, later)).await;
             }
             Err(exception) => Err(exception),
         };
@@ -391,22 +389,18 @@ impl Connection {
     /// Makes and encodes a list, or another large result, off the reactor threads. A list that exceeds
     /// [`MIDDLE_LIST_LEN_MAX`] is made again with the permit for large lists. There is one for all connections,
     /// because a list takes a multiple of its bytes while it is made.
-    async fn write_list(&mut self, reply: Reply, listing: Listing) -> Result<(), End> {
+    async fn write_list(&mut self, reply: Reply, later: Later) -> Result<(), End> {
         let front = Arc::clone(&self.front);
-        let (reply, listing) = (Arc::new(reply), Arc::new(listing));
-        let turns = front.turns_for(&listing);
+        let (turns, list_len_max) = (later.listing.turns(), later.listing.len_max());
+        let (reply, later) = (Arc::new(reply), Arc::new(later));
         let make = |len_max| {
-            let (front, reply, listing) =
-                (Arc::clone(&front), Arc::clone(&reply), Arc::clone(&listing));
-            move |presence: &Presence| match listing.make_within(len_max, presence) {
-                Ok(Err(ListRefusal::TooLong { .. })) if len_max < listing.len_max => None,
-                Ok(Ok(Made::Dict(items))) => Some(encode_dict(&front, &reply, items)),
-                Ok(Ok(Made::Value(value))) => Some(encode(&front, &reply, Ok(value))),
-                Ok(Err(refusal)) => {
-                    let refusal = listing::list_refusal(refusal);
-                    Some(encode(&front, &reply, Err(refusal)))
-                }
-                Err(exception) => Some(encode(&front, &reply, Err(exception))),
+            let (front, reply, later) =
+                (Arc::clone(&front), Arc::clone(&reply), Arc::clone(&later));
+            move |presence: &Presence| match later.make_within(len_max, presence) {
+                Err(ServiceError::ListTooLong { .. }) if len_max < list_len_max => None,
+                Ok(Made::Dict(items)) => Some(encode_dict(&front, &reply, items)),
+                Ok(Made::Value(value)) => Some(encode(&front, &reply, Ok(value))),
+                Err(error) => Some(encode(&front, &reply, Err(error.into()))),
             }
         };
         {
@@ -414,7 +408,7 @@ impl Connection {
             if !self.answers_have_room().await {
                 return self.refuse_large_answer(&reply);
             }
-            let work = Box::pin(turns.run_for(&self.presence, make(MIDDLE_LIST_LEN_MAX)));
+            let work = Box::pin(turns.run(&self.presence, make(MIDDLE_LIST_LEN_MAX)));
             if let Some((bytes, next)) = attended(&self.socket, &self.presence, work).await {
                 return self.take_answer(bytes, next);
             }
@@ -423,7 +417,7 @@ impl Connection {
         if !self.answers_have_room().await {
             return self.refuse_large_answer(&reply);
         }
-        let work = Box::pin(turns.run_for(&self.presence, make(listing.len_max)));
+        let work = Box::pin(turns.run(&self.presence, make(list_len_max)));
         match attended(&self.socket, &self.presence, work).await {
             Some((bytes, next)) => self.take_answer(bytes, next),
             None => Err(End::PeerClosed),
@@ -440,7 +434,7 @@ impl Connection {
             drop(memory);
             encoded
         };
-        let work = Box::pin(front.heavy.run_for(&self.presence, work));
+        let work = Box::pin(front.service.long_work().run(&self.presence, work));
         let (bytes, next) = attended(&self.socket, &self.presence, work).await;
         self.take_answer(bytes, next)
     }
@@ -682,14 +676,19 @@ async fn run(
     } else {
         None
     };
-    let call = decode(front, reply, frame).await?;
+    let call = decode(front, caller.presence(), reply, frame).await?;
     let (measure, is_batch) = (&mut reply.measure, reply.is_batch);
     let call = measure.identify(front, caller.peer(), call, is_batch);
     dispatch::invoke(front, caller, family, call, is_batch).await
 }
 
 /// Decodes the call in a message.
-async fn decode(front: &Front, reply: &mut Reply, frame: Frame) -> Result<Call, Exception> {
+async fn decode(
+    front: &Front,
+    presence: &Presence,
+    reply: &mut Reply,
+    frame: Frame,
+) -> Result<Call, Exception> {
     if frame.flags.keep_serialized {
         return blob_call(front, &frame);
     }
@@ -698,8 +697,8 @@ async fn decode(front: &Front, reply: &mut Reply, frame: Frame) -> Result<Call, 
         Call::decode(dialect, &frame.payload, &front.config.clients.limits)?
     } else {
         let limits = front.config.clients.limits;
-        let work = move || Call::decode(dialect, &frame.payload, &limits);
-        Box::pin(front.heavy.run(work)).await?
+        let work = move |_: &Presence| Call::decode(dialect, &frame.payload, &limits);
+        Box::pin(front.service.long_work().run(presence, work)).await?
     };
     reply.dialect = dialect;
     Ok(call)
@@ -820,7 +819,9 @@ pub(super) fn log_end(front: &Front, peer: Peer, end: &End) {
             return tracing::debug!(%peer, "connection ended: {end}");
         }
     };
-    front.drops.note(cause, &peer, &reason);
+    front
+        .drops
+        .note(cause, &peer, &reason.text, reason.fix.as_deref());
 }
 
 #[cfg(test)]

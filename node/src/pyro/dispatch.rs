@@ -3,21 +3,18 @@
 //! The checks come in Pyro's order: object, member, arguments, method. A batch is a sequence of calls to one
 //! object that stops at the first exception.
 
-use hearth_storage::Command;
-use hearth_wire::access::Ask;
 use hearth_wire::uri::{Location, Target};
 use hearth_wire::{Call, Exception, Family, Uri, Value};
 
 use super::arguments::Arguments;
-use super::audited::Audited;
 use super::budget::Share;
-use super::caller::Caller;
-use super::listing::{Made, list_refusal};
-use super::nameserver::{NameServer, Plan, Then};
-use super::object::{Method, Object, Right};
-use super::presence::Presence;
+use super::changes::Request;
+use super::listing::Made;
+use super::nameserver::NameServer;
+use super::object::{Method, Object};
 use super::reply::Outcome;
-use super::{Front, cluster, daemon, python, registry_object};
+use super::{Front, cluster, daemon, python, registry_object, results};
+use crate::service::{Caller, Change, Presence, Via};
 
 /// Number of calls of a batch after which other connections get a turn.
 const BATCH_TURN_CALL_COUNT: usize = 64;
@@ -40,16 +37,15 @@ pub(super) async fn invoke(
     call: Call,
     is_batch: bool,
 ) -> Result<Outcome, Exception> {
-    if let Some(rate) = &front.calls {
-        let count = match &call.args {
-            Value::List(calls) | Value::Tuple(calls) if is_batch => calls.len(),
-            _ => 1,
-        };
-        rate.admit(caller.peer(), count).map_err(|text| {
-            front.metrics.limited_calls.add();
-            Exception::naming(text)
-        })?;
-    }
+    caller.speak(match family {
+        Family::Pyro4 => Via::Pyro4,
+        Family::Pyro5 => Via::Pyro5,
+    });
+    let count = match &call.args {
+        Value::List(calls) | Value::Tuple(calls) if is_batch => calls.len(),
+        _ => 1,
+    };
+    front.service.admit(caller, count)?;
     let object = Object::by_id(&call.object)?;
     if is_batch {
         return Box::pin(batch(front, caller, family, object, call.args)).await;
@@ -85,9 +81,7 @@ async fn run(
 ) -> Result<Outcome, Exception> {
     let signature = method.signature(family);
     let mut arguments: Arguments = signature.bind(object.class(family), args, kwargs)?;
-    if method.right() == Right::Read {
-        front.admit(caller, Ask::Read)?;
-    }
+    let service = &front.service;
     match object {
         Object::NameServer => {
             let name_server = name_server(front, caller, family);
@@ -101,12 +95,17 @@ async fn run(
             &mut arguments,
         )
         .map(Outcome::Now),
-        Object::Cluster => Box::pin(cluster::call(front, caller, family, method, &mut arguments))
+        Object::Cluster => Box::pin(cluster::call(service, caller, method, &mut arguments))
             .await
             .map(Outcome::Now),
-        Object::Registry => Box::pin(registry_object::call(front, caller, method, &mut arguments))
-            .await
-            .map(|value| by_len(front, value)),
+        Object::Registry => Box::pin(registry_object::call(
+            service,
+            caller,
+            method,
+            &mut arguments,
+        ))
+        .await
+        .map(|value| by_len(front, value)),
     }
 }
 
@@ -151,8 +150,7 @@ async fn batch(
         results_len: 0,
         memory: front.answers.share(),
         is_too_large: false,
-        commands: Vec::new(),
-        meanings: Vec::new(),
+        changes: Vec::new(),
     };
     for (index, call) in calls.into_iter().enumerate() {
         if index % BATCH_TURN_CALL_COUNT == BATCH_TURN_CALL_COUNT - 1 {
@@ -161,20 +159,13 @@ async fn batch(
         let call = python::unpack_three(call)
             .and_then(|[method, args, kwargs]| Ok((object.method(family, &method)?, args, kwargs)));
         let goes_on = match call {
-            Ok((method, args, kwargs)) if batch.may_wait(object, method) => {
+            Ok((method, args, kwargs)) if method.changes_names() && !batch.is_too_large => {
                 let signature = method.signature(family);
                 let bound = signature.bind(object.class(family), args, kwargs);
                 let name_server = name_server(front, caller, family);
-                match bound {
-                    Ok(mut arguments) => {
-                        let audited = name_server.audited(method, &arguments);
-                        let plan = name_server.plan(method, &mut arguments);
-                        batch.take(&name_server, plan, audited).await
-                    }
-                    Err(exception) => {
-                        batch.catch_up(&name_server).await && batch.push(Err(exception))
-                    }
-                }
+                let request =
+                    bound.map(|mut arguments| name_server.request(method, &mut arguments));
+                batch.take(&name_server, request).await
             }
             call => {
                 let goes_on = batch.catch_up(&name_server(front, caller, family)).await;
@@ -197,79 +188,43 @@ async fn batch(
 
 /// A batch under way.
 ///
-/// Consecutive calls that change the registry are pipelined: their commands are proposed together and applied in order.
-/// A command that the registry may refuse is the last one of its group, because its exception would end the batch.
+/// Consecutive changes go to the service together, which pipelines them.
 struct Batch {
     results: Vec<Value>,
     results_len: usize,
     memory: Share,
     is_too_large: bool,
-    /// The commands that are not proposed yet; their results come after `results`.
-    commands: Vec<Command>,
-    /// The meanings of their replies, and their lines in the audit log.
-    meanings: Vec<(Then, Audited)>,
+    /// The changes that are not made yet; their results come after `results`.
+    changes: Vec<Change>,
 }
 
 impl Batch {
-    /// Returns true if this call can be proposed together with others.
-    fn may_wait(&self, object: Object, method: Method) -> bool {
-        object == Object::NameServer
-            && matches!(
-                method,
-                Method::Register | Method::SetMetadata | Method::Remove
-            )
-            && !self.is_too_large
-    }
-
     /// Takes over a call that changes the registry. Returns false if the batch has ended.
     async fn take(
         &mut self,
         name_server: &NameServer<'_>,
-        plan: Result<Plan, Exception>,
-        audited: Audited,
+        request: Result<Request, Exception>,
     ) -> bool {
-        if let Ok(Plan::Change(command, then)) = plan {
-            let is_last = then.may_be_refused() || self.commands.len() + 1 == PIPELINED_COUNT_MAX;
-            self.commands.push(command);
-            self.meanings.push((then, audited));
-            return !is_last || self.catch_up(name_server).await;
+        if let Ok(Request::Change(change)) = request {
+            self.changes.push(change);
+            return self.changes.len() < PIPELINED_COUNT_MAX || self.catch_up(name_server).await;
         }
-        if !self.catch_up(name_server).await {
-            audited.forget();
-            return false;
-        }
-        let result = match plan {
-            Ok(plan) => name_server.carry_out(plan).await,
-            Err(exception) => Err(exception),
-        };
-        audited.end(&result);
-        self.push(result)
+        self.catch_up(name_server).await
+            && self.push(match request {
+                Ok(request) => name_server.carry_out(request).await,
+                Err(exception) => Err(exception),
+            })
     }
 
-    /// Proposes the commands that wait and takes their results. Returns false if the batch has ended.
+    /// Makes the changes that wait and takes their results. Returns false if the batch has ended.
     async fn catch_up(&mut self, name_server: &NameServer<'_>) -> bool {
-        if self.commands.is_empty() {
-            return true;
-        }
-        let commands = std::mem::take(&mut self.commands);
-        let (replies, failure) = Box::pin(name_server.write_all(commands)).await;
-        let mut meanings = std::mem::take(&mut self.meanings).into_iter();
-        for (reply, (then, audited)) in replies.into_iter().zip(meanings.by_ref()) {
-            let result = name_server.finish(then, reply);
-            audited.end(&result);
-            if !self.push(result) {
-                return false;
-            }
-        }
-        let Some(exception) = failure else {
-            return true;
-        };
-        // The failure may stand for the commands behind that one as well.
-        let result = Err(exception);
-        for (_, audited) in meanings {
-            audited.end(&result);
-        }
-        self.push(result)
+        let (service, changes) = (
+            &name_server.front.service,
+            std::mem::take(&mut self.changes),
+        );
+        let done = Box::pin(service.change_all(name_server.caller, changes)).await;
+        let mut done = done.into_iter();
+        done.all(|result| self.push(results::changed(result, name_server.family)))
     }
 
     /// Runs one call to its end.
@@ -294,16 +249,14 @@ impl Batch {
         }
         match run(front, caller, family, object, method, args, kwargs).await? {
             Outcome::Now(value) | Outcome::Large(value, _) => Ok(value),
-            Outcome::Later(listing) => {
-                let turns = front.turns_for(&listing);
+            Outcome::Later(later) => {
                 // A longer list ends the batch anyway.
-                let len_max = listing.len_max.min(BATCH_RESULT_LEN_MAX);
+                let len_max = later.listing.len_max().min(BATCH_RESULT_LEN_MAX);
+                let turns = later.listing.turns();
                 let make = move |presence: &Presence| {
-                    let made = listing.make_within(len_max, presence)?;
-                    Ok(made.map(Made::into_value))
+                    later.make_within(len_max, presence).map(Made::into_value)
                 };
-                let list = turns.run_for(caller.presence(), make).await;
-                list.and_then(|list| list.map_err(list_refusal))
+                Ok(turns.run(caller.presence(), make).await?)
             }
         }
     }

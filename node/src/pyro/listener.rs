@@ -17,8 +17,9 @@ use tokio::time::{sleep, timeout};
 use super::Front;
 use super::connection::{Connection, End, log_end};
 use super::places::NoPlace;
-use super::socket::{Peer, Socket};
+use super::socket::Socket;
 use crate::metrics::Dropped;
+use crate::service::Peer;
 
 /// Pause after the first accept that failed for lack of resources. It doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(50);

@@ -8,11 +8,10 @@ use std::time::Instant;
 use hearth_wire::{Call, Exception, Value};
 
 use super::Front;
-use super::object::NAME_SERVER;
 use super::reply::Reply;
-use super::socket::Peer;
 use crate::logging::excerpt;
 use crate::metrics::{CallKind, CallResult};
+use crate::service::{NAME_SERVER, Peer};
 
 /// A call under way.
 #[derive(Debug)]

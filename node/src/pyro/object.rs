@@ -4,9 +4,8 @@ use hearth_wire::{Exception, Family, PyroClass, Value};
 
 use super::arguments::{Class, Signature};
 use super::python;
+use crate::service::NAME_SERVER;
 
-/// The name server's object id, and its name in its own registry.
-pub(super) const NAME_SERVER: &str = "Pyro.NameServer";
 /// The object id of the daemon.
 pub(super) const DAEMON: &str = "Pyro.Daemon";
 /// The object id of the cluster behind the name server. Pyro has no such object.
@@ -58,19 +57,6 @@ pub(super) enum Method {
     ClusterTransferLeader,
     RegistryEvents,
     RegistryFind,
-}
-
-/// The right that a call requires.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Right {
-    /// None.
-    None,
-    /// To read, which is checked before the method runs.
-    Read,
-    /// To change names, which is checked for the names of each command.
-    Write,
-    /// To administer, which is checked by the method.
-    Admin,
 }
 
 impl Object {
@@ -264,37 +250,9 @@ impl Object {
 }
 
 impl Method {
-    /// Returns the right that a call of this method requires.
-    pub(super) const fn right(self) -> Right {
-        match self {
-            // What every client needs to connect, or to prove who it is.
-            Self::CloseStream
-            | Self::DaemonPing
-            | Self::GetMetadata
-            | Self::GetNextStreamItem
-            | Self::Info
-            | Self::Registered
-            | Self::ClusterAuthorize
-            | Self::ClusterChallenge => Right::None,
-            Self::Count
-            | Self::List
-            | Self::Lookup
-            | Self::Ping
-            | Self::Yplookup
-            | Self::ClusterHealth
-            | Self::ClusterMembers
-            | Self::ClusterStatus
-            | Self::RegistryEvents
-            | Self::RegistryFind => Right::Read,
-            Self::Register | Self::Remove | Self::SetMetadata => Right::Write,
-            Self::ClusterAdd
-            | Self::ClusterPromote
-            | Self::ClusterRemove
-            | Self::ClusterSnapshotBegin
-            | Self::ClusterSnapshotEnd
-            | Self::ClusterSnapshotPiece
-            | Self::ClusterTransferLeader => Right::Admin,
-        }
+    /// Returns true for the methods of the name server that change names.
+    pub(super) const fn changes_names(self) -> bool {
+        matches!(self, Self::Register | Self::SetMetadata | Self::Remove)
     }
 
     /// Returns the method's name and parameters.

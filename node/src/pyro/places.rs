@@ -7,7 +7,6 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::net::{IpAddr, Ipv6Addr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -16,10 +15,9 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use super::config::FrontConfig;
-use super::rates::Rate;
 use super::reason::Reason;
-use super::socket::Peer;
 use crate::metrics::Refused;
+use crate::service::{Host, Peer, Rate};
 
 /// Maximum number of slots that are reserved for clients on this host. One in [`KEPT_ONE_IN`] slots is
 /// reserved, up to this number.
@@ -75,17 +73,6 @@ struct Table {
     candidates: [Vec<(u64, usize)>; 2],
 }
 
-/// An address for the count of slots. For IPv6 it is the /64 network, because one host has all of its
-/// addresses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct Host(IpAddr);
-
-impl fmt::Display for Host {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
 #[derive(Debug)]
 struct Seat {
     peer: Peer,
@@ -109,7 +96,7 @@ pub(super) enum NoPlace {
     /// All slots for clients on other hosts are taken, and no such connection is idle.
     FullForGuests { count_max: usize, option: String },
     /// The client's address has used up its share.
-    Share { count_max: usize, address: IpAddr },
+    Share { count_max: usize, address: Host },
     /// The client's address connects too often: the whole text.
     TooOften(String),
 }
@@ -199,7 +186,7 @@ impl Places {
             rate.admit(peer, 1).map_err(NoPlace::TooOften)?;
         }
         let is_guest = !peer.is_on_this_machine();
-        let host = Host::of(peer);
+        let host = peer.host();
         let mut table = self.table.lock();
         if let Some(host) = host
             && (is_guest || self.share.includes_this_machine)
@@ -207,7 +194,7 @@ impl Places {
         {
             return Err(NoPlace::Share {
                 count_max: self.share.count_max,
-                address: host.0,
+                address: host,
             });
         }
         let is_full_for_guests = is_guest && table.guest_count >= self.guest_count_max;
@@ -259,7 +246,7 @@ impl Table {
         if !seat.peer.is_on_this_machine() {
             self.guest_count += 1;
         }
-        if let Some(host) = Host::of(seat.peer) {
+        if let Some(host) = seat.peer.host() {
             *self.counts.entry(host).or_default() += 1;
         }
         match self.free.pop() {
@@ -282,7 +269,7 @@ impl Table {
         if !seat.peer.is_on_this_machine() {
             self.guest_count -= 1;
         }
-        if let Some(host) = Host::of(seat.peer)
+        if let Some(host) = seat.peer.host()
             && let Some(count) = self.counts.get_mut(&host)
         {
             *count -= 1;
@@ -400,27 +387,6 @@ impl Drop for Place {
         if is_ours {
             table.unseat(self.index);
         }
-    }
-}
-
-impl Host {
-    /// Returns the address of a peer; `None` on a unix socket.
-    pub(super) fn of(peer: Peer) -> Option<Self> {
-        let Peer::Tcp(address) = peer else {
-            return None;
-        };
-        Some(Self(network_of(address.ip())))
-    }
-}
-
-/// Returns the address that stands for all addresses of one host: itself, or the start of an IPv6 network.
-pub(crate) fn network_of(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) if !address.is_loopback() => {
-            let network = address.to_bits() & !u128::from(u64::MAX);
-            Ipv6Addr::from_bits(network).into()
-        }
-        address => address,
     }
 }
 

@@ -13,6 +13,19 @@ pub(super) fn unhashable_type(value: &Value) -> Option<&str> {
     }
 }
 
+/// Returns the text of the argument `what`.
+pub(super) fn text(what: &str, value: Value) -> Result<String, Exception> {
+    match value {
+        Value::Str(text) => Ok(text),
+        other => Err(wrong_type(what, "str", &other)),
+    }
+}
+
+pub(super) fn wrong_type(what: &str, expected: &str, found: &Value) -> Exception {
+    let found = found.type_name();
+    Exception::type_error(format!("{what} must be {expected}, not {found}"))
+}
+
 /// Fails as `hash(value)` does.
 pub(super) fn check_hashable(value: &Value) -> Result<(), Exception> {
     match unhashable_type(value) {

@@ -9,7 +9,7 @@ use hearth_wire::{
 
 use super::budget::Share;
 use super::config::FrontConfig;
-use super::listing::Listing;
+use super::listing::Later;
 use super::measure::Measure;
 
 /// The result of a call, or the description of a result that is still to be made.
@@ -20,7 +20,7 @@ pub(super) enum Outcome {
     /// A result that is too large to be encoded on a reactor thread, and the memory that it has taken.
     Large(Value, Share),
     /// A list, or another large result, that is still to be made off the reactor threads.
-    Later(Listing),
+    Later(Later),
 }
 
 /// Number of bytes that most replies do not exceed.

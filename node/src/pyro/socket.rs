@@ -1,10 +1,9 @@
-//! The socket of a client, TCP with or without TLS, or unix, and the name of its peer in the log.
+//! The socket of a client, TCP with or without TLS, or unix.
 
-use std::fmt;
+use std::future::poll_fn;
 use std::io;
 use std::mem::MaybeUninit;
-use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
 use crate::credentials::tls::Tls;
+use crate::service::Presence;
 
 /// Idle time after which TCP checks that the peer still exists. A peer that vanished without closing its
 /// connection would otherwise keep its slot for ever.
@@ -26,32 +26,6 @@ pub(super) enum Socket {
     /// A client of a server with TLS.
     Tls(Box<ServerStream>),
     Unix(UnixStream),
-}
-
-/// The address of a client, for the log and for admission.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Peer {
-    Tcp(SocketAddr),
-    Unix,
-}
-
-impl Peer {
-    /// Returns true if the client runs on this host.
-    pub(super) fn is_on_this_machine(&self) -> bool {
-        match self {
-            Self::Tcp(address) => address.ip().to_canonical().is_loopback(),
-            Self::Unix => true,
-        }
-    }
-}
-
-impl fmt::Display for Peer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tcp(address) => address.fmt(f),
-            Self::Unix => f.write_str("unix socket"),
-        }
-    }
 }
 
 impl Socket {
@@ -102,7 +76,7 @@ impl Socket {
     /// Returns true if the peer has ended its stream and all bytes from it have been read, or if the socket has
     /// failed. If it returns false, the task is woken when that may have changed, unless unread bytes are
     /// waiting.
-    pub(super) fn poll_is_at_end(&self, cx: &mut Context<'_>) -> bool {
+    fn poll_is_at_end(&self, cx: &mut Context<'_>) -> bool {
         let mut byte = [MaybeUninit::uninit()];
         loop {
             let (ready, peeked) = match (self, self.tcp_stream()) {
@@ -156,6 +130,26 @@ impl Socket {
     }
 }
 
+/// Runs `work`, and records in `presence` if the client at `socket` ends its side during long work. A connection that waits
+/// does not read, so it would notice that only when it writes. No Pyro program shuts down its side and still waits for
+/// replies.
+pub(super) async fn attended<T>(
+    socket: &Socket,
+    presence: &Presence,
+    work: impl Future<Output = T>,
+) -> T {
+    let mut work = pin!(work);
+    poll_fn(|cx| {
+        let polled = work.as_mut().poll(cx);
+        let is_waiting = polled.is_pending() && presence.is_watched() && !presence.is_gone();
+        if is_waiting && socket.poll_is_at_end(cx) {
+            presence.leave();
+        }
+        polled
+    })
+    .await
+}
+
 impl AsyncRead for Socket {
     fn poll_read(
         self: Pin<&mut Self>,
@@ -196,6 +190,48 @@ impl AsyncWrite for Socket {
             Self::Tcp(stream) => Pin::new(stream).poll_shutdown(cx),
             Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
             Self::Unix(stream) => Pin::new(stream).poll_shutdown(cx),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    /// Waits until `presence` reports that its client is gone. Returns false after 10 seconds.
+    async fn notices(socket: &Socket, presence: &Presence) -> bool {
+        let gone = async {
+            while !presence.is_gone() {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        let waiting = timeout(Duration::from_secs(10), gone);
+        attended(socket, presence, presence.watch(waiting))
+            .await
+            .is_ok()
+    }
+
+    #[tokio::test]
+    async fn a_client_that_hangs_up_is_noticed_while_work_is_done_for_it() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("an address");
+        let client = TcpStream::connect(address).await.expect("a connection");
+        let (stream, _) = listener.accept().await.expect("the same");
+        let (unix_client, unix_stream) = UnixStream::pair().expect("two ends");
+        for (socket, client) in [
+            (Socket::Tcp(stream), Box::new(client) as Box<dyn Send>),
+            (Socket::Unix(unix_stream), Box::new(unix_client)),
+        ] {
+            let presence = Presence::default();
+            let short = tokio::time::sleep(Duration::from_millis(5));
+            attended(&socket, &presence, presence.watch(short)).await;
+            assert!(!presence.is_gone(), "it is there");
+            assert!(!presence.is_watched());
+            drop(client);
+            assert!(notices(&socket, &presence).await);
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use hearth_wire::Frame;
 
-use super::socket::Peer;
 use crate::logging::excerpt;
+use crate::service::Peer;
 
 /// Maximum number of bytes of a message that are considered for its line, which shows fewer.
 const SHOWN_LEN_MAX: usize = 1 << 10;

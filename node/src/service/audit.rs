@@ -28,7 +28,7 @@ use crate::logging::log_file::{LogFile, Rotation};
 /// Maximum length of each text in a line, in bytes.
 const TEXT_LEN_MAX: usize = 1024;
 /// Maximum number of tags in a line.
-pub(crate) const TAG_COUNT_MAX: usize = 32;
+const TAG_COUNT_MAX: usize = 32;
 /// Stands for the rest of a text, and for further tags.
 const MORE: &str = "…";
 /// The longest time that the end of a node waits for unwritten lines.
@@ -56,39 +56,27 @@ impl Drop for Lines {
     }
 }
 
-/// A change that a client has asked for, and its result.
-#[derive(Clone, Copy)]
-pub(crate) struct Deed<'a> {
-    /// The address of the client.
-    pub(crate) peer: &'a dyn fmt::Display,
-    /// The name in the client's certificate, or the right that it used.
-    pub(crate) who: Option<&'a str>,
-    /// `pyro4`, `pyro5` or `http`.
-    pub(crate) via: &'static str,
+/// A change that a client asks for, as far as the log shows it. A key without a value is left out.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Deed {
     /// `register`, `remove`, `set_metadata`, or a call that administers the cluster.
-    pub(crate) action: &'static str,
-    /// The name that it is about.
-    pub(crate) name: Option<&'a str>,
-    /// The URI that is registered.
-    pub(crate) uri: Option<&'a str>,
-    /// The metadata that is set.
-    pub(crate) tags: Option<&'a Tags>,
-    /// `ok`, or the text of the error.
-    pub(crate) result: &'a str,
+    action: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    prefix: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    regex: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    uri: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tags: Option<Vec<String>>,
+    /// The number of names that were removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) count: Option<u64>,
 }
 
-/// The names that a removal selects, and how many it has removed.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Removal<'a> {
-    /// The prefix of the names.
-    pub(crate) prefix: Option<&'a str>,
-    /// The regular expression that the names match.
-    pub(crate) regex: Option<&'a str>,
-    /// The number of names that were removed. `None` if the removal failed.
-    pub(crate) count: Option<u64>,
-}
-
-/// A line of the log. A key without a value is left out.
+/// A line of the log.
 #[derive(Serialize)]
 struct Line<'a> {
     time: String,
@@ -96,20 +84,43 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     who: Option<Cow<'a, str>>,
     via: &'static str,
-    action: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    name: Option<Cow<'a, str>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    prefix: Option<Cow<'a, str>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    regex: Option<Cow<'a, str>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    uri: Option<Cow<'a, str>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    tags: Option<Vec<Cow<'a, str>>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    count: Option<u64>,
+    #[serde(flatten)]
+    deed: &'a Deed,
     result: Cow<'a, str>,
+}
+
+impl Deed {
+    pub(crate) fn new(action: &'static str) -> Self {
+        Self {
+            action,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn name(mut self, name: &str) -> Self {
+        self.name = Some(cut(name).into_owned());
+        self
+    }
+
+    pub(crate) fn uri(mut self, uri: &str) -> Self {
+        self.uri = Some(cut(uri).into_owned());
+        self
+    }
+
+    pub(super) fn regex(mut self, pattern: &str) -> Self {
+        self.regex = Some(cut(pattern).into_owned());
+        self
+    }
+
+    pub(super) fn prefixes(mut self, prefixes: &[String]) -> Self {
+        self.prefix = Some(cut(&first(prefixes.iter()).join(", ")).into_owned());
+        self
+    }
+
+    pub(super) fn tags(mut self, tags: &Tags) -> Self {
+        self.tags = Some(first(tags.iter()));
+        self
+    }
 }
 
 impl Audit {
@@ -168,29 +179,26 @@ impl Audit {
         self.0.is_some()
     }
 
-    /// Appends a line about `deed`. Never waits for the disk.
-    pub(crate) fn note(&self, deed: &Deed<'_>) {
-        self.note_removal(deed, &Removal::default());
-    }
-
-    /// Appends a line about a removal, which may be one of many names. Never waits for the disk.
-    pub(crate) fn note_removal(&self, deed: &Deed<'_>, removal: &Removal<'_>) {
+    /// Appends a line about `deed`. `who` is what the client has proved, or the right that it used, and `result` is `ok` or
+    /// the text of the error. Never waits for the disk.
+    pub(super) fn note(
+        &self,
+        peer: &dyn fmt::Display,
+        who: Option<&str>,
+        via: &'static str,
+        deed: &Deed,
+        result: &str,
+    ) {
         let Some(lines) = &self.0 else {
             return;
         };
         let line = Line {
             time: humantime::format_rfc3339_millis(SystemTime::now()).to_string(),
-            peer: deed.peer.to_string(),
-            who: deed.who.map(cut),
-            via: deed.via,
-            action: deed.action,
-            name: deed.name.map(cut),
-            prefix: removal.prefix.map(cut),
-            regex: removal.regex.map(cut),
-            uri: deed.uri.map(cut),
-            tags: deed.tags.map(first_tags),
-            count: removal.count,
-            result: cut(deed.result),
+            peer: peer.to_string(),
+            who: who.map(cut),
+            via,
+            deed,
+            result: cut(result),
         };
         let mut json = Vec::new();
         let written = line.serialize(&mut Serializer::with_formatter(&mut json, VisibleJson));
@@ -240,7 +248,7 @@ fn is_unseen(char: char) -> bool {
 }
 
 /// Returns a text with at most [`TEXT_LEN_MAX`] bytes. A longer one ends in `…`.
-pub(crate) fn cut(text: &str) -> Cow<'_, str> {
+pub(super) fn cut(text: &str) -> Cow<'_, str> {
     if text.len() <= TEXT_LEN_MAX {
         return Cow::Borrowed(text);
     }
@@ -248,9 +256,10 @@ pub(crate) fn cut(text: &str) -> Cow<'_, str> {
     Cow::Owned(format!("{}{MORE}", &text[..end]))
 }
 
-fn first_tags(tags: &Tags) -> Vec<Cow<'_, str>> {
-    let more = (tags.len() > TAG_COUNT_MAX).then_some(Cow::Borrowed(MORE));
-    let first = tags.iter().take(TAG_COUNT_MAX).map(|tag| cut(tag));
+/// Returns the first tags or prefixes, and `…` if there are more.
+fn first<'a>(texts: impl ExactSizeIterator<Item = &'a String>) -> Vec<String> {
+    let more = (texts.len() > TAG_COUNT_MAX).then(|| MORE.to_owned());
+    let first = texts.take(TAG_COUNT_MAX).map(|text| cut(text).into_owned());
     first.chain(more).collect()
 }
 
@@ -269,17 +278,9 @@ mod tests {
         Audit::open(Some(&config)).unwrap()
     }
 
-    fn deed<'a>(name: &'a str, tags: &'a Tags) -> Deed<'a> {
-        Deed {
-            peer: &"10.1.0.7:4000",
-            who: None,
-            via: "pyro5",
-            action: "register",
-            name: Some(name),
-            uri: None,
-            tags: Some(tags),
-            result: "ok",
-        }
+    fn note(audit: &Audit, name: &str, tags: &Tags) {
+        let deed = Deed::new("register").name(name).tags(tags);
+        audit.note(&"10.1.0.7:4000", None, "pyro5", &deed, "ok");
     }
 
     #[test]
@@ -290,7 +291,7 @@ mod tests {
         let names = ["plain", "two\nlines \"quoted\" \u{7}", &"ü".repeat(100_000)];
         let tags: Tags = (0..1000).map(|index| format!("tag {index:04}")).collect();
         for name in names {
-            audit.note(&deed(name, &tags));
+            note(&audit, name, &tags);
         }
         drop(audit);
         let text = std::fs::read_to_string(&file).unwrap();
@@ -319,7 +320,7 @@ mod tests {
         let file = dir.path().join("audit.log");
         let audit = audit_to(&file);
         let name = "ü\u{7f}\u{9b}31m\u{202e}gpj\u{2028}\u{e0041}.exe";
-        audit.note(&deed(name, &Tags::new()));
+        note(&audit, name, &Tags::new());
         drop(audit);
         let text = std::fs::read_to_string(&file).unwrap();
         let escaped = r"ü\u007f\u009b31m\u202egpj\u2028\udb40\udc41.exe";
@@ -332,7 +333,7 @@ mod tests {
     fn nothing_is_written_without_a_file_and_a_bad_one_is_named() {
         let off = Audit::open(None).unwrap();
         assert!(!off.is_on());
-        off.note(&deed("name", &Tags::new()));
+        note(&off, "name", &Tags::new());
         let config = AuditConfig {
             file: "/proc/no/such/file".into(),
             len_max: 1 << 20,

@@ -1,6 +1,181 @@
-//! What the front ends share.
+//! The service behind every front end: typed operations on the registry and the cluster.
+//!
+//! It alone decides who may do what, the limits on requests, when this node's copy may be shown, paging, streams of changes
+//! and the audit log. It knows neither Python's values nor HTTP: a front end turns a request into a [`Caller`] and an
+//! operation, and the result or the [`ServiceError`] into its own protocol.
+//!
+//! | operations | entry |
+//! |---|---|
+//! | lookups, lists, pages, events, the status of the cluster | [`Service::reader`] |
+//! | registrations, removals, new metadata | [`Service::change`], [`Service::change_all`] |
+//! | members, leadership, snapshots | `administration` |
+//! | autoclean's | `upkeep` |
 
 pub(crate) mod audit;
-pub(crate) mod revisions;
 pub(crate) mod snapshot_file;
-pub(crate) mod timeline;
+
+mod administration;
+mod audited;
+mod caller;
+mod changes;
+mod error;
+mod events;
+mod listing;
+mod pages;
+mod permission;
+mod presence;
+mod rates;
+mod reader;
+mod reads;
+mod removal;
+mod revisions;
+mod shares;
+mod snapshots;
+mod status;
+mod timeline;
+mod turns;
+mod upkeep;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Instant;
+
+use hearth_raft::{ClusterKeys, ClusterStatus, Replica};
+
+pub(crate) use self::audit::Deed;
+pub(crate) use self::caller::{Caller, Host, Peer, Via};
+pub(crate) use self::changes::{Change, Changed, NewUri, Registration};
+pub(crate) use self::error::ServiceError;
+pub(crate) use self::events::{EventPage, EventRecord};
+pub(crate) use self::listing::{INLINE_LEN_MAX, Listed, Listing, Selection, entry_len};
+pub(crate) use self::pages::{NamePage, NameRecord, PageRequest};
+pub(crate) use self::presence::Presence;
+pub(crate) use self::rates::Rate;
+pub(crate) use self::reader::Reader;
+pub(crate) use self::shares::{Place, Shares};
+pub(crate) use self::status::ClusterReport;
+pub(crate) use self::turns::Turns;
+pub(crate) use self::upkeep::Registered;
+
+use self::audit::Audit;
+use self::reads::ReadPolicy;
+use self::snapshots::Snapshots;
+use self::timeline::Timeline;
+use crate::config::{ClientConfig, ReadMode};
+use crate::logging::drops::DropLog;
+use crate::metrics::Metrics;
+
+/// The name that each node answers for itself. It is not in the registry, and no change affects it.
+pub(crate) const NAME_SERVER: &str = "Pyro.NameServer";
+
+/// The settings of a [`Service`].
+#[derive(Debug)]
+pub(crate) struct ServiceConfig {
+    /// The rights and limits of clients.
+    pub(crate) clients: ClientConfig,
+    /// False if the storage has no tags.
+    pub(crate) has_metadata: bool,
+    /// The option that raises [`ClientConfig::registration_len_max`], for the text of the refusal.
+    pub(crate) registration_limit_option: String,
+    /// Approximate maximum length of the names, URIs and tags in one list, in bytes.
+    pub(crate) list_len_max: usize,
+    /// Maximum number of tags or prefixes in one request.
+    pub(crate) item_count_max: usize,
+    /// The keys whose proof makes a client an administrator.
+    pub(crate) cluster_keys: ClusterKeys,
+}
+
+/// The service of one node.
+#[derive(Debug)]
+pub(crate) struct Service {
+    config: ServiceConfig,
+    replica: Replica,
+    reads: ReadPolicy,
+    /// For lists, snapshots and large messages.
+    long_work: Turns,
+    /// Separate from `long_work`, so that patterns, which may take up their whole budget of steps, delay nothing else.
+    patterns: Turns,
+    /// Pages and events have turns of their own, so that programs that show the registry do not delay those that use it.
+    pages: Turns,
+    /// What a page with a pattern needs besides its turn among `pages`, so that it leaves one to the others.
+    page_patterns: Turns,
+    event_reads: Turns,
+    streams: Shares,
+    /// The limit on calls per second.
+    calls: Option<Rate>,
+    snapshots: Arc<Snapshots>,
+    /// The last status of the cluster, and the time when the nodes gave it.
+    report: tokio::sync::Mutex<Option<(Instant, ClusterStatus)>>,
+    timeline: Timeline,
+    denials: DropLog,
+    metrics: Metrics,
+    audit: Audit,
+}
+
+impl Service {
+    /// Creates a service that answers from `replica`, counts in `metrics` and writes changes to `audit`.
+    pub(crate) fn new(
+        config: ServiceConfig,
+        replica: Replica,
+        metrics: Metrics,
+        audit: Audit,
+    ) -> Self {
+        let clients = &config.clients;
+        let calls = clients.calls_per_second_max;
+        let applied_index = *replica.applied_index().borrow();
+        Self {
+            reads: ReadPolicy::new(clients.reads, clients.call_timeout),
+            long_work: Turns::per_processor(),
+            patterns: Turns::per_processor(),
+            pages: Turns::new(pages::TURN_COUNT),
+            page_patterns: Turns::new(pages::TURN_COUNT - 1),
+            event_reads: Turns::new(events::TURN_COUNT),
+            streams: Shares::new(events::STREAM_COUNT_MAX, events::STREAM_SHARE_MAX),
+            calls: calls.map(|count| Rate::new(count, "calls", "--limit-calls")),
+            snapshots: Arc::default(),
+            report: tokio::sync::Mutex::default(),
+            timeline: Timeline::new(applied_index),
+            denials: DropLog::default(),
+            config,
+            replica,
+            metrics,
+            audit,
+        }
+    }
+
+    /// Records the times of changes. Pages have them only while this runs.
+    pub(crate) async fn keep_timeline(&self) -> Infallible {
+        self.timeline.keep(self.replica.applied_index()).await
+    }
+
+    /// Returns the replica, for its state as a member of the cluster. Names are read and changed through the service.
+    pub(crate) const fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    /// Returns the rights and limits of clients.
+    pub(crate) const fn clients(&self) -> &ClientConfig {
+        &self.config.clients
+    }
+
+    /// Returns the consistency of reads.
+    pub(crate) const fn read_mode(&self) -> ReadMode {
+        self.config.clients.reads
+    }
+
+    /// Returns the counter of answers from this node's own copy that were given because the node was cut off.
+    pub(crate) fn unconfirmed_reads(&self) -> Arc<AtomicU64> {
+        self.reads.unconfirmed()
+    }
+
+    /// Returns the turns for work that takes too long for a reactor thread, such as decoding a large message.
+    pub(crate) const fn long_work(&self) -> &Turns {
+        &self.long_work
+    }
+
+    /// Returns the numbers that this service and its front ends count in.
+    pub(crate) const fn metrics(&self) -> &Metrics {
+        &self.metrics
+    }
+}

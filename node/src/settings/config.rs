@@ -468,6 +468,17 @@ pub enum ReadMode {
     Stale,
 }
 
+impl ReadMode {
+    /// Returns the value of `--reads`.
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Linearizable => "linearizable",
+            Self::Available => "available",
+            Self::Stale => "stale",
+        }
+    }
+}
+
 /// A set of serializers that clients may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SerializerSet(u8);

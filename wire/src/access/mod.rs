@@ -183,6 +183,17 @@ impl Access {
         rules.any(|rule| rule.may.contains(&Grant::WriteOwn))
     }
 
+    /// Returns true if `caller` may change at least some names that start with `prefix`.
+    pub fn allows_some_write(&self, caller: &Identity, prefix: &str) -> bool {
+        let grants = self.rules.iter().flat_map(|rule| &rule.may);
+        let narrower = grants.filter_map(|grant| match grant {
+            Grant::Write(granted) if granted.starts_with(prefix) => Some(granted.as_str()),
+            _ => None,
+        });
+        let mut names = narrower.chain([prefix]);
+        names.any(|name| self.decide(caller, Ask::Write(name)).is_allowed)
+    }
+
     /// Decides whether `caller` may make a call.
     pub fn decide(&self, caller: &Identity, ask: Ask<'_>) -> Decision<'_> {
         self.decide_by(|_| true, caller, ask)

@@ -1,16 +1,15 @@
 //! A limited number of places, of which each address has a share.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::pyro::network_of;
+use super::{Host, Peer};
 
 /// The places of one kind, such as those for connections, or pieces of memory. Clones share them.
 #[derive(Debug, Clone)]
-pub(super) struct Shares {
+pub(crate) struct Shares {
     /// Maximum number of places of clients on other hosts. Clients on this host have as many again, so that an operator
     /// can always look.
     count_max: usize,
@@ -23,21 +22,21 @@ pub(super) struct Shares {
 struct Taken {
     guest_count: usize,
     local_count: usize,
-    by_network: HashMap<IpAddr, usize>,
+    by_network: HashMap<Host, usize>,
 }
 
 /// The place of one client, or several. Dropping it frees them.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(crate) struct Place {
     taken: Arc<Mutex<Taken>>,
     count: usize,
     /// `None` for a client on this host.
-    network: Option<IpAddr>,
+    network: Option<Host>,
 }
 
 impl Shares {
     /// Creates `count_max` places, of which one address may have `share_max`.
-    pub(super) fn new(count_max: usize, share_max: usize) -> Self {
+    pub(crate) fn new(count_max: usize, share_max: usize) -> Self {
         Self {
             count_max,
             share_max,
@@ -45,34 +44,32 @@ impl Shares {
         }
     }
 
-    /// Takes a place for a client at `address`. Returns `None` if there is none for it.
-    pub(super) fn take(&self, address: IpAddr) -> Option<Place> {
-        self.take_many(address, 1)
+    /// Takes a place for `peer`. Returns `None` if there is none for it.
+    pub(crate) fn take(&self, peer: Peer) -> Option<Place> {
+        self.take_many(peer, 1)
     }
 
-    /// Takes `count` places at once for a client at `address`. Returns `None` if there are not so many for it. None at all
+    /// Takes `count` places at once for `peer`. Returns `None` if there are not so many for it. None at all
     /// are always free.
-    pub(super) fn take_many(&self, address: IpAddr, count: usize) -> Option<Place> {
-        let network = network_of(address);
-        let is_local = network.is_loopback();
+    pub(crate) fn take_many(&self, peer: Peer, count: usize) -> Option<Place> {
+        let network = peer.host().filter(|_| !peer.is_on_this_machine());
         let mut taken = self.taken.lock();
-        if is_local {
-            if taken.local_count + count > self.count_max {
-                return None;
-            }
-            taken.local_count += count;
-        } else {
+        if let Some(network) = network {
             let share = taken.by_network.get(&network).copied().unwrap_or_default();
             if taken.guest_count + count > self.count_max || share + count > self.share_max {
                 return None;
             }
             taken.guest_count += count;
             taken.by_network.insert(network, share + count);
+        } else if taken.local_count + count > self.count_max {
+            return None;
+        } else {
+            taken.local_count += count;
         }
         Some(Place {
             taken: Arc::clone(&self.taken),
             count,
-            network: (!is_local).then_some(network),
+            network,
         })
     }
 }
@@ -98,8 +95,11 @@ impl Drop for Place {
 mod tests {
     use super::*;
 
-    fn address(text: &str) -> IpAddr {
-        text.parse().expect("an address")
+    fn address(text: &str) -> Peer {
+        Peer::Tcp(std::net::SocketAddr::new(
+            text.parse().expect("an address"),
+            1,
+        ))
     }
 
     #[test]

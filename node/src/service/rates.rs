@@ -2,15 +2,15 @@
 
 use std::collections::HashMap;
 use std::num::NonZeroU32;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use governor::{DefaultKeyedRateLimiter, Quota};
 use parking_lot::Mutex;
 
-use super::places::Host;
-use super::socket::Peer;
+use super::{Host, Peer};
 
-/// Number of addresses after which those that have not been seen lately are forgotten.
+/// Number of requests, and of offenders, after which the addresses that have not been seen lately are forgotten.
 const HOST_COUNT_MAX: usize = 10_000;
 
 /// Interval at which the log names an address that exceeds its limit again.
@@ -18,23 +18,25 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A limit on one kind of request, for each address. Clients on a unix socket have none.
 #[derive(Debug)]
-pub(super) struct Rate {
+pub(crate) struct Rate {
     count_max: NonZeroU32,
     what: &'static str,
     option: &'static str,
     limiter: DefaultKeyedRateLimiter<Host>,
+    request_count: AtomicUsize,
     /// The time of the last log line about each address that exceeds the limit.
     told: Mutex<HashMap<Host, Instant>>,
 }
 
 impl Rate {
     /// Creates a limit of `count_max` per second on `what`, which `option` sets. A second's worth may come at once.
-    pub(super) fn new(count_max: NonZeroU32, what: &'static str, option: &'static str) -> Self {
+    pub(crate) fn new(count_max: NonZeroU32, what: &'static str, option: &'static str) -> Self {
         Self {
             count_max,
             what,
             option,
             limiter: DefaultKeyedRateLimiter::keyed(Quota::per_second(count_max)),
+            request_count: AtomicUsize::new(0),
             told: Mutex::default(),
         }
     }
@@ -43,10 +45,15 @@ impl Rate {
     ///
     /// # Errors
     /// The text for the client if its address exceeds the limit. The log gets one line per address and minute.
-    pub(super) fn admit(&self, peer: Peer, count: usize) -> Result<(), String> {
-        let Some(host) = Host::of(peer) else {
+    pub(crate) fn admit(&self, peer: Peer, count: usize) -> Result<(), String> {
+        let Some(host) = peer.host() else {
             return Ok(());
         };
+        let request_count = self.request_count.fetch_add(1, Ordering::Relaxed);
+        if request_count.is_multiple_of(HOST_COUNT_MAX) {
+            self.limiter.retain_recent();
+            self.limiter.shrink_to_fit();
+        }
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         let count =
             NonZeroU32::new(count).map_or(NonZeroU32::MIN, |count| count.min(self.count_max));
@@ -77,7 +84,6 @@ impl Rate {
         }
         told.insert(host, now);
         drop(told);
-        self.limiter.retain_recent();
         tracing::warn!(
             fix = "find the program there that does so, or raise the limit",
             "{text}"
@@ -111,6 +117,17 @@ mod tests {
             "too many calls from 10.0.0.1: the limit is 5 per second (--limit-calls)"
         );
         assert_eq!(rate.told.lock().len(), 1);
+    }
+
+    #[test]
+    fn addresses_are_forgotten_although_none_exceeds_its_limit() {
+        let count = NonZeroU32::new(1_000_000).expect("not zero");
+        let rate = Rate::new(count, "calls", "--limit-calls");
+        for bits in 0..5 * HOST_COUNT_MAX as u32 {
+            let address = (std::net::Ipv4Addr::from_bits(10 << 24 | bits), 1);
+            assert_eq!(rate.admit(Peer::Tcp(address.into()), 1), Ok(()));
+        }
+        assert!(rate.limiter.len() < 2 * HOST_COUNT_MAX);
     }
 
     #[test]

@@ -5,15 +5,15 @@
 //! again.
 
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use hearth_raft::Replica;
-use hearth_wire::{Exception, NamingErrorKind, Value};
 use parking_lot::Mutex;
+use serde_json::{Map, Value};
 
-use crate::service::snapshot_file::SnapshotBytes;
+use super::ServiceError;
+use super::snapshot_file::SnapshotBytes;
 
 /// Maximum number of downloads at the same time.
 const COUNT_MAX: usize = 2;
@@ -43,14 +43,14 @@ struct Sending {
 }
 
 impl Snapshots {
-    /// Starts a download. Returns a dict with its `id` for the pieces and the description of the snapshot. If
+    /// Starts a download. Returns the description of the snapshot, with the `id` for its pieces. If
     /// no majority confirms that this node is up to date, `confirmed` in the description is false.
-    ///
-    /// # Errors
-    /// `NamingError` that begins with `refused: `.
-    pub(super) async fn begin(self: &Arc<Self>, replica: &Replica) -> Result<Value, Exception> {
+    pub(super) async fn begin(
+        self: &Arc<Self>,
+        replica: &Replica,
+    ) -> Result<Map<String, Value>, ServiceError> {
         let begun = SnapshotBytes::begin(replica).await;
-        let (bytes, about) = begun.map_err(|error| failure(&error))?;
+        let (bytes, mut about) = begun.map_err(ServiceError::refused)?;
         let now = Instant::now();
         let sending = Sending {
             bytes,
@@ -62,31 +62,25 @@ impl Snapshots {
         let id: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
         let mut all = self.sending.lock();
         if all.len() >= COUNT_MAX {
-            return Err(refused(&format!(
+            return Err(ServiceError::Refused(format!(
                 "{COUNT_MAX} snapshots of this node are under way; wait, or ask another node"
             )));
         }
         all.insert(id.clone(), Arc::new(Mutex::new(sending)));
         drop(all);
         tokio::spawn(drop_forgotten(Arc::downgrade(self), id.clone()));
-        let mut items = vec![(Value::from("id"), Value::from(id))];
-        items.extend(
-            about
-                .into_iter()
-                .map(|(key, item)| (key.into(), plain(item))),
-        );
-        Ok(Value::Dict(items))
+        about.insert("id".to_owned(), id.into());
+        Ok(about)
     }
 
     /// Returns the piece with this number, which must be the last one again or the next one. Numbers start at
     /// 0. A piece after the end is empty. Blocks on the disk.
-    ///
-    /// # Errors
-    /// `NamingError` that begins with `refused: `.
-    pub(super) fn piece(&self, id: &str, number: u64) -> Result<Vec<u8>, Exception> {
+    pub(super) fn piece(&self, id: &str, number: u64) -> Result<Vec<u8>, ServiceError> {
         let sending = self.sending.lock().get(id).map(Arc::clone);
         let sending = sending.ok_or_else(|| {
-            refused("this snapshot is not in progress; it was ended, or expired without requests")
+            ServiceError::refused(
+                "this snapshot is not in progress; it was ended, or expired without requests",
+            )
         })?;
         sending.lock().piece(number)
     }
@@ -116,7 +110,7 @@ impl Snapshots {
 }
 
 impl Sending {
-    fn piece(&mut self, number: u64) -> Result<Vec<u8>, Exception> {
+    fn piece(&mut self, number: u64) -> Result<Vec<u8>, ServiceError> {
         self.asked = Instant::now();
         let next = match &self.last {
             Some((last, piece)) if *last == number => return Ok(piece.clone()),
@@ -124,34 +118,15 @@ impl Sending {
             None => 0,
         };
         if number != next {
-            return Err(refused(&format!("the next piece is {next}, not {number}")));
+            return Err(ServiceError::Refused(format!(
+                "the next piece is {next}, not {number}"
+            )));
         }
         let piece = self.bytes.piece(PIECE_LEN);
-        let piece = piece.map_err(|error| failure(&error))?;
+        let piece = piece.map_err(ServiceError::refused)?;
         self.last = Some((number, piece.clone()));
         Ok(piece)
     }
-}
-
-/// Encodes bytes as serpent does, because not every serializer has bytes: a dict of `data` and `encoding`.
-pub(super) fn bytes(bytes: &[u8]) -> Value {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let byte = |at: usize| u32::from(group.get(at).copied().unwrap_or(0));
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for digit in 0..4 {
-            text.push(if digit <= group.len() {
-                char::from(DIGITS[(bits >> (18 - 6 * digit) & 63) as usize])
-            } else {
-                '='
-            });
-        }
-    }
-    Value::Dict(vec![
-        ("data".into(), text.into()),
-        ("encoding".into(), "base64".into()),
-    ])
 }
 
 async fn drop_forgotten(snapshots: Weak<Snapshots>, id: String) {
@@ -162,44 +137,6 @@ async fn drop_forgotten(snapshots: Weak<Snapshots>, id: String) {
             .is_some_and(|snapshots| snapshots.keep(&id, Instant::now()));
         if !is_there {
             return;
-        }
-    }
-}
-
-fn plain(item: serde_json::Value) -> Value {
-    match item {
-        serde_json::Value::Bool(bool) => Value::Bool(bool),
-        serde_json::Value::String(text) => text.into(),
-        serde_json::Value::Array(items) => Value::List(items.into_iter().map(plain).collect()),
-        serde_json::Value::Number(number) => Value::Int(number.as_i64().unwrap_or(i64::MAX)),
-        _ => Value::None,
-    }
-}
-
-fn failure(error: &impl fmt::Display) -> Exception {
-    refused(&error.to_string())
-}
-
-fn refused(reason: &str) -> Exception {
-    Exception::naming_of(NamingErrorKind::Refused, reason)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bytes_are_base64() {
-        for (raw, data) in [
-            (&b""[..], ""),
-            (b"a", "YQ=="),
-            (b"ab", "YWI="),
-            (b"\xff\xfe\xfd", "//79"),
-        ] {
-            let Value::Dict(items) = bytes(raw) else {
-                panic!("a dict");
-            };
-            assert_eq!(items[0], ("data".into(), data.into()));
         }
     }
 }

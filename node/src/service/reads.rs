@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use hearth_raft::{ReadError, Replica};
-use hearth_wire::{Exception, NamingErrorKind};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
+use super::ServiceError;
 use crate::config::ReadMode;
 
 /// The longest time that a read in [`ReadMode::Available`] waits for a majority that appears to be reachable.
@@ -58,8 +58,8 @@ impl ReadPolicy {
     /// Returns once the state that `replica` has applied may be shown.
     ///
     /// # Errors
-    /// `NamingError` that begins with `no quorum: ` or `cannot answer: `.
-    pub(super) async fn admit(&self, replica: &Replica) -> Result<(), Exception> {
+    /// [`ServiceError::NoQuorum`] and [`ServiceError::CannotAnswer`].
+    pub(super) async fn admit(&self, replica: &Replica) -> Result<(), ServiceError> {
         match self.mode {
             ReadMode::Linearizable => replica.read_barrier(self.patience).await,
             ReadMode::Available => Box::pin(self.confirm_if_possible(replica)).await,
@@ -68,9 +68,9 @@ impl ReadPolicy {
         .map_err(|error| match error {
             // The majority is there, and other nodes answer.
             ReadError::NoQuorum(reason) if replica.is_stalled_by_disk() => {
-                Exception::naming_of(NamingErrorKind::CannotAnswer, reason)
+                ServiceError::CannotAnswer(reason)
             }
-            error => refusal(&error),
+            error => refusal(error),
         })
     }
 
@@ -156,10 +156,10 @@ async fn confirmation(replica: &Replica) -> Option<Result<(), ReadError>> {
     }
 }
 
-fn refusal(error: &ReadError) -> Exception {
+fn refusal(error: ReadError) -> ServiceError {
     match error {
-        ReadError::NoQuorum(reason) => Exception::naming_of(NamingErrorKind::NoQuorum, reason),
-        other => Exception::naming_of(NamingErrorKind::CannotAnswer, other),
+        ReadError::NoQuorum(reason) => ServiceError::NoQuorum(reason),
+        other => ServiceError::CannotAnswer(other.to_string()),
     }
 }
 
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn texts_say_what_other_programs_go_by() {
-        let text = |error| refusal(&error).text();
+        let text = |error| refusal(error).to_string();
         assert_eq!(text(ReadError::NoQuorum("x".into())), "no quorum: x");
         let stopping = text(ReadError::Stopping("x".into()));
         assert!(stopping.starts_with("cannot answer: "), "{stopping}");

@@ -1,25 +1,27 @@
-//! The client of a connection: its origin, and the proofs that it has given.
+//! A client: its origin, and the proofs that it has given.
 //!
-//! A [`Caller`] lives as long as its connection and is passed to each of its calls. The access rules decide what it may
-//! do ([`Front::admit`](super::Front::admit)). A client proves that it has the cluster key by
-//! answering a challenge, which is valid once and on this connection only ([`hearth_wire::admin`]).
+//! A [`Caller`] lives as long as a Pyro connection or an HTTP request, and is passed to each operation. The access rules
+//! decide what it may do. A client proves that it has the cluster key by answering a challenge, which is valid once and on
+//! this connection only ([`hearth_wire::admin`]).
 
+use std::fmt;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use hearth_raft::ClusterKeys;
 use hearth_wire::access::Identity;
 use hearth_wire::admin;
 
-use super::presence::Presence;
-use super::socket::Peer;
+use super::Presence;
 
 /// Maximum number of wrong proofs on one connection.
 const WRONG_PROOF_COUNT_MAX: u8 = 8;
 
-/// The client of a connection, as the server knows it.
-#[derive(Debug)]
-pub(super) struct Caller {
+/// A client, as the server knows it.
+#[derive(Debug, Clone)]
+pub(crate) struct Caller {
     peer: Peer,
+    via: Via,
     identity: Identity,
     /// The open challenge.
     nonce: Option<Box<str>>,
@@ -27,29 +29,98 @@ pub(super) struct Caller {
     presence: Presence,
 }
 
-/// The reason why a proof is refused.
+/// The protocol of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Via {
+    Pyro4,
+    Pyro5,
+    Http,
+}
+
+/// The address of a client, for the log and for limits.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Peer {
+    Tcp(SocketAddr),
+    Unix,
+}
+
+/// The address by which limits count a client. For IPv6 it is the /64 network, because one host has all of its addresses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct Host(IpAddr);
+
+/// The reason why a proof is refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ProofError {
-    /// No challenge is open.
+    #[error(
+        "no challenge is open; a challenge is valid for one proof, on the connection that requested it"
+    )]
     NoChallenge,
-    /// The proof matches none of the keys.
+    #[error(
+        "the proof matches no key of this cluster; use the key file of its nodes (--cluster-key-file) and a new \
+         challenge"
+    )]
     Wrong,
-    /// The connection has sent the maximum number of wrong proofs.
+    #[error("too many wrong proofs on this connection; open another one")]
     TooMany,
 }
 
+impl Via {
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Pyro4 => "pyro4",
+            Self::Pyro5 => "pyro5",
+            Self::Http => "http",
+        }
+    }
+}
+
+impl Peer {
+    /// Returns true if the client runs on this host.
+    pub(crate) fn is_on_this_machine(&self) -> bool {
+        self.host().is_none_or(|host| host.0.is_loopback())
+    }
+
+    /// Returns the host of the client; `None` on a unix socket.
+    pub(crate) fn host(&self) -> Option<Host> {
+        let Self::Tcp(address) = self else {
+            return None;
+        };
+        Some(Host(match address.ip().to_canonical() {
+            IpAddr::V6(address) if !address.is_loopback() => {
+                Ipv6Addr::from_bits(address.to_bits() & !u128::from(u64::MAX)).into()
+            }
+            address => address,
+        }))
+    }
+}
+
+impl fmt::Display for Peer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Tcp(address) => address.fmt(f),
+            Self::Unix => f.write_str("unix socket"),
+        }
+    }
+}
+
+impl fmt::Display for Host {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
 impl Caller {
-    /// Creates the caller for a new connection from `peer`. `is_signed` is true if this server has an HMAC key, so
-    /// that every message that arrives here is signed with it.
-    pub(super) fn new(peer: Peer, is_signed: bool) -> Self {
+    /// Creates a caller. `has_key` is true if it signs its messages with the HMAC key, or has sent the bearer token.
+    pub(crate) fn new(peer: Peer, via: Via, has_key: bool) -> Self {
         Self {
             peer,
+            via,
             identity: Identity {
                 address: match peer {
                     Peer::Tcp(address) => Some(address.ip()),
                     Peer::Unix => None,
                 },
-                has_key: is_signed,
+                has_key,
                 has_cluster_key: false,
                 certificate_names: Arc::default(),
             },
@@ -59,13 +130,22 @@ impl Caller {
         }
     }
 
+    /// Records the protocol, which the first message of a Pyro client tells.
+    pub(crate) const fn speak(&mut self, via: Via) {
+        self.via = via;
+    }
+
+    pub(super) const fn via(&self) -> Via {
+        self.via
+    }
+
     /// The state that tells work in progress whether the client is still connected.
-    pub(super) const fn presence(&self) -> &Presence {
+    pub(crate) const fn presence(&self) -> &Presence {
         &self.presence
     }
 
     /// The socket address of the client, for the log.
-    pub(super) const fn peer(&self) -> Peer {
+    pub(crate) const fn peer(&self) -> Peer {
         self.peer
     }
 
@@ -78,7 +158,7 @@ impl Caller {
     }
 
     /// Records the names in the certificate that the client has shown.
-    pub(super) fn show_certificate(&mut self, names: Vec<String>) {
+    pub(crate) fn show_certificate(&mut self, names: Vec<String>) {
         self.identity.certificate_names = names.into();
     }
 
@@ -129,7 +209,7 @@ mod tests {
 
     fn tcp(address: &str) -> Caller {
         let address = address.parse().expect("an address");
-        Caller::new(Peer::Tcp(address), false)
+        Caller::new(Peer::Tcp(address), Via::Pyro5, false)
     }
 
     fn keys() -> ClusterKeys {

@@ -6,8 +6,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::reason::Reason;
-use crate::logging::excerpt;
+use super::excerpt;
 
 /// Maximum number of lines per [`WINDOW`] and cause. Further lines are counted, and the count is logged with
 /// the next line of that cause.
@@ -18,7 +17,7 @@ const WINDOW: Duration = Duration::from_secs(1);
 /// The reason for a line. Each cause has a window of its own, so that a flood of one cause does not hide
 /// another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cause {
+pub(crate) enum Cause {
     /// The connection was dropped; the client may not have been told why.
     Dropped,
     /// The client's handshake was refused, with the reason.
@@ -50,7 +49,7 @@ impl Cause {
 
 /// Writes the lines, at a limited rate so that a misbehaving peer cannot fill the disk with them.
 #[derive(Debug, Default)]
-pub(super) struct DropLog {
+pub(crate) struct DropLog {
     windows: Mutex<[Window; CAUSE_COUNT]>,
 }
 
@@ -63,7 +62,13 @@ struct Window {
 
 impl DropLog {
     /// Logs the end of the connection of `peer`.
-    pub(super) fn note(&self, cause: Cause, peer: &dyn fmt::Display, reason: &Reason) {
+    pub(crate) fn note(
+        &self,
+        cause: Cause,
+        peer: &dyn fmt::Display,
+        reason: &str,
+        fix: Option<&str>,
+    ) {
         let Some(suppressed_count) = self.take_line(cause, Instant::now()) else {
             return;
         };
@@ -71,12 +76,12 @@ impl DropLog {
         if suppressed_count > 0 {
             tracing::warn!("{suppressed_count} more connections were {what}");
         }
-        let text = excerpt(&reason.text);
-        tracing::warn!(%peer, reason = &*text, fix = reason.fix.as_deref(), "connection {what}");
+        let text = excerpt(reason);
+        tracing::warn!(%peer, reason = &*text, fix, "connection {what}");
     }
 
     /// Logs that `peer` was denied a call. `name` is the name, prefix or pattern that it sent.
-    pub(super) fn note_denial(&self, peer: &dyn fmt::Display, call: &str, name: Option<&str>) {
+    pub(crate) fn note_denial(&self, peer: &dyn fmt::Display, call: &str, name: Option<&str>) {
         let Some(suppressed_count) = self.take_line(Cause::Denied, Instant::now()) else {
             return;
         };
@@ -88,7 +93,7 @@ impl DropLog {
     }
 
     /// Logs that a call of `peer` took long. `call` and `name` are excerpts of what it sent.
-    pub(super) fn note_slow(
+    pub(crate) fn note_slow(
         &self,
         peer: &dyn fmt::Display,
         call: &str,

@@ -1,0 +1,202 @@
+//! Pages of names with their revisions, for programs that show a registry. The name server's own entry is in none.
+
+use std::sync::Arc;
+
+use hearth_storage::pattern::STEP_COUNT_MAX;
+use hearth_storage::{Bounds, Entry, Name, Pattern, Selection, Steps, Tags};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::revisions::Revisions;
+use super::timeline::rfc3339;
+use super::{Presence, Reader, Service, ServiceError};
+
+/// Number of pages that are made at once.
+pub(super) const TURN_COUNT: usize = 2;
+
+/// Number of names or events on a page if the client does not say, and their maximum.
+const COUNT_DEFAULT: usize = 100;
+pub(super) const COUNT_MAX: usize = 1000;
+
+/// Number of bytes of names, URIs and tags with which a page is full.
+pub(super) const LEN_MAX: usize = 4 << 20;
+
+/// Maximum number of steps of a pattern for one page, which may examine 30,000 names.
+const SEARCH_STEP_COUNT_MAX: u64 = STEP_COUNT_MAX / 16;
+
+/// Maximum number of tags in one condition.
+const TAG_COUNT_MAX: usize = 100;
+
+/// The conditions of a page.
+#[derive(Debug, Default)]
+pub(crate) struct PageRequest {
+    pub(crate) selection: Selection,
+    /// A pattern that is not yet compiled, which may take a while.
+    pub(crate) regex: Option<String>,
+    /// The number of names.
+    pub(crate) limit: Option<i64>,
+    /// `next` of the page before.
+    pub(crate) after: Option<Name>,
+}
+
+/// A page of names.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct NamePage {
+    /// The last change that this page includes. Events after it are news.
+    revision: String,
+    /// The same text on all nodes of a registry, and another one after a restore or with a new store.
+    run: String,
+    /// The number of names that the conditions select, on all pages together.
+    total: u64,
+    /// False if there may be more than `total`.
+    total_is_exact: bool,
+    /// The number of all names.
+    registered: u64,
+    /// `after` of the next page. `null` on the last one.
+    pub(crate) next: Option<String>,
+    /// The names, in the order of their code points. There may be none although there is a next page.
+    names: Vec<NameRecord>,
+}
+
+/// A name.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct NameRecord {
+    /// The name: any text.
+    name: String,
+    /// The URI of the object.
+    uri: String,
+    /// The metadata tags, sorted.
+    #[schema(value_type = Vec<String>)]
+    metadata: Tags,
+    /// The last change.
+    pub(crate) revision: String,
+    /// The change that created the name.
+    pub(crate) created: String,
+    /// The time of the last change. `null` if this node has started since.
+    changed_at: Option<String>,
+}
+
+impl Reader<'_> {
+    /// Returns the record of one name.
+    pub(crate) async fn record(self, name: Name) -> Result<NameRecord, ServiceError> {
+        let found = self.lookup(name).await?;
+        let service = self.service;
+        Ok(service.record(found, Revisions::of(&service.replica)))
+    }
+
+    /// Makes a page, and passes it to `encode` on a thread that may block.
+    ///
+    /// # Errors
+    /// [`ServiceError::Invalid`] and [`ServiceError::Pattern`] for bad conditions, [`ServiceError::Busy`], and those of
+    /// the read policy.
+    pub(crate) async fn page<T: Send + 'static>(
+        self,
+        request: PageRequest,
+        encode: impl FnOnce(NamePage) -> T + Send + 'static,
+    ) -> Result<T, ServiceError> {
+        let count_max = count_max(request.limit)?;
+        check_tag_count("metadata_all", &request.selection.tags_all)?;
+        check_tag_count("metadata_any", &request.selection.tags_any)?;
+        self.service.read_point().await?;
+        let pattern_turn = match request.regex {
+            Some(_) => Some(self.service.page_patterns.take_soon().await?),
+            None => None,
+        };
+        let service = Arc::clone(self.service);
+        let make = move |presence: &Presence| {
+            let page = service.page(request, count_max, presence);
+            drop(pattern_turn);
+            page.map(encode)
+        };
+        let turns = &self.service.pages;
+        turns.run_soon(self.caller.presence(), make).await?
+    }
+}
+
+impl Service {
+    fn page(
+        &self,
+        mut request: PageRequest,
+        count_max: usize,
+        presence: &Presence,
+    ) -> Result<NamePage, ServiceError> {
+        let pattern = request.regex.as_deref().map(Pattern::parse);
+        request.selection.pattern = pattern.transpose()?;
+        // First, so that no change is missing from both the page and the events after this revision.
+        let revision = self.replica.latest_event()?;
+        let bounds = Bounds {
+            len_max: LEN_MAX,
+            steps: Steps::new(SEARCH_STEP_COUNT_MAX),
+            is_given_up: &|| presence.is_gone(),
+            owner: None,
+        };
+        let (selection, after) = (&request.selection, request.after.as_deref());
+        let found = self.replica.find(selection, after, count_max, bounds)??;
+        let (names, revisions) = (found.entries.into_iter(), Revisions::of(&self.replica));
+        Ok(NamePage {
+            revision: revisions.id(revision),
+            run: revisions.run(),
+            total: found.total,
+            total_is_exact: found.total_is_exact,
+            registered: found.registered,
+            next: found.next,
+            names: names.map(|found| self.record(found, revisions)).collect(),
+        })
+    }
+
+    pub(super) fn record(&self, (name, entry): (Name, Entry), revisions: Revisions) -> NameRecord {
+        NameRecord {
+            name,
+            uri: entry.uri,
+            metadata: entry.tags,
+            revision: revisions.revision(entry.revision),
+            created: revisions.revision(entry.created),
+            changed_at: self.timeline.time_of(entry.revision).map(rfc3339),
+        }
+    }
+}
+
+/// Returns the number of names or events on a page with this `limit`.
+pub(super) fn count_max(limit: Option<i64>) -> Result<usize, ServiceError> {
+    let Some(limit) = limit else {
+        return Ok(COUNT_DEFAULT);
+    };
+    let count = usize::try_from(limit).ok();
+    count
+        .filter(|count| (1..=COUNT_MAX).contains(count))
+        .ok_or_else(|| {
+            ServiceError::Invalid(format!("invalid limit {limit}: expected 1 to {COUNT_MAX}"))
+        })
+}
+
+fn check_tag_count(what: &str, tags: &[String]) -> Result<(), ServiceError> {
+    match tags.len() {
+        0..=TAG_COUNT_MAX => Ok(()),
+        count => Err(ServiceError::Invalid(format!(
+            "too many tags in {what} ({count}, max={TAG_COUNT_MAX})"
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_and_its_conditions_have_limits() {
+        for (limit, count) in [
+            (None, Some(100)),
+            (Some(0), None),
+            (Some(1), Some(1)),
+            (Some(1000), Some(1000)),
+            (Some(1001), None),
+            (Some(-1), None),
+        ] {
+            assert_eq!(count_max(limit).ok(), count, "{limit:?}");
+        }
+        let tags = vec![String::new(); TAG_COUNT_MAX + 1];
+        assert_eq!(check_tag_count("metadata_any", &tags[1..]), Ok(()));
+        let error = check_tag_count("metadata_any", &tags).unwrap_err();
+        assert!(error.to_string().contains("metadata_any (101, max=100)"));
+    }
+}

@@ -1,0 +1,53 @@
+//! Tells long work that its client is gone.
+//!
+//! A client is gone when the future of its request is dropped, or when its front end says so. A front end that does not
+//! read while it waits checks its socket as long as [`Presence::is_watched`].
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+/// The presence of a client, for work that is done for it. Clones are cheap and share their state.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Presence(Arc<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    watch_count: AtomicUsize,
+    is_gone: AtomicBool,
+}
+
+/// Marks the client as gone when it is dropped.
+struct Waiting<'a>(&'a Presence);
+
+impl Presence {
+    /// Returns true if the client is gone.
+    pub(crate) fn is_gone(&self) -> bool {
+        self.0.is_gone.load(Ordering::Relaxed)
+    }
+
+    /// Records that the client is gone.
+    pub(crate) fn leave(&self) {
+        self.0.is_gone.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns true while long work is done for the client.
+    pub(crate) fn is_watched(&self) -> bool {
+        self.0.watch_count.load(Ordering::Relaxed) > 0
+    }
+
+    /// Waits for long work.
+    pub(crate) async fn watch<T>(&self, work: impl Future<Output = T>) -> T {
+        let waiting = Waiting(self);
+        self.0.watch_count.fetch_add(1, Ordering::Relaxed);
+        let done = work.await;
+        self.0.watch_count.fetch_sub(1, Ordering::Relaxed);
+        std::mem::forget(waiting);
+        done
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.leave();
+    }
+}

@@ -1,0 +1,70 @@
+//! The operations of autoclean. It is no client: no right, limit or audit log applies to it.
+
+use std::time::{Duration, Instant};
+
+use hearth_storage::{Command, Reply, Revision};
+
+use super::{Presence, Service, ServiceError};
+
+/// The longest time that a removal waits for the cluster.
+const WRITE_DEADLINE: Duration = Duration::from_secs(10);
+
+/// An entry at the time when it was read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Registered {
+    pub(crate) name: String,
+    pub(crate) uri: String,
+    pub(crate) revision: Revision,
+}
+
+impl Service {
+    /// Reads entries from the name `from` on, and passes each to `examine` on a thread that may block. Returns what
+    /// `examine` keeps, and the name at which the next part begins.
+    pub(crate) async fn sweep<T: Send + 'static>(
+        &self,
+        from: String,
+        (count_max, len_max): (usize, usize),
+        examine: impl Fn(Registered) -> Option<T> + Send + 'static,
+    ) -> Result<(Vec<T>, Option<String>), ServiceError> {
+        let replica = self.replica.clone();
+        let read = move |_: &Presence| {
+            let (entries, next) = replica.page(&from, count_max, len_max)?;
+            let kept = entries.into_iter().filter_map(|(name, entry)| {
+                let (uri, revision) = (entry.uri, entry.revision);
+                examine(Registered {
+                    name,
+                    uri,
+                    revision,
+                })
+            });
+            Ok((kept.collect(), next))
+        };
+        self.long_work.run(&Presence::default(), read).await
+    }
+
+    /// Removes those of `entries` that have not changed since they were read, and passes each of those to `removed`.
+    pub(crate) async fn remove_unchanged(
+        &self,
+        entries: &[Registered],
+        removed: impl Fn(&Registered),
+    ) -> Result<(), ServiceError> {
+        // A member of an earlier version cannot read the other command.
+        let by_uri = self.replica.rules()? < 2;
+        let removal = |entry: &Registered| {
+            let (name, revision) = (entry.name.clone(), entry.revision);
+            if by_uri {
+                let uri = entry.uri.clone();
+                return Command::RemoveIf { name, uri };
+            }
+            Command::RemoveIfUnchanged { name, revision }
+        };
+        let removals = entries.iter().map(removal).collect();
+        let deadline = Instant::now() + WRITE_DEADLINE;
+        let (replies, error) = self.replica.write_all(removals, deadline).await;
+        let replies = entries.iter().zip(replies);
+        for (entry, _) in replies.filter(|(_, reply)| *reply == Reply::Removed(1)) {
+            removed(entry);
+        }
+        error.map_or(Ok(()), |error| Err(error.into()))
+    }
+}
