@@ -7,28 +7,10 @@
 //! A call passes through `connection` (bytes ↔ frames) and `objects` (frames ↔ operations of the service), which decides
 //! everything that does not depend on the protocol.
 
-mod arguments;
 mod budget;
-mod changes;
-mod cluster;
 mod config;
 mod connection;
-mod daemon;
-mod dispatch;
-mod handshake;
-mod listener;
-mod listing;
-mod measure;
-mod nameserver;
-mod object;
-mod places;
-mod python;
-mod reason;
-mod registry_object;
-mod reply;
-mod results;
-mod socket;
-mod wire_log;
+mod objects;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,9 +19,10 @@ use hearth_raft::Replica;
 use tokio::sync::{Semaphore, watch};
 
 pub use config::FrontConfig;
-pub use listener::Listener;
-pub(crate) use listener::serve_as;
+pub use connection::listener::Listener;
+pub(crate) use connection::listener::serve_as;
 
+use self::connection::{listener, places};
 pub use crate::config::{ReadMode, SerializerSet, ServerType};
 #[allow(deprecated)]
 pub use crate::deprecated::DEFAULT_LIMITS;

@@ -7,13 +7,18 @@ use hearth_wire::uri::{Location, Target};
 use hearth_wire::{Call, Exception, Family, Uri, Value};
 
 use super::arguments::Arguments;
-use super::budget::Share;
 use super::changes::Request;
+use super::cluster;
+use super::daemon;
 use super::listing::Made;
 use super::nameserver::NameServer;
 use super::object::{Method, Object};
-use super::reply::Outcome;
-use super::{Front, cluster, daemon, python, registry_object, results};
+use super::python;
+use super::registry;
+use super::results;
+use super::results::Outcome;
+use crate::pyro::Front;
+use crate::pyro::budget::Share;
 use crate::service::{Caller, Change, Presence, Via};
 
 /// Number of calls of a batch after which other connections get a turn.
@@ -30,7 +35,7 @@ const INLINE_RESULT_LEN_MAX: usize = 64 << 10;
 ///
 /// # Errors
 /// The exception that Pyro raises.
-pub(super) async fn invoke(
+pub(crate) async fn invoke(
     front: &Front,
     caller: &mut Caller,
     family: Family,
@@ -98,14 +103,9 @@ async fn run(
         Object::Cluster => Box::pin(cluster::call(service, caller, method, &mut arguments))
             .await
             .map(Outcome::Now),
-        Object::Registry => Box::pin(registry_object::call(
-            service,
-            caller,
-            method,
-            &mut arguments,
-        ))
-        .await
-        .map(|value| by_len(front, value)),
+        Object::Registry => Box::pin(registry::call(service, caller, method, &mut arguments))
+            .await
+            .map(|value| by_len(front, value)),
     }
 }
 

@@ -2,11 +2,11 @@
 
 use hearth_wire::{Dialect, Exception, Family, Flags, Frame, MessageType, Serializer, Value};
 
-use super::config::FrontConfig;
-use super::object::Object;
-use super::python;
 use super::reason::Reason;
 use super::reply;
+use crate::pyro::config::FrontConfig;
+use crate::pyro::objects::object::Object;
+use crate::pyro::objects::python;
 
 /// The answer to a CONNECT.
 #[derive(Debug)]

@@ -7,21 +7,8 @@ use hearth_wire::{
     Value,
 };
 
-use super::budget::Share;
-use super::config::FrontConfig;
-use super::listing::Later;
 use super::measure::Measure;
-
-/// The result of a call, or the description of a result that is still to be made.
-#[derive(Debug)]
-pub(super) enum Outcome {
-    /// A small result.
-    Now(Value),
-    /// A result that is too large to be encoded on a reactor thread, and the memory that it has taken.
-    Large(Value, Share),
-    /// A list, or another large result, that is still to be made off the reactor threads.
-    Later(Later),
-}
+use crate::pyro::config::FrontConfig;
 
 /// Number of bytes that most replies do not exceed.
 const RESERVED_LEN: usize = 256;

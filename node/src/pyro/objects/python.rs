@@ -5,7 +5,7 @@
 use hearth_wire::{Exception, Value};
 
 /// Returns the class name of the part of `value` that makes it unhashable, if any.
-pub(super) fn unhashable_type(value: &Value) -> Option<&str> {
+pub(crate) fn unhashable_type(value: &Value) -> Option<&str> {
     match value {
         Value::List(_) | Value::Set(_) | Value::Dict(_) => Some(value.type_name()),
         Value::Tuple(items) => items.iter().find_map(unhashable_type),
@@ -14,20 +14,20 @@ pub(super) fn unhashable_type(value: &Value) -> Option<&str> {
 }
 
 /// Returns the text of the argument `what`.
-pub(super) fn text(what: &str, value: Value) -> Result<String, Exception> {
+pub(crate) fn text(what: &str, value: Value) -> Result<String, Exception> {
     match value {
         Value::Str(text) => Ok(text),
         other => Err(wrong_type(what, "str", &other)),
     }
 }
 
-pub(super) fn wrong_type(what: &str, expected: &str, found: &Value) -> Exception {
+pub(crate) fn wrong_type(what: &str, expected: &str, found: &Value) -> Exception {
     let found = found.type_name();
     Exception::type_error(format!("{what} must be {expected}, not {found}"))
 }
 
 /// Fails as `hash(value)` does.
-pub(super) fn check_hashable(value: &Value) -> Result<(), Exception> {
+pub(crate) fn check_hashable(value: &Value) -> Result<(), Exception> {
     match unhashable_type(value) {
         Some(type_name) => Err(Exception::type_error(format!(
             "unhashable type: '{type_name}'"
@@ -38,7 +38,7 @@ pub(super) fn check_hashable(value: &Value) -> Result<(), Exception> {
 
 /// Returns the items that `for item in value` yields, or the value itself if Python cannot iterate
 /// it.
-pub(super) fn iterate(value: Value) -> Result<Vec<Value>, Value> {
+pub(crate) fn iterate(value: Value) -> Result<Vec<Value>, Value> {
     Ok(match value {
         Value::List(items) | Value::Tuple(items) | Value::Set(items) | Value::FrozenSet(items) => {
             items
@@ -61,12 +61,12 @@ fn character(point: u32) -> Value {
 }
 
 /// The error for a value that Python cannot iterate.
-pub(super) fn not_iterable(value: &Value) -> Exception {
+pub(crate) fn not_iterable(value: &Value) -> Exception {
     Exception::type_error(format!("'{}' object is not iterable", value.type_name()))
 }
 
 /// `a, b, c = value`, with Python's errors.
-pub(super) fn unpack_three(value: Value) -> Result<[Value; 3], Exception> {
+pub(crate) fn unpack_three(value: Value) -> Result<[Value; 3], Exception> {
     let items = iterate(value).map_err(|value| {
         Exception::type_error(format!(
             "cannot unpack non-iterable {} object",
@@ -86,7 +86,7 @@ pub(super) fn unpack_three(value: Value) -> Result<[Value; 3], Exception> {
 }
 
 /// `value[index]`, for a value in the place of a call's positional arguments.
-pub(super) fn item(value: &Value, index: usize) -> Result<Value, Exception> {
+pub(crate) fn item(value: &Value, index: usize) -> Result<Value, Exception> {
     let out_of_range =
         |kind: &str| Exception::builtin("IndexError", format!("{kind} out of range"));
     match value {
@@ -127,7 +127,7 @@ pub(super) fn item(value: &Value, index: usize) -> Result<Value, Exception> {
 }
 
 /// `value[key]`, for a value in the place of a dict with text keys.
-pub(super) fn entry<'a>(value: &'a Value, key: &str) -> Result<&'a Value, Exception> {
+pub(crate) fn entry<'a>(value: &'a Value, key: &str) -> Result<&'a Value, Exception> {
     let indices = |kind: &str, end: &str| {
         Exception::type_error(format!("{kind} indices must be integers{end}"))
     };
@@ -149,14 +149,14 @@ pub(super) fn entry<'a>(value: &'a Value, key: &str) -> Result<&'a Value, Except
 }
 
 /// `KeyError(key)`.
-pub(super) fn key_error(key: Value) -> Exception {
+pub(crate) fn key_error(key: Value) -> Exception {
     let mut exception = Exception::builtin("KeyError", "");
     exception.args = vec![key];
     exception
 }
 
 /// The `UnicodeEncodeError` for a `str` with lone surrogates, which no store can keep as text.
-pub(super) fn surrogates_not_allowed(points: Box<[u32]>) -> Exception {
+pub(crate) fn surrogates_not_allowed(points: Box<[u32]>) -> Exception {
     let is_surrogate = |point: &u32| (0xD800..=0xDFFF).contains(point);
     let start = points.iter().position(is_surrogate).unwrap_or_default();
     let run = points

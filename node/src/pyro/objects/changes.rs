@@ -9,7 +9,8 @@ use hearth_wire::{Exception, Family, Value};
 use super::arguments::Arguments;
 use super::nameserver::{NameServer, pattern_text, text_for_tags};
 use super::object::Method;
-use super::{python, results};
+use super::python;
+use super::results;
 use crate::service::{Change, Changed, Deed, NAME_SERVER, NewUri, Registration, ServiceError};
 
 /// A call of a method that changes the registry.

@@ -14,7 +14,7 @@ use hearth_wire::{DecodeError, Family, Frame, Serializer};
 
 /// The reason why a connection was ended, and its fix if there is one.
 #[derive(Debug, Clone)]
-pub(super) struct Reason {
+pub(crate) struct Reason {
     /// May contain text from the client.
     pub(super) text: String,
     /// What an operator or the author of the program can do. Contains nothing from the client.

@@ -21,7 +21,7 @@ const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
 
 /// The byte stream of one client.
 #[derive(Debug)]
-pub(super) enum Socket {
+pub(crate) enum Socket {
     Tcp(TcpStream),
     /// A client of a server with TLS.
     Tls(Box<ServerStream>),

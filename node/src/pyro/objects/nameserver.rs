@@ -9,9 +9,9 @@ use hearth_wire::{Exception, Family, NamingErrorKind, Value};
 use super::arguments::Arguments;
 use super::listing::{Form, Later};
 use super::object::Method;
-use super::reply::Outcome;
-use super::results::int;
-use super::{Front, python};
+use super::python;
+use super::results::{Outcome, int};
+use crate::pyro::Front;
 use crate::service::{Caller, INLINE_LEN_MAX, NAME_SERVER, Reader, Selection, entry_len};
 
 /// The name server as clients of one family see it.

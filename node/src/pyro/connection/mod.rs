@@ -3,6 +3,15 @@
 //! Everything that has arrived is handled before anything is written, so that pipelined calls cost one write.
 //! Calls run one after the other, as in Pyro. An idle connection owns no buffer.
 
+mod handshake;
+pub(super) mod listener;
+mod measure;
+pub(super) mod places;
+mod reason;
+mod reply;
+mod socket;
+mod wire_log;
+
 use std::cell::RefCell;
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -20,20 +29,20 @@ use hearth_wire::{
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
 
-use super::Front;
-use super::budget::Share;
-use super::dispatch;
-use super::handshake::{self, Greeting};
-use super::listing::{Items, Later, Made};
-use super::measure::{Measure, result_of};
-use super::places::Place;
-use super::python;
-use super::reason::Reason;
-use super::reply::{self, Next, Outcome, Reply};
-use super::socket::{Socket, attended};
-use super::wire_log;
+use self::handshake::Greeting;
+use self::measure::{Measure, result_of};
+use self::places::Place;
+use self::reason::Reason;
+use self::reply::{Next, Reply};
+use self::socket::{Socket, attended};
 use crate::logging::drops::Cause;
 use crate::metrics::{CallResult, Dropped, Refused};
+use crate::pyro::Front;
+use crate::pyro::budget::Share;
+use crate::pyro::objects::dispatch;
+use crate::pyro::objects::listing::{Items, Later, Made};
+use crate::pyro::objects::python;
+use crate::pyro::objects::results::Outcome;
 use crate::service::{Caller, Peer, Presence, ServiceError, Via};
 
 /// The longest time that the node waits for a client's next call once it stops. A client that stays idle for
@@ -77,7 +86,7 @@ pub(super) enum End {
     PeerClosed,
     /// The node stops.
     Stopping,
-    /// The client sent nothing for [`idle_timeout`](super::FrontConfig::idle_timeout).
+    /// The client sent nothing for [`idle_timeout`](crate::pyro::FrontConfig::idle_timeout).
     Idle,
     /// The socket failed.
     Io(io::Error),

@@ -6,7 +6,20 @@ use hearth_wire::{
 };
 use serde::Serialize;
 
+use super::listing::Later;
+use crate::pyro::budget::Share;
 use crate::service::{Changed, ServiceError};
+
+/// The result of a call, or the description of a result that is still to be made.
+#[derive(Debug)]
+pub(crate) enum Outcome {
+    /// A small result.
+    Now(Value),
+    /// A result that is too large to be encoded on a reactor thread, and the memory that it has taken.
+    Large(Value, Share),
+    /// A list, or another large result, that is still to be made off the reactor threads.
+    Later(Later),
+}
 
 impl From<ServiceError> for Exception {
     fn from(error: ServiceError) -> Self {
@@ -29,7 +42,7 @@ impl From<ServiceError> for Exception {
 }
 
 /// Returns the result of a change for a client of `family`, each of which has its own words for a large message.
-pub(super) fn changed(
+pub(crate) fn changed(
     result: Result<Changed, ServiceError>,
     family: Family,
 ) -> Result<Value, Exception> {
@@ -44,13 +57,13 @@ pub(super) fn changed(
     }
 }
 
-pub(super) fn int(count: u64) -> Value {
+pub(crate) fn int(count: u64) -> Value {
     Value::Int(i64::try_from(count).unwrap_or(i64::MAX))
 }
 
 /// Returns a result as plain dicts, lists, texts and numbers, which any proxy can read: as Python would read the JSON
 /// that the HTTP API sends.
-pub(super) fn plain(result: &impl Serialize) -> Result<Value, Exception> {
+pub(crate) fn plain(result: &impl Serialize) -> Result<Value, Exception> {
     let json = serde_json::to_vec(result).map_err(|error| Exception::naming(error.to_string()))?;
     Dialect::new(Family::Pyro5, Serializer::Json).decode(&json, &Limits::default())
 }

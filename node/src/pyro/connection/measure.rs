@@ -7,10 +7,10 @@ use std::time::Instant;
 
 use hearth_wire::{Call, Exception, Value};
 
-use super::Front;
 use super::reply::Reply;
 use crate::logging::excerpt;
 use crate::metrics::{CallKind, CallResult};
+use crate::pyro::Front;
 use crate::service::{NAME_SERVER, Peer};
 
 /// A call under way.

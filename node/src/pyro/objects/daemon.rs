@@ -3,10 +3,10 @@
 use hearth_wire::{Exception, Family, PyroClass, Value};
 
 use super::arguments::Arguments;
-use super::config::FrontConfig;
 use super::object::{DAEMON, Method, Object};
 use super::python;
 use crate::config::ServerType;
+use crate::pyro::config::FrontConfig;
 use crate::service::NAME_SERVER;
 
 /// Number of worker threads of an idle Pyro server (`THREADPOOL_SIZE_MIN`).

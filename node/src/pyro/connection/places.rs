@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use super::config::FrontConfig;
 use super::reason::Reason;
 use crate::metrics::Refused;
+use crate::pyro::config::FrontConfig;
 use crate::service::{Host, Peer, Rate};
 
 /// Maximum number of slots that are reserved for clients on this host. One in [`KEPT_ONE_IN`] slots is
@@ -39,7 +39,7 @@ const GONE: u64 = u64::MAX - 1;
 
 /// The slots of one front end.
 #[derive(Debug)]
-pub(super) struct Places {
+pub(crate) struct Places {
     count_max: usize,
     /// Maximum number of slots of clients on other hosts.
     guest_count_max: usize,
@@ -82,7 +82,7 @@ struct Seat {
 
 /// The slot of one connection. Dropping it frees the slot.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(crate) struct Place {
     places: Arc<Places>,
     index: usize,
     seat: Arc<Seat>,
@@ -90,7 +90,7 @@ pub(super) struct Place {
 
 /// The reason why there is no slot. The text is for the client.
 #[derive(Debug)]
-pub(super) enum NoPlace {
+pub(crate) enum NoPlace {
     /// All slots are taken, and no connection is idle.
     Full { count_max: usize, option: String },
     /// All slots for clients on other hosts are taken, and no such connection is idle.
@@ -127,7 +127,7 @@ impl fmt::Display for NoPlace {
 
 impl NoPlace {
     /// Returns the reason for metrics.
-    pub(super) fn label(&self) -> Refused {
+    pub(crate) fn label(&self) -> Refused {
         match self {
             Self::Full { .. } | Self::FullForGuests { .. } => Refused::Full,
             Self::Share { .. } => Refused::Share,
@@ -136,7 +136,7 @@ impl NoPlace {
     }
 
     /// The reason for the log. The text names the option that raises the limit.
-    pub(super) fn reason(&self) -> Reason {
+    pub(crate) fn reason(&self) -> Reason {
         Reason::new(
             self.to_string(),
             "raise the limit, or find the programs that keep proxies they no longer use: each holds a connection until \
@@ -146,7 +146,7 @@ impl NoPlace {
 }
 
 impl Places {
-    pub(super) fn new(config: &FrontConfig) -> Self {
+    pub(crate) fn new(config: &FrontConfig) -> Self {
         let count_max = config.clients.connection_count_max;
         let share = match config.clients.connection_count_per_address_max {
             Some(count_max) => Share {
@@ -173,7 +173,7 @@ impl Places {
     }
 
     /// Returns the number of slots that are taken.
-    pub(super) fn taken_count(&self) -> usize {
+    pub(crate) fn taken_count(&self) -> usize {
         self.table.lock().taken_count()
     }
 
@@ -181,7 +181,7 @@ impl Places {
     ///
     /// # Errors
     /// [`NoPlace`] if the address connects too often or has used up its share, or if all slots are taken and no connection is idle.
-    pub(super) fn take(self: &Arc<Self>, peer: Peer) -> Result<(Place, Option<Peer>), NoPlace> {
+    pub(crate) fn take(self: &Arc<Self>, peer: Peer) -> Result<(Place, Option<Peer>), NoPlace> {
         if let Some(rate) = &self.rate {
             rate.admit(peer, 1).map_err(NoPlace::TooOften)?;
         }
@@ -340,13 +340,13 @@ impl Seat {
 
 impl Place {
     /// Returns the key that sets the task of this slot's connection.
-    pub(super) fn key(&self) -> PlaceKey {
+    pub(crate) fn key(&self) -> PlaceKey {
         PlaceKey(Arc::clone(&self.seat))
     }
 
     /// Marks the beginning of a request. Returns false if the connection was closed just before to free its
     /// slot.
-    pub(super) fn begin(&self) -> bool {
+    pub(crate) fn begin(&self) -> bool {
         let idle_since = &self.seat.idle_since;
         let since = idle_since.load(Ordering::Acquire);
         since == BUSY
@@ -356,7 +356,7 @@ impl Place {
     }
 
     /// Marks the connection as idle: all requests are answered, and it waits for the next one.
-    pub(super) fn rest(&self) {
+    pub(crate) fn rest(&self) {
         let idle_since = &self.seat.idle_since;
         // Only the task of this connection leaves the state [`BUSY`].
         if idle_since.load(Ordering::Acquire) == BUSY {
@@ -367,12 +367,12 @@ impl Place {
 
 /// A slot whose connection has no known task yet.
 #[derive(Debug)]
-pub(super) struct PlaceKey(Arc<Seat>);
+pub(crate) struct PlaceKey(Arc<Seat>);
 
 impl PlaceKey {
     /// Sets the task of the connection. From now on the connection may be closed to free its slot, by aborting
     /// the task.
-    pub(super) fn set_task(self, task: AbortHandle) {
+    pub(crate) fn set_task(self, task: AbortHandle) {
         // A key is used only once, so the task is not set yet.
         let _ = self.0.task.set(task);
     }

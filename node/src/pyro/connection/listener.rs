@@ -14,11 +14,11 @@ use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet, yield_now};
 use tokio::time::{sleep, timeout};
 
-use super::Front;
-use super::connection::{Connection, End, log_end};
 use super::places::NoPlace;
 use super::socket::Socket;
+use super::{Connection, End, log_end};
 use crate::metrics::Dropped;
+use crate::pyro::Front;
 use crate::service::Peer;
 
 /// Pause after the first accept that failed for lack of resources. It doubles up to [`BACKOFF_MAX`].
@@ -105,7 +105,7 @@ async fn accept_waiting<T>(
 type Served = JoinSet<(Peer, End)>;
 
 /// Accepts and serves clients until `shutdown` turns true, then waits for requests in progress.
-pub(super) async fn serve(front: Arc<Front>, listener: Listener, shutdown: watch::Receiver<bool>) {
+pub(crate) async fn serve(front: Arc<Front>, listener: Listener, shutdown: watch::Receiver<bool>) {
     serve_as(front, listener, None, shutdown).await;
 }
 
@@ -236,7 +236,7 @@ async fn isolated(connection: impl Future<Output = End>) -> End {
 }
 
 /// Waits for the connections to finish their requests, and aborts those that exceed
-/// [`FrontConfig::drain_timeout`](super::FrontConfig::drain_timeout).
+/// [`FrontConfig::drain_timeout`](crate::pyro::FrontConfig::drain_timeout).
 async fn drain(front: &Front, served: &mut Served) {
     let all_done = async {
         while let Some(done) = served.join_next().await {

@@ -7,15 +7,15 @@ use super::python;
 use crate::service::NAME_SERVER;
 
 /// The object id of the daemon.
-pub(super) const DAEMON: &str = "Pyro.Daemon";
+pub(crate) const DAEMON: &str = "Pyro.Daemon";
 /// The object id of the cluster behind the name server. Pyro has no such object.
-pub(super) const CLUSTER: &str = "Hearth.Cluster";
+pub(crate) const CLUSTER: &str = "Hearth.Cluster";
 /// The object id of what the registry can do beyond Pyro. Pyro has no such object.
-pub(super) const REGISTRY: &str = "Hearth.Registry";
+pub(crate) const REGISTRY: &str = "Hearth.Registry";
 
 /// An object that this server exposes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Object {
+pub(crate) enum Object {
     /// `Pyro.NameServer`.
     NameServer,
     /// `Pyro.Daemon`.
@@ -28,7 +28,7 @@ pub(super) enum Object {
 
 /// A method that this server exposes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Method {
+pub(crate) enum Method {
     Count,
     List,
     Lookup,
@@ -64,7 +64,7 @@ impl Object {
     ///
     /// # Errors
     /// `DaemonError: unknown object`, or the `TypeError` of an id that is not hashable.
-    pub(super) fn by_id(id: &Value) -> Result<Self, Exception> {
+    pub(crate) fn by_id(id: &Value) -> Result<Self, Exception> {
         match id.as_str() {
             Some(NAME_SERVER) => Ok(Self::NameServer),
             Some(DAEMON) => Ok(Self::Daemon),
@@ -79,7 +79,7 @@ impl Object {
 
     /// Returns the class that implements this object in Pyro. For `Hearth.Cluster` and `Hearth.Registry`,
     /// which Pyro does not have, it is `hearth.Cluster` and `hearth.Registry`.
-    pub(super) const fn class(self, family: Family) -> Class {
+    pub(crate) const fn class(self, family: Family) -> Class {
         let (name, full_name) = match (self, family) {
             (Self::NameServer, Family::Pyro4) => ("NameServer", "Pyro4.naming.NameServer"),
             (Self::NameServer, Family::Pyro5) => ("NameServer", "Pyro5.nameserver.NameServer"),
@@ -141,7 +141,7 @@ impl Object {
 
     /// Returns the metadata of this object that a client gets when it connects or asks: the
     /// methods, the one-way methods and the attributes, as lists or as sets.
-    pub(super) fn metadata(self, family: Family, as_lists: bool) -> Value {
+    pub(crate) fn metadata(self, family: Family, as_lists: bool) -> Value {
         let collection = |items: Vec<Value>| {
             if as_lists {
                 Value::List(items)
@@ -165,7 +165,7 @@ impl Object {
     /// # Errors
     /// `AttributeError` for private, unexposed and unknown members, and the exceptions that Python
     /// raises for a name that is not text.
-    pub(super) fn method(self, family: Family, name: &Value) -> Result<Method, Exception> {
+    pub(crate) fn method(self, family: Family, name: &Value) -> Result<Method, Exception> {
         let Some(name) = name.as_str() else {
             return Err(self.no_text(name));
         };
@@ -232,7 +232,7 @@ impl Object {
 
     /// Returns the answer to `__getattr__` and `__setattr__`. No object has an attribute that a
     /// client may read or write.
-    pub(super) fn attribute_refusal(self, family: Family, name: &Value) -> Exception {
+    pub(crate) fn attribute_refusal(self, family: Family, name: &Value) -> Exception {
         let Some(name) = name.as_str() else {
             return Exception::type_error(format!(
                 "attribute name must be string, not '{}'",
@@ -251,12 +251,12 @@ impl Object {
 
 impl Method {
     /// Returns true for the methods of the name server that change names.
-    pub(super) const fn changes_names(self) -> bool {
+    pub(crate) const fn changes_names(self) -> bool {
         matches!(self, Self::Register | Self::SetMetadata | Self::Remove)
     }
 
     /// Returns the method's name and parameters.
-    pub(super) const fn signature(self, family: Family) -> &'static Signature {
+    pub(crate) const fn signature(self, family: Family) -> &'static Signature {
         macro_rules! signature {
             ($method:literal, $required:literal, $($parameter:literal),*) => {
                 &Signature { method: $method, parameters: &[$($parameter),*], required_count: $required }

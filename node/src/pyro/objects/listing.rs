@@ -7,14 +7,14 @@ use crate::service::{Listed, Listing, Presence, ServiceError};
 
 /// A result that is still to be made off the reactor threads.
 #[derive(Debug)]
-pub(super) struct Later {
+pub(crate) struct Later {
     pub listing: Listing,
     pub form: Form,
 }
 
 /// The form in which a client wants entries.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Form {
+pub(crate) struct Form {
     pub with_tags: bool,
     pub family: Family,
     /// The port of a URI that has none.
@@ -23,7 +23,7 @@ pub(super) struct Form {
 
 /// A result, made as far as it needs to be before it is encoded.
 #[derive(Debug)]
-pub(super) enum Made {
+pub(crate) enum Made {
     /// A complete value.
     Value(Value),
     /// A dict whose items are made one by one.
@@ -32,7 +32,7 @@ pub(super) enum Made {
 
 impl Made {
     /// Returns the complete value.
-    pub(super) fn into_value(self) -> Value {
+    pub(crate) fn into_value(self) -> Value {
         match self {
             Self::Value(value) => value,
             Self::Dict(items) => Value::Dict(items.collect()),
@@ -43,7 +43,7 @@ impl Made {
 /// The items of a list. Each is made when it is requested. Until then it takes little more memory than its
 /// bytes.
 #[derive(Debug)]
-pub(super) struct Items {
+pub(crate) struct Items {
     /// Always first, as in Pyro; the others follow in the order of their creation.
     own: Option<(Name, Entry)>,
     entries: entries::IntoIter,
@@ -52,7 +52,7 @@ pub(super) struct Items {
 
 impl Items {
     /// Approximate length of the encoded dict in bytes, rarely less than the actual length.
-    pub(super) fn len_hint(&self) -> usize {
+    pub(crate) fn len_hint(&self) -> usize {
         self.entries.packed_len()
     }
 }
@@ -78,7 +78,7 @@ impl ExactSizeIterator for Items {}
 
 impl Later {
     /// Makes the result as [`Listing::make_within`] does.
-    pub(super) fn make_within(
+    pub(crate) fn make_within(
         &self,
         len_max: usize,
         presence: &Presence,
@@ -88,7 +88,7 @@ impl Later {
 }
 
 impl Form {
-    pub(super) fn made(self, listed: Listed) -> Result<Made, ServiceError> {
+    pub(crate) fn made(self, listed: Listed) -> Result<Made, ServiceError> {
         match listed {
             Listed::One(entry) => self.looked_up(entry).map(Made::Value),
             Listed::Many(own, entries) => Ok(Made::Dict(Items {
@@ -100,7 +100,7 @@ impl Form {
     }
 
     /// Returns the result of a lookup of `entry`.
-    pub(super) fn looked_up(self, entry: Entry) -> Result<Value, ServiceError> {
+    pub(crate) fn looked_up(self, entry: Entry) -> Result<Value, ServiceError> {
         let uri = Uri::parse(&entry.uri, self.ns_port);
         let uri = uri.map_err(|error| ServiceError::InvalidUri(error.to_string()))?;
         Ok(self.entry(Value::Uri(Box::new(uri)), entry.tags))

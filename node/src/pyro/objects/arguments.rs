@@ -14,7 +14,7 @@ const PARAMETER_COUNT_MAX: usize = 5;
 
 /// The parameters of one method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Signature {
+pub(crate) struct Signature {
     /// The method's name.
     pub method: &'static str,
     /// Its parameters in order, without `self`; at most [`PARAMETER_COUNT_MAX`].
@@ -25,7 +25,7 @@ pub(super) struct Signature {
 
 /// The class of a method, in the two forms that CPython's errors use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Class {
+pub(crate) struct Class {
     /// `__qualname__`, such as `NameServer`.
     pub name: &'static str,
     /// The name with its module, such as `Pyro4.naming.NameServer`.
@@ -34,26 +34,26 @@ pub(super) struct Class {
 
 /// Arguments by the position of their parameter; `None` where the default applies.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Arguments([Option<Value>; PARAMETER_COUNT_MAX]);
+pub(crate) struct Arguments([Option<Value>; PARAMETER_COUNT_MAX]);
 
 impl Arguments {
     /// Takes the argument of a required parameter. Binding has checked that it is present.
-    pub(super) fn required(&mut self, index: usize) -> Value {
+    pub(crate) fn required(&mut self, index: usize) -> Value {
         self.optional(index).unwrap_or(Value::None)
     }
 
     /// Takes the argument, or returns `None` if the client did not give one.
-    pub(super) fn optional(&mut self, index: usize) -> Option<Value> {
+    pub(crate) fn optional(&mut self, index: usize) -> Option<Value> {
         self.0.get_mut(index).and_then(Option::take)
     }
 
     /// Takes the argument. A missing argument is the same as [`Value::None`].
-    pub(super) fn or_none(&mut self, index: usize) -> Value {
+    pub(crate) fn or_none(&mut self, index: usize) -> Value {
         self.optional(index).unwrap_or(Value::None)
     }
 
     /// Takes the argument as a truth value by Python's rules. A missing argument gives `default`.
-    pub(super) fn flag(&mut self, index: usize, default: bool) -> bool {
+    pub(crate) fn flag(&mut self, index: usize, default: bool) -> bool {
         self.optional(index)
             .map_or(default, |value| value.is_truthy())
     }
@@ -64,7 +64,7 @@ impl Signature {
     ///
     /// # Errors
     /// The `TypeError` that CPython raises for `method(*args, **kwargs)`.
-    pub(super) fn bind(
+    pub(crate) fn bind(
         &self,
         class: Class,
         args: Value,

@@ -1,0 +1,16 @@
+//! The objects that Pyro clients call: a decoded call becomes an operation of the service, and its result a Python value.
+//!
+//! A call passes through `dispatch` (object and member), `arguments` (binding), and `nameserver` with `changes`, `daemon`,
+//! `cluster` or `registry` (the method). `results` and `listing` make the values and exceptions.
+
+mod arguments;
+mod changes;
+mod cluster;
+mod daemon;
+pub(super) mod dispatch;
+pub(super) mod listing;
+mod nameserver;
+pub(super) mod object;
+pub(super) mod python;
+mod registry;
+pub(super) mod results;
