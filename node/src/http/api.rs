@@ -175,7 +175,7 @@ pub(super) async fn put_name(
     let new = service::Registration {
         name,
         uri: NewUri::Unchecked(new.uri),
-        tags: new.metadata.into_iter().collect(),
+        tags: Some(new.metadata.into_iter().collect()),
         if_taken,
     };
     // The answer repeats the body.

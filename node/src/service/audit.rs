@@ -117,8 +117,8 @@ impl Deed {
         self
     }
 
-    pub(super) fn tags(mut self, tags: &Tags) -> Self {
-        self.tags = Some(first(tags.iter()));
+    pub(super) fn tags(mut self, tags: Option<&Tags>) -> Self {
+        self.tags = tags.map(|tags| first(tags.iter()));
         self
     }
 }
@@ -279,7 +279,7 @@ mod tests {
     }
 
     fn note(audit: &Audit, name: &str, tags: &Tags) {
-        let deed = Deed::new("register").name(name).tags(tags);
+        let deed = Deed::new("register").name(name).tags(Some(tags));
         audit.note(&"10.1.0.7:4000", None, "pyro5", &deed, "ok");
     }
 

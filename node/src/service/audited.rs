@@ -54,8 +54,10 @@ impl Change {
             Self::Register(new) => Deed::new("register")
                 .name(&new.name)
                 .uri(new.uri.text())
-                .tags(&new.tags),
-            Self::SetMetadata { name, tags } => Deed::new("set_metadata").name(name).tags(tags),
+                .tags(new.tags.as_ref()),
+            Self::SetMetadata { name, tags } => {
+                Deed::new("set_metadata").name(name).tags(Some(tags))
+            }
             Self::Remove(name) => Deed::new("remove").name(name),
             Self::RemovePrefixes(all) => Deed::new("remove").prefixes(all),
             Self::RemoveMatching(pattern) => Deed::new("remove").regex(pattern),

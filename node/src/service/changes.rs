@@ -35,7 +35,8 @@ pub(crate) enum Change {
 pub(crate) struct Registration {
     pub(crate) name: Name,
     pub(crate) uri: NewUri,
-    pub(crate) tags: Tags,
+    /// `None` if the client has given none.
+    pub(crate) tags: Option<Tags>,
     pub(crate) if_taken: IfTaken,
 }
 
@@ -245,7 +246,7 @@ impl Service {
     fn plan_registration(&self, caller: &Caller, new: Registration) -> Result<Plan, ServiceError> {
         self.check_uri(&new.uri)?;
         let (NewUri::Unchecked(uri) | NewUri::Parsed(uri)) = new.uri;
-        let (name, mut tags, if_taken) = (new.name, new.tags, new.if_taken);
+        let (name, mut tags, if_taken) = (new.name, new.tags.unwrap_or_default(), new.if_taken);
         let owner = self.check_change(caller, &name)?;
         if name == NAME_SERVER {
             return match if_taken {

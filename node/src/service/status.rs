@@ -21,9 +21,13 @@ const REPORT_DURATION_MAX: Duration = Duration::from_millis(500);
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Cluster)]
 pub(crate) struct ClusterReport {
-    #[serde(flatten)]
-    #[schema(inline)]
-    status: Status,
+    cluster: String,
+    cluster_id: String,
+    answered_by: u64,
+    #[schema(required)]
+    leader: Option<u64>,
+    term: u64,
+    members: Vec<Member>,
     health: Health,
     /// The last change that this node has applied
     revision: String,
@@ -33,13 +37,12 @@ pub(crate) struct ClusterReport {
     now: String,
 }
 
-/// What each node reports about itself
-#[derive(Debug, Serialize, ToSchema)]
+/// What each node reports about itself.
+#[derive(Debug, Serialize)]
 pub(crate) struct Status {
     cluster: String,
     cluster_id: String,
     answered_by: u64,
-    #[schema(required)]
     leader: Option<u64>,
     term: u64,
     members: Vec<Member>,
@@ -134,7 +137,12 @@ impl Reader<'_> {
         drop(last);
         Ok(ClusterReport {
             health: health(&status, replica.is_ready(), &service.reads),
-            status: status.into(),
+            cluster: status.cluster_name,
+            cluster_id: status.cluster_id,
+            answered_by: status.answered_by,
+            leader: status.leader,
+            term: status.term,
+            members: status.members.into_iter().map(Member::from).collect(),
             revision: Revisions::of(replica).id(replica.latest_event()?),
             reads: service.read_mode().as_str(),
             now: rfc3339(SystemTime::now()),

@@ -123,6 +123,7 @@ impl NameServer<'_> {
         };
         let is_safe = arguments.flag(2, false);
         let (name, tags) = (arguments.required(0), arguments.or_none(3));
+        let has_tags = tags != Value::None;
         let entry = self.name_and_tags(name, tags, is_safe.then_some(true), seen);
         let (name, tags) = entry.inspect_err(|_| seen.uri = Some(uri.clone()))?;
         let if_taken = if is_safe {
@@ -133,7 +134,7 @@ impl NameServer<'_> {
         Ok(Change::Register(Registration {
             name,
             uri,
-            tags,
+            tags: has_tags.then_some(tags),
             if_taken,
         }))
     }
