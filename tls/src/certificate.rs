@@ -13,8 +13,8 @@ use x509_parser::oid_registry::{
 use x509_parser::prelude::{FromDer, X509Certificate};
 use x509_parser::time::ASN1Time;
 
+use crate::TlsError;
 use crate::identity::read_certificates;
-use crate::{TlsError, files};
 
 /// A description of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,14 +53,8 @@ impl Certificate {
     /// # Errors
     /// [`TlsError`] if the file cannot be read, or has no certificate or one that cannot be decoded.
     pub fn read(file: &Path) -> Result<Vec<Self>, TlsError> {
-        let certificates = read_certificates(file)?;
-        let described = certificates.iter().map(|der| Self::from_der(der));
-        described
-            .collect::<Result<_, _>>()
-            .map_err(|reason| TlsError::Certificate {
-                file: files::name(file),
-                reason,
-            })
+        let links = read_certificates(file)?.into_iter();
+        Ok(links.map(|link| link.description).collect())
     }
 
     /// Reads the description from a certificate in DER format.
@@ -72,6 +66,10 @@ impl Certificate {
         if !rest.is_empty() {
             return Err(format!("{} bytes follow its end", rest.len()));
         }
+        Ok(Self::of(&parsed))
+    }
+
+    pub(crate) fn of(parsed: &X509Certificate<'_>) -> Self {
         let mut names: Vec<String> = parsed
             .subject()
             .iter_common_name()
@@ -97,7 +95,7 @@ impl Certificate {
                 _ => {}
             }
         }
-        Ok(Self {
+        Self {
             subject: parsed.subject().to_string(),
             issuer: parsed.issuer().to_string(),
             names,
@@ -107,10 +105,10 @@ impl Certificate {
             not_before: system_time(parsed.validity().not_before),
             not_after: system_time(parsed.validity().not_after),
             is_authority: parsed.is_ca(),
-            is_for_servers: usage.is_none_or(|usage| usage.any || usage.server_auth),
-            is_for_clients: usage.is_none_or(|usage| usage.any || usage.client_auth),
-            missing_extensions: missing_extensions(&parsed),
-        })
+            is_for_servers: usage.is_none_or(|usage| usage.server_auth),
+            is_for_clients: usage.is_none_or(|usage| usage.client_auth),
+            missing_extensions: missing_extensions(parsed),
+        }
     }
 
     /// Reads the names of a client's certificate, in the order of [`Self::names`]. A certificate that cannot be read

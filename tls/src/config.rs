@@ -1,17 +1,19 @@
 //! The configurations of rustls.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::verify::{Clients, Servers};
-use crate::{Identity, Roots, TlsError};
+use crate::verify::Verifier;
+use crate::{Identity, Purpose, Roots, TlsError};
 
 /// The cryptography of all connections.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(aws_lc_rs::default_provider())
+    static PROVIDER: LazyLock<Arc<CryptoProvider>> =
+        LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
+    Arc::clone(&PROVIDER)
 }
 
 /// Returns the configuration of a server that presents `identity`. With `clients`, each client must present a
@@ -47,11 +49,17 @@ fn configure_server(
         ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
     let builder = match clients {
         Some(roots) => {
-            builder.with_client_cert_verifier(Arc::new(Clients::new(roots, demands_certificate)?))
+            let mut verifier = Verifier::new(roots, Purpose::Client)?;
+            verifier.demands_certificate = demands_certificate;
+            builder.with_client_cert_verifier(Arc::new(verifier))
         }
         None => builder.with_no_client_auth(),
     };
-    let resolver = SingleCertAndKey::from(Arc::clone(&identity.key));
+    let key = match clients {
+        Some(roots) => identity.completed_from(roots).key,
+        None => Arc::clone(&identity.key),
+    };
+    let resolver = SingleCertAndKey::from(key);
     let mut config = builder.with_cert_resolver(Arc::new(resolver));
     // No program of Pyro resumes a session, and each ticket costs a client's connection memory and bytes.
     config.send_tls13_tickets = 0;
@@ -71,10 +79,10 @@ pub fn client_config(
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Servers::new(roots)?));
+        .with_custom_certificate_verifier(Arc::new(Verifier::new(roots, Purpose::Server)?));
     let mut config = match identity {
         Some(identity) => {
-            let resolver = SingleCertAndKey::from(Arc::clone(&identity.key));
+            let resolver = SingleCertAndKey::from(identity.completed_from(roots).key);
             builder.with_client_cert_resolver(Arc::new(resolver))
         }
         None => builder.with_no_client_auth(),

@@ -1,6 +1,10 @@
 //! Errors of files with certificates and keys.
 
 use std::io;
+use std::path::Path;
+
+use crate::files;
+use crate::verify::SUPPORTED_KEYS;
 
 /// The reason why a file with certificates or keys cannot be used. The texts name the file and the way out.
 #[derive(Debug, thiserror::Error)]
@@ -23,6 +27,30 @@ pub enum TlsError {
         file: String,
         /// The limit in bytes.
         len_max: u64,
+    },
+    /// The file is binary, or text in an unknown encoding.
+    #[error("{file} is not in PEM format: {reason}")]
+    NotPem {
+        /// The path.
+        file: String,
+        /// The reason.
+        reason: String,
+    },
+    /// Hearth reads the file or directory, but Python's ssl module does not.
+    #[error("Python cannot read {file}: {reason}")]
+    NotForPython {
+        /// The path.
+        file: String,
+        /// The reason.
+        reason: &'static str,
+    },
+    /// The key has a type that Hearth lacks, and that OpenSSL may have.
+    #[error("the key in {file} is {kind}, which Hearth cannot use; make one of {SUPPORTED_KEYS}")]
+    UnsupportedKey {
+        /// The path.
+        file: String,
+        /// The type.
+        kind: String,
     },
     /// The file contains no certificate.
     #[error("{file} contains no certificate in PEM format (-----BEGIN CERTIFICATE-----)")]
@@ -86,4 +114,46 @@ pub enum TlsError {
     /// rustls refuses the configuration.
     #[error(transparent)]
     Rustls(#[from] rustls::Error),
+}
+
+/// One of the three things that an [`Identity`](crate::Identity) is read from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    /// The file of the certificate.
+    Certificate,
+    /// The file of the key.
+    Key,
+    /// The password of the key.
+    Password,
+}
+
+impl TlsError {
+    /// Returns what an error of [`Identity::read`](crate::Identity::read) with `key_file` is about, so that a message can
+    /// name its option.
+    pub fn part(&self, key_file: Option<&Path>) -> Part {
+        match self {
+            Self::NoPassword { .. } | Self::Undecryptable { .. } => Part::Password,
+            Self::Unreadable { file, .. }
+            | Self::TooLong { file, .. }
+            | Self::NotPem { file, .. }
+            | Self::NotForPython { file, .. }
+            | Self::NoKey { file }
+            | Self::OutdatedEncryption { file }
+            | Self::UnsupportedKey { file, .. }
+            | Self::Key { file, .. }
+                if key_file.is_some_and(|key| files::name(key) == *file) =>
+            {
+                Part::Key
+            }
+            _ => Part::Certificate,
+        }
+    }
+
+    /// Returns true if Hearth lacks something that Python's ssl module may have.
+    pub fn is_unsupported(&self) -> bool {
+        matches!(
+            self,
+            Self::UnsupportedKey { .. } | Self::OutdatedEncryption { .. }
+        )
+    }
 }

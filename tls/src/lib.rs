@@ -4,10 +4,11 @@
 //! [`client_config`] turn them into the configurations of rustls, for TLS 1.2 and 1.3. [`Certificate`] describes a
 //! certificate to people and to access rules. [`ServerStream`] is the connection of a client.
 //!
-//! Python's ssl module accepts a certificate that is itself among the trusted ones, even if it is marked as one of an
-//! authority, and Pyro's own examples are made that way. rustls alone refuses it; `verify` accepts it.
+//! Certificates are judged as OpenSSL judges them for Python, so that the files of a lab work with both. A [`Refusal`]
+//! says why one is not accepted, and [`Identity::concerns`] and [`Roots::concerns`] say so ahead of time.
 
 mod certificate;
+mod concerns;
 mod config;
 mod error;
 mod files;
@@ -17,9 +18,11 @@ mod stream;
 mod verify;
 
 pub use certificate::Certificate;
+pub use concerns::EXPIRY_NOTICE;
 pub use config::{client_config, server_config, server_config_for_anonymous_clients};
-pub use error::TlsError;
+pub use error::{Part, TlsError};
 pub use identity::Identity;
 pub use roots::Roots;
 pub use rustls;
 pub use stream::{ClientStream, Mode, NotTls, ServerStream};
+pub use verify::{Purpose, Refusal};

@@ -4,15 +4,20 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use hearth_tls::rustls::{CertificateError, Error};
+use hearth_tls::rustls::pki_types::pem::PemObject;
+use hearth_tls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use hearth_tls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use hearth_tls::rustls::{self, CertificateError, Error, ServerConfig};
 use hearth_tls::{
-    ClientStream, Identity, Mode, Roots, ServerStream, TlsError, client_config, server_config,
+    ClientStream, Identity, Mode, Purpose, Refusal, Roots, ServerStream, TlsError, client_config,
+    server_config,
 };
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
+    BasicConstraints, CertificateParams, CustomExtension, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose,
 };
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -29,10 +34,15 @@ struct Authority {
 
 impl Authority {
     fn new() -> Self {
+        Self::with(|_| {})
+    }
+
+    fn with(change: impl FnOnce(&mut CertificateParams)) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+        change(&mut params);
         let key = KeyPair::generate().unwrap();
         let certificate = params.self_signed(&key).unwrap();
         std::fs::write(folder.path().join("ca.pem"), certificate.pem()).unwrap();
@@ -327,4 +337,129 @@ fn files_without_certificates_are_named() {
         let error = Identity::read(file, Some(&data(key)), PASSWORD).unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
     }
+}
+
+/// Returns the reason for which a client refuses `server`.
+async fn refusal(server: &Identity, servers: &Roots) -> String {
+    let error = judge(server, servers, "alpha").await.unwrap().into();
+    Refusal::of(&error).unwrap().to_string()
+}
+
+#[tokio::test]
+async fn an_authority_outside_its_time_is_named() {
+    let now = SystemTime::now();
+    let ended = Authority::with(|params| params.not_after = (now - DAY).into());
+    let coming = Authority::with(|params| params.not_before = (now + DAY).into());
+    for (lab, expected) in [(ended, "expired on 2"), (coming, "is valid only from 2")] {
+        let reason = refusal(&lab.sign(&["alpha"], |_| {}), &lab.roots()).await;
+        let expected = format!("the authority \"CN=rcgen self signed cert\" {expected}");
+        assert!(reason.contains(&expected), "{reason}");
+        assert_eq!(lab.roots().concerns(&[Purpose::Server], now).len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn an_extension_that_cannot_be_read_permits_nothing() {
+    // Permitted: alpha. Excluded: a list that is cut short.
+    let constraints = b"\x30\x0f\xa0\x09\x30\x07\x82\x05alpha\xa1\x02\x30\x05";
+    for (oid, content) in [(30, &constraints[..]), (37, b"\x05\x00"), (19, b"\x30\x00")] {
+        let extension = CustomExtension::from_oid_content(&[2, 5, 29, oid], content.to_vec());
+        let lab = Authority::with(|params| params.custom_extensions.push(extension));
+        let reason = refusal(&lab.sign(&["alpha"], |_| {}), &lab.roots()).await;
+        assert!(reason.contains("malformed or repeated"), "{oid}: {reason}");
+    }
+}
+
+#[tokio::test]
+async fn a_certificate_is_worth_nothing_without_its_key() {
+    let lab = Authority::new();
+    lab.sign(&["alpha"], |_| {});
+    let certificate = CertificateDer::from_pem_file(lab.folder.path().join("peer.pem")).unwrap();
+    let other = KeyPair::generate().unwrap().serialize_der();
+    let other = PrivateKeyDer::try_from(other).unwrap();
+    let other = rustls::crypto::aws_lc_rs::sign::any_supported_type(&other).unwrap();
+    let mismatched = Arc::new(SingleCertAndKey::from(CertifiedKey::new(
+        vec![certificate],
+        other,
+    )));
+    for version in rustls::ALL_VERSIONS {
+        let server = ServerConfig::builder_with_protocol_versions(&[version]);
+        let server = server.with_no_client_auth();
+        let server = Arc::new(server.with_cert_resolver(mismatched.clone()));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).await;
+        let accepted = listener.accept().await.unwrap().0;
+        let mut accepted = ServerStream::new(accepted, server, Mode::Required);
+        tokio::spawn(async move { accepted.read_u8().await });
+        let client = client_config(None, &lab.roots()).unwrap();
+        let connected = ClientStream::connect(stream.unwrap(), "alpha", client).await;
+        let error = reason(connected.unwrap_err());
+        assert_eq!(error, CertificateError::BadSignature.into(), "{version:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_search_through_many_possible_issuers_ends() {
+    let (lab, key) = (Authority::new(), KeyPair::generate().unwrap());
+    let named = |name: &str| {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params
+    };
+    // Each of those named a has signed each of those named b, and the other way round.
+    let mut text = String::new();
+    for (name, issuer) in [("a", "b"), ("b", "a")].repeat(20) {
+        let issuer = Issuer::new(named(issuer), &key);
+        text += &named(name).signed_by(&key, &issuer).unwrap().pem();
+    }
+    let file = lab.folder.path().join("circle.pem");
+    std::fs::write(&file, text + &key.serialize_pem()).unwrap();
+    let reason = refusal(&Identity::read(&file, None, None).unwrap(), &lab.roots()).await;
+    assert!(reason.contains("chain too long"), "{reason}");
+}
+
+#[tokio::test]
+async fn a_node_that_is_trusted_itself_may_have_any_purpose() {
+    let lab = Authority::new();
+    let node = lab.sign(&["alpha"], |params| {
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    });
+    let itself = Roots::read(&lab.folder.path().join("peer.pem")).unwrap();
+    assert!(judge(&node, &itself, "alpha").await.is_some());
+    assert_eq!(judge(&node, &itself.for_peers(), "alpha").await, None);
+    let signed = lab.roots().for_peers();
+    assert!(judge(&node, &signed, "alpha").await.is_some());
+}
+
+#[test]
+fn of_many_old_authorities_those_that_matter_now_are_named() {
+    let now = SystemTime::now();
+    let ending = |end: SystemTime| Authority::with(|params| params.not_after = end.into()).roots();
+    let old = (100..107).map(|days| ending(now - DAY * days));
+    let roots = old.fold(ending(now + DAY * 31), Roots::and);
+    let roots = roots.and(ending(now + DAY * 5 / 2));
+    let concerns = roots.concerns(&[Purpose::Client], now);
+    assert_eq!(concerns.len(), 6, "{concerns:?}");
+    assert!(concerns[0].contains("ends in 2 days"), "{concerns:?}");
+    assert!(concerns[5].starts_with("3 more"), "{concerns:?}");
+}
+
+#[test]
+fn a_password_file_is_read_however_it_was_saved() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("password");
+    let read = |content: &[u8]| {
+        std::fs::write(&file, content).unwrap();
+        Identity::read_with_password_file(&data("self_signed.pem"), Some(&data("aes.key")), &file)
+    };
+    for content in [
+        &b"secret"[..],
+        b"\xef\xbb\xbfsecret\r\n",
+        b"\xff\xfes\0e\0c\0r\0e\0t\0\r\0\n\0",
+        b"secret\nthe password of the lab\n",
+    ] {
+        read(content).unwrap();
+    }
+    assert!(matches!(read(b"\xfc"), Err(TlsError::Undecryptable { .. })));
 }
