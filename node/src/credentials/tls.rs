@@ -1,22 +1,21 @@
 //! TLS of a running node: the certificate and the authorities in use, and the files that they are read from.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use hearth_raft::Replica;
 use hearth_tls::rustls::{ClientConfig, ServerConfig};
 use hearth_tls::{
-    Identity, Mode, Roots, ServerStream, TlsError, client_config, server_config,
+    Identity, Mode, Part, Purpose, Roots, ServerStream, TlsError, client_config, server_config,
     server_config_for_anonymous_clients,
 };
 use parking_lot::RwLock;
 use tokio::net::TcpStream;
-use tokio::sync::watch;
-
-/// The remaining time of a certificate from which on it is an alarm.
-const EXPIRY_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
+use tokio::sync::{Notify, watch};
 
 /// Interval at which the files are read again.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(30);
@@ -46,13 +45,46 @@ impl fmt::Debug for TlsFiles {
     }
 }
 
+/// What the settings know about [`TlsFiles`] besides.
+#[derive(Debug, Default)]
+pub(crate) struct Background {
+    /// The file that the password comes from. It is read again with the key, unless it was a pipe or is gone.
+    pub(crate) password_file: Option<PathBuf>,
+    /// Authorities that verify nobody, but complete the node's own chain.
+    pub(crate) issuers: Option<PathBuf>,
+    /// The options or variables of the certificate, the key, the password and the authorities, for messages.
+    pub(crate) origins: Option<[String; 4]>,
+}
+
+/// The reason why the files cannot be used.
+#[derive(Debug)]
+pub(crate) struct Unusable {
+    /// The option or variable that is at fault.
+    origin: Option<String>,
+    pub(crate) error: TlsError,
+}
+
+impl fmt::Display for Unusable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.origin {
+            Some(origin) => write!(f, "{origin}: {}", self.error),
+            None => self.error.fmt(f),
+        }
+    }
+}
+
 /// TLS with the content of [`TlsFiles`]. Clones share it: once the files have been read again, all of them use the new
 /// content for new connections.
 #[derive(Debug, Clone)]
 pub struct Tls {
     files: Arc<TlsFiles>,
+    background: Arc<Background>,
     mode: Mode,
+    /// True if it is used between nodes.
+    is_for_peers: bool,
     loaded: Arc<RwLock<Loaded>>,
+    /// Told when the content has changed.
+    changed: Arc<Notify>,
 }
 
 /// Compares the names of the files, not their content.
@@ -72,26 +104,58 @@ struct Loaded {
     server: Arc<ServerConfig>,
     /// As `server`, but a client may come without a certificate.
     lenient_server: Arc<ServerConfig>,
-    /// Present if there are authorities.
+    /// As `server`, for other nodes.
+    peer_server: Arc<ServerConfig>,
+    /// For other nodes. Present if there are authorities.
     client: Option<Arc<ClientConfig>>,
 }
 
 impl Loaded {
-    fn read(files: &TlsFiles) -> Result<Self, TlsError> {
-        let password = files.password.as_deref();
-        let identity = Identity::read(&files.certificate, files.key.as_deref(), password)?;
-        let roots = files.authorities.as_deref().map(Roots::read).transpose()?;
+    fn read(files: &TlsFiles, background: &Background) -> Result<Self, Unusable> {
+        let unusable = |part: Option<Part>, error| {
+            let origin = background.origins.as_ref();
+            let origin = origin.map(|[certificate, key, password, authorities]| match part {
+                Some(Part::Certificate) => certificate.clone(),
+                Some(Part::Key) => key.clone(),
+                Some(Part::Password) => password.clone(),
+                None => authorities.clone(),
+            });
+            Unusable { origin, error }
+        };
+        let (certificate, key) = (&files.certificate, files.key.as_deref());
+        let password_file = background.password_file.as_deref();
+        let identity = match password_file.filter(|file| can_be_read_again(file)) {
+            Some(file) => Identity::read_with_password_file(certificate, key, file),
+            None => Identity::read(certificate, key, files.password.as_deref()),
+        };
+        let mut identity = identity.map_err(|error| unusable(Some(error.part(key)), error))?;
+        // They are a help only, and a node serves without them.
+        if let Some(Ok(issuers)) = background.issuers.as_deref().map(Roots::read) {
+            identity = identity.completed_from(&issuers);
+        }
+        let roots = files.authorities.as_deref().map(Roots::read).transpose();
+        let loaded = roots.and_then(|roots| Self::new(identity, roots));
+        loaded.map_err(|error| unusable(None, error))
+    }
+
+    fn new(identity: Identity, roots: Option<Roots>) -> Result<Self, TlsError> {
+        let peers = roots.clone().map(Roots::for_peers);
         Ok(Self {
             server: server_config(&identity, roots.as_ref())?,
             lenient_server: server_config_for_anonymous_clients(&identity, roots.as_ref())?,
-            client: roots
-                .as_ref()
-                .map(|roots| client_config(Some(&identity), roots))
+            peer_server: server_config(&identity, peers.as_ref())?,
+            client: peers
+                .map(|roots| client_config(Some(&identity), &roots))
                 .transpose()?,
             identity,
             roots,
         })
     }
+}
+
+/// Returns true for a regular file that this process may read.
+fn can_be_read_again(file: &Path) -> bool {
+    file.is_file() && std::fs::File::open(file).is_ok()
 }
 
 impl Tls {
@@ -100,26 +164,42 @@ impl Tls {
     /// # Errors
     /// [`TlsError`] if one of them cannot be used.
     pub fn read(files: TlsFiles, mode: Mode) -> Result<Self, TlsError> {
-        let loaded = Loaded::read(&files)?;
+        Self::read_with(files, Background::default(), mode).map_err(|unusable| unusable.error)
+    }
+
+    /// As [`Self::read`], for the settings.
+    pub(crate) fn read_with(
+        files: TlsFiles,
+        background: Background,
+        mode: Mode,
+    ) -> Result<Self, Unusable> {
+        let loaded = Loaded::read(&files, &background)?;
         Ok(Self {
             files: Arc::new(files),
+            background: Arc::new(background),
             mode,
+            is_for_peers: false,
             loaded: Arc::new(RwLock::new(loaded)),
+            changed: Arc::default(),
         })
+    }
+
+    /// Returns a clone for the use between nodes, each of which is a server and a client.
+    pub(crate) fn for_peers(&self) -> Self {
+        Self {
+            is_for_peers: true,
+            ..self.clone()
+        }
     }
 
     /// Returns the connection of a client or peer that has been accepted.
     pub(crate) fn accept(&self, stream: TcpStream) -> ServerStream {
-        ServerStream::new(stream, Arc::clone(&self.loaded.read().server), self.mode)
-    }
-
-    /// Returns the connection of a client that must speak TLS, whatever [`Self::mode`] is.
-    pub(crate) fn accept_secure(&self, stream: TcpStream) -> ServerStream {
-        ServerStream::new(
-            stream,
-            Arc::clone(&self.loaded.read().server),
-            Mode::Required,
-        )
+        let loaded = self.loaded.read();
+        let config = match self.is_for_peers {
+            true => &loaded.peer_server,
+            false => &loaded.server,
+        };
+        ServerStream::new(stream, Arc::clone(config), self.mode)
     }
 
     /// Returns the connection of a client that may come without TLS, or without a certificate; one that is not trusted
@@ -154,54 +234,61 @@ impl Tls {
     /// Blocks.
     ///
     /// # Errors
-    /// [`TlsError`] as in [`Self::read`].
-    pub(crate) fn reload(&self) -> Result<bool, TlsError> {
-        let read = Loaded::read(&self.files)?;
+    /// As [`Self::read`].
+    pub(crate) fn reload(&self) -> Result<bool, Unusable> {
+        let read = Loaded::read(&self.files, &self.background)?;
         let mut loaded = self.loaded.write();
         let has_changed = read.identity != loaded.identity || read.roots != loaded.roots;
         if has_changed {
             *loaded = read;
+            self.changed.notify_one();
         }
         Ok(has_changed)
     }
 
-    /// Returns an alarm if the certificate ends within 30 days of `now`, or has ended.
-    fn alarm(&self, now: SystemTime) -> Option<String> {
-        let certificate = self.loaded.read().identity.certificate().ok()?;
-        let file = self.files.certificate.display();
-        match certificate.not_after.duration_since(now) {
-            Ok(left) if left > EXPIRY_NOTICE => None,
-            Ok(left) => Some(format!(
-                "the certificate in {file} ends in {} days; replace the file, the node reads it again by itself",
-                left.as_secs() / (24 * 3600)
-            )),
-            Err(_) => Some(format!(
-                "the certificate in {file} has ended, so clients refuse this node; replace the file, the node reads \
-                 it again by itself"
-            )),
-        }
+    /// Returns an alarm for each certificate that is not valid at `now`, expires within 30 days, or is unfit for its use.
+    fn alarms(&self, now: SystemTime) -> Vec<String> {
+        let Loaded {
+            identity, roots, ..
+        } = self.loaded.read().clone();
+        let both = &[Purpose::Server, Purpose::Client][..];
+        let (roots, own, others) = match (self.is_for_peers, roots.unwrap_or_default()) {
+            (false, roots) => (roots, &[Purpose::Server][..], &[Purpose::Client][..]),
+            (true, roots) if identity.is_pinned_in(&roots) => (roots.for_peers(), &[][..], both),
+            (true, roots) => (roots.for_peers(), both, both),
+        };
+        let mut concerns = identity.concerns(&self.files.certificate, own, now);
+        concerns.extend(roots.concerns(others, now));
+        let alarm = |concern| format!("{concern}; the node reads the file again by itself");
+        concerns.into_iter().map(alarm).collect()
     }
 }
 
-/// Reads the files of each of `all` again when they have changed, and reports certificates that end soon, also in
+/// Reads the files of each of `all` again when they have changed, and reports certificates that need attention, also in
 /// the log, once a day. Ends when `stopped` turns true.
 pub(crate) async fn keep(all: Vec<Tls>, replica: Replica, mut stopped: watch::Receiver<bool>) {
     // The last error of each, so that it is logged once.
     let mut failures = vec![None; all.len()];
     let mut logged = Vec::new();
     loop {
-        let alarms = all.iter().filter_map(|tls| tls.alarm(SystemTime::now()));
-        let alarms: Vec<String> = alarms.collect();
-        // The text counts the days, so it changes once a day.
-        if logged != alarms {
-            for alarm in &alarms {
-                tracing::warn!("{alarm}");
+        let mut alarms = Vec::new();
+        // Clients and peers may share files.
+        for alarm in all.iter().flat_map(|tls| tls.alarms(SystemTime::now())) {
+            if !alarms.contains(&alarm) {
+                alarms.push(alarm);
             }
-            logged.clone_from(&alarms);
         }
+        // The text counts the days, so it changes once a day.
+        for alarm in alarms.iter().filter(|alarm| !logged.contains(*alarm)) {
+            tracing::warn!("{alarm}");
+        }
+        logged.clone_from(&alarms);
         replica.set_alarms("certificates", alarms);
+        let changes = all.iter().map(|tls| tls.changed.notified());
+        let mut changes: FuturesUnordered<_> = changes.collect();
         tokio::select! {
             _ = stopped.wait_for(|&stops| stops) => return,
+            Some(()) = changes.next() => continue,
             () = tokio::time::sleep(RELOAD_INTERVAL) => {}
         }
         for (tls, failure) in all.iter().zip(&mut failures) {

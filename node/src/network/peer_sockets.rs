@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use hearth_raft::{Connection, Listener, Pending, Reader, Sockets, Writer, connect};
-use hearth_tls::{ClientStream, Mode};
+use hearth_tls::{ClientStream, Mode, Refusal};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, join, split};
 use tokio::net::TcpListener;
@@ -29,7 +29,7 @@ pub(crate) struct TlsSockets {
 impl TlsSockets {
     pub(crate) fn new(tls: Tls) -> Self {
         Self {
-            tls,
+            tls: tls.for_peers(),
             logged: Mutex::default(),
         }
     }
@@ -43,7 +43,7 @@ impl TlsSockets {
             let text = format!("no TLS handshake within {timeout:?}");
             return Err(io::Error::new(io::ErrorKind::TimedOut, text));
         };
-        match secured {
+        match secured.map_err(Refusal::unwrapped) {
             Ok(stream) => Ok(halves(stream)),
             Err(error) if self.tls.mode() == Mode::Optional => {
                 self.log(addr, &error);

@@ -41,6 +41,7 @@ pub(super) fn peers(sources: &mut Sources) -> Option<PeerConfig> {
     let keys = read_keys(sources);
     if sources.get(&STORAGE).is_for_one_node() {
         refuse_peers(sources);
+        super::tls::without_peers(sources);
         return None;
     }
     if founds && joins {
@@ -57,6 +58,7 @@ pub(super) fn peers(sources: &mut Sources) -> Option<PeerConfig> {
         );
     }
     if !founds && !joins && !continues(sources) {
+        super::tls::without_peers(sources);
         return None;
     }
     let bind = sources.bind();

@@ -283,7 +283,8 @@ impl NodeConfig {
     pub(crate) fn certificates(&self) -> Vec<Tls> {
         let peers = self.cluster.peers.as_ref();
         let peers = peers.and_then(|peers| peers.tls.as_ref());
-        self.clients.tls.iter().chain(peers).cloned().collect()
+        let clients = self.clients.tls.iter().cloned();
+        clients.chain(peers.map(Tls::for_peers)).collect()
     }
 }
 

@@ -3,26 +3,35 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-use super::config::{Tls, TlsFiles, TlsMode};
+use hearth_text::{TextFile, decode};
+use hearth_tls::TlsError;
+
+use super::config::{Bind, Tls, TlsFiles, TlsMode};
 use super::parse::truth;
 use super::sources::{Given, Sources};
 use super::table::*;
+use crate::credentials::tls::Background;
 
 /// Pyro's item for certificates of clients. It has no option here: naming authorities demands certificates.
 const DEMAND: &str = "PYRO_SSL_REQUIRECLIENTCERT";
+
+/// Maximum length of the file of a password in bytes.
+const PASSWORD_FILE_LEN_MAX: u64 = 64 << 10;
 
 /// A mistake that [`Sources`] has recorded.
 struct Mistake;
 
 /// Reads the files of TLS towards clients. Returns `None` without TLS, and after a mistake.
 pub(super) fn clients(sources: &mut Sources) -> Option<Tls> {
-    let certificate = sources.given(&TLS_CERT);
-    let mode = match sources.given(&TLS) {
-        Some(mode) => mode?,
-        None if certificate.is_some() => TlsMode::Required,
-        None => return None,
-    };
-    let Some(certificate) = certificate else {
+    let companions: [&dyn AnySetting; 4] = [
+        &TLS_KEY,
+        &TLS_KEY_PASSWORD,
+        &TLS_KEY_PASSWORD_FILE,
+        &TLS_CLIENT_CA,
+    ];
+    warn_of_idle_items(sources);
+    let mode = mode(sources, &TLS, &TLS_CERT, &companions, "clients")?;
+    let Some(certificate) = sources.given(&TLS_CERT) else {
         sources.mistake(
             &TLS,
             "there is no certificate; name one with --tls-cert or PYRO_SSL_SERVERCERT (nsctl certs node HOST makes one)",
@@ -30,6 +39,33 @@ pub(super) fn clients(sources: &mut Sources) -> Option<Tls> {
         return None;
     };
     let (password, authorities) = (password(sources).ok()?, client_authorities(sources).ok()?);
+    if authorities.is_some() && mode == TlsMode::Optional {
+        let (origin, tls) = (sources.origin(&TLS_CLIENT_CA), sources.origin(&TLS));
+        sources.notice(format!(
+            "{origin} keeps nobody out while {tls} is optional: a client without TLS needs no certificate"
+        ));
+    }
+    if matches!(sources.bind(), Bind::Unix(_)) {
+        let origin = sources.origin(&TLS_CERT);
+        sources.notice(format!(
+            "{origin} has no effect on the unix socket, which has no TLS; its file mode decides who connects \
+             (--unixsocket-mode)"
+        ));
+    }
+    let password_source: &dyn AnySetting = match sources.is_given(&TLS_KEY_PASSWORD_FILE) {
+        false if sources.is_given(&TLS_KEY_PASSWORD) => &TLS_KEY_PASSWORD,
+        _ => &TLS_KEY_PASSWORD_FILE,
+    };
+    let background = Background {
+        password_file: sources.given(&TLS_KEY_PASSWORD_FILE),
+        issuers: sources
+            .given(&TLS_CLIENT_CA)
+            .filter(|_| authorities.is_none()),
+        origins: origins(
+            sources,
+            [&TLS_CERT, &TLS_KEY, password_source, &TLS_CLIENT_CA],
+        ),
+    };
     let files = TlsFiles {
         certificate,
         key: sources.given(&TLS_KEY),
@@ -37,24 +73,23 @@ pub(super) fn clients(sources: &mut Sources) -> Option<Tls> {
         authorities,
     };
     check_key(sources, &files);
-    Tls::read(files, mode)
-        .map_err(|error| sources.mistake(&TLS_CERT, error))
+    Tls::read_with(files, background, mode)
+        .map_err(|unusable| sources.mistakes.push(unusable.to_string()))
         .ok()
 }
 
 /// Reads the files of TLS between nodes. Returns `None` without TLS, and after a mistake.
 pub(super) fn peers(sources: &mut Sources) -> Option<Tls> {
-    let certificate = sources.given(&PEER_TLS_CERT);
-    let mode = match sources.given(&PEER_TLS) {
-        Some(mode) => mode?,
-        None if certificate.is_some() => TlsMode::Required,
-        None => return None,
-    };
-    let (certificate, authorities) = (certificate, sources.given(&PEER_TLS_CA));
+    let companions: [&dyn AnySetting; 2] = [&PEER_TLS_KEY, &PEER_TLS_CA];
+    let mode = mode(sources, &PEER_TLS, &PEER_TLS_CERT, &companions, "nodes")?;
+    let (certificate, authorities) = (sources.given(&PEER_TLS_CERT), sources.given(&PEER_TLS_CA));
     let (Some(certificate), Some(authorities)) = (certificate, authorities) else {
         let reason =
             "requires --peer-tls-cert and --peer-tls-ca (nsctl certs node HOST makes both)";
-        sources.mistake(&PEER_TLS_CERT, reason);
+        match sources.is_given(&PEER_TLS_CERT) {
+            true => sources.mistake(&PEER_TLS_CERT, reason),
+            false => sources.mistake(&PEER_TLS, reason),
+        }
         return None;
     };
     let files = TlsFiles {
@@ -63,10 +98,113 @@ pub(super) fn peers(sources: &mut Sources) -> Option<Tls> {
         password: None,
         authorities: Some(authorities),
     };
+    let key = match files.key {
+        Some(_) => &PEER_TLS_KEY,
+        None => &PEER_TLS_CERT,
+    };
+    let background = Background {
+        origins: origins(sources, [&PEER_TLS_CERT, key, key, &PEER_TLS_CA]),
+        ..Background::default()
+    };
     check_key(sources, &files);
-    Tls::read(files, mode)
-        .map_err(|error| sources.mistake(&PEER_TLS_CERT, error))
-        .ok()
+    let read = Tls::read_with(files, background, mode);
+    read.map_err(|unusable| {
+        let hint = match unusable.error {
+            TlsError::NoPassword { .. } => {
+                "; the key of a node has none, so decrypt it with openssl pkey"
+            }
+            _ => "",
+        };
+        sources.mistakes.push(format!("{unusable}{hint}"));
+    })
+    .ok()
+}
+
+/// Warns of settings of TLS between nodes on a server that has no peers.
+pub(super) fn without_peers(sources: &mut Sources) {
+    let settings: [&dyn AnySetting; 3] = [&PEER_TLS_CERT, &PEER_TLS_KEY, &PEER_TLS_CA];
+    let is_on = sources.given(&PEER_TLS).flatten().is_some();
+    let switch = is_on.then_some(&PEER_TLS as &dyn AnySetting);
+    if let Some(given) = given(sources, settings.into_iter().chain(switch)) {
+        sources.notice(format!(
+            "no effect, as this server is no node of a cluster: {given}; TLS for clients needs --tls-cert"
+        ));
+    }
+}
+
+/// Returns the mode that `switch` and `certificate` ask for; `None` if TLS is off. Whoever names a file of TLS expects
+/// its protection, so that is a mistake unless Hearth's own `switch` says off.
+fn mode(
+    sources: &mut Sources,
+    switch: &Setting<Option<TlsMode>>,
+    certificate: &Setting<PathBuf>,
+    companions: &[&dyn AnySetting],
+    who: &str,
+) -> Option<TlsMode> {
+    let is_off = match sources.given(switch) {
+        Some(Some(mode)) => return Some(mode),
+        // Its text has been reported.
+        None if sources.is_given(switch) => return None,
+        None if sources.is_given(certificate) => return Some(TlsMode::Required),
+        given => given.is_some(),
+    };
+    let settings = [certificate as &dyn AnySetting].into_iter();
+    let given = given(sources, settings.chain(companions.iter().copied()))?;
+    let (origin, option) = (sources.origin(switch), switch.row.name);
+    if !is_off {
+        let certificate = certificate.row.name;
+        sources.mistakes.push(format!(
+            "{given}: without --{certificate}, {who} would connect without TLS; name a certificate (nsctl certs node \
+             HOST makes one), or give --{option} off"
+        ));
+    } else if sources.text(switch).is_some_and(Given::is_from_pyro) {
+        sources.mistakes.push(format!(
+            "{given}: {origin} is off, so {who} would connect without TLS; unset {origin}, or give --{option} required \
+             or --{option} off"
+        ));
+    } else {
+        sources.notice(format!(
+            "{origin} is off, so {who} connect without TLS in spite of {given}"
+        ));
+    }
+    None
+}
+
+/// Warns of Pyro's items that protect a server, if they have no effect. The originals start with them, too.
+fn warn_of_idle_items(sources: &mut Sources) {
+    let is_on = |name| {
+        sources
+            .variable(name)
+            .is_some_and(|text| truth(text) == Ok(true))
+    };
+    let items = [
+        "PYRO_SSL_SERVERCERT",
+        "PYRO_SSL_SERVERKEY",
+        "PYRO_SSL_SERVERKEYPASSWD",
+    ];
+    let is_set = |name: &&str| sources.variable(name).is_some_and(|text| !text.is_empty());
+    let items = items.into_iter().filter(is_set);
+    let items: Vec<&str> = items.chain(is_on(DEMAND).then_some(DEMAND)).collect();
+    if !is_on("PYRO_SSL") && !items.is_empty() && !sources.is_given(&TLS_CERT) {
+        let items = items.join(", ");
+        sources.notice(format!(
+            "{items} without PYRO_SSL=1: TLS is off, and anyone connects without it"
+        ));
+    }
+}
+
+/// Lists the options or variables of those `settings` that are given; `None` if none is.
+fn given<'a>(
+    sources: &Sources,
+    settings: impl Iterator<Item = &'a dyn AnySetting>,
+) -> Option<String> {
+    let given = settings.filter_map(|setting| sources.text(setting));
+    let origins: Vec<String> = given.map(|given| given.origin.to_string()).collect();
+    (!origins.is_empty()).then(|| origins.join(", "))
+}
+
+fn origins(sources: &Sources, settings: [&dyn AnySetting; 4]) -> Option<[String; 4]> {
+    Some(settings.map(|setting| sources.origin(setting).to_string()))
 }
 
 /// Warns of a private key that other users can read. It is no mistake: service managers and containers pass keys with
@@ -88,11 +226,21 @@ fn password(sources: &mut Sources) -> Result<Option<Box<[u8]>>, Mistake> {
         let text = sources.given(&TLS_KEY_PASSWORD);
         return Ok(text.map(|text| text.into_bytes().into()));
     };
-    match std::fs::read(&file) {
-        Ok(content) => Ok(Some(content.trim_ascii_end().into())),
+    if sources.is_given(&TLS_KEY_PASSWORD) {
+        let (unused, used) = (
+            sources.origin(&TLS_KEY_PASSWORD),
+            sources.origin(&TLS_KEY_PASSWORD_FILE),
+        );
+        sources.notice(format!("{unused} has no effect beside {used}"));
+    }
+    match TextFile::new(&file, PASSWORD_FILE_LEN_MAX).read_bytes() {
+        Ok((bytes, _)) => {
+            // A password may be any bytes.
+            let text = decode(&bytes).map_or(bytes, String::into_bytes);
+            Ok(Some(text.trim_ascii_end().into()))
+        }
         Err(error) => {
-            let reason = format!("cannot read {}: {error}", file.display());
-            sources.mistake(&TLS_KEY_PASSWORD_FILE, reason);
+            sources.mistake(&TLS_KEY_PASSWORD_FILE, error);
             Err(Mistake)
         }
     }
@@ -110,7 +258,7 @@ fn client_authorities(sources: &mut Sources) -> Result<Option<PathBuf>, Mistake>
     if authorities.is_none() && is_demanded {
         sources.mistakes.push(format!(
             "{DEMAND}: no client could be verified; name the authorities of their certificates with --tls-client-ca or \
-             PYRO_SSL_CACERTS"
+             with PYRO_SSL=1 and PYRO_SSL_CACERTS"
         ));
         return Err(Mistake);
     }

@@ -24,7 +24,13 @@ pub(crate) struct Files {
 
 impl Authority {
     pub(crate) fn new(folder: &Path, name: &str) -> Self {
+        Self::lasting(folder, name, Duration::from_secs(3650 * 24 * 3600))
+    }
+
+    /// Makes an authority that ends after `lifetime`, counted from yesterday.
+    pub(crate) fn lasting(folder: &Path, name: &str, lifetime: Duration) -> Self {
         let mut params = CertificateParams::default();
+        params.not_after = (SystemTime::now() - Duration::from_secs(24 * 3600) + lifetime).into();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];

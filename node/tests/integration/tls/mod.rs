@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod settings;
+mod trust;
+
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
