@@ -52,3 +52,4 @@ pub use client::registry::{Change, Changes, FoundName, FoundNames, NameQuery, Re
 pub use client::repr::{list_repr, set_repr};
 pub use client::resolve::{resolve, resolve_at};
 pub use client::tls_fault::TlsFault;
+pub use client::tls_files::TlsFiles;

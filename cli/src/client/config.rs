@@ -3,14 +3,14 @@
 //! Variables that a client does not use are ignored. All invalid values are reported at once, each with Pyro's
 //! own text.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_tls::rustls::ClientConfig;
-use hearth_tls::{Identity, Roots, TlsError, client_config};
 pub use hearth_wire::uri::python_int;
 use hearth_wire::{Family, Limits, Serializer};
+
+use super::tls_files::TlsFiles;
 
 /// Pyro's default port of the name server.
 pub const NS_PORT: u16 = 9090;
@@ -62,7 +62,7 @@ pub struct ConnectOptions {
     pub limits: Limits,
     /// The order in which the addresses of a host name are tried.
     pub ip_version: IpVersion,
-    /// TLS with these settings, which [`client_config`] makes; `None` means none. Unix sockets never have TLS, because
+    /// TLS with these settings, which [`hearth_tls::client_config`] makes; `None` means none. Unix sockets never have TLS, because
     /// no certificate names a path.
     pub tls: Option<Arc<ClientConfig>>,
 }
@@ -135,7 +135,8 @@ pub enum ConfigError {
         /// The kind of value that it may have.
         expected: Expected,
     },
-    /// A file of `PYRO_SSL_CACERTS`, `PYRO_SSL_CLIENTCERT` or `PYRO_SSL_CLIENTKEY` cannot be used. The text names it.
+    /// A file of `PYRO_SSL_CACERTS`, `PYRO_SSL_CLIENTCERT` or `PYRO_SSL_CLIENTKEY` cannot be used. The text names it
+    /// and its variable.
     #[error("{0}")]
     Tls(String),
 }
@@ -259,33 +260,13 @@ impl Config {
             Some(())
         });
         if uses_tls {
-            match tls(&variable) {
+            match TlsFiles::from_variables(&variable).config() {
                 Ok(tls) => config.connect.tls = Some(tls),
-                Err(error) => errors.push(ConfigError::Tls(error.to_string())),
+                Err(error) => errors.push(ConfigError::Tls(error)),
             }
         }
         (config, errors)
     }
-}
-
-/// Reads the files of TLS that Pyro's items name. The authorities that this machine trusts are trusted, too.
-fn tls(variable: impl Fn(&str) -> Option<String>) -> Result<Arc<ClientConfig>, TlsError> {
-    let text = |name| variable(name).filter(|value| !value.is_empty());
-    let path = |name| text(name).map(PathBuf::from);
-    let mut roots = Roots::of_this_machine();
-    if let Some(authorities) = path("PYRO_SSL_CACERTS") {
-        roots = roots.and(Roots::read(&authorities)?);
-    }
-    let identity = match path("PYRO_SSL_CLIENTCERT") {
-        Some(certificate) => {
-            let key = path("PYRO_SSL_CLIENTKEY");
-            let password = text("PYRO_SSL_CLIENTKEYPASSWD").map(String::into_bytes);
-            let identity = Identity::read(&certificate, key.as_deref(), password.as_deref())?;
-            Some(identity)
-        }
-        None => None,
-    };
-    client_config(identity.as_ref(), &roots)
 }
 
 /// Returns an environment variable of this process.

@@ -15,3 +15,4 @@ pub(crate) mod repr;
 pub(crate) mod resolve;
 mod stream;
 pub(crate) mod tls_fault;
+pub(crate) mod tls_files;

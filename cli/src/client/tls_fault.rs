@@ -3,6 +3,7 @@
 use std::io;
 use std::net::IpAddr;
 
+use hearth_tls::Refusal;
 use hearth_tls::rustls::{AlertDescription, CertificateError, Error};
 
 /// The beginning of the texts about a server's certificate.
@@ -38,6 +39,9 @@ pub enum TlsFault {
     /// The server's certificate cannot be verified for this reason.
     #[error("{VERIFY} {0}")]
     Unverifiable(String),
+    /// An authority of the server's certificate is at fault, or an extension, a key or a signature.
+    #[error("{VERIFY} {}", .0.reason)]
+    Faulty(Refusal),
     /// The server demands a certificate of the client.
     #[error("[SSL: TLSV13_ALERT_CERTIFICATE_REQUIRED] tlsv13 alert certificate required")]
     NoCertificate,
@@ -59,6 +63,9 @@ impl TlsFault {
     /// Puts the fault into an error of a connection that comes from TLS.
     pub(crate) fn explain(error: io::Error) -> io::Error {
         let source = error.get_ref().and_then(|source| source.downcast_ref());
+        if let Some(refusal) = source.and_then(Refusal::of) {
+            return io::Error::new(error.kind(), Self::Faulty(refusal.clone()));
+        }
         let fault = match source {
             None => return error,
             Some(Error::InvalidCertificate(error)) => Self::of_certificate(error),
@@ -89,6 +96,14 @@ impl TlsFault {
     /// Returns true if the server refuses this client, as opposed to the client the server.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::NoCertificate | Self::Refused(_))
+    }
+
+    /// Returns true if the cause may be an algorithm that this client lacks and Python has.
+    pub fn may_be_own_limit(&self) -> bool {
+        match self {
+            Self::Faulty(refusal) => refusal.is_unsupported,
+            other => matches!(other, Self::Other(_) | Self::Unverifiable(_)),
+        }
     }
 
     fn of_certificate(error: &CertificateError) -> Self {
@@ -122,6 +137,11 @@ impl TlsFault {
             | AlertDescription::CertificateRevoked
             | AlertDescription::CertificateUnknown
             | AlertDescription::AccessDenied => Self::Refused("it is not accepted"),
+            AlertDescription::HandshakeFailure => Self::Other(
+                "handshake failure: the server demands a certificate with TLS 1.2, or has only a key or ciphers that \
+                 Hearth lacks, such as an RSA-PSS key"
+                    .to_owned(),
+            ),
             other => Self::Other(format!("the server ends the connection: {other:?}")),
         }
     }

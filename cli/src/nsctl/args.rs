@@ -137,7 +137,9 @@ impl Global {
     /// Returns the variable of Pyro with this name, or the option that overrides it.
     pub(crate) fn pyro_variable(&self, name: &str) -> Option<String> {
         let option = match name {
-            "PYRO_SSL" if self.tls_ca.is_some() || self.tls_cert.is_some() => {
+            "PYRO_SSL"
+                if self.tls_ca.is_some() || self.tls_cert.is_some() || self.tls_key.is_some() =>
+            {
                 return Some("on".to_owned());
             }
             "PYRO_SSL_CACERTS" => &self.tls_ca,

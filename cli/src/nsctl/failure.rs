@@ -242,13 +242,16 @@ pub(crate) fn tls_hint(fault: &TlsFault) -> String {
         TlsFault::WrongPurpose | TlsFault::Unverifiable(_) => {
             "the server needs another certificate; `nsctl certs node` makes one".into()
         }
+        TlsFault::Faulty(refusal) => refusal.explanation.clone(),
         TlsFault::NoCertificate => {
             "the server demands a certificate: name one with --tls-cert and --tls-key, or PYRO_SSL_CLIENTCERT and \
              PYRO_SSL_CLIENTKEY; `nsctl certs client` makes one"
                 .into()
         }
         TlsFault::Refused(_) => {
-            "use a certificate of an authority that the server trusts (hearthd --tls-client-ca, PYRO_SSL_CACERTS)".into()
+            "use a certificate of an authority that the server trusts (hearthd --tls-client-ca, PYRO_SSL_CACERTS); \
+             if it is one, the log of the server says what is wrong, such as an authority that has expired"
+                .into()
         }
         TlsFault::NotTls => {
             "this server has no TLS: leave out --tls-ca and --tls-cert, and unset PYRO_SSL".into()

@@ -8,8 +8,8 @@ use std::time::Duration;
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use hearth_cli::{
-    Address, Attempt, ClientError, Cluster, Config, ConfigError, NameServer, Protocol, hmac_key,
-    is_pickle, locate_ns, locate_ns_at_port,
+    Address, Attempt, ClientError, Cluster, Config, ConfigError, NameServer, Protocol, TlsFiles,
+    hmac_key, is_pickle, locate_ns, locate_ns_at_port,
 };
 use hearth_text::{Secrets, TextFile};
 use hearth_wire::{Family, admin};
@@ -85,10 +85,33 @@ pub(crate) struct Session {
     pub(crate) is_output_taken: bool,
     /// The reason for which TLS cannot be used, although it is switched on. Only with `ignores_bad_variables`.
     pub(crate) tls_mistake: Option<String>,
+    /// The files of TLS, also if it is switched off.
+    pub(crate) tls_files: TlsFiles,
     /// Keys of the cluster; one of them is proved before a change.
     cluster_keys: Vec<Vec<u8>>,
     yes: bool,
     verbose: bool,
+}
+
+/// Pyro's variables, and the ids of the options that take their place.
+const TLS_OPTIONS: [(&str, &str); 3] = [
+    ("PYRO_SSL_CACERTS", "tls_ca"),
+    ("PYRO_SSL_CLIENTCERT", "tls_cert"),
+    ("PYRO_SSL_CLIENTKEY", "tls_key"),
+];
+
+/// Replaces the variable in front of a mistake with the option or variable of `nsctl` that has given the file.
+fn name_tls_option(mistake: &mut String, matches: &ArgMatches) {
+    for (variable, id) in TLS_OPTIONS {
+        let origin = match matches.value_source(id) {
+            Some(ValueSource::CommandLine) => format!("--{}", id.replace('_', "-")),
+            Some(_) => format!("NSCTL_{}", id.to_uppercase()),
+            None => continue,
+        };
+        if let Some(reason) = mistake.strip_prefix(&format!("{variable}: ")) {
+            *mistake = format!("{origin}: {reason}");
+        }
+    }
 }
 
 impl Session {
@@ -103,7 +126,13 @@ impl Session {
         ignores_bad_variables: bool,
     ) -> Result<Self, Vec<String>> {
         let mut mistakes = Vec::new();
-        let (mut config, errors) = Config::from_valid_variables(|name| global.pyro_variable(name));
+        let (mut config, mut errors) =
+            Config::from_valid_variables(|name| global.pyro_variable(name));
+        for error in &mut errors {
+            if let ConfigError::Tls(reason) = error {
+                name_tls_option(reason, matches);
+            }
+        }
         let tls_mistake = errors.iter().find_map(|error| match error {
             ConfigError::Tls(reason) => Some(reason.clone()),
             _ => None,
@@ -158,6 +187,10 @@ impl Session {
         if !mistakes.is_empty() {
             return Err(mistakes);
         }
+        let is_typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+        if global.unixsocket.is_some() && TLS_OPTIONS.iter().any(|(_, id)| is_typed(id)) {
+            eprintln!("warning: a unix socket has no TLS, so the options of TLS have no effect");
+        }
         if global.verbose
             && global.serializer.is_none()
             && let Ok(name) = env::var("PYRO_SERIALIZER")
@@ -174,6 +207,7 @@ impl Session {
             format: global.output,
             is_output_taken: false,
             tls_mistake,
+            tls_files: TlsFiles::from_variables(|name| global.pyro_variable(name)),
             cluster_keys,
             yes: global.yes,
             verbose: global.verbose,

@@ -11,6 +11,7 @@ mod connection;
 mod locate;
 mod name_server;
 mod nsctl;
+mod tls_doctor;
 mod tls_servers;
 mod top;
 mod transfer;

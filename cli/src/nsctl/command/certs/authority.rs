@@ -17,6 +17,9 @@ use super::files::{Made, Pair};
 use crate::nsctl::exit_code::EXIT_FAILED;
 use crate::nsctl::failure::Failure;
 
+/// Maximum length of the file of a certificate or key in bytes.
+const FILE_LEN_MAX: u64 = 4 << 20;
+
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Lifetime of an authority. A new one has to reach every program.
@@ -191,7 +194,7 @@ impl Authority {
             ));
         }
         let key = read_key(&pair.key)?;
-        let text = std::fs::read_to_string(&pair.certificate)?;
+        let text = read_text(&pair.certificate)?;
         let issuer = Issuer::from_ca_cert_pem(&text, key).map_err(internal)?;
         Ok(Self {
             issuer,
@@ -252,13 +255,18 @@ fn named(name: &str) -> DistinguishedName {
 }
 
 fn read_key(file: &Path) -> Result<KeyPair, Failure> {
-    let text = std::fs::read_to_string(file)?;
+    let text = read_text(file)?;
     KeyPair::from_pem(&text).map_err(|error| {
         refused(
             format!("the key in {} cannot be used: {error}", file.display()),
             "expected an unencrypted private key in PEM format",
         )
     })
+}
+
+fn read_text(file: &Path) -> Result<String, Failure> {
+    let text = hearth_text::TextFile::new(file, FILE_LEN_MAX).read();
+    text.map_err(|error| refused(error.to_string(), "expected a file in PEM format"))
 }
 
 /// Returns the day of `time` in UTC, such as `2029-03-25`.

@@ -189,6 +189,11 @@ fn explain(who: &str, label: &str, trouble: &Trouble, has_key: bool) -> Option<F
             ),
             "Upgrade Pyro on that machine, or run hearthd there.".to_owned(),
         ),
+        Trouble::Tls(fault) if fault.may_be_own_limit() => (
+            "tls",
+            format!("nsctl cannot examine {label} with TLS, though programs may be able to use it: {fault}."),
+            sentence(&tls_hint(fault)),
+        ),
         Trouble::Tls(fault) => (
             "tls",
             format!("{who} cannot use {label} with TLS. They get the error \"{fault}\"."),
@@ -227,7 +232,7 @@ fn explain(who: &str, label: &str, trouble: &Trouble, has_key: bool) -> Option<F
 }
 
 /// Makes a sentence of a hint.
-fn sentence(hint: &str) -> String {
+pub(super) fn sentence(hint: &str) -> String {
     let (first, rest) = hint.split_at_checked(1).unwrap_or((hint, ""));
     format!("{}{rest}.", first.to_uppercase())
 }
@@ -374,6 +379,15 @@ fn clusters(survey: &Survey) -> Vec<Finding> {
 
 fn tls(survey: &Survey) -> Option<Finding> {
     if let Some(reason) = &survey.tls_mistake {
+        if survey.is_tls_beyond_nsctl {
+            return Some(Finding::problem(
+                "tls",
+                format!(
+                    "nsctl cannot examine servers with TLS, though programs may be able to use them: {reason}."
+                ),
+                "Give nsctl a key that it can read (--tls-cert, --tls-key).",
+            ));
+        }
         return Some(Finding::problem(
             "tls",
             format!("Programs in this environment cannot connect with TLS (PYRO_SSL): {reason}."),

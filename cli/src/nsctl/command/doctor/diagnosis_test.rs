@@ -38,6 +38,7 @@ fn survey(places: Vec<Place>) -> Survey {
         ns_host: "localhost".into(),
         uses_tls: false,
         tls_mistake: None,
+        is_tls_beyond_nsctl: false,
     }
 }
 

@@ -3,6 +3,7 @@
 //! `survey` and `objects` collect the facts, `diagnosis` and `environment` judge them. The texts of the findings are
 //! the documentation of each cause.
 
+mod certificates;
 mod diagnosis;
 mod environment;
 mod finding;
@@ -14,7 +15,7 @@ mod survey;
 use std::collections::BTreeMap;
 use std::env;
 use std::io::{self, IsTerminal};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use hearth_cli::Protocol;
@@ -69,6 +70,18 @@ impl Doctor {
         let mut config = session.config.clone();
         let asked = config.connect.timeout.unwrap_or(CALL_TIMEOUT);
         config.connect.timeout = Some(asked.min(CALL_TIMEOUT));
+        let mut findings = Vec::new();
+        let mut is_tls_beyond_nsctl = false;
+        if config.connect.tls.is_some() || session.tls_mistake.is_some() {
+            findings = certificates::findings(&session.tls_files, SystemTime::now());
+            match certificates::config(&session.tls_files) {
+                Ok(as_python) => config.connect.tls = Some(as_python),
+                Err(error) if session.tls_mistake.is_none() => {
+                    findings.push(certificates::unreadable(&error));
+                }
+                Err(error) => is_tls_beyond_nsctl = error.is_unsupported(),
+            }
+        }
         let has_key = config.connect.hmac_key.is_some();
         let variables = variables();
         let value = |name: &str| {
@@ -82,6 +95,7 @@ impl Doctor {
             place: &session.place,
             pickle: value("PYRO_SERIALIZER").and_then(pickle),
             tls_mistake: session.tls_mistake.as_deref(),
+            is_tls_beyond_nsctl,
         };
         let progress = match io::stderr().is_terminal() {
             true => ProgressBar::new_spinner(),
@@ -100,7 +114,7 @@ impl Doctor {
             Protocol::Auto if has_key => Programs::Pyro4,
             Protocol::Auto => Programs::Both,
         };
-        let mut findings = environment::findings(&variables, programs);
+        findings.extend(environment::findings(&variables, programs));
         findings.extend(diagnosis::findings(&survey, has_key));
         let own_name = survey.own_name.as_ref();
         findings.extend(

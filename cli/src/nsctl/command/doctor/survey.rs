@@ -72,6 +72,8 @@ pub(super) struct Survey {
     pub(super) uses_tls: bool,
     /// The reason why they cannot, if a file of TLS cannot be used.
     pub(super) tls_mistake: Option<String>,
+    /// True if that reason is a limit of `nsctl`, which programs may not have.
+    pub(super) is_tls_beyond_nsctl: bool,
 }
 
 /// The settings of an examination.
@@ -82,6 +84,7 @@ pub(super) struct Plan<'a> {
     /// The serializer of Pyro4 programs, if it is one of the pickle family.
     pub(super) pickle: Option<Serializer>,
     pub(super) tls_mistake: Option<&'a str>,
+    pub(super) is_tls_beyond_nsctl: bool,
 }
 
 impl Plan<'_> {
@@ -124,6 +127,7 @@ impl Plan<'_> {
             ns_host: config.ns_host.clone(),
             uses_tls: config.connect.tls.is_some() || self.tls_mistake.is_some(),
             tls_mistake: self.tls_mistake.map(str::to_owned),
+            is_tls_beyond_nsctl: self.is_tls_beyond_nsctl,
         };
         survey.tell_registries_apart();
         survey.forget_own_host();
