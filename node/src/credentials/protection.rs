@@ -3,40 +3,18 @@
 use hearth_wire::access::{Access, Entrances};
 
 use super::access::AccessRules;
-use super::tls::Tls;
-use crate::config::{Bind, NodeConfig};
 
 /// The settings that decide together who is admitted.
 #[derive(Debug, Clone)]
 pub(crate) struct Protection {
-    rules: AccessRules,
-    file: Option<String>,
-    entrances: Entrances,
-    has_http: bool,
-    has_token_file: bool,
+    pub(crate) rules: AccessRules,
+    pub(crate) file: Option<String>,
+    pub(crate) entrances: Entrances,
+    pub(crate) has_http: bool,
+    pub(crate) has_token_file: bool,
 }
 
 impl Protection {
-    pub(crate) fn of(config: &NodeConfig) -> Self {
-        let (clients, peers) = (&config.clients, config.cluster.peers.as_ref());
-        let (has_http, has_token_file) =
-            (config.http.bind.is_some(), config.http.token_file.is_some());
-        let mut entrances = Entrances::default();
-        entrances.has_unix_socket = matches!(config.listen.bind, Bind::Unix(_));
-        entrances.has_tcp = has_http || !entrances.has_unix_socket;
-        entrances.has_hmac_key = clients.hmac_key.is_some();
-        entrances.has_token = has_http && has_token_file;
-        entrances.has_client_ca = clients.tls.as_ref().is_some_and(Tls::demands_certificate);
-        entrances.has_cluster_key = peers.is_some_and(|peers| !peers.keys.is_empty());
-        Self {
-            rules: clients.access.clone(),
-            file: clients.access_file.clone(),
-            entrances,
-            has_http,
-            has_token_file,
-        }
-    }
-
     /// Returns the warnings for operators, with the rules in force.
     pub(crate) fn warnings(&self) -> Vec<String> {
         self.rules.with(|access| {

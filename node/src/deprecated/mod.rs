@@ -1,4 +1,4 @@
-//! What programs that were written against the first release use, and nothing else in this crate does.
+//! The fields and constructors that programs which were written against the first release use.
 //!
 //! That release had all settings as fields of [`NodeConfig`] and [`FrontConfig`] themselves. These fields are still
 //! there, with the defaults of their successors in the groups. One that differs from its default replaces its successor
@@ -6,14 +6,9 @@
 
 #![allow(deprecated)]
 
-use std::io;
-use std::time::Duration;
-
 use hearth_raft::Replica;
-use hearth_wire::{Limits, Serializer};
 
-use crate::config::{Bootstrap, IpPreference, LogConfig, NodeConfig, SerializerSet};
-use crate::logging::Log;
+use crate::config::{DEFAULTS, NodeConfig};
 use crate::pyro::{Front, FrontConfig};
 
 /// Copies each field that differs from that of `$unset` to its successor.
@@ -109,93 +104,18 @@ impl Front {
     }
 }
 
-/// Makes a [`Log`] that of the process, for good. Lines that are not yet written when the process exits are lost.
-///
-/// # Errors
-/// Those of [`Log::open`] and [`Log::start`].
-#[deprecated(note = "use `Log::open` and `Log::start`")]
-pub fn start(config: &LogConfig) -> io::Result<()> {
-    let mut log = Log::open()?;
-    log.start(config)?;
-    std::mem::forget(log);
-    Ok(())
-}
-
-/// The action for a data directory without a cluster.
-#[deprecated(note = "use `Bootstrap`")]
-pub type Birth = Bootstrap;
-
-/// The default limits on one message.
-#[deprecated(note = "use `ClientConfig::default().limits`")]
-pub const DEFAULT_LIMITS: Limits = Limits {
-    message_len_max: 8 << 20,
-    inflated_len_max: 8 << 20,
-    depth_max: 200,
-    value_count_max: 300_000,
-};
-
-/// The defaults of some settings.
-#[deprecated(note = "use `NodeConfig::default()`")]
-pub const DEFAULTS: Defaults = Defaults {
-    host: "localhost",
-    port: 9090,
-    broadcast_host: "",
-    broadcast_port: 9091,
-    cluster_name: "hearth",
-    peer_port: 9092,
-    election_timeout: (Duration::from_secs(1), Duration::from_secs(2)),
-    heartbeat_interval: Duration::from_millis(100),
-    connection_count_max: 10_000,
-    call_timeout: Duration::from_secs(10),
-    header_timeout: Duration::from_secs(30),
-    probe_timeout: Duration::from_secs(5),
-    autoclean_grace: Duration::from_secs(20),
-    prefer_ip_version: IpPreference::Any,
-    log_filter: "warn,openraft=error",
-};
-
-/// The type of [`DEFAULTS`].
-#[deprecated(note = "use `NodeConfig::default()`")]
-#[derive(Debug, Clone, Copy)]
-#[allow(missing_docs, reason = "each is named after its setting")]
-pub struct Defaults {
-    pub host: &'static str,
-    pub port: u16,
-    pub broadcast_host: &'static str,
-    pub broadcast_port: u16,
-    pub cluster_name: &'static str,
-    pub peer_port: u16,
-    pub election_timeout: (Duration, Duration),
-    pub heartbeat_interval: Duration,
-    pub connection_count_max: usize,
-    pub call_timeout: Duration,
-    pub header_timeout: Duration,
-    pub probe_timeout: Duration,
-    pub autoclean_grace: Duration,
-    pub prefer_ip_version: IpPreference,
-    pub log_filter: &'static str,
-}
-
-impl IpPreference {
-    /// The first address that the system's resolver returns is among those of [`Self::Any`].
-    #[deprecated(note = "use `IpPreference::Any`")]
-    #[allow(non_upper_case_globals, reason = "it was a variant")]
-    pub const System: Self = Self::Any;
-}
-
-impl SerializerSet {
-    /// What Pyro4 accepts by default.
-    #[deprecated(note = "use `ClientConfig::default().pyro4_serializers`")]
-    pub const PYRO4_DEFAULT: Self = Self::EMPTY
-        .with(Serializer::Serpent)
-        .with(Serializer::Json)
-        .with(Serializer::Marshal);
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use hearth_wire::Limits;
+
     use super::*;
-    use crate::config::{Bind, Broadcast, LogFormat, Nat, ReadMode, ServerType};
+    use crate::config::{
+        Bind, Broadcast, IpPreference, LogConfig, LogFormat, Nat, ReadMode, SerializerSet,
+        ServerType,
+    };
+    use crate::pyro::DEFAULT_LIMITS;
 
     fn front_config() -> FrontConfig {
         let target = hearth_wire::uri::Target::Object("Pyro.NameServer".to_owned());

@@ -15,8 +15,6 @@ use std::time::Duration;
 use tracing_subscriber::{EnvFilter, reload};
 
 pub use crate::config::{LogConfig, LogFormat};
-#[allow(deprecated)]
-pub use crate::deprecated::start;
 use crate::logging::line_queue::LineQueue;
 use crate::logging::log_file::{LogFile, NO_READER};
 use crate::process::Unstopping;
@@ -161,6 +159,18 @@ fn log_panic(info: &PanicHookInfo<'_>) {
         place = info.location().map(tracing::field::display),
         "panic"
     );
+}
+
+/// Makes a [`Log`] that of the process, for good. Lines that are not yet written when the process exits are lost.
+///
+/// # Errors
+/// Those of [`Log::open`] and [`Log::start`].
+#[deprecated(note = "use `Log::open` and `Log::start`")]
+pub fn start(config: &LogConfig) -> io::Result<()> {
+    let mut log = Log::open()?;
+    log.start(config)?;
+    std::mem::forget(log);
+    Ok(())
 }
 
 #[cfg(test)]

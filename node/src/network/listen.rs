@@ -25,7 +25,6 @@ use tokio::net::{TcpListener, UnixListener};
 
 use crate::config::{Bind, IpPreference, ListenConfig, NodeConfig, PeerConfig};
 use crate::error::NodeError;
-use crate::pyro::Listener;
 use crate::settings::cluster::is_on_one_host;
 
 /// Maximum number of connections that wait to be accepted; the system's own maximum may be lower.
@@ -42,6 +41,15 @@ const OWN_NAME_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 
 const TCP_OPTION: &str = "-p/--port or -n/--host";
 const UNIX_OPTION: &str = "-u/--unixsocket";
+
+/// A bound socket that clients connect to.
+#[derive(Debug)]
+pub enum Listener {
+    /// TCP, over either IP version.
+    Tcp(TcpListener),
+    /// A unix socket. The code that bound it removes its file.
+    Unix(UnixListener),
+}
 
 /// A bound socket, and the names under which clients find it.
 #[derive(Debug)]

@@ -15,7 +15,7 @@ use crate::network::listen::{
     Bound, is_local, is_local_name, local_address_towards, location_text,
 };
 use crate::network::whereabouts::{Origin, Whereabouts, is_own, own_address_of};
-use crate::settings::cluster::PEER_PORT;
+use crate::settings::cluster::{PEER_PORT, check_certificate};
 
 /// The time after which a joining node begins no further search for its own address.
 const SEARCH_DURATION_MAX: Duration = Duration::from_secs(30);
@@ -81,26 +81,6 @@ pub(crate) async fn complete(
         keys: peers.keys.clone(),
     };
     Ok((config, whereabouts))
-}
-
-/// Checks that the other nodes accept this node's certificate at `peer_addr`.
-///
-/// # Errors
-/// The reason and the way out.
-pub(crate) fn check_certificate(peer_addr: &str, tls: &Tls) -> Result<(), String> {
-    let host = host_of(peer_addr).trim_matches(['[', ']']);
-    let identity = tls.identity();
-    if identity.covers(host) {
-        return Ok(());
-    }
-    Err(format!(
-        "the certificate for peers is for {}, not for {host}, so the other nodes cannot connect to {peer_addr} with \
-         TLS; use one of these names as the peer address, or a certificate for {host} (nsctl certs node {host})",
-        match identity.hosts().join(", ") {
-            hosts if hosts.is_empty() => "no host".to_owned(),
-            hosts => hosts,
-        }
-    ))
 }
 
 /// Returns a host to announce if the certificate does not cover `ip`: that of `-n`, or else one in the certificate that

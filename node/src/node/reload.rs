@@ -10,7 +10,6 @@ use crate::config::{LogConfig, NodeConfig};
 use crate::credentials::access;
 use crate::credentials::cluster_keys::{self, Purpose};
 use crate::credentials::followed::{Followed, Replaceable, read};
-use crate::credentials::protection::Protection;
 use crate::credentials::tls::{self, Tls};
 use crate::credentials::tokens::Tokens;
 use crate::logging::{self, log_file};
@@ -110,7 +109,7 @@ impl Files {
             let in_use = access::InUse {
                 rules: clients.access.clone(),
                 storage: config.storage.location.clone(),
-                protection: Protection::of(config),
+                protection: config.protection(),
             };
             Followed::new(file, in_use)
         });

@@ -9,7 +9,7 @@ use hearth_wire::{Limits, Uri};
 
 use crate::config::{ClientConfig, ReadMode, SerializerSet, ServerType};
 #[allow(deprecated)]
-use crate::deprecated::{DEFAULT_LIMITS, DEFAULTS};
+use crate::settings::deprecated::{DEFAULT_LIMITS, DEFAULTS};
 
 /// The configuration of a [`Front`](super::Front). Start from [`FrontConfig::new`] and change individual fields.
 #[derive(Clone)]

@@ -19,18 +19,18 @@ use hearth_raft::Replica;
 use tokio::sync::{Semaphore, watch};
 
 pub use config::FrontConfig;
-pub use connection::listener::Listener;
 pub(crate) use connection::listener::serve_as;
 
 use self::connection::{listener, places};
 pub use crate::config::{ReadMode, SerializerSet, ServerType};
-#[allow(deprecated)]
-pub use crate::deprecated::DEFAULT_LIMITS;
 use crate::logging::drops::DropLog;
 use crate::metrics::{FrontNumbers, Metrics};
+pub use crate::network::listen::Listener;
 use crate::process::open_files;
 use crate::service::audit::Audit;
 use crate::service::{Service, ServiceConfig};
+#[allow(deprecated)]
+pub use crate::settings::deprecated::DEFAULT_LIMITS;
 
 /// The front end of one node. It may serve several listeners at once; they share its limits on connections and
 /// memory.

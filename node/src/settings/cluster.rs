@@ -8,13 +8,11 @@ use hearth_raft::{
     Bootstrap, ClusterKeys, NODE_ID_MAX, PEER_ADDR_LEN_MAX, StorageLocation, VOTER_COUNT_MAX,
 };
 
-use super::config::{Bind, PeerConfig, TlsMode};
+use super::config::{Bind, PeerConfig, Tls, TlsMode};
 use super::parse::number;
 use super::sources::Sources;
 use super::table::*;
 use crate::credentials::cluster_keys::{self, Purpose};
-use crate::network::listen::is_local;
-use crate::network::own_address::check_certificate;
 
 /// The port of a peer address that has none.
 pub(crate) const PEER_PORT: u16 = 9092;
@@ -482,6 +480,27 @@ pub(super) fn heartbeat_interval(text: &str) -> Result<Duration, String> {
     Ok(interval.min(ELECTION_TIMEOUT_MAX))
 }
 
+/// Checks that the other nodes accept this node's certificate at `peer_addr`.
+///
+/// # Errors
+/// The reason and the way out.
+pub(crate) fn check_certificate(peer_addr: &str, tls: &Tls) -> Result<(), String> {
+    let host = peer_addr.rsplit_once(':').map_or("", |(host, _)| host);
+    let host = host.trim_matches(['[', ']']);
+    let identity = tls.identity();
+    if identity.covers(host) {
+        return Ok(());
+    }
+    Err(format!(
+        "the certificate for peers is for {}, not for {host}, so the other nodes cannot connect to {peer_addr} with \
+         TLS; use one of these names as the peer address, or a certificate for {host} (nsctl certs node {host})",
+        match identity.hosts().join(", ") {
+            hosts if hosts.is_empty() => "no host".to_owned(),
+            hosts => hosts,
+        }
+    ))
+}
+
 /// Returns true if all nodes of the cluster are on this host, as far as the settings tell.
 pub(crate) fn is_on_one_host(addr: Option<&str>, bootstrap: &Bootstrap) -> bool {
     match (addr, bootstrap) {
@@ -500,7 +519,7 @@ fn is_local_addr(addr: &str) -> bool {
 }
 
 fn is_local_host(host: &str) -> bool {
-    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_local)
+    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 #[cfg(test)]

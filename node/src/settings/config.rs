@@ -13,17 +13,19 @@ use hearth_raft::Tuning;
 pub use hearth_raft::{Bootstrap, ClusterKeys, CustomStore, StorageLocation};
 pub use hearth_tls::Mode as TlsMode;
 pub use hearth_wire::Family;
+use hearth_wire::access::Entrances;
 use hearth_wire::{Limits, Serializer};
 
 use super::sources::Sources;
 use super::table::*;
 pub use super::{ConfigError, Request, load};
 use crate::credentials::access::AccessRules;
+use crate::credentials::protection::Protection;
 pub use crate::credentials::tls::{Tls, TlsFiles};
 #[allow(deprecated)]
-use crate::deprecated::DEFAULT_LIMITS;
+use crate::settings::deprecated::DEFAULT_LIMITS;
 #[allow(deprecated)]
-pub use crate::deprecated::{Birth, DEFAULTS, Defaults};
+pub use crate::settings::deprecated::{Birth, DEFAULTS, Defaults};
 
 /// Declares groups of settings. A field is declared as `name: type = value`, where the value is read from the
 /// sources of the settings. `read` evaluates the values in the order of the fields; `Default` does so without
@@ -279,6 +281,26 @@ groups! { sources:
 }
 
 impl NodeConfig {
+    /// Returns the settings that decide who is admitted.
+    pub(crate) fn protection(&self) -> Protection {
+        let (clients, peers) = (&self.clients, self.cluster.peers.as_ref());
+        let (has_http, has_token_file) = (self.http.bind.is_some(), self.http.token_file.is_some());
+        let mut entrances = Entrances::default();
+        entrances.has_unix_socket = matches!(self.listen.bind, Bind::Unix(_));
+        entrances.has_tcp = has_http || !entrances.has_unix_socket;
+        entrances.has_hmac_key = clients.hmac_key.is_some();
+        entrances.has_token = has_http && has_token_file;
+        entrances.has_client_ca = clients.tls.as_ref().is_some_and(Tls::demands_certificate);
+        entrances.has_cluster_key = peers.is_some_and(|peers| !peers.keys.is_empty());
+        Protection {
+            rules: clients.access.clone(),
+            file: clients.access_file.clone(),
+            entrances,
+            has_http,
+            has_token_file,
+        }
+    }
+
     /// Returns TLS towards clients and towards peers, as far as they are configured.
     pub(crate) fn certificates(&self) -> Vec<Tls> {
         let peers = self.cluster.peers.as_ref();

@@ -9,6 +9,7 @@ pub mod config;
 mod checks;
 pub(crate) mod cluster;
 pub(crate) mod command_line;
+pub(crate) mod deprecated;
 mod links;
 pub(crate) mod parse;
 mod pyro_items;
@@ -23,7 +24,6 @@ use self::command_line::{Options, Parsed};
 use self::config::NodeConfig;
 use self::sources::Sources;
 use crate::credentials::cluster_keys::{self, Purpose};
-use crate::credentials::protection::Protection;
 
 /// All mistakes in a configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -138,7 +138,7 @@ fn read(
     let mut sources = Sources::read(options, environment);
     let config = Box::new(NodeConfig::read(&mut sources));
     if sources.mistakes.is_empty() {
-        sources.notices.extend(Protection::of(&config).warnings());
+        sources.notices.extend(config.protection().warnings());
         Ok((config, sources))
     } else {
         let mistakes = sources.mistakes;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet, yield_now};
 use tokio::time::{sleep, timeout};
@@ -18,6 +18,7 @@ use super::places::NoPlace;
 use super::socket::Socket;
 use super::{Connection, End, log_end};
 use crate::metrics::Dropped;
+use crate::network::listen::Listener;
 use crate::pyro::Front;
 use crate::service::Peer;
 
@@ -25,15 +26,6 @@ use crate::service::Peer;
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The longest pause between two accepts.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
-
-/// A bound socket that clients connect to.
-#[derive(Debug)]
-pub enum Listener {
-    /// TCP, over either IP version.
-    Tcp(TcpListener),
-    /// A unix socket. The code that bound it removes its file.
-    Unix(UnixListener),
-}
 
 impl Listener {
     async fn accept(&self) -> io::Result<(Socket, Peer)> {
