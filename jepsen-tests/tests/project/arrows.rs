@@ -74,6 +74,38 @@ const CLI: &Arrows = &[
     ("main", "nsctl/command nsctl/legacy"),
 ];
 
+/// The front ends `autoclean`, `http` and `pyro` stand side by side on `service`, and only `node` knows them all.
+const NODE: &Arrows = &[
+    ("error", ""),
+    ("metrics", ""),
+    ("credentials", ""),
+    ("settings", "credentials"),
+    ("process", "settings"),
+    ("logging", "process settings"),
+    ("network", "credentials error settings"),
+    ("discovery", "error metrics network settings"),
+    ("service", "credentials logging metrics settings"),
+    ("backups", "service settings"),
+    ("offline", "service settings"),
+    (
+        "autoclean",
+        "logging metrics network process service settings",
+    ),
+    (
+        "http",
+        "credentials error logging metrics network process service settings",
+    ),
+    (
+        "pyro",
+        "credentials logging metrics network process service settings",
+    ),
+    ("deprecated", "pyro settings"),
+    ("node", ALL),
+    ("legacy", "error logging node settings"),
+    ("lib", ALL),
+    ("main", ""),
+];
+
 fn imports_of(name: &str) -> BTreeMap<PathBuf, Imports> {
     imports(&root().join(name).join("src"))
 }
@@ -132,6 +164,71 @@ fn the_parts_of_raft_use_only_those_below_them() {
 #[test]
 fn the_parts_of_cli_use_only_those_below_them() {
     check_arrows("cli", CLI);
+}
+
+#[test]
+fn the_parts_of_node_use_only_those_below_them() {
+    check_arrows("node", NODE);
+}
+
+/// Checks that these folders of `node` name none of these crates, and none of these items, in any module of their crate.
+fn check_unknown(folders: &[&str], unknown: &[&str]) {
+    let files = imports_of("node");
+    let mut faults = Vec::new();
+    for folder in folders {
+        let inside = files.iter().filter(|(file, _)| file.starts_with(folder));
+        assert!(inside.clone().count() > 0, "node/src/{folder} has no file");
+        for (file, imports) in inside {
+            for path in &imports.foreign {
+                let (first, rest) = path.split_once("::").unwrap_or((path, ""));
+                let is_named = |name: &&str| match name.split_once("::") {
+                    None => *name == first,
+                    Some((of, item)) => {
+                        of == first && rest.split("::").any(|it| it == item || it == "*")
+                    }
+                };
+                if unknown.iter().any(is_named) {
+                    faults.push(format!("{} must not use {path}", file.display()));
+                }
+            }
+        }
+    }
+    assert!(faults.is_empty(), "in node/src: {faults:#?}");
+}
+
+#[test]
+fn the_service_and_http_know_no_values_of_python() {
+    check_unknown(
+        &["service", "http"],
+        &[
+            "hearth_wire::Value",
+            "hearth_wire::Exception",
+            "hearth_wire::Frame",
+        ],
+    );
+}
+
+#[test]
+fn the_service_knows_no_http() {
+    check_unknown(
+        &["service"],
+        &[
+            "axum",
+            "http",
+            "http_body_util",
+            "hyper",
+            "hyper_util",
+            "utoipa_axum",
+        ],
+    );
+}
+
+#[test]
+fn front_ends_reach_the_names_only_through_the_service() {
+    check_unknown(
+        &["autoclean", "http", "pyro"],
+        &["hearth_storage::Command", "hearth_storage::Query"],
+    );
 }
 
 #[test]
