@@ -50,7 +50,7 @@ pub enum DecodeError {
 }
 
 /// Returns the text in `bytes`, which are UTF-8 or UTF-16, with or without a byte order mark. The text has no mark at the
-/// start of any line, and `\n` in place of `\r\n`.
+/// start of any line, and `\n` in place of `\r\n`. If it has no `\n` at all, `\r` ends its lines.
 ///
 /// UTF-16 without a mark is recognised if its first character is one of ASCII or Latin-1.
 ///
@@ -114,6 +114,7 @@ impl Encoding {
             Some((before, _)) => Err(DecodeError::Zero {
                 line: line_after(before.as_bytes()),
             }),
+            None if first_line == 1 && !text.contains('\n') => Ok(plain(text.replace('\r', "\n"))),
             None => Ok(plain(text)),
         }
     }

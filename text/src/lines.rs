@@ -1,5 +1,6 @@
 //! Text line by line.
 
+use std::collections::VecDeque;
 use std::io::{self, BufRead, Chain, Cursor, Read};
 
 use crate::DecodeError;
@@ -30,6 +31,8 @@ pub struct Lines<R> {
     len_max: usize,
     /// The number of the last line that was read.
     number: u64,
+    /// The next lines of an input whose lines end with `\r`. All of it is read as one line, within the limit of one.
+    rest: VecDeque<String>,
 }
 
 impl<R: BufRead> Lines<R> {
@@ -48,6 +51,7 @@ impl<R: BufRead> Lines<R> {
             encoding,
             len_max,
             number: 0,
+            rest: VecDeque::new(),
         })
     }
 
@@ -84,26 +88,23 @@ impl<R: BufRead> Iterator for Lines<R> {
     type Item = io::Result<Line>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let bytes = match self.read_bytes() {
-            Ok(bytes) if bytes.is_empty() => return None,
-            Ok(bytes) => bytes,
-            Err(error) => return Some(Err(error)),
+        let (number, len_max) = (self.number + 1, self.len_max);
+        let text = match self.rest.pop_front() {
+            Some(text) => Ok(text),
+            None => match self.read_bytes() {
+                Err(error) => return Some(Err(error)),
+                Ok(bytes) if bytes.is_empty() => return None,
+                Ok(bytes) if bytes.len() > len_max => Err(DecodeError::LineTooLong {
+                    line: number,
+                    len_max,
+                }),
+                Ok(bytes) => self.encoding.decode(&bytes, number).map(|text| {
+                    self.rest.extend(text.lines().map(str::to_owned));
+                    self.rest.pop_front().unwrap_or_default()
+                }),
+            },
         };
-        self.number += 1;
-        let (number, len_max) = (self.number, self.len_max);
-        let mut text = if bytes.len() > len_max {
-            Err(DecodeError::LineTooLong {
-                line: number,
-                len_max,
-            })
-        } else {
-            self.encoding.decode(&bytes, number)
-        };
-        if let Ok(text) = &mut text
-            && text.ends_with('\n')
-        {
-            text.pop();
-        }
+        self.number = number;
         Some(Ok(Line { number, text }))
     }
 }

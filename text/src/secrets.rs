@@ -89,7 +89,7 @@ impl Secrets {
             });
         };
         let listed: Vec<Vec<u8>> = lines.iter().map(|&(_, line)| line.into()).collect();
-        let mut undecoded: Vec<Vec<u8>> = if is_utf8(bytes) {
+        let mut undecoded: Vec<Vec<u8>> = if is_utf8(bytes) && bytes.contains(&b'\n') {
             let raw = (1..).zip(bytes.split(|&byte| byte == b'\n'));
             raw.filter(|(number, _)| lines.iter().any(|(listed, _)| listed == number))
                 .map(|(_, line)| line.trim_ascii().into())

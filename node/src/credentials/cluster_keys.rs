@@ -60,15 +60,15 @@ fn warnings(file: &str, secrets: &Secrets, purpose: Purpose) -> Vec<String> {
             "{file}: the text after # belongs to the {noun} before it; a comment needs a line of its own"
         ));
     }
-    if purpose == Purpose::Cluster && secrets.begins_with_comment {
+    if purpose == Purpose::Cluster && !secrets.undecoded.is_empty() {
+        warnings.push(format!(
+            "{file} is not plain UTF-8, so nodes of earlier releases read another key from it and refuse this node; \
+             save it as UTF-8 without a byte order mark, on all nodes"
+        ));
+    } else if purpose == Purpose::Cluster && secrets.begins_with_comment {
         warnings.push(format!(
             "{file} begins with a comment, which nodes of earlier releases prove as their key, and this node refuses \
              them then; put the key first, on all nodes"
-        ));
-    } else if purpose == Purpose::Cluster && !secrets.undecoded.is_empty() {
-        warnings.push(format!(
-            "{file} has a byte order mark or is UTF-16, so nodes of earlier releases read another key from it and \
-             refuse this node; save it as UTF-8 without the mark, on all nodes"
         ));
     }
     warnings

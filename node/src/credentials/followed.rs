@@ -144,14 +144,10 @@ impl<T: Replaceable> Followed<T> {
                 continue;
             }
             let value = Arc::clone(&self.value);
-            let reading = move |file: &str| match state {
-                // The shell's `>` leaves it so until the program before it prints.
-                State::File { len: 0, .. } => Err(format!("{file} is empty")),
-                _ => {
-                    let found = value.read(file);
-                    // Somebody may have begun to write since the last look.
-                    (State::of(file) == state).then_some(found).transpose()
-                }
+            let reading = move |file: &str| {
+                let found = value.read(file);
+                // Somebody may have begun to write since the last look.
+                (State::of(file) == state).then_some(found).transpose()
             };
             let Some(found) = read(&self.file, reading).await.transpose() else {
                 continue;

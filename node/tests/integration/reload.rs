@@ -91,7 +91,7 @@ fn a_file_that_is_half_written_or_bad_changes_nothing_until_it_is_mended() {
     write(&at("rules"), "");
     said("key seems to be cut off");
     said("token is no longer text");
-    said("rules is empty");
+    said("there is no [[rule]]");
     assert!(all_is_as_before());
 
     std::fs::remove_file(at("key")).unwrap();
@@ -108,7 +108,7 @@ fn a_file_that_is_half_written_or_bad_changes_nothing_until_it_is_mended() {
     assert!(node.takes_key(b"short") && node.takes_token(NEW));
     let log = node.server.log_so_far();
     assert!(log.contains("only 5 bytes and could be guessed"), "{log}");
-    assert_eq!(log.matches("rules is empty").count(), 1, "{log}");
+    assert_eq!(log.matches("there is no [[rule]]").count(), 1, "{log}");
 }
 
 #[test]

@@ -145,7 +145,9 @@ fn every_form_gives_the_same_key_token_and_rules_and_a_comment_gives_nothing() {
         let put = |name| node.put(Some(KEY), name, br#"{"uri":"PYRO:o@h:1"}"#).0;
         assert_eq!((put("%C3%A4"), put("a")), (201, 403));
         until("the warning", || {
-            node.server.log_so_far().contains("begins with a comment")
+            node.server
+                .log_so_far()
+                .contains("nodes of earlier releases")
         });
     }
 }

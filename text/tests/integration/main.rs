@@ -16,7 +16,7 @@ fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
 fn forms(text: &str) -> Vec<Vec<u8>> {
     let mut forms = Vec::new();
     for mark in ["", "\u{feff}"] {
-        for end in ["\n", "\r\n", "\r\r\n"] {
+        for end in ["\n", "\r\n", "\r\r\n", "\r"] {
             let text = format!("{mark}{}", text.replace('\n', end));
             forms.push(utf16(&text, u16::to_le_bytes));
             forms.push(utf16(&text, u16::to_be_bytes));
@@ -44,7 +44,7 @@ fn every_form_gives_the_same_text_also_when_files_are_joined() {
         let joined = form.repeat(2);
         assert_eq!(decode(&joined).as_ref(), Ok(&twice), "{form:x?}");
         let expected: Vec<_> = twice.lines().map(|line| Ok(line.to_owned())).collect();
-        assert_eq!(lines(&joined, 100), expected, "{form:x?}");
+        assert_eq!(lines(&joined, 200), expected, "{form:x?}");
     }
 }
 
@@ -74,7 +74,8 @@ fn other_bytes_are_named_by_line_or_encoding() {
 
 #[test]
 fn the_lines_after_a_long_one_are_read() {
-    for form in forms(&format!("a\n{}\nb", "x".repeat(50))) {
+    let forms = forms(&format!("a\n{}\nb", "x".repeat(50)));
+    for form in forms.into_iter().filter(|form| form.contains(&b'\n')) {
         let too_long = DecodeError::LineTooLong {
             line: 2,
             len_max: 10,
