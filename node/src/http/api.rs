@@ -1,5 +1,6 @@
 //! The names and the cluster as JSON: `/api/v1/names`, `/api/v1/names/{name}` and `/api/v1/cluster`.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,16 +29,48 @@ const BODY_DURATION_MAX: Duration = Duration::from_secs(10);
 /// A body up to this length needs no turn.
 const SMALL_BODY_LEN_MAX: u64 = 64 << 10;
 
-/// A registration.
+/// A registration. It may also be the answer of GET for the same name.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Registration {
     /// The URI of the object.
     #[schema(pattern = "^PYRO:[A-Za-z0-9_.]{1,64}@[A-Za-z0-9.]{1,64}:[1-9][0-9]{0,3}$")]
     uri: String,
-    /// The metadata tags.
+    /// The metadata tags. `null` means none.
     #[serde(default)]
-    metadata: Vec<String>,
+    metadata: Option<Vec<String>>,
+    /// If it is given, it is the name in the path.
+    #[serde(default)]
+    #[schema(read_only)]
+    name: Option<String>,
+    /// Ignored.
+    #[serde(default, rename = "revision")]
+    #[schema(read_only)]
+    _revision: Option<String>,
+    /// Ignored.
+    #[serde(default, rename = "created")]
+    #[schema(read_only)]
+    _created: Option<String>,
+    /// Ignored.
+    #[serde(default, rename = "changed_at")]
+    #[schema(read_only)]
+    _changed_at: Option<String>,
+}
+
+impl Registration {
+    /// Reads the body of a PUT of `name`, which may be UTF-8 or UTF-16.
+    fn parse(body: &[u8], name: &str) -> Result<Self, Problem> {
+        let invalid =
+            |reason: &dyn Display| Problem::invalid(format!("invalid registration: {reason}"));
+        let text = hearth_text::decode(body).map_err(|error| invalid(&error))?;
+        let new: Self = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
+        if new.name.as_ref().is_some_and(|other| other != name) {
+            return Err(invalid(
+                &"its `name` is not the name in the path; leave it out",
+            ));
+        }
+        Ok(new)
+    }
 }
 
 /// Reads the conditions of a page.
@@ -170,12 +203,11 @@ pub(super) async fn put_name(
         ));
     }
     let body = read_body(&server, caller.peer(), body).await?;
-    let new: Registration = serde_json::from_slice(&body)
-        .map_err(|error| Problem::invalid(format!("invalid registration: {error}")))?;
+    let new = Registration::parse(&body, name.as_str())?;
     let new = service::Registration {
         name,
         uri: NewUri::Unchecked(new.uri),
-        tags: Some(new.metadata.into_iter().collect()),
+        tags: Some(new.metadata.into_iter().flatten().collect()),
         if_taken,
     };
     // The answer repeats the body.

@@ -71,13 +71,18 @@ impl Node {
 
     /// Returns true if a proof of `key` authorizes an administrator.
     pub(crate) fn takes_key(&self, key: &[u8]) -> bool {
+        self.administrator(key).is_some()
+    }
+
+    /// Returns a client that has proved `key`.
+    pub(crate) fn administrator(&self, key: &[u8]) -> Option<Client> {
         let mut client = Client::connect(self.server.port()).unwrap();
         let mut ask = |method, args| client.call_object("Hearth.Cluster", method, args, vec![]);
         let status = ask("status", vec![]).unwrap();
         let nonce = ask("challenge", vec![]).unwrap();
         let cluster = item(&status, "cluster_id").as_str().unwrap();
         let proof = admin::proof(key, cluster, nonce.as_str().unwrap());
-        ask("authorize", vec![proof.into()]).is_ok()
+        ask("authorize", vec![proof.into()]).ok().map(|_| client)
     }
 
     pub(crate) fn takes_token(&self, token: &str) -> bool {
@@ -90,6 +95,13 @@ impl Node {
     pub(crate) fn put(&self, token: Option<&str>, name: &str, body: &[u8]) -> (u16, String) {
         let (status, rest) = self.send(&format!("PUT /api/v1/names/{name}"), token, body);
         (status, std::io::read_to_string(rest).unwrap())
+    }
+
+    /// Opens a stream of events.
+    pub(crate) fn events(&self, token: &str) -> BufReader<TcpStream> {
+        let (status, rest) = self.send("GET /api/v1/events", Some(token), b"");
+        assert_eq!(status, 200);
+        rest
     }
 
     /// Returns the status, and the connection at the start of the body.
@@ -261,4 +273,36 @@ fn the_advice_for_a_read_only_mount_can_be_followed() {
         );
         assert!(refusal(check(options, &file)).contains("run chmod"));
     }
+}
+
+#[test]
+fn a_put_reads_its_body_in_every_form_and_takes_the_answer_of_get() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    for (number, form) in FORMS.iter().enumerate() {
+        let body = "{\n\"uri\": \"PYRO:o@h:1\",\n\"metadata\": [\"büro\"]\n}\n";
+        let (status, answer) = node.put(None, &number.to_string(), &form(body));
+        assert!(status == 201 && answer.contains("[\"büro\"]"), "{answer}");
+    }
+    let record = std::io::read_to_string(node.send("GET /api/v1/names/0", None, b"").1).unwrap();
+    let (status, answer) = node.put(None, "0", record.replace("h:1", "h:2").as_bytes());
+    assert!(
+        status == 200 && answer.contains("h:2") && answer.contains("büro"),
+        "{answer}"
+    );
+    let (status, answer) = node.put(None, "1", record.as_bytes());
+    assert!(
+        status == 400 && answer.contains("not the name in the path"),
+        "{answer}"
+    );
+    let (status, answer) = node.put(None, "0", br#"{"uri": "PYRO:o@h:1", "metadata": null}"#);
+    assert!(
+        status == 200 && answer.contains("\"metadata\":[]"),
+        "{answer}"
+    );
+    let (status, answer) = node.put(None, "0", b"{\"metadata\": [\"b\xfcro\"]}");
+    assert!(
+        status == 400 && answer.contains("line 1 is not UTF-8"),
+        "{answer}"
+    );
 }

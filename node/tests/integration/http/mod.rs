@@ -355,7 +355,7 @@ fn odd_requests_get_documented_answers() {
         json!([]),
         json!({"uri": "nonsense"}),
         json!({"uri": URI, "metadata": "x"}),
-        json!({"uri": URI, "metadata": null}),
+        json!({"uri": URI, "name": "y"}),
         json!({"uri": URI, "colour": "red"}),
     ] {
         let answer = put(&http, "x", &body);
