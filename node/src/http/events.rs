@@ -4,9 +4,10 @@ use std::convert::Infallible;
 
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, Uri, header};
-use futures::{StreamExt, stream};
+use futures::{StreamExt, future, stream};
 use serde_json::json;
 
+use super::guard::Token;
 use super::problem::Problem;
 use super::query::Parameters;
 use super::server::{Call, stopped};
@@ -45,6 +46,9 @@ pub(super) async fn get_events(
     });
     let mut stopping = server.stopping.clone();
     let pages = pages.take_until(async move { stopped(&mut stopping).await });
+    // The token may be withdrawn while the stream is open.
+    let pages =
+        pages.take_while(move |_| future::ready(server.guard.token(&headers) != Token::Wrong));
     let body = Body::from_stream(hello.chain(pages).map(Ok::<_, Infallible>));
     let mut response = Response::new(body);
     let headers = response.headers_mut();

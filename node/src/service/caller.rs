@@ -23,10 +23,27 @@ pub(crate) struct Caller {
     peer: Peer,
     via: Via,
     identity: Identity,
+    proved: Option<Box<Proved>>,
     /// The open challenge.
     nonce: Option<Box<str>>,
     wrong_proof_count: u8,
     presence: Presence,
+}
+
+/// A cluster key that a client has proved. It counts for as long as the node accepts that key.
+#[derive(Clone)]
+struct Proved {
+    key: Arc<[u8]>,
+    accepted: ClusterKeys,
+    /// The client with this proof.
+    identity: Identity,
+}
+
+/// Omits the key.
+impl fmt::Debug for Proved {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Proved").finish_non_exhaustive()
+    }
 }
 
 /// The protocol of a client.
@@ -124,6 +141,7 @@ impl Caller {
                 has_cluster_key: false,
                 certificate_names: Arc::default(),
             },
+            proved: None,
             nonce: None,
             wrong_proof_count: 0,
             presence: Presence::default(),
@@ -163,8 +181,11 @@ impl Caller {
     }
 
     /// Returns the client as the access rules recognise it.
-    pub(super) const fn identity(&self) -> &Identity {
-        &self.identity
+    pub(super) fn identity(&self) -> &Identity {
+        match &self.proved {
+            Some(proved) if proved.accepted.all().contains(&proved.key) => &proved.identity,
+            _ => &self.identity,
+        }
     }
 
     /// Opens a challenge and returns its nonce. It replaces an open challenge. Returns `None` after
@@ -192,13 +213,23 @@ impl Caller {
             return Err(ProofError::TooMany);
         }
         let nonce = self.nonce.take().ok_or(ProofError::NoChallenge)?;
-        let keys = keys.all();
-        let mut keys = keys.iter();
-        if !keys.any(|key| admin::proves(key, cluster_id, &nonce, proof)) {
+        let all = keys.all();
+        let Some(key) = all
+            .iter()
+            .find(|key| admin::proves(key, cluster_id, &nonce, proof))
+        else {
             self.wrong_proof_count += 1;
             return Err(ProofError::Wrong);
-        }
-        self.identity.has_cluster_key = true;
+        };
+        let identity = Identity {
+            has_cluster_key: true,
+            ..self.identity.clone()
+        };
+        self.proved = Some(Box::new(Proved {
+            key: Arc::clone(key),
+            accepted: keys.clone(),
+            identity,
+        }));
         Ok(())
     }
 }

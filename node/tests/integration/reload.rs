@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::Command;
@@ -71,6 +71,35 @@ fn keys_tokens_and_rules_follow_a_volume_of_kubernetes() {
     assert!(!node.takes_token(KEY));
     assert_eq!(node.put(Some(NEW), "a", br#"{"uri":"PYRO:o@h:1"}"#).0, 201);
     assert!(!node.server.log_so_far().contains("stay as they were"));
+}
+
+#[test]
+fn a_secret_that_is_withdrawn_ends_for_those_who_are_connected() {
+    let dir = tempfile::tempdir().unwrap();
+    let at = |name: &str| dir.path().join(name);
+    write(&at("key"), format!("{KEY}\n{NEW}\n"));
+    write(&at("token"), format!("{KEY}\n{NEW}\n"));
+    write(
+        &at("rules"),
+        "[[rule]]\nwho = ['key', 'cluster-key']\nmay = 'write'\n".to_owned() + MAY_READ,
+    );
+    let node = Node::start(dir.path());
+    let [mut gone, mut kept] = [KEY, NEW].map(|key| node.administrator(key.as_bytes()).unwrap());
+    let [ended, open] = [KEY, NEW].map(|token| node.events(token));
+    gone.remove("a").unwrap();
+
+    write(&at("key"), NEW);
+    write(&at("token"), NEW);
+    read_again(&node.server, "the HTTP tokens were read again", 1);
+    wait_for(&node.server, "the cluster keys were read again");
+    assert!(gone.remove("a").unwrap_err().to_string().contains("denied"));
+    kept.remove("a").unwrap();
+    assert_eq!(node.put(Some(NEW), "a", br#"{"uri":"PYRO:o@h:1"}"#).0, 201);
+    let has_event = |stream: BufReader<_>| {
+        let mut lines = stream.lines().map(Result::unwrap);
+        lines.any(|line| line.contains("PYRO:o@h:1"))
+    };
+    assert_eq!([ended, open].map(has_event), [false, true]);
 }
 
 #[test]
