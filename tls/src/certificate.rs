@@ -10,11 +10,12 @@ use x509_parser::oid_registry::{
     OID_X509_EXT_AUTHORITY_KEY_IDENTIFIER, OID_X509_EXT_KEY_USAGE,
     OID_X509_EXT_SUBJECT_KEY_IDENTIFIER,
 };
-use x509_parser::prelude::{FromDer, X509Certificate};
+use x509_parser::prelude::X509Certificate;
 use x509_parser::time::ASN1Time;
 
 use crate::TlsError;
 use crate::identity::read_certificates;
+use crate::verify::Link;
 
 /// A description of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,11 +63,7 @@ impl Certificate {
     /// # Errors
     /// The reason, for people, if it is not a certificate.
     pub fn from_der(der: &[u8]) -> Result<Self, String> {
-        let (rest, parsed) = X509Certificate::from_der(der).map_err(|error| error.to_string())?;
-        if !rest.is_empty() {
-            return Err(format!("{} bytes follow its end", rest.len()));
-        }
-        Ok(Self::of(&parsed))
+        Link::new(der).map(|link| link.description)
     }
 
     pub(crate) fn of(parsed: &X509Certificate<'_>) -> Self {

@@ -61,6 +61,16 @@ impl Identity {
 }
 
 impl Roots {
+    /// Returns those of them that stand above the certificate of `identity`.
+    #[must_use]
+    pub fn above(mut self, identity: &Identity, now: SystemTime) -> Self {
+        let pool: Vec<&Link> = self.links().chain(identity.chain.iter()).collect();
+        let above = identity.chain.first().map(|leaf| issuers(leaf, &pool, now));
+        let above: Vec<Link> = above.into_iter().flatten().cloned().collect();
+        self.trusted.retain(|trusted| above.contains(&trusted.link));
+        self
+    }
+
     /// Returns a sentence for each certificate from a file that is not valid at `now`, expires within
     /// [`EXPIRY_NOTICE`], or makes nobody trusted for one of `purposes`. Only the first few are named.
     pub fn concerns(&self, purposes: &[Purpose], now: SystemTime) -> Vec<String> {
@@ -72,7 +82,9 @@ impl Roots {
             let is_authority = link.may_sign();
             let is_useless = |purpose: &&Purpose| {
                 let allows = |as_authority| link.forbids(**purpose, as_authority).is_none();
-                let is_pinned_peer = !is_authority && self.rules == Rules::Peers;
+                // `openssl req -x509` marks the certificate of a node as an authority, too.
+                let is_node = !is_authority || !link.description.host_names.is_empty();
+                let is_pinned_peer = is_node && self.rules == Rules::Peers;
                 let is_allowed = is_pinned_peer || allows(is_authority);
                 !link.trust(**purpose).unwrap_or(is_allowed)
             };

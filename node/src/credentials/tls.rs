@@ -101,6 +101,8 @@ impl Eq for Tls {}
 struct Loaded {
     identity: Identity,
     roots: Option<Roots>,
+    /// Those of [`Background::issuers`] that the node's own certificate depends on.
+    issuers: Roots,
     server: Arc<ServerConfig>,
     /// As `server`, but a client may come without a certificate.
     lenient_server: Arc<ServerConfig>,
@@ -128,17 +130,21 @@ impl Loaded {
             Some(file) => Identity::read_with_password_file(certificate, key, file),
             None => Identity::read(certificate, key, files.password.as_deref()),
         };
-        let mut identity = identity.map_err(|error| unusable(Some(error.part(key)), error))?;
+        let identity = identity.map_err(|error| unusable(Some(error.part(key)), error))?;
         // They are a help only, and a node serves without them.
-        if let Some(Ok(issuers)) = background.issuers.as_deref().map(Roots::read) {
-            identity = identity.completed_from(&issuers);
-        }
+        let issuers = background.issuers.as_deref().map(Roots::read);
+        let issuers = issuers.and_then(Result::ok).unwrap_or_default();
+        let issuers = issuers.above(&identity, SystemTime::now());
+        let identity = match issuers.is_empty() {
+            true => identity,
+            false => identity.completed_from(&issuers),
+        };
         let roots = files.authorities.as_deref().map(Roots::read).transpose();
-        let loaded = roots.and_then(|roots| Self::new(identity, roots));
+        let loaded = roots.and_then(|roots| Self::new(identity, roots, issuers));
         loaded.map_err(|error| unusable(None, error))
     }
 
-    fn new(identity: Identity, roots: Option<Roots>) -> Result<Self, TlsError> {
+    fn new(identity: Identity, roots: Option<Roots>, issuers: Roots) -> Result<Self, TlsError> {
         let peers = roots.clone().map(Roots::for_peers);
         Ok(Self {
             server: server_config(&identity, roots.as_ref())?,
@@ -149,6 +155,7 @@ impl Loaded {
                 .transpose()?,
             identity,
             roots,
+            issuers,
         })
     }
 }
@@ -238,7 +245,9 @@ impl Tls {
     pub(crate) fn reload(&self) -> Result<bool, Unusable> {
         let read = Loaded::read(&self.files, &self.background)?;
         let mut loaded = self.loaded.write();
-        let has_changed = read.identity != loaded.identity || read.roots != loaded.roots;
+        let has_changed = read.identity != loaded.identity
+            || read.roots != loaded.roots
+            || read.issuers != loaded.issuers;
         if has_changed {
             *loaded = read;
             self.changed.notify_one();
@@ -249,7 +258,10 @@ impl Tls {
     /// Returns an alarm for each certificate that is not valid at `now`, expires within 30 days, or is unfit for its use.
     fn alarms(&self, now: SystemTime) -> Vec<String> {
         let Loaded {
-            identity, roots, ..
+            identity,
+            roots,
+            issuers,
+            ..
         } = self.loaded.read().clone();
         let both = &[Purpose::Server, Purpose::Client][..];
         let (roots, own, others) = match (self.is_for_peers, roots.unwrap_or_default()) {
@@ -259,6 +271,7 @@ impl Tls {
         };
         let mut concerns = identity.concerns(&self.files.certificate, own, now);
         concerns.extend(roots.concerns(others, now));
+        concerns.extend(issuers.concerns(&[], now));
         let alarm = |concern| format!("{concern}; the node reads the file again by itself");
         concerns.into_iter().map(alarm).collect()
     }

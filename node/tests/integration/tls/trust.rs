@@ -11,7 +11,7 @@ use super::{NO_PYTHON, YEAR, assert_all_is_well, client, lasting, server};
 use crate::support::authority::{Authority, Files};
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, item, until};
-use crate::support::{Server, python};
+use crate::support::{Server, hearthd, python};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -141,4 +141,23 @@ fn nodes_that_trust_each_other_directly_form_a_cluster_and_report_an_old_authori
         alarms(cluster.node(1)).contains("short.pem ends in 2 days")
     });
     assert!(!alarms(cluster.node(1)).contains("node.crt"));
+}
+
+#[test]
+fn the_authority_of_a_server_has_its_alarm_where_clients_need_no_certificate() {
+    let folder = tempfile::tempdir().unwrap();
+    let short = Authority::lasting(folder.path(), "short", DAY * 7 / 2);
+    let unrelated = Authority::lasting(folder.path(), "old", DAY / 2);
+    join(&short.file, &[&unrelated.file, &short.file]);
+    let files = short.issue("server", YEAR);
+    let mut command = hearthd(&["-n", "localhost", "-p", "0", "--tls", "optional"]);
+    command.envs([
+        ("PYRO_SSL", "1"),
+        ("PYRO_SSL_SERVERCERT", &files.certificate),
+        ("PYRO_SSL_SERVERKEY", &files.key),
+        ("PYRO_SSL_CACERTS", &short.file),
+    ]);
+    let server = Server::run(command);
+    until("an alarm", || alarms(&server).contains("ends in 2 days"));
+    assert!(!alarms(&server).contains("CN=old"));
 }

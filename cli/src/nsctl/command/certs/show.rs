@@ -1,9 +1,9 @@
 //! The description of a certificate for people.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use hearth_cli::tls::{Certificate, Identity};
+use hearth_cli::tls::{Certificate, EXPIRY_NOTICE, Identity};
 use serde_json::{Value as Json, json};
 
 use super::authority::{Subject, date, refused};
@@ -12,9 +12,6 @@ use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 
 const DAY_SECONDS: u64 = 24 * 3600;
-
-/// The remaining time from which on a new certificate is due, the same as in hearthd.
-const EXPIRY_NOTICE: Duration = Duration::from_secs(30 * DAY_SECONDS);
 
 /// Maximum number of files of a directory in which the key is searched.
 const FILE_COUNT_MAX: usize = 1000;
@@ -154,7 +151,10 @@ fn warnings(certificate: &Certificate, now: SystemTime) -> Vec<String> {
     } else if left.is_err() {
         warnings.push("it has expired, so nobody accepts it".to_owned());
     } else if left.is_ok_and(|left| left < EXPIRY_NOTICE) {
-        warnings.push("it expires soon: `nsctl certs renew` gives it a new lifetime".to_owned());
+        warnings.push(match certificate.is_authority {
+            true => "it expires soon, and all that it signed will be refused then".to_owned(),
+            false => "it expires soon: `nsctl certs renew` gives it a new lifetime".to_owned(),
+        });
     }
     let is_for_servers = certificate.is_for_servers && !certificate.is_authority;
     if is_for_servers && certificate.host_names.is_empty() {
