@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{Accept, TlsAcceptor, TlsConnector, client, server};
 
-use crate::Certificate;
+use crate::{Certificate, Refusal};
 
 /// The first byte of a TLS connection: the type of a handshake record. No message of Pyro or of Hearth begins with it.
 const HANDSHAKE: u8 = 0x16;
@@ -133,7 +133,7 @@ impl ServerStream {
                     Ok(stream) => State::Secure(stream),
                     Err(error) => {
                         self.state = State::Failed;
-                        return Poll::Ready(Err(error));
+                        return Poll::Ready(Err(Refusal::unwrapped(error)));
                     }
                 },
             };

@@ -7,8 +7,8 @@ use std::borrow::Cow;
 use std::fmt;
 use std::io;
 
-use hearth_tls::NotTls;
 use hearth_tls::rustls::{CertificateError, Error as TlsError};
+use hearth_tls::{NotTls, Refusal};
 use hearth_wire::frame::Foreign;
 use hearth_wire::{DecodeError, Family, Frame, Serializer};
 
@@ -57,17 +57,31 @@ impl Reason {
                 "set PYRO_SSL=1 and PYRO_SSL_CACERTS for the program, or start this server with --tls optional",
             ));
         }
+        if let Some(refusal) = source.downcast_ref::<Refusal>() {
+            return Some(format!("the client's certificate is refused: {refusal}").into());
+        }
         let error: &TlsError = source.downcast_ref()?;
         Some(match error {
             TlsError::NoCertificatesPresented => Self::new(
                 "the client has no certificate, and this server demands one",
-                "set PYRO_SSL_CLIENTCERT for the program (nsctl certs client NAME makes a certificate)",
+                "set PYRO_SSL_CLIENTCERT for the program (nsctl certs client NAME makes a certificate); if it has one, \
+                 its key must be RSA, ECDSA with P-256, P-384 or P-521, or Ed25519",
             ),
             TlsError::InvalidCertificate(
                 CertificateError::Expired | CertificateError::ExpiredContext { .. },
             ) => Self::new(
                 format!("the client's certificate is refused: {error}"),
                 "give the program a new certificate (nsctl certs client NAME makes one)",
+            ),
+            TlsError::InvalidCertificate(CertificateError::InvalidPurposeContext { .. }) => {
+                Self::new(
+                    format!("the client's certificate is refused: {error}"),
+                    "give the program a certificate for clients (nsctl certs client NAME makes one)",
+                )
+            }
+            TlsError::InvalidCertificate(CertificateError::NotValidYetContext { .. }) => Self::new(
+                format!("the client's certificate is refused: {error}"),
+                "compare the clocks of this machine and of the one that made the certificate",
             ),
             TlsError::InvalidCertificate(_) => Self::new(
                 format!("the client's certificate is refused: {error}"),

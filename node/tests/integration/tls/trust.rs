@@ -69,7 +69,10 @@ fn neither_a_trusted_client_nor_an_expired_authority_admits_others() {
     assert_all_is_well(&call(&lab.issue("scope", YEAR)));
     for (own, reason) in [
         (signed, "has signed a certificate and is no authority"),
-        (old.issue("dome", YEAR), "certificate has expired: the auth"),
+        (
+            old.issue("dome", YEAR),
+            "refused: certificate has expired: the authority",
+        ),
     ] {
         assert!(!call(&own).status.success(), "{reason}");
         until(reason, || server.log_so_far().contains(reason));
