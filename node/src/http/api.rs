@@ -12,12 +12,12 @@ use serde::Deserialize;
 use tokio::time::timeout;
 use utoipa::ToSchema;
 
+use super::conditions::{ConditionHeaders, Conditions, entity_tag};
 use super::problem::Problem;
 use super::query::{self, Parameters};
 use super::server::{Call, Server, reply, text};
 use crate::service::{
-    self, Change, Changed, ClusterReport, NamePage, NameRecord, NewUri, PageRequest, Peer,
-    ServiceError,
+    self, Changed, ClusterReport, NamePage, NameRecord, NewUri, PageRequest, Peer, ServiceError,
 };
 
 /// Maximum length of `next` in bytes. Percent-encoded, it takes up to three times as much of the 64 KiB of an address.
@@ -150,8 +150,10 @@ fn cursor(mut name: Name) -> Name {
 
 /// Looks a name up
 #[utoipa::path(get, path = "/api/v1/names/{name}",
-    params(("name" = String, Path, description = "The name, percent-encoded: any text")),
-    responses((status = 200, description = "The name", body = NameRecord), (status = 404)))]
+    params(("name" = String, Path, description = "The name, percent-encoded: any text"), ConditionHeaders),
+    responses((status = 200, description = "The name", body = NameRecord,
+            headers(("ETag" = String, description = "The entity tag of the name"))),
+        (status = 304, description = "The name is as If-None-Match says"), (status = 404), (status = 412)))]
 pub(super) async fn get_name(
     Call(server, caller): Call,
     uri: Uri,
@@ -161,16 +163,31 @@ pub(super) async fn get_name(
     let record = server.service.reader(&caller)?.record(name).await?;
     let json = serde_json::to_vec(&record).map_err(Problem::defect)?;
     let memory = server.reserve(caller.peer(), json.len())?;
-    Ok(reply(StatusCode::OK, json, memory))
+    tagged(&server, &record, reply(StatusCode::OK, json, memory))
+}
+
+/// Adds the entity tag of a name to an answer.
+fn tagged(
+    server: &Server,
+    record: &NameRecord,
+    mut response: Response<Body>,
+) -> Result<Response<Body>, Problem> {
+    let tag = entity_tag(&record.revision, server.service.revisions());
+    let tag = tag.try_into().map_err(Problem::defect)?;
+    response.headers_mut().insert(header::ETAG, tag);
+    Ok(response)
 }
 
 /// Registers a name
 #[utoipa::path(put, path = "/api/v1/names/{name}", request_body = Registration,
     params(("name" = String, Path, description = "The name, percent-encoded: any text"),
-        ("if_absent" = Option<bool>, Query, description = "True if a name that is registered already must stay as it is")),
-    responses((status = 200, description = "The name was registered before, and has been replaced", body = NameRecord),
-        (status = 201, description = "The name is new", body = NameRecord),
-        (status = 408), (status = 409), (status = 413), (status = 415), (status = 504)))]
+        ("if_absent" = Option<bool>, Query, description = "True if a name that is registered already must stay as it is"),
+        ConditionHeaders),
+    responses((status = 200, description = "The name was registered before, and has been replaced", body = NameRecord,
+            headers(("ETag" = String, description = "The entity tag of the name"))),
+        (status = 201, description = "The name is new", body = NameRecord,
+            headers(("ETag" = String, description = "The entity tag of the name"))),
+        (status = 408), (status = 409), (status = 412), (status = 413), (status = 415), (status = 504)))]
 pub(super) async fn put_name(
     Call(server, caller): Call,
     uri: Uri,
@@ -202,6 +219,7 @@ pub(super) async fn put_name(
             "the body must have Content-Type: application/json",
         ));
     }
+    let condition = Conditions::of(&headers)?.terms(server.service.revisions());
     let body = read_body(&server, caller.peer(), body).await?;
     let new = Registration::parse(&body, name.as_str())?;
     let new = service::Registration {
@@ -213,7 +231,7 @@ pub(super) async fn put_name(
     // The answer repeats the body.
     let memory = server.reserve(caller.peer(), body.len())?;
     let service = Arc::clone(&server.service);
-    let registering = async move { service.register(&caller, new).await };
+    let registering = async move { service.register(&caller, new, condition).await };
     let record = server.carry_out(registering).await?;
     let status = if record.created == record.revision {
         StatusCode::CREATED
@@ -221,21 +239,23 @@ pub(super) async fn put_name(
         StatusCode::OK
     };
     let json = serde_json::to_vec(&record).map_err(Problem::defect)?;
-    Ok(reply(status, json, memory))
+    tagged(&server, &record, reply(status, json, memory))
 }
 
 /// Removes a name
 #[utoipa::path(delete, path = "/api/v1/names/{name}",
-    params(("name" = String, Path, description = "The name, percent-encoded: any text")),
-    responses((status = 204, description = "The name was removed"), (status = 404), (status = 504)))]
+    params(("name" = String, Path, description = "The name, percent-encoded: any text"), ConditionHeaders),
+    responses((status = 204, description = "The name was removed"), (status = 404), (status = 412), (status = 504)))]
 pub(super) async fn delete_name(
     Call(server, caller): Call,
     uri: Uri,
+    headers: HeaderMap,
 ) -> Result<Response<Body>, Problem> {
     let name = query::name(uri.path())?;
     Parameters::parse(uri.query(), &[])?;
-    let (service, change) = (Arc::clone(&server.service), Change::Remove(name.clone()));
-    let removing = async move { service.change(&caller, change).await };
+    let condition = Conditions::of(&headers)?.terms(server.service.revisions());
+    let (service, own) = (Arc::clone(&server.service), name.clone());
+    let removing = async move { service.remove_name(&caller, own, condition).await };
     if server.carry_out(removing).await? == Changed::Removed(0) {
         return Err(ServiceError::UnknownName(name).into());
     }

@@ -8,6 +8,7 @@
 //! `docs/http.md` is the reference for users.
 
 mod api;
+mod conditions;
 mod events;
 mod guard;
 mod openapi;

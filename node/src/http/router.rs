@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use axum::Router;
 use axum::extract::{Extension, Request, State};
 use axum::http::StatusCode;
-use axum::middleware::{Next, from_fn_with_state};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use utoipa::openapi::OpenApi;
@@ -15,7 +15,7 @@ use super::guard::protect;
 use super::problem::Problem;
 use super::server::Server;
 use super::socket::Lack;
-use super::{api, events, openapi, page, probes};
+use super::{api, conditions, events, openapi, page, probes};
 
 /// Maximum length of all headers of a request in bytes.
 const HEADERS_LEN_MAX: usize = 16 << 10;
@@ -50,6 +50,7 @@ pub(super) static ROUTES: LazyLock<(Router, OpenApi)> = LazyLock::new(|| {
             let (route, methods): (&str, &str) = (path.clone().leak(), methods.join(", ").leak());
             let handlers = (handlers.clone())
                 .fallback(async move || Problem::method(methods))
+                .layer(from_fn(conditions::on_reads))
                 .layer(from_fn_with_state(route, around));
             // A name is the whole rest of the path: it may have slashes, and may be empty.
             if let Some(start) = route.strip_suffix("{name}") {

@@ -9,8 +9,7 @@ use hearth_wire::access::Ask;
 
 use super::audited::Audited;
 use super::permission::Reach;
-use super::revisions::Revisions;
-use super::{Caller, NAME_SERVER, NameRecord, Service, ServiceError};
+use super::{Caller, NAME_SERVER, Service, ServiceError};
 
 /// Limit on the bytes that a registration takes in the index by tag, as a multiple of `registration_len_max`.
 const INDEX_GROWTH_MAX: usize = 16;
@@ -57,7 +56,7 @@ pub(crate) enum Changed {
 }
 
 /// A change after its checks.
-enum Plan {
+pub(super) enum Plan {
     /// Nothing is to be changed.
     Known(Changed),
     Write(Command, Then),
@@ -146,26 +145,6 @@ impl Service {
         results
     }
 
-    /// Registers a name as [`Self::change`] does, and returns its record. The name server's own name has none, and so
-    /// counts as taken.
-    pub(crate) async fn register(
-        &self,
-        caller: &Caller,
-        mut new: Registration,
-    ) -> Result<NameRecord, ServiceError> {
-        let name = new.name.clone();
-        if name == NAME_SERVER {
-            new.if_taken = IfTaken::Refuse;
-        }
-        self.change(caller, Change::Register(new)).await?;
-        let found = self.applied_entry(name).map_err(|_| {
-            ServiceError::refused(
-                "the name was registered, and another client has removed it since",
-            )
-        })?;
-        Ok(self.record(found, Revisions::of(&self.replica)))
-    }
-
     /// Tells a client that may change a name whether it is registered, as its change would. Returns `None` if the client
     /// may change only its own names, because it would learn about those of others.
     pub(crate) async fn is_registered(
@@ -214,7 +193,7 @@ impl Service {
         Ok(())
     }
 
-    fn plan(&self, caller: &Caller, change: Change) -> Result<Plan, ServiceError> {
+    pub(super) fn plan(&self, caller: &Caller, change: Change) -> Result<Plan, ServiceError> {
         Ok(match change {
             Change::Register(new) => return self.plan_registration(caller, new),
             Change::SetMetadata { name, mut tags } => {

@@ -15,6 +15,8 @@ pub(crate) enum ServiceError {
     UnknownName(Name),
     #[error("{}{_0}", Kind::NameTaken.prefix())]
     NameTaken(Name),
+    #[error("{}the name does not meet the condition of the request, and is unchanged: {_0}", Kind::Refused.prefix())]
+    Unmet(Name),
     #[error("{}{_0}", Kind::UnknownMember.prefix())]
     UnknownMember(u64),
     /// An argument is out of its range.

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | lookups, lists, pages, events, the status of the cluster | [`Service::reader`] |
 //! | registrations, removals, new metadata | [`Service::change`], [`Service::change_all`] |
+//! | a registration with its record, changes with a condition | [`Service::register`], [`Service::remove_name`] |
 //! | members, leadership, snapshots | `administration` |
 //! | autoclean's | `upkeep` |
 
@@ -18,6 +19,7 @@ mod administration;
 mod audited;
 mod caller;
 mod changes;
+mod conditions;
 mod error;
 mod events;
 mod listing;
@@ -53,6 +55,7 @@ pub(crate) use self::pages::{NamePage, NameRecord, PageRequest};
 pub(crate) use self::presence::Presence;
 pub(crate) use self::rates::Rate;
 pub(crate) use self::reader::Reader;
+pub(crate) use self::revisions::Revisions;
 pub(crate) use self::shares::{Place, Shares};
 pub(crate) use self::status::ClusterReport;
 pub(crate) use self::turns::Turns;

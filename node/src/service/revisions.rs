@@ -28,6 +28,13 @@ pub(crate) struct Revisions {
     run: u64,
 }
 
+impl super::Service {
+    /// Returns the revisions of this node's registry.
+    pub(crate) fn revisions(&self) -> Revisions {
+        Revisions::of(&self.replica)
+    }
+}
+
 impl Revisions {
     /// Returns those of the registry of `replica`.
     pub(crate) fn of(replica: &Replica) -> Self {
