@@ -383,7 +383,9 @@ async fn a_certificate_is_worth_nothing_without_its_key() {
         other,
     )));
     for version in rustls::ALL_VERSIONS {
-        let server = ServerConfig::builder_with_protocol_versions(&[version]);
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let server = ServerConfig::builder_with_provider(provider);
+        let server = server.with_protocol_versions(&[version]).unwrap();
         let server = server.with_no_client_auth();
         let server = Arc::new(server.with_cert_resolver(mismatched.clone()));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -1,3 +1,4 @@
+# shellcheck shell=sh disable=SC2034
 # The words of the recipes. Each runs in a directory of its own, which has the usual keys and the authority ca.pem. It
 # leaves the certificate me.pem with the key me.key, and `trust`: ca.pem unless it makes another file or a directory.
 set -eu
