@@ -62,6 +62,11 @@ impl Tokens {
         }
     }
 
+    /// Returns true if there is no token, because there is no file.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.valid.is_empty()
+    }
+
     /// Returns true if `given` is valid. The time does not tell how near it is to any token: it compares the SHA-256 of each, to
     /// the last byte.
     pub(crate) fn contain(&self, given: &[u8]) -> bool {

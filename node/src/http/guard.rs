@@ -103,6 +103,11 @@ impl Guard {
             || proxies.any(|name| name.eq_ignore_ascii_case(authority))
     }
 
+    /// Returns true if this server has a bearer token.
+    pub(super) fn has_token(&self) -> bool {
+        !self.tokens.is_empty()
+    }
+
     /// Examines the bearer token of a request. Other kinds of credentials are for a proxy before this server.
     pub(super) fn token(&self, headers: &HeaderMap) -> Token {
         let credentials = headers

@@ -105,7 +105,7 @@ impl From<ServiceError> for Problem {
             E::Invalid(_) | E::InvalidUri(_) | E::Pattern(_) | E::PatternRefused(_) => {
                 StatusCode::BAD_REQUEST
             }
-            E::Unproved => StatusCode::UNAUTHORIZED,
+            E::Unproved(_) => StatusCode::UNAUTHORIZED,
             E::Denied(_) => StatusCode::FORBIDDEN,
             E::UnknownName(_) | E::UnknownMember(_) => StatusCode::NOT_FOUND,
             E::NameTaken(_) | E::Refused(_) => StatusCode::CONFLICT,

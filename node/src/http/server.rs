@@ -7,15 +7,15 @@ use std::sync::Arc;
 use axum::body::{Body, Bytes};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Response, StatusCode, header};
+use axum::http::{HeaderValue, Method, Response, StatusCode, header};
 use futures::stream;
 use tokio::sync::{Semaphore, watch};
 
 use super::guard::{Guard, Token};
 use super::problem::Problem;
-use super::query::Parameters;
+use super::query::{self, Parameters};
 use crate::config::ReadMode;
-use crate::service::{Caller, Peer, Place, Service, ServiceError, Shares, Via};
+use crate::service::{Caller, Deed, Peer, Place, Service, ServiceError, Shares, Via};
 
 /// Maximum number of registrations and removals in progress.
 const CHANGE_COUNT_MAX: usize = 256;
@@ -67,6 +67,17 @@ impl FromRequestParts<()> for Call {
     }
 }
 
+/// Returns the change that a request asks for, as far as its head tells.
+fn deed(request: &Parts) -> Option<Deed> {
+    let action = match request.method {
+        Method::PUT => "register",
+        Method::DELETE => "remove",
+        _ => return None,
+    };
+    let path = request.uri.path();
+    Some(Deed::new(action).name(query::name(path).as_deref().unwrap_or(path)))
+}
+
 impl Server {
     pub(super) fn new(
         service: Arc<Service>,
@@ -87,15 +98,24 @@ impl Server {
     fn recognise(&self, client: &Client, request: &Parts) -> Result<Caller, Problem> {
         let peer = Peer::Tcp(client.address);
         let token = self.guard.token(&request.headers);
-        if token == Token::Wrong {
-            self.service.note_wrong_token(peer);
-            let detail = "the bearer token is not one of this server (--http-token-file)";
-            return Err(Problem::new(StatusCode::UNAUTHORIZED, detail));
-        }
         let mut caller = Caller::new(peer, Via::Http, token == Token::Right);
         caller.show_certificate(client.names.clone());
-        self.service.admit(&caller, 1)?;
+        if let Err(error) = self.admit(&caller, token, &request.method) {
+            self.service.note_refusal(&caller, || deed(request), &error);
+            return Err(error.into());
+        }
         Ok(caller)
+    }
+
+    fn admit(&self, caller: &Caller, token: Token, method: &Method) -> Result<(), ServiceError> {
+        if token == Token::Wrong {
+            return Err(self.service.refuse_token(caller));
+        }
+        self.service.admit(caller, 1)?;
+        if self.guard.has_token() && !method.is_safe() {
+            self.service.admit_by_token(caller)?;
+        }
+        Ok(())
     }
 
     /// Answers `GET /readyz`.

@@ -128,7 +128,8 @@ pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
     let is_local_only =
         nat_location.is_none() && bound.address.is_some_and(|address| is_local(address.ip()));
     let audit = Audit::open(config.audit.as_ref()).map_err(NodeError::Process)?;
-    let (replica, whereabouts) = start_replica(&config, &bound, nat_location.as_deref()).await?;
+    let (replica, whereabouts, peer_addr) =
+        start_replica(&config, &bound, nat_location.as_deref()).await?;
     let name_count = match count_names(&replica) {
         Ok(count) => count,
         Err(error) => {
@@ -161,7 +162,9 @@ pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
         .as_deref()
         .map_or_else(|| internal_uri.clone(), uri_at);
     if config.clients.hmac_key.is_some() {
-        tracing::info!("an HMAC key is set: Pyro5 clients, which cannot sign, are refused");
+        tracing::info!(
+            "an HMAC key is set: Pyro5 clients, which cannot sign, need a client certificate or a rule with without_key"
+        );
     }
 
     let front_config = front_config(
@@ -173,6 +176,9 @@ pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
     );
     let drain_timeout = front_config.drain_timeout;
     let front = Front::observed(front_config, replica.clone(), Metrics::new(), audit.clone());
+    if let Some(addr) = peer_addr {
+        front.service().set_peer_addr(addr);
+    }
     let front = Arc::new(front);
     let (withdraw, withdrawn) = watch::channel(false);
     let (stop, stopped) = watch::channel(false);
@@ -485,12 +491,13 @@ fn spawn_helpers(
     }
 }
 
-/// Starts the replica. Returns when it has joined its cluster and recovered, with the addresses that it depends on.
+/// Starts the replica. Returns when it has joined its cluster and recovered, with the addresses that it depends on,
+/// and its peer address unless that comes from the data directory.
 async fn start_replica(
     config: &NodeConfig,
     bound: &Bound,
     nat_location: Option<&str>,
-) -> Result<(Replica, Whereabouts), NodeError> {
+) -> Result<(Replica, Whereabouts, Option<String>), NodeError> {
     let NodeConfig {
         cluster, storage, ..
     } = config;
@@ -505,6 +512,8 @@ async fn start_replica(
         None => (None, None),
     };
     let whereabouts = whereabouts.unwrap_or_default();
+    let peer_addr = peers.as_ref().map(|peers| peers.peer_addr.clone());
+    let peer_addr = peer_addr.filter(|addr| !addr.is_empty());
     let mut tuning = Tuning::default();
     tuning.election_timeout = cluster.election_timeout;
     tuning.heartbeat_interval = cluster.heartbeat_interval;
@@ -529,7 +538,7 @@ async fn start_replica(
         started = Replica::start_on(replica_config, tuning, environment) => started?,
         moved = whereabouts.moved() => return Err(moved),
     };
-    Ok((replica, whereabouts))
+    Ok((replica, whereabouts, peer_addr))
 }
 
 /// Starts to listen at the socket for clients, and at that of the HTTP server.

@@ -41,18 +41,10 @@ impl Service {
         caller: &Caller,
         change: ClusterChange,
     ) -> Result<Option<u64>, ServiceError> {
-        let (action, method, node) = match change {
-            ClusterChange::Reserve { id } => ("add_node", "add", id),
-            ClusterChange::Promote { id } => ("promote_node", "promote", Some(id)),
-            ClusterChange::Remove { id } => ("remove_node", "remove", Some(id)),
-            ClusterChange::TransferLeader { to } => ("transfer_leader", "transfer_leader", to),
-        };
+        let (_, method, node) = parts(&change);
         let node = node.map(|id| id.to_string());
-        let call = format!("{method}({})", node.as_deref().unwrap_or_default());
-        let mut audited = self.audited(caller, || match &node {
-            Some(id) => Deed::new(action).name(id),
-            None => Deed::new(action),
-        });
+        let call = format!("{method}({})", node.unwrap_or_default());
+        let mut audited = self.audited(caller, || Deed::of_cluster(&change));
         let changing = async {
             let right = self.permit_administrator(caller, &call, "changing the cluster")?;
             audited.by(&right);
@@ -108,5 +100,25 @@ impl Service {
 
     fn check_snapshots(&self, caller: &Caller) -> Result<Who, ServiceError> {
         self.permit_administrator(caller, "snapshot", "saving a snapshot")
+    }
+}
+
+impl Deed {
+    /// Returns a change of the cluster as the audit log shows it.
+    pub(crate) fn of_cluster(change: &ClusterChange) -> Self {
+        match parts(change) {
+            (action, _, Some(id)) => Self::new(action).name(&id.to_string()),
+            (action, _, None) => Self::new(action),
+        }
+    }
+}
+
+/// Returns the names of a change in the audit log and in the node's log, and the node that it is about.
+const fn parts(change: &ClusterChange) -> (&'static str, &'static str, Option<u64>) {
+    match *change {
+        ClusterChange::Reserve { id } => ("add_node", "add", id),
+        ClusterChange::Promote { id } => ("promote_node", "promote", Some(id)),
+        ClusterChange::Remove { id } => ("remove_node", "remove", Some(id)),
+        ClusterChange::TransferLeader { to } => ("transfer_leader", "transfer_leader", to),
     }
 }

@@ -11,12 +11,15 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::io::{self, Write};
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
+use governor::{DefaultDirectRateLimiter, Quota};
 use hearth_raft::Replica;
 use hearth_storage::Tags;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
 use tokio::sync::watch;
@@ -36,6 +39,11 @@ const LAST_LINES_TIMEOUT: Duration = Duration::from_millis(500);
 /// Interval at which a log that cannot be written becomes an alarm.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The lines about refusals at the door: 100 at once, and then no more than the lowest `--limit-calls` lets one client
+/// cause. Such a refusal costs a stranger nothing, and must not push the real changes out of the log.
+const REFUSALS: Quota =
+    Quota::per_second(NonZeroU32::MIN).allow_burst(NonZeroU32::new(100).expect("not 0"));
+
 /// The audit log of a node. Clones share it. The default writes nothing.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Audit(Option<Arc<Lines>>);
@@ -48,10 +56,23 @@ struct Lines {
     file: String,
     /// True while lines cannot be written.
     has_failed: Arc<AtomicBool>,
+    refusals: DefaultDirectRateLimiter,
+    /// The number of refusals that no line counts yet, and a line about the last one that counts them all.
+    unwritten: Mutex<(u64, Vec<u8>)>,
+}
+
+impl Lines {
+    fn write_refusals(&self) {
+        let (count, line) = std::mem::take(&mut *self.unwritten.lock());
+        if count > 0 {
+            self.queue.push(&line);
+        }
+    }
 }
 
 impl Drop for Lines {
     fn drop(&mut self) {
+        self.write_refusals();
         self.queue.flush(LAST_LINES_TIMEOUT);
     }
 }
@@ -87,6 +108,9 @@ struct Line<'a> {
     #[serde(flatten)]
     deed: &'a Deed,
     result: Cow<'a, str>,
+    /// The number of refusals before this one that have no line.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    left_out: Option<u64>,
 }
 
 impl Deed {
@@ -149,12 +173,15 @@ impl Audit {
             queue: LineQueue::start("hearth-audit", file, tell_lost)?,
             file: path,
             has_failed,
+            refusals: DefaultDirectRateLimiter::direct(REFUSALS),
+            unwritten: Mutex::default(),
         }))))
     }
 
-    /// Keeps an alarm while lines cannot be written, until `stopped` turns true.
+    /// Keeps an alarm while lines cannot be written, and sums up refusals that have no line, until `stopped` turns true.
     pub(crate) async fn attend(self, replica: Replica, mut stopped: watch::Receiver<bool>) {
         loop {
+            self.0.iter().for_each(|lines| lines.write_refusals());
             replica.set_alarms("audit", self.alarm().into_iter().collect());
             tokio::select! {
                 _ = stopped.wait_for(|&stops| stops) => return,
@@ -189,24 +216,61 @@ impl Audit {
         deed: &Deed,
         result: &str,
     ) {
+        if let Some(lines) = &self.0 {
+            lines
+                .queue
+                .push(&Line::new(peer, who, via, deed, result).json());
+        }
+    }
+
+    /// Like [`Self::note`], for a change whose client was not admitted. Beyond [`REFUSALS`], one line stands for many.
+    pub(super) fn note_refusal(
+        &self,
+        peer: &dyn fmt::Display,
+        who: Option<&str>,
+        via: &'static str,
+        deed: &Deed,
+        result: &str,
+    ) {
         let Some(lines) = &self.0 else {
             return;
         };
-        let line = Line {
+        let mut line = Line::new(peer, who, via, deed, result);
+        let mut unwritten = lines.unwritten.lock();
+        line.left_out = Some(unwritten.0).filter(|count| *count > 0);
+        *unwritten = (unwritten.0 + 1, line.json());
+        drop(unwritten);
+        if lines.refusals.check().is_ok() {
+            lines.write_refusals();
+        }
+    }
+}
+
+impl<'a> Line<'a> {
+    fn new(
+        peer: &dyn fmt::Display,
+        who: Option<&'a str>,
+        via: &'static str,
+        deed: &'a Deed,
+        result: &'a str,
+    ) -> Self {
+        Self {
             time: humantime::format_rfc3339_millis(SystemTime::now()).to_string(),
             peer: peer.to_string(),
             who: who.map(cut),
             via,
             deed,
             result: cut(result),
-        };
-        let mut json = Vec::new();
-        let written = line.serialize(&mut Serializer::with_formatter(&mut json, VisibleJson));
-        // Texts and numbers can always be written as JSON.
-        if written.is_ok() {
-            json.push(b'\n');
-            lines.queue.push(&json);
+            left_out: None,
         }
+    }
+
+    fn json(&self) -> Vec<u8> {
+        let mut json = Vec::new();
+        // Texts and numbers can always be written as JSON.
+        let _ = self.serialize(&mut Serializer::with_formatter(&mut json, VisibleJson));
+        json.push(b'\n');
+        json
     }
 }
 

@@ -33,6 +33,21 @@ impl Service {
         self.audited(caller, || deed).end(&Err::<(), _>(error));
     }
 
+    /// Writes a request that was not admitted to the audit log, if `deed` finds a change in it.
+    pub(crate) fn note_refusal(
+        &self,
+        caller: &Caller,
+        deed: impl FnOnce() -> Option<Deed>,
+        error: &ServiceError,
+    ) {
+        if let Some(deed) = self.audit.is_on().then(deed).flatten() {
+            let (who, via) = (who(caller), caller.via().as_str());
+            let (peer, result) = (caller.peer(), error.to_string());
+            self.audit
+                .note_refusal(&peer, who.as_deref(), via, &deed, &result);
+        }
+    }
+
     pub(super) fn audited(&self, caller: &Caller, deed: impl FnOnce() -> Deed) -> Audited {
         Audited(self.audit.is_on().then(|| {
             Box::new(Asked {
@@ -49,7 +64,7 @@ impl Service {
 
 impl Change {
     /// Returns the change as the audit log shows it.
-    pub(super) fn deed(&self) -> Deed {
+    pub(crate) fn deed(&self) -> Deed {
         match self {
             Self::Register(new) => Deed::new("register")
                 .name(&new.name)

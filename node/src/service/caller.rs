@@ -153,6 +153,11 @@ impl Caller {
         self.via = via;
     }
 
+    /// Records that the client signs its messages with the HMAC key, which the first one tells.
+    pub(crate) const fn show_key(&mut self) {
+        self.identity.has_key = true;
+    }
+
     pub(super) const fn via(&self) -> Via {
         self.via
     }

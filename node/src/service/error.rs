@@ -42,11 +42,9 @@ pub(crate) enum ServiceError {
          parts of it, by prefix for example"
     )]
     ListTooLong { count: usize, len_max: usize },
-    /// The client must prove who it is before it may make any request.
-    #[error(
-        "this server has an HMAC key, so it needs a bearer token (--http-token-file) or a client certificate"
-    )]
-    Unproved,
+    /// The client lacks a key or a token that the request needs, or has sent a wrong one.
+    #[error("{}{_0}", Kind::Denied.prefix())]
+    Unproved(&'static str),
     #[error("{}{_0}", Kind::Denied.prefix())]
     Denied(String),
     /// The client's address exceeds a limit.

@@ -23,6 +23,7 @@ mod conditions;
 mod error;
 mod events;
 mod listing;
+mod owners;
 mod pages;
 mod permission;
 mod presence;
@@ -39,8 +40,8 @@ mod turns;
 mod upkeep;
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use hearth_raft::{ClusterKeys, ClusterStatus, Replica};
@@ -62,6 +63,7 @@ pub(crate) use self::turns::Turns;
 pub(crate) use self::upkeep::Registered;
 
 use self::audit::Audit;
+use self::owners::Machine;
 use self::reads::ReadPolicy;
 use self::snapshots::Snapshots;
 use self::timeline::Timeline;
@@ -111,6 +113,10 @@ pub(crate) struct Service {
     /// The last status of the cluster, and the time when the nodes gave it.
     report: tokio::sync::Mutex<Option<(Instant, ClusterStatus)>>,
     timeline: Timeline,
+    /// The peer address that the node was started with, if any.
+    peer_addr: OnceLock<String>,
+    /// Found when a client first needs it.
+    machine: OnceLock<Arc<Machine>>,
     denials: DropLog,
     metrics: Metrics,
     audit: Audit,
@@ -139,6 +145,8 @@ impl Service {
             snapshots: Arc::default(),
             report: tokio::sync::Mutex::default(),
             timeline: Timeline::new(applied_index),
+            peer_addr: OnceLock::new(),
+            machine: OnceLock::new(),
             denials: DropLog::default(),
             config,
             replica,

@@ -1,8 +1,8 @@
 //! The decision whether a client may make a request, and the refusal.
 
-use hearth_wire::access::{Ask, Who};
+use hearth_wire::access::{Access, Ask, Decision, Who};
 
-use super::{Caller, Peer, Service, ServiceError};
+use super::{Caller, Service, ServiceError};
 
 /// The part of a call's names that the access rules open to a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,7 +18,7 @@ impl Service {
     ///
     /// # Errors
     /// [`ServiceError::TooMany`] if its address exceeds `--limit-calls`. [`ServiceError::Unproved`] if this server has an
-    /// HMAC key and no access file, and the client proves nothing.
+    /// HMAC key and the client is not [welcome](Self::is_welcome).
     pub(crate) fn admit(&self, caller: &Caller, count: usize) -> Result<(), ServiceError> {
         if let Some(calls) = &self.calls {
             calls.admit(caller.peer(), count).map_err(|text| {
@@ -26,44 +26,96 @@ impl Service {
                 ServiceError::TooMany(text)
             })?;
         }
-        let (clients, identity) = (&self.config.clients, caller.identity());
-        let needs_proof = clients.hmac_key.is_some() && clients.access_file.is_none();
-        if needs_proof && !identity.has_key && identity.certificate_names.is_empty() {
-            return Err(ServiceError::Unproved);
+        if !self.is_welcome(caller) {
+            return Err(needs_key());
         }
         Ok(())
     }
 
-    /// Logs a wrong bearer token.
-    pub(crate) fn note_wrong_token(&self, peer: Peer) {
-        self.denials.note_denial(&peer, "HTTP token", None);
+    /// Returns true if this server listens to `caller` at all. With an HMAC key, that takes the key, the token, a
+    /// certificate, or a rule with `without_key`.
+    pub(crate) fn is_welcome(&self, caller: &Caller) -> bool {
+        let (clients, identity) = (&self.config.clients, caller.identity());
+        clients.hmac_key.is_none()
+            || identity.has_proof()
+            || clients.access.with(|it| it.admits_without_key(identity))
+    }
+
+    /// Admits a change by a client that could have sent this server's token. Without rules and without an HMAC key, the
+    /// token is all that protects names there.
+    ///
+    /// # Errors
+    /// [`ServiceError::Unproved`] if the client needs the token and has not sent it.
+    pub(crate) fn admit_by_token(&self, caller: &Caller) -> Result<(), ServiceError> {
+        let clients = &self.config.clients;
+        let is_needed = clients.hmac_key.is_none() && clients.access.with(Access::is_built_in);
+        if is_needed && !caller.identity().has_key {
+            self.denials
+                .note_denial(&caller.peer(), "HTTP change without the token", None);
+            let reason =
+                "changes over HTTP need the bearer token of this server (--http-token-file)";
+            return Err(ServiceError::Unproved(reason));
+        }
+        Ok(())
+    }
+
+    /// Returns the error for a wrong bearer token, whatever the client may do without one, and logs it.
+    pub(crate) fn refuse_token(&self, caller: &Caller) -> ServiceError {
+        self.denials.note_denial(&caller.peer(), "HTTP token", None);
+        ServiceError::Unproved("the bearer token is not one of this server (--http-token-file)")
+    }
+
+    /// Decides a call by the rules and by this server's demand for its HMAC key.
+    fn decide<'a>(&self, access: &'a Access, caller: &Caller, ask: Ask<'_>) -> Decision<'a> {
+        match self.config.clients.hmac_key {
+            Some(_) => access.decide_keyed(caller.identity(), ask),
+            None => access.decide(caller.identity(), ask),
+        }
+    }
+
+    /// Returns true if `caller` has no proof that this server demands, and would be allowed the call with its key.
+    fn lacks_only_key(&self, caller: &Caller, ask: Ask<'_>) -> bool {
+        let (clients, mut identity) = (&self.config.clients, caller.identity().clone());
+        let lacks_proof = clients.hmac_key.is_some() && !identity.has_proof();
+        identity.has_key = true;
+        lacks_proof
+            && clients
+                .access
+                .with(|it| it.decide(&identity, ask).is_allowed)
     }
 
     /// Returns the names that the access rules let `caller` read or change by a call.
     pub(super) fn reach(&self, caller: &Caller, ask: Ask<'_>) -> Reach {
-        let identity = caller.identity();
-        self.config.clients.access.with(|access| {
-            let decision = access.decide(identity, ask);
-            match (decision.is_allowed, decision.is_for_own) {
-                (false, _) => Reach::Nothing,
-                (true, true) => Reach::Own(identity.owner(self.replica.node_id())),
-                (true, false) => Reach::All,
-            }
-        })
+        let verdict = self.config.clients.access.with(|access| {
+            let decision = self.decide(access, caller, ask);
+            (decision.is_allowed, decision.is_for_own)
+        });
+        match (verdict, ask) {
+            ((false, _), _) => Reach::Nothing,
+            ((true, false), _) => Reach::All,
+            ((true, true), Ask::Write(name)) => Reach::Own(self.owner_for(caller, name)),
+            ((true, true), _) => Reach::Own(self.owner(caller).text),
+        }
     }
 
     /// Checks that `caller` may read or change names. Returns an owner if it may change only names that are free or
     /// belong to this one.
     ///
     /// # Errors
-    /// [`ServiceError::Denied`]. The denial is logged.
+    /// [`ServiceError::Denied`], or [`ServiceError::Unproved`] if the key would help. The denial is logged.
     pub(super) fn permit(
         &self,
         caller: &Caller,
         ask: Ask<'_>,
     ) -> Result<Option<String>, ServiceError> {
         match self.reach(caller, ask) {
-            Reach::Nothing => Err(self.refuse(caller, ask, "do not allow it")),
+            Reach::Nothing => {
+                let denied = self.refuse(caller, ask, "do not allow it");
+                Err(match self.lacks_only_key(caller, ask) {
+                    true => needs_key(),
+                    false => denied,
+                })
+            }
             Reach::Own(owner) => Ok(Some(owner)),
             Reach::All => Ok(None),
         }
@@ -77,7 +129,11 @@ impl Service {
         pattern: &str,
     ) -> Result<(), ServiceError> {
         let access = &self.config.clients.access;
-        if access.with(|access| access.allows_some_write(caller.identity(), prefix)) {
+        let allows_some = |access: &Access| {
+            let mut names = access.samples(prefix);
+            names.any(|name| self.decide(access, caller, Ask::Write(name)).is_allowed)
+        };
+        if access.with(allows_some) {
             return Ok(());
         }
         let what = "removing the names that match";
@@ -123,12 +179,15 @@ impl Service {
     ) -> Result<Who, ServiceError> {
         let access = &self.config.clients.access;
         let right = access.with(|access| {
-            let decision = access.decide(caller.identity(), Ask::Admin);
+            let decision = self.decide(access, caller, Ask::Admin);
             let (_, who) = decision.by.filter(|_| decision.is_allowed)?;
             Some(who.clone())
         });
         right.ok_or_else(|| {
             self.denials.note_denial(&caller.peer(), call, None);
+            if self.lacks_only_key(caller, Ask::Admin) {
+                return needs_key();
+            }
             let ways = if self.config.clients.access_file.is_some() {
                 "the right admin by the access rules of this name server (--access)"
             } else {
@@ -138,6 +197,14 @@ impl Service {
             ServiceError::Denied(format!("{what} requires {ways}"))
         })
     }
+}
+
+/// Returns the error for a client of a server with an HMAC key that has proved nothing.
+const fn needs_key() -> ServiceError {
+    ServiceError::Unproved(
+        "this server has an HMAC key, so this request needs that key (Pyro4), a bearer token (HTTP, --http-token-file), \
+         a client certificate, or an access rule with without_key = true",
+    )
 }
 
 /// Returns the beginning of a text from a client, which may be long, for the client itself.

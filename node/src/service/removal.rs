@@ -1,10 +1,11 @@
 //! Removals by prefix and by pattern.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use hearth_raft::COMMAND_LEN_MAX;
 use hearth_storage::pattern::STEP_COUNT_MAX;
-use hearth_storage::{Bounds, Command, Filter, Name, Pattern, Refusal, Reply, Revision, Steps};
+use hearth_storage::{Bounds, Command, Name, Pattern, Refusal, Reply, Revision, Selection, Steps};
 use hearth_wire::access::Ask;
 
 use super::changes::Then;
@@ -22,6 +23,12 @@ const _: () = assert!(REMOVAL_LEN_MAX + (1 << 20) <= COMMAND_LEN_MAX);
 const CHANGED_PAUSE_MIN: Duration = Duration::from_millis(1);
 const CHANGED_PAUSE_MAX: Duration = Duration::from_millis(100);
 
+/// Approximate maximum number of bytes of the entries that are examined for their owner at once.
+const PAGE_LEN_MAX: usize = 4 << 20;
+
+/// The names of one client, by the text that each has as its owner.
+type OwnNames = BTreeMap<String, BTreeSet<Name>>;
+
 impl Service {
     pub(super) async fn remove_prefixes(
         &self,
@@ -32,47 +39,85 @@ impl Service {
         if prefixes.is_empty() {
             return Ok(Changed::Removed(0));
         }
-        let mut only = None;
+        let mut is_for_own = false;
         for prefix in &prefixes {
-            only = self.permit(caller, Ask::WriteAll(prefix))?.or(only);
+            is_for_own |= self.permit(caller, Ask::WriteAll(prefix))?.is_some();
         }
-        let command = match only {
-            None => Command::RemovePrefix { prefixes },
-            Some(owner) => {
-                let filter = Filter::Prefix(prefixes);
-                let names = self.own_names(caller, filter, &owner).await?;
-                Command::RemoveOwn { names, owner }
-            }
-        };
-        self.remove(caller, command).await
-    }
-
-    async fn remove(&self, caller: &Caller, command: Command) -> Result<Changed, ServiceError> {
+        if is_for_own {
+            let selections = prefixes.into_iter().map(|prefix| Selection {
+                prefix,
+                ..Selection::default()
+            });
+            let names = self.own_names(caller, selections.collect()).await?;
+            return self.remove_own(caller, names).await;
+        }
+        let command = Command::RemovePrefix { prefixes };
         let reply = self.replica.write(command, self.deadline()).await?;
         self.finish(caller, Then::Removed, reply)
     }
 
-    /// Returns the names of `owner` that `filter` selects. Those that the client registers afterwards are not removed.
+    /// Removes names with one command for each text of their owner. These go into one log entry.
+    async fn remove_own(&self, caller: &Caller, names: OwnNames) -> Result<Changed, ServiceError> {
+        let commands = names.into_iter().map(|(owner, names)| {
+            let names = names.into_iter().collect();
+            Command::RemoveOwn { names, owner }
+        });
+        let mut count = 0;
+        if commands.len() > 0 {
+            let (replies, failure) = self
+                .replica
+                .write_all(commands.collect(), self.deadline())
+                .await;
+            failure.map_or(Ok(()), Err)?;
+            for reply in replies {
+                if let Changed::Removed(more) = self.finish(caller, Then::Removed, reply)? {
+                    count += more;
+                }
+            }
+        }
+        Ok(Changed::Removed(count))
+    }
+
+    /// Returns the caller's own names among those of `selections`. Those that it registers afterwards are not removed.
     async fn own_names(
         &self,
         caller: &Caller,
-        filter: Filter,
-        owner: &str,
-    ) -> Result<Vec<Name>, ServiceError> {
+        selections: Vec<Selection>,
+    ) -> Result<OwnNames, ServiceError> {
         self.read_point().await?;
-        let (replica, owner) = (self.replica.clone(), owner.to_owned());
+        let (replica, owner) = (self.replica.clone(), self.owner(caller));
         let look = move |presence: &Presence| {
-            let bounds = Bounds {
-                len_max: REMOVAL_LEN_MAX,
-                steps: Steps::default(),
-                is_given_up: &|| presence.is_gone(),
-                owner: Some(&owner),
-            };
-            super::listing::entries(&replica, &filter, bounds)
+            let (mut own, mut count, mut len) = (OwnNames::new(), 0, 0);
+            for selection in &selections {
+                let mut after = None;
+                loop {
+                    let bounds = Bounds {
+                        len_max: PAGE_LEN_MAX,
+                        steps: Steps::default(),
+                        is_given_up: &|| presence.is_gone(),
+                        owner: (!owner.is_local()).then_some(&owner.text),
+                    };
+                    let page = replica.find(selection, after.as_deref(), usize::MAX, bounds)??;
+                    for (name, entry) in page.entries {
+                        let name_len = encoded_len(&name);
+                        if let Some(text) = entry.owner.filter(|text| owner.is(text))
+                            && own.entry(text).or_default().insert(name)
+                        {
+                            (count, len) = (count + 1, len + name_len);
+                        }
+                    }
+                    if len > REMOVAL_LEN_MAX {
+                        return Err(too_many_to_remove(count));
+                    }
+                    after = page.next;
+                    if after.is_none() {
+                        break;
+                    }
+                }
+            }
+            Ok(own)
         };
-        let found = self.patterns.run(caller.presence(), look).await;
-        let entries = found.map_err(of_removal)?.into_iter();
-        Ok(entries.map(|(name, _)| name).collect())
+        self.patterns.run(caller.presence(), look).await
     }
 
     /// Removes those of the caller's own names that a pattern matches. Unless `may_change_all` of them, a rule may forbid
@@ -81,16 +126,17 @@ impl Service {
         &self,
         caller: &Caller,
         pattern: Pattern,
-        owner: String,
         may_change_all: bool,
     ) -> Result<Changed, ServiceError> {
-        let filter = Filter::Regex(pattern);
-        let names = self.own_names(caller, filter, &owner).await?;
-        for name in names.iter().filter(|_| !may_change_all) {
+        let selection = Selection {
+            pattern: Some(pattern),
+            ..Selection::default()
+        };
+        let names = self.own_names(caller, vec![selection]).await?;
+        for name in names.values().flatten().filter(|_| !may_change_all) {
             self.check_change(caller, name)?;
         }
-        let command = Command::RemoveOwn { names, owner };
-        self.remove(caller, command).await
+        self.remove_own(caller, names).await
     }
 
     /// Removes all names that a pattern matches, atomically. This node matches the pattern against its own
@@ -112,9 +158,7 @@ impl Service {
         // There may be a million names, and one question for all of them is usually enough.
         let may_change_all = match self.reach(caller, Ask::WriteAll(&prefix)) {
             Reach::All => true,
-            Reach::Own(owner) => {
-                return self.remove_own_matching(caller, pattern, owner, true).await;
-            }
+            Reach::Own(_) => return self.remove_own_matching(caller, pattern, true).await,
             Reach::Nothing => {
                 self.permit_some(caller, &prefix, pattern.source())?;
                 // The answer tells about names that the caller may not change.
@@ -127,10 +171,8 @@ impl Service {
         let mut pause = CHANGED_PAUSE_MIN;
         loop {
             let (found, as_of) = self.matching(caller, &pattern, since).await?;
-            if !may_change_all && let Some(owner) = self.permit_each(caller, &found)? {
-                return self
-                    .remove_own_matching(caller, pattern, owner, false)
-                    .await;
+            if !may_change_all && self.permit_each(caller, &found)?.is_some() {
+                return self.remove_own_matching(caller, pattern, false).await;
             }
             names.extend(found);
             if since.is_some() {
@@ -220,12 +262,16 @@ fn of_removal(error: ServiceError) -> ServiceError {
 
 /// Refuses a removal of more than [`REMOVAL_LEN_MAX`] bytes of names, which would be too large for a log entry.
 fn check_removal_len(names: &[Name]) -> Result<(), ServiceError> {
-    // The encoded length of a name takes one to five bytes.
-    let len: usize = names.iter().map(|name| name.len() + 5).sum();
+    let len: usize = names.iter().map(|name| encoded_len(name)).sum();
     if len <= REMOVAL_LEN_MAX {
         return Ok(());
     }
     Err(too_many_to_remove(names.len()))
+}
+
+/// Returns the bytes of a name in a command, where its length takes one to five.
+const fn encoded_len(name: &str) -> usize {
+    name.len() + 5
 }
 
 fn too_many_to_remove(count: usize) -> ServiceError {

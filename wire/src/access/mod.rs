@@ -183,15 +183,14 @@ impl Access {
         rules.any(|rule| rule.may.contains(&Grant::WriteOwn))
     }
 
-    /// Returns true if `caller` may change at least some names that start with `prefix`.
-    pub fn allows_some_write(&self, caller: &Identity, prefix: &str) -> bool {
+    /// Returns names that start with `prefix`. A caller that may change any such name may change one of these.
+    pub fn samples<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
         let grants = self.rules.iter().flat_map(|rule| &rule.may);
-        let narrower = grants.filter_map(|grant| match grant {
+        let narrower = grants.filter_map(move |grant| match grant {
             Grant::Write(granted) if granted.starts_with(prefix) => Some(granted.as_str()),
             _ => None,
         });
-        let mut names = narrower.chain([prefix]);
-        names.any(|name| self.decide(caller, Ask::Write(name)).is_allowed)
+        narrower.chain([prefix])
     }
 
     /// Decides whether `caller` may make a call.

@@ -87,10 +87,9 @@ impl FrameDecoder {
         self.is_key_optional = true;
     }
 
-    /// Returns true if every message that this decoder returns from now on is signed with the key. The family must be
-    /// known.
-    pub fn is_signed(&self) -> bool {
-        self.family == Some(Family::Pyro4) && self.hmac_key.is_some() && !self.is_key_optional
+    /// Returns true if Pyro4 messages are checked against a key: there is one, and no message has given it up.
+    pub fn has_key(&self) -> bool {
+        self.hmac_key.is_some()
     }
 
     /// Adds received bytes.

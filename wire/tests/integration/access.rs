@@ -208,6 +208,6 @@ fn with_an_optional_key_the_first_message_decides_for_the_connection() {
             frame.encode(&options, decoder.buffer_mut()).unwrap();
             decoder.next_frame().map(|frame| assert!(frame.is_some()))
         });
-        assert_eq!(read.map(|()| decoder.is_signed()), expected, "{keys:?}");
+        assert_eq!(read.map(|()| decoder.has_key()), expected, "{keys:?}");
     }
 }

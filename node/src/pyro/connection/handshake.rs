@@ -19,11 +19,12 @@ pub(super) enum Greeting {
     Ignored(Reason),
 }
 
-/// Answers the first message of a connection, which is a CONNECT.
-pub(super) fn greet(config: &FrontConfig, frame: &Frame) -> Greeting {
+/// Answers the first message of a connection, which is a CONNECT. `is_welcome` is false if its client lacks the HMAC key
+/// and needs it.
+pub(super) fn greet(config: &FrontConfig, frame: &Frame, is_welcome: bool) -> Greeting {
     let family = frame.family;
     let id = frame.serializer_id;
-    if family == Family::Pyro5 && config.clients.hmac_key.is_some() {
+    if family == Family::Pyro5 && !is_welcome {
         // Pyro5 has no HMAC, so its clients can neither sign their calls nor verify the replies.
         let text =
             "this name server requires messages signed with its HMAC key, which Pyro5 cannot do";

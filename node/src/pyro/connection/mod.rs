@@ -155,7 +155,7 @@ impl Connection {
         let config = &front.config;
         let mut decoder = FrameDecoder::new(config.clients.limits, config.clients.hmac_key.clone());
         decoder.accept(&[MessageType::Connect]);
-        let caller = Caller::new(peer, Via::Pyro4, config.clients.hmac_key.is_some());
+        let caller = Caller::new(peer, Via::Pyro4, false);
         Self {
             request: front.requests.share(),
             answer: front.answers.share(),
@@ -225,6 +225,7 @@ impl Connection {
         let deadline = Instant::now() + self.front.config.clients.header_timeout.min(2 * LINGER);
         let first = async {
             loop {
+                self.recognise();
                 match self.decoder.next_frame() {
                     Ok(Some(frame)) => return Some(handshake::refusal(&frame, false, text)),
                     Ok(None) => self.fill(pin!(std::future::pending())).await.ok()?,
@@ -240,8 +241,20 @@ impl Connection {
         }
     }
 
+    /// Takes the client's certificate, and lets its first message come without a signature if the service would listen to it
+    /// anyway. Otherwise nothing of an unsigned message is looked at.
+    fn recognise(&mut self) {
+        self.caller.show_certificate(self.socket.client_names());
+        if self.front.service.is_welcome(&self.caller) {
+            self.decoder.make_key_optional();
+        }
+    }
+
     /// Handles every message that has arrived completely.
     async fn handle_all(&mut self) -> Result<(), End> {
+        if !self.is_greeted {
+            self.recognise();
+        }
         loop {
             match self.decoder.next_frame() {
                 Ok(Some(frame)) => {
@@ -325,10 +338,13 @@ impl Connection {
     }
 
     fn greet(&mut self, frame: &Frame) -> Result<(), End> {
-        match handshake::greet(&self.front.config, frame) {
+        if frame.family == Family::Pyro4 && self.decoder.has_key() {
+            self.caller.show_key();
+        }
+        let is_welcome = self.front.service.is_welcome(&self.caller);
+        match handshake::greet(&self.front.config, frame, is_welcome) {
             Greeting::Welcome(welcome) => {
                 self.append(&welcome);
-                self.caller.show_certificate(self.socket.client_names());
                 self.is_greeted = true;
                 self.waiting_since = None;
                 self.timer = None;
@@ -350,7 +366,7 @@ impl Connection {
         let Some(dialect) = handshake::dialect(&front.config, frame) else {
             return self.refuse_serializer(frame);
         };
-        let reply = reply_to(frame, dialect);
+        let reply = reply_to(frame, dialect, self.decoder.has_key());
         close(answer(front, &reply, Err(exception), &mut self.out))
     }
 
@@ -371,7 +387,7 @@ impl Connection {
         let Some(dialect) = handshake::dialect(&front.config, &frame) else {
             return self.refuse_serializer(&frame);
         };
-        let mut reply = reply_to(&frame, dialect);
+        let mut reply = reply_to(&frame, dialect, self.decoder.has_key());
         let result = {
             // Pinning the future here avoids a second copy of it in this future.
             let work = pin!(run(front, &mut self.caller, &mut reply, frame));
@@ -483,7 +499,7 @@ impl Connection {
         {
             let front = &self.front;
             let dialect = handshake::answering(&front.config, frame, serializer);
-            let reply = reply_to(frame, dialect);
+            let reply = reply_to(frame, dialect, self.decoder.has_key());
             let text = handshake::not_accepted_text(id);
             let exception = Exception::pyro(PyroClass::SerializeError, text);
             let _ = answer(front, &reply, Err(exception), &mut self.out);
@@ -493,7 +509,7 @@ impl Connection {
 
     fn append(&mut self, frame: &Frame) {
         let may_compress = frame.kind != MessageType::Ping;
-        let options = reply::options(&self.front.config, may_compress);
+        let options = reply::options(&self.front.config, may_compress, self.decoder.has_key());
         if let Err(error) = frame.encode(&options, &mut self.out) {
             // No frame that is appended here comes near the limits of a frame.
             tracing::error!(%error, kind = ?frame.kind, "cannot encode a message");
@@ -739,8 +755,9 @@ fn unread_answers() -> Exception {
     Exception::naming("too many large answers are waiting to be read")
 }
 
-fn reply_to(frame: &Frame, dialect: Dialect) -> Reply {
+fn reply_to(frame: &Frame, dialect: Dialect, is_signed: bool) -> Reply {
     Reply {
+        is_signed,
         dialect,
         seq: frame.seq,
         correlation_id: reply::correlation_id(frame.correlation_id),

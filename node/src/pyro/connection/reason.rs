@@ -115,8 +115,8 @@ impl Reason {
     pub(super) fn unsigned(text: &str) -> Self {
         Self::new(
             text,
-            "give Pyro5 programs a name server without a key, or take the key away from this one and all Pyro4 \
-             programs",
+            "admit Pyro5 programs by an access rule with without_key = true (--access) or by client certificates, or \
+             give them a name server without a key",
         )
     }
 

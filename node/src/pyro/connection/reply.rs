@@ -19,6 +19,8 @@ pub(super) struct Reply {
     pub dialect: Dialect,
     pub seq: u16,
     pub correlation_id: [u8; 16],
+    /// False for a client that was admitted without the HMAC key: it refuses signed messages.
+    pub is_signed: bool,
     pub is_batch: bool,
     /// A oneway call runs, and its result is dropped.
     pub is_oneway: bool,
@@ -178,16 +180,24 @@ impl Reply {
             payload: Vec::new(),
         };
         out.reserve(RESERVED_LEN);
-        frame.encode_with(&options(config, !is_bare), out, write_payload)
+        frame.encode_with(
+            &options(config, !is_bare, self.is_signed),
+            out,
+            write_payload,
+        )
     }
 }
 
 /// Returns the encoding options for this server's frames. Compression is used only if
-/// `may_compress` is true.
-pub(super) fn options(config: &FrontConfig, may_compress: bool) -> EncodeOptions<'_> {
+/// `may_compress` is true, and the HMAC key only if `is_signed`.
+pub(super) fn options(
+    config: &FrontConfig,
+    may_compress: bool,
+    is_signed: bool,
+) -> EncodeOptions<'_> {
     EncodeOptions {
         compress: config.clients.compression && may_compress,
-        hmac_key: config.clients.hmac_key.as_deref(),
+        hmac_key: config.clients.hmac_key.as_deref().filter(|_| is_signed),
         message_len_max: None,
     }
 }

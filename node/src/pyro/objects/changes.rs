@@ -224,6 +224,18 @@ impl NameServer<'_> {
     }
 }
 
+impl Request {
+    /// Returns the request as the audit log shows it.
+    pub(super) fn deed(&self) -> Deed {
+        match self {
+            Self::Change(change) | Self::Removal(None, Ok(Some(change))) => change.deed(),
+            Self::Removal(Some(name), _) => Deed::new("remove").name(name),
+            Self::Removal(None, _) => Deed::new("remove"),
+            Self::Mistake(mistake) => mistake.0.deed(),
+        }
+    }
+}
+
 impl Understood {
     fn deed(&self) -> Deed {
         let mut deed = Deed::new(self.action);

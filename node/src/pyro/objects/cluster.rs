@@ -53,6 +53,27 @@ pub(super) async fn call(
             service.end_snapshot(caller, &id)?;
             return Ok(Value::None);
         }
+        _ => change(method, arguments)?,
+    };
+    let Some(change) = change else {
+        return Ok(Value::None);
+    };
+    let mut result = service.change_cluster(caller, change).await;
+    if method == Method::ClusterRemove && arguments.flag(1, false) {
+        note_force(&mut result);
+    }
+    Ok(result?.map_or(Value::None, int))
+}
+
+/// Returns the change of the cluster that a call asks for, if any.
+///
+/// # Errors
+/// The exception for an argument that is no node id.
+pub(super) fn change(
+    method: Method,
+    arguments: &mut Arguments,
+) -> Result<Option<ClusterChange>, Exception> {
+    Ok(Some(match method {
         Method::ClusterAdd => ClusterChange::Reserve {
             id: node_id_or_none("add", arguments.or_none(0))?,
         },
@@ -65,13 +86,8 @@ pub(super) async fn call(
         Method::ClusterTransferLeader => ClusterChange::TransferLeader {
             to: node_id_or_none("transfer_leader", arguments.or_none(0))?,
         },
-        _ => return Ok(Value::None),
-    };
-    let mut result = service.change_cluster(caller, change).await;
-    if method == Method::ClusterRemove && arguments.flag(1, false) {
-        note_force(&mut result);
-    }
-    Ok(result?.map_or(Value::None, int))
+        _ => return Ok(None),
+    }))
 }
 
 /// Says that the argument `force` of `remove` has no effect: in the log if the node was removed, and to the client if

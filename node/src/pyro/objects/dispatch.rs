@@ -19,7 +19,7 @@ use super::results;
 use super::results::Outcome;
 use crate::pyro::Front;
 use crate::pyro::budget::Share;
-use crate::service::{Caller, Change, Presence, Via};
+use crate::service::{Caller, Change, Deed, Presence, Via};
 
 /// Number of calls of a batch after which other connections get a turn.
 const BATCH_TURN_CALL_COUNT: usize = 64;
@@ -50,7 +50,11 @@ pub(crate) async fn invoke(
         Value::List(calls) | Value::Tuple(calls) if is_batch => calls.len(),
         _ => 1,
     };
-    front.service.admit(caller, count)?;
+    if let Err(error) = front.service.admit(caller, count) {
+        let deed = || first_change(name_server(front, caller, family), call, is_batch);
+        front.service.note_refusal(caller, deed, &error);
+        return Err(error.into());
+    }
     let object = Object::by_id(&call.object)?;
     if is_batch {
         return Box::pin(batch(front, caller, family, object, call.args)).await;
@@ -73,6 +77,29 @@ pub(crate) async fn invoke(
         call.kwargs,
     )
     .await
+}
+
+/// Returns the change that a call asks for, for the audit log; for a batch, which ends at its first failure, the first one.
+fn first_change(name_server: NameServer<'_>, call: Call, is_batch: bool) -> Option<Deed> {
+    let (object, family) = (Object::by_id(&call.object).ok()?, name_server.family);
+    let deed = |[method, args, kwargs]: [Value; 3]| {
+        let method = object.method(family, &method).ok()?;
+        let bound = method
+            .signature(family)
+            .bind(object.class(family), args, kwargs);
+        let arguments = &mut bound.ok()?;
+        match method {
+            Method::Register | Method::SetMetadata | Method::Remove => {
+                Some(name_server.request(method, arguments).deed())
+            }
+            _ => Some(Deed::of_cluster(&cluster::change(method, arguments).ok()??)),
+        }
+    };
+    if !is_batch {
+        return deed([call.method, call.args, call.kwargs]);
+    }
+    let mut calls = python::iterate(call.args).ok()?.into_iter();
+    calls.find_map(|call| deed(python::unpack_three(call).ok()?))
 }
 
 async fn run(

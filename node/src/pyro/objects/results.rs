@@ -1,9 +1,7 @@
 //! The results and errors of the service as Python's values and exceptions.
 
 use hearth_storage::PatternError;
-use hearth_wire::{
-    DecodeError, Dialect, Exception, Family, Limits, NamingErrorKind, PyroClass, Serializer, Value,
-};
+use hearth_wire::{DecodeError, Dialect, Exception, Family, Limits, PyroClass, Serializer, Value};
 use serde::Serialize;
 
 use super::listing::Later;
@@ -35,7 +33,6 @@ impl From<ServiceError> for Exception {
             ServiceError::Pattern(error @ PatternError::TooDeep) => {
                 Self::builtin("RecursionError", error.to_string())
             }
-            ServiceError::Unproved => Self::naming_of(NamingErrorKind::Denied, error),
             _ => Self::naming(error.to_string()),
         }
     }
