@@ -291,6 +291,11 @@ fn a_cluster_with_the_hosts_file_of_debian_serves_other_machines() {
 }
 
 #[test]
+fn a_machine_with_a_new_address_keeps_its_names_and_its_copy_gets_none() {
+    run_scene("owners");
+}
+
+#[test]
 fn a_named_node_serves_localhost_too_without_more_rights() {
     run_scene("localhost");
 }

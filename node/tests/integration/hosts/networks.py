@@ -208,6 +208,31 @@ def new_address_of_name() -> None:
     move("-n alpha -x --peer-addr alpha -s rocksdb:learner", "alpha:9090")
 
 
+def owners() -> None:
+    """The two machines have one machine id and one host name, as copies of one image do."""
+    Path("rules").write_text("[[rule]]\nwho = 'anyone'\nmay = ['read', 'write:own']\n")
+    Path("rules").chmod(0o600)
+    learner = "--access rules --insecure-peers --learner --join beta"
+    start_beta("--access rules -n beta -x " + founder(1, "1=beta:9092"))
+    wait_for("beta")
+    start_beta(f"{learner} -p 7001 --peer-addr 10.66.0.2:8001")
+    laptop = start("alpha", learner)
+    wait_for("alpha")
+    register("localhost:9090", "a")
+    laptop.terminate()
+    laptop.wait()
+
+    other = "import Pyro4; Pyro4.Proxy('PYRO:Pyro.NameServer@localhost:7001').register('a', 'PYRO:o@h:1')"
+    command = f"{shlex.quote(sys.executable)} -c {shlex.quote(other)} 2>&1 | grep -c 'denied: ' || true"
+    until("the other machine is denied", lambda: inside(command) != "0")
+
+    run("ip", "address", "del", "10.66.0.1/24", "dev", "here")
+    run("ip", "address", "add", "10.66.0.19/24", "dev", "here")
+    start("moved", learner)
+    wait_for("moved")
+    register("localhost:9090", "a")
+
+
 set_hosts(HOSTS)
 Path("resolv.conf").write_text("nameserver 127.0.0.1\n")
 Path("nsswitch.conf").write_text("hosts: files dns\n")
