@@ -170,8 +170,8 @@ groups! { sources:
     /// The rights and limits of clients.
     #[derive(Clone)]
     pub struct ClientConfig {
-        /// The HMAC key. If it is set, Pyro4 messages must be signed with it, and Pyro5 clients, which cannot sign,
-        /// are refused.
+        /// The HMAC key. If it is set, a client must sign with it (Pyro4), send the token (HTTP) or have a certificate,
+        /// unless an access rule has `without_key`.
         pub hmac_key: Option<Box<[u8]>> = sources.hmac_key(),
         /// The rules about who may do what.
         pub access: AccessRules = sources.access(),

@@ -252,7 +252,7 @@ table! {
         "Further names by which browsers reach this HTTP server, such as that of a proxy")
         .option(Text("NAME[,...]")).heading(OPERATION);
     HTTP_TOKEN_FILE: PathBuf = Setting::new("http-token-file", &["HEARTH_HTTP_TOKEN_FILE"], path,
-        "File of a secret: HTTP clients that send it as a bearer token have the rights of those with the HMAC key")
+        "File of a bearer token, which changes over HTTP then need; with --access, it gives the rights of key")
         .option(File).heading(OPERATION);
     SNAPSHOT_DIR: PathBuf = Setting::new("snapshot-dir", &["HEARTH_SNAPSHOT_DIR"], path,
         "Save snapshots of the whole registry to this directory, regularly")
