@@ -5,6 +5,7 @@ use std::sync::Arc;
 use hearth_raft::StorageLocation;
 use hearth_text::TextFile;
 use hearth_wire::access::{Access, FILE_LEN_MAX};
+use ipnet::IpNet;
 use parking_lot::RwLock;
 
 use super::file_mode;
@@ -13,12 +14,22 @@ use super::protection::Protection;
 
 /// The access rules of a node. Clones share them: [`Self::set`] takes effect on all clones.
 #[derive(Debug, Clone, Default)]
-pub struct AccessRules(Arc<RwLock<Access>>);
+pub struct AccessRules(Arc<RwLock<Access>>, Arc<[IpNet]>);
 
 impl AccessRules {
     /// Creates rules that can be replaced later.
     pub fn new(access: Access) -> Self {
-        Self(Arc::new(RwLock::new(access)))
+        Self(Arc::new(RwLock::new(access)), Arc::default())
+    }
+
+    /// Returns these rules for a server behind HTTP proxies at these addresses, whose word about a client's address counts.
+    #[must_use]
+    pub fn with_trusted_proxies(self, proxies: Vec<IpNet>) -> Self {
+        Self(self.0, proxies.into())
+    }
+
+    pub(crate) fn trusted_proxies(&self) -> &[IpNet] {
+        &self.1
     }
 
     /// Replaces the rules. They hold from the next call of each client on.

@@ -13,9 +13,10 @@ use tokio::time::timeout;
 use utoipa::ToSchema;
 
 use super::conditions::{ConditionHeaders, Conditions, entity_tag};
+use super::port::Call;
 use super::problem::Problem;
 use super::query::{self, Parameters};
-use super::server::{Call, Server, reply, text};
+use super::server::{Server, reply, text};
 use crate::service::{
     self, Changed, ClusterReport, NamePage, NameRecord, NewUri, PageRequest, Peer, ServiceError,
 };

@@ -1,16 +1,19 @@
 //! Changes as they happen: `/api/v1/events`, a stream of server-sent events.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use axum::body::Body;
+use axum::extract::Extension;
 use axum::http::{HeaderMap, HeaderValue, Response, Uri, header};
 use futures::{StreamExt, future, stream};
 use serde_json::json;
 
 use super::guard::Token;
+use super::port::{Call, Client};
 use super::problem::Problem;
 use super::query::Parameters;
-use super::server::{Call, stopped};
+use super::server::stopped;
 use crate::service::{EventPage, EventRecord};
 
 /// Streams changes as they happen, as server-sent events
@@ -29,6 +32,7 @@ use crate::service::{EventPage, EventRecord};
     responses((status = 200, description = "The stream", body = String, content_type = "text/event-stream")))]
 pub(super) async fn get_events(
     Call(server, caller): Call,
+    Extension(client): Extension<Arc<Client>>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response<Body>, Problem> {
@@ -48,7 +52,7 @@ pub(super) async fn get_events(
     let pages = pages.take_until(async move { stopped(&mut stopping).await });
     // The token may be withdrawn while the stream is open.
     let pages =
-        pages.take_while(move |_| future::ready(server.guard.token(&headers) != Token::Wrong));
+        pages.take_while(move |_| future::ready(client.port.guard.token(&headers) != Token::Wrong));
     let body = Body::from_stream(hello.chain(pages).map(Ok::<_, Infallible>));
     let mut response = Response::new(body);
     let headers = response.headers_mut();

@@ -3,6 +3,7 @@
 //! It translates requests to operations of the service, as the Pyro front end does. Its connections and their memory are
 //! its own, so that little of what happens at this port slows Pyro programs down.
 //!
+//! `port` recognises clients, also while no node serves, and `forwarded` those behind a proxy.
 //! `router` finds the handler of a request. `guard` refuses those that pages of other servers send. `api` has the names
 //! and the cluster, `events` the changes, `openapi` their description, and `page` the web page. `problem` reports errors.
 //! `docs/http.md` is the reference for users.
@@ -10,9 +11,11 @@
 mod api;
 mod conditions;
 mod events;
+mod forwarded;
 mod guard;
 mod openapi;
 mod page;
+mod port;
 mod probes;
 mod problem;
 mod query;
@@ -28,6 +31,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use hearth_raft::Bootstrap;
 use hearth_wire::uri::Location;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -35,6 +39,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use parking_lot::{Mutex, RwLock};
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -42,14 +47,15 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use self::guard::Guard;
-use self::server::{Client, Server, stopped};
+use self::port::{Client, Port};
+use self::server::{Server, stopped};
 use self::socket::Socket;
-use crate::config::{Bind, NodeConfig, Tls};
+use crate::config::{Bind, NodeConfig};
 use crate::credentials::tokens::Tokens;
 use crate::error::NodeError;
-use crate::network::listen::{self, Bound, Sockets};
+use crate::network::listen::{self, Addresses, Bound};
 use crate::process::open_files;
-use crate::service::{Peer, Place, Service, Shares};
+use crate::service::{Gate, Peer, Place, Service, Shares};
 
 const OPTION: &str = "--http";
 
@@ -75,52 +81,45 @@ const NO_PLACE: &str = concat!(
     "Retry-After: 2\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
 );
 
-/// An HTTP server whose port is bound. It accepts no clients until [`Self::listen`].
+/// The connections of a server.
+type Connections = Arc<Mutex<JoinSet<()>>>;
+
+/// An HTTP server that accepts clients. Until it [serves](Self::serve) a node, it answers the probes and the metrics, and tells
+/// other clients what it waits for.
 #[derive(Debug)]
 pub(crate) struct HttpServer {
-    sockets: Sockets,
+    port: Arc<Port>,
+    /// What its host has resolved to.
+    wanted: Addresses,
     address: SocketAddr,
-    guard: Guard,
-    tls: Option<Tls>,
-}
-
-/// An HTTP server that clients can connect to.
-#[derive(Debug)]
-pub(crate) struct ListeningHttpServer {
-    listeners: Vec<TcpListener>,
-    guard: Guard,
-    tls: Option<Tls>,
+    connections: Connections,
+    acceptor: JoinSet<()>,
+    /// Closed if the acceptor has ended.
+    is_accepting: watch::Receiver<()>,
 }
 
 impl HttpServer {
-    /// Binds the port of the HTTP server. Returns `None` if the configuration has none. Without a host of its own, the
-    /// server is at that of the name server, which is `bound`.
+    /// Opens the port for a node that starts, if its configuration has one. Without a host of its own, the server is at that of
+    /// the name server, which is `bound`. The server of an earlier start, in `open`, stays unless its address has changed.
     ///
     /// # Errors
     /// [`NodeError`] that names `--http` if the address cannot be bound, or `--http-token-file` if the token cannot be
     /// read.
-    pub(crate) async fn bind(
+    pub(crate) async fn open(
+        open: &mut Option<Self>,
         config: &NodeConfig,
         bound: &Bound,
-    ) -> Result<Option<Self>, NodeError> {
+    ) -> Result<(), NodeError> {
         let Some(wanted) = &config.http.bind else {
-            return Ok(None);
+            return Ok(());
         };
         let host = match (&wanted.host, &config.listen.bind) {
             (Some(host), _) | (None, Bind::Tcp { host, .. }) => host,
             (None, Bind::Unix(_)) => return Err(NodeError::HttpHost { port: wanted.port }),
         };
-        let tokens = match &config.http.token_file {
-            Some(file) => Tokens::follow(file).map_err(NodeError::HttpToken)?,
-            None => Tokens::default(),
-        };
-        let bind = listen::bind_port(
-            bound.host_to_bind(host),
-            wanted.port,
-            &config.listen,
-            OPTION,
-        );
-        let (sockets, address) = bind.await.map_err(|error| match error {
+        let (own_host, preference) = (bound.host_to_bind(host), config.listen.prefer_ip_version);
+        let resolved = listen::resolve(own_host, wanted.port, preference).await;
+        let wanted = resolved.map_err(|error| match error {
             NodeError::Resolve { host, reason, .. } => NodeError::Resolve {
                 host,
                 option: OPTION,
@@ -128,17 +127,71 @@ impl HttpServer {
             },
             other => other,
         })?;
+        let node = Err(
+            match config.cluster.peers.as_ref().map(|peers| &peers.bootstrap) {
+                None => "this node starts: it opens its storage",
+                Some(Bootstrap::Join { .. }) => {
+                    "this node starts: it joins its cluster, which needs a majority"
+                }
+                Some(_) => {
+                    "this node starts: it opens its storage, and waits for a majority of its cluster"
+                }
+            },
+        );
+        if let Some(kept) = open.as_ref().filter(|open| open.wanted == wanted) {
+            *kept.port.node.write() = node;
+            return Ok(());
+        }
+        Self::close(open).await;
+        let tokens = match &config.http.token_file {
+            Some(file) => Tokens::follow(file).map_err(NodeError::HttpToken)?,
+            None => Tokens::default(),
+        };
+        let (sockets, address) = listen::bind_resolved(wanted, &config.listen, OPTION)?;
+        // The system does not object, because the name server does not listen yet.
+        if bound.overlaps(address) {
+            let (address, option) = (address.to_string(), OPTION);
+            return Err(NodeError::InUse { address, option });
+        }
+        let listeners = listen::listen(sockets, OPTION)?;
+        let tls = config.clients.tls.clone();
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        tracing::info!(%address, scheme, "the HTTP server listens");
         let mut names = vec![host.clone()];
         if let Location::Tcp { host, .. } = &bound.parts {
             names.push(host.clone());
         }
         names.extend(config.listen.nat.iter().map(|nat| nat.host.clone()));
-        Ok(Some(Self {
-            sockets,
-            address,
+        let port = Arc::new(Port {
             guard: Guard::new(names, config.http.hosts.clone(), tokens),
-            tls: config.clients.tls.clone(),
-        }))
+            tls,
+            gate: Gate::before_the_start(config),
+            node: RwLock::new(node),
+            stops: watch::Sender::new(()),
+        });
+        let (connections, mut acceptor) = (Connections::default(), JoinSet::new());
+        let (accepting, is_accepting) = watch::channel(());
+        let task = accept_all(listeners, Arc::clone(&port), Arc::clone(&connections));
+        acceptor.spawn(async move {
+            let _accepting = accepting;
+            task.await;
+        });
+        *open = Some(Self {
+            port,
+            wanted,
+            address,
+            connections,
+            acceptor,
+            is_accepting,
+        });
+        Ok(())
+    }
+
+    /// Closes the server in `open`, and returns when its port is free.
+    pub(crate) async fn close(open: &mut Option<Self>) {
+        if let Some(mut server) = open.take() {
+            server.acceptor.shutdown().await;
+        }
     }
 
     /// Returns the address of the server; of two, the first one.
@@ -146,61 +199,81 @@ impl HttpServer {
         self.address
     }
 
-    /// Starts to listen.
-    ///
-    /// # Errors
-    /// [`NodeError`] if another process has begun to listen at the address since it was bound.
-    pub(crate) fn listen(self) -> Result<ListeningHttpServer, NodeError> {
-        let listeners = listen::listen(self.sockets, OPTION)?;
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
-        tracing::info!(address = %self.address, scheme, "the HTTP server listens");
-        Ok(ListeningHttpServer {
-            listeners,
-            guard: self.guard,
-            tls: self.tls,
-        })
-    }
-}
-
-impl ListeningHttpServer {
-    /// Accepts and serves clients until `shutdown` turns true. Then event streams end, and requests in progress are
-    /// answered.
-    pub(crate) async fn serve(
-        self,
+    /// Lets `service` answer from now on. The task that is returned ends that when `shutdown` turns true: event streams end,
+    /// and requests in progress are answered.
+    pub(crate) fn serve(
+        &self,
         service: Arc<Service>,
         drain_timeout: Duration,
         mut shutdown: watch::Receiver<bool>,
-    ) {
-        let stopping = shutdown.clone();
-        let server = Server::new(service, self.guard, stopping);
-        let server = Arc::new(server);
-        // One half is for other hosts, and one for this host.
-        let count_max = open_files::HTTP.count() / 2;
-        let shares = Shares::new(count_max, count_max.div_ceil(SHARE_ONE_IN));
-        let mut connections = JoinSet::new();
-        loop {
+    ) -> impl Future<Output = ()> + use<> {
+        *self.port.node.write() = Ok(Arc::new(Server::new(service, shutdown.clone())));
+        let serving = Serving(Arc::clone(&self.port), Arc::clone(&self.connections));
+        let mut is_accepting = self.is_accepting.clone();
+        async move {
             tokio::select! {
-                () = stopped(&mut shutdown) => break,
-                Some(ended) = connections.join_next() => log_end(ended),
-                accepted = accept(&self.listeners) => match accepted {
-                    Ok((stream, address)) => {
-                        let Some(place) = shares.take(Peer::Tcp(address)) else {
-                            turn_away(&stream, address, self.tls.is_some());
-                            continue;
-                        };
-                        connections.spawn(serve_client(Arc::clone(&server), stream, self.tls.clone(), address, place));
-                    }
-                    Err(error) => {
-                        tracing::debug!(%error, "cannot accept an HTTP client");
-                        sleep(ACCEPT_PAUSE).await;
-                    }
-                },
+                () = stopped(&mut shutdown) => {}
+                _ = is_accepting.changed() => return,
+            }
+            let mut connections = serving.end();
+            let all_done = async { while connections.join_next().await.is_some() {} };
+            if timeout(drain_timeout, all_done).await.is_err() {
+                connections.shutdown().await;
             }
         }
-        drop(self.listeners);
-        let all_done = async { while connections.join_next().await.is_some() {} };
-        if timeout(drain_timeout, all_done).await.is_err() {
-            connections.shutdown().await;
+    }
+}
+
+/// The time in which a node serves. It also ends when this is dropped, as the task of a node that has failed is.
+struct Serving(Arc<Port>, Connections);
+
+impl Serving {
+    /// Returns the connections that the node may have to do with, and tells them to end. Only the first call finds any.
+    fn end(&self) -> JoinSet<()> {
+        let Self(port, connections) = self;
+        let (mut connections, mut node) = (connections.lock(), port.node.write());
+        if node.is_err() {
+            return JoinSet::new();
+        }
+        *node = Err("this node stops, or starts anew");
+        port.stops.send_replace(());
+        std::mem::take(&mut *connections)
+    }
+}
+
+impl Drop for Serving {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
+/// Accepts clients, and gives each a task among `connections`.
+async fn accept_all(listeners: Vec<TcpListener>, port: Arc<Port>, connections: Connections) {
+    // One half is for other hosts, and one for this host.
+    let count_max = open_files::HTTP.count() / 2;
+    let shares = Shares::new(count_max, count_max.div_ceil(SHARE_ONE_IN));
+    loop {
+        match accept(&listeners).await {
+            Ok((stream, address)) => {
+                let Some(place) = shares.take(Peer::Tcp(address)) else {
+                    turn_away(&stream, address, port.tls.is_some());
+                    continue;
+                };
+                let mut connections = connections.lock();
+                std::iter::from_fn(|| connections.try_join_next()).for_each(log_end);
+                let stops = port.stops.subscribe();
+                connections.spawn(serve_client(
+                    Arc::clone(&port),
+                    stream,
+                    address,
+                    stops,
+                    place,
+                ));
+            }
+            Err(error) => {
+                tracing::debug!(%error, "cannot accept an HTTP client");
+                sleep(ACCEPT_PAUSE).await;
+            }
         }
     }
 }
@@ -229,13 +302,13 @@ fn turn_away(stream: &TcpStream, address: SocketAddr, is_secure: bool) {
 
 /// Serves one connection until it ends, or until the request in progress is answered after the node was stopped.
 async fn serve_client(
-    server: Arc<Server>,
+    port: Arc<Port>,
     stream: TcpStream,
-    tls: Option<Tls>,
     address: SocketAddr,
+    mut stops: watch::Receiver<()>,
     _place: Place,
 ) {
-    let mut socket = Socket::new(stream, tls.as_ref());
+    let mut socket = Socket::new(stream, port.tls.as_ref());
     let names = match timeout(HEAD_DURATION_MAX, socket.open()).await {
         Ok(Ok(names)) => names,
         Ok(Err(error)) => {
@@ -243,12 +316,14 @@ async fn serve_client(
         }
         Err(_) => return tracing::debug!(%address, "an HTTP client is too slow"),
     };
-    let mut stopping = server.stopping.clone();
-    let client = Arc::new(Client { address, names });
-    let lack = socket.lack(tls.as_ref());
+    let lack = socket.lack(port.tls.as_ref());
+    let client = Arc::new(Client {
+        port,
+        address,
+        names,
+    });
     let router = TowerToHyperService::new(router::ROUTES.0.clone());
     let service = service_fn(move |mut request: Request<Incoming>| {
-        request.extensions_mut().insert(Arc::clone(&server));
         request.extensions_mut().insert(Arc::clone(&client));
         if let Some(lack) = lack {
             request.extensions_mut().insert(lack);
@@ -266,7 +341,7 @@ async fn serve_client(
     let mut connection = pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        () = stopped(&mut stopping) => {
+        _ = stops.changed() => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }

@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use axum::extract::Extension;
+use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 
+use super::port::Client;
 use super::problem::Problem;
 use super::query::Parameters;
-use super::server::{Call, Server, text};
+use super::server::{Server, text};
+use crate::config::ReadMode;
 use crate::metrics::Metrics;
 
 /// What a load balancer asks, which knows no name of this server.
@@ -28,16 +31,69 @@ pub(super) async fn get_livez(uri: Uri) -> Result<Response, Problem> {
     params(("verbose" = Option<String>, Query, description = "More lines, for people")),
     responses((status = 200, description = "It can", body = String), (status = 503, description = "It cannot", body = String)))]
 pub(super) async fn get_readyz(
-    Extension(server): Extension<Arc<Server>>,
+    Extension(client): Extension<Arc<Client>>,
     uri: Uri,
 ) -> Result<Response, Problem> {
-    server.readiness(uri.query())
+    let verbose = Parameters::parse(uri.query(), &["verbose"])?.one("verbose")?;
+    let (is_ready, report) = match client.port.node() {
+        Ok(server) => readiness(&server, verbose.is_some()),
+        Err(reason) => (false, format!("not ready\n{reason}\n")),
+    };
+    let status = if is_ready {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    };
+    Ok(text(status, "text/plain; charset=utf-8", report))
+}
+
+/// Returns whether a node that serves is ready, and the text that says so.
+fn readiness(server: &Server, is_verbose: bool) -> (bool, String) {
+    let (replica, reads) = (server.service.replica(), server.service.read_mode());
+    let has_majority = replica.is_ready();
+    let (can_read, promise) = (
+        has_majority || reads != ReadMode::Linearizable,
+        reads.as_str(),
+    );
+    let is_stopping = *server.stopping.borrow();
+    let is_ready = can_read && !is_stopping;
+    let mut report = if is_ready { "ready\n" } else { "not ready\n" }.to_owned();
+    report.push_str(if has_majority {
+        "writes: a majority is reachable\n"
+    } else if replica.is_stalled_by_disk() {
+        "writes: the disk of this node is full; free some space there\n"
+    } else {
+        "writes: no majority is reachable\n"
+    });
+    if is_verbose {
+        let status = replica.status();
+        let leader = status
+            .leader
+            .map_or_else(|| "none".to_owned(), |id| id.to_string());
+        report.push_str(&format!(
+            "reads: {promise}\nnode: {}\nleader: {leader}\napplied: {}\nstopping: {is_stopping}\n",
+            status.node_id, status.last_applied
+        ));
+    }
+    (is_ready, report)
 }
 
 /// Metrics for Prometheus
 #[utoipa::path(get, path = "/metrics", responses((status = 200, description = "The metrics", body = String)))]
-pub(super) async fn get_metrics(Call(server, caller): Call, uri: Uri) -> Result<Response, Problem> {
-    Parameters::parse(uri.query(), &[])?;
-    let scraped = server.service.reader(&caller)?.scrape().await?;
+pub(super) async fn get_metrics(
+    Extension(client): Extension<Arc<Client>>,
+    request: Parts,
+) -> Result<Response, Problem> {
+    let server = client.port.node().ok();
+    let gate = server
+        .as_ref()
+        .map_or(&client.port.gate, |server| server.service.gate());
+    let (caller, token) = client.recognise(&request)?;
+    client.admit(gate, &caller, token, &request.method)?;
+    Parameters::parse(request.uri.query(), &[])?;
+    let scraped = match &server {
+        Some(server) => server.service.reader(&caller)?.scrape().await?,
+        None => gate.scrape_before_the_start(&caller)?,
+    };
     Ok(text(StatusCode::OK, Metrics::CONTENT_TYPE, scraped))
 }

@@ -12,8 +12,8 @@ use utoipa::openapi::OpenApi;
 use utoipa_axum::routes;
 
 use super::guard::protect;
+use super::port::Client;
 use super::problem::Problem;
-use super::server::Server;
 use super::socket::Lack;
 use super::{api, conditions, events, openapi, page, probes};
 
@@ -68,7 +68,7 @@ pub(super) static ROUTES: LazyLock<(Router, OpenApi)> = LazyLock::new(|| {
 /// Checks a request, lets its handler answer, and counts the answer for `route`.
 async fn around(
     State(route): State<&'static str>,
-    Extension(server): Extension<Arc<Server>>,
+    Extension(client): Extension<Arc<Client>>,
     request: Request,
     handler: Next,
 ) -> Response {
@@ -90,7 +90,7 @@ async fn around(
                 StatusCode::FORBIDDEN,
                 "this server needs a client certificate (--tls-client-ca); only /livez and /readyz answer without one",
             )),
-            None => server.guard.check_source(&head),
+            None => client.port.guard.check_source(&head),
         }
     };
     let mut response = match checked {
@@ -98,7 +98,9 @@ async fn around(
         Err(problem) => problem.into_response(),
     };
     protect(response.headers_mut());
-    let status = response.status().as_u16();
-    server.service.metrics().http_request(route, status);
+    if let Ok(server) = client.port.node() {
+        let status = response.status().as_u16();
+        server.service.metrics().http_request(route, status);
+    }
     response
 }

@@ -135,6 +135,11 @@ impl Metrics {
         text::render(self, replica)
     }
 
+    /// Returns the metrics of a node that has no replica yet: it is not ready, and its process runs.
+    pub(crate) fn scrape_before_the_start() -> String {
+        text::encode(text::Starting(process::ProcessNumbers::read()))
+    }
+
     /// Counts a request over HTTP. `route` is the pattern that the request matched, and not its path.
     pub(crate) fn http_request(&self, route: &'static str, status: u16) {
         self.calls.add_http(route, status);

@@ -23,20 +23,49 @@ const TEXT_LEN: usize = 32 << 10;
 
 /// Returns the metrics of a node.
 pub(super) fn render(metrics: &Metrics, replica: &hearth_raft::Replica) -> String {
-    let mut registry = Registry::default();
-    registry.register_collector(Box::new(Scrape {
+    encode(Scrape {
         metrics: metrics.clone(),
         replica: replica.metrics(),
         syncs: replica.sync_durations(),
         sent_snapshots: replica.sent_snapshot_durations(),
         process: ProcessNumbers::read(),
-    }));
+    })
+}
+
+pub(super) fn encode(numbers: impl Collector) -> String {
+    let mut registry = Registry::default();
+    registry.register_collector(Box::new(numbers));
     let mut text = String::with_capacity(TEXT_LEN);
     if let Err(error) = prometheus_text::encode(&mut text, &registry) {
         // A string takes everything that is written to it.
         tracing::error!(%error, "cannot write the metrics");
     }
     text
+}
+
+/// The numbers of a node that has no replica yet.
+#[derive(Debug)]
+pub(super) struct Starting(pub(super) Option<ProcessNumbers>);
+
+impl Collector for Starting {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let mut out = Writer(encoder);
+        readiness(&mut out, false)?;
+        Scrape::process(self.0.as_ref(), &mut out)
+    }
+}
+
+fn readiness(out: &mut Writer<'_>, is_ready: bool) -> fmt::Result {
+    out.gauges(
+        "hearth_build_info",
+        "Always 1; the version of the program is a label",
+        [([("version", env!("CARGO_PKG_VERSION"))], 1_u64)],
+    )?;
+    out.gauge(
+        "hearth_ready",
+        "1 if linearizable reads and writes can be served now, otherwise 0",
+        Some(u64::from(is_ready)),
+    )
 }
 
 /// The numbers of one scrape.
@@ -57,7 +86,7 @@ impl Collector for Scrape {
         self.raft(&mut out)?;
         self.writes_and_reads(&mut out)?;
         self.storage(&mut out)?;
-        self.process(&mut out)
+        Self::process(self.process.as_ref(), &mut out)
     }
 }
 
@@ -65,16 +94,7 @@ impl Scrape {
     fn clients(&self, out: &mut Writer<'_>) -> fmt::Result {
         let numbers = &self.metrics;
         let front = numbers.front();
-        out.gauges(
-            "hearth_build_info",
-            "Always 1; the version of the program is a label",
-            [([("version", env!("CARGO_PKG_VERSION"))], 1_u64)],
-        )?;
-        out.gauge(
-            "hearth_ready",
-            "1 if linearizable reads and writes can be served now, otherwise 0",
-            Some(u64::from(self.replica.is_ready)),
-        )?;
+        readiness(out, self.replica.is_ready)?;
         out.gauge(
             "hearth_names",
             "Registered names, without the name server's own",
@@ -296,8 +316,7 @@ impl Scrape {
         )
     }
 
-    fn process(&self, out: &mut Writer<'_>) -> fmt::Result {
-        let process = self.process.as_ref();
+    fn process(process: Option<&ProcessNumbers>, out: &mut Writer<'_>) -> fmt::Result {
         out.counters(
             "process_cpu_seconds",
             "Total user and system CPU time spent in seconds",

@@ -90,6 +90,21 @@ impl Bound {
             .is_some_and(|address| address.ip().is_unspecified())
     }
 
+    /// Returns true if another socket cannot listen at `other` beside this one.
+    pub(crate) fn overlaps(&self, other: SocketAddr) -> bool {
+        let BoundSocket::Tcp(sockets) = &self.socket else {
+            return false;
+        };
+        let covers = |one: IpAddr, two: IpAddr| {
+            one == two || one.is_unspecified() && (one.is_ipv6() || two.is_ipv4())
+        };
+        let mut own = sockets
+            .iter()
+            .map(|(_, own)| own)
+            .filter(|own| own.port() == other.port());
+        own.any(|own| covers(own.ip(), other.ip()) || covers(other.ip(), own.ip()))
+    }
+
     /// Returns the host to bind for another port of this node at `host`: all interfaces if the name stands for them here.
     pub(crate) fn host_to_bind<'a>(&self, host: &'a str) -> &'a str {
         match self.is_everywhere() && self.name() == Some(host) {
@@ -125,7 +140,7 @@ impl BoundSocket {
     }
 }
 
-/// Starts to listen at sockets that [`bind_port`] has bound.
+/// Starts to listen at sockets that [`bind_resolved`] has bound.
 ///
 /// # Errors
 /// [`NodeError`] with `option` if another process has begun to listen at the address since it was bound.
@@ -142,22 +157,11 @@ pub(crate) fn listen(
     listening.collect()
 }
 
-/// Binds a TCP port that `option` sets. A host name is resolved as that of the name server, whose settings are `config`.
-/// Returns the bound address, of two the first one.
+/// Binds a TCP port that `option` sets. Returns the bound address, of two the first one.
 ///
 /// # Errors
-/// [`NodeError`] if the host does not resolve, or with `option` if the port cannot be bound.
-pub(crate) async fn bind_port(
-    host: &str,
-    port: u16,
-    config: &ListenConfig,
-    option: &'static str,
-) -> Result<(Sockets, SocketAddr), NodeError> {
-    let addresses = resolve(host, port, config.prefer_ip_version).await?;
-    bind_resolved(addresses, config, option)
-}
-
-fn bind_resolved(
+/// [`NodeError`] with `option` if the port cannot be bound.
+pub(crate) fn bind_resolved(
     addresses: Addresses,
     config: &ListenConfig,
     option: &'static str,

@@ -28,16 +28,16 @@ use crate::config::{Bind, Nat, NodeConfig, ReadMode};
 use crate::credentials::tls;
 use crate::discovery::{Reply, Responder};
 use crate::error::NodeError;
-use crate::http::{HttpServer, ListeningHttpServer};
+use crate::http::HttpServer;
 use crate::logging::line_queue::LineQueue;
 use crate::metrics::Metrics;
-use crate::network::listen::{self, Bound, BoundSocket, SocketFile, is_local, location_text};
+use crate::network::listen::{self, Bound, SocketFile, is_local, location_text};
 use crate::network::own_address;
 use crate::network::peer_sockets::TlsSockets;
 use crate::network::whereabouts::Whereabouts;
 use crate::process::open_files;
 use crate::process::{self, IgnoredSignals, StopSignals, Unstopping};
-use crate::pyro::{Front, FrontConfig, Listener, serve_as};
+use crate::pyro::{Front, FrontConfig, serve_as};
 use crate::service::Service;
 use crate::service::audit::Audit;
 
@@ -72,6 +72,8 @@ pub struct RunningNs {
     uri: String,
     internal_uri: String,
     http_address: Option<SocketAddr>,
+    /// `None` also if the HTTP server is to outlast this node.
+    http: Option<HttpServer>,
     announcement: Vec<String>,
     replica: Replica,
     whereabouts: Whereabouts,
@@ -94,7 +96,8 @@ pub struct RunningNs {
 /// signals, logging and the limit of open files to its caller.
 ///
 /// A node of a cluster serves when it has joined the cluster and recovered, which needs a majority. Until then
-/// its port refuses clients, and dropping the future cancels the start. A node whose reads are available or
+/// its port refuses clients, its HTTP server answers little more than the probes,
+/// and dropping the future cancels the start. A node whose reads are available or
 /// stale waits some seconds for a majority, and then serves from its own copy.
 ///
 /// ```
@@ -114,10 +117,21 @@ pub struct RunningNs {
 /// [`NodeError`] if the address cannot be bound, the storage cannot be opened or read, or the node cannot
 /// bootstrap or join its cluster.
 pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
+    let mut http = None;
+    let mut started = start(config, &mut http).await;
+    match &mut started {
+        Ok(ns) => ns.http = http,
+        Err(_) => HttpServer::close(&mut http).await,
+    }
+    started
+}
+
+/// Starts a name server with the HTTP server in `http`, which may outlast it.
+async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<RunningNs, NodeError> {
     let config = config.without_deprecated();
     let bound = listen::bind(&config.listen, config.cluster.peers.as_ref()).await?;
     let (discovery, responder) = discovery(&config, &bound).await?;
-    let http = HttpServer::bind(&config, &bound).await?;
+    HttpServer::open(http, &config, &bound).await?;
     let http_address = http.as_ref().map(HttpServer::address);
     let nat_location = config
         .listen
@@ -150,7 +164,7 @@ pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
     }
     .lines();
     let at_localhost = listen::listen_at_localhost(&config, &bound);
-    let (listeners, http) = match start_listening(bound.socket, http) {
+    let listeners = match bound.socket.listen() {
         Ok(listening) => listening,
         Err(error) => {
             replica.shutdown().await;
@@ -220,6 +234,7 @@ pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
         uri,
         internal_uri,
         http_address,
+        http: None,
         announcement,
         replica,
         whereabouts,
@@ -271,11 +286,11 @@ async fn run(config: NodeConfig, output: &LineQueue) -> Result<(), NodeError> {
     let reload = Reload::new(&config, ignored, manager.clone());
     let mut reload = reload.map_err(NodeError::Process)?;
     let mut reload = std::pin::pin!(reload.run());
-    let mut printed = Vec::new();
+    let (mut printed, mut http) = (Vec::new(), None);
     let failure = loop {
         manager.status("starting: opens the storage, and waits for a majority of its cluster");
         let mut ns = tokio::select! {
-            started = start_where_it_is(&config) => started?,
+            started = start_where_it_is(&config, &mut http) => started?,
             signal = signals.next() => {
                 tracing::info!(signal, "stopped during the start");
                 return Ok(());
@@ -328,9 +343,12 @@ async fn run(config: NodeConfig, output: &LineQueue) -> Result<(), NodeError> {
 }
 
 /// Starts a name server, and begins again if the address of this machine changes during the start.
-async fn start_where_it_is(config: &NodeConfig) -> Result<RunningNs, NodeError> {
+async fn start_where_it_is(
+    config: &NodeConfig,
+    http: &mut Option<HttpServer>,
+) -> Result<RunningNs, NodeError> {
     loop {
-        match start_ns(config.clone()).await {
+        match start(config.clone(), http).await {
             Err(moved @ NodeError::Moved { .. }) => tracing::warn!("{moved}; starting anew"),
             started => return started,
         }
@@ -415,6 +433,7 @@ impl RunningNs {
         // The calls that waited for a majority have failed with the end of the replica.
         let _ = tokio::time::timeout(FAREWELL_DURATION, self.tasks.stop(patience)).await;
         self.tasks.set.shutdown().await;
+        HttpServer::close(&mut self.http).await;
     }
 }
 
@@ -539,16 +558,6 @@ async fn start_replica(
         moved = whereabouts.moved() => return Err(moved),
     };
     Ok((replica, whereabouts, peer_addr))
-}
-
-/// Starts to listen at the socket for clients, and at that of the HTTP server.
-fn start_listening(
-    socket: BoundSocket,
-    http: Option<HttpServer>,
-) -> Result<(Vec<Listener>, Option<ListeningHttpServer>), NodeError> {
-    // The name server comes first: if both have the same port, the error names that of the HTTP server.
-    let listeners = socket.listen()?;
-    Ok((listeners, http.map(HttpServer::listen).transpose()?))
 }
 
 /// Returns the number of names. Includes the name server's own name, which the storage does not hold.

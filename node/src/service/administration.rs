@@ -30,7 +30,9 @@ impl Service {
         let cluster_id = self.replica.cluster_id()?;
         let proved = caller.authorize(&self.config.cluster_keys, &cluster_id, proof);
         proved.map_err(|error| {
-            self.denials.note_denial(&caller.peer(), "authorize", None);
+            self.gate
+                .denials
+                .note_denial(&caller.peer(), "authorize", None);
             ServiceError::Denied(error.to_string())
         })
     }

@@ -5,7 +5,7 @@
 //! this connection only ([`hearth_wire::admin`]).
 
 use std::fmt;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use hearth_raft::ClusterKeys;
@@ -24,6 +24,8 @@ pub(crate) struct Caller {
     via: Via,
     identity: Identity,
     proved: Option<Box<Proved>>,
+    /// The reason why `peer` may not be the client's address.
+    doubt: Option<Box<str>>,
     /// The open challenge.
     nonce: Option<Box<str>>,
     wrong_proof_count: u8,
@@ -142,6 +144,7 @@ impl Caller {
                 certificate_names: Arc::default(),
             },
             proved: None,
+            doubt: None,
             nonce: None,
             wrong_proof_count: 0,
             presence: Presence::default(),
@@ -183,6 +186,36 @@ impl Caller {
     /// Records the names in the certificate that the client has shown.
     pub(crate) fn show_certificate(&mut self, names: Vec<String>) {
         self.identity.certificate_names = names.into();
+    }
+
+    /// Records that the request was forwarded for a client that may be anywhere. Of all rules by address, only those for every
+    /// address match it then.
+    pub(crate) fn doubt_address(&mut self, reason: String) {
+        self.identity.address = self
+            .identity
+            .address
+            .map(|address| match address.to_canonical() {
+                IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+                IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+            });
+        self.doubt = Some(reason.into());
+    }
+
+    /// Returns the reason of [`Self::doubt_address`].
+    pub(super) fn doubt(&self) -> Option<&str> {
+        self.doubt.as_deref()
+    }
+
+    /// Returns the client with the address of its connection, if that is in doubt.
+    pub(super) fn as_connected(&self) -> Option<Identity> {
+        let (Some(_), Peer::Tcp(address)) = (&self.doubt, self.peer) else {
+            return None;
+        };
+        let address = Some(address.ip());
+        Some(Identity {
+            address,
+            ..self.identity().clone()
+        })
     }
 
     /// Returns the client as the access rules recognise it.

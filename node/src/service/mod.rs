@@ -53,6 +53,7 @@ pub(crate) use self::error::ServiceError;
 pub(crate) use self::events::{EventPage, EventRecord};
 pub(crate) use self::listing::{INLINE_LEN_MAX, Listed, Listing, Selection, entry_len};
 pub(crate) use self::pages::{NamePage, NameRecord, PageRequest};
+pub(crate) use self::permission::Gate;
 pub(crate) use self::presence::Presence;
 pub(crate) use self::rates::Rate;
 pub(crate) use self::reader::Reader;
@@ -68,7 +69,6 @@ use self::reads::ReadPolicy;
 use self::snapshots::Snapshots;
 use self::timeline::Timeline;
 use crate::config::{ClientConfig, ReadMode};
-use crate::logging::drops::DropLog;
 use crate::metrics::Metrics;
 
 /// The name that each node answers for itself. It is not in the registry, and no change affects it.
@@ -107,8 +107,7 @@ pub(crate) struct Service {
     page_patterns: Turns,
     event_reads: Turns,
     streams: Shares,
-    /// The limit on calls per second.
-    calls: Option<Rate>,
+    gate: Gate,
     snapshots: Arc<Snapshots>,
     /// The last status of the cluster, and the time when the nodes gave it.
     report: tokio::sync::Mutex<Option<(Instant, ClusterStatus)>>,
@@ -117,7 +116,6 @@ pub(crate) struct Service {
     peer_addr: OnceLock<String>,
     /// Found when a client first needs it.
     machine: OnceLock<Arc<Machine>>,
-    denials: DropLog,
     metrics: Metrics,
     audit: Audit,
 }
@@ -131,7 +129,6 @@ impl Service {
         audit: Audit,
     ) -> Self {
         let clients = &config.clients;
-        let calls = clients.calls_per_second_max;
         let applied_index = *replica.applied_index().borrow();
         Self {
             reads: ReadPolicy::new(clients.reads, clients.call_timeout),
@@ -141,13 +138,12 @@ impl Service {
             page_patterns: Turns::new(pages::TURN_COUNT - 1),
             event_reads: Turns::new(events::TURN_COUNT),
             streams: Shares::new(events::STREAM_COUNT_MAX, events::STREAM_SHARE_MAX),
-            calls: calls.map(|count| Rate::new(count, "calls", "--limit-calls")),
+            gate: Gate::new(clients.clone(), metrics.clone()),
             snapshots: Arc::default(),
             report: tokio::sync::Mutex::default(),
             timeline: Timeline::new(applied_index),
             peer_addr: OnceLock::new(),
             machine: OnceLock::new(),
-            denials: DropLog::default(),
             config,
             replica,
             metrics,
@@ -163,6 +159,11 @@ impl Service {
     /// Returns the replica, for its state as a member of the cluster. Names are read and changed through the service.
     pub(crate) const fn replica(&self) -> &Replica {
         &self.replica
+    }
+
+    /// Returns what admits clients.
+    pub(crate) const fn gate(&self) -> &Gate {
+        &self.gate
     }
 
     /// Returns the rights and limits of clients.

@@ -1,8 +1,12 @@
 //! The decision whether a client may make a request, and the refusal.
 
-use hearth_wire::access::{Access, Ask, Decision, Who};
+use hearth_wire::access::{Access, Ask, Decision, Identity, Who};
+use ipnet::IpNet;
 
-use super::{Caller, Service, ServiceError};
+use super::{Caller, Rate, Service, ServiceError};
+use crate::config::{ClientConfig, NodeConfig};
+use crate::logging::drops::DropLog;
+use crate::metrics::Metrics;
 
 /// The part of a call's names that the access rules open to a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,7 +17,50 @@ pub(super) enum Reach {
     All,
 }
 
-impl Service {
+/// The decisions that need no replica, so that they also hold while a node starts.
+#[derive(Debug)]
+pub(crate) struct Gate {
+    clients: ClientConfig,
+    /// The limit on calls per second.
+    calls: Option<Rate>,
+    pub(super) denials: DropLog,
+    metrics: Metrics,
+}
+
+impl Gate {
+    pub(super) fn new(clients: ClientConfig, metrics: Metrics) -> Self {
+        let calls = clients.calls_per_second_max;
+        Self {
+            calls: calls.map(|count| Rate::new(count, "calls", "--limit-calls")),
+            denials: DropLog::default(),
+            clients,
+            metrics,
+        }
+    }
+
+    /// Creates the gate of a node that has no service yet.
+    pub(crate) fn before_the_start(config: &NodeConfig) -> Self {
+        let mut clients = config.clients.clone();
+        clients.hmac_key.take_if(|key| key.is_empty());
+        Self::new(clients, Metrics::new())
+    }
+
+    /// Returns the metrics of a node that has no service yet.
+    ///
+    /// # Errors
+    /// [`ServiceError::Denied`] if `caller` may not read.
+    pub(crate) fn scrape_before_the_start(&self, caller: &Caller) -> Result<String, ServiceError> {
+        if !self.verdict(caller, Ask::Read).0 {
+            return Err(self.refusal(caller, Ask::Read));
+        }
+        Ok(Metrics::scrape_before_the_start())
+    }
+
+    /// Returns the proxies that may say for which client they ask.
+    pub(crate) fn trusted_proxies(&self) -> &[IpNet] {
+        self.clients.access.trusted_proxies()
+    }
+
     /// Admits `count` requests of a client, before anything else about them is looked at.
     ///
     /// # Errors
@@ -27,7 +74,7 @@ impl Service {
             })?;
         }
         if !self.is_welcome(caller) {
-            return Err(needs_key());
+            return Err(needs_key(caller));
         }
         Ok(())
     }
@@ -35,7 +82,7 @@ impl Service {
     /// Returns true if this server listens to `caller` at all. With an HMAC key, that takes the key, the token, a
     /// certificate, or a rule with `without_key`.
     pub(crate) fn is_welcome(&self, caller: &Caller) -> bool {
-        let (clients, identity) = (&self.config.clients, caller.identity());
+        let (clients, identity) = (&self.clients, caller.identity());
         clients.hmac_key.is_none()
             || identity.has_proof()
             || clients.access.with(|it| it.admits_without_key(identity))
@@ -47,7 +94,7 @@ impl Service {
     /// # Errors
     /// [`ServiceError::Unproved`] if the client needs the token and has not sent it.
     pub(crate) fn admit_by_token(&self, caller: &Caller) -> Result<(), ServiceError> {
-        let clients = &self.config.clients;
+        let clients = &self.clients;
         let is_needed = clients.hmac_key.is_none() && clients.access.with(Access::is_built_in);
         if is_needed && !caller.identity().has_key {
             self.denials
@@ -66,16 +113,16 @@ impl Service {
     }
 
     /// Decides a call by the rules and by this server's demand for its HMAC key.
-    fn decide<'a>(&self, access: &'a Access, caller: &Caller, ask: Ask<'_>) -> Decision<'a> {
-        match self.config.clients.hmac_key {
-            Some(_) => access.decide_keyed(caller.identity(), ask),
-            None => access.decide(caller.identity(), ask),
+    fn decide<'a>(&self, access: &'a Access, caller: &Identity, ask: Ask<'_>) -> Decision<'a> {
+        match self.clients.hmac_key {
+            Some(_) => access.decide_keyed(caller, ask),
+            None => access.decide(caller, ask),
         }
     }
 
     /// Returns true if `caller` has no proof that this server demands, and would be allowed the call with its key.
     fn lacks_only_key(&self, caller: &Caller, ask: Ask<'_>) -> bool {
-        let (clients, mut identity) = (&self.config.clients, caller.identity().clone());
+        let (clients, mut identity) = (&self.clients, caller.identity().clone());
         let lacks_proof = clients.hmac_key.is_some() && !identity.has_proof();
         identity.has_key = true;
         lacks_proof
@@ -84,13 +131,65 @@ impl Service {
                 .with(|it| it.decide(&identity, ask).is_allowed)
     }
 
+    /// Returns whether the access rules allow a call, and whether for the caller's own names only.
+    fn verdict(&self, caller: &Caller, ask: Ask<'_>) -> (bool, bool) {
+        self.clients.access.with(|access| {
+            let own = self.decide(access, caller.identity(), ask);
+            let Some(connected) = caller.as_connected() else {
+                return (own.is_allowed, own.is_for_own);
+            };
+            // Any client can say that it forwards, which must not free it from a rule against its address.
+            let other = self.decide(access, &connected, ask);
+            let is_for_own = own.is_for_own || other.is_for_own;
+            let can_own = connected
+                .certificate_names
+                .iter()
+                .any(|name| !name.is_empty());
+            (
+                own.is_allowed && other.is_allowed && (can_own || !is_for_own),
+                is_for_own,
+            )
+        })
+    }
+
+    /// Returns the error for a call that the rules do not allow, and logs the denial.
+    fn refusal(&self, caller: &Caller, ask: Ask<'_>) -> ServiceError {
+        let denied = self.refuse(caller, ask, "do not allow it");
+        match self.lacks_only_key(caller, ask) {
+            true => needs_key(caller),
+            false => denied,
+        }
+    }
+
+    fn refuse(&self, caller: &Caller, ask: Ask<'_>, verdict: &str) -> ServiceError {
+        let (what, name) = match ask {
+            Ask::Read => ("reading names", None),
+            Ask::Write(name) => ("changing the name", Some(name)),
+            Ask::WriteAll(prefix) => ("removing all names with the prefix", Some(prefix)),
+            Ask::Admin => ("administration", None),
+        };
+        self.deny(caller, what, name, verdict)
+    }
+
+    fn deny(&self, caller: &Caller, what: &str, name: Option<&str>, verdict: &str) -> ServiceError {
+        self.denials.note_denial(&caller.peer(), what, name);
+        let quoted = name.map(|name| format!(" '{}'", beginning(name)));
+        let doubt = caller
+            .doubt()
+            .map(|why| format!("; its address gives no right and owns no name, because {why}"));
+        ServiceError::Denied(format!(
+            "{what}{} from {}; the access rules of this name server (--access) {verdict}{}",
+            quoted.unwrap_or_default(),
+            caller.origin(),
+            doubt.unwrap_or_default()
+        ))
+    }
+}
+
+impl Service {
     /// Returns the names that the access rules let `caller` read or change by a call.
     pub(super) fn reach(&self, caller: &Caller, ask: Ask<'_>) -> Reach {
-        let verdict = self.config.clients.access.with(|access| {
-            let decision = self.decide(access, caller, ask);
-            (decision.is_allowed, decision.is_for_own)
-        });
-        match (verdict, ask) {
+        match (self.gate.verdict(caller, ask), ask) {
             ((false, _), _) => Reach::Nothing,
             ((true, false), _) => Reach::All,
             ((true, true), Ask::Write(name)) => Reach::Own(self.owner_for(caller, name)),
@@ -109,13 +208,7 @@ impl Service {
         ask: Ask<'_>,
     ) -> Result<Option<String>, ServiceError> {
         match self.reach(caller, ask) {
-            Reach::Nothing => {
-                let denied = self.refuse(caller, ask, "do not allow it");
-                Err(match self.lacks_only_key(caller, ask) {
-                    true => needs_key(),
-                    false => denied,
-                })
-            }
+            Reach::Nothing => Err(self.gate.refusal(caller, ask)),
             Reach::Own(owner) => Ok(Some(owner)),
             Reach::All => Ok(None),
         }
@@ -131,39 +224,25 @@ impl Service {
         let access = &self.config.clients.access;
         let allows_some = |access: &Access| {
             let mut names = access.samples(prefix);
-            names.any(|name| self.decide(access, caller, Ask::Write(name)).is_allowed)
+            names.any(|name| {
+                self.gate
+                    .decide(access, caller.identity(), Ask::Write(name))
+                    .is_allowed
+            })
         };
         if access.with(allows_some) {
             return Ok(());
         }
         let what = "removing the names that match";
-        Err(self.deny(caller, what, Some(pattern), "do not allow it"))
+        Err(self
+            .gate
+            .deny(caller, what, Some(pattern), "do not allow it"))
     }
 
     /// Returns the error for a change of a name that is not the client's own, and logs the denial.
     pub(super) fn refuse_foreign(&self, caller: &Caller, name: &str) -> ServiceError {
         let verdict = "let this client change only names that it registered itself";
-        self.refuse(caller, Ask::Write(name), verdict)
-    }
-
-    fn refuse(&self, caller: &Caller, ask: Ask<'_>, verdict: &str) -> ServiceError {
-        let (what, name) = match ask {
-            Ask::Read => ("reading names", None),
-            Ask::Write(name) => ("changing the name", Some(name)),
-            Ask::WriteAll(prefix) => ("removing all names with the prefix", Some(prefix)),
-            Ask::Admin => ("administration", None),
-        };
-        self.deny(caller, what, name, verdict)
-    }
-
-    fn deny(&self, caller: &Caller, what: &str, name: Option<&str>, verdict: &str) -> ServiceError {
-        self.denials.note_denial(&caller.peer(), what, name);
-        let quoted = name.map(|name| format!(" '{}'", beginning(name)));
-        ServiceError::Denied(format!(
-            "{what}{} from {}; the access rules of this name server (--access) {verdict}",
-            quoted.unwrap_or_default(),
-            caller.origin()
-        ))
+        self.gate.refuse(caller, Ask::Write(name), verdict)
     }
 
     /// Checks that `caller` may administer the cluster, and returns the group that allows it. `call` is for the log,
@@ -179,14 +258,14 @@ impl Service {
     ) -> Result<Who, ServiceError> {
         let access = &self.config.clients.access;
         let right = access.with(|access| {
-            let decision = self.decide(access, caller, Ask::Admin);
+            let decision = self.gate.decide(access, caller.identity(), Ask::Admin);
             let (_, who) = decision.by.filter(|_| decision.is_allowed)?;
             Some(who.clone())
         });
         right.ok_or_else(|| {
-            self.denials.note_denial(&caller.peer(), call, None);
-            if self.lacks_only_key(caller, Ask::Admin) {
-                return needs_key();
+            self.gate.denials.note_denial(&caller.peer(), call, None);
+            if self.gate.lacks_only_key(caller, Ask::Admin) {
+                return needs_key(caller);
             }
             let ways = if self.config.clients.access_file.is_some() {
                 "the right admin by the access rules of this name server (--access)"
@@ -200,7 +279,13 @@ impl Service {
 }
 
 /// Returns the error for a client of a server with an HMAC key that has proved nothing.
-const fn needs_key() -> ServiceError {
+fn needs_key(caller: &Caller) -> ServiceError {
+    if caller.doubt().is_some() {
+        return ServiceError::Unproved(
+            "this server has an HMAC key, so this request needs a bearer token (--http-token-file); it was forwarded, and \
+             gets no right by its address unless a proxy of --http-trusted-proxy gives that",
+        );
+    }
     ServiceError::Unproved(
         "this server has an HMAC key, so this request needs that key (Pyro4), a bearer token (HTTP, --http-token-file), \
          a client certificate, or an access rule with without_key = true",

@@ -117,7 +117,11 @@ impl Sources {
         let read = self
             .given(&ACCESS)
             .map(|file| access::read(&file, &storage));
-        match read {
+        let proxies = self.given(&HTTP_TRUSTED_PROXY).unwrap_or_default();
+        if !proxies.is_empty() && !self.is_given(&HTTP) {
+            self.notice("--http-trusted-proxy has no effect without --http");
+        }
+        let rules = match read {
             None => AccessRules::default(),
             Some(Ok(access)) => AccessRules::new(access),
             Some(Err(reasons)) => {
@@ -126,7 +130,8 @@ impl Sources {
                 }
                 AccessRules::default()
             }
-        }
+        };
+        rules.with_trusted_proxies(proxies)
     }
 
     pub(super) fn comm_timeout(&self) -> Option<Duration> {

@@ -225,6 +225,29 @@ pub(super) fn host_names(text: &str) -> Result<Vec<String>, String> {
     names.map(host).collect()
 }
 
+/// Parses IP addresses and networks that are separated by commas.
+pub(super) fn proxies(text: &str) -> Result<Vec<ipnet::IpNet>, String> {
+    let parts = text
+        .split(',')
+        .map(str::trim)
+        .filter(|part| !part.is_empty());
+    let proxy = |part: &str| {
+        let address = part
+            .parse()
+            .map(|address: std::net::IpAddr| address.to_canonical().into());
+        match address.or_else(|_| part.parse::<ipnet::IpNet>()) {
+            Ok(network) if network.prefix_len() == 0 => Err(format!(
+                "with '{part}', every client could choose its address; name the proxies only"
+            )),
+            Ok(network) => Ok(network),
+            Err(_) => Err(format!(
+                "invalid proxy '{part}': expected an IP address or a network, as in 127.0.0.1 or 10.1.7.0/24"
+            )),
+        }
+    };
+    parts.map(proxy).collect()
+}
+
 pub(super) fn serializers(text: &str) -> Result<SerializerSet, String> {
     let mut set = SerializerSet::EMPTY;
     for name in text.split(',').map(str::trim) {

@@ -251,6 +251,9 @@ table! {
     HTTP_HOST: Vec<String> = Setting::new("http-host", &["HEARTH_HTTP_HOST"], host_names,
         "Further names by which browsers reach this HTTP server, such as that of a proxy")
         .option(Text("NAME[,...]")).heading(OPERATION);
+    HTTP_TRUSTED_PROXY: Vec<ipnet::IpNet> = Setting::new("http-trusted-proxy", &["HEARTH_HTTP_TRUSTED_PROXY"], proxies,
+        "Addresses or networks of reverse proxies whose X-Forwarded-For names the client, for rights, limits and the audit log")
+        .option(Text("ADDRESS[/BITS][,...]")).heading(OPERATION);
     HTTP_TOKEN_FILE: PathBuf = Setting::new("http-token-file", &["HEARTH_HTTP_TOKEN_FILE"], path,
         "File of a bearer token, which changes over HTTP then need; with --access, it gives the rights of key")
         .option(File).heading(OPERATION);

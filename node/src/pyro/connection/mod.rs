@@ -245,7 +245,7 @@ impl Connection {
     /// anyway. Otherwise nothing of an unsigned message is looked at.
     fn recognise(&mut self) {
         self.caller.show_certificate(self.socket.client_names());
-        if self.front.service.is_welcome(&self.caller) {
+        if self.front.service.gate().is_welcome(&self.caller) {
             self.decoder.make_key_optional();
         }
     }
@@ -341,7 +341,7 @@ impl Connection {
         if frame.family == Family::Pyro4 && self.decoder.has_key() {
             self.caller.show_key();
         }
-        let is_welcome = self.front.service.is_welcome(&self.caller);
+        let is_welcome = self.front.service.gate().is_welcome(&self.caller);
         match handshake::greet(&self.front.config, frame, is_welcome) {
             Greeting::Welcome(welcome) => {
                 self.append(&welcome);

@@ -50,7 +50,7 @@ pub(crate) async fn invoke(
         Value::List(calls) | Value::Tuple(calls) if is_batch => calls.len(),
         _ => 1,
     };
-    if let Err(error) = front.service.admit(caller, count) {
+    if let Err(error) = front.service.gate().admit(caller, count) {
         let deed = || first_change(name_server(front, caller, family), call, is_batch);
         front.service.note_refusal(caller, deed, &error);
         return Err(error.into());

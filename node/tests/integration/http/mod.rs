@@ -6,6 +6,7 @@
 mod client;
 mod conditions;
 mod probes;
+mod proxies;
 mod registries;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +39,14 @@ fn server_at(address: &str, options: &[&str]) -> Server {
     let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0", "--http", address]);
     command.args(options);
     Server::run(command)
+}
+
+/// Writes a file that only its owner can read, and returns its path.
+fn private(folder: &Path, name: &str, content: &str) -> String {
+    let file = folder.join(name);
+    std::fs::write(&file, content).unwrap();
+    std::fs::set_permissions(&file, PermissionsExt::from_mode(0o600)).unwrap();
+    file.to_str().unwrap().to_owned()
 }
 
 #[test]
@@ -625,8 +634,10 @@ fn a_port_in_use_and_a_missing_host_are_named() {
     let taken = held.local_addr().unwrap().to_string();
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("ns.sock");
+    let twice = hearth_ports::reserved_port().to_string();
     for (options, expected) in [
         (["-p", "0", "--http", &taken], "--http"),
+        (["-p", &twice, "--http", &twice], "--http"),
         (
             ["-u", socket.to_str().unwrap(), "--http", "9093"],
             "--http HOST:9093",
