@@ -105,12 +105,13 @@ spec:
             - {name: pyro, containerPort: 9090}
             - {name: peers, containerPort: 9092}
             - {name: http, containerPort: 9093}
-          # The nodes wait for each other at their start, however long that takes. A restart would not help.
+          # /livez also answers while a node waits for the others, however long that takes. Both paths answer in the clear
+          # on a server with TLS, and need no client certificate.
           startupProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 5
             timeoutSeconds: 3
-            failureThreshold: 720
+            failureThreshold: 60
           livenessProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 10

@@ -16,7 +16,8 @@ Settings that the command line does not give come from the environment (HEARTH_*
 them), and then from the file that --config names.";
 
 const OFFLINE: &str = "\
-On a data directory that no node runs on: hearthd verify, dump, recover and restore; each has its own --help.";
+On a data directory that no node runs on: hearthd verify, dump, recover and restore; each has its own --help.
+For health checks: hearthd probe [HOST:]PORT.";
 
 /// The long options of `pyro4-ns`, without the dashes.
 const PYRO4_NS: [&str; 11] = [
