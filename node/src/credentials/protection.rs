@@ -21,14 +21,14 @@ impl Protection {
             let file = self.file.as_deref().unwrap_or_default();
             let about_rules = access.warnings(Some(&self.entrances)).into_iter();
             let about_rules = about_rules.map(|warning| format!("{file}: {warning}"));
-            let others = [self.about_http(access), self.about_key()];
+            let others = [self.about_http(access), self.about_key(access)];
             about_rules.chain(others.into_iter().flatten()).collect()
         })
     }
 
-    fn about_key(&self) -> Option<String> {
+    fn about_key(&self, access: &Access) -> Option<String> {
         let is_replaced = self.entrances.has_hmac_key && self.entrances.has_client_ca;
-        (is_replaced && self.file.is_none()).then(|| {
+        (is_replaced && !access.asks_for_proof()).then(|| {
             "clients with a certificate (--tls-client-ca) need no HMAC key; to demand both, give access rules \
              (--access) with who = \"key\""
                 .to_owned()

@@ -225,6 +225,13 @@ impl Access {
             .any(|who| *who == Who::ClusterKey || who.includes(caller))
     }
 
+    /// Returns true if a rule about names is for `key` or for a certificate.
+    pub fn asks_for_proof(&self) -> bool {
+        let rules = self.rules.iter().filter(|rule| rule.may != [Grant::Admin]);
+        let mut groups = rules.flat_map(|rule| &rule.who);
+        groups.any(|who| matches!(who, Who::Key | Who::Certificate(_)))
+    }
+
     /// Returns true if any rule has `without_key`.
     pub fn has_rule_without_key(&self) -> bool {
         self.rules.iter().any(|rule| rule.is_without_key)

@@ -77,14 +77,21 @@ fn a_client_without_the_key_loses_its_rights_with_the_rule_that_gave_them() {
 
 #[test]
 fn a_server_says_that_a_certificate_replaces_its_key() {
-    let plan = Plan::new().hmac_key();
-    let authority = Authority::new(plan.folder.path(), "authority");
-    let own = authority.issue("node", Duration::from_secs(365 * 24 * 3600));
-    let report = plan
-        .options(&["--tls-cert", &own.certificate, "--tls-key", &own.key])
-        .options(&["--tls-client-ca", &authority.file])
-        .check();
-    assert!(report.contains("need no HMAC key"), "{report}");
+    let by_key = "[[rule]]\nwho = 'key'\nmay = 'read'\n";
+    for (plan, is_said) in [
+        (Plan::new(), true),
+        (Plan::new().rules(OPEN), true),
+        (Plan::new().rules(by_key), false),
+    ] {
+        let authority = Authority::new(plan.folder.path(), "authority");
+        let own = authority.issue("node", Duration::from_secs(365 * 24 * 3600));
+        let report = plan
+            .hmac_key()
+            .options(&["--tls-cert", &own.certificate, "--tls-key", &own.key])
+            .options(&["--tls-client-ca", &authority.file])
+            .check();
+        assert_eq!(report.contains("need no HMAC key"), is_said, "{report}");
+    }
 }
 
 const REAL_CLIENTS: &str = "
