@@ -20,7 +20,6 @@ use hearth_wire::access::Identity;
 use sha2::{Digest, Sha256};
 
 use super::{Caller, Service};
-use crate::network::listen::is_local_name;
 
 /// Stands for a fact that a machine does not have.
 const NONE: &str = "-";
@@ -168,7 +167,8 @@ impl Machine {
         }
         // A host name is given to a machine on purpose, also to one that replaces it. An IP address may just pass on.
         let host = host_of(peer_addr);
-        let is_name = peer_addr != NONE && host.parse::<IpAddr>().is_err() && !is_local_name(host);
+        let fits_any_machine = host.to_ascii_lowercase().contains("localhost");
+        let is_name = peer_addr != NONE && host.parse::<IpAddr>().is_err() && !fits_any_machine;
         if is_name && peer_addr.eq_ignore_ascii_case(&self.peer_addr) {
             return true;
         }
