@@ -7,8 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use hearth_storage::{Command, WriteCost};
 
-use super::len_of;
-
 /// The number of names that a command counts for if it may remove any number.
 const ANY_COUNT: u64 = u32::MAX as u64;
 
@@ -91,4 +89,19 @@ impl Drop for Claim<'_> {
             all.added_len.fetch_sub(self.added_len, Ordering::Relaxed);
         }
     }
+}
+
+/// Returns the number of bytes that a command takes on disk, approximately.
+pub(super) fn len_of(command: &Command) -> u64 {
+    let (name, uri, tags) = match (command, command.registration()) {
+        (_, Some((name, uri, tags))) => (name, uri, Some(tags)),
+        (
+            Command::SetMetadata { name, tags } | Command::SetOwnMetadata { name, tags, .. },
+            None,
+        ) => (name.as_str(), "", Some(tags)),
+        _ => ("", "", None),
+    };
+    let len = name.len() + uri.len() + tags.into_iter().flatten().map(String::len).sum::<usize>();
+    // A command takes room in the log, the state and the index.
+    3 * len as u64 + 256
 }

@@ -1,10 +1,14 @@
 //! Tests of the levels, the leader's decision, and its effect on the members.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use hearth_storage::{IfTaken, Tags};
+use hearth_storage::{Command, DiskSpace, IfTaken, Reserve, Tags};
 
-use super::*;
+use super::decision::decide;
+use super::disk::{Disk, VERDICT_DURATION_MAX};
+use crate::config::{DiskLimits, StorageLocation};
+use crate::rpc::message::{DiskNews, Level, Verdict};
+use crate::types::NumberedCommand;
 
 const MB: u64 = 1 << 20;
 
