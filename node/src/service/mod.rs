@@ -58,7 +58,7 @@ pub(crate) use self::presence::Presence;
 pub(crate) use self::rates::Rate;
 pub(crate) use self::reader::Reader;
 pub(crate) use self::revisions::Revisions;
-pub(crate) use self::shares::{Place, Shares};
+pub(crate) use self::shares::{Place, Shares, Tally};
 pub(crate) use self::status::ClusterReport;
 pub(crate) use self::turns::Turns;
 pub(crate) use self::upkeep::Registered;

@@ -15,23 +15,24 @@ pub(crate) struct Shares {
     count_max: usize,
     /// Maximum number of places of one address on another host.
     share_max: usize,
-    taken: Arc<Mutex<Taken>>,
+    taken: Arc<Mutex<Tally>>,
 }
 
+/// The places that clients hold, by their hosts.
 #[derive(Debug, Default)]
-struct Taken {
-    guest_count: usize,
+pub(crate) struct Tally {
+    /// The sums of this host and of all others.
     local_count: usize,
-    by_network: HashMap<Host, usize>,
+    guest_count: usize,
+    by_host: HashMap<Option<Host>, usize>,
 }
 
 /// The place of one client, or several. Dropping it frees them.
 #[derive(Debug)]
 pub(crate) struct Place {
-    taken: Arc<Mutex<Taken>>,
+    taken: Arc<Mutex<Tally>>,
     count: usize,
-    /// `None` for a client on this host.
-    network: Option<Host>,
+    peer: Peer,
 }
 
 impl Shares {
@@ -52,42 +53,48 @@ impl Shares {
     /// Takes `count` places at once for `peer`. Returns `None` if there are not so many for it. None at all
     /// are always free.
     pub(crate) fn take_many(&self, peer: Peer, count: usize) -> Option<Place> {
-        let network = peer.host().filter(|_| !peer.is_on_this_machine());
         let mut taken = self.taken.lock();
-        if let Some(network) = network {
-            let share = taken.by_network.get(&network).copied().unwrap_or_default();
-            if taken.guest_count + count > self.count_max || share + count > self.share_max {
-                return None;
-            }
-            taken.guest_count += count;
-            taken.by_network.insert(network, share + count);
-        } else if taken.local_count + count > self.count_max {
-            return None;
+        let is_free = if peer.is_on_this_machine() {
+            taken.local_count + count <= self.count_max
         } else {
-            taken.local_count += count;
-        }
-        Some(Place {
-            taken: Arc::clone(&self.taken),
-            count,
-            network,
+            taken.guest_count + count <= self.count_max && taken.of(peer) + count <= self.share_max
+        };
+        is_free.then(|| {
+            taken.change(peer, |held| held + count);
+            let taken = Arc::clone(&self.taken);
+            Place { taken, count, peer }
         })
+    }
+}
+
+impl Tally {
+    /// Returns the number of places of the clients on other hosts.
+    pub(crate) const fn guest_count(&self) -> usize {
+        self.guest_count
+    }
+
+    /// Returns the number of places of the host of `peer`.
+    pub(crate) fn of(&self, peer: Peer) -> usize {
+        self.by_host.get(&peer.host()).copied().unwrap_or_default()
+    }
+
+    /// Adds places of `peer`, or takes some away.
+    pub(crate) fn change(&mut self, peer: Peer, change: impl Fn(usize) -> usize) {
+        match peer.is_on_this_machine() {
+            true => self.local_count = change(self.local_count),
+            false => self.guest_count = change(self.guest_count),
+        }
+        match change(self.of(peer)) {
+            0 => self.by_host.remove(&peer.host()),
+            count => self.by_host.insert(peer.host(), count),
+        };
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
         let mut taken = self.taken.lock();
-        let Some(network) = self.network else {
-            taken.local_count -= self.count;
-            return;
-        };
-        taken.guest_count -= self.count;
-        if let Some(share) = taken.by_network.get_mut(&network) {
-            *share -= self.count;
-            if *share == 0 {
-                taken.by_network.remove(&network);
-            }
-        }
+        taken.change(self.peer, |held| held - self.count);
     }
 }
 
@@ -129,7 +136,7 @@ mod tests {
         drop(none);
         assert!(shares.take(loud).is_none(), "its share is used up");
         drop(all);
-        assert!(shares.taken.lock().by_network.is_empty());
+        assert!(shares.taken.lock().by_host.is_empty());
     }
 
     #[test]
@@ -139,10 +146,10 @@ mod tests {
             .map(|text| shares.take(address(text)))
             .into();
         assert!(places.iter().all(Option::is_some));
-        assert_eq!(shares.taken.lock().by_network.len(), 2, "one IPv6 network");
+        assert_eq!(shares.taken.lock().by_host.len(), 3, "one IPv6 network");
         drop(places);
         let taken = shares.taken.lock();
-        assert!(taken.by_network.is_empty());
+        assert!(taken.by_host.is_empty());
         assert_eq!((taken.guest_count, taken.local_count), (0, 0));
     }
 }

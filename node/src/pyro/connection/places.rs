@@ -5,7 +5,6 @@
 //! Shares and reserved slots protect against a client that opens connections without end: it can shut out only
 //! clients with its own address, and never the operator on this host who looks for the cause.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -17,7 +16,7 @@ use tokio::time::Instant;
 use super::reason::Reason;
 use crate::metrics::Refused;
 use crate::pyro::config::FrontConfig;
-use crate::service::{Host, Peer, Rate};
+use crate::service::{Host, Peer, Rate, Tally};
 
 /// Maximum number of slots that are reserved for clients on this host. One in [`KEPT_ONE_IN`] slots is
 /// reserved, up to this number.
@@ -66,8 +65,7 @@ struct Table {
     seats: Vec<Option<Arc<Seat>>>,
     /// Indexes of the empty elements of `seats`.
     free: Vec<usize>,
-    guest_count: usize,
-    counts: HashMap<Host, usize>,
+    tally: Tally,
     /// Candidates for closing, of other hosts and of all: the time since which a connection is idle and its
     /// index in `seats`, the longest idle last.
     candidates: [Vec<(u64, usize)>; 2],
@@ -190,14 +188,14 @@ impl Places {
         let mut table = self.table.lock();
         if let Some(host) = host
             && (is_guest || self.share.includes_this_machine)
-            && table.counts.get(&host).copied().unwrap_or(0) >= self.share.count_max
+            && table.tally.of(peer) >= self.share.count_max
         {
             return Err(NoPlace::Share {
                 count_max: self.share.count_max,
                 address: host,
             });
         }
-        let is_full_for_guests = is_guest && table.guest_count >= self.guest_count_max;
+        let is_full_for_guests = is_guest && table.tally.guest_count() >= self.guest_count_max;
         let gone = if is_full_for_guests || table.taken_count() >= self.count_max {
             let gone = table.displace_longest_idle(is_full_for_guests);
             Some(gone.ok_or_else(|| self.full(is_full_for_guests))?)
@@ -243,12 +241,7 @@ impl Table {
     }
 
     fn seat(&mut self, seat: Arc<Seat>) -> usize {
-        if !seat.peer.is_on_this_machine() {
-            self.guest_count += 1;
-        }
-        if let Some(host) = seat.peer.host() {
-            *self.counts.entry(host).or_default() += 1;
-        }
+        self.tally.change(seat.peer, |held| held + 1);
         match self.free.pop() {
             Some(index) => {
                 self.seats[index] = Some(seat);
@@ -266,17 +259,7 @@ impl Table {
             return;
         };
         self.free.push(index);
-        if !seat.peer.is_on_this_machine() {
-            self.guest_count -= 1;
-        }
-        if let Some(host) = seat.peer.host()
-            && let Some(count) = self.counts.get_mut(&host)
-        {
-            *count -= 1;
-            if *count == 0 {
-                self.counts.remove(&host);
-            }
-        }
+        self.tally.change(seat.peer, |held| held - 1);
     }
 
     /// Closes the longest idle connection, of clients on other hosts or of all clients, and returns its peer.

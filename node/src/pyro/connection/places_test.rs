@@ -55,7 +55,7 @@ async fn an_address_has_a_share_and_this_machine_all() {
     assert_eq!(places.taken_count(), 400);
     drop((far, six, near));
     assert_eq!(places.taken_count(), 0);
-    assert!(places.table.lock().counts.is_empty());
+    assert_eq!(places.table.lock().tally.of(peer("192.0.2.1")), 0);
 }
 
 #[tokio::test]
