@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use hearth_wire::repr::text;
 use hearth_wire::{Value, admin};
 use serde::de::DeserializeOwned;
@@ -378,32 +380,9 @@ fn bytes(value: &Value) -> Option<Vec<u8>> {
         found.and_then(|(_, value)| value.as_str())
     };
     match item("encoding") {
-        Some("base64") => from_base64(item("data")?),
+        Some("base64") => BASE64_STANDARD.decode(item("data")?).ok(),
         _ => None,
     }
-}
-
-fn from_base64(text: &str) -> Option<Vec<u8>> {
-    let digits = text.trim_end_matches('=').bytes();
-    let mut bytes = Vec::with_capacity(text.len() / 4 * 3);
-    let (mut bits, mut bit_count) = (0u32, 0);
-    for digit in digits {
-        let value = match digit {
-            b'A'..=b'Z' => digit - b'A',
-            b'a'..=b'z' => digit - b'a' + 26,
-            b'0'..=b'9' => digit - b'0' + 52,
-            b'+' => 62,
-            b'/' => 63,
-            _ => return None,
-        };
-        bits = bits << 6 | u32::from(value);
-        bit_count += 6;
-        if bit_count >= 8 {
-            bit_count -= 8;
-            bytes.push(u8::try_from(bits >> bit_count & 0xff).unwrap_or_default());
-        }
-    }
-    Some(bytes)
 }
 
 /// Returns true for the exception by which the daemons of Pyro and Hearth report an unknown object.

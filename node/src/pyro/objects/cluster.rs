@@ -7,6 +7,8 @@
 
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use hearth_raft::ClusterChange;
 use hearth_wire::{Exception, NamingErrorKind, Value};
 
@@ -127,21 +129,8 @@ fn node_id_or_none(method: &str, value: Value) -> Result<Option<u64>, Exception>
 
 /// Encodes bytes as serpent does, because not every serializer has bytes: a dict of `data` and `encoding`.
 fn bytes(bytes: &[u8]) -> Value {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let byte = |at: usize| u32::from(group.get(at).copied().unwrap_or(0));
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for digit in 0..4 {
-            text.push(if digit <= group.len() {
-                char::from(DIGITS[(bits >> (18 - 6 * digit) & 63) as usize])
-            } else {
-                '='
-            });
-        }
-    }
     Value::Dict(vec![
-        ("data".into(), text.into()),
+        ("data".into(), BASE64_STANDARD.encode(bytes).into()),
         ("encoding".into(), "base64".into()),
     ])
 }
