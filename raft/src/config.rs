@@ -266,6 +266,7 @@ pub(crate) type Key = Arc<[u8]>;
 #[derive(Clone)]
 pub struct ClusterKeys {
     keys: Arc<RwLock<Arc<[Key]>>>,
+    fallback: Arc<RwLock<Option<Key>>>,
 }
 
 impl ClusterKeys {
@@ -280,6 +281,7 @@ impl ClusterKeys {
     pub fn new(keys: impl IntoIterator<Item = Vec<u8>>) -> Self {
         Self {
             keys: Arc::new(RwLock::new(shared(keys))),
+            fallback: Arc::default(),
         }
     }
 
@@ -287,6 +289,17 @@ impl ClusterKeys {
     pub fn set(&self, keys: impl IntoIterator<Item = Vec<u8>>) {
         let keys = shared(keys);
         *self.keys.write() = keys;
+    }
+
+    /// Names one of the keys that is proved to a node which refuses the first one.
+    pub fn set_fallback(&self, key: Option<&[u8]>) {
+        *self.fallback.write() = key.map(Key::from);
+    }
+
+    /// Returns the key of [`Self::set_fallback`], while it is accepted.
+    pub(crate) fn fallback(&self) -> Option<Key> {
+        let key = self.fallback.read().clone()?;
+        self.all().contains(&key).then_some(key)
     }
 
     /// Returns all keys. The first one is the key that is proved.

@@ -60,18 +60,20 @@ fn warnings(file: &str, secrets: &Secrets, purpose: Purpose) -> Vec<String> {
             "{file}: the text after # belongs to the {noun} before it; a comment needs a line of its own"
         ));
     }
-    if purpose == Purpose::Cluster && !secrets.undecoded.is_empty() {
-        warnings.push(format!(
-            "{file} is not plain UTF-8, so nodes of earlier releases read another key from it and refuse this node; \
-             save it as UTF-8 without a byte order mark, on all nodes"
-        ));
-    } else if purpose == Purpose::Cluster && secrets.begins_with_comment {
+    // They take a file in UTF-16 as a whole.
+    if purpose == Purpose::Cluster && secrets.begins_with_comment && secrets.undecoded.is_empty() {
         warnings.push(format!(
             "{file} begins with a comment, which nodes of earlier releases prove as their key, and this node refuses \
              them then; put the key first, on all nodes"
         ));
     }
     warnings
+}
+
+/// Puts the secrets of a file into use. A node of an earlier release may have read another key from the same file.
+pub(crate) fn set(keys: &ClusterKeys, secrets: Secrets) {
+    keys.set_fallback(secrets.undecoded.first().map(Vec::as_slice));
+    keys.set(secrets.into_all());
 }
 
 /// The secrets in use.
@@ -123,7 +125,7 @@ impl Replaceable for InUse {
 
     fn replace(&self, secrets: Secrets) -> bool {
         let before = self.keys.all();
-        self.keys.set(secrets.into_all());
+        set(&self.keys, secrets);
         self.keys.all() != before
     }
 }

@@ -286,7 +286,9 @@ fn read_keys(sources: &mut Sources) -> ClusterKeys {
     match cluster_keys::read(&file, Purpose::Cluster) {
         Ok(found) => {
             sources.notices.extend(found.warnings);
-            ClusterKeys::new(found.value.into_all())
+            let keys = ClusterKeys::default();
+            cluster_keys::set(&keys, found.value);
+            keys
         }
         Err(reason) => {
             sources.mistake(&CLUSTER_KEY_FILE, reason);

@@ -9,8 +9,9 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use crate::support::client::Client;
-use crate::support::cluster::{item, until};
+use crate::support::cluster::item;
 use crate::support::{PATIENCE, Server, hearthd};
+use hearth_node::config::{Request, load};
 use hearth_ports::reserved_addr;
 use hearth_wire::admin;
 
@@ -156,11 +157,6 @@ fn every_form_gives_the_same_key_token_and_rules_and_a_comment_gives_nothing() {
         }
         let put = |name| node.put(Some(KEY), name, br#"{"uri":"PYRO:o@h:1"}"#).0;
         assert_eq!((put("%C3%A4"), put("a")), (201, 403));
-        until("the warning", || {
-            node.server
-                .log_so_far()
-                .contains("nodes of earlier releases")
-        });
     }
 }
 
@@ -176,6 +172,41 @@ fn a_node_joins_whatever_form_its_key_has() {
         learner.args(["--join", &node.peer, "--peer-addr", &reserved_addr()]);
         learner.arg("--cluster-key-file").arg(&theirs);
         assert!(Server::run(learner).stop().0.success());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_joins_one_that_reads_the_same_file_without_decoding_it() {
+    for content in [FORMS[1](KEY), FORMS[2](KEY)] {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, peer) = (dir.path().join("key"), reserved_addr());
+        write(&file, &content);
+        let storage = format!("rocksdb:{}/data", dir.path().display());
+        let founders = format!("1={peer}");
+        let words = [
+            "hearthd",
+            "-n",
+            "127.0.0.1",
+            "-p",
+            "0",
+            "-s",
+            &storage,
+            "--node-id",
+            "1",
+            "--initial-cluster",
+            &founders,
+        ];
+        let Ok(Request::Run { config, .. }) = load(words.map(Into::into), []) else {
+            panic!("the options are valid");
+        };
+        // As a release has them.
+        config.cluster.peers.as_ref().unwrap().keys.set([content]);
+        let earlier = hearth_node::start_ns(*config).await.unwrap();
+        let mut learner = hearthd(&["-n", "127.0.0.1", "-p", "0", "--learner"]);
+        learner.args(["--join", &peer, "--peer-addr", &reserved_addr()]);
+        learner.arg("--cluster-key-file").arg(&file);
+        assert!(Server::run(learner).stop().0.success());
+        earlier.shutdown().await;
     }
 }
 
@@ -216,6 +247,9 @@ fn a_file_that_cannot_be_used_is_named_with_its_option() {
             assert!(report.contains(warning), "{report}");
         }
     }
+    write(&file, format!("{COMMENT}\n{KEY}\n"));
+    let report = String::from_utf8(check(WITH_KEY, &file).stdout).unwrap();
+    assert!(report.contains("begins with a comment"), "{report}");
     write(&file, b"# a\n# B\xfcro\n");
     for option in ["--config", "--access"] {
         let text = refusal(check(&[option], &file));

@@ -54,6 +54,8 @@ pub(crate) type Admission = dyn Fn(u64, u128) -> Result<(), Refusal> + Send + Sy
 #[derive(Clone)]
 pub(crate) struct Credentials {
     shared: Arc<Shared>,
+    /// The key to prove in place of the first one.
+    other_key: Option<Key>,
 }
 
 struct Shared {
@@ -82,7 +84,16 @@ impl Credentials {
                 keys,
                 admission,
             }),
+            other_key: None,
         }
+    }
+
+    /// Returns these credentials with the key for nodes that refuse the first one, if there is such a key.
+    pub(super) fn with_fallback(&self) -> Option<Self> {
+        Some(Self {
+            shared: Arc::clone(&self.shared),
+            other_key: Some(self.shared.keys.fallback()?),
+        })
     }
 
     /// Returns the credentials of a node with the same keys and the same name of its cluster, that belongs to none yet.
@@ -119,7 +130,8 @@ impl Credentials {
     /// Returns the key to prove; the empty key if there is none.
     pub(super) fn key(&self) -> Key {
         let keys = self.shared.keys.all();
-        keys.first().cloned().unwrap_or_default()
+        let key = self.other_key.as_ref().or(keys.first());
+        key.cloned().unwrap_or_default()
     }
 
     /// Returns the accepted key that `fits`.

@@ -575,9 +575,26 @@ fn is_close(error: &io::Error) -> bool {
     )
 }
 
-/// Connects to `addr` and performs the handshake. The peer must be node `wanted`, if that is given. Falls back
-/// to the handshake of protocol versions 1 and 2 for an older peer.
+/// Connects to `addr` and performs the handshake. The peer must be node `wanted`, if that is given. If it refuses the first
+/// key and there is a fallback, that is proved on another connection.
 async fn connect(
+    sockets: &dyn Sockets,
+    addr: &str,
+    credentials: &Credentials,
+    wanted: Option<u64>,
+    timing: &Timing,
+) -> Result<(Connection, Greeted), HandshakeError> {
+    let connected = connect_once(sockets, addr, credentials, wanted, timing).await;
+    if matches!(connected, Err(HandshakeError::Unproved { .. }))
+        && let Some(other) = credentials.with_fallback()
+    {
+        return connect_once(sockets, addr, &other, wanted, timing).await;
+    }
+    connected
+}
+
+/// Proves one key. Falls back to the handshake of protocol versions 1 and 2 for an older peer.
+async fn connect_once(
     sockets: &dyn Sockets,
     addr: &str,
     credentials: &Credentials,
