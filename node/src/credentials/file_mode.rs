@@ -39,6 +39,16 @@ pub(crate) fn check_rules(file: &str, metadata: &Metadata) -> Result<(), String>
     Ok(())
 }
 
+/// Returns how a private key that all users can read gets another mode.
+pub(crate) fn private_key_advice(file: &Path) -> String {
+    advice(
+        file,
+        "chmod 600",
+        "defaultMode: 0440 and fsGroup",
+        "mode: 0400",
+    )
+}
+
 /// Returns the advice to run `command`, or for a read-only mount, where that fails, what to write in its description.
 fn advice(file: &Path, command: &str, kubernetes: &str, compose: &str) -> String {
     if !statvfs(file).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY)) {

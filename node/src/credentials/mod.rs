@@ -2,7 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod cluster_keys;
-mod file_mode;
+pub(crate) mod file_mode;
 pub(crate) mod followed;
 pub(crate) mod protection;
 pub(crate) mod tls;

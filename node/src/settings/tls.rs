@@ -10,6 +10,7 @@ use super::config::{Bind, Tls, TlsFiles, TlsMode};
 use super::parse::truth;
 use super::sources::{Given, Sources};
 use super::table::*;
+use crate::credentials::file_mode;
 use crate::credentials::tls::Background;
 
 /// Pyro's item for certificates of clients. It has no option here: naming authorities demands certificates.
@@ -213,9 +214,9 @@ fn check_key(sources: &mut Sources, files: &TlsFiles) {
     let key = files.key.as_ref().unwrap_or(&files.certificate);
     let mode = std::fs::metadata(key).map_or(0, |metadata| metadata.mode() & 0o7777);
     if mode & 0o004 != 0 {
-        let key = key.display();
+        let (key, advice) = (key.display(), file_mode::private_key_advice(key));
         sources.notice(format!(
-            "{key} has mode {mode:04o}, so every user of this machine can read the private key; run chmod 600 {key}"
+            "{key} has mode {mode:04o}, so every user of this machine can read the private key; {advice}"
         ));
     }
 }
