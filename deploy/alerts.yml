@@ -83,7 +83,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "A certificate of {{ $labels.instance }} ends within 30 days"
+          summary: "A certificate of {{ $labels.instance }} expires within 30 days, has expired, or is unfit for its use"
 
       - alert: HearthNodeLags
         expr: max by (node) (hearth_raft_peer_lag_entries) > 10000

@@ -372,5 +372,5 @@ fn the_bytes_of_an_edit_stay_as_they_are() {
         assert!(command_len(&command) >= bytes.len() - 1);
         assert_eq!(decode_record("a command", &bytes), Ok(command));
     }
-    assert_eq!(encode_record(&Reply::Refused(Refusal::Unmet)), [2, 2, 5]);
+    assert_eq!(encode_record(Reply::Refused(Refusal::Unmet)), [2, 2, 5]);
 }
