@@ -33,10 +33,11 @@ pub(super) fn clients(sources: &mut Sources) -> Option<Tls> {
     warn_of_idle_items(sources);
     let mode = mode(sources, &TLS, &TLS_CERT, &companions, "clients")?;
     let Some(certificate) = sources.given(&TLS_CERT) else {
-        sources.mistake(
-            &TLS,
-            "there is no certificate; name one with --tls-cert or PYRO_SSL_SERVERCERT (nsctl certs node HOST makes one)",
-        );
+        // One that is given and invalid has been reported.
+        if !sources.is_given(&TLS_CERT) {
+            let reason = "there is no certificate; name one with --tls-cert or PYRO_SSL_SERVERCERT (nsctl certs node HOST makes one)";
+            sources.mistake(&TLS, reason);
+        }
         return None;
     };
     let (password, authorities) = (password(sources).ok()?, client_authorities(sources).ok()?);
@@ -150,7 +151,8 @@ fn mode(
         given => given.is_some(),
     };
     let settings = [certificate as &dyn AnySetting].into_iter();
-    let given = given(sources, settings.chain(companions.iter().copied()))?;
+    let settings = settings.chain(companions.iter().copied());
+    let given = given(sources, settings.filter(|&it| sources.is_valid(it)))?;
     let (origin, option) = (sources.origin(switch), switch.row.name);
     if !is_off {
         let certificate = certificate.row.name;
