@@ -20,7 +20,7 @@ Examples:
   nsctl access check --access rules.toml unix admin
   nsctl access check 10.1.7.12+cluster-key admin       the rules of a server without an access file
 
-Contacts no server. Warns of rules that do not do what they seem to; hearthd --check-config also knows which rules
+Contacts no server. Warns of rules that do not do what they seem to; hearthd --check-config also knows which rules \
 cannot apply with its settings. Exit codes: 0 allowed, 1 the file has mistakes, 6 denied.
 
 JSON: {\"allowed\": true, \"own_names_only\": false, \"line\": 12, \"who\": \"10.1.7.0/24\"}";
