@@ -19,6 +19,7 @@ classify() {
             storage/*/damage::a_wal_cut_anywhere* | storage/*/file::dbm_files_follow_the_registry) lane=slow-untimed ;;
         raft/*::crash::* | storage/*/crash::*_any_* | node/*/autoclean::what_is_dead_goes* | \
             node/*/autoclean::nothing_goes_while* | node/*/originals::every_method_answers_from_* | \
+            node/*/http::conditions::only_a_change_that_needs_new_rules* | \
             node/*/page::* | node/*/deploy::the_units_* | node/*/deploy::the_manifests_* | node/*/deploy::the_alerts_* | \
             */project/doctor::servers_* | */project/scripts::the_@(linters|mutants)_* | */project/python_package::*_wheel_*) lane=slow-light ;;
         */acceptance/names::* | */acceptance/failover::* | */mixture::*_on_three_nodes) lane=loaded ;;
