@@ -22,6 +22,9 @@ inside() { # the directory of the machine, which has the package as /hearth.deb
         chroot "$1" /bin/bash /try_package.sh on-the-machine
 }
 
+# The link that `systemctl enable` makes.
+enabled=/etc/systemd/system/multi-user.target.wants/hearthd.service
+
 has() { [ -e "$1" ] || fail "$1 is missing"; }
 has_not() { if [ -e "$1" ] || [ -L "$1" ]; then fail "$1 is still there"; fi; }
 
@@ -50,9 +53,10 @@ stop() {
 
 on_the_machine() {
     say "install"
-    dpkg --install /hearth.deb
+    dpkg --install /hearth.deb | tee /install.log
+    grep -q 'systemctl enable .* hearthd$' /install.log || fail "it does not say how to start the server"
     getent passwd hearth > /dev/null || fail "there is no user hearth"
-    has /etc/systemd/system/multi-user.target.wants/hearthd.service
+    has_not $enabled
     has_not /etc/systemd/system/multi-user.target.wants/hearthd-learner.service
     has /usr/share/man/man1/hearthd.1.gz
     has /usr/share/man/man1/nsctl.1.gz
@@ -60,6 +64,8 @@ on_the_machine() {
     hearthd --config /etc/hearth/hearthd.toml --check-config
 
     say "use"
+    mkdir -p "$(dirname $enabled)"
+    ln -s /usr/lib/systemd/system/hearthd.service $enabled
     start
     nsctl -n localhost register a.name PYRO:object@localhost:4001
     pyro4-nsc lookup a.name | grep -F PYRO:object@localhost:4001 || fail "pyro4-nsc does not find the name"
@@ -68,6 +74,7 @@ on_the_machine() {
     say "upgrade"
     echo '# changed by the administrator' >> /etc/hearth/hearthd.toml
     dpkg --install /hearth.deb
+    has $enabled
     grep -q '^# changed' /etc/hearth/hearthd.toml || fail "the upgrade replaced the configuration"
     start
     nsctl -n localhost lookup a.name || fail "the name did not survive"
@@ -85,7 +92,7 @@ on_the_machine() {
     say "purge"
     dpkg --purge hearth | tee /purge.log
     has_not /etc/hearth
-    has_not /etc/systemd/system/multi-user.target.wants/hearthd.service
+    has_not $enabled
     has /var/lib/hearth/names
     grep -q /var/lib/hearth /purge.log || fail "it does not say where the data is"
 }
