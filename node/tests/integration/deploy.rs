@@ -80,6 +80,29 @@ fn the_units_are_valid_and_confine_the_server() {
 }
 
 #[test]
+fn the_units_do_not_hold_up_the_boot() {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    if !is_there("systemd-analyze", &path) {
+        return;
+    }
+    for name in ["hearthd.service", "hearthd-learner.service"] {
+        let folder = tempfile::tempdir().unwrap();
+        let text = read(&format!("deploy/systemd/{name}"));
+        let text = text.replace("/usr/bin/hearthd", env!("CARGO_BIN_EXE_hearthd"));
+        fs::write(folder.path().join(name), text).unwrap();
+        let target = folder.path().join("booted.target");
+        fs::write(&target, format!("[Unit]\nWants={name}\n")).unwrap();
+        // At this level it prints all dependencies of the target.
+        let mut verify = Command::new("systemd-analyze");
+        verify.args(["verify", "--man=no", "--recursive-errors=yes"]);
+        verify.arg(&target).env("SYSTEMD_LOG_LEVEL", "debug");
+        let said = printed(&verify.output().unwrap());
+        assert!(said.contains(&format!("Wants: {name}")), "{said}");
+        assert!(!said.contains(&format!("After: {name}")), "{name}");
+    }
+}
+
+#[test]
 fn both_services_are_confined_alike() {
     let confinement = |name: &str| {
         let text = read(&format!("deploy/systemd/{name}.service"));
