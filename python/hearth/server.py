@@ -27,12 +27,13 @@ _LEVELS = {"ERROR": logging.ERROR, "WARN": logging.WARNING, "INFO": logging.INFO
 
 
 def inherited_environment() -> dict[str, str]:
-    """Returns the environment of this program without the ``HEARTH_`` variables.
+    """Returns the environment of this program without the ``HEARTH_`` variables and those of its service manager.
 
-    They are settings of other servers: those of a shell that was set up for a node would give this one's data to a new
-    server, or make it a member of a cluster.
+    The former are settings of other servers: those of a shell that was set up for a node would give this one's data to a
+    new server, or make it a member of a cluster. With the latter, the server would report this program as ready or stopping.
     """
-    return {name: value for name, value in os.environ.items() if not name.startswith("HEARTH_")}
+    foreign = ("HEARTH_", "NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC")
+    return {name: value for name, value in os.environ.items() if not name.startswith(foreign)}
 
 
 class HearthError(Exception):

@@ -131,6 +131,17 @@ def test_the_settings_of_other_servers_do_not_count(monkeypatch: pytest.MonkeyPa
         assert not data.exists()
 
 
+def test_the_service_manager_of_the_program_hears_nothing(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        monkeypatch.chdir(tmp_path)
+        manager.bind("notify")
+        monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
+        with hearth.start_ns(port=0)[1]:
+            pass
+        with pytest.raises(BlockingIOError):
+            manager.recv(4096, socket.MSG_DONTWAIT)
+
+
 def test_a_default_timeout_of_sockets_does_not_stop_the_server() -> None:
     socket.setdefaulttimeout(PATIENCE)
     try:

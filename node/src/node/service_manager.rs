@@ -5,7 +5,11 @@
 //! `LineQueue`, so that a manager that is busy delays nothing.
 
 use std::convert::Infallible;
+use std::ffi::OsString;
 use std::io::{self, Write};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -32,14 +36,31 @@ pub(crate) struct ServiceManager {
     serves: Arc<AtomicBool>,
 }
 
-/// Sends each write as one message.
-struct Socket;
+/// Sends each write as one message. The crate `sd-notify` would take an abstract socket for a path.
+struct Socket {
+    /// The value of `NOTIFY_SOCKET`: a path, or `@` and an abstract name.
+    name: OsString,
+    has_failed: bool,
+}
+
+impl Socket {
+    fn send(&self, message: &[u8]) -> io::Result<usize> {
+        let address = match self.name.as_bytes().strip_prefix(b"@") {
+            Some(name) => SocketAddr::from_abstract_name(name)?,
+            None => SocketAddr::from_pathname(&self.name)?,
+        };
+        UnixDatagram::unbound()?.send_to_addr(message, &address)
+    }
+}
 
 impl Write for Socket {
     fn write(&mut self, message: &[u8]) -> io::Result<usize> {
-        let text = String::from_utf8_lossy(message);
-        sd_notify::notify(&[NotifyState::Custom(text.trim_end())])?;
-        Ok(message.len())
+        self.send(message).inspect_err(|error| {
+            if !std::mem::replace(&mut self.has_failed, true) {
+                let socket = self.name.display();
+                tracing::warn!(%socket, %error, "cannot reach the service manager that NOTIFY_SOCKET names");
+            }
+        })
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -53,12 +74,15 @@ impl ServiceManager {
     /// # Errors
     /// The error of the operating system if the thread that sends cannot be started.
     pub(crate) fn find() -> io::Result<Self> {
-        let is_there = std::env::var_os("NOTIFY_SOCKET").is_some_and(|path| !path.is_empty());
+        let name = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty());
         let tell_lost =
             |count: u64| tracing::warn!(count, "messages to the service manager were lost");
-        let start = || LineQueue::start("hearth-notify", Socket, tell_lost);
+        let start = |name| {
+            let has_failed = false;
+            LineQueue::start("hearth-notify", Socket { name, has_failed }, tell_lost)
+        };
         Ok(Self {
-            messages: is_there.then(start).transpose()?,
+            messages: name.map(start).transpose()?,
             serves: Arc::default(),
         })
     }

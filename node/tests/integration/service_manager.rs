@@ -2,7 +2,8 @@
 
 #![allow(clippy::unwrap_used)]
 
-use std::os::unix::net::UnixDatagram;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use crate::support::{PATIENCE, Server, hearthd};
 use rustix::process::Signal;
@@ -48,4 +49,27 @@ fn systemd_learns_of_readiness_reloads_health_and_the_end() {
     wait_for(&socket, "STOPPING=1");
     let (status, _, log) = server.wait();
     assert!(status.success(), "{log}");
+}
+
+#[test]
+fn a_manager_at_an_abstract_socket_learns_of_readiness() {
+    let name = format!("hearth-notify-{}", std::process::id());
+    let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0"]);
+    command.env("NOTIFY_SOCKET", format!("@{name}"));
+    let _server = Server::run(command);
+    wait_for(&socket, "READY=1");
+}
+
+#[test]
+fn a_manager_that_cannot_be_reached_is_named_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0"]);
+    command.env("NOTIFY_SOCKET", dir.path().join("missing"));
+    let server = Server::run(command);
+    server.signal(Signal::TERM);
+    let (status, _, log) = server.wait();
+    assert!(status.success(), "{log}");
+    assert_eq!(log.matches("NOTIFY_SOCKET").count(), 1, "{log}");
 }
