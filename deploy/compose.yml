@@ -5,12 +5,12 @@
 
 x-node: &node
   image: hearth
-  build:
-    context: ..
-    dockerfile: deploy/Containerfile
+  # Only alpha builds the image: services that build one name at the same time collide.
+  pull_policy: never
   restart: unless-stopped
-  # The user of the image. hearthd refuses a key that others can read.
-  secrets: [{source: cluster-key, uid: "65532", gid: "65532", mode: 0400}]
+  # hearthd accepts a key of root that only its group can read. Older engines fail to give a secret to the image's user.
+  secrets: [{source: cluster-key, mode: 0440}]
+  group_add: ["0"]
 
 x-settings: &settings
   HEARTH_STORAGE: rocksdb:/var/lib/hearth/names
@@ -22,6 +22,9 @@ x-settings: &settings
 services:
   alpha:
     <<: *node
+    build:
+      context: ..
+      dockerfile: deploy/Containerfile
     hostname: alpha
     command: [hearthd, --host=alpha, --node-id=1]
     environment: *settings
@@ -30,6 +33,7 @@ services:
     ports: ["9090:9090", "127.0.0.1:9093:9093"]
   beta:
     <<: *node
+    depends_on: [alpha]
     hostname: beta
     command: [hearthd, --host=beta, --node-id=2]
     environment: *settings
@@ -37,6 +41,7 @@ services:
     volumes: ["beta:/var/lib/hearth"]
   gamma:
     <<: *node
+    depends_on: [alpha]
     hostname: gamma
     command: [hearthd, --host=gamma, --node-id=3]
     environment: *settings

@@ -20,7 +20,7 @@ except ImportError:
     sys.exit("this Python has no yaml; scripts/setup.sh test installs one that has it")
 
 PATIENCE = 40  # seconds until all services are healthy
-IGNORED = {"image", "build", "restart", "ports"}
+IGNORED = {"image", "build", "pull_policy", "depends_on", "restart", "ports"}
 
 
 def text(value):
@@ -28,16 +28,19 @@ def text(value):
     return str(value).replace("$$", "$")
 
 
-def secret_file(secret, origin):
+def secret_file(secret, origin, groups):
     """Writes a secret, which comes from a variable in `.env`, to a file with its mode, and returns the path.
 
-    The owner stays root: this namespace has no other user.
+    This namespace has no user but root, who gets the rights that a container's user has by `groups`.
     """
+    mode = (secret["mode"] & 0o070) << 3 if "0" in groups else 0
+    if not mode:
+        sys.exit(f"the user of the image cannot read the secret {secret['source']}")
     with open(".env") as file:
         variables = dict(re.findall(r"^(\w+)=(.*)$", file.read(), re.MULTILINE))
     path = f"{secret['source']}.secret"
     if not os.path.exists(path):
-        with open(path, "w", opener=lambda path, flags: os.open(path, flags, secret["mode"])) as file:
+        with open(path, "w", opener=lambda path, flags: os.open(path, flags, mode)) as file:
             file.write(variables[origin["environment"]])
     return path
 
@@ -48,8 +51,9 @@ class Service:
         self.command = [text(part) for part in items.pop("command")]
         self.health = items.pop("healthcheck")["test"]
         self.environment = {key: text(value) for key, value in items.pop("environment", {}).items()}
+        groups = items.pop("group_add", [])
         self.mounts = [
-            (secret_file(secret, secrets[secret["source"]]), f"/run/secrets/{secret['source']}")
+            (secret_file(secret, secrets[secret["source"]], groups), f"/run/secrets/{secret['source']}")
             for secret in items.pop("secrets", [])
         ]
         for volume in items.pop("volumes", []):
@@ -105,6 +109,9 @@ def main():
     with open("compose.yml") as file:
         content = yaml.safe_load(file)
     secrets = content.get("secrets", {})
+    built = [items["image"] for items in content["services"].values() if "build" in items and "image" in items]
+    if len(built) != len(set(built)):
+        sys.exit(f"several services build one image: {built}")
     services = {name: Service(name, items, secrets) for name, items in content["services"].items()}
     match sys.argv[1:]:
         case ["compose", "up", "--detach", "--wait"]:
