@@ -57,14 +57,14 @@ const STAGE: &str = r#"
 set -eu
 ip link set lo up
 mount -t tmpfs tmpfs /mnt
-mkdir /mnt/etc
-for file in passwd group nsswitch.conf ld.so.cache python3; do cp -a /etc/$file /mnt/etc/ 2>/dev/null || true; done
+mkdir -p /mnt/etc/hearth
+for file in passwd group nsswitch.conf ld.so.cache; do cp -a /etc/$file /mnt/etc/ 2>/dev/null || true; done
 mount --bind /mnt/etc /etc
 printf '127.0.0.1 localhost\n10.9.0.1 alpha\n10.9.0.2 beta\n10.9.0.3 gamma\n' > /etc/hosts
-echo 5f1c6a8f9a0d4c0f8d2f5f1c6a8f9a0d > /etc/hearth.key
-chmod 600 /etc/hearth.key
+echo 5f1c6a8f9a0d4c0f8d2f5f1c6a8f9a0d > /etc/hearth/cluster.key
+chmod 600 /etc/hearth/cluster.key
 for number in 1 2 3; do ip address add 10.9.0.$number/32 dev lo; done
-for host in alpha beta gamma; do mkdir /mnt/$host; done
+for host in alpha beta gamma; do mkdir -p /mnt/$host/hearth; done
 
 # Runs commands on a host, in place of this shell; its /var/lib is its own.
 become() {
@@ -119,7 +119,7 @@ voters() {
 founders() {
     for host in alpha beta gamma; do
         id=$((id + 1))
-        begin $host "hearthd -n $host -s rocksdb:/var/lib/hearth --node-id $id --cluster-key-file /etc/hearth.key --initial-cluster 1=alpha:9092,2=beta:9092,3=gamma:9092"
+        begin $host "hearthd -n $host -s rocksdb:/var/lib/hearth/names --node-id $id --cluster-key-file /etc/hearth/cluster.key --initial-cluster 1=alpha:9092,2=beta:9092,3=gamma:9092"
     done
     for host in alpha beta gamma; do answers $host; done
     for number in 1 2 3 4 5; do nsctl -n alpha register name.$number PYRO:object@host:$number > /dev/null; done
@@ -224,7 +224,7 @@ fn every_section_with_commands_is_run_here() {
 fn a_minority_is_lost() {
     run_case(
         "A minority is lost",
-        "founders; crash gamma; rm -r /mnt/gamma/hearth",
+        "founders; crash gamma; rm -r /mnt/gamma/hearth/names",
         "voters alpha 3; all_there gamma",
     );
 }
@@ -233,7 +233,7 @@ fn a_minority_is_lost() {
 fn a_majority_is_lost() {
     run_case(
         "A majority is lost",
-        "founders; crash alpha; crash beta; crash gamma; rm -r /mnt/beta/hearth /mnt/gamma/hearth",
+        "founders; crash alpha; crash beta; crash gamma; rm -r /mnt/beta/hearth/names /mnt/gamma/hearth/names",
         "voters alpha 3; all_there beta; all_there gamma",
     );
 }
@@ -242,7 +242,7 @@ fn a_majority_is_lost() {
 fn everything_is_lost() {
     run_case(
         "Everything is lost",
-        "founders\n@save@\ncrash alpha; crash beta; crash gamma; rm -r /mnt/*/hearth",
+        "founders\n@save@\ncrash alpha; crash beta; crash gamma; rm -r /mnt/*/hearth/names",
         "voters alpha 2; all_there alpha; all_there beta; nsctl -n beta list | grep name.1",
     );
 }
@@ -251,8 +251,8 @@ fn everything_is_lost() {
 fn a_members_directory_is_damaged() {
     run_case(
         "A member's directory is damaged",
-        "founders; crash gamma; rm /mnt/gamma/hearth/rocksdb/CURRENT
-         fails on gamma 'hearthd -n gamma -s rocksdb:/var/lib/hearth --cluster-key-file /etc/hearth.key --join alpha:9092'",
+        "founders; crash gamma; rm /mnt/gamma/hearth/names/rocksdb/CURRENT
+         fails on gamma 'hearthd -n gamma -s rocksdb:/var/lib/hearth/names --cluster-key-file /etc/hearth/cluster.key --join alpha:9092'",
         "voters alpha 3; all_there gamma",
     );
 }
@@ -261,13 +261,13 @@ fn a_members_directory_is_damaged() {
 fn the_directory_of_a_node_alone_is_damaged() {
     run_case(
         "The directory of a node alone is damaged",
-        "start alpha 'hearthd -n 0.0.0.0 -s rocksdb:/var/lib/hearth'
+        "start alpha 'hearthd -n 0.0.0.0 -s rocksdb:/var/lib/hearth/names'
          for number in 1 2 3; do nsctl -n alpha register name.$number PYRO:object@host:$number; done
          nsctl -n alpha setmeta name.1 a b
          nsctl -n localhost snapshot save /mnt/alpha/names.snap
          for number in 4 5; do nsctl -n alpha register name.$number PYRO:object@host:$number; done
-         crash alpha; rm /mnt/alpha/hearth/rocksdb/CURRENT
-         fails on alpha 'hearthd -n alpha -s rocksdb:/var/lib/hearth'",
+         crash alpha; rm /mnt/alpha/hearth/names/rocksdb/CURRENT
+         fails on alpha 'hearthd -n alpha -s rocksdb:/var/lib/hearth/names'",
         "all_there alpha; nsctl -n alpha lookup name.1 | grep a",
     );
 }
@@ -285,7 +285,7 @@ fn a_member_is_gone_for_good() {
 fn a_disk_is_full() {
     run_case(
         "A disk is full",
-        "mount -t tmpfs -o size=96m tmpfs /mnt/gamma; founders
+        "mount -t tmpfs -o size=96m tmpfs /mnt/gamma; mkdir /mnt/gamma/hearth; founders
          dd if=/dev/zero of=/mnt/gamma/filler bs=1M count=96 2>/dev/null || true
          until_true 'nsctl -n alpha cluster health 2>&1 | grep -q \"nearly full\"'
          nsctl -n alpha register accepted PYRO:object@host:1",

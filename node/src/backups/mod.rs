@@ -92,7 +92,9 @@ fn remedy(error: &io::Error) -> &'static str {
             "create the directory, or mount its disk again"
         }
         io::ErrorKind::PermissionDenied => "make the directory writable for the user of hearthd",
-        io::ErrorKind::ReadOnlyFilesystem => "mount the disk writable, or choose another directory",
+        io::ErrorKind::ReadOnlyFilesystem => {
+            "under systemd, name the directory in ReadWritePaths= (systemctl edit hearthd); otherwise mount the disk writable"
+        }
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             "free some space there, or keep fewer snapshots (--snapshot-keep)"
         }
