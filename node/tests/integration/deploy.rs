@@ -156,7 +156,9 @@ fn the_manifests_fit_their_schemas_and_the_server_accepts_their_settings() {
         succeeds(command.arg("-m").args(arguments).arg(root().join(file)))
     };
     let manifest = "deploy/kubernetes/hearth.yaml";
-    module(&["kubernetes_validate", "--strict", "--quiet"], manifest);
+    for file in [manifest, "deploy/kubernetes/restore.yaml"] {
+        module(&["kubernetes_validate", "--strict", "--quiet"], file);
+    }
     let compose = [
         "check_jsonschema",
         "--builtin-schema",
