@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Installs, uses, upgrades, removes and purges the Debian package on a bare Debian 12 that debootstrap creates.
+# Installs the Debian package on a bare Debian 12 that debootstrap creates. Grows its server into a cluster, backs it up,
+# restores it, and upgrades, removes and purges the package.
 #
 # usage: scripts/release/try_package.sh PACKAGE.deb
 #
@@ -18,6 +19,7 @@ inside() { # the directory of the machine, which has the package as /hearth.deb
     mount -t proc proc "$1/proc"
     mount --rbind /dev "$1/dev"
     ip link set lo up
+    for number in 1 2 3; do ip address add "10.9.0.$number/32" dev lo; done
     exec env -i HOME=/root PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C DEBIAN_FRONTEND=noninteractive \
         chroot "$1" /bin/bash /try_package.sh on-the-machine
 }
@@ -28,27 +30,56 @@ enabled=/etc/systemd/system/multi-user.target.wants/hearthd.service
 has() { [ -e "$1" ] || fail "$1 is missing"; }
 has_not() { if [ -e "$1" ] || [ -L "$1" ]; then fail "$1 is still there"; fi; }
 
-# Starts the server as its unit does, and waits until it answers.
-start() {
-    local unit=/usr/lib/systemd/system/hearthd.service command
-    command=$(sed -n 's/^ExecStart=//p' $unit)
-    install -d -m 700 -o hearth -g hearth /var/lib/hearth
-    # shellcheck disable=SC2086 # a command with its arguments
-    setpriv --reuid hearth --regid hearth --clear-groups --no-new-privs --inh-caps=-all $command > /server.log 2>&1 &
-    server=$!
-    local attempt
-    for attempt in $(seq 300); do
-        ! nsctl -n localhost ping > /dev/null 2>&1 || return 0
-        kill -0 $server 2> /dev/null || break
+# Runs a command until it succeeds, for at most a minute.
+eventually() {
+    for _ in $(seq 600); do
+        ! "$@" > /last.log 2>&1 || return 0
         sleep 0.1
     done
-    cat /server.log >&2
-    fail "the server does not answer after $attempt attempts"
+    cat /last.log /server-*.log >&2
+    fail "it never succeeded: $*"
+}
+
+servers=()
+
+# Starts a server as its unit does.
+launch() { # its host, and the file of its settings if it is not the unit's
+    local unit=/usr/lib/systemd/system/hearthd.service command
+    command=$(sed -n 's/^ExecStart=//p' $unit)
+    [ -z "${2:-}" ] || command=${command/\/etc\/hearth\/hearthd.toml/$2}
+    install -d -m 700 -o hearth -g hearth /var/lib/hearth
+    # shellcheck disable=SC2086 # a command with its arguments
+    setpriv --reuid hearth --regid hearth --clear-groups --no-new-privs --inh-caps=-all $command > "/server-$1.log" 2>&1 &
+    servers+=($!)
+}
+
+start() {
+    launch "$@"
+    eventually nsctl -n "$1" --timeout 5 ping
 }
 
 stop() {
-    kill -TERM $server
-    wait $server || fail "the server ended with exit code $?"
+    local server
+    kill -TERM "${servers[@]}"
+    for server in "${servers[@]}"; do
+        wait "$server" || fail "a server exited with code $?"
+    done
+    servers=()
+}
+
+has_three_voters() { nsctl -n alpha cluster health | grep -F 'voters ready: 3 of 3'; }
+
+# Starts the package's server as alpha, and lets two more with empty directories join it.
+start_cluster() {
+    local host
+    start alpha
+    for host in beta gamma; do
+        rm -rf "/var/lib/hearth/$host"
+        sed "s/^host = .*/host = \"$host\"/; s/^#join/join/; /^peer-addr/s/alpha/$host/; /^snapshot-dir/d; s|hearth/names|hearth/$host|" \
+            /etc/hearth/hearthd.toml > "/$host.toml"
+        start "$host" "/$host.toml"
+    done
+    eventually has_three_voters
 }
 
 on_the_machine() {
@@ -66,9 +97,25 @@ on_the_machine() {
     say "use"
     mkdir -p "$(dirname $enabled)"
     ln -s /usr/lib/systemd/system/hearthd.service $enabled
-    start
+    start localhost
     nsctl -n localhost register a.name PYRO:object@localhost:4001
     pyro4-nsc lookup a.name | grep -F PYRO:object@localhost:4001 || fail "pyro4-nsc does not find the name"
+    stop
+
+    say "form a cluster"
+    od -An -tx1 -N32 /dev/urandom | tr -d ' \n' | install -m 600 -o hearth /dev/stdin /etc/hearth/cluster.key
+    sed -i 's/^host = .*/host = "alpha"/; s/^#\(cluster-key-file\|peer-addr\)/\1/' /etc/hearth/hearthd.toml
+    start_cluster
+    nsctl -n gamma lookup a.name || fail "the cluster lacks the name of its first node"
+
+    say "back up and restore"
+    nsctl -n beta --cluster-key-file /etc/hearth/cluster.key snapshot save /names.snap
+    nsctl -n beta remove a.name
+    stop
+    mv /var/lib/hearth/names /var/lib/hearth/names.old
+    (umask 077 && hearthd restore /names.snap -s rocksdb:/var/lib/hearth/names)
+    start_cluster
+    nsctl -n gamma lookup a.name || fail "the name was not restored"
     stop
 
     say "upgrade"
@@ -76,8 +123,12 @@ on_the_machine() {
     dpkg --install /hearth.deb
     has $enabled
     grep -q '^# changed' /etc/hearth/hearthd.toml || fail "the upgrade replaced the configuration"
-    start
-    nsctl -n localhost lookup a.name || fail "the name did not survive"
+    # No node answers before a majority runs.
+    launch alpha
+    launch beta /beta.toml
+    start gamma /gamma.toml
+    eventually has_three_voters
+    nsctl -n gamma lookup a.name || fail "the name did not survive"
     stop
 
     say "remove"
@@ -90,6 +141,7 @@ on_the_machine() {
     has /etc/hearth/hearthd.toml
 
     say "purge"
+    rm /etc/hearth/cluster.key
     dpkg --purge hearth | tee /purge.log
     has_not /etc/hearth
     has_not $enabled
@@ -128,7 +180,7 @@ debootstrap --variant=minbase --include=adduser,procps bookworm "$folder" ${mirr
     { tail -n 20 "$folder/debootstrap.out" >&2; fail "debootstrap"; }
 cp "$package" "$folder/hearth.deb"
 cp "$0" "$folder/try_package.sh"
-printf '127.0.0.1\tlocalhost\n::1\tlocalhost\n' > "$folder/etc/hosts"
+printf '127.0.0.1\tlocalhost\n::1\tlocalhost\n10.9.0.1\talpha\n10.9.0.2\tbeta\n10.9.0.3\tgamma\n' > "$folder/etc/hosts"
 
 unshare --mount --net --pid --fork --kill-child "$0" inside "$folder"
 say "passed: $(basename "$package")"
