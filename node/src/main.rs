@@ -70,13 +70,26 @@ fn main() -> ExitCode {
     match start_ns_loop(config) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            log.say(&error.to_string());
+            log.say(&with_hint(error.to_string()));
             ExitCode::from(match error {
                 NodeError::Removed(_) => EXIT_REMOVED,
                 _ => EXIT_FAILURE,
             })
         }
     }
+}
+
+/// Adds the usual cause to an error about a read-only file system, if systemd has started this process. RocksDB and sqlite
+/// give no more than a text.
+fn with_hint(error: String) -> String {
+    let text = error.to_ascii_lowercase();
+    let is_read_only = text.contains("read-only") || text.contains("able to write");
+    if !is_read_only || std::env::var_os("INVOCATION_ID").is_none() {
+        return error;
+    }
+    format!(
+        "{error}; if the service's unit forbids writing there, name the directory in ReadWritePaths= (systemctl edit hearthd)"
+    )
 }
 
 fn cannot_start(error: &std::io::Error) -> ExitCode {

@@ -263,6 +263,7 @@ fn a_file_that_cannot_be_written_is_refused_at_the_start() {
     // Its tables and its index are complete then.
     stop(start(&storage));
     let mut command = hearthd_by(READ_ONLY, &["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
+    command.env("INVOCATION_ID", "of systemd");
     let output = command.env("FOLDER", dir.path()).output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     if text.starts_with("unshare") || text.starts_with("mount") {
@@ -270,6 +271,7 @@ fn a_file_that_cannot_be_written_is_refused_at_the_start() {
     }
     assert_eq!(output.status.code(), Some(1), "{text}");
     assert!(output.stdout.is_empty());
+    assert!(text.contains("ReadWritePaths="), "{text}");
     let reason = "this user must be able to write the file";
     assert!(
         text.contains(reason) && text.contains(&*file.to_string_lossy()),
