@@ -10,6 +10,8 @@ scratch directory is the working directory of all commands. What a block is for 
     console server   The same, but the last command keeps running. The page continues when its output has appeared.
     python, toml,    If the first line is a comment with a file name, the block is saved as that file. Any other
     ini              Python block is run, and the comment after each `print(...)` is the line that it prints.
+    text             Not run: a form, or an excerpt of output.
+    sh               Not run: commands that need what a test lacks, such as systemd, or that another test runs.
 
 In shown output, `…` stands for any text, and on a line of its own for any lines. The comment `<!-- test: COMMAND -->`
 runs a command that no reader needs, with the page itself in `$PAGE`: `stop` ends all servers, as Ctrl-C does, and
@@ -140,14 +142,14 @@ class Page:
             for text, output in first:
                 self.command(text, output)
             self.serve(last, shown)
-        elif body and (name := FILE.match(body[0])):
+        elif info not in ("text", "sh") and body and (name := FILE.match(body[0])):
             with open(name[1], "w", encoding="utf-8") as file:
                 file.write("\n".join(body) + "\n")
         elif info == "python":
             with open("block.py", "w", encoding="utf-8") as file:
                 file.write("\n".join(body) + "\n")
             self.command("python block.py", [match[1] for line in body if (match := PRINTS.match(line))])
-        else:
+        elif info not in ("text", "sh"):
             raise Wrong(f"a block of the type {info!r}, which the test does not know")
 
     def control(self, text):
