@@ -1,8 +1,23 @@
 //! One Hearth node: the library behind `hearthd`, for programs that run a name server of their own.
 //!
-//! [`start_ns`] runs a node inside a tokio program. [`start_ns_loop`] runs a node until a signal ends it.
-//! [`config::NodeConfig`] holds the settings of a node, and [`config::load`] reads them from a command line.
-//! [`config::CustomStore`] holds a store of the program's own; `examples/own_store.rs` has one.
+//! [`start_ns`] runs a node on the program's tokio runtime; `examples/own_event_loop.rs` runs one beside other work,
+//! and stops it. [`start_ns_loop`] runs a node on its own runtime until a signal stops it.
+//!
+//! # Configuration
+//!
+//! [`config::NodeConfig`] holds the settings of a node, and [`config::load`] reads them from a command line. Later
+//! releases add fields, so start from the defaults:
+//!
+//! ```
+//! use hearth_node::config::{Bind, ListenConfig, NodeConfig};
+//!
+//! let config = NodeConfig {
+//!     listen: ListenConfig { bind: Bind::tcp("localhost", 0), ..Default::default() },
+//!     ..Default::default()
+//! };
+//! ```
+//!
+//! To keep the names in your own store, use [`config::CustomStore`], as `examples/own_store.rs` does.
 
 #[path = "deprecated/args.rs"]
 pub mod args;
