@@ -36,9 +36,9 @@ def test_the_wheel_needs_nothing_but_python(tmp_path: Path, monkeypatch: pytest.
 
     # The commands of the README, at a port that is free.
     readme = (PACKAGE / "README.md").read_text(encoding="utf-8")
-    block = re.search(r"```console\n(.*?)```", readme, re.DOTALL)
+    block = re.search(r"```sh\n(.*?)```", readme, re.DOTALL)
     assert block is not None
-    install, serve, ping = re.findall(r"^\$ (.*)$", block[1], re.MULTILINE)
+    install, serve, ping = block[1].splitlines()
     # A pip in the new environment would take longer to install than the wheel.
     pip = f"{sys.executable} -m pip --python {venv}/bin/python"
     subprocess.run(install.replace("pip", pip, 1) + " --no-index", shell=True, check=True)
