@@ -1,4 +1,4 @@
-# Restores a snapshot from standard input into a new volume for the pod hearth-1. docs/guide/containers.md has the steps.
+# Restores a snapshot from standard input into a new volume for the pod hearth-1. docs/backups.md has the steps.
 
 apiVersion: v1
 kind: PersistentVolumeClaim
