@@ -42,7 +42,7 @@ cp target/debug/hearthd "$programs/partial"
 mv "$programs/partial" "$programs/hearthd"
 
 if [ -n "$api" ]; then
-    for crate in wire text originals tls storage raft; do
+    for crate in wire text originals tls records storage raft; do
         [ ! -d $crate ] || packages+=(--package "hearth-$crate")
     done
     # rustdoc writes JSON only for a nightly compiler, or with this variable.

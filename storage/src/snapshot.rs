@@ -1,35 +1,18 @@
 //! Snapshots of the state, to be sent to another node or to a file: a header, and chunks of records in order.
 //!
-//! Each chunk is a sealed record (see [`crate::format`]) that holds records one after the other:
-//! ```text
-//! entry    0u8, name_len u32, name UTF-8, then an entry in layout 1
-//! extra    1u8, key_len u32, key, value_len u32, value
-//! entry    2u8, name_len u32, name UTF-8, then an entry in layout 2
-//! entry    3u8, name_len u32, name UTF-8, then an entry in layout 3
-//! ```
-//! Entries come in the order of their names, then extra records in the order of their keys; a chunk ends where
-//! a record ends. The header is a sealed record, too:
-//! ```text
-//! entry_count u64, extra_count u64, hash u128
-//! meta_count u32, then meta_count times: key_len u32, key, value_len u32, value; strictly ascending
-//! ```
-//! The order reveals a duplicated record, the checksums an altered one, and counts and hash a lost one. This
-//! module does not transport the bytes.
+//! [`hearth_records::snapshot`] draws their layouts. This module does not transport the bytes.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use hearth_records::snapshot::{self, Chunk, Progress};
+
 use crate::error::StoreError;
-use crate::format::{self, Reader};
-use crate::model::{Entry, Name};
+use crate::format;
+use crate::model::Name;
 use crate::registry::Registry;
 use crate::store::{Install, View};
 use crate::summary::Summary;
-
-const ENTRY: u8 = 0;
-const EXTRA: u8 = 1;
-const ENTRY_2: u8 = 2;
-const ENTRY_3: u8 = 3;
 
 /// The description of a snapshot, which the installed state must match.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -43,16 +26,7 @@ pub struct SnapshotHeader {
 impl SnapshotHeader {
     /// Encodes the header.
     pub fn encode(&self) -> Vec<u8> {
-        format::seal_with(64, |out| {
-            self.summary.write(out);
-            let count =
-                u32::try_from(self.meta.len()).expect("a state has a handful of meta records");
-            out.extend_from_slice(&count.to_be_bytes());
-            for (key, value) in &self.meta {
-                format::write_bytes(out, key);
-                format::write_bytes(out, value);
-            }
-        })
+        snapshot::encode_header(self.summary.sums(), &self.meta)
     }
 
     /// Decodes a header.
@@ -60,23 +34,8 @@ impl SnapshotHeader {
     /// # Errors
     /// [`StoreError::Snapshot`].
     pub fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
-        format::unseal(bytes)
-            .and_then(Self::read)
-            .map_err(|reason| StoreError::snapshot(format!("its header is unreadable: {reason}")))
-    }
-
-    fn read(payload: &[u8]) -> Result<Self, String> {
-        let mut reader = Reader(payload);
-        let summary = Summary::read(&mut reader)?;
-        let mut meta = BTreeMap::new();
-        for _ in 0..reader.u32()? {
-            let key = reader.bytes()?.to_vec();
-            if meta.last_key_value().is_some_and(|(last, _)| *last >= key) {
-                return Err("its meta records are not in order".to_owned());
-            }
-            meta.insert(key, reader.bytes()?.to_vec());
-        }
-        reader.end()?;
+        let (sums, meta) = snapshot::decode_header(bytes).map_err(StoreError::snapshot)?;
+        let summary = Summary::from_sums(sums);
         Ok(Self { summary, meta })
     }
 }
@@ -188,14 +147,7 @@ impl StateSnapshot {
                 next = Next::Entry(name.to_owned());
                 return Ok(ControlFlow::Break(()));
             }
-            let entry = entry.read()?;
-            out.push(match format::entry_version(&entry) {
-                1 => ENTRY,
-                2 => ENTRY_2,
-                _ => ENTRY_3,
-            });
-            format::write_bytes(out, name.as_bytes());
-            format::write_entry(out, &entry);
+            snapshot::write_entry(out, name, &entry.read()?);
             Ok(ControlFlow::Continue(()))
         })?;
         Ok(next)
@@ -208,9 +160,7 @@ impl StateSnapshot {
                 next = Next::Extra(key.to_vec());
                 return Ok(ControlFlow::Break(()));
             }
-            out.push(EXTRA);
-            format::write_bytes(out, key);
-            format::write_bytes(out, value);
+            snapshot::write_extra(out, key, value);
             Ok(ControlFlow::Continue(()))
         })?;
         Ok(next)
@@ -277,14 +227,6 @@ pub struct Installation {
     progress: Progress,
 }
 
-/// The part of a snapshot that was taken so far.
-#[derive(Debug, Clone, Default)]
-struct Progress {
-    summary: Summary,
-    last_name: Option<Name>,
-    last_key: Option<Vec<u8>>,
-}
-
 impl Installation {
     pub(crate) fn new(
         registry: Registry,
@@ -310,12 +252,8 @@ impl Installation {
     /// [`StoreError::Snapshot`] if the chunk is altered or does not belong here. It is then ignored, and the
     /// right one can still be taken. After an error of the store no further chunk can be taken.
     pub fn chunk(&mut self, chunk: &[u8]) -> Result<(), StoreError> {
-        let mut entries = Vec::new();
-        let mut extras = Vec::new();
         let mut progress = self.progress.clone();
-        format::unseal(chunk)
-            .and_then(|payload| progress.read(payload, &mut entries, &mut extras))
-            .map_err(|reason| StoreError::snapshot(format!("a chunk is unreadable: {reason}")))?;
+        let Chunk { entries, extras } = progress.read(chunk).map_err(StoreError::snapshot)?;
         if !entries.is_empty() {
             self.install.put_entries(&entries)?;
         }
@@ -336,19 +274,8 @@ impl Installation {
     }
 
     fn check(&self) -> Result<(), StoreError> {
-        let (expected, found) = (self.header.summary, self.progress.summary);
-        if expected == found {
-            return Ok(());
-        }
-        Err(StoreError::snapshot(format!(
-            "it should hold {} entries and {} extra records with the hash {}, and held {} and {} with {}",
-            expected.entry_count,
-            expected.extra_count,
-            expected.hash,
-            found.entry_count,
-            found.extra_count,
-            found.hash
-        )))
+        let checked = self.progress.check(self.header.summary.sums());
+        checked.map_err(StoreError::snapshot)
     }
 
     /// Checks that everything has come, and makes it the state.
@@ -360,56 +287,6 @@ impl Installation {
         let (install, header) = (self.install, self.header);
         self.registry
             .write_alone(|| install.finish(header.meta, header.summary))
-    }
-}
-
-impl Progress {
-    fn read(
-        &mut self,
-        payload: &[u8],
-        entries: &mut Vec<(Name, Entry)>,
-        extras: &mut Vec<(Vec<u8>, Vec<u8>)>,
-    ) -> Result<(), String> {
-        let mut reader = Reader(payload);
-        while reader.end().is_err() {
-            match reader.u8()? {
-                kind @ (ENTRY | ENTRY_2 | ENTRY_3) => {
-                    let name = reader.text()?.to_owned();
-                    let version = if kind == ENTRY { 1 } else { kind };
-                    let entry = format::read_entry(version, &mut reader)?;
-                    let last = entries.last().map(|(last, _)| last);
-                    if last
-                        .or(self.last_name.as_ref())
-                        .is_some_and(|last| *last >= name)
-                    {
-                        return Err("its names are not in order".to_owned());
-                    }
-                    self.summary.add_entry(&name, &entry);
-                    entries.push((name, entry));
-                }
-                EXTRA => {
-                    let key = reader.bytes()?.to_vec();
-                    let value = reader.bytes()?.to_vec();
-                    let last = extras.last().map(|(last, _)| last);
-                    if last
-                        .or(self.last_key.as_ref())
-                        .is_some_and(|last| *last >= key)
-                    {
-                        return Err("its extra records are not in order".to_owned());
-                    }
-                    self.summary.add_extra(&key, &value);
-                    extras.push((key, value));
-                }
-                kind => return Err(format!("it has a record of kind {kind}")),
-            }
-        }
-        if let Some((name, _)) = entries.last() {
-            self.last_name = Some(name.clone());
-        }
-        if let Some((key, _)) = extras.last() {
-            self.last_key = Some(key.clone());
-        }
-        Ok(())
     }
 }
 

@@ -5,9 +5,8 @@
 //! tags and revisions, not on the bytes of a store.
 
 use std::fmt;
-use std::hash::Hasher;
 
-use siphasher::sip128::{Hasher128, SipHasher24};
+use hearth_records::sums::{Sums, entry_hash, extra_hash};
 
 use crate::error::StoreError;
 use crate::format::{self, Reader};
@@ -57,25 +56,30 @@ impl Summary {
         self.hash.0 = self.hash.0.wrapping_sub(extra_hash(key, value));
     }
 
-    /// Appends `entry_count` u64, `extra_count` u64 and `hash` u128, big-endian.
-    pub(crate) fn write(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.entry_count.to_be_bytes());
-        out.extend_from_slice(&self.extra_count.to_be_bytes());
-        out.extend_from_slice(&self.hash.0.to_be_bytes());
+    /// Reads the layout of [`Sums::write`].
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, String> {
+        Sums::read(reader).map(Self::from_sums)
     }
 
-    /// Reads what [`Self::write`] wrote.
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, String> {
-        Ok(Self {
-            entry_count: reader.u64()?,
-            extra_count: reader.u64()?,
-            hash: StateHash(reader.u128()?),
-        })
+    pub(crate) fn from_sums(sums: Sums) -> Self {
+        Self {
+            entry_count: sums.entry_count,
+            extra_count: sums.extra_count,
+            hash: StateHash(sums.hash),
+        }
+    }
+
+    pub(crate) fn sums(&self) -> Sums {
+        Sums {
+            entry_count: self.entry_count,
+            extra_count: self.extra_count,
+            hash: self.hash.0,
+        }
     }
 
     /// Returns the summary as a sealed record, for a store to keep.
     pub fn to_record(&self) -> Vec<u8> {
-        format::seal_with(32, |out| self.write(out))
+        format::seal_with(32, |out| self.sums().write(out))
     }
 
     /// Reads a record that [`Self::to_record`] returned.
@@ -92,43 +96,6 @@ impl Summary {
             })
             .map_err(|reason| StoreError::corrupt("the summary of the state", reason))
     }
-}
-
-/// Returns the hash of an entry. Each text is fed with its length, so that no two entries feed the same bytes.
-/// Fields that a layout omits are omitted here, too, so that an entry counts as it did before the later layouts.
-fn entry_hash(name: &str, entry: &Entry) -> u128 {
-    let mut hasher = SipHasher24::new();
-    let is_first = format::entry_version(entry) == 1;
-    if let Some(owner) = &entry.owner {
-        hasher.write(b"O");
-        feed(&mut hasher, owner.as_bytes());
-    }
-    hasher.write(if is_first { b"e" } else { b"E" });
-    feed(&mut hasher, name.as_bytes());
-    feed(&mut hasher, entry.uri.as_bytes());
-    hasher.write(&entry.revision.index.to_le_bytes());
-    if !is_first {
-        hasher.write(&entry.revision.position.to_le_bytes());
-        hasher.write(&entry.created.index.to_le_bytes());
-        hasher.write(&entry.created.position.to_le_bytes());
-    }
-    for tag in &entry.tags {
-        feed(&mut hasher, tag.as_bytes());
-    }
-    hasher.finish128().as_u128()
-}
-
-fn extra_hash(key: &[u8], value: &[u8]) -> u128 {
-    let mut hasher = SipHasher24::new();
-    hasher.write(b"x");
-    feed(&mut hasher, key);
-    feed(&mut hasher, value);
-    hasher.finish128().as_u128()
-}
-
-fn feed(hasher: &mut SipHasher24, bytes: &[u8]) {
-    hasher.write(&(bytes.len() as u64).to_le_bytes());
-    hasher.write(bytes);
 }
 
 impl fmt::Display for StateHash {

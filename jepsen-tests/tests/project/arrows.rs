@@ -268,7 +268,8 @@ fn the_arrows_between_the_rooms_hold() {
         ("originals", &["hearth-wire"]),
         ("text", &[]),
         ("tls", &["hearth-text"]),
-        ("storage", &["hearth-wire"]),
+        ("records", &[]),
+        ("storage", &["hearth-wire", "hearth-records"]),
         ("raft", &["hearth-storage"]),
         (
             "node",
@@ -287,6 +288,7 @@ fn the_arrows_between_the_rooms_hold() {
             &[
                 "hearth-wire",
                 "hearth-originals",
+                "hearth-records",
                 "hearth-text",
                 "hearth-tls",
             ],

@@ -6,24 +6,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use hearth_cli::{Listing, Registration};
+use hearth_records::sqlite::SCHEMA;
 use rusqlite::backup::Backup;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, OpenFlags, Row};
 
 use super::entry::{Entry, Unreadable};
-
-/// The tables as both families create them.
-const SCHEMA: &str = "
-    CREATE TABLE pyro_names (
-        id integer PRIMARY KEY,
-        name nvarchar NOT NULL UNIQUE,
-        uri nvarchar NOT NULL
-    );
-    CREATE TABLE pyro_metadata (
-        object integer NOT NULL,
-        metadata nvarchar NOT NULL,
-        FOREIGN KEY(object) REFERENCES pyro_names(id)
-    );";
 
 /// One row for each tag, and one for a name without tags.
 const ROWS: &str = "
@@ -168,7 +156,6 @@ pub(crate) fn write(listing: &Listing, path: &Path) -> rusqlite::Result<()> {
 mod tests {
     use super::*;
 
-    /// `hearthd -s sql:FILE` has the same schema in `hearth-storage`, whose tests read the same files.
     #[test]
     fn files_of_real_servers_are_read() {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../storage/tests/compat/pyro");

@@ -2,15 +2,13 @@
 
 use std::path::Path;
 
+use hearth_records::sqlite::{DICT, NAMES};
 use rusqlite::{Connection, TransactionBehavior};
 
 use super::dbm::pass_to;
-use super::sqlite::{FileError, LockedFile, NAMES, has_only};
+use super::sqlite::{FileError, LockedFile, has_only};
 use super::{EntryFile, FileChanges, FileVisitor, WriteCost};
 use crate::error::StoreError;
-
-/// The name of the table.
-pub(super) const DICT: &str = "Dict";
 
 const SCHEMA: &str =
     "CREATE TABLE IF NOT EXISTS Dict (key BLOB UNIQUE NOT NULL, value BLOB NOT NULL)";

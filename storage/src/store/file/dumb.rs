@@ -1,10 +1,5 @@
-//! The format `dbm.dumb`, which every Python has.
+//! The format `dbm.dumb`, which every Python has. [`hearth_records::dbm`] describes its two files.
 //!
-//! `FILE.dat` has the values, each at a multiple of 512 bytes. `FILE.dir` is Latin-1 text with a line for each key: a
-//! Python literal of the key's bytes, and offset and length of its value.
-//! ```text
-//! 'sensor.1', (512, 24)
-//! ```
 //! A value is never overwritten while `FILE.dir` names it, and `FILE.dir` is replaced as a whole, so that the files
 //! agree after a crash. Python does not lock them: a change by another program is noticed before the next write.
 //! As in Python, `FILE.bak` is `FILE.dir` as it was before the last write.
@@ -15,7 +10,9 @@ use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use super::dbm::{pass_to, with_extension};
+use hearth_records::dbm::{Place, read_index_line, with_extension};
+
+use super::dbm::pass_to;
 use super::held::Held;
 use super::{EntryFile, FileChanges, FileVisitor, WriteCost};
 use crate::error::StoreError;
@@ -24,9 +21,6 @@ const BLOCK_LEN: u64 = 512;
 
 /// The mode of new files, as in Pyro.
 const MODE: u32 = 0o600;
-
-/// The offset and length of a value in bytes.
-type Place = (u64, u64);
 
 /// Open files. `FILE.dat` is locked, for other servers that lock it.
 #[derive(Debug)]
@@ -238,45 +232,8 @@ fn read_index(text: &[u8]) -> Result<BTreeMap<Vec<u8>, Place>, usize> {
     let lines = text.split(|&byte| byte == b'\n').map(<[u8]>::trim_ascii);
     let lines = (1..).zip(lines).filter(|(_, line)| !line.is_empty());
     lines
-        .map(|(number, line)| read_line(line).ok_or(number))
+        .map(|(number, line)| read_index_line(line).ok_or(number))
         .collect()
-}
-
-fn read_line(line: &[u8]) -> Option<(Vec<u8>, Place)> {
-    let (&quote, mut rest) = line
-        .split_first()
-        .filter(|(quote, _)| b"'\"".contains(quote))?;
-    let mut key = Vec::new();
-    loop {
-        let (&byte, after) = rest.split_first()?;
-        rest = after;
-        if byte == quote {
-            break;
-        }
-        if byte != b'\\' {
-            key.push(byte);
-            continue;
-        }
-        let (&escape, after) = rest.split_first()?;
-        rest = after;
-        key.push(match escape {
-            b'n' => b'\n',
-            b'r' => b'\r',
-            b't' => b'\t',
-            b'\\' | b'\'' | b'"' => escape,
-            b'x' => {
-                let (digits, after) = rest.split_at_checked(2)?;
-                rest = after;
-                u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?
-            }
-            _ => return None,
-        });
-    }
-    let place = std::str::from_utf8(rest).ok()?.strip_prefix(", (")?;
-    let (offset, len) = place.strip_suffix(')')?.split_once(", ")?;
-    // Python 2 marks long integers.
-    let number = |text: &str| text.trim_end_matches('L').parse().ok();
-    Some((key, (number(offset)?, number(len)?)))
 }
 
 #[cfg(test)]

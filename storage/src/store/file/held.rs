@@ -8,9 +8,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use hearth_records::dbm::with_extension;
 use rustix::fs::{XattrFlags, fsetxattr, getxattr};
-
-use super::dbm::with_extension;
 
 /// The extended attribute with a file's access control list, on Linux.
 const ACL: &str = "system.posix_acl_access";

@@ -6,33 +6,17 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hearth_records::dbm::is_dumb_or_gnu;
+use hearth_records::sqlite::{DICT, NAMES, SCHEMA};
 use rusqlite::types::ValueRef;
 use rusqlite::{
     Connection, ErrorCode, OpenFlags, OptionalExtension, Row, Transaction, TransactionBehavior,
 };
 
-use super::dbm::is_dumb_or_gnu;
-use super::dict::DICT;
 use super::held::Held;
 use super::{EntryFile, FileChanges, FileVisitor, OWN_NAME, WriteCost};
 use crate::error::StoreError;
 use crate::model::Tags;
-
-/// The table that every such file has.
-pub(super) const NAMES: &str = "pyro_names";
-
-/// The tables as both families create them.
-const SCHEMA: &str = "
-    CREATE TABLE pyro_names (
-        id integer PRIMARY KEY,
-        name nvarchar NOT NULL UNIQUE,
-        uri nvarchar NOT NULL
-    );
-    CREATE TABLE pyro_metadata (
-        object integer NOT NULL,
-        metadata nvarchar NOT NULL,
-        FOREIGN KEY(object) REFERENCES pyro_names(id)
-    );";
 
 /// The upgrade of a file from before Pyro had metadata, which both families make as well.
 const RENAME_OLD: &str = "ALTER TABLE pyro_names RENAME TO pyro_names_old;";

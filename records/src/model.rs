@@ -40,7 +40,7 @@ impl Revision {
     }
 
     /// Returns the first revision after this one; `None` after the last one.
-    pub(crate) fn next(self) -> Option<Self> {
+    pub fn next(self) -> Option<Self> {
         match self.position.checked_add(1) {
             Some(position) => Some(Self { position, ..self }),
             None => Some(Self::new(self.index.checked_add(1)?, 0)),
@@ -48,7 +48,8 @@ impl Revision {
     }
 
     /// Returns the bytes, which sort as revisions do: index u64, position u32, big-endian.
-    pub(crate) fn to_be_bytes(self) -> [u8; 12] {
+    #[inline]
+    pub fn to_be_bytes(self) -> [u8; 12] {
         let mut bytes = [0; 12];
         bytes[..8].copy_from_slice(&self.index.to_be_bytes());
         bytes[8..].copy_from_slice(&self.position.to_be_bytes());
@@ -70,7 +71,8 @@ pub struct RevisionError {
 }
 
 impl RevisionError {
-    pub(crate) fn new(text: &str) -> Self {
+    /// Returns the error for `text`.
+    pub fn new(text: &str) -> Self {
         Self {
             text: text.chars().take(40).collect(),
         }
@@ -105,10 +107,10 @@ pub struct Entry {
     /// The revision of the last change.
     pub revision: Revision,
     /// The revision at which the name was first registered since it last did not exist. (Under
-    /// [rules](crate::rules) 1, and in a data directory of format 1: the revision of the last change.)
+    /// rules 1, and in a data directory of format 1: the revision of the last change.)
     pub created: Revision,
     /// The client that registered the name, if it may change only its own names
-    /// ([`RegisterOwn`](crate::Command::RegisterOwn)). The text means nothing here.
+    /// (`Command::RegisterOwn`). The text means nothing here.
     pub owner: Option<String>,
 }
 
