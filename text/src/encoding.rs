@@ -82,15 +82,6 @@ impl Encoding {
         }
     }
 
-    /// Returns the bytes of `\n`.
-    pub(crate) fn line_end(self) -> &'static [u8] {
-        match self {
-            Self::Utf8 => b"\n",
-            Self::Utf16Le => b"\n\0",
-            Self::Utf16Be => b"\0\n",
-        }
-    }
-
     /// Decodes whole lines, of which the first has the number `first_line`.
     pub(crate) fn decode(self, bytes: &[u8], first_line: u64) -> Result<String, DecodeError> {
         let line_after =

@@ -6,7 +6,7 @@
 //!
 //! - [`decode`] turns bytes into text, and [`content_lines`] leaves out its comments.
 //! - [`TextFile`] reads a file within a bound, and its errors name the file and the option.
-//! - [`Lines`] reads an input of any length, line by line.
+//! - [`Lines`] reads an input of any length, line by line, and [`Utf8Stream`] one whose lines have any length.
 //! - [`Secrets`] are the keys or tokens of a file, which may also be binary.
 //!
 //! ```
@@ -20,8 +20,10 @@ mod encoding;
 mod file;
 mod lines;
 mod secrets;
+mod stream;
 
 pub use encoding::{DecodeError, decode};
 pub use file::{FileError, FileProblem, TextFile};
 pub use lines::{Line, Lines, content_lines};
 pub use secrets::{Secrets, SecretsError};
+pub use stream::Utf8Stream;

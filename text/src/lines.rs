@@ -1,10 +1,10 @@
 //! Text line by line.
 
 use std::collections::VecDeque;
-use std::io::{self, BufRead, Chain, Cursor, Read};
+use std::io::{self, BufRead, Read};
 
-use crate::DecodeError;
-use crate::encoding::{Encoding, START_LEN};
+use crate::encoding::Encoding;
+use crate::{DecodeError, Utf8Stream};
 
 /// Returns the lines that are neither blank nor a comment, each with its number and without the white space around it.
 ///
@@ -26,8 +26,9 @@ pub struct Line {
 /// The lines of an input of any length, as [`decode`](crate::decode) gives them. It holds one line at a time.
 #[derive(Debug)]
 pub struct Lines<R> {
-    input: Chain<Cursor<Vec<u8>>, R>,
-    encoding: Encoding,
+    input: Utf8Stream<R>,
+    /// The last line that was read. Of one that is too long, a little more than the limit.
+    bytes: Vec<u8>,
     len_max: usize,
     /// The number of the last line that was read.
     number: u64,
@@ -36,51 +37,47 @@ pub struct Lines<R> {
 }
 
 impl<R: BufRead> Lines<R> {
-    /// Reads the first bytes, which show the encoding. A line may have `len_max` bytes of the input, with its end.
+    /// Reads the first bytes, which show the encoding. A line may have `len_max` bytes in UTF-8, with its end.
     ///
     /// # Errors
     /// The error of reading, or one of the kind `InvalidData` that names an encoding which is not read.
-    pub fn new(mut input: R, len_max: usize) -> io::Result<Self> {
-        let mut start = Vec::new();
-        let mut first = input.by_ref().take(START_LEN as u64);
-        first.read_to_end(&mut start)?;
-        let encoding = Encoding::of(&start)
-            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+    pub fn new(input: R, len_max: usize) -> io::Result<Self> {
         Ok(Self {
-            input: Cursor::new(start).chain(input),
-            encoding,
+            input: Utf8Stream::new(input)?,
+            bytes: Vec::new(),
             len_max,
             number: 0,
             rest: VecDeque::new(),
         })
     }
 
-    /// Reads a line with its end. Of one that is too long, it keeps a little more than the limit.
-    fn read_bytes(&mut self) -> io::Result<Vec<u8>> {
-        let mut line = Vec::new();
-        if self.encoding == Encoding::Utf8 {
-            let len = (self.len_max as u64).saturating_add(1);
-            self.input.by_ref().take(len).read_until(b'\n', &mut line)?;
-            if line.len() > self.len_max && !line.ends_with(b"\n") {
-                self.input.skip_until(b'\n')?;
-            }
-            return Ok(line);
+    /// Returns what can be read of the last line, if that had no text. It shows what kind of line was lost.
+    pub fn damaged(&self) -> String {
+        let text = String::from_utf8_lossy(&self.bytes);
+        text.trim_end_matches(['\r', '\n']).to_owned()
+    }
+
+    fn read_bytes(&mut self) -> io::Result<usize> {
+        self.bytes.clear();
+        let mut line = (&mut self.input).take((self.len_max as u64).saturating_add(1));
+        let len = line.read_until(b'\n', &mut self.bytes)?;
+        if len > self.len_max && !self.bytes.ends_with(b"\n") {
+            self.input.skip_until(b'\n')?;
         }
-        // Either byte of a line end is also half of other characters.
-        let mut bytes = self.input.by_ref().bytes();
-        while let Some(first) = bytes.next().transpose()? {
-            let Some(second) = bytes.next().transpose()? else {
-                line.push(first);
-                break;
-            };
-            if line.len() <= self.len_max {
-                line.extend([first, second]);
+        Ok(len)
+    }
+
+    fn decode(&mut self, number: u64) -> Result<String, DecodeError> {
+        match Encoding::Utf8.decode(&self.bytes, number) {
+            Ok(text) => {
+                self.rest.extend(text.lines().map(str::to_owned));
+                Ok(self.rest.pop_front().unwrap_or_default())
             }
-            if [first, second] == self.encoding.line_end() {
-                break;
+            Err(DecodeError::NotUtf8 { line, .. }) if self.input.encoding != Encoding::Utf8 => {
+                Err(DecodeError::NotUtf16 { line })
             }
+            Err(error) => Err(error),
         }
-        Ok(line)
     }
 }
 
@@ -93,15 +90,12 @@ impl<R: BufRead> Iterator for Lines<R> {
             Some(text) => Ok(text),
             None => match self.read_bytes() {
                 Err(error) => return Some(Err(error)),
-                Ok(bytes) if bytes.is_empty() => return None,
-                Ok(bytes) if bytes.len() > len_max => Err(DecodeError::LineTooLong {
+                Ok(0) => return None,
+                Ok(len) if len > len_max => Err(DecodeError::LineTooLong {
                     line: number,
                     len_max,
                 }),
-                Ok(bytes) => self.encoding.decode(&bytes, number).map(|text| {
-                    self.rest.extend(text.lines().map(str::to_owned));
-                    self.rest.pop_front().unwrap_or_default()
-                }),
+                Ok(_) => self.decode(number),
             },
         };
         self.number = number;
