@@ -8,6 +8,7 @@ mod certs;
 mod cluster;
 mod compatibility;
 mod connection;
+mod import;
 mod locate;
 mod name_server;
 mod nsctl;

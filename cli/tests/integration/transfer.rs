@@ -60,7 +60,7 @@ fn name_of(line: &str) -> String {
     line["name"].as_str().expect("a name").to_owned()
 }
 
-fn on(server: &RealServer, arguments: &[&str], input: &str) -> Finished {
+pub(crate) fn on(server: &RealServer, arguments: &[&str], input: &str) -> Finished {
     let port = server.port();
     let all = [&["-n", "127.0.0.1", "-p", &port], arguments].concat();
     run(&nsctl(), &all, &[], input)
@@ -72,7 +72,7 @@ fn path(folder: &tempfile::TempDir, name: &str) -> String {
 }
 
 /// Returns the document of an import with these numbers.
-fn counts(added: u64, equal: u64, overwritten: u64, skipped: u64, refused: u64) -> Json {
+pub(crate) fn counts(added: u64, equal: u64, overwritten: u64, skipped: u64, refused: u64) -> Json {
     json!({
         "added": added, "equal": equal, "overwritten": overwritten, "skipped": skipped, "conflicts": 0,
         "refused": refused, "dry_run": false,
@@ -80,7 +80,7 @@ fn counts(added: u64, equal: u64, overwritten: u64, skipped: u64, refused: u64) 
 }
 
 #[track_caller]
-fn document(finished: &Finished) -> Json {
+pub(crate) fn document(finished: &Finished) -> Json {
     serde_json::from_str(&finished.stdout).unwrap_or_else(|error| panic!("{error}: {finished:?}"))
 }
 
@@ -313,7 +313,8 @@ fn existing_files_and_unusable_places_are_refused() {
     assert_eq!(fs::read_dir(folder.path()).expect("the folder").count(), 1);
 
     for (source, code) in [
-        ("dbm:names", 2),
+        ("dbm:/nowhere/names", 1),
+        ("rocksdb:names", 2),
         ("pyro4://h:x", 2),
         ("/nowhere/names.jsonl", 1),
         ("sql:/nowhere/names.sqlite", 1),
@@ -323,19 +324,6 @@ fn existing_files_and_unusable_places_are_refused() {
         let refused = on(&server, &["import", source], "");
         assert_eq!(refused.code, Some(code), "{refused:?}");
     }
-    // A running hearthd holds such a lock.
-    let locked = path(&folder, "locked.sqlite");
-    let holder = rusqlite::Connection::open(&locked).expect("a new file");
-    holder.execute_batch("BEGIN EXCLUSIVE").expect("a lock");
-    let refused = on(&server, &["import", &format!("sql:{locked}")], "");
-    assert_eq!(refused.code, Some(1), "{refused:?}");
-    assert!(refused.stderr.contains("pyro4://"), "{refused:?}");
-    drop(holder);
-    let refused = on(&server, &["import", "dbm:names"], "");
-    assert!(
-        refused.stderr.contains("hearthd -n localhost"),
-        "{refused:?}"
-    );
 }
 
 #[test]
@@ -411,15 +399,15 @@ fn a_lab_moves_to_hearth_and_back() {
 }
 
 /// A `hearthd` that answers, and a directory in which commands run.
-struct Bench {
+pub(crate) struct Bench {
     _node: Node,
-    port: String,
+    pub(crate) port: String,
     folder: tempfile::TempDir,
 }
 
 impl Bench {
     /// Starts the server. `FOLDER` in an option stands for the directory.
-    fn start(options: &[&str]) -> Option<Self> {
+    pub(crate) fn start(options: &[&str]) -> Option<Self> {
         let folder = tempfile::tempdir().expect("a folder");
         let port = reserved_port().to_string();
         let in_folder = |option: &&str| option.replace("FOLDER", &path(&folder, ""));
@@ -438,7 +426,7 @@ impl Bench {
     }
 
     /// Runs a shell script in which `ns` is `nsctl` for this server.
-    fn sh(&self, script: &str) -> Finished {
+    pub(crate) fn sh(&self, script: &str) -> Finished {
         let script = format!(
             "cd '{}'; ns() {{ '{}' -n 127.0.0.1 -p {} \"$@\"; }}; {script}",
             self.folder.path().display(),
@@ -448,7 +436,7 @@ impl Bench {
         run(Path::new("/bin/sh"), &["-ec", &script], &[], "")
     }
 
-    fn file(&self, name: &str) -> std::path::PathBuf {
+    pub(crate) fn file(&self, name: &str) -> std::path::PathBuf {
         self.folder.path().join(name)
     }
 }
@@ -480,10 +468,10 @@ fn a_snapshot_goes_through_standard_output_pipes_and_links() {
     };
     let holds_it = |file: &str| {
         let status = bench.sh(&format!("ns snapshot status - < {file}")).done();
-        assert!(status.starts_with("Holds 1 names"), "{file}: {status}");
+        assert!(status.starts_with("Holds 1 name"), "{file}: {status}");
     };
     let saved = bench.sh("ns -v snapshot save - > dash");
-    assert!(saved.stderr.contains("Saved 1 names"), "{saved:?}");
+    assert!(saved.stderr.contains("Saved 1 name"), "{saved:?}");
     assert!(!bench.file("-").exists());
     holds_it("dash");
 
@@ -697,7 +685,11 @@ fn an_import_reads_lines_as_windows_and_python_save_them() {
             assert_eq!(document(&bench.sh(script)), counts(0, 2, 0, 0, 0));
         }
     }
-    fs::write(bench.file("names"), b"\n{\"name\":\"b\xfcro\"}\n").expect("a file");
+    fs::write(
+        bench.file("names"),
+        b"\n{\"name\":\"b\xfcro\",\"uri\":\"PYRO:o@h:1\"}\n",
+    )
+    .expect("a file");
     let told = bench.sh("ns import names 2>&1");
     assert!(told.stdout.contains("line 2: not UTF-8"), "{told:?}");
 }

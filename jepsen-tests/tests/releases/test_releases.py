@@ -96,6 +96,13 @@ def test_a_snapshot_is_restored(data):
         assert server.names() == names(data)
 
 
+@releases_with("names.snapshot")
+def test_a_snapshot_is_imported(data):
+    with TODAY.server() as server:
+        TODAY.nsctl(server, "import", f"{data}/names.snapshot")
+        assert server.names() == names(data)
+
+
 @releases_with("export.jsonl")
 def test_an_export_is_imported(data):
     with TODAY.server() as server:

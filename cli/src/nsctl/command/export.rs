@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::nsctl::confirm::Confirm;
 use crate::nsctl::draft::{Access, Destination, Draft, named};
 use crate::nsctl::failure::Failure;
-use crate::nsctl::formats::{NO_DBM, lines_path, sqlite};
+use crate::nsctl::formats::{plain_path, sqlite};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output::write_lines;
 use crate::nsctl::session::{Effect, Session};
@@ -56,11 +56,11 @@ impl FromStr for Target {
         if let Some(path) = text.strip_prefix("sql:") {
             Ok(Self::Sqlite(path.into()))
         } else if text.starts_with("dbm:") {
-            Err(NO_DBM.into())
+            Err("nsctl writes no dbm files, which have no tags; use sql:FILE, which pyro4-ns opens too".into())
         } else if text == "-" {
             Ok(Self::StandardOutput)
         } else {
-            lines_path(text, "sql:FILE").map(Self::Lines)
+            plain_path(text, "sql:FILE").map(Self::Lines)
         }
     }
 }

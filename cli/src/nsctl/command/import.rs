@@ -13,13 +13,24 @@ const EXAMPLES: &str = "\
 Examples:
   nsctl import pyro4://oldhost:9090       from a running pyro4-ns
   nsctl import pyro5://oldhost            from a running pyro5-ns, on its default port
-  nsctl import sql:/var/lib/names.sqlite  from the file of `pyro4-ns -s sql:FILE` or `pyro5-ns -s sql:FILE`
-  nsctl import names.jsonl                from JSON lines, as `nsctl export` writes them
-  nsctl import --dry-run names.jsonl      compares, and changes nothing
+  nsctl import /var/lib/names.sqlite      from the file of `pyro4-ns -s sql:FILE` or `-s dbm:FILE`
+  nsctl import names.snap                 from a snapshot, into a running server
+  pyro4-nsc list | nsctl -n new import -  from a listing
+  nsctl import --dry-run names.csv        compares, and changes nothing
+
+A file is recognised by its content, and is not changed:
+  JSON      records such as {\"name\": \"a\", \"uri\": \"PYRO:obj@host:4000\", \"metadata\": [\"tag\"]}, one on each
+            line or in an array; ns.list(), with or without metadata; a response of /api/v1/names
+  CSV       a header with name, uri and optionally tags; commas or semicolons separate the tags in a cell
+  listing   the text of `pyro4-nsc list`, `pyro5-nsc list` or `nsctl list`
+  sqlite    also as sql:FILE
+  dbm       GNU dbm, dbm.dumb or dbm.sqlite3; also as dbm:FILE
+  snapshot  verified before anything is registered; owners and revisions are not imported
 
 An import may be repeated: names that are registered already with the same URI and tags are left as they are. \
-Each refused entry is reported on standard error with its line or name, and the others are imported. The exit code \
-is 1 if any entry was refused, and 4 for a conflict with `--on-conflict fail`. The entry Pyro.NameServer, by which \
+Each refused entry is reported on standard error with its line or name, and the others are imported. An unknown key \
+or column is named once in a warning. The exit code is 1 if any entry was refused or the source is incomplete, and \
+4 for a conflict with `--on-conflict fail`. The entry Pyro.NameServer, by which \
 each name server lists itself, is never imported. While the name server limits calls or cannot serve, the import \
 waits; it ends after 30 seconds without progress.
 
@@ -29,7 +40,7 @@ JSON: {\"added\": 12, \"equal\": 0, \"overwritten\": 0, \"skipped\": 0, \"confli
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Import {
-    /// pyro4://HOST:PORT, pyro5://HOST:PORT, sql:FILE, or a file of JSON lines; - is standard input
+    /// pyro4://HOST:PORT, pyro5://HOST:PORT, or a file (JSON, CSV, a listing, sqlite, dbm, a snapshot); - is standard input
     source: Source,
 
     /// What to do if a name is registered with another URI or other tags
@@ -68,7 +79,10 @@ fn outcome(counts: Counts, is_dry_run: bool) -> Outcome {
         json,
         exit_code: match counts {
             Counts { conflicts: 1.., .. } => EXIT_CONFLICT,
-            Counts { refused: 1.., .. } => EXIT_FAILED,
+            Counts { refused: 1.., .. }
+            | Counts {
+                incomplete: true, ..
+            } => EXIT_FAILED,
             _ => 0,
         },
     }

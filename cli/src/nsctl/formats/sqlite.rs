@@ -1,17 +1,20 @@
 //! The sqlite files of `pyro4-ns -s sql:FILE` and `pyro5-ns -s sql:FILE`.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
+use std::fs::{self, File};
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use hearth_cli::{Listing, Registration};
-use hearth_records::sqlite::SCHEMA;
+use hearth_cli::Listing;
+use hearth_records::sqlite::{DICT, NAMES, SCHEMA};
 use rusqlite::backup::Backup;
 use rusqlite::types::ValueRef;
-use rusqlite::{Connection, OpenFlags, Row};
+use rusqlite::{Connection, ErrorCode, OpenFlags, Row};
 
-use super::entry::{Entry, Unreadable};
+use super::entry::{Entry, STORED_LEN_MAX, Unreadable, shown};
+use super::sink::{Sink, Stop};
+use super::steady::steady;
 
 /// One row for each tag, and one for a name without tags.
 const ROWS: &str = "
@@ -25,40 +28,111 @@ const ROWS_WITHOUT_METADATA: &str = "SELECT rowid, name, uri, NULL FROM pyro_nam
 /// Time between two attempts to read a file that its server is writing.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
 
-/// A copy of the names in a file, as of one moment.
+/// The endings of a file and of those beside it that belong to its content.
+const PARTS: [&str; 3] = ["", "-journal", "-wal"];
+
+/// The content of a file as of one moment.
 #[derive(Debug)]
-pub(crate) struct Names {
+pub(super) enum Tables {
+    /// Those of `-s sql:FILE`.
+    Names(Names),
+    /// That of `-s dbm:FILE` under Python 3.13.
+    Dict(Connection),
+}
+
+impl Tables {
+    /// Copies a file that a server may have open.
+    pub(super) fn open(path: &Path) -> Result<Self, Stop> {
+        let copy = copy_bytes(path).or_else(|_| copy_pages(path))?;
+        if copy.table_exists(None, NAMES)? {
+            let count = "SELECT count(*) FROM pyro_names";
+            let count: i64 = copy.query_row(count, [], |row| row.get(0))?;
+            return Ok(Self::Names(Names {
+                has_metadata: copy.table_exists(None, "pyro_metadata")?,
+                count: count.unsigned_abs(),
+                copy,
+            }));
+        }
+        if copy.column_exists(None, DICT, "key")? {
+            return Ok(Self::Dict(copy));
+        }
+        let tables =
+            "SELECT coalesce(group_concat(name, ', '), '') FROM sqlite_master WHERE type = 'table'";
+        let tables: String = copy.query_row(tables, [], |row| row.get(0))?;
+        Err(Stop::fault(
+            format!(
+                "this sqlite file is not a name server's: it has no table {NAMES}; its tables are {}",
+                shown(&tables)
+            ),
+            "if it has names and URIs, export them: sqlite3 -header -csv FILE 'SELECT name, uri FROM TABLE'",
+        ))
+    }
+}
+
+/// Copies a file without a lock. What a killed server has left unfinished is undone in the copy.
+fn copy_bytes(path: &Path) -> Result<Connection, Stop> {
+    let parts = |path: &Path| {
+        PARTS.map(|ending| {
+            let mut part = path.as_os_str().to_owned();
+            part.push(ending);
+            part.into()
+        })
+    };
+    let sources = parts(&fs::canonicalize(path)?);
+    let folder = steady(&sources, || {
+        let folder = tempfile::tempdir()?;
+        for (source, target) in sources.iter().zip(parts(&folder.path().join("copy"))) {
+            if source.is_file() {
+                io::copy(&mut File::open(source)?, &mut File::create(target)?)?;
+            }
+        }
+        Ok(folder)
+    })?;
+    let copy = Connection::open(folder.path().join("copy"))?;
+    // After this, sqlite needs the open file only, and the directory can go.
+    copy.pragma_update(None, "journal_mode", "OFF")?;
+    Ok(copy)
+}
+
+/// Copies a file that changes too often for [`copy_bytes`]. Its server waits for the copy, as for any reader.
+fn copy_pages(path: &Path) -> rusqlite::Result<Connection> {
+    let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    let file = Connection::open_with_flags(path, flags)?;
+    // This gives up after some seconds. The backup would wait for as long as a hearthd has the file open.
+    file.table_exists(None, NAMES)?;
+    // An empty name means a private file that sqlite removes.
+    let mut copy = Connection::open("")?;
+    Backup::new(&file, &mut copy)?.run_to_completion(i32::MAX, BUSY_PAUSE, None)?;
+    Ok(copy)
+}
+
+impl From<rusqlite::Error> for Stop {
+    fn from(error: rusqlite::Error) -> Self {
+        match error.sqlite_error_code() {
+            Some(ErrorCode::DatabaseBusy) => Self::fault(
+                "another program has locked this file, and keeps changing it",
+                "if that is a running name server, use pyro4://HOST:PORT or pyro5://HOST:PORT as the source",
+            ),
+            Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => Self::fault(
+                format!("this sqlite file is damaged: {error}"),
+                "copy it again while its server is stopped, or use a backup",
+            ),
+            _ => Self::Io(io::Error::other(error)),
+        }
+    }
+}
+
+/// A copy of the names in a file.
+#[derive(Debug)]
+pub(super) struct Names {
     copy: Connection,
     has_metadata: bool,
+    /// The number of names.
+    pub(super) count: u64,
 }
 
 impl Names {
-    /// Copies the content of a file, which a server may have open, to a temporary file. The server cannot write
-    /// while a file is read, so it is not read for as long as the import takes.
-    pub(crate) fn open(path: &Path) -> rusqlite::Result<Self> {
-        let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-        let file = Connection::open_with_flags(path, flags)?;
-        // This gives up after some seconds. The backup would wait for as long as a hearthd has the file open.
-        file.table_exists(None, "pyro_names")?;
-        // An empty name means a private file that sqlite removes.
-        let mut copy = Connection::open("")?;
-        Backup::new(&file, &mut copy)?.run_to_completion(i32::MAX, BUSY_PAUSE, None)?;
-        let has_metadata = copy.table_exists(None, "pyro_metadata")?;
-        Ok(Self { copy, has_metadata })
-    }
-
-    /// The number of names.
-    pub(crate) fn count(&self) -> rusqlite::Result<u64> {
-        let count = "SELECT count(*) FROM pyro_names";
-        let count: i64 = self.copy.query_row(count, [], |row| row.get(0))?;
-        Ok(count.unsigned_abs())
-    }
-
-    /// Passes each entry to `take`, until it breaks.
-    pub(crate) fn read(
-        &self,
-        take: &mut dyn FnMut(Result<Entry, Unreadable>) -> ControlFlow<()>,
-    ) -> rusqlite::Result<()> {
+    pub(super) fn read(&self, sink: &mut Sink<'_>) -> Result<(), Stop> {
         let query = if self.has_metadata {
             ROWS
         } else {
@@ -67,19 +141,17 @@ impl Names {
         let mut statement = self.copy.prepare(query)?;
         let mut rows = statement.query([])?;
         let mut current: Option<(i64, Result<Entry, Unreadable>)> = None;
+        let mut room = 0;
         while let Some(row) = rows.next()? {
             let id = row.get(0)?;
             if current.as_ref().is_none_or(|(current, _)| *current != id) {
-                let next = (id, entry(row, id)?);
-                if let Some((_, done)) = current.replace(next)
-                    && take(done).is_break()
-                {
-                    return Ok(());
+                room = STORED_LEN_MAX;
+                if let Some((_, done)) = current.replace((id, entry(row, id, &mut room)?)) {
+                    sink.put(done)?;
                 }
             }
-            let tag = text(row, 3)?;
             if let Some((_, Ok(entry))) = &mut current {
-                match tag {
+                match text(row, 3, &mut room)? {
                     Some(Ok(tag)) => drop(entry.registration.metadata.insert(tag)),
                     Some(Err(reason)) => {
                         let place = entry.to_string();
@@ -89,27 +161,15 @@ impl Names {
                 }
             }
         }
-        if let Some((_, last)) = current {
-            let _ = take(last);
-        }
-        Ok(())
+        current.map_or(Ok(()), |(_, last)| sink.put(last))
     }
 }
 
 /// Returns the entry of a row, without tags.
-fn entry(row: &Row<'_>, id: i64) -> rusqlite::Result<Result<Entry, Unreadable>> {
-    let name = text(row, 1)?.unwrap_or_else(|| Err("no name".into()));
-    let uri = text(row, 2)?.unwrap_or_else(|| Err("no URI".into()));
-    let entry = name.and_then(|name| {
-        Ok(Entry {
-            name,
-            registration: Registration {
-                uri: uri?,
-                metadata: BTreeSet::new(),
-            },
-            line: None,
-        })
-    });
+fn entry(row: &Row<'_>, id: i64, room: &mut usize) -> rusqlite::Result<Result<Entry, Unreadable>> {
+    let name = text(row, 1, room)?.unwrap_or_else(|| Err("no name".into()));
+    let uri = text(row, 2, room)?.unwrap_or_else(|| Err("no URI".into()));
+    let entry = name.and_then(|name| Ok(Entry::new(name, uri?, BTreeSet::new(), None)));
     Ok(entry.map_err(|reason| Unreadable {
         place: format!("row {id}"),
         reason,
@@ -117,11 +177,19 @@ fn entry(row: &Row<'_>, id: i64) -> rusqlite::Result<Result<Entry, Unreadable>> 
 }
 
 /// Returns the text in a column; `None` for NULL. The outer error is that of the file, the inner one that of the
-/// value.
-fn text(row: &Row<'_>, column: usize) -> rusqlite::Result<Option<Result<String, String>>> {
+/// value. `room` is the number of bytes that its entry may still take.
+fn text(
+    row: &Row<'_>,
+    column: usize,
+    room: &mut usize,
+) -> rusqlite::Result<Option<Result<String, String>>> {
     Ok(match row.get_ref(column)? {
         ValueRef::Null => None,
+        ValueRef::Text(bytes) if bytes.len() > *room => {
+            Some(Err(format!("longer than {STORED_LEN_MAX} bytes")))
+        }
         ValueRef::Text(bytes) => {
+            *room -= bytes.len();
             Some(String::from_utf8(bytes.to_vec()).map_err(|_| "text that is not UTF-8".to_owned()))
         }
         other => Some(Err(format!("{} instead of text", other.data_type()))),
@@ -150,40 +218,4 @@ pub(crate) fn write(listing: &Listing, path: &Path) -> rusqlite::Result<()> {
     }
     transaction.commit()?;
     file.close().map_err(|(_, error)| error)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn files_of_real_servers_are_read() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../storage/tests/compat/pyro");
-        for file in ["pyro4.sqlite", "pyro5.sqlite"] {
-            let names = Names::open(&folder.join(file)).expect("a sqlite file");
-            assert_eq!(names.count().ok(), Some(5));
-            let mut found = Vec::new();
-            let read = names.read(&mut |entry| {
-                let Entry {
-                    name, registration, ..
-                } = entry.expect("readable");
-                found.push((name, registration.metadata.into_iter().collect::<Vec<_>>()));
-                ControlFlow::Continue(())
-            });
-            read.expect("the tables of Pyro");
-            let (own, others) = found.split_first().expect("five names");
-            assert_eq!(own.0, "Pyro.NameServer");
-            let expected: [(&str, &[&str]); 4] = [
-                ("sensor.2", &["fast", "indoor"]),
-                ("sensor.1", &[]),
-                ("naïve 日本 🐍", &["été"]),
-                ("quote'\"\\ \n", &[]),
-            ];
-            let expected = expected.map(|(name, tags)| {
-                let tags: Vec<String> = tags.iter().map(|&tag| tag.to_owned()).collect();
-                (name.to_owned(), tags)
-            });
-            assert_eq!(others, expected);
-        }
-    }
 }

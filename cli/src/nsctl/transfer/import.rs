@@ -10,11 +10,14 @@ use hearth_wire::Uri;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use super::batches::{Batches, Ended, Rules};
+use super::batches::{Batches, Ended, OnConflict, Rules};
+use super::repeats::Repeats;
+use super::same_server;
 use super::source::{Content, Source};
 use super::tally::{Counts, Tally};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::formats::entry::{Entry, Unreadable};
+use crate::nsctl::formats::sink::{Found, Sink, Stop};
 use crate::nsctl::session::Session;
 
 /// Number of connections to a cluster, which commits concurrent registrations together.
@@ -39,9 +42,27 @@ pub(crate) async fn import(
     session: &Session,
 ) -> Result<Counts, Failure> {
     let content = source.open(session).await?;
-    let target = session.locate().await?;
+    let mut target = session.locate().await?;
+    let keeps_order = match &content {
+        Content::Server {
+            listing,
+            cluster_id,
+        } => {
+            same_server::check(listing, cluster_id.as_deref(), &mut target).await?;
+            false
+        }
+        // Only one connection keeps the order. That is lost anyway if the server has names besides its own.
+        Content::File(file) => {
+            file.is_ordered()
+                && !rules.is_dry_run
+                && target.count().await.is_ok_and(|count| count <= 1)
+        }
+    };
     let entry_count = content.count();
-    let targets = connect(target, entry_count, &session.config.connect).await?;
+    let targets = match keeps_order {
+        true => vec![target],
+        false => connect(target, entry_count, &session.config.connect).await?,
+    };
     let tally = Arc::new(Tally::new(entry_count, session.is_verbose()));
     let (stop, stopped) = watch::channel(false);
     let mut connections = JoinSet::new();
@@ -52,7 +73,7 @@ pub(crate) async fn import(
         let batches = Batches::new(target, incoming, stopped.clone(), rules, tally.clone());
         connections.spawn(batches.run());
     }
-    let source = read(content, senders, rules.ns_port, tally.clone());
+    let reading = read(content, senders, rules, tally.clone());
     let mut first_end = None;
     while let Some(joined) = connections.join_next().await {
         if let Err(ended) = joined.map_err(io::Error::from)? {
@@ -71,10 +92,20 @@ pub(crate) async fn import(
             counts: counts.to_string(),
         }),
         None => {
-            let ended = source.await;
-            ended.map_err(|_| io::Error::other("the source was not read to its end"))??;
+            let ended = reading.await.unwrap_or(Err(Stop::Unwanted));
             // The thread may have refused lines after the last connection ended.
-            Ok(tally.counts())
+            let counts = tally.counts();
+            match ended {
+                Ok(()) => Ok(counts),
+                Err(Stop::Fault { reason, hint }) if counts != Counts::default() => {
+                    eprintln!("incomplete: {}: {reason}; {hint}", source.path().display());
+                    Ok(Counts {
+                        incomplete: true,
+                        ..counts
+                    })
+                }
+                Err(stop) => Err(source.failure(stop)),
+            }
         }
     }
 }
@@ -110,23 +141,37 @@ async fn connect(
 fn read(
     content: Content,
     senders: Vec<mpsc::Sender<Entry>>,
-    ns_port: u16,
+    rules: Rules,
     tally: Arc<Tally>,
-) -> oneshot::Receiver<Result<(), Failure>> {
+) -> oneshot::Receiver<Result<(), Stop>> {
     let (done, receiver) = oneshot::channel();
     std::thread::spawn(move || {
-        let mut take = |entry: Result<Entry, Unreadable>| {
-            let entry = match entry {
-                Ok(entry) if entry.name == NAME_SERVER => return ControlFlow::Continue(()),
-                Ok(entry) => entry,
-                Err(Unreadable { place, reason }) => {
+        let mut repeats = Repeats::default();
+        let mut take = |found| {
+            let entry = match found {
+                Found::Entry(entry) if entry.name == NAME_SERVER => {
+                    return ControlFlow::Continue(());
+                }
+                Found::Entry(entry) => entry,
+                Found::Unreadable(Unreadable { place, reason }) => {
                     tally.refused(&place, &reason);
                     return ControlFlow::Continue(());
                 }
+                Found::Warning(text) => {
+                    tally.warn(&text);
+                    return ControlFlow::Continue(());
+                }
             };
-            if let Err(error) = Uri::parse(&entry.registration.uri, ns_port) {
+            if let Err(error) = Uri::parse(&entry.registration.uri, rules.ns_port) {
                 tally.refused(&entry, &error.to_string());
                 return ControlFlow::Continue(());
+            }
+            if repeats.contradicts(&entry) {
+                let rule = match rules.on_conflict {
+                    OnConflict::Overwrite => "the last entry counts",
+                    _ => "only --on-conflict overwrite lets a later entry replace it",
+                };
+                tally.warn(&format!("{entry}: the source has this name already, with another URI or other tags; {rule}"));
             }
             let mut hasher = DefaultHasher::new();
             entry.name.hash(&mut hasher);
@@ -137,7 +182,7 @@ fn read(
                 _ => ControlFlow::Break(()),
             }
         };
-        let result = content.read(&mut take);
+        let result = content.read(&mut Sink::new(&mut take));
         // The import may have ended already.
         let _ = done.send(result);
     });

@@ -3,6 +3,8 @@
 mod batches;
 mod import;
 mod patience;
+mod repeats;
+mod same_server;
 mod source;
 mod tally;
 

@@ -1,18 +1,20 @@
 //! The sources of an import.
 
-use std::fs::File;
-use std::io::{self, BufReader, Read};
-use std::ops::ControlFlow;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use hearth_cli::{Address, Listing, NameServer, Protocol};
+use hearth_cli::{Address, ClientError, Listing, NameServer, Protocol};
 use hearth_wire::Family;
 
+use super::same_server;
 use crate::nsctl::draft::named;
+use crate::nsctl::exit_code::EXIT_FAILED;
 use crate::nsctl::failure::Failure;
-use crate::nsctl::formats::entry::{Entry, Unreadable};
-use crate::nsctl::formats::{NO_DBM, lines, lines_path, sqlite};
+use crate::nsctl::formats::entry::Entry;
+use crate::nsctl::formats::file::NamesFile;
+use crate::nsctl::formats::plain_path;
+use crate::nsctl::formats::sink::{Sink, Stop};
 use crate::nsctl::session::Session;
 
 /// The place from which names are imported.
@@ -27,9 +29,11 @@ pub(crate) enum Source {
     },
     /// A sqlite file of `pyro4-ns` or `pyro5-ns`.
     Sqlite(PathBuf),
-    /// A file of JSON lines.
-    Lines(PathBuf),
-    /// JSON lines on standard input.
+    /// A dbm file of `pyro4-ns`.
+    Dbm(PathBuf),
+    /// A file of any format.
+    File(PathBuf),
+    /// Any format on standard input.
     StandardInput,
 }
 
@@ -47,102 +51,118 @@ impl FromStr for Source {
             server(Family::Pyro5, address)
         } else if let Some(path) = text.strip_prefix("sql:") {
             Ok(Self::Sqlite(path.into()))
-        } else if text.starts_with("dbm:") {
-            Err(NO_DBM.into())
+        } else if let Some(path) = text.strip_prefix("dbm:") {
+            Ok(Self::Dbm(path.into()))
+        } else if text.starts_with("rocksdb:") {
+            Err(
+                "nsctl opens no data directory; run `hearthd dump -s rocksdb:DIR | nsctl import -`"
+                    .into(),
+            )
         } else if text == "-" {
             Ok(Self::StandardInput)
         } else {
-            lines_path(text, "pyro4://HOST:PORT, pyro5://HOST:PORT, sql:FILE").map(Self::Lines)
+            plain_path(
+                text,
+                "pyro4://HOST:PORT, pyro5://HOST:PORT, sql:FILE, dbm:FILE",
+            )
+            .map(Self::File)
         }
     }
 }
 
-/// The reason why a file is not read that its server keeps locked, with the way around it.
-const LOCKED: &str = "another program has locked this file; if that is a running hearthd, use pyro4://HOST:PORT of it \
-     as the source";
-
 /// An open source.
 pub(super) enum Content {
-    Listing(Listing),
-    Names(sqlite::Names, PathBuf),
-    Lines(Box<dyn Read + Send>, PathBuf),
+    Server {
+        listing: Listing,
+        /// The id of its cluster, if it is a Hearth server.
+        cluster_id: Option<String>,
+    },
+    File(Box<NamesFile>),
 }
 
 impl Source {
     /// Opens a file, or fetches the list of a name server.
     pub(super) async fn open(&self, session: &Session) -> Result<Content, Failure> {
+        let file = match self {
+            Self::Server { family, address } => return fetch(*family, address, session).await,
+            Self::Sqlite(path) => NamesFile::open_sqlite(path),
+            Self::Dbm(path) => NamesFile::open_dbm(path),
+            Self::File(path) => NamesFile::open(path),
+            Self::StandardInput => NamesFile::from_input(Box::new(io::stdin()), None),
+        };
+        Ok(Content::File(Box::new(
+            file.map_err(|stop| self.failure(stop))?,
+        )))
+    }
+
+    /// Returns the name of a file for messages.
+    pub(super) fn path(&self) -> &Path {
         match self {
-            Self::Server { family, address } => {
-                let mut options = session.config.connect.clone();
-                options.protocol = Protocol::Only(*family);
-                if *family == Family::Pyro5 {
-                    // Pyro5 has no signatures; the key is meant for the target.
-                    options.hmac_key = None;
-                }
-                let mut server = NameServer::connect(address, &options).await?;
-                Ok(Content::Listing(server.list_all().await?))
-            }
-            Self::Sqlite(path) => {
-                let names = sqlite::Names::open(path).map_err(|error| unfit(path, error))?;
-                // The file may belong to another program.
-                names.count().map_err(|error| unfit(path, error))?;
-                Ok(Content::Names(names, path.clone()))
-            }
-            Self::Lines(path) => {
-                let file = File::open(path).map_err(|error| named(path, error))?;
-                Ok(Content::Lines(Box::new(file), path.clone()))
-            }
-            Self::StandardInput => Ok(Content::Lines(
-                Box::new(io::stdin()),
-                "standard input".into(),
-            )),
+            Self::Sqlite(path) | Self::Dbm(path) | Self::File(path) => path,
+            Self::StandardInput => Path::new("standard input"),
+            Self::Server { .. } => Path::new("the source"),
         }
     }
+
+    /// Returns the failure of an import whose source cannot be read.
+    pub(super) fn failure(&self, stop: Stop) -> Failure {
+        match stop {
+            Stop::Fault { reason, hint } => Failure::Certificate {
+                reason: format!("{}: {reason}", self.path().display()),
+                hint,
+                exit_code: EXIT_FAILED,
+            },
+            Stop::Io(error) => named(self.path(), error),
+            Stop::Unwanted => named(self.path(), io::Error::other("not read to its end")),
+        }
+    }
+}
+
+async fn fetch(family: Family, address: &Address, session: &Session) -> Result<Content, Failure> {
+    let mut options = session.config.connect.clone();
+    options.protocol = Protocol::Only(family);
+    if family == Family::Pyro5 {
+        // Pyro5 has no signatures; the key is meant for the target.
+        options.hmac_key = None;
+    }
+    let mut server = NameServer::connect(address, &options).await.map_err(|error| {
+        let (spoken, scheme) = match family {
+            Family::Pyro4 => ("Pyro5", "pyro5"),
+            Family::Pyro5 => ("Pyro4", "pyro4"),
+        };
+        let hint = match error {
+            ClientError::WrongFamily { .. } => format!("this is a {spoken} server: import {scheme}://{address}"),
+            // A server may close the connection when it gets the other protocol.
+            ClientError::Closed { .. } if error.tls_fault().is_none() => {
+                format!("if this is a {spoken} server, import {scheme}://{address}; if it has TLS, use --tls-ca")
+            }
+            _ => return Failure::Call(error),
+        };
+        Failure::Certificate { reason: error.to_string(), hint, exit_code: Failure::Call(error).exit_code() }
+    })?;
+    Ok(Content::Server {
+        listing: server.list_all().await?,
+        cluster_id: same_server::cluster_id(&mut server).await,
+    })
 }
 
 impl Content {
     /// The number of entries, if it is known before they are read.
     pub(super) fn count(&self) -> Option<u64> {
         match self {
-            Self::Listing(listing) => Some(listing.len() as u64),
-            Self::Names(names, _) => names.count().ok(),
-            Self::Lines(..) => None,
+            Self::Server { listing, .. } => Some(listing.len() as u64),
+            Self::File(file) => file.count(),
         }
     }
 
-    /// Passes each entry to `take`, until it breaks.
-    pub(super) fn read(
-        self,
-        take: &mut dyn FnMut(Result<Entry, Unreadable>) -> ControlFlow<()>,
-    ) -> Result<(), Failure> {
+    pub(super) fn read(self, sink: &mut Sink<'_>) -> Result<(), Stop> {
         match self {
-            Self::Listing(listing) => {
-                for (name, registration) in listing {
-                    let entry = Entry {
-                        name,
-                        registration,
-                        line: None,
-                    };
-                    if take(Ok(entry)).is_break() {
-                        break;
-                    }
-                }
-                Ok(())
-            }
-            Self::Names(names, path) => names.read(take).map_err(|error| unfit(&path, error)),
-            Self::Lines(input, path) => {
-                lines::read(BufReader::new(input), take).map_err(|error| named(&path, error))
-            }
+            Self::Server { listing, .. } => listing.into_iter().try_for_each(|(name, entry)| {
+                sink.put(Ok(Entry::new(name, entry.uri, entry.metadata, None)))
+            }),
+            Self::File(file) => file.read(sink),
         }
     }
-}
-
-/// The failure of an operation on a sqlite file.
-fn unfit(path: &Path, error: rusqlite::Error) -> Failure {
-    if error.sqlite_error_code() == Some(rusqlite::ErrorCode::DatabaseBusy) {
-        return named(path, io::Error::other(LOCKED));
-    }
-    named(path, io::Error::other(error))
 }
 
 #[cfg(test)]
@@ -167,14 +187,20 @@ mod tests {
                 },
             ),
             ("sql:a/b.sqlite", Source::Sqlite("a/b.sqlite".into())),
-            ("names.jsonl", Source::Lines("names.jsonl".into())),
-            ("./sql:odd", Source::Lines("./sql:odd".into())),
-            ("12:30.jsonl", Source::Lines("12:30.jsonl".into())),
+            ("dbm:names", Source::Dbm("names".into())),
+            ("names.jsonl", Source::File("names.jsonl".into())),
+            ("./sql:odd", Source::File("./sql:odd".into())),
+            ("12:30.jsonl", Source::File("12:30.jsonl".into())),
             ("-", Source::StandardInput),
         ] {
             assert_eq!(text.parse(), Ok(source), "{text}");
         }
-        for text in ["pyro4://h:x", "dbm:names", "neptune:9090", "sqlite:names"] {
+        for text in [
+            "pyro4://h:x",
+            "rocksdb:names",
+            "neptune:9090",
+            "sqlite:names",
+        ] {
             assert!(text.parse::<Source>().is_err(), "{text}");
         }
     }

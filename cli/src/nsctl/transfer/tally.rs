@@ -23,6 +23,9 @@ pub(crate) struct Counts {
     pub(crate) conflicts: u64,
     /// Entries that are not valid, or that the name server refused.
     pub(crate) refused: u64,
+    /// True if the source is cut off or damaged, so that it has lost an unknown number of entries.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) incomplete: bool,
 }
 
 /// Prints the numbers as a sentence. Conflicts are mentioned if there are any.
@@ -35,15 +38,19 @@ impl fmt::Display for Counts {
             skipped,
             conflicts,
             refused,
+            incomplete,
         } = self;
         write!(
             f,
             "{added} added, {equal} equal, {overwritten} overwritten, {skipped} skipped, {refused} refused"
         )?;
-        match conflicts {
-            0 => Ok(()),
-            count => write!(f, ", {count} in conflict"),
+        if *conflicts > 0 {
+            write!(f, ", {conflicts} in conflict")?;
         }
+        if *incomplete {
+            f.write_str("; the source is incomplete")?;
+        }
+        Ok(())
     }
 }
 
@@ -132,6 +139,10 @@ impl Tally {
     pub(super) fn refused(&self, place: &dyn ToString, reason: &str) {
         self.count(|counts| &mut counts.refused);
         self.say("refused", place, reason);
+    }
+
+    pub(super) fn warn(&self, text: &str) {
+        self.bar.suspend(|| eprintln!("warning: {text}"));
     }
 
     fn count(&self, field: impl FnOnce(&mut Counts) -> &mut u64) {
