@@ -134,7 +134,8 @@ fn build(folder: &Path) -> Result<()> {
     run(&mut command).map(drop)
 }
 
-/// Removes the variables of Hearth and of Pyro from the environment of a command.
+/// Removes the variables of Hearth and of Pyro from the environment of a command, and keeps `nsctl` from reading the
+/// configuration file of the user.
 pub fn clear_environment(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
@@ -145,6 +146,7 @@ pub fn clear_environment(command: &mut Command) {
             command.env_remove(&name);
         }
     }
+    command.env("NSCTL_CONFIG", "");
 }
 
 /// Runs a command to its end. Returns its standard output.

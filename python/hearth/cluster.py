@@ -99,7 +99,9 @@ class Cluster:
             has_majority = 2 * len(running) > len(self.nodes)
             for node in running if has_majority else []:
                 command = [program("nsctl"), "-n", node.host, "-p", str(node.port), "-o", "json", "cluster", "status"]
-                status = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+                # The user's nsctl.toml is for another cluster.
+                environment = {**os.environ, "NSCTL_CONFIG": ""}
+                status = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, env=environment)
                 leader: int | None = json.loads(status.stdout)["leader"] if status.returncode == 0 else None
                 # The others may not have noticed the death of a leader yet.
                 if leader is not None and self.nodes[leader - 1].is_running:

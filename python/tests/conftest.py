@@ -22,6 +22,7 @@ def _environment(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in os.environ:
         if name.startswith(("PYRO_", "HEARTH_")) and name != "HEARTH_BIN_DIR":
             monkeypatch.delenv(name)
+    monkeypatch.setenv("NSCTL_CONFIG", "")
     monkeypatch.setenv("PYTHONPATH", str(PACKAGE))
 
 

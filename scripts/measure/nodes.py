@@ -50,7 +50,7 @@ def free_ports(count):
 def environment():
     """Returns this process's environment without the variables that would configure a server."""
     prefixes = ("PYRO", "HEARTH_", "NSCTL_", "ETCD", "RUST_LOG")
-    return {name: value for name, value in os.environ.items() if not name.startswith(prefixes)}
+    return {name: value for name, value in os.environ.items() if not name.startswith(prefixes)} | {"NSCTL_CONFIG": ""}
 
 
 def machine():

@@ -25,6 +25,7 @@ GLIBC = (2, 28)
 LIBRARIES = re.compile(r"lib(c|m|dl|pthread|rt|util)\.so\.\d|ld-linux-.*")
 EMULATE = str(Path(__file__).with_name("emulate.sh"))
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("PYRO_", "HEARTH_", "NSCTL_"))}
+ENVIRONMENT["NSCTL_CONFIG"] = ""
 URI = "PYRO:object@localhost:4001"
 
 

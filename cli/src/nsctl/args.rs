@@ -2,6 +2,7 @@
 //! completions show them as well.
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -35,6 +36,16 @@ pub(crate) struct Global {
         hide_env_values = true
     )]
     pub(crate) endpoints: Vec<Address>,
+
+    /// TOML file with endpoints, keys and certificates; "" for none [default: ~/.config/hearth/nsctl.toml]
+    #[arg(
+        long,
+        global = true,
+        value_name = "FILE",
+        env = "NSCTL_CONFIG",
+        hide_env_values = true
+    )]
+    pub(crate) config: Option<OsString>,
 
     /// HMAC key. Other users of this machine can see it, so prefer PYRO_HMAC_KEY
     #[arg(short, long, global = true, value_name = "KEY")]

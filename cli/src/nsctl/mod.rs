@@ -2,6 +2,7 @@
 
 mod args;
 pub(crate) mod command;
+mod config_file;
 mod confirm;
 mod draft;
 mod exit_code;

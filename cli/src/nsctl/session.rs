@@ -2,20 +2,21 @@
 
 use std::env;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use hearth_cli::{
     Address, Attempt, ClientError, Cluster, Config, ConfigError, NameServer, Protocol, TlsFiles,
-    hmac_key, is_pickle, locate_ns, locate_ns_at_port,
+    hmac_key, is_pickle, locate_ns, locate_ns_at_port, variable,
 };
 use hearth_text::{Secrets, TextFile};
 use hearth_wire::{Family, admin};
 use tokio::task::JoinSet;
 
 use crate::nsctl::args::{Format, Global};
+use crate::nsctl::config_file::ConfigFile;
 use crate::nsctl::confirm::Confirm;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
@@ -72,13 +73,15 @@ impl Effect {
     }
 }
 
-/// The settings that options and environment give for every command.
+/// The settings that options, environment and configuration file give for every command.
 #[derive(Debug)]
 pub(crate) struct Session {
     /// The place of the name server.
     pub(crate) place: Place,
     /// The settings for finding and calling it.
     pub(crate) config: Config,
+    /// The configuration file that was read.
+    pub(crate) config_file: Option<PathBuf>,
     /// The output format.
     pub(crate) format: Format,
     /// True if standard output gets the data of the command. All else goes to standard error then.
@@ -100,23 +103,62 @@ const TLS_OPTIONS: [(&str, &str); 3] = [
     ("PYRO_SSL_CLIENTKEY", "tls_key"),
 ];
 
-/// Replaces the variable in front of a mistake with the option or variable of `nsctl` that has given the file.
-fn name_tls_option(mistake: &mut String, matches: &ArgMatches) {
-    for (variable, id) in TLS_OPTIONS {
+/// Replaces the variable in front of a mistake with the option, variable or key of `nsctl` that has given the file.
+fn name_tls_option(mistake: &mut String, matches: &ArgMatches, file: &ConfigFile) {
+    for (name, id) in TLS_OPTIONS {
+        let option = id.replace('_', "-");
         let origin = match matches.value_source(id) {
-            Some(ValueSource::CommandLine) => format!("--{}", id.replace('_', "-")),
+            Some(ValueSource::CommandLine) => format!("--{option}"),
             Some(_) => format!("NSCTL_{}", id.to_uppercase()),
+            None if variable(name).is_none() && file.pyro_variable(name).is_some() => {
+                file.origin(&option)
+            }
             None => continue,
         };
-        if let Some(reason) = mistake.strip_prefix(&format!("{variable}: ")) {
+        if let Some(reason) = mistake.strip_prefix(&format!("{name}: ")) {
             *mistake = format!("{origin}: {reason}");
         }
     }
 }
 
+/// Returns true if the command contacts no server, so that it needs no endpoints, keys or certificates.
+fn is_offline(matches: &ArgMatches) -> bool {
+    match matches.subcommand() {
+        Some(("access" | "certs" | "completions" | "man", _)) => true,
+        Some(("cluster", cluster)) => cluster.subcommand_name() == Some("init"),
+        Some(("snapshot", snapshot)) => snapshot.subcommand_name() == Some("status"),
+        _ => false,
+    }
+}
+
+/// Returns the variable of Pyro with this name, from the options, the environment or the file.
+fn pyro_variable(global: &Global, file: &ConfigFile, name: &str) -> Option<String> {
+    let given = global.pyro_variable(name);
+    // The file has the key of another certificate.
+    if name == "PYRO_SSL_CLIENTKEY" && global.pyro_variable("PYRO_SSL_CLIENTCERT").is_some() {
+        return given;
+    }
+    given.or_else(|| file.pyro_variable(name))
+}
+
+/// Returns the endpoints of the options, the environment or the file. None if Pyro's own variables name the server.
+fn endpoints(global: &Global, file: &ConfigFile) -> Vec<Address> {
+    if !global.endpoints.is_empty() || file.endpoints.is_empty() {
+        return global.endpoints.clone();
+    }
+    let mut names = ["PYRO_NS_HOST", "PYRO_NS_PORT"].into_iter();
+    let Some(name) = names.find(|name| variable(name).is_some()) else {
+        return file.endpoints.clone();
+    };
+    if global.config.is_some() || global.verbose {
+        eprintln!("note: {name} overrides {}", file.origin("endpoints"));
+    }
+    Vec::new()
+}
+
 impl Session {
-    /// Checks the options against each other and adds the settings of the environment. With `ignores_bad_variables`,
-    /// variables with an invalid value count as unset.
+    /// Checks the options against each other and adds the settings of the environment and of the configuration file.
+    /// With `ignores_bad_variables`, variables with an invalid value count as unset.
     ///
     /// # Errors
     /// All mistakes, one per line.
@@ -126,18 +168,26 @@ impl Session {
         ignores_bad_variables: bool,
     ) -> Result<Self, Vec<String>> {
         let mut mistakes = Vec::new();
-        let (mut config, mut errors) =
-            Config::from_valid_variables(|name| global.pyro_variable(name));
+        let is_offline = is_offline(matches);
+        let file = match is_offline {
+            true => ConfigFile::default(),
+            false => ConfigFile::find(global.config.as_deref())?,
+        };
+        if let Some(path) = file.path.as_ref().filter(|_| global.verbose) {
+            eprintln!("Configuration file: {}", path.display());
+        }
+        let pyro_variable = |name: &str| pyro_variable(global, &file, name);
+        let (mut config, mut errors) = Config::from_valid_variables(pyro_variable);
         for error in &mut errors {
             if let ConfigError::Tls(reason) = error {
-                name_tls_option(reason, matches);
+                name_tls_option(reason, matches, &file);
             }
         }
         let tls_mistake = errors.iter().find_map(|error| match error {
             ConfigError::Tls(reason) => Some(reason.clone()),
             _ => None,
         });
-        if !ignores_bad_variables {
+        if !ignores_bad_variables && !is_offline {
             mistakes.extend(errors.iter().map(ToString::to_string));
         }
         let connect = &mut config.connect;
@@ -156,7 +206,7 @@ impl Session {
             }
             connect.hmac_key = hmac_key(key);
         }
-        if global.tls_key.is_some() && global.pyro_variable("PYRO_SSL_CLIENTCERT").is_none() {
+        if global.tls_key.is_some() && pyro_variable("PYRO_SSL_CLIENTCERT").is_none() {
             mistakes.push("--tls-key requires --tls-cert".into());
         }
         let is_one_place =
@@ -166,7 +216,11 @@ impl Session {
         if is_one_place && endpoints_are_typed {
             mistakes.push("--endpoints cannot be used with -n, -p or -u".into());
         }
-        let place = if is_one_place || global.endpoints.is_empty() {
+        let endpoints = match is_one_place {
+            true => Vec::new(),
+            false => endpoints(global, &file),
+        };
+        let place = if endpoints.is_empty() {
             let socket = global.unixsocket.as_ref();
             let socket = socket.map(|path| format!("{UNIX_PREFIX}{path}"));
             Place::Pyro {
@@ -174,12 +228,19 @@ impl Session {
                 port: global.port,
             }
         } else {
-            Place::Endpoints(global.endpoints.clone())
+            Place::Endpoints(endpoints)
         };
-        let cluster_keys = match global.cluster_key_file.as_deref().map(read_keys) {
+        let (key_file, key_origin) = match &global.cluster_key_file {
+            Some(path) => (Some(path), "--cluster-key-file".to_owned()),
+            None => (
+                file.cluster_key_file.as_ref(),
+                file.origin("cluster-key-file"),
+            ),
+        };
+        let cluster_keys = match key_file.filter(|_| !is_offline).map(|path| read_keys(path)) {
             Some(Ok(keys)) => keys,
             Some(Err(mistake)) => {
-                mistakes.push(format!("--cluster-key-file: {mistake}"));
+                mistakes.push(format!("{key_origin}: {mistake}"));
                 Vec::new()
             }
             None => Vec::new(),
@@ -204,10 +265,11 @@ impl Session {
         Ok(Self {
             place,
             config,
+            config_file: file.path.clone(),
             format: global.output,
             is_output_taken: false,
             tls_mistake,
-            tls_files: TlsFiles::from_variables(|name| global.pyro_variable(name)),
+            tls_files: TlsFiles::from_variables(pyro_variable),
             cluster_keys,
             yes: global.yes,
             verbose: global.verbose,

@@ -7,6 +7,7 @@ mod bench;
 mod certs;
 mod cluster;
 mod compatibility;
+mod config_file;
 mod connection;
 mod import;
 mod locate;

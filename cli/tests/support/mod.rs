@@ -171,7 +171,8 @@ impl Finished {
     }
 }
 
-/// Runs a program. Of all `PYRO_` and `NSCTL_` variables it has only those in `variables`.
+/// Runs a program. Of all `PYRO_` and `NSCTL_` variables it has only those in `variables`, and it reads no
+/// configuration file of the user.
 pub fn run(
     program: &Path,
     arguments: &[&str],
@@ -212,6 +213,7 @@ pub fn clean(mut command: Command) -> Command {
         }
     }
     command
+        .env("NSCTL_CONFIG", "")
         .env("PYTHONUNBUFFERED", "1")
         .env("PYTHONIOENCODING", "utf-8")
         .env("COLUMNS", "80");

@@ -193,6 +193,7 @@ fn reaches(cluster: &mut Cluster, from: u64, to: u64) -> bool {
     let output = cluster
         .node(from)
         .command_beside(nsctl)
+        .env("NSCTL_CONFIG", "")
         .args([
             "-n",
             &host,

@@ -16,6 +16,7 @@ from typing import IO, Any
 import Pyro5.api
 
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("PYRO_", "HEARTH_", "NSCTL_"))}
+ENVIRONMENT["NSCTL_CONFIG"] = ""
 #: The longest time in seconds that a step may take on a busy machine.
 PATIENCE = 60
 #: A data directory keeps the addresses of the members, so those of the stored clusters are fixed.

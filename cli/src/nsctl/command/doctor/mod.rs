@@ -115,6 +115,16 @@ impl Doctor {
             Protocol::Auto => Programs::Both,
         };
         findings.extend(environment::findings(&variables, programs));
+        findings.extend(session.config_file.iter().map(|file| {
+            let file = file.display();
+            Finding::note(
+                "config_file",
+                format!(
+                    "nsctl has read its settings from {file}. Pyro programs do not read that file."
+                ),
+                "To check only what Pyro programs see, run nsctl --config '' doctor.",
+            )
+        }));
         findings.extend(diagnosis::findings(&survey, has_key));
         let own_name = survey.own_name.as_ref();
         findings.extend(
