@@ -21,7 +21,7 @@ impl Protection {
             let file = self.file.as_deref().unwrap_or_default();
             let about_rules = access.warnings(Some(&self.entrances)).into_iter();
             let about_rules = about_rules.map(|warning| format!("{file}: {warning}"));
-            let others = [self.about_http(access), self.about_key(access)];
+            let others = [self.about_http(access.for_http()), self.about_key(access)];
             about_rules.chain(others.into_iter().flatten()).collect()
         })
     }

@@ -3,7 +3,7 @@
 use hearth_wire::access::{Access, Ask, Decision, Identity, Who};
 use ipnet::IpNet;
 
-use super::{Caller, Rate, Service, ServiceError};
+use super::{Caller, Rate, Service, ServiceError, Via};
 use crate::config::{ClientConfig, NodeConfig};
 use crate::logging::drops::DropLog;
 use crate::metrics::Metrics;
@@ -85,7 +85,7 @@ impl Gate {
         let (clients, identity) = (&self.clients, caller.identity());
         clients.hmac_key.is_none()
             || identity.has_proof()
-            || clients.access.with(|it| it.admits_without_key(identity))
+            || self.with_rules(caller, |it| it.admits_without_key(identity))
     }
 
     /// Admits a change by a client that could have sent this server's token. Without rules and without an HMAC key, the
@@ -112,6 +112,14 @@ impl Gate {
         ServiceError::Unproved("the bearer token is not one of this server (--http-token-file)")
     }
 
+    /// Calls `decide` with the rules for the protocol of `caller`.
+    fn with_rules<T>(&self, caller: &Caller, decide: impl FnOnce(&Access) -> T) -> T {
+        self.clients.access.with(|access| match caller.via() {
+            Via::Pyro4 | Via::Pyro5 => decide(access),
+            Via::Http => decide(access.for_http()),
+        })
+    }
+
     /// Decides a call by the rules and by this server's demand for its HMAC key.
     fn decide<'a>(&self, access: &'a Access, caller: &Identity, ask: Ask<'_>) -> Decision<'a> {
         match self.clients.hmac_key {
@@ -125,15 +133,12 @@ impl Gate {
         let (clients, mut identity) = (&self.clients, caller.identity().clone());
         let lacks_proof = clients.hmac_key.is_some() && !identity.has_proof();
         identity.has_key = true;
-        lacks_proof
-            && clients
-                .access
-                .with(|it| it.decide(&identity, ask).is_allowed)
+        lacks_proof && self.with_rules(caller, |it| it.decide(&identity, ask).is_allowed)
     }
 
     /// Returns whether the access rules allow a call, and whether for the caller's own names only.
     fn verdict(&self, caller: &Caller, ask: Ask<'_>) -> (bool, bool) {
-        self.clients.access.with(|access| {
+        self.with_rules(caller, |access| {
             let own = self.decide(access, caller.identity(), ask);
             let Some(connected) = caller.as_connected() else {
                 return (own.is_allowed, own.is_for_own);
@@ -221,7 +226,6 @@ impl Service {
         prefix: &str,
         pattern: &str,
     ) -> Result<(), ServiceError> {
-        let access = &self.config.clients.access;
         let allows_some = |access: &Access| {
             let mut names = access.samples(prefix);
             names.any(|name| {
@@ -230,7 +234,7 @@ impl Service {
                     .is_allowed
             })
         };
-        if access.with(allows_some) {
+        if self.gate.with_rules(caller, allows_some) {
             return Ok(());
         }
         let what = "removing the names that match";
@@ -256,8 +260,7 @@ impl Service {
         call: &str,
         what: &str,
     ) -> Result<Who, ServiceError> {
-        let access = &self.config.clients.access;
-        let right = access.with(|access| {
+        let right = self.gate.with_rules(caller, |access| {
             let decision = self.gate.decide(access, caller.identity(), Ask::Admin);
             let (_, who) = decision.by.filter(|_| decision.is_allowed)?;
             Some(who.clone())

@@ -9,7 +9,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::warnings::doubt_about;
-use super::{Access, Grant, Rule, Who};
+use super::{Access, Grant, Rule, Via, Who};
 
 /// Maximum length of an access file in bytes. The rules are searched for each call.
 pub const FILE_LEN_MAX: usize = 64 << 10;
@@ -54,8 +54,7 @@ pub(super) fn parse(text: &str) -> Result<Access, Vec<Mistake>> {
         }
     };
     if reader.mistakes.is_empty() {
-        let doubts = reader.doubts;
-        return Ok(Access { rules, doubts });
+        return Ok(Access::new(rules, reader.doubts));
     }
     reader.mistakes.sort_by_key(|mistake| mistake.line);
     Err(reader.mistakes)
@@ -102,6 +101,7 @@ impl Reader<'_> {
             may: Vec::new(),
             may_not: Vec::new(),
             is_without_key: false,
+            via: None,
         };
         for (key, value) in table {
             match key.get_ref().as_ref() {
@@ -112,9 +112,16 @@ impl Reader<'_> {
                     DeValue::Boolean(is_set) => rule.is_without_key = *is_set,
                     _ => self.mistake(value.span(), "expected true or false, without quotes"),
                 },
+                "via" => match value.get_ref().as_str() {
+                    Some("pyro") => rule.via = Some(Via::Pyro),
+                    Some("http") => rule.via = Some(Via::Http),
+                    _ => self.mistake(value.span(), "expected via = \"pyro\" or via = \"http\""),
+                },
                 other => self.mistake(
                     key.span(),
-                    format!("unknown key '{other}'; a rule has who, may, may_not and without_key"),
+                    format!(
+                        "unknown key '{other}'; a rule has who, may, may_not, via and without_key"
+                    ),
                 ),
             }
         }

@@ -37,6 +37,9 @@
 //! The first rule that matches the caller and the call decides: its `may_not` forbids, its `may` allows. A call that no
 //! rule matches is denied. Without a file, [`Access::default`] applies.
 //!
+//! A rule with `via = "pyro"` or `via = "http"` holds only for callers that use this protocol. An [`Access`] decides
+//! about Pyro calls, and [`Access::for_http`] about HTTP requests.
+//!
 //! On a server with an HMAC key, a caller that has neither the key nor a certificate gets only what rules with
 //! `without_key = true` allow ([`Access::decide_keyed`]).
 //!
@@ -61,6 +64,8 @@ pub use warnings::Entrances;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Access {
     rules: Vec<Rule>,
+    /// The rules for HTTP, if they differ.
+    http: Option<Box<Access>>,
     /// The warnings about single texts of the file.
     doubts: Vec<Mistake>,
 }
@@ -75,6 +80,15 @@ pub struct Rule {
     may_not: Vec<Grant>,
     /// True if `may` also holds for callers without proof on a server with an HMAC key.
     is_without_key: bool,
+    /// The only protocol that the rule holds for.
+    via: Option<Via>,
+}
+
+/// The protocol of a caller.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Via {
+    Pyro,
+    Http,
 }
 
 /// A group of callers.
@@ -177,9 +191,32 @@ impl Access {
         file::parse(text)
     }
 
+    /// Sorts the rules of a file by their protocol.
+    fn new(rules: Vec<Rule>, doubts: Vec<Mistake>) -> Self {
+        let without = |other| {
+            let kept = rules.iter().filter(|rule| rule.via != Some(other));
+            kept.cloned().collect()
+        };
+        let http = rules.iter().any(|rule| rule.via.is_some()).then(|| Self {
+            rules: without(Via::Pyro),
+            http: None,
+            doubts: Vec::new(),
+        });
+        Self {
+            rules: without(Via::Http),
+            http: http.map(Box::new),
+            doubts,
+        }
+    }
+
+    /// Returns the rules that hold for HTTP clients.
+    pub fn for_http(&self) -> &Self {
+        self.http.as_deref().unwrap_or(self)
+    }
+
     /// Returns true if a rule depends on who registered a name.
     pub fn needs_owners(&self) -> bool {
-        let mut rules = self.rules.iter();
+        let mut rules = self.rules.iter().chain(&self.for_http().rules);
         rules.any(|rule| rule.may.contains(&Grant::WriteOwn))
     }
 
@@ -213,7 +250,7 @@ impl Access {
 
     /// Returns true for the rules that apply without a file.
     pub fn is_built_in(&self) -> bool {
-        self.rules.iter().all(|rule| rule.line().is_none())
+        self.rules.first().is_some_and(|rule| rule.line().is_none())
     }
 
     /// Returns true if a server with an HMAC key has a reason to listen to `caller`, which has no
@@ -277,8 +314,10 @@ impl Default for Access {
             may: may.to_vec(),
             may_not: Vec::new(),
             is_without_key: false,
+            via: None,
         };
         Self {
+            http: None,
             doubts: Vec::new(),
             rules: vec![
                 rule(&[Who::Anyone], &[Grant::Read, Grant::Write(String::new())]),

@@ -62,15 +62,31 @@ impl Access {
             return Vec::new();
         }
         let mut all = self.doubts.clone();
+        all.extend(self.rule_warnings(self.for_http(), entrances));
+        if let Some(http) = &self.http {
+            let mut more = http.rule_warnings(self, entrances);
+            more.retain(|warning| !all.contains(warning));
+            all.extend(more);
+        }
+        all.sort_by_key(|warning| warning.line);
+        all
+    }
+
+    /// Returns the warnings about the rules of one protocol. `other` has those of the other protocol.
+    fn rule_warnings(&self, other: &Self, entrances: Option<&Entrances>) -> Vec<Mistake> {
+        let mut all = Vec::new();
         for (index, rule) in self.rules.iter().enumerate() {
             let mut reasons = Vec::from_iter(rule.emptiness());
             reasons.extend(rule.may_not.iter().filter_map(|ban| self.gap(index, ban)));
-            reasons.extend(self.idle_limit(index));
+            // A rule has a purpose if it limits the clients of either protocol.
+            let there = other.rules.iter().position(|it| it == rule);
+            if there.is_none_or(|index| other.idle_limit(index).is_some()) {
+                reasons.extend(self.idle_limit(index));
+            }
             reasons.extend(entrances.iter().flat_map(|it| rule.misfits(it)));
             let line = rule.line;
             all.extend(reasons.into_iter().map(|reason| Mistake { line, reason }));
         }
-        all.sort_by_key(|warning| warning.line);
         all
     }
 

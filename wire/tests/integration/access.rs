@@ -211,3 +211,34 @@ fn with_an_optional_key_the_first_message_decides_for_the_connection() {
         assert_eq!(read.map(|()| decoder.has_key()), expected, "{keys:?}");
     }
 }
+
+#[test]
+fn a_rule_with_via_holds_for_one_protocol() {
+    let caller = Identity {
+        address: Some([10, 1, 7, 12].into()),
+        has_key: false,
+        has_cluster_key: false,
+        certificate_names: [].into(),
+    };
+    let may = |access: &Access, ask| access.decide(&caller, ask).is_allowed;
+    let rules = [
+        "who = 'anyone'; via = 'pyro'; may = ['read', 'write']",
+        "who = 'anyone'; may = 'read'",
+    ];
+    let both = access(&rules);
+    assert!(may(&both, Ask::Write("a")) && may(both.for_http(), Ask::Read));
+    assert!(!may(both.for_http(), Ask::Write("a")));
+    assert_eq!(warnings(&rules, None), "");
+
+    let only_http = access(&["who = 'anyone'; via = 'http'; may = 'write:own'"]);
+    assert!(!may(&only_http, Ask::Write("a")) && may(only_http.for_http(), Ask::Write("a")));
+    assert!(only_http.needs_owners() && !only_http.is_built_in());
+
+    let late = [
+        "who = 'anyone'; may = 'write'",
+        "who = 'anyone'; via = 'http'; may_not = 'write'",
+    ];
+    assert!(warnings(&late, None).starts_with("line 4: may_not 'write' does not hold"));
+    let mistakes = Access::parse("[[rule]]\nwho = 'anyone'\nvia = 'https'\nmay = 'read'");
+    assert!(mistakes.is_err_and(|all| all.iter().map(|it| it.line).eq([3])));
+}

@@ -57,7 +57,16 @@ enum Subject {
         /// Decide as a server with an HMAC key: a client with neither key nor certificate needs a rule with without_key
         #[arg(long)]
         server_has_key: bool,
+        /// The protocol of the client
+        #[arg(long, value_enum, default_value = "pyro")]
+        via: Via,
     },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Via {
+    Pyro,
+    Http,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -78,6 +87,7 @@ impl AccessCommand {
             name,
             access: file,
             server_has_key,
+            via,
         } = self.subject;
         let access = match &file {
             Some(file) => {
@@ -102,6 +112,10 @@ impl AccessCommand {
             (Right::Admin, _) => Ask::Admin,
             (Right::Write, Some(name)) => Ask::Write(name),
             (Right::Write, None) => Ask::WriteAll(""),
+        };
+        let access = match via {
+            Via::Pyro => &access,
+            Via::Http => access.for_http(),
         };
         let decision = match server_has_key {
             true => access.decide_keyed(&who, ask),
