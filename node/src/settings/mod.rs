@@ -14,6 +14,7 @@ mod links;
 pub(crate) mod parse;
 mod pyro_items;
 mod report;
+mod setting;
 mod sources;
 mod table;
 mod tls;

@@ -13,43 +13,7 @@ use super::config::{
     HttpAddress, IpPreference, LogFormat, ReadMode, SerializerSet, ServerType, TlsMode,
 };
 use super::parse::*;
-
-/// A setting whose value is a `T`.
-pub(crate) struct Setting<T> {
-    pub(super) row: Row,
-    parse: fn(&str) -> Result<T, String>,
-}
-
-/// The columns of the table that do not depend on the type of the value.
-pub(super) struct Row {
-    /// The key in the file. With two dashes, the long option.
-    pub(super) name: &'static str,
-    /// Environment variables, the strongest first. `PYRO_*` variables are those that Pyro4 and Pyro5 read, with
-    /// their meaning there.
-    pub(super) variables: &'static [&'static str],
-    pub(super) help: &'static str,
-    /// The text that applies where none is given.
-    pub(super) default: Option<&'static str>,
-    /// The argument of the option. `None`: the setting has no option.
-    pub(super) argument: Option<Argument>,
-    /// The letter of the option.
-    pub(super) short: Option<char>,
-    /// The heading of the option in the help.
-    pub(super) heading: Option<&'static str>,
-    /// True if the value must not be printed.
-    pub(super) is_secret: bool,
-}
-
-/// The argument of an option.
-#[derive(Clone, Copy)]
-pub(super) enum Argument {
-    /// No argument: the option sets the value to true.
-    None,
-    /// A text, by its name in the help. It may begin with a hyphen.
-    Text(&'static str),
-    /// A path, which does not begin with a hyphen: that is more likely the next option.
-    File,
-}
+pub(super) use super::setting::{AnySetting, Argument, Row, Setting};
 
 /// The heading of the options of TLS in the help.
 const TLS_HEADING: &str = "TLS";
@@ -59,81 +23,6 @@ const CLUSTER: &str = "Cluster";
 
 /// The heading of the options for those who look after the server in the help.
 const OPERATION: &str = "Operation";
-
-impl<T> Setting<T> {
-    const fn new(
-        name: &'static str,
-        variables: &'static [&'static str],
-        parse: fn(&str) -> Result<T, String>,
-        help: &'static str,
-    ) -> Self {
-        let row = Row {
-            name,
-            variables,
-            help,
-            default: None,
-            argument: None,
-            short: None,
-            heading: None,
-            is_secret: false,
-        };
-        Self { row, parse }
-    }
-
-    const fn default(mut self, text: &'static str) -> Self {
-        self.row.default = Some(text);
-        self
-    }
-
-    const fn option(mut self, argument: Argument) -> Self {
-        self.row.argument = Some(argument);
-        self
-    }
-
-    const fn short(mut self, short: char) -> Self {
-        self.row.short = Some(short);
-        self
-    }
-
-    const fn heading(mut self, heading: &'static str) -> Self {
-        self.row.heading = Some(heading);
-        self
-    }
-
-    const fn secret(mut self) -> Self {
-        self.row.is_secret = true;
-        self
-    }
-
-    /// Returns the value that `text` stands for.
-    ///
-    /// # Errors
-    /// The reason for which `text` is not valid, for operators.
-    pub(super) fn parse(&self, text: &str) -> Result<T, String> {
-        (self.parse)(text)
-    }
-}
-
-/// A setting without the type of its value.
-pub(super) trait AnySetting: Sync {
-    fn row(&self) -> &Row;
-
-    /// Checks that `text` is valid.
-    ///
-    /// # Errors
-    /// The reason for which it is not, for operators.
-    fn check(&self, text: &str) -> Result<(), String>;
-}
-
-impl<T> AnySetting for Setting<T> {
-    fn row(&self) -> &Row {
-        &self.row
-    }
-
-    fn check(&self, text: &str) -> Result<(), String> {
-        self.parse(text).map(drop)
-    }
-}
 
 /// Defines each setting as a static, and the table of all of them.
 macro_rules! table {
