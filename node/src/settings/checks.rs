@@ -42,7 +42,7 @@ const AUTOCLEAN_GUARD_PATIENCE: Duration = Duration::from_secs(600);
 impl Sources {
     pub(super) fn bind(&self) -> Bind {
         match self.given(&UNIXSOCKET) {
-            Some(path) if !path.is_empty() => Bind::Unix(path),
+            Some(path) if !path.as_os_str().is_empty() => Bind::Unix(path.display().to_string()),
             _ => Bind::tcp(self.get(&HOST), self.get(&PORT)),
         }
     }

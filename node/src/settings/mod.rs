@@ -12,6 +12,7 @@ pub(crate) mod command_line;
 pub(crate) mod deprecated;
 mod links;
 pub(crate) mod parse;
+mod paths;
 mod pyro_items;
 mod report;
 mod setting;
@@ -62,9 +63,8 @@ pub fn load(
         Parsed::Options(options) => options,
     };
     let only_check = options.only_check;
-    let (config, mut sources) = read(options, environment)?;
+    let (config, sources) = read(options, environment)?;
     if only_check {
-        check_tokens(&config, &mut sources)?;
         return Ok(Request::Print(report::report(&sources)));
     }
     let notices = sources.notices;
@@ -72,17 +72,14 @@ pub fn load(
 }
 
 /// Checks the file of tokens. A node that starts leaves it to its HTTP server, because a pipe can be read only once.
-fn check_tokens(config: &NodeConfig, sources: &mut Sources) -> Result<(), ConfigError> {
+fn check_tokens(config: &NodeConfig, sources: &mut Sources) {
     let (Some(_), Some(file)) = (&config.http.bind, &config.http.token_file) else {
-        return Ok(());
+        return;
     };
-    let origin = sources.origin(&table::HTTP_TOKEN_FILE);
-    let found = cluster_keys::read(&file.to_string_lossy(), Purpose::Http);
-    let found = found.map_err(|reason| ConfigError {
-        mistakes: vec![format!("{origin}: {reason}")],
-    })?;
-    sources.notices.extend(found.warnings);
-    Ok(())
+    match cluster_keys::read(&file.to_string_lossy(), Purpose::Http) {
+        Ok(found) => sources.notices.extend(found.warnings),
+        Err(reason) => sources.mistake(&table::HTTP_TOKEN_FILE, reason),
+    }
 }
 
 /// Reads the settings that were given, by name, and those of the environment. Returns the configuration and the
@@ -136,15 +133,15 @@ fn read(
     options: Options,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Result<(Box<NodeConfig>, Sources), ConfigError> {
+    let only_check = options.only_check;
     let mut sources = Sources::read(options, environment);
     let config = Box::new(NodeConfig::read(&mut sources));
-    if sources.mistakes.is_empty() {
-        sources.notices.extend(config.protection().warnings());
-        Ok((config, sources))
-    } else {
-        let mistakes = sources.mistakes;
-        Err(ConfigError { mistakes })
+    if only_check {
+        check_tokens(&config, &mut sources);
     }
+    let mut sources = sources.finish()?;
+    sources.notices.extend(config.protection().warnings());
+    Ok((config, sources))
 }
 
 #[cfg(test)]

@@ -51,6 +51,21 @@ pub(super) fn path_or_none(text: &str) -> Result<PathBuf, String> {
     Ok(text.into())
 }
 
+/// The directory that the relative paths in the file of settings start from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PathBase {
+    File,
+    WorkingDirectory,
+}
+
+pub(super) fn path_base(text: &str) -> Result<PathBase, String> {
+    let bases = [
+        ("file", PathBase::File),
+        ("working-directory", PathBase::WorkingDirectory),
+    ];
+    choice("value", text, &bases)
+}
+
 /// Parses a truth value as Pyro does in the environment.
 pub(super) fn truth(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
@@ -111,7 +126,7 @@ pub(super) fn host(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-pub(super) fn unix_path(text: &str) -> Result<String, String> {
+pub(super) fn unix_path(text: &str) -> Result<PathBuf, String> {
     if text.contains([':', '\n', '\0']) {
         return Err(format!(
             "invalid path {text:?}: a Pyro URI cannot hold the path of a unix socket with colons, line breaks or \
@@ -124,7 +139,7 @@ pub(super) fn unix_path(text: &str) -> Result<String, String> {
             text.len()
         ));
     }
-    Ok(text.to_owned())
+    Ok(text.into())
 }
 
 pub(crate) fn storage(text: &str) -> Result<StorageLocation, String> {

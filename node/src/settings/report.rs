@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::sources::Sources;
-use super::table::{AnySetting, CONFIG, TABLE};
+use super::table::{CONFIG, PATHS_RELATIVE_TO, TABLE};
 
 /// Width of the column of settings. A longer one moves its origin to the right.
 const COLUMN_WIDTH: usize = 48;
@@ -22,7 +22,8 @@ pub(super) fn report(sources: &Sources) -> String {
         let line = if row.is_secret {
             format!("# {} = (hidden)", row.name)
         } else {
-            let comment = if row.name == CONFIG.row().name {
+            // The paths of the file are absolute by now, and those of the command line must keep their meaning.
+            let comment = if [CONFIG.row.name, PATHS_RELATIVE_TO.row.name].contains(&row.name) {
                 "# "
             } else {
                 ""

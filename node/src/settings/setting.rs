@@ -1,5 +1,10 @@
 //! One row of the table of settings, with the parser of its value.
 
+use std::any::Any;
+use std::path::PathBuf;
+
+use hearth_raft::StorageLocation;
+
 /// A setting whose value is a `T`.
 pub(crate) struct Setting<T> {
     pub(super) row: Row,
@@ -100,14 +105,27 @@ pub(super) trait AnySetting: Sync {
     /// # Errors
     /// The reason for which it is not, for operators.
     fn check(&self, text: &str) -> Result<(), String>;
+
+    /// Splits `text` where its path begins. `None` if it holds no path, or is not valid.
+    fn path_in<'a>(&self, text: &'a str) -> Option<(&'a str, &'a str)>;
 }
 
-impl<T> AnySetting for Setting<T> {
+impl<T: 'static> AnySetting for Setting<T> {
     fn row(&self) -> &Row {
         &self.row
     }
 
     fn check(&self, text: &str) -> Result<(), String> {
         self.parse(text).map(drop)
+    }
+
+    /// The type of the value or of the argument decides, so a new setting needs no mark.
+    fn path_in<'a>(&self, text: &'a str) -> Option<(&'a str, &'a str)> {
+        let value: &dyn Any = &self.parse(text).ok()?;
+        if value.is::<StorageLocation>() {
+            return text.split_at_checked(text.find(':')? + 1);
+        }
+        let is_path = value.is::<PathBuf>() || matches!(self.row.argument, Some(Argument::File));
+        is_path.then_some(("", text))
     }
 }

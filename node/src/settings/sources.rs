@@ -10,6 +10,7 @@ use std::fmt;
 
 use hearth_text::TextFile;
 
+use super::ConfigError;
 use super::command_line::Options;
 use super::links;
 use super::parse::truth;
@@ -75,6 +76,8 @@ pub(super) struct Sources {
     pub(super) mistakes: Vec<String>,
     /// Warnings about settings that do not have the effect that one might expect.
     pub(super) notices: Vec<String>,
+    /// Ways out of likely mistakes: printed with the mistakes if there are any, otherwise as warnings.
+    pub(super) hints: Vec<String>,
     /// Facts about variables that need no warning.
     pub(super) remarks: Vec<String>,
 }
@@ -96,7 +99,8 @@ impl Sources {
         }
         sources.read_environment(environment);
         if let Some(file) = sources.given(&CONFIG).filter(|file| !file.is_empty()) {
-            sources.read_file(file);
+            sources.read_file(&file);
+            sources.resolve_paths(&file);
         }
         for setting in TABLE {
             if let Some(given) = sources.given.get(setting.row().name)
@@ -111,6 +115,26 @@ impl Sources {
     /// Takes a text for a setting, unless a stronger source has given one.
     fn offer(&mut self, row: &Row, text: String, origin: Origin) {
         self.given.entry(row.name).or_insert(Given { text, origin });
+    }
+
+    /// Replaces the text that was given for a setting.
+    pub(super) fn replace(&mut self, setting: &dyn AnySetting, text: String) {
+        if let Some(given) = self.given.get_mut(setting.row().name) {
+            given.text = text;
+        }
+    }
+
+    /// Ends the reading, and puts the hints where they belong.
+    ///
+    /// # Errors
+    /// [`ConfigError`] with every mistake that was recorded.
+    pub(super) fn finish(mut self) -> Result<Self, ConfigError> {
+        if !self.mistakes.is_empty() {
+            let mistakes = [self.mistakes, self.hints].concat();
+            return Err(ConfigError { mistakes });
+        }
+        self.notices.append(&mut self.hints);
+        Ok(self)
     }
 
     fn read_environment(&mut self, environment: impl IntoIterator<Item = (OsString, OsString)>) {
@@ -177,8 +201,8 @@ impl Sources {
             .is_some_and(|text| truth(text) == Ok(true))
     }
 
-    fn read_file(&mut self, file: String) {
-        let text = match TextFile::new(&file, FILE_LEN_MAX).read() {
+    fn read_file(&mut self, file: &str) {
+        let text = match TextFile::new(file, FILE_LEN_MAX).read() {
             Ok(text) => text,
             Err(error) => return self.mistake(&CONFIG, error),
         };
@@ -203,7 +227,7 @@ impl Sources {
             };
             let row = setting.row();
             match text_of(&value) {
-                Some(text) => self.offer(row, text, Origin::File(file.clone(), row.name)),
+                Some(text) => self.offer(row, text, Origin::File(file.to_owned(), row.name)),
                 None => self.mistakes.push(format!(
                     "{file}: {key}: expected a string, a number, a boolean or a list of strings"
                 )),
@@ -212,14 +236,14 @@ impl Sources {
     }
 
     /// Returns the value of a setting that has a default. A text that is not valid counts as not given.
-    pub(super) fn get<T>(&self, setting: &Setting<T>) -> T {
+    pub(super) fn get<T: 'static>(&self, setting: &Setting<T>) -> T {
         self.given(setting)
             .or_else(|| setting.parse(setting.row.default?).ok())
             .expect("a setting that is read this way has a valid default, which a test checks")
     }
 
     /// Returns the value that was given for a setting. `None` if there is none or it is not valid.
-    pub(super) fn given<T>(&self, setting: &Setting<T>) -> Option<T> {
+    pub(super) fn given<T: 'static>(&self, setting: &Setting<T>) -> Option<T> {
         setting.parse(&self.text(setting)?.text).ok()
     }
 
@@ -336,7 +360,7 @@ mod tests {
             for name in row.variables.iter().chain([&row.name]) {
                 assert!(names.insert(name), "{name} has two meanings");
             }
-            assert!(!row.variables.is_empty(), "{}", row.name);
+            assert_eq!(row.variables.is_empty(), row.name == "paths-relative-to");
         }
     }
 

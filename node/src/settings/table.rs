@@ -43,7 +43,7 @@ table! {
     PORT: u16 = Setting::new("port", &["HEARTH_PORT", "PYRO_NS_PORT"], port,
         "Port to bind server on (0=random)")
         .option(Text("PORT")).short('p').default("9090");
-    UNIXSOCKET: String = Setting::new("unixsocket", &["HEARTH_UNIXSOCKET"], unix_path,
+    UNIXSOCKET: PathBuf = Setting::new("unixsocket", &["HEARTH_UNIXSOCKET"], unix_path,
         "Unix domain socket name to bind server on")
         .option(Text("UNIXSOCKET")).short('u');
     UNIXSOCKET_MODE: u32 = Setting::new("unixsocket-mode", &["HEARTH_UNIXSOCKET_MODE"],
@@ -81,6 +81,8 @@ table! {
     CONFIG: String = Setting::new("config", &["HEARTH_CONFIG"], text,
         "Read settings from this TOML file; its keys are the long options, without the dashes")
         .option(File);
+    PATHS_RELATIVE_TO: PathBase = Setting::new("paths-relative-to", &[], path_base,
+        "What the relative paths in the configuration file are relative to: file (its directory) or working-directory");
     MAX_CONNECTIONS: usize = Setting::new("max-connections", &["HEARTH_MAX_CONNECTIONS"], count,
         "Maximum number of connections; when all are in use, the longest idle one is closed for a new client")
         .option(Text("COUNT")).default("10000");
