@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 use hearth_raft::NODE_ID_MAX;
 
 use crate::config::{HttpAddress, StorageLocation};
@@ -22,22 +22,13 @@ pub(super) struct Line {
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Read a whole data directory and report damage. Changes nothing
-    Verify {
-        /// The data directory
-        #[arg(short, long, value_name = "rocksdb:DIR", value_parser = data_dir)]
-        storage: DataDir,
-    },
-    /// Print all names as JSON lines, also from a data directory with which no node starts. Changes nothing
-    Dump {
-        /// The data directory
-        #[arg(short, long, value_name = "rocksdb:DIR", value_parser = data_dir)]
-        storage: DataDir,
-    },
-    /// Make the state of this node a new single-node cluster, after a majority was lost for good
+    Verify(Target),
+    /// Print all names as JSON lines, even from a data directory that no longer starts. Changes nothing
+    Dump(Target),
+    /// Turn this node's state into a new single-node cluster, after a majority was lost permanently
     Recover {
-        /// The data directory of the surviving node
-        #[arg(short, long, value_name = "rocksdb:DIR", value_parser = data_dir)]
-        storage: DataDir,
+        #[command(flatten)]
+        target: Target,
         /// Confirm that a new cluster is founded; required
         #[arg(long)]
         force_new_cluster: bool,
@@ -52,13 +43,12 @@ pub(super) enum Command {
     Restore {
         /// The snapshot; - for standard input
         file: PathBuf,
-        /// The data directory: missing, or without files of Hearth
-        #[arg(short, long, value_name = "rocksdb:DIR", value_parser = data_dir)]
-        storage: DataDir,
-        /// The node id in the new cluster
-        #[arg(long, value_name = "N", default_value = "1", value_parser = number::<1, NODE_ID_MAX>)]
-        node_id: u64,
-        /// The name of the new cluster (default: the name in the snapshot)
+        #[command(flatten)]
+        target: Target,
+        /// The node id in the new cluster (default: node-id of --config, or 1)
+        #[arg(long, value_name = "N", value_parser = number::<1, NODE_ID_MAX>)]
+        node_id: Option<u64>,
+        /// The name of the new cluster (default: the name that --config gives the node, or the one in the snapshot)
         #[arg(long, value_name = "NAME", value_parser = cluster_name)]
         cluster_name: Option<String>,
     },
@@ -71,21 +61,31 @@ pub(super) enum Command {
     /// Ask a running node whether it is ready, and exit with 0 or 1. Needs no key, token or certificate
     Probe {
         /// The address of its --http (default host: localhost)
-        #[arg(value_name = "[HOST:]PORT", value_parser = http_address)]
-        address: HttpAddress,
-        /// If no HTTP server is there, succeed if this port, that of -p, accepts connections
+        #[arg(value_name = "[HOST:]PORT", value_parser = http_address, required_unless_present = "config")]
+        address: Option<HttpAddress>,
+        /// If no HTTP server is there, succeed if this port, the one of -p, accepts connections
         #[arg(long, value_name = "PORT")]
         or_port: Option<u16>,
+        /// Take the address from the node's configuration file
+        #[arg(long, value_name = "FILE", conflicts_with_all = ["address", "or_port"])]
+        config: Option<String>,
     },
 }
 
-/// The path of a data directory.
-#[derive(Debug, Clone)]
-pub(super) struct DataDir(pub(super) PathBuf);
+/// The options that name a data directory.
+#[derive(Debug, Args)]
+pub(super) struct Target {
+    /// The data directory
+    #[arg(short, long, value_name = "rocksdb:DIR", value_parser = data_dir, required_unless_present = "config")]
+    pub(super) storage: Option<PathBuf>,
+    /// Take the data directory from the node's configuration file
+    #[arg(long, value_name = "FILE")]
+    pub(super) config: Option<String>,
+}
 
-fn data_dir(text: &str) -> Result<DataDir, String> {
+fn data_dir(text: &str) -> Result<PathBuf, String> {
     match storage(text)? {
-        StorageLocation::Rocks(dir) => Ok(DataDir(dir)),
+        StorageLocation::Rocks(dir) => Ok(dir),
         _ => Err(format!(
             "{text} has no data directory; expected rocksdb:DIR"
         )),
@@ -128,9 +128,9 @@ mod tests {
             assert!(Line::try_parse_from(words).is_err(), "{words:?}");
         }
         let line = Line::try_parse_from(["hearthd", "recover", "-s", "rocksdb:d", "-y"]).unwrap();
-        let Command::Recover { storage, yes, .. } = line.command else {
+        let Command::Recover { target, yes, .. } = line.command else {
             panic!("another command");
         };
-        assert_eq!((storage.0.to_str(), yes), (Some("d"), true));
+        assert_eq!((target.storage, yes), (Some("d".into()), true));
     }
 }

@@ -13,13 +13,16 @@ mod restore;
 use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
 use std::io::{self, BufRead, IsTerminal, Write};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Parser;
 use hearth_raft::offline::{self, NewCluster, OfflineError, Recovery};
 use hearth_storage::StoreError;
 
-use self::args::{Command, Line};
+use self::args::{Command, Line, Target};
+use crate::config::{ConfigError, StorageLocation};
+use crate::settings::{self, OfflineSettings};
 
 /// Exit code for damage, or for a command that was not carried out.
 const EXIT_FAILURE: u8 = 1;
@@ -54,47 +57,94 @@ pub fn run(words: &[OsString]) -> Option<ExitCode> {
             });
         }
     };
-    let done = match line.command {
-        Command::Verify { storage } => verify(&storage.0),
-        Command::Dump { storage } => dump::run(&storage.0),
-        Command::Recover {
-            storage,
-            force_new_cluster,
-            yes,
-        } => {
-            if force_new_cluster {
-                recover(&storage.0, yes)
-            } else {
-                say(
-                    "recover makes the state of this node a new single-node cluster; confirm with --force-new-cluster",
-                );
-                Ok(ExitCode::from(EXIT_USAGE))
-            }
+    Some(match carry_out(line.command) {
+        Ok(Ok(code)) => code,
+        Ok(Err(error)) => {
+            say(&error);
+            ExitCode::from(EXIT_FAILURE)
         }
-        Command::Restore {
-            file,
-            storage,
-            node_id,
-            cluster_name,
-        } => restore::run(&file, &storage.0, node_id, cluster_name),
-        Command::Man { directory } => manual::run(&directory),
-        Command::Probe { address, or_port } => match probe::run(&address, or_port) {
-            Ok(report) => writeln!(io::stdout(), "{report}")
-                .map(|()| ExitCode::SUCCESS)
-                .map_err(on_stdout),
-            Err(reason) => {
-                say(&reason);
-                Ok(ExitCode::from(EXIT_FAILURE))
-            }
-        },
-    };
-    Some(done.unwrap_or_else(|error| {
-        say(&error);
-        ExitCode::from(EXIT_FAILURE)
-    }))
+        Err(ConfigError { mistakes }) => {
+            mistakes.iter().for_each(say);
+            ExitCode::from(EXIT_USAGE)
+        }
+    })
 }
 
-fn verify(dir: &std::path::Path) -> Outcome {
+/// Carries out a command, unless its settings have mistakes.
+fn carry_out(command: Command) -> Result<Outcome, ConfigError> {
+    Ok(match command {
+        Command::Verify(target) => verify(&locate(target)?.0),
+        Command::Dump(target) => dump::run(&locate(target)?.0),
+        Command::Recover {
+            force_new_cluster: false,
+            ..
+        } => {
+            let text = "recover makes the state of this node a new single-node cluster; confirm with --force-new-cluster";
+            return Err(mistake(text.to_owned()));
+        }
+        Command::Recover { target, yes, .. } => recover(&locate(target)?.0, yes),
+        Command::Restore {
+            file,
+            target,
+            node_id,
+            cluster_name,
+        } => {
+            // A node refuses a data directory with another id or name than its settings have.
+            let (dir, settings) = locate(target)?;
+            let node_id = node_id.or(settings.as_ref().and_then(|it| it.node_id));
+            let cluster_name = cluster_name.or(settings.map(|it| it.cluster_name));
+            restore::run(&file, &dir, node_id.unwrap_or(1), cluster_name)
+        }
+        Command::Man { directory } => manual::run(&directory),
+        Command::Probe {
+            address,
+            or_port,
+            config,
+        } => {
+            let answer = match address {
+                Some(address) => probe::run(&address, or_port),
+                None => probe::run_as_configured(&load(&config.unwrap_or_default())?),
+            };
+            match answer {
+                Ok(report) => writeln!(io::stdout(), "{report}")
+                    .map(|()| ExitCode::SUCCESS)
+                    .map_err(on_stdout),
+                Err(reason) => Err(OfflineError::Refused(reason)),
+            }
+        }
+    })
+}
+
+/// Returns the data directory, and the settings of `--config` if that is given.
+fn locate(target: Target) -> Result<(PathBuf, Option<OfflineSettings>), ConfigError> {
+    let settings = target.config.as_deref().map(load).transpose()?;
+    let dir = match (target.storage, settings.as_ref().map(|it| &it.storage)) {
+        (Some(dir), _) => dir,
+        (None, Some(StorageLocation::Rocks(dir))) => dir.clone(),
+        _ => {
+            let file = target.config.unwrap_or_default();
+            return Err(mistake(format!(
+                "{file} names no data directory; expected storage = \"rocksdb:DIR\" there, or -s rocksdb:DIR"
+            )));
+        }
+    };
+    Ok((dir, settings))
+}
+
+fn load(file: &str) -> Result<OfflineSettings, ConfigError> {
+    let settings = settings::load_offline(file, std::env::vars_os())?;
+    for hint in &settings.hints {
+        say(&format_args!("warning: {hint}"));
+    }
+    Ok(settings)
+}
+
+fn mistake(text: String) -> ConfigError {
+    let mistakes = vec![text];
+    ConfigError { mistakes }
+}
+
+fn verify(dir: &Path) -> Outcome {
     let verified = offline::verify(dir)?;
     let mut out = io::stdout().lock();
     for line in &verified.lines {
@@ -111,7 +161,7 @@ fn verify(dir: &std::path::Path) -> Outcome {
     Ok(ExitCode::from(EXIT_FAILURE))
 }
 
-fn recover(dir: &std::path::Path, yes: bool) -> Outcome {
+fn recover(dir: &Path, yes: bool) -> Outcome {
     let recovery = match Recovery::open(dir) {
         // The copy only serves the answer "no". A container may have no room for it.
         Err(OfflineError::Store(StoreError::Io { .. })) if yes => {

@@ -4,9 +4,11 @@
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use crate::config::HttpAddress;
+use crate::config::{Bind, HttpAddress};
+use crate::settings::OfflineSettings;
 
 /// The longest time that connecting and reading may take, each.
 const PATIENCE: Duration = Duration::from_secs(4);
@@ -20,15 +22,12 @@ const ANSWER_LEN_MAX: u64 = 16 << 10;
 /// # Errors
 /// The reason why the node is not ready.
 pub(super) fn run(address: &HttpAddress, other_port: Option<u16>) -> Result<String, String> {
-    let host = address.host.as_deref().filter(|host| !host.is_empty());
-    let (host, port) = (host.unwrap_or("localhost"), address.port);
-    let silence = |port, error| format!("no answer from {host} at port {port}: {error}");
+    let (host, port) = (or_localhost(address.host.as_deref()), address.port);
     let answer = match (connect(host, port).and_then(ask), other_port) {
         (Err(error), Some(other)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-            connect(host, other).map_err(|error| silence(other, error))?;
-            return Ok(format!("port {other} accepts connections"));
+            return knock(host, other);
         }
-        (answer, _) => answer.map_err(|error| silence(port, error))?,
+        (answer, _) => answer.map_err(|error| silence(host, port, &error))?,
     };
     let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
     let body = body.trim_end();
@@ -40,6 +39,41 @@ pub(super) fn run(address: &HttpAddress, other_port: Option<u16>) -> Result<Stri
             "{host} at port {port} is no HTTP server of hearthd; give the port of --http"
         )),
     }
+}
+
+/// Asks the node that has these settings: at its HTTP port, or else at its socket for Pyro programs.
+///
+/// # Errors
+/// The reason why the node is not ready, or cannot be asked.
+pub(super) fn run_as_configured(settings: &OfflineSettings) -> Result<String, String> {
+    match (&settings.http, &settings.bind) {
+        (Some(HttpAddress { port: 0, .. }), _) | (None, Bind::Tcp { port: 0, .. }) => {
+            Err("the settings ask for a random port; name it: hearthd probe [HOST:]PORT".to_owned())
+        }
+        (Some(HttpAddress { host: None, port }), Bind::Tcp { host, .. }) => {
+            let (host, port) = (Some(host.clone()), *port);
+            run(&HttpAddress { host, port }, None)
+        }
+        (Some(address), _) => run(address, None),
+        (None, Bind::Tcp { host, port }) => knock(or_localhost(Some(host)), *port),
+        (None, Bind::Unix(path)) => match UnixStream::connect(path) {
+            Ok(_) => Ok(format!("{path} accepts connections")),
+            Err(error) => Err(format!("no answer at {path}: {error}")),
+        },
+    }
+}
+
+fn or_localhost(host: Option<&str>) -> &str {
+    host.filter(|host| !host.is_empty()).unwrap_or("localhost")
+}
+
+fn knock(host: &str, port: u16) -> Result<String, String> {
+    connect(host, port).map_err(|error| silence(host, port, &error))?;
+    Ok(format!("port {port} accepts connections"))
+}
+
+fn silence(host: &str, port: u16, error: &io::Error) -> String {
+    format!("no answer from {host} at port {port}: {error}")
 }
 
 /// Connects to the first address of `host` that answers. A refusal outweighs other errors, such as a lack of IPv6.

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
-use super::table::{Argument, Row, TABLE};
+use super::table::{Argument, CONFIG, Row, TABLE};
 
 const ABOUT: &str = "The name server that Pyro4 and Pyro5 programs talk to, on one port.";
 
@@ -52,6 +52,16 @@ pub(crate) struct Options {
     pub(crate) mistakes: Vec<String>,
     /// True if the settings are to be checked and printed, and no node is to run.
     pub(crate) only_check: bool,
+}
+
+impl Options {
+    /// Returns the options of a command line that has only `--config file`.
+    pub(super) fn with_file(file: &str) -> Self {
+        Self {
+            given: vec![(CONFIG.row.name, file.to_owned())],
+            ..Self::default()
+        }
+    }
 }
 
 /// The option that sets [`Options::only_check`].

@@ -1,4 +1,4 @@
-//! The settings of a node: command line, environment and file in, a checked [`NodeConfig`](config::NodeConfig)
+//! The settings of a node: command line, environment and file in, a checked [`NodeConfig`]
 //! out.
 //!
 //! `table` has one row for each setting. `command_line` and `sources` read texts by it, `parse` checks each text,
@@ -23,7 +23,7 @@ mod tls;
 use std::ffi::OsString;
 
 use self::command_line::{Options, Parsed};
-use self::config::NodeConfig;
+use self::config::{Bind, HttpAddress, NodeConfig, StorageLocation};
 use self::sources::Sources;
 use crate::credentials::cluster_keys::{self, Purpose};
 
@@ -99,6 +99,39 @@ pub(crate) fn load_given(
     Ok((config, sources.notices))
 }
 
+/// The settings of a node that the offline commands use.
+#[derive(Debug)]
+pub(crate) struct OfflineSettings {
+    pub(crate) storage: StorageLocation,
+    pub(crate) node_id: Option<u64>,
+    pub(crate) cluster_name: String,
+    pub(crate) bind: Bind,
+    pub(crate) http: Option<HttpAddress>,
+    /// Warnings about the paths in the file.
+    pub(crate) hints: Vec<String>,
+}
+
+/// Reads them as a node with `--config file` would. Opens no keys and no certificates, which may be lost.
+///
+/// # Errors
+/// [`ConfigError`] with every setting that is unknown or not valid.
+pub(crate) fn load_offline(
+    file: &str,
+    environment: impl IntoIterator<Item = (OsString, OsString)>,
+) -> Result<OfflineSettings, ConfigError> {
+    let sources = Sources::read(Options::with_file(file), environment);
+    let hints = sources.hints.clone();
+    let sources = sources.finish()?;
+    Ok(OfflineSettings {
+        storage: sources.get(&table::STORAGE),
+        node_id: sources.given(&table::NODE_ID),
+        cluster_name: sources.get(&table::CLUSTER_NAME),
+        bind: sources.bind(),
+        http: sources.given(&table::HTTP),
+        hints,
+    })
+}
+
 /// The log filter in a file of settings, for a node that runs.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct FoundFilter {
@@ -114,11 +147,7 @@ pub(crate) struct FoundFilter {
 /// # Errors
 /// Every mistake in the file.
 pub(crate) fn log_filter_in(file: &str) -> Result<FoundFilter, String> {
-    let options = Options {
-        given: vec![(table::CONFIG.row.name, file.to_owned())],
-        ..Options::default()
-    };
-    let sources = Sources::read(options, std::iter::empty());
+    let sources = Sources::read(Options::with_file(file), std::iter::empty());
     let has_filter = sources.is_given(&table::LOG_LEVEL) && sources.is_valid(&table::LOG_LEVEL);
     if !has_filter && !sources.mistakes.is_empty() {
         return Err(sources.mistakes.join("; "));

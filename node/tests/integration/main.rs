@@ -9,6 +9,7 @@ mod autoclean;
 mod backups;
 mod cluster;
 mod command_line;
+mod config_file;
 mod deploy;
 mod embedded;
 mod failing_disk;

@@ -1,0 +1,135 @@
+//! A directory with a configuration file and the files that it names, used from another working directory.
+
+#![allow(clippy::unwrap_used)]
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::support::client::Client;
+use crate::support::cluster::until;
+use crate::support::load::entry;
+use crate::support::{Server, hearthd};
+use crate::text_files::{KEY, write};
+use hearth_ports::reserved_addr;
+use rustix::process::Signal;
+
+const LINE: &str = "paths-relative-to = 'file'\n";
+const MAY_WRITE: &str = "[[rule]]\nwho = 'anyone'\nmay = ['read', 'write']\n";
+
+/// Writes `node/hearthd.toml` below `top`, and the files that it names.
+fn directory(top: &Path, line: &str) {
+    let dir = top.join("node");
+    std::fs::create_dir(&dir).unwrap();
+    let (peer, http) = (reserved_addr(), reserved_addr());
+    let text = format!(
+        "{line}host = '127.0.0.1'\nport = 0\nhttp = '{http}'\nstorage = 'rocksdb:data'\nsnapshot-dir = 'saved'\n\
+         cluster-key-file = 'key'\naccess = 'rules'\ncluster-name = 'lab'\nnode-id = 7\ninitial-cluster = '7={peer}'\n"
+    );
+    write(&dir.join("hearthd.toml"), text);
+    write(&dir.join("key"), KEY);
+    write(&dir.join("rules"), MAY_WRITE);
+}
+
+fn command(top: &Path, words: &[&str]) -> Command {
+    let mut command = hearthd(words);
+    command.args(["--config", "node/hearthd.toml"]);
+    command.current_dir(top);
+    command
+}
+
+/// Returns all that a command printed, and checks its exit code.
+#[track_caller]
+fn printed(top: &Path, words: &[&str], code: i32) -> String {
+    let output = command(top, words).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(code), "{text}");
+    text
+}
+
+#[test]
+fn starts_reloads_and_offline_commands_find_the_files_beside_it() {
+    let top = tempfile::tempdir().unwrap();
+    let (top, dir) = (top.path(), top.path().join("node"));
+    directory(top, LINE);
+    let report = printed(top, &["--check-config"], 0);
+    assert!(report.contains("/node/data\""), "{report}");
+    assert!(printed(top, &["probe"], 1).contains("no answer"));
+
+    let server = Server::run(command(top, &[]));
+    let mut client = Client::connect(server.port()).unwrap();
+    client.register("kept", &entry("kept")).unwrap();
+    assert!(printed(top, &["probe"], 0).starts_with("ready"));
+    write(&dir.join("rules"), MAY_WRITE.replace(", 'write'", ""));
+    server.signal(Signal::HUP);
+    until("the new rules hold", || {
+        client.register("kept", &entry("kept")).is_err()
+    });
+    drop(client);
+    server.stop();
+
+    assert!(printed(top, &["verify"], 0).contains("nothing is damaged"));
+    assert!(printed(top, &["dump"], 0).contains("\"kept\""));
+    let text = printed(top, &["recover", "--force-new-cluster", "--yes"], 1);
+    assert!(
+        text.contains("node/data: node 7 is the only voter"),
+        "{text}"
+    );
+
+    // A start without a snapshot saves one.
+    std::fs::remove_dir_all(dir.join("saved")).unwrap();
+    let server = Server::run(command(top, &[]));
+    let mut snapshot = None;
+    until("a snapshot", || {
+        let files = std::fs::read_dir(dir.join("saved")).into_iter().flatten();
+        let mut paths = files.map(|file| file.unwrap().path().display().to_string());
+        snapshot = paths.find(|path| path.ends_with(".snapshot"));
+        snapshot.is_some()
+    });
+    server.stop();
+    std::fs::remove_dir_all(dir.join("data")).unwrap();
+    let text = printed(top, &["restore", &snapshot.unwrap()], 0);
+    assert!(text.starts_with("node 7 "), "{text}");
+    let server = Server::run(command(top, &[]));
+    let mut client = Client::connect(server.port()).unwrap();
+    client.lookup("kept").unwrap();
+    assert_eq!(std::fs::read_dir(top).unwrap().count(), 1);
+}
+
+#[test]
+fn without_the_line_the_error_names_it() {
+    let top = tempfile::tempdir().unwrap();
+    directory(top.path(), "");
+    let text = printed(top.path(), &[], 2);
+    for part in [
+        "cannot read key",
+        "node/key exists",
+        "paths-relative-to = \"file\"",
+    ] {
+        assert!(text.contains(part), "{part} is missing in {text}");
+    }
+}
+
+#[test]
+fn offline_commands_refuse_a_file_without_a_data_directory_or_with_mistakes() {
+    let top = tempfile::tempdir().unwrap();
+    directory(top.path(), "");
+    for (text, part) in [
+        ("port = 1", "names no data directory"),
+        ("Storage = 'rocksdb:d'", "write storage"),
+    ] {
+        write(&top.path().join("node/hearthd.toml"), text);
+        assert!(printed(top.path(), &["dump"], 2).contains(part), "{text}");
+    }
+}
+
+#[test]
+fn a_unix_socket_is_announced_and_probed_at_its_absolute_path() {
+    let top = tempfile::tempdir().unwrap();
+    directory(top.path(), "");
+    let text = format!("{LINE}unixsocket = 'ns.sock'");
+    write(&top.path().join("node/hearthd.toml"), text);
+    printed(top.path(), &["probe"], 1);
+    let server = Server::run(command(top.path(), &[]));
+    Client::connect_unix(server.location().strip_prefix("./u:").unwrap()).unwrap();
+    printed(top.path(), &["probe"], 0);
+}
