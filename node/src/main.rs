@@ -39,7 +39,7 @@ fn main() -> ExitCode {
         Ok(log) => log,
         Err(error) => return cannot_start(&error),
     };
-    let (config, notices) = match config::load(words, std::env::vars_os()) {
+    let (mut config, notices) = match config::load(words, std::env::vars_os()) {
         Ok(Request::Run { config, notices }) => (*config, notices),
         Ok(Request::Print(text)) => {
             // A failure means that the reader of standard output is gone.
@@ -67,6 +67,7 @@ fn main() -> ExitCode {
             log.say(&format!("warning: {notice}"));
         }
     }
+    config.has_own_banner = true;
     match start_ns_loop(config) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

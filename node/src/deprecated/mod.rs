@@ -68,6 +68,7 @@ impl NodeConfig {
             exits_with_stdin: self.exits_with_stdin,
             logging: self.logging,
             banner: self.banner,
+            has_own_banner: self.has_own_banner,
             ..unset
         }
     }

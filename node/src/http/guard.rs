@@ -39,10 +39,8 @@ pub(super) enum Token {
 impl Guard {
     /// Creates the guard of a server with these names and tokens.
     pub(super) fn new(own_names: Vec<String>, proxy_names: Vec<String>, tokens: Tokens) -> Self {
-        // A server at all addresses has the empty name.
-        let own_names = own_names.into_iter().filter(|name| !name.is_empty());
         Self {
-            own_names: own_names.collect(),
+            own_names,
             proxy_names,
             tokens,
         }
@@ -71,7 +69,7 @@ impl Guard {
             Some(origin) if !self.is_own_page(origin, host) => Err(Problem::new(
                 StatusCode::FORBIDDEN,
                 format!(
-                    "pages of {:?} may not use this server; the page of a proxy may if --http-host names it",
+                    "cross-origin request from {:?} denied; if this is your proxy, add it with --http-host",
                     beginning(origin)
                 ),
             )),

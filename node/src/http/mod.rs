@@ -32,7 +32,6 @@ use std::task::Poll;
 use std::time::Duration;
 
 use hearth_raft::Bootstrap;
-use hearth_wire::uri::Location;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -53,6 +52,7 @@ use self::socket::Socket;
 use crate::config::{Bind, NodeConfig};
 use crate::credentials::tokens::Tokens;
 use crate::error::NodeError;
+use crate::network::http_names::HttpNames;
 use crate::network::listen::{self, Addresses, Bound};
 use crate::process::open_files;
 use crate::service::{Gate, Peer, Place, Service, Shares};
@@ -92,6 +92,7 @@ pub(crate) struct HttpServer {
     /// What its host has resolved to.
     wanted: Addresses,
     address: SocketAddr,
+    url: String,
     connections: Connections,
     acceptor: JoinSet<()>,
     /// Closed if the acceptor has ended.
@@ -157,13 +158,9 @@ impl HttpServer {
         let tls = config.clients.tls.clone();
         let scheme = if tls.is_some() { "https" } else { "http" };
         tracing::info!(%address, scheme, "the HTTP server listens");
-        let mut names = vec![host.clone()];
-        if let Location::Tcp { host, .. } = &bound.parts {
-            names.push(host.clone());
-        }
-        names.extend(config.listen.nat.iter().map(|nat| nat.host.clone()));
+        let HttpNames { accepted, url } = HttpNames::find(config, bound, host, address).await;
         let port = Arc::new(Port {
-            guard: Guard::new(names, config.http.hosts.clone(), tokens),
+            guard: Guard::new(accepted, config.http.hosts.clone(), tokens),
             tls,
             gate: Gate::before_the_start(config),
             node: RwLock::new(node),
@@ -180,6 +177,7 @@ impl HttpServer {
             port,
             wanted,
             address,
+            url,
             connections,
             acceptor,
             is_accepting,
@@ -192,6 +190,11 @@ impl HttpServer {
         if let Some(mut server) = open.take() {
             server.acceptor.shutdown().await;
         }
+    }
+
+    /// Returns the URL of the web page.
+    pub(crate) fn url(&self) -> &str {
+        &self.url
     }
 
     /// Returns the address of the server; of two, the first one.

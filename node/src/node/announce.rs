@@ -1,8 +1,20 @@
 //! The lines that a starting node prints on standard output: those of `pyro4-ns`, in the same order.
 //!
-//! Scripts wait for these lines and read the URI from them.
+//! Scripts wait for these lines and read the URI from them, so the URI comes last. `hearthd` under its own name adds the
+//! URL of the web page, and has another warning.
+
+use std::net::SocketAddr;
 
 use hearth_wire::Family;
+
+use crate::config::{NodeConfig, TlsMode};
+use crate::network::listen::is_local;
+
+/// The warning of `pyro4-ns`.
+const NO_KEY: &str = "Warning: HMAC key not set. Anyone can connect to this server!";
+
+/// The warning of `hearthd`. It does not suggest an HMAC key, which Pyro5 clients cannot use.
+const OPEN: &str = "Warning: anyone who can reach this server can change its names. See --access and --tls-client-ca.";
 
 /// The last line, printed after a shutdown.
 pub(crate) const SHUT_DOWN: &str = "NS shut down.";
@@ -23,8 +35,6 @@ pub(crate) enum Discovery {
 /// The data that the lines contain.
 #[derive(Debug)]
 pub(crate) struct Announcement<'a> {
-    /// The family of the original. Pyro5 has no HMAC keys, and does not warn that there is none.
-    pub(crate) family: Family,
     pub(crate) discovery: Discovery,
     /// Number of names, the server's own included.
     pub(crate) name_count: u64,
@@ -32,7 +42,9 @@ pub(crate) struct Announcement<'a> {
     pub(crate) location: &'a str,
     /// The bound address that the original would have. `None` for a unix socket.
     pub(crate) address: Option<std::net::IpAddr>,
-    pub(crate) has_key: bool,
+    /// The URL of the web page, if it is to be printed.
+    pub(crate) page: Option<&'a str>,
+    pub(crate) warning: Option<&'a str>,
     /// False if the storage keeps no tags.
     pub(crate) has_metadata: bool,
     /// The external (NAT) location, if there is one.
@@ -67,9 +79,8 @@ impl Announcement<'_> {
             .address
             .map_or_else(|| "Unix domain socket".to_owned(), |ip| ip.to_string());
         lines.push(format!("NS running on {} ({address})", self.location));
-        if !self.has_key && self.family == Family::Pyro4 {
-            lines.push("Warning: HMAC key not set. Anyone can connect to this server!".to_owned());
-        }
+        lines.extend(self.page.map(|url| format!("Web page: {url}")));
+        lines.extend(self.warning.map(str::to_owned));
         let internal = uri_at(self.location);
         match self.nat_location {
             Some(nat) => {
@@ -82,6 +93,31 @@ impl Announcement<'_> {
     }
 }
 
+/// Returns the warning about a server without protection, which listens at these addresses.
+pub(crate) fn warning(
+    config: &NodeConfig,
+    pyro: Option<SocketAddr>,
+    http: Option<SocketAddr>,
+) -> Option<&'static str> {
+    let clients = &config.clients;
+    if clients.hmac_key.is_some() {
+        return None;
+    }
+    if !config.has_own_banner {
+        // Pyro5 has no HMAC keys, and does not warn that there is none.
+        return (config.banner == Family::Pyro4).then_some(NO_KEY);
+    }
+    let is_public = |address: Option<SocketAddr>| address.is_some_and(|it| !is_local(it.ip()));
+    // Behind a NAT, others may reach localhost: a tunnel forwards them.
+    let is_reachable = is_public(pyro)
+        || config.listen.nat.is_some()
+        || is_public(http) && config.http.token_file.is_none();
+    let tls = clients.tls.as_ref();
+    let is_checked = clients.access_file.is_some()
+        || tls.is_some_and(|tls| tls.demands_certificate() && tls.mode() == TlsMode::Required);
+    (is_reachable && !is_checked).then_some(OPEN)
+}
+
 /// Returns the URI of the name server at a location.
 pub(crate) fn uri_at(location: &str) -> String {
     format!("PYRO:Pyro.NameServer@{location}")
@@ -91,16 +127,14 @@ pub(crate) fn uri_at(location: &str) -> String {
 mod tests {
     use super::*;
 
-    const WARNING: &str = "Warning: HMAC key not set. Anyone can connect to this server!";
-
     fn plain<'a>() -> Announcement<'a> {
         Announcement {
-            family: Family::Pyro4,
             discovery: Discovery::Localhost,
             name_count: 1,
             location: "localhost:9090",
             address: Some([127, 0, 0, 1].into()),
-            has_key: false,
+            page: None,
+            warning: Some(NO_KEY),
             has_metadata: true,
             nat_location: None,
         }
@@ -114,7 +148,7 @@ mod tests {
                 &[
                     "Not starting broadcast server for localhost.",
                     "NS running on localhost:9090 (127.0.0.1)",
-                    WARNING,
+                    NO_KEY,
                     "URI = PYRO:Pyro.NameServer@localhost:9090",
                 ],
             ),
@@ -129,7 +163,7 @@ mod tests {
                     "Not starting broadcast server for localhost.",
                     "Persistent store contains 3 existing registrations.",
                     "NS running on localhost:9090 (127.0.0.1)",
-                    WARNING,
+                    NO_KEY,
                     "URI = PYRO:Pyro.NameServer@localhost:9090",
                 ],
             ),
@@ -138,7 +172,7 @@ mod tests {
                     discovery: Discovery::Running("0.0.0.0:9091".to_owned()),
                     location: "neptune:9090",
                     address: Some([192, 168, 1, 100].into()),
-                    has_key: true,
+                    warning: None,
                     name_count: 2,
                     ..plain()
                 },
@@ -158,7 +192,7 @@ mod tests {
                 &[
                     "Not starting broadcast server for localhost.",
                     "NS running on 127.0.0.1:9090 (127.0.0.1)",
-                    WARNING,
+                    NO_KEY,
                     "internal URI = PYRO:Pyro.NameServer@127.0.0.1:9090",
                     "external URI = PYRO:Pyro.NameServer@ext.example:8888",
                 ],
@@ -173,7 +207,7 @@ mod tests {
                 &[
                     "Not starting broadcast server for IPv6.",
                     "NS running on [::1]:9090 (::1)",
-                    WARNING,
+                    NO_KEY,
                     "URI = PYRO:Pyro.NameServer@[::1]:9090",
                 ],
             ),
@@ -186,7 +220,7 @@ mod tests {
                 },
                 &[
                     "NS running on ./u:/run/ns.sock (Unix domain socket)",
-                    WARNING,
+                    NO_KEY,
                     "URI = PYRO:Pyro.NameServer@./u:/run/ns.sock",
                 ],
             ),

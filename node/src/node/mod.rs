@@ -153,12 +153,15 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
     };
 
     let announcement = Announcement {
-        family: config.banner,
         discovery,
         name_count,
         location: &bound.location,
         address: bound.address_for(config.banner).map(|address| address.ip()),
-        has_key: config.clients.hmac_key.is_some(),
+        page: http
+            .as_ref()
+            .filter(|_| config.has_own_banner)
+            .map(HttpServer::url),
+        warning: announce::warning(&config, bound.address, http_address),
         has_metadata: config.storage.location.has_tags(),
         nat_location: nat_location.as_deref(),
     }
@@ -372,7 +375,7 @@ impl RunningNs {
         self.http_address
     }
 
-    /// Returns the lines that `pyro4-ns` would print.
+    /// Returns the lines of a start: by default those that `pyro4-ns` would print.
     pub fn announcement(&self) -> &[String] {
         &self.announcement
     }

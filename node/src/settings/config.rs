@@ -98,6 +98,9 @@ groups! { sources:
         /// The original whose lines [`start_ns_loop`](crate::start_ns_loop) prints. That of Pyro5 has no HMAC keys,
         /// and does not warn that there is none.
         pub banner: Family = Family::Pyro4,
+        /// True if the lines are those of `hearthd`: with the URL of the web page, and with a warning only if other
+        /// machines can change names without any check.
+        pub has_own_banner: bool = false,
 
         // The fields of the first release; `crate::deprecated` moves their values into the groups.
         #[doc(hidden)] #[deprecated = "use `listen.bind`"]
@@ -326,6 +329,7 @@ impl fmt::Debug for NodeConfig {
             .field("exits_with_stdin", &self.exits_with_stdin)
             .field("logging", &self.logging)
             .field("banner", &self.banner)
+            .field("has_own_banner", &self.has_own_banner)
             .finish_non_exhaustive()
     }
 }

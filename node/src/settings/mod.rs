@@ -11,6 +11,7 @@ pub(crate) mod cluster;
 pub(crate) mod command_line;
 pub(crate) mod deprecated;
 mod links;
+pub(crate) mod machine;
 pub(crate) mod parse;
 mod paths;
 mod pyro_items;

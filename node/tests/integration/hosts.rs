@@ -237,6 +237,7 @@ fn run_scene(scene: &str) {
         command.args([
             "--mount",
             "--net",
+            "--uts",
             "--pid",
             "--fork",
             "--kill-child",
@@ -313,4 +314,9 @@ fn a_learner_follows_a_change_of_its_address() {
 #[test]
 fn a_node_follows_its_name_to_a_new_address() {
     run_scene("new_address_of_name");
+}
+
+#[test]
+fn a_page_on_all_interfaces_opens_under_the_name_of_the_machine() {
+    run_scene("own_name");
 }

@@ -11,13 +11,15 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::support::authority::Authority;
 use crate::support::client::{Client, Entry};
 use crate::support::cluster::Cluster;
 use crate::support::{PATIENCE, Server, hearthd, hearthd_by};
+use crate::text_files::{KEY, write};
 use hearth_wire::Value;
 use rustix::process::{Pid, Signal, kill_process};
 
-const WARNING: &str = "Warning: HMAC key not set. Anyone can connect to this server!";
+const WARNING: &str = "Warning: anyone who can reach this server can change its names. See --access and --tls-client-ca.";
 
 /// Arguments, environment variables and the expected lines.
 type Case<'a> = (&'a [&'a str], &'a [(&'a str, &'a str)], &'a [&'a str]);
@@ -87,19 +89,17 @@ fn any_user_can_run_it() {
 }
 
 #[test]
-fn it_prints_what_pyro4_ns_prints() {
+fn it_prints_the_lines_that_scripts_for_pyro4_ns_read() {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("ns.sock").display().to_string();
     let on_socket = [
         format!("NS running on ./u:{socket} (Unix domain socket)"),
-        WARNING.to_owned(),
         format!("URI = PYRO:Pyro.NameServer@./u:{socket}"),
     ];
     let on_socket: Vec<&str> = on_socket.iter().map(String::as_str).collect();
     let at_localhost = [
         "Not starting broadcast server for localhost.",
         "NS running on localhost:PORT (127.0.0.1)",
-        WARNING,
         "URI = PYRO:Pyro.NameServer@localhost:PORT",
     ];
     let cases: [Case<'_>; 13] = [
@@ -188,6 +188,77 @@ fn it_prints_what_pyro4_ns_prints() {
 }
 
 #[test]
+fn only_a_reachable_server_without_any_check_warns() {
+    let dir = tempfile::tempdir().unwrap();
+    let authority = Authority::new(dir.path(), "lab");
+    let files = authority.issue("ns", Duration::from_secs(1 << 24));
+    let (rules, token) = (dir.path().join("rules"), dir.path().join("token"));
+    write(&rules, "[[rule]]\nwho = 'anyone'\nmay = 'read'\n");
+    write(&token, KEY);
+    let tls = format!("--tls-cert {} --tls-key {}", files.certificate, files.key);
+    let mutual = format!("{tls} --tls-client-ca {}", authority.file);
+    let http = "-n localhost --http 0.0.0.0:0";
+    for (options, warns) in [
+        (format!("--access {}", rules.display()), false),
+        (format!("{mutual} --tls optional"), true),
+        (mutual, false),
+        (tls, true),
+        (http.to_owned(), true),
+        (
+            format!("{http} --http-token-file {}", token.display()),
+            false,
+        ),
+    ] {
+        let mut command = hearthd(&["-n", "0.0.0.0", "-p", "0", "-x"]);
+        command.args(options.split(' '));
+        let printed = lines(&Server::run(command));
+        let warnings: Vec<_> = printed.iter().filter(|it| it.contains("Warning")).collect();
+        assert_eq!(warnings, vec![WARNING; usize::from(warns)], "{options}");
+    }
+}
+
+#[test]
+fn the_url_of_the_page_comes_before_the_uri() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = Authority::new(dir.path(), "lab").issue("ns", Duration::from_secs(1 << 24));
+    let tls = format!("--tls-cert {} --tls-key {}", files.certificate, files.key);
+    let mut cases = vec![
+        ("--http 0".to_owned(), "http://localhost:"),
+        ("--http 127.0.0.2:0".to_owned(), "http://127.0.0.2:"),
+        // The certificate does not have the name of this machine.
+        (format!("--http 0.0.0.0:0 {tls}"), "https://localhost:"),
+    ];
+    if std::net::TcpListener::bind("[::1]:0").is_ok() {
+        cases.push(("--http [::1]:0".to_owned(), "http://[::1]:"));
+    }
+    for (options, start) in cases {
+        let mut command = hearthd(&["-p", "0"]);
+        command.args(options.split(' '));
+        let server = Server::run(command);
+        let mut printed = server.printed.iter();
+        let url = printed.find_map(|line| line.strip_prefix("Web page: "));
+        let url = url.unwrap_or_else(|| panic!("{:?}", server.printed));
+        assert!(url.starts_with(start), "{options}: {url}");
+        std::net::TcpStream::connect(url.split('/').nth(2).unwrap()).unwrap();
+    }
+}
+
+#[test]
+fn the_link_pyro4_ns_prints_the_lines_of_the_original_even_with_a_page() {
+    let mut command = hearthd(&["-p", "0"]);
+    command.arg0("pyro4-ns").env("HEARTH_HTTP", "0");
+    assert_eq!(
+        lines(&Server::run(command)),
+        [
+            "Not starting broadcast server for localhost.",
+            "NS running on localhost:PORT (127.0.0.1)",
+            "Warning: HMAC key not set. Anyone can connect to this server!",
+            "URI = PYRO:Pyro.NameServer@localhost:PORT",
+        ]
+    );
+}
+
+#[test]
 fn ipv6_has_no_broadcast() {
     if std::net::TcpListener::bind("[::1]:0").is_err() {
         return hearth_skipped::skipped("this machine has no IPv6");
@@ -198,7 +269,6 @@ fn ipv6_has_no_broadcast() {
         [
             "Not starting broadcast server for IPv6.",
             "NS running on [::1]:PORT (::1)",
-            WARNING,
             "URI = PYRO:Pyro.NameServer@[::1]:PORT",
         ]
     );

@@ -1,6 +1,6 @@
 """Nodes on networks that are slow, new or different: `networks.py HEARTHD SCENE`.
 
-The process runs in a folder, a network and mounts of its own. It is on the machine alpha (10.66.0.1), and the other
+The process runs in a folder, a network, a host name and mounts of its own. It is on the machine alpha (10.66.0.1), and the other
 machine is beta (10.66.0.2).
 """
 
@@ -11,6 +11,7 @@ import struct
 import subprocess
 import sys
 import threading
+import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -140,6 +141,27 @@ def debian() -> None:
     assert accepts("10.66.0.1", 9090) and accepts("10.66.0.1", 9093)
     wait_for("alone")
     assert not accepts("10.66.0.1", 7001)
+
+
+def page_status(url: str, host: str) -> int:
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    try:
+        return int(direct.open(urllib.request.Request(url, headers={"Host": host})).status)
+    except urllib.error.HTTPError as error:
+        return error.code
+
+
+def own_name() -> None:
+    socket.sethostname("alpha")
+    set_hosts("127.0.0.1 localhost\n127.0.1.1 alpha.lab.example alpha\n")
+    start("alpha", "-n 0.0.0.0 -x --http 9093")
+    wait_for("alpha")
+    assert "Web page: http://alpha:9093/\n" in log("alpha")
+    for host, status in (("alpha", 200), ("ALPHA.lab.example", 200), ("alpha.other.example", 403), ("beta", 403)):
+        assert page_status("http://alpha:9093/", f"{host}:9093") == status, host
+    socket.sethostname("unknown")
+    start("unknown", "-n 0.0.0.0 -x -p 7001 --http 7002")
+    wait_for("unknown", "Web page: http://localhost:7002/\n")
 
 
 def localhost() -> None:
