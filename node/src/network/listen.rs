@@ -26,6 +26,8 @@ use tokio::net::{TcpListener, UnixListener};
 use crate::config::{Bind, IpPreference, ListenConfig, NodeConfig, PeerConfig};
 use crate::error::NodeError;
 use crate::settings::cluster::is_on_one_host;
+use crate::settings::founders::is_same_machine;
+use crate::settings::machine::host_of;
 
 /// Maximum number of connections that wait to be accepted; the system's own maximum may be lower.
 const BACKLOG: i32 = 4096;
@@ -222,9 +224,8 @@ pub(crate) fn listen_at_localhost(config: &NodeConfig, bound: &Bound) -> Vec<(Li
 /// address `ip` here.
 fn is_own_name_at_loopback(host: &str, ip: IpAddr, peers: &PeerConfig) -> bool {
     let addr = peers.addr.as_deref();
-    let peer_host = addr.and_then(|addr| addr.rsplit_once(':'));
-    let is_own_name = ip == OWN_NAME_ADDRESS
-        || peer_host.is_some_and(|(peer_host, _)| peer_host.eq_ignore_ascii_case(host));
+    let is_own_name =
+        ip == OWN_NAME_ADDRESS || addr.is_some_and(|addr| is_same_machine(host_of(addr), host));
     is_local(ip) && is_own_name && !is_local_name(host) && !is_on_one_host(addr, &peers.bootstrap)
 }
 

@@ -37,7 +37,7 @@ pub(crate) async fn complete(
     let peer_addr = match (&peers.addr, &peers.bootstrap) {
         (Some(addr), _) => addr.clone(),
         // The address is in the data directory.
-        (None, Bootstrap::Done) => String::new(),
+        (None, Bootstrap::Done | Bootstrap::Found { .. }) => String::new(),
         (None, Bootstrap::Join { seeds, .. }) => {
             let ip = address_towards(seeds).await?;
             let host = match &peers.tls {
@@ -48,11 +48,6 @@ pub(crate) async fn complete(
                 whereabouts.watch((ip, PEER_PORT).into(), Origin::Route(seeds.clone()));
             }
             location_text(&host.unwrap_or_else(|| ip.to_string()), PEER_PORT)
-        }
-        (None, Bootstrap::Found { .. }) => {
-            return Err(NodeError::PeerAddr(
-                "a founder needs the address that the list of founders has for it".to_owned(),
-            ));
         }
     };
     if let Some(tls) = peers.tls.as_ref().filter(|_| !peer_addr.is_empty())
@@ -74,10 +69,14 @@ pub(crate) async fn complete(
     if let (Some(_), Some(address)) = (bound.name(), bound.address) {
         whereabouts.watch(address, Origin::Name(bound.location.clone()));
     }
+    let bootstrap = match peer_addr.is_empty() {
+        true => Bootstrap::Done,
+        false => peers.bootstrap.clone(),
+    };
     let config = ClusterConfig {
         ns_addr: ns_addr(bound, nat_location, &peer_addr),
         peer_addr,
-        bootstrap: peers.bootstrap.clone(),
+        bootstrap,
         keys: peers.keys.clone(),
     };
     Ok((config, whereabouts))

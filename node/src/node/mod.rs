@@ -40,6 +40,9 @@ use crate::process::{self, IgnoredSignals, StopSignals, Unstopping};
 use crate::pyro::{Front, FrontConfig, serve_as};
 use crate::service::Service;
 use crate::service::audit::Audit;
+use crate::settings::cluster::has_data;
+use crate::settings::founders::is_same_machine;
+use crate::settings::machine::host_of;
 
 /// The time that tasks have to end, beyond the front end's own time to drain, before they are aborted.
 const STOP_GRACE: Duration = Duration::from_secs(2);
@@ -345,14 +348,28 @@ async fn run(config: NodeConfig, output: &LineQueue) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// Starts a name server, and begins again if the address of this machine changes during the start.
+/// Starts a name server, and begins again if the address of this machine changes during the start, or if a member's own
+/// name does not resolve yet.
 async fn start_where_it_is(
     config: &NodeConfig,
     http: &mut Option<HttpServer>,
 ) -> Result<RunningNs, NodeError> {
+    let peers = config.cluster.peers.as_ref();
+    let peer_addr = peers.and_then(|peers| peers.addr.as_deref());
+    // The other nodes know it by this name, so the name is no typing error.
+    let is_known_as = |host: &str| {
+        has_data(&config.storage.location)
+            && peer_addr.is_some_and(|addr| is_same_machine(host_of(addr), host))
+    };
+    let mut has_warned = false;
     loop {
         match start(config.clone(), http).await {
             Err(moved @ NodeError::Moved { .. }) => tracing::warn!("{moved}; starting anew"),
+            Err(NodeError::Resolve { host, reason, .. }) if is_known_as(&host) => {
+                if !std::mem::replace(&mut has_warned, true) {
+                    tracing::warn!(host, reason, "waiting for this node's own name to resolve");
+                }
+            }
             started => return started,
         }
         tokio::time::sleep(RESTART_PAUSE).await;

@@ -170,10 +170,17 @@ impl From<ClusterStatus> for Status {
 impl From<MemberStatus> for Member {
     fn from(status: MemberStatus) -> Self {
         let report = status.report.as_ref();
+        // A node on all interfaces reports only its port if it took its peer address from its data directory.
+        let ns_addr = report.map(|report| match status.member.peer_addr.rsplit_once(':') {
+            Some((host, _)) if report.ns_addr.starts_with(':') => {
+                format!("{host}{}", report.ns_addr)
+            }
+            _ => report.ns_addr.clone(),
+        });
         Self {
             id: status.member.id,
             peer_addr: status.member.peer_addr,
-            ns_addr: report.map(|report| report.ns_addr.clone()),
+            ns_addr,
             role: report.map(|report| report.role.to_string()),
             term: report.map(|report| report.term),
             voter: status.member.voter,

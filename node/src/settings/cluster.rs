@@ -1,15 +1,12 @@
 //! The settings of a cluster: their parsers, and the rules between them.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-use hearth_raft::{
-    Bootstrap, ClusterKeys, NODE_ID_MAX, PEER_ADDR_LEN_MAX, StorageLocation, VOTER_COUNT_MAX,
-};
+use hearth_raft::{Bootstrap, ClusterKeys, PEER_ADDR_LEN_MAX, StorageLocation};
 
 use super::config::{Bind, PeerConfig, Tls, TlsMode};
-use super::parse::number;
+use super::machine::host_of;
 use super::sources::Sources;
 use super::table::*;
 use crate::credentials::cluster_keys::{self, Purpose};
@@ -28,9 +25,6 @@ const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// Number of heartbeats that fit into the shortest election timeout, so that two may be lost.
 const HEARTBEATS_PER_TIMEOUT: u32 = 3;
-
-/// The founders of a cluster: peer address by node id.
-pub(super) type Founders = BTreeMap<u64, String>;
 
 /// Returns the connection to the other nodes. `None` if no setting requests one.
 pub(super) fn peers(sources: &mut Sources) -> Option<PeerConfig> {
@@ -70,7 +64,14 @@ pub(super) fn peers(sources: &mut Sources) -> Option<PeerConfig> {
     let own_addr = sources.given(&PEER_ADDR);
     let (addr, bootstrap) = if founds {
         let founders = sources.given(&INITIAL_CLUSTER)?;
-        let own_addr = own_founder(sources, &founders);
+        let count = founders.len();
+        if count.is_multiple_of(2) {
+            sources.notice(format!(
+                "{count} founders tolerate no more failures than {} would; use an odd number",
+                count - 1
+            ));
+        }
+        let own_addr = super::founders::own_addr(sources, &founders);
         (own_addr, Bootstrap::Found { founders })
     } else if joins {
         let seeds = other_seeds(sources, own_addr.as_deref())?;
@@ -151,11 +152,7 @@ fn continues(sources: &mut Sources) -> bool {
     let mut given = settings
         .into_iter()
         .filter(|setting| sources.is_given(*setting));
-    let has_data = match sources.get(&STORAGE) {
-        StorageLocation::Rocks(dir) => dir.join("FORMAT").exists(),
-        _ => false,
-    };
-    if has_data {
+    if has_data(&sources.get(&STORAGE)) {
         return given.next().is_some();
     }
     for setting in given.collect::<Vec<_>>() {
@@ -167,41 +164,9 @@ fn continues(sources: &mut Sources) -> bool {
     false
 }
 
-/// Returns this node's address in the list of founders.
-fn own_founder(sources: &mut Sources, founders: &Founders) -> Option<String> {
-    let count = founders.len();
-    if count > 1 && count.is_multiple_of(2) {
-        sources.notice(format!(
-            "{count} founders tolerate no more failures than {} would; use an odd number",
-            count - 1
-        ));
-    }
-    let ids: Vec<String> = founders.keys().map(u64::to_string).collect();
-    let ids = ids.join(", ");
-    if !sources.is_given(&NODE_ID) {
-        sources.mistake(
-            &INITIAL_CLUSTER,
-            format!("requires --node-id, the id of this node: one of {ids}"),
-        );
-    }
-    let id = sources.given(&NODE_ID)?;
-    let Some(own) = founders.get(&id) else {
-        sources.mistake(
-            &NODE_ID,
-            format!("node {id} is not in --initial-cluster, which has {ids}"),
-        );
-        return None;
-    };
-    if let Some(addr) = sources.given(&PEER_ADDR).filter(|addr| addr != own) {
-        sources.mistake(
-            &PEER_ADDR,
-            format!(
-                "{addr} differs from the address of node {id} in --initial-cluster, {own}; use the same one, or \
-                 omit this option"
-            ),
-        );
-    }
-    Some(own.clone())
+/// Returns true if a node has run on this storage before.
+pub(crate) fn has_data(storage: &StorageLocation) -> bool {
+    matches!(storage, StorageLocation::Rocks(dir) if dir.join("FORMAT").exists())
 }
 
 /// Returns the members to join without this node's own address, which may be in a list that all nodes are given.
@@ -335,37 +300,6 @@ pub(crate) fn cluster_name(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// Parses `1=HOST:PORT,2=HOST:PORT`.
-pub(super) fn founders(text: &str) -> Result<Founders, String> {
-    let mut founders = BTreeMap::new();
-    for part in text.split(',').map(str::trim) {
-        let Some((id, addr)) = part.split_once('=') else {
-            return Err(format!(
-                "invalid founder '{part}': expected ID=HOST:PORT, as in 1=a:9092,2=b:9092,3=c:9092"
-            ));
-        };
-        let failed = |reason| format!("invalid founder '{part}': {reason}");
-        let id = number::<1, NODE_ID_MAX>(id).map_err(failed)?;
-        let addr = peer_addr(addr).map_err(failed)?;
-        if let Some((other, _)) = founders.iter().find(|(_, known)| **known == addr) {
-            return Err(format!(
-                "nodes {other} and {id} have the same address {addr}"
-            ));
-        }
-        if founders.insert(id, addr).is_some() {
-            return Err(format!("duplicate node id {id}"));
-        }
-    }
-    if founders.len() > VOTER_COUNT_MAX {
-        return Err(format!(
-            "{} founders, but at most {VOTER_COUNT_MAX} nodes can vote; let the others join with --join and \
-             --learner",
-            founders.len()
-        ));
-    }
-    Ok(founders)
-}
-
 /// Parses `HOST:PORT,HOST:PORT`. Omits duplicates.
 pub(super) fn peer_addrs(text: &str) -> Result<Vec<String>, String> {
     let mut addrs = Vec::new();
@@ -487,8 +421,7 @@ pub(super) fn heartbeat_interval(text: &str) -> Result<Duration, String> {
 /// # Errors
 /// The reason and the way out.
 pub(crate) fn check_certificate(peer_addr: &str, tls: &Tls) -> Result<(), String> {
-    let host = peer_addr.rsplit_once(':').map_or("", |(host, _)| host);
-    let host = host.trim_matches(['[', ']']);
+    let host = host_of(peer_addr);
     let identity = tls.identity();
     if identity.covers(host) {
         return Ok(());
@@ -508,7 +441,6 @@ pub(crate) fn is_on_one_host(addr: Option<&str>, bootstrap: &Bootstrap) -> bool 
     match (addr, bootstrap) {
         (Some(addr), _) => is_local_addr(addr),
         (None, Bootstrap::Join { seeds, .. }) => seeds.iter().all(|seed| is_local_addr(seed)),
-        // The node id is missing, which is a mistake of its own.
         (None, Bootstrap::Found { founders }) => founders.values().all(|addr| is_local_addr(addr)),
         (None, Bootstrap::Done) => false,
     }
@@ -516,8 +448,7 @@ pub(crate) fn is_on_one_host(addr: Option<&str>, bootstrap: &Bootstrap) -> bool 
 
 /// Returns true if only this host can reach a peer address.
 fn is_local_addr(addr: &str) -> bool {
-    let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
-    is_local_host(host.trim_matches(['[', ']']))
+    is_local_host(host_of(addr))
 }
 
 fn is_local_host(host: &str) -> bool {

@@ -111,7 +111,11 @@ fn a_list_of_founders_is_checked() {
     let list = "--initial-cluster";
     for (text, parts) in [
         ("", &["ID=HOST:PORT"][..]),
-        ("a:1,b:2", &["'a:1'", "ID=HOST:PORT"]),
+        ("a:1,2=b:2", &["'a:1'", "for all of them, or for none"]),
+        ("a,,b", &["''", "alpha,beta,gamma"]),
+        ("1,2,3", &["'1'", "alpha,beta,gamma"]),
+        ("a,b,A.:9092", &["nodes 1 and 3"]),
+        ("a b", &["not a name"]),
         ("1=a:1,", &["''"]),
         ("0=a:1", &["'0=a:1'", "expected 1 to"]),
         ("x=a:1", &["'x=a:1'"]),
@@ -149,7 +153,18 @@ fn a_founder_selects_itself_in_the_list() {
         "--insecure-peers",
     ];
     let with = |more: &[&'static str]| [&words[..], more].concat();
-    refused(&with(&[]), "--initial-cluster", &["--node-id", "1, 2, 3"]);
+    // No machine has these addresses, which are reserved for documentation.
+    let elsewhere = [
+        "-n",
+        "0.0.0.0",
+        "--initial-cluster",
+        "203.0.113.1,203.0.113.2",
+    ];
+    refused(
+        &with(&elsewhere),
+        "--initial-cluster",
+        &["none of", "--node-id", "1, 2"],
+    );
     let on_one_host = [
         "--initial-cluster",
         "1=localhost:1,2=[::1]:2,3=127.0.0.1:3",
@@ -169,6 +184,14 @@ fn a_founder_selects_itself_in_the_list() {
         &["10.0.0.9:9092", "node 2", "10.0.0.2:9092"],
     );
     accepted(&with(&["--node-id", "2", "--peer-addr", "10.0.0.2"]));
+    refused(
+        &with(&["--peer-addr", "10.0.0.2:7"]),
+        "--peer-addr",
+        &["10.0.0.2:7 is not in", "10.0.0.2:9092"],
+    );
+    for own in [["--peer-addr", "10.0.0.2"], ["-n", "10.0.0.2"]] {
+        assert_eq!(peers(&with(&own)).addr.as_deref(), Some("10.0.0.2:9092"));
+    }
 }
 
 #[test]

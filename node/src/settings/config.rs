@@ -253,7 +253,8 @@ groups! { sources:
     #[derive(Debug, Clone)]
     pub struct ClusterConfig {
         /// This node's id, 1 and up. `None` takes the id from the data directory. In a new directory that is 1 for a
-        /// single-node cluster, and the id that the cluster assigns for a node that joins one.
+        /// single-node cluster, the id of its peer address for a founder, and the id that the cluster assigns for a node that
+        /// joins one.
         pub node_id: Option<u64> = sources.given(&NODE_ID),
         /// The name of the cluster, part of its identity.
         pub name: String = sources.get(&CLUSTER_NAME),
@@ -403,7 +404,7 @@ pub enum IpPreference {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerConfig {
     /// `HOST:PORT` at which the other nodes reach this one. `None` with [`Bootstrap::Join`]: the address that routes
-    /// to the others, and port 9092; with [`Bootstrap::Done`]: the address in the data directory.
+    /// to the others, and port 9092; otherwise the address in the data directory.
     pub addr: Option<String>,
     /// The action for a data directory without a cluster: bootstrap or join.
     pub bootstrap: Bootstrap,

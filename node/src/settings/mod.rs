@@ -10,6 +10,7 @@ mod checks;
 pub(crate) mod cluster;
 pub(crate) mod command_line;
 pub(crate) mod deprecated;
+pub(crate) mod founders;
 mod links;
 pub(crate) mod machine;
 pub(crate) mod parse;

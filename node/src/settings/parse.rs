@@ -13,7 +13,7 @@ use hearth_wire::serializer::pickle::{PROTOCOL_MAX, PROTOCOL_MIN};
 use tracing_subscriber::EnvFilter;
 
 pub(super) use super::cluster::{
-    Founders, cluster_name, election_timeout, founders, heartbeat_interval, peer_addr, peer_addrs,
+    cluster_name, election_timeout, heartbeat_interval, peer_addr, peer_addrs,
 };
 use super::config::{
     HttpAddress, IpPreference, LogFormat, ReadMode, SerializerSet, ServerType, TlsMode,

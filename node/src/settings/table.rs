@@ -12,6 +12,7 @@ use hearth_raft::{NODE_ID_MAX, StorageLocation};
 use super::config::{
     HttpAddress, IpPreference, LogFormat, ReadMode, SerializerSet, ServerType, TlsMode,
 };
+use super::founders::{Founders, founders};
 use super::parse::*;
 pub(super) use super::setting::{AnySetting, Argument, Row, Setting};
 

@@ -320,3 +320,8 @@ fn a_node_follows_its_name_to_a_new_address() {
 fn a_page_on_all_interfaces_opens_under_the_name_of_the_machine() {
     run_scene("own_name");
 }
+
+#[test]
+fn founders_find_their_entries_and_restart_while_no_name_resolves() {
+    run_scene("founders_by_name");
+}

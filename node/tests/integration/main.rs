@@ -13,6 +13,7 @@ mod config_file;
 mod deploy;
 mod embedded;
 mod failing_disk;
+mod founders;
 mod front;
 mod full_disk;
 mod hostile;

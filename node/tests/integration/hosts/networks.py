@@ -73,6 +73,11 @@ def members(location: str) -> str:
         return repr(cluster.members())
 
 
+def status(location: str) -> str:
+    with proxy(location, "Hearth.Cluster") as cluster:
+        return repr(cluster.status())
+
+
 def accepts(host: str, port: int) -> bool:
     try:
         socket.create_connection((host, port), 10).close()
@@ -157,11 +162,43 @@ def own_name() -> None:
     start("alpha", "-n 0.0.0.0 -x --http 9093")
     wait_for("alpha")
     assert "Web page: http://alpha:9093/\n" in log("alpha")
-    for host, status in (("alpha", 200), ("ALPHA.lab.example", 200), ("alpha.other.example", 403), ("beta", 403)):
-        assert page_status("http://alpha:9093/", f"{host}:9093") == status, host
+    for host, code in (("alpha", 200), ("ALPHA.lab.example", 200), ("alpha.other.example", 403), ("beta", 403)):
+        assert page_status("http://alpha:9093/", f"{host}:9093") == code, host
     socket.sethostname("unknown")
     start("unknown", "-n 0.0.0.0 -x -p 7001 --http 7002")
     wait_for("unknown", "Web page: http://localhost:7002/\n")
+
+
+def founders_by_name() -> None:
+    """Debian's hosts file on this machine, and one list without ids or ports."""
+    Path("node.toml").write_text("initial-cluster = ['Alpha', 'beta']\ninsecure-peers = true\nnobc = true\n")
+    debian_hosts = HOSTS.replace("10.66.0.1", "127.0.1.1")
+    Path("beta.hosts").write_text(HOSTS)
+    set_hosts(debian_hosts)
+    # Only its address tells the other machine which entry it is.
+    beta = f"{shlex.quote(HEARTHD)} --config node.toml -n 0.0.0.0 -s rocksdb:b"
+    beta = f"hostname other; mount --bind beta.hosts /etc/hosts; exec {beta}"
+    inside(f"unshare --mount --uts sh -ec {shlex.quote(beta)} </dev/null >beta.log 2>&1 &")
+    for number, (name, host) in enumerate((("alpha.lab", "0.0.0.0"), ("vm", "0.0.0.0"), ("vm", "alpha"))):
+        socket.sethostname(name)
+        options = f"--config node.toml -n {host} -s rocksdb:a"
+        node = start("alpha", options)
+        wait_for("alpha")
+        wait_for("beta")
+        register("10.66.0.1:9090", f"before{number}")
+        assert finds("beta:9090", f"before{number}") and finds("localhost:9090", f"before{number}")
+        node.terminate()
+        node.wait()
+
+        set_hosts("127.0.0.1 localhost\n")
+        node = start("alpha", options)
+        wait_for("alpha", "own name to resolve" if host == "alpha" else "peers on all interfaces")
+        set_hosts(debian_hosts)
+        wait_for("alpha")
+        register("10.66.0.1:9090", f"after{number}")
+        assert "'alpha:9090'" in status("beta:9090"), status("beta:9090")
+        node.terminate()
+        node.wait()
 
 
 def localhost() -> None:
