@@ -33,9 +33,9 @@ pub(crate) fn read(file: &str, purpose: Purpose) -> Result<Found<Secrets>, Strin
 }
 
 fn warnings(file: &str, secrets: &Secrets, purpose: Purpose) -> Vec<String> {
-    let noun = match purpose {
-        Purpose::Cluster => "cluster key",
-        Purpose::Http => "token",
+    let (noun, option) = match purpose {
+        Purpose::Cluster => ("cluster key", "--cluster-key-file"),
+        Purpose::Http => ("token", "--http-token-file"),
     };
     let mut warnings = Vec::new();
     if let Some(len) = secrets
@@ -63,11 +63,12 @@ fn warnings(file: &str, secrets: &Secrets, purpose: Purpose) -> Vec<String> {
     // They take a file in UTF-16 as a whole.
     if purpose == Purpose::Cluster && secrets.begins_with_comment && secrets.undecoded.is_empty() {
         warnings.push(format!(
-            "{file} begins with a comment, which nodes of earlier releases prove as their key, and this node refuses \
-             them then; put the key first, on all nodes"
+            "{file} begins with a comment, which nodes of earlier releases take for their key, so this node would \
+             refuse them; put the key on the first line, on all nodes"
         ));
     }
-    warnings
+    let with_option = |warning| format!("{option}: {warning}");
+    warnings.into_iter().map(with_option).collect()
 }
 
 /// Puts the secrets of a file into use. A node of an earlier release may have read another key from the same file.

@@ -249,7 +249,11 @@ fn a_file_that_cannot_be_used_is_named_with_its_option() {
     }
     write(&file, format!("{COMMENT}\n{KEY}\n"));
     let report = String::from_utf8(check(WITH_KEY, &file).stdout).unwrap();
-    assert!(report.contains("begins with a comment"), "{report}");
+    let warning = format!(
+        "--cluster-key-file: {} begins with a comment",
+        file.display()
+    );
+    assert!(report.contains(&warning), "{report}");
     write(&file, b"# a\n# B\xfcro\n");
     for option in ["--config", "--access"] {
         let text = refusal(check(&[option], &file));
