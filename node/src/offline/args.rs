@@ -9,9 +9,6 @@ use crate::config::{HttpAddress, StorageLocation};
 use crate::settings::cluster::cluster_name;
 use crate::settings::parse::{http_address, number, storage};
 
-/// The names of the commands. No first argument of a node is one of these words.
-pub(super) const NAMES: [&str; 6] = ["verify", "dump", "recover", "restore", "man", "probe"];
-
 #[derive(Debug, Parser)]
 #[command(name = "hearthd", version, disable_help_subcommand = true)]
 pub(super) struct Line {
@@ -105,7 +102,7 @@ mod tests {
             .get_subcommands()
             .map(|command| command.get_name().to_owned())
             .collect();
-        assert_eq!(names, NAMES);
+        assert_eq!(names, crate::settings::command_line::COMMANDS);
     }
 
     #[test]

@@ -22,6 +22,7 @@ use hearth_storage::StoreError;
 
 use self::args::{Command, Line, Target};
 use crate::config::{ConfigError, StorageLocation};
+use crate::settings::command_line::COMMANDS;
 use crate::settings::{self, OfflineSettings};
 
 /// Exit code for damage, or for a command that was not carried out.
@@ -42,7 +43,7 @@ type Outcome = Result<ExitCode, OfflineError>;
 /// program's name. Returns `None` if it names no offline command.
 pub fn run(words: &[OsString]) -> Option<ExitCode> {
     let first = words.get(1).map(OsString::as_os_str)?;
-    if !args::NAMES.iter().any(|name| first == OsStr::new(name)) {
+    if !COMMANDS.iter().any(|name| first == OsStr::new(name)) {
         return None;
     }
     let line = match Line::try_parse_from(words) {
@@ -89,8 +90,8 @@ fn carry_out(command: Command) -> Result<Outcome, ConfigError> {
             node_id,
             cluster_name,
         } => {
-            // A node refuses a data directory with another id or name than its settings have.
             let (dir, settings) = locate(target)?;
+            // A node refuses a data directory with another id or name than its settings have.
             let node_id = node_id.or(settings.as_ref().and_then(|it| it.node_id));
             let cluster_name = cluster_name.or(settings.map(|it| it.cluster_name));
             restore::run(&file, &dir, node_id.unwrap_or(1), cluster_name)

@@ -7,17 +7,15 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
-use super::table::{Argument, CONFIG, Row, TABLE};
+use super::table::{Argument, CONFIG, Row, SECTIONS, TABLE};
 
-const ABOUT: &str = "The name server that Pyro4 and Pyro5 programs talk to, on one port.";
+const ABOUT: &str = "A replicated name server for Pyro4 and Pyro5.";
 
-const OTHER_SOURCES: &str = "\
-Settings that the command line does not give come from the environment (HEARTH_*, and PYRO_* as pyro4-ns reads \
-them), and then from the file that --config names.";
+/// The text of `-h`: one screen, with the options that most users need.
+const SHORT_HELP: &str = include_str!("short_help.txt");
 
-const OFFLINE: &str = "\
-On a data directory that no node runs on: hearthd verify, dump, recover and restore; each has its own --help.
-For health checks: hearthd probe [HOST:]PORT.";
+/// The names of the commands besides the server. No first argument of a node is one of these words.
+pub(crate) const COMMANDS: [&str; 6] = ["verify", "dump", "recover", "restore", "man", "probe"];
 
 /// The long options of `pyro4-ns`, without the dashes.
 const PYRO4_NS: [&str; 11] = [
@@ -84,6 +82,9 @@ pub(crate) fn read(words: impl IntoIterator<Item = OsString>) -> Parsed {
             Err(error) => error,
         };
         let unknown = match (error.kind(), error.get(ContextKind::InvalidArg)) {
+            (ErrorKind::DisplayHelp, _) if !words.iter().any(is_long_help) => {
+                return Parsed::Text(SHORT_HELP.to_owned());
+            }
             (ErrorKind::DisplayHelp | ErrorKind::DisplayVersion, _) => {
                 let text = error.render().to_string();
                 return Parsed::Text(format!("{}\n", text.trim_end()));
@@ -101,26 +102,49 @@ pub(crate) fn read(words: impl IntoIterator<Item = OsString>) -> Parsed {
     }
 }
 
+/// Returns true for `--help` and its abbreviations.
+fn is_long_help(word: &OsString) -> bool {
+    let word = word.to_str().unwrap_or_default();
+    word.starts_with("--he") && "--help".starts_with(word)
+}
+
+/// Returns the end of `--help`: the commands and examples of `-h`, and the settings that have no option.
+fn after_help() -> String {
+    let parts = SHORT_HELP.split("\n\n");
+    let parts = parts.filter(|part| part.starts_with("Commands") || part.starts_with("Examples"));
+    let rows = TABLE.iter().map(|setting| setting.row());
+    let keys = rows.filter(|row| row.argument.is_none());
+    format!(
+        "{}\n\nA setting comes from the command line, else from the environment (HEARTH_*, and PYRO_* as pyro4-ns reads \
+         them), else from the file of --config. These keys of the file have no option; docs/hearthd.md describes them: {}",
+        parts.collect::<Vec<_>>().join("\n\n"),
+        keys.map(|row| row.name).collect::<Vec<_>>().join(", ")
+    )
+}
+
 /// Returns the command with an option for each setting that has one.
 pub(crate) fn command() -> Command {
     let help = Arg::new("help")
         .short('h')
         .long("help")
         .aliases(abbreviations("help"))
-        .help("Print help")
+        .help("Print a summary (-h) or all options (--help)")
         .action(ArgAction::Help);
     let check_config = Arg::new(CHECK_CONFIG)
         .long(CHECK_CONFIG)
-        .help("Print every setting in force and where it was given, or all mistakes, and exit")
+        .help("Print the settings in effect and their sources, or all errors, and exit")
         .action(ArgAction::SetTrue);
     Command::new("hearthd")
         .version(env!("CARGO_PKG_VERSION"))
         .about(ABOUT)
-        .after_help(format!("{OTHER_SOURCES}\n\n{OFFLINE}"))
+        .after_help(after_help())
         .infer_long_args(true)
         .args_override_self(true)
         .disable_help_flag(true)
-        .args(TABLE.iter().filter_map(|setting| option(setting.row())))
+        .args(SECTIONS.iter().flat_map(|&(heading, settings)| {
+            let options = settings.iter().filter_map(|setting| option(setting.row()));
+            options.map(move |option| option.help_heading(heading))
+        }))
         .arg(check_config)
         .arg(help)
 }
@@ -141,25 +165,23 @@ fn option(row: &'static Row) -> Option<Arg> {
     let arg = Arg::new(row.name)
         .long(row.name)
         .short(row.short)
-        .aliases(abbreviations(row.name))
-        .help_heading(row.heading);
+        .aliases(abbreviations(row.name));
     let arg = match row.argument? {
         Argument::None => return Some(arg.help(row.help).action(ArgAction::SetTrue)),
         Argument::Text(name) => arg.value_name(name).allow_hyphen_values(true),
-        Argument::File => arg.value_name("FILE"),
+        Argument::Path(name) => arg.value_name(name),
     };
-    Some(match row.default {
-        Some(default) if !default.is_empty() => {
-            arg.help(format!("{} [default: {default}]", row.help))
-        }
-        _ => arg.help(row.help),
-    })
+    let default = row.default.filter(|it| !it.is_empty()).or(row.otherwise);
+    let default = default.map(|it| format!(" [default: {it}]"));
+    let reload = row.reload.map(|it| format!(" [SIGHUP {}]", it.as_str()));
+    let notes: String = default.into_iter().chain(reload).collect();
+    Some(arg.help(format!("{}{notes}", row.help)))
 }
 
 fn given(matches: &ArgMatches) -> Vec<(&'static str, String)> {
     let text = |row: &'static Row| match row.argument? {
         Argument::None => matches.get_flag(row.name).then(|| "true".to_owned()),
-        Argument::Text(_) | Argument::File => matches.get_one::<String>(row.name).cloned(),
+        Argument::Text(_) | Argument::Path(_) => matches.get_one::<String>(row.name).cloned(),
     };
     let rows = TABLE.iter().map(|setting| setting.row());
     rows.filter_map(|row| Some((row.name, text(row)?)))
@@ -171,6 +193,8 @@ fn explain_unknown(word: &str) -> String {
     let Some(long) = word.strip_prefix("--") else {
         let kind = if word.starts_with('-') {
             "unknown option"
+        } else if COMMANDS.contains(&word) {
+            "a command must be the first argument"
         } else {
             "unexpected argument"
         };
@@ -302,10 +326,35 @@ mod tests {
     }
 
     #[test]
+    fn the_short_help_fits_on_a_screen_and_agrees_with_the_table() {
+        let Parsed::Text(text) = read(["hearthd", "--hea=5", "-h"].map(OsString::from)) else {
+            panic!("-h was not recognised");
+        };
+        assert!(text.lines().count() <= 40, "{text}");
+        assert!(text.lines().all(|line| line.len() < 80), "{text}");
+        let long = command().render_help().to_string();
+        for line in text.lines().map(str::trim) {
+            if line.starts_with('-') {
+                let option = line.split("  ").next().unwrap();
+                assert!(long.contains(option), "--help has no {option}");
+            } else if let Some(example) = line.strip_prefix("hearthd -") {
+                let example = format!("-{example}");
+                let options = read_all(&example.split(' ').collect::<Vec<_>>());
+                assert_eq!(options.mistakes, [""; 0], "{line}");
+            }
+        }
+        for name in COMMANDS {
+            assert!(text.contains(&format!("\n  {name} ")), "{name}");
+        }
+    }
+
+    #[test]
     fn help_and_version_are_texts() {
         for (word, part) in [
             ("-h", "Usage: hearthd"),
             ("--help", "Cluster:"),
+            ("--help", "Examples:"),
+            ("--hel", "--snapshot-dir <DIR>"),
             ("--help", "[default: 9090]"),
             ("-V", "hearthd "),
         ] {

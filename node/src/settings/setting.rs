@@ -25,8 +25,10 @@ pub(super) struct Row {
     pub(super) argument: Option<Argument>,
     /// The letter of the option.
     pub(super) short: Option<char>,
-    /// The heading of the option in the help.
-    pub(super) heading: Option<&'static str>,
+    /// Describes what applies if neither a text nor [`Self::default`] is there.
+    pub(super) otherwise: Option<&'static str>,
+    /// The effect of SIGHUP, which `node/reload.rs` carries out. `None`: a change needs a restart.
+    pub(super) reload: Option<Reload>,
     /// True if the value must not be printed.
     pub(super) is_secret: bool,
 }
@@ -38,8 +40,30 @@ pub(super) enum Argument {
     None,
     /// A text, by its name in the help. It may begin with a hyphen.
     Text(&'static str),
-    /// A path, which does not begin with a hyphen: that is more likely the next option.
-    File,
+    /// A path, by its name in the help. It does not begin with a hyphen: that is more likely the next option.
+    Path(&'static str),
+}
+
+/// The effect of SIGHUP on a setting.
+#[derive(Clone, Copy)]
+pub(super) enum Reload {
+    /// The value is read again from the file of settings.
+    Value,
+    /// The file that the value names is read again.
+    Contents,
+    /// The file that the value names is opened again.
+    Reopen,
+}
+
+impl Reload {
+    /// Returns the effect in the words of the help.
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Value => "reloads the value",
+            Self::Contents => "reloads the file",
+            Self::Reopen => "reopens the file",
+        }
+    }
 }
 
 impl<T> Setting<T> {
@@ -56,7 +80,8 @@ impl<T> Setting<T> {
             default: None,
             argument: None,
             short: None,
-            heading: None,
+            otherwise: None,
+            reload: None,
             is_secret: false,
         };
         Self { row, parse }
@@ -77,8 +102,13 @@ impl<T> Setting<T> {
         self
     }
 
-    pub(super) const fn heading(mut self, heading: &'static str) -> Self {
-        self.row.heading = Some(heading);
+    pub(super) const fn otherwise(mut self, description: &'static str) -> Self {
+        self.row.otherwise = Some(description);
+        self
+    }
+
+    pub(super) const fn reloads(mut self, reload: Reload) -> Self {
+        self.row.reload = Some(reload);
         self
     }
 
@@ -125,7 +155,7 @@ impl<T: 'static> AnySetting for Setting<T> {
         if value.is::<StorageLocation>() {
             return text.split_at_checked(text.find(':')? + 1);
         }
-        let is_path = value.is::<PathBuf>() || matches!(self.row.argument, Some(Argument::File));
+        let is_path = value.is::<PathBuf>() || matches!(self.row.argument, Some(Argument::Path(_)));
         is_path.then_some(("", text))
     }
 }
