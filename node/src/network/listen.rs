@@ -184,12 +184,12 @@ pub(crate) fn bind_resolved(
     Ok((sockets, address))
 }
 
-/// Listens at localhost too, if this is a node of a cluster that is bound to the network address of a host name. Returns
-/// each listener with that address. Leaves localhost to another server that is there.
+/// Listens at localhost too, if that is asked for or this is a node of a cluster that is bound to a host name. Returns each
+/// listener with the node's network address. Leaves localhost to another server that is there.
 pub(crate) fn listen_at_localhost(config: &NodeConfig, bound: &Bound) -> Vec<(Listener, IpAddr)> {
     let is_named_member = config.cluster.peers.is_some() && bound.name().is_some();
-    let is_wanted =
-        |own: &SocketAddr| is_named_member && !is_local(own.ip()) && !bound.is_everywhere();
+    let is_asked = is_named_member || config.listen.also_at_localhost;
+    let is_wanted = |own: &SocketAddr| is_asked && !is_local(own.ip()) && !bound.is_everywhere();
     let Some(own) = bound.address.filter(is_wanted) else {
         return Vec::new();
     };

@@ -24,7 +24,7 @@ use self::reload::Reload;
 use self::service_manager::ServiceManager;
 use crate::autoclean;
 use crate::backups;
-use crate::config::{Bind, Nat, NodeConfig, ReadMode};
+use crate::config::{Bind, Nat, NodeConfig, ReadMode, StorageLocation};
 use crate::credentials::tls;
 use crate::discovery::{Reply, Responder};
 use crate::error::NodeError;
@@ -43,6 +43,7 @@ use crate::service::audit::Audit;
 use crate::settings::cluster::has_data;
 use crate::settings::founders::is_same_machine;
 use crate::settings::machine::host_of;
+use crate::settings::paths::create_parents;
 
 /// The time that tasks have to end, beyond the front end's own time to drain, before they are aborted.
 const STOP_GRACE: Duration = Duration::from_secs(2);
@@ -144,6 +145,14 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
     // Behind a NAT, others may reach localhost: a tunnel forwards them.
     let is_local_only =
         nat_location.is_none() && bound.address.is_some_and(|address| is_local(address.ip()));
+    if config.storage.creates_parents {
+        if let StorageLocation::Rocks(dir) = &config.storage.location {
+            create_parents(dir).map_err(NodeError::Storage)?;
+        }
+        if let Some(backups) = &config.backups {
+            create_parents(&backups.dir)?;
+        }
+    }
     let audit = Audit::open(config.audit.as_ref()).map_err(NodeError::Process)?;
     let (replica, whereabouts, peer_addr) =
         start_replica(&config, &bound, nat_location.as_deref()).await?;
@@ -544,7 +553,7 @@ async fn start_replica(
         Some(peers) => {
             let (complete, whereabouts) = own_address::complete(peers, bound, nat_location).await?;
             // A founder in memory would lose its names with a new start.
-            let can_start_anew = matches!(storage.location, hearth_raft::StorageLocation::Rocks(_))
+            let can_start_anew = matches!(storage.location, StorageLocation::Rocks(_))
                 || matches!(peers.bootstrap, Bootstrap::Join { .. });
             (Some(complete), can_start_anew.then_some(whereabouts))
         }

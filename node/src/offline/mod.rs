@@ -91,6 +91,11 @@ fn carry_out(command: Command) -> Result<Outcome, ConfigError> {
             cluster_name,
         } => {
             let (dir, settings) = locate(target)?;
+            if settings.as_ref().is_some_and(|it| it.creates_parents)
+                && let Err(error) = settings::paths::create_parents(&dir)
+            {
+                return Ok(Err(OfflineError::Store(error)));
+            }
             // A node refuses a data directory with another id or name than its settings have.
             let node_id = node_id.or(settings.as_ref().and_then(|it| it.node_id));
             let cluster_name = cluster_name.or(settings.map(|it| it.cluster_name));

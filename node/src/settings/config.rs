@@ -160,6 +160,9 @@ groups! { sources:
     pub struct ListenConfig {
         /// The address that clients connect to.
         pub bind: Bind = sources.bind(),
+        /// True if a socket at a network address gets a second one at localhost. A node of a cluster that is bound to a
+        /// host name has that in any case.
+        pub also_at_localhost: bool = sources.get(&LISTEN_LOCALHOST),
         /// The file mode of a unix socket. `None`: the umask of the process decides.
         pub unixsocket_mode: Option<u32> = sources.given(&UNIXSOCKET_MODE),
         /// The address that clients outside of a NAT connect to.
@@ -241,6 +244,8 @@ groups! { sources:
     pub struct StorageConfig {
         /// The location of the names.
         pub location: StorageLocation = sources.storage(),
+        /// True if the missing parents of the data directory and of the directory of snapshots are created.
+        pub creates_parents: bool = sources.get(&CREATE_PARENTS),
         /// Length of the replicated log in bytes beyond which it is shortened to half of it. A node that was away
         /// for longer gets a snapshot.
         pub log_len_max: u64 = sources.given(&LOG_SIZE_MAX).unwrap_or(Tuning::default().log_len_max),

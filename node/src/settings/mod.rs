@@ -1,8 +1,9 @@
 //! The settings of a node: command line, environment and file in, a checked [`NodeConfig`]
 //! out.
 //!
-//! `table` has one row for each setting. `command_line` and `sources` read texts by it, `parse` checks each text,
-//! `checks`, `cluster` and `tls` check settings against each other, and `config` holds the result. `report` prints it.
+//! `table` has one row for each setting. `command_line` and `sources` read texts by it, `paths` resolves those that are
+//! paths, `parse` checks each text, `checks`, `cluster`, `founders` and `tls` check settings against each other, and `config`
+//! holds the result. `report` prints it.
 
 pub mod config;
 
@@ -14,7 +15,7 @@ pub(crate) mod founders;
 mod links;
 pub(crate) mod machine;
 pub(crate) mod parse;
-mod paths;
+pub(crate) mod paths;
 mod pyro_items;
 mod report;
 mod setting;
@@ -105,6 +106,7 @@ pub(crate) fn load_given(
 #[derive(Debug)]
 pub(crate) struct OfflineSettings {
     pub(crate) storage: StorageLocation,
+    pub(crate) creates_parents: bool,
     pub(crate) node_id: Option<u64>,
     pub(crate) cluster_name: String,
     pub(crate) bind: Bind,
@@ -126,6 +128,7 @@ pub(crate) fn load_offline(
     let sources = sources.finish()?;
     Ok(OfflineSettings {
         storage: sources.get(&table::STORAGE),
+        creates_parents: sources.get(&table::CREATE_PARENTS),
         node_id: sources.given(&table::NODE_ID),
         cluster_name: sources.get(&table::CLUSTER_NAME),
         bind: sources.bind(),

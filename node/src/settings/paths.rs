@@ -3,7 +3,11 @@
 //! [`AnySetting::path_in`] tells which settings hold a path. Their texts are replaced before anything reads them, so
 //! starts, reloads, reports and the offline commands all see the same absolute paths.
 
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+
+use hearth_storage::StoreError;
 
 use super::parse::PathBase;
 use super::sources::{Origin, Sources};
@@ -69,6 +73,19 @@ impl Sources {
             Err(error) => self.mistake(setting, format!("no working directory: {error}")),
         }
     }
+}
+
+/// Creates the missing parents of a directory, for their owner alone: `create-parents`.
+///
+/// # Errors
+/// [`StoreError::Io`] with the parent.
+pub(crate) fn create_parents(dir: &Path) -> Result<(), StoreError> {
+    let parent = dir.parent().unwrap_or(dir);
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(parent);
+    created.map_err(|source| StoreError::Io {
+        path: parent.to_owned(),
+        source,
+    })
 }
 
 /// Returns the directory of a file; of a link, that of its target. Links to directories stay in the path, because Kubernetes

@@ -82,6 +82,9 @@ table! {
     PATHS_RELATIVE_TO: PathBase = Setting::new("paths-relative-to", &[], path_base,
         "Where the relative paths in the configuration file start: file (its directory) or working-directory")
         .otherwise("working-directory");
+    CREATE_PARENTS: bool = Setting::new("create-parents", &["HEARTH_CREATE_PARENTS"], truth,
+        "Create the missing parents of the data directory and of --snapshot-dir")
+        .default("false");
     AUTOCLEAN: Duration = Setting::new("autoclean", &["HEARTH_AUTOCLEAN", "PYRO_NS_AUTOCLEAN"], autoclean_period,
         "Seconds between checks for names whose objects are unreachable; 0 turns autoclean off")
         .default("0");
@@ -216,6 +219,9 @@ table! {
         "Address at which the other nodes reach this one; the port of any peer address defaults to 9092")
         .option(Text("HOST[:PORT]"))
         .otherwise("its entry in --initial-cluster; with --join, its address on the route there, or a host in --peer-tls-cert");
+    LISTEN_LOCALHOST: bool = Setting::new("listen-localhost", &["HEARTH_LISTEN_LOCALHOST"], truth,
+        "Serve Pyro clients on localhost too, as a cluster node with a name in --host always does")
+        .default("false");
     CLUSTER_KEY_FILE: String = Setting::new("cluster-key-file", &["HEARTH_CLUSTER_KEY_FILE"], text,
         "File with the secret that authenticates nodes and administrators. Of several keys, one per line, the first \
          is used and all are accepted")

@@ -96,6 +96,23 @@ fn starts_reloads_and_offline_commands_find_the_files_beside_it() {
 }
 
 #[test]
+fn missing_parents_are_created_only_if_the_file_asks_for_it() {
+    let top = tempfile::tempdir().unwrap();
+    let (top, file) = (top.path(), top.path().join("node/hearthd.toml"));
+    directory(top, "");
+    let text = "port = 0\nstorage = 'rocksdb:a/b/data'\nsnapshot-dir = 'c/d/saved'\n";
+    write(&file, text);
+    printed(top, &[], 1);
+    write(&file, format!("{text}create-parents = true"));
+    printed(top, &["--check-config"], 0);
+    assert!(!top.join("a").exists() && !top.join("c").exists());
+    let _server = Server::run(command(top, &[]));
+    until("a directory of snapshots", || {
+        top.join("c/d/saved").exists()
+    });
+}
+
+#[test]
 fn without_the_line_the_error_names_it() {
     let top = tempfile::tempdir().unwrap();
     directory(top.path(), "");

@@ -223,6 +223,9 @@ def localhost() -> None:
             wait_for(host)
             assert finds(f"alpha:{port}", "a")
     assert not accepts("127.0.0.1", 7001) and not accepts("::1", 7002)
+    start("asked", "-n 10.66.0.1 -x -p 7003", HEARTH_LISTEN_LOCALHOST="1")
+    wait_for("asked")
+    register("localhost:7003", "b")
 
 
 def certificates() -> None:
