@@ -1,14 +1,17 @@
 //! Methods of a name server for many entries at once: batches of calls, and lists of any length.
+//!
+//! Marshal cannot express the reply to a batch, so with it the calls are made one by one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use hearth_wire::{Exception, Uri, Value};
+use hearth_wire::{Exception, Serializer, Uri, Value};
 
 use super::connection::BatchCall;
 use super::error::ClientError;
 use super::name_server::{
-    Filter, IfTaken, Listing, NameServer, Registration, pair_of, tag_set, with_metadata,
+    Filter, IfTaken, Listing, NameServer, Registration, literal_pattern, pair_of, tag_set,
+    with_metadata,
 };
 use super::object_ids::NAME_SERVER;
 
@@ -57,6 +60,17 @@ impl NameServer {
         &mut self,
         names: impl IntoIterator<Item = &'a str>,
     ) -> Result<Vec<Result<(Uri, BTreeSet<String>), Exception>>, ClientError> {
+        // An iterator that lives across an await would keep the future from being `Send`.
+        let names: Vec<&str> = names.into_iter().collect();
+        if self.connection().await?.serializer() == Serializer::Marshal {
+            let mut results = Vec::new();
+            for name in names {
+                if !record(self.lookup_entry(name).await, &mut results)? {
+                    break;
+                }
+            }
+            return Ok(results);
+        }
         let calls = names.into_iter().map(|name| BatchCall {
             method: "lookup".into(),
             args: vec![name.into()],
@@ -85,6 +99,16 @@ impl NameServer {
     ) -> Result<Vec<Result<Value, Exception>>, ClientError> {
         let count = calls.len();
         let connection = self.connection().await?;
+        if connection.serializer() == Serializer::Marshal {
+            let mut results = Vec::new();
+            for call in calls {
+                let result = connection.call(NAME_SERVER, &call.method, call.args, call.kwargs);
+                if !record(result.await, &mut results)? {
+                    break;
+                }
+            }
+            return Ok(results);
+        }
         let results = connection.batch(NAME_SERVER, calls).await?;
         if results.len() > count || (results.is_empty() && count > 0) {
             let found = Value::from(format!("{} results", results.len()));
@@ -132,6 +156,20 @@ impl NameServer {
     }
 }
 
+/// Appends the result of a single call to those of a batch. Returns true if the batch continues.
+fn record<T>(
+    result: Result<T, ClientError>,
+    results: &mut Vec<Result<T, Exception>>,
+) -> Result<bool, ClientError> {
+    let continues = result.is_ok();
+    results.push(match result {
+        Ok(value) => Ok(value),
+        Err(ClientError::Remote { exception, .. }) => Err(*exception),
+        Err(error) => return Err(error),
+    });
+    Ok(continues)
+}
+
 /// Returns true for an exception with which a server may refuse a long list. Hearth's has no kind of its own.
 fn may_be_too_long(error: &ClientError) -> bool {
     let is_naming_error =
@@ -142,14 +180,7 @@ fn may_be_too_long(error: &ClientError) -> bool {
 /// Returns a Python regular expression for the name `prefix` itself and for the names that continue it with a
 /// character outside of [`DIVIDING`].
 fn rest_pattern(prefix: &str) -> String {
-    let mut pattern = String::new();
-    for character in prefix.chars() {
-        if character.is_ascii_punctuation() || character == ' ' {
-            pattern.push('\\');
-        }
-        pattern.push(character);
-    }
-    pattern + r"(?:\Z|[^ -~])"
+    literal_pattern(prefix) + r"(?:\Z|[^ -~])"
 }
 
 #[cfg(test)]

@@ -21,11 +21,23 @@ pub const NS_BCPORT: u16 = 9091;
 /// Maximum length of a message in bytes, Pyro5's own default.
 const MESSAGE_LEN_MAX: usize = 1 << 30;
 
+/// The serializers that are tried after serpent. Pickle is first because it is the usual reason for refusing serpent,
+/// and marshal is last because it cannot express every reply.
+const SERPENT_FALLBACKS: [Serializer; 6] = [
+    Serializer::Pickle,
+    Serializer::Json,
+    Serializer::Msgpack,
+    Serializer::Cloudpickle,
+    Serializer::Dill,
+    Serializer::Marshal,
+];
+
 /// The wire protocol of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Protocol {
     /// Pyro5, or Pyro4 if the server answers that it supports only that. With an HMAC key it is Pyro4 only:
-    /// Pyro5 cannot sign, and the client must not drop the signature on its own.
+    /// Pyro5 cannot sign, and the client must not drop the signature on its own. With a pickle serializer, Pyro4 is
+    /// tried first.
     #[default]
     Auto,
     /// This family and no other.
@@ -51,6 +63,9 @@ pub struct ConnectOptions {
     pub protocol: Protocol,
     /// The serializer of calls and replies.
     pub serializer: Serializer,
+    /// The serializers that are tried in turn if `serializer` is serpent and the server refuses it; by default all
+    /// others. No other serializer is ever replaced. Pickles are read as plain data.
+    pub serpent_fallbacks: Vec<Serializer>,
     /// Key that signs every message (Pyro4 only). An empty key means none.
     pub hmac_key: Option<Box<[u8]>>,
     /// Longest time for resolving a host name, for connecting with the handshake, and for each call. `None` waits
@@ -72,6 +87,7 @@ impl Default for ConnectOptions {
         Self {
             protocol: Protocol::Auto,
             serializer: Serializer::Serpent,
+            serpent_fallbacks: SERPENT_FALLBACKS.into(),
             hmac_key: None,
             timeout: None,
             compress: false,
@@ -84,6 +100,14 @@ impl Default for ConnectOptions {
             ip_version: IpVersion::System,
             tls: None,
         }
+    }
+}
+
+impl ConnectOptions {
+    /// Makes connections use `serializer` and no other.
+    pub fn choose_serializer(&mut self, serializer: Serializer) {
+        self.serializer = serializer;
+        self.serpent_fallbacks.clear();
     }
 }
 
@@ -225,8 +249,9 @@ impl Config {
             Some(())
         });
         read("PYRO_SERIALIZER", Expected::Serializer, &mut |value| {
-            if !is_pickle(value) {
-                config.connect.serializer = serializer(value)?;
+            match pickle(value) {
+                Some(pickle) => config.connect.serpent_fallbacks = vec![pickle],
+                None => config.connect.choose_serializer(serializer(value)?),
             }
             Some(())
         });
@@ -281,7 +306,7 @@ pub fn hmac_key(text: &str) -> Option<Box<[u8]>> {
         .map(|text| text.as_bytes().into())
 }
 
-/// Returns the serializer with this name in Pyro's settings. The pickle family is not supported.
+/// Returns the serializer with this name in Pyro's settings, unless it is of the pickle family.
 pub fn serializer(name: &str) -> Option<Serializer> {
     [
         Serializer::Serpent,
@@ -294,9 +319,14 @@ pub fn serializer(name: &str) -> Option<Serializer> {
 }
 
 /// Returns true if `name` is a serializer of the pickle family. Programs that exchange pickles among themselves
-/// set it for all of Pyro. Calls of a name server do not need pickle and use the default serializer.
+/// set it for all of Pyro, so [`Config`] uses it only for a server that refuses serpent.
 pub fn is_pickle(name: &str) -> bool {
-    ["pickle", "cloudpickle", "dill"].contains(&name)
+    pickle(name).is_some()
+}
+
+fn pickle(name: &str) -> Option<Serializer> {
+    let mut all = SERPENT_FALLBACKS.into_iter();
+    all.find(|serializer| serializer.is_pickle() && serializer.name() == name)
 }
 
 fn port(text: &str) -> Option<u16> {
@@ -356,10 +386,12 @@ mod tests {
     }
 
     #[test]
-    fn pickles_are_for_others() {
+    fn a_pickle_is_the_only_fallback_of_serpent() {
         for name in ["pickle", "cloudpickle", "dill"] {
             let config = with(&[("PYRO_SERIALIZER", name)]).expect("a valid configuration");
             assert_eq!(config.connect.serializer, Serializer::Serpent, "{name}");
+            let fallbacks = config.connect.serpent_fallbacks.iter();
+            assert!(fallbacks.map(|fallback| fallback.name()).eq([name]));
         }
     }
 

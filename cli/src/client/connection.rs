@@ -64,7 +64,8 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects to `address` and does the handshake for `object`.
+    /// Connects to `address` and does the handshake for `object`. A server that refuses serpent is offered the
+    /// [`ConnectOptions::serpent_fallbacks`], each on a new connection.
     ///
     /// # Errors
     /// [`ClientError::Connect`], [`ClientError::Rejected`], [`ClientError::WrongFamily`],
@@ -80,11 +81,15 @@ impl Connection {
                 Self::connect_as(Family::Pyro4, address, object, options).await
             }
             Protocol::Auto => {
-                let first = Self::connect_as(Family::Pyro5, address, object, options).await;
-                if !first.as_ref().is_err_and(may_speak_pyro4) {
+                let (likely, other) = match options.serializer.is_pickle() {
+                    true => (Family::Pyro4, Family::Pyro5),
+                    false => (Family::Pyro5, Family::Pyro4),
+                };
+                let first = Self::connect_as(likely, address, object, options).await;
+                if !first.as_ref().is_err_and(|error| may_speak(other, error)) {
                     return first;
                 }
-                match Self::connect_as(Family::Pyro4, address, object, options).await {
+                match Self::connect_as(other, address, object, options).await {
                     Err(ClientError::Closed { .. } | ClientError::Connect { .. }) => first,
                     second => second,
                 }
@@ -107,8 +112,33 @@ impl Connection {
         }
     }
 
+    /// Connects in one family. If the server refuses every serializer, the error is its first refusal.
     async fn connect_as(
         family: Family,
+        address: &Address,
+        object: &str,
+        options: &ConnectOptions,
+    ) -> Result<Self, ClientError> {
+        let connect = |serializer| {
+            Self::connect_in(Dialect::new(family, serializer), address, object, options)
+        };
+        let refusal = match connect(options.serializer).await {
+            Err(error) if error.is_serializer_refused() => error,
+            outcome => return outcome,
+        };
+        if options.serializer == Serializer::Serpent {
+            for serializer in &options.serpent_fallbacks {
+                match connect(*serializer).await {
+                    Err(error) if error.is_serializer_refused() => {}
+                    outcome => return outcome,
+                }
+            }
+        }
+        Err(refusal)
+    }
+
+    async fn connect_in(
+        dialect: Dialect,
         address: &Address,
         object: &str,
         options: &ConnectOptions,
@@ -127,7 +157,7 @@ impl Connection {
                 decoder: FrameDecoder::new(options.limits, options.hmac_key.clone()),
                 output: Vec::new(),
                 payload: Vec::new(),
-                dialect: Dialect::new(family, options.serializer),
+                dialect,
                 options: options.clone(),
                 address: address.clone(),
                 object: object.to_owned(),
@@ -481,18 +511,15 @@ impl Connection {
     }
 }
 
-/// Returns true if Pyro4 may succeed after this failure of a Pyro5 handshake. A server that closes with unread
-/// bytes may reset the connection before its answer is read, so a connection that ends without an answer
+/// Returns true if `family` may succeed after this failure of a handshake in the other. A server that closes with
+/// unread bytes may reset the connection before its answer is read, so a connection that ends without an answer
 /// counts, too.
-fn may_speak_pyro4(error: &ClientError) -> bool {
-    error.tls_fault().is_none()
-        && matches!(
-            error,
-            ClientError::WrongFamily {
-                spoken: Family::Pyro4,
-                ..
-            } | ClientError::Closed { .. }
-        )
+fn may_speak(family: Family, error: &ClientError) -> bool {
+    match error {
+        ClientError::WrongFamily { spoken, .. } => *spoken == family,
+        ClientError::Closed { .. } => error.tls_fault().is_none(),
+        _ => false,
+    }
 }
 
 /// Runs `work` with a time limit; `None` means no limit.

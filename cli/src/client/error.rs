@@ -215,6 +215,15 @@ impl ClientError {
         }
     }
 
+    /// Returns true if the server refused the handshake because it does not accept the serializer.
+    pub fn is_serializer_refused(&self) -> bool {
+        match self {
+            Self::Rejected { reason, .. } => reason.contains("serializer that is not accepted"),
+            Self::NotLocated { attempts } => any_attempt(attempts, Self::is_serializer_refused),
+            _ => false,
+        }
+    }
+
     /// Returns the reason for which TLS failed, if it did. Of several places that were tried, the first counts.
     pub fn tls_fault(&self) -> Option<&TlsFault> {
         match self {

@@ -115,9 +115,10 @@ impl NameServer {
         self.connection.as_ref().map(Connection::family)
     }
 
-    /// The serializer of calls and replies.
+    /// The serializer of calls and replies: the one that the server accepted, once there is a connection.
     pub fn serializer(&self) -> Serializer {
-        self.options.serializer
+        let connection = self.connection.as_ref();
+        connection.map_or(self.options.serializer, Connection::serializer)
     }
 
     /// Returns the connection, and connects first if there is none. For methods that have no wrapper here.
@@ -174,6 +175,24 @@ impl NameServer {
             }
             _ => Err(self.unexpected("lookup", &pair)),
         }
+    }
+
+    /// Returns what [`NameServer::lookup_with_metadata`] returns, with every serializer. With marshal it makes two
+    /// calls, so the URI and the tags may be of different moments.
+    ///
+    /// # Errors
+    /// `NamingError` if the name is unknown.
+    pub async fn lookup_entry(
+        &mut self,
+        name: &str,
+    ) -> Result<(Uri, BTreeSet<String>), ClientError> {
+        if self.connection().await?.serializer() != Serializer::Marshal {
+            return self.lookup_with_metadata(name).await;
+        }
+        let uri = self.lookup(name).await?;
+        let pattern = format!(r"{}\Z", literal_pattern(name));
+        let entry = self.list(Filter::Regex(&pattern)).await?.remove(name);
+        Ok((uri, entry.map(|entry| entry.metadata).unwrap_or_default()))
     }
 
     /// Registers `uri` under `name`. The entry has exactly the tags in `metadata`; `None` leaves the tags out
@@ -346,6 +365,18 @@ impl NameServer {
             found: found.type_name().to_owned(),
         }
     }
+}
+
+/// Returns a Python regular expression that matches `text` literally.
+pub(crate) fn literal_pattern(text: &str) -> String {
+    let mut pattern = String::new();
+    for character in text.chars() {
+        if character.is_ascii_punctuation() || character == ' ' {
+            pattern.push('\\');
+        }
+        pattern.push(character);
+    }
+    pattern
 }
 
 pub(crate) fn with_metadata() -> Vec<(String, Value)> {

@@ -102,7 +102,7 @@ pub(crate) struct Global {
     )]
     pub(crate) protocol: ProtocolArg,
 
-    /// Serializer of calls and replies [default: PYRO_SERIALIZER, else serpent]
+    /// Serializer of calls and replies [default: PYRO_SERIALIZER, else one that the server accepts]
     #[arg(
         long,
         global = true,
@@ -206,6 +206,9 @@ pub(crate) enum SerializerArg {
     Json,
     Marshal,
     Msgpack,
+    Pickle,
+    Cloudpickle,
+    Dill,
 }
 
 impl From<SerializerArg> for Serializer {
@@ -215,6 +218,9 @@ impl From<SerializerArg> for Serializer {
             SerializerArg::Json => Self::Json,
             SerializerArg::Marshal => Self::Marshal,
             SerializerArg::Msgpack => Self::Msgpack,
+            SerializerArg::Pickle => Self::Pickle,
+            SerializerArg::Cloudpickle => Self::Cloudpickle,
+            SerializerArg::Dill => Self::Dill,
         }
     }
 }

@@ -28,6 +28,22 @@ pub(crate) enum Failure {
     Locate(ClientError),
     /// A call failed.
     Call(ClientError),
+    /// A call failed, and the command has a better hint than the general one.
+    Hinted {
+        /// The error, which gives the first line and the exit code.
+        error: ClientError,
+        /// The way out.
+        hint: String,
+    },
+    /// A failure that the command describes itself.
+    Explained {
+        /// The reason.
+        reason: String,
+        /// The way out.
+        hint: String,
+        /// The exit code of `nsctl`.
+        exit_code: u8,
+    },
     /// A change was requested, and it is unknown if it was made.
     Unknown(ClientError),
     /// A node reported that it cannot serve; another node may be able to.
@@ -87,7 +103,7 @@ impl Failure {
     pub(crate) fn line(&self) -> String {
         match self {
             Self::Locate(error) => format!("Error: {}", python_text(error)),
-            Self::Call(error) | Self::Unknown(error) | Self::Interrupted { error, .. } => {
+            Self::Call(error) | Self::Hinted { error, .. } | Self::Unknown(error) | Self::Interrupted { error, .. } => {
                 format!("Error: {} - {}", class_name(error), python_text(error))
             }
             Self::NotHealthy => "Error: not healthy".into(),
@@ -97,7 +113,7 @@ impl Failure {
             Self::FileExists(path) => format!("Error: {} exists", path.display()),
             Self::NoTerminal => "Error: standard output is not a terminal".into(),
             Self::Bench(error) => format!("Error: {error}"),
-            Self::Certificate { reason, .. } => format!("Error: {reason}"),
+            Self::Certificate { reason, .. } | Self::Explained { reason, .. } => format!("Error: {reason}"),
         }
     }
 
@@ -106,6 +122,7 @@ impl Failure {
         match self {
             Self::Locate(error)
             | Self::Call(error)
+            | Self::Hinted { error, .. }
             | Self::Unknown(error)
             | Self::Interrupted { error, .. } => {
                 let class = class_name(error);
@@ -126,7 +143,7 @@ impl Failure {
             Self::FileExists(path) => format!("{} exists", path.display()),
             Self::NoTerminal => "standard output is not a terminal".into(),
             Self::Bench(error) => error.to_string(),
-            Self::Certificate { reason, .. } => reason.clone(),
+            Self::Certificate { reason, .. } | Self::Explained { reason, .. } => reason.clone(),
         }
     }
 
@@ -150,17 +167,17 @@ impl Failure {
                 "--once prints one view, and -o json a line for programs in each interval".into()
             }
             Self::Bench(_) => "`nsctl help bench` describes the operations and options".into(),
-            Self::Certificate { hint, .. } => hint.clone(),
+            Self::Certificate { hint, .. } | Self::Explained { hint, .. } | Self::Hinted { hint, .. } => hint.clone(),
         }
     }
 
     /// The exit code of `nsctl`.
     pub(crate) fn exit_code(&self) -> u8 {
         let error = match self {
-            Self::Locate(error) | Self::Call(error) | Self::Interrupted { error, .. } => error,
+            Self::Locate(error) | Self::Call(error) | Self::Hinted { error, .. } | Self::Interrupted { error, .. } => error,
             Self::FileExists(_) => return EXIT_CONFLICT,
             Self::NoTerminal | Self::NoSingleMember(_) => return EXIT_USAGE,
-            Self::Certificate { exit_code, .. } => return *exit_code,
+            Self::Certificate { exit_code, .. } | Self::Explained { exit_code, .. } => return *exit_code,
             Self::Unknown(error) if error.is_timeout() => return EXIT_TIMED_OUT,
             _ => return EXIT_FAILED,
         };
@@ -275,6 +292,11 @@ fn client_hint(error: &ClientError) -> String {
         };
     }
     match (kind_of(error), error) {
+        _ if error.is_serializer_refused() => {
+            "the server does not accept this serializer; without --serializer, NSCTL_SERIALIZER and PYRO_SERIALIZER, \
+             nsctl finds one that it accepts"
+                .into()
+        }
         (Kind::Unknown, _) => "`nsctl list` shows the registered names".into(),
         (Kind::NoCandidate, _) => "`nsctl yplookup_any TAG` lists the names with a tag".into(),
         (Kind::Taken, _) => "`nsctl register --replace` replaces the existing entry".into(),

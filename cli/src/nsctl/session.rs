@@ -193,7 +193,7 @@ impl Session {
         let connect = &mut config.connect;
         connect.protocol = global.protocol.into();
         if let Some(serializer) = global.serializer {
-            connect.serializer = serializer.into();
+            connect.choose_serializer(serializer.into());
         }
         let timeout = global.timeout.or(connect.timeout);
         connect.timeout = Some(timeout.unwrap_or(DEFAULT_TIMEOUT)).filter(|time| !time.is_zero());
@@ -258,8 +258,8 @@ impl Session {
             && is_pickle(&name)
         {
             eprintln!(
-                "note: PYRO_SERIALIZER={name} is not supported by nsctl, which uses serpent instead; \
-                 --serializer selects another one"
+                "note: PYRO_SERIALIZER={name} is used only if the server refuses serpent; \
+                 --serializer {name} enforces it"
             );
         }
         Ok(Self {

@@ -9,7 +9,7 @@ use clap::{Args, ValueEnum};
 use hearth_cli::bench::{Endpoint, Operation, Plan, Progress, Report};
 use hearth_cli::tls::rustls::ClientConfig;
 use hearth_cli::{Address, ClientError, Protocol};
-use hearth_wire::Family;
+use hearth_wire::{Family, Serializer};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::nsctl::failure::Failure;
@@ -94,6 +94,7 @@ enum OperationArg {
 
 impl Bench {
     pub(crate) async fn run(self, session: &Session) -> Result<Outcome, Failure> {
+        let mut serializer = session.config.connect.serializer;
         let (addresses, family) = match (&self.operation, &session.place) {
             // An echo server does not answer the handshake that `locate` needs.
             (OperationArg::Echo, Place::Endpoints(endpoints)) => {
@@ -108,6 +109,7 @@ impl Bench {
             (_, place) => {
                 let name_server = session.locate().await?;
                 let family = name_server.family();
+                serializer = name_server.serializer();
                 let addresses = match place {
                     Place::Endpoints(endpoints) => endpoints.clone(),
                     Place::Pyro { .. } => vec![name_server.address().clone()],
@@ -122,7 +124,7 @@ impl Bench {
         for address in &addresses {
             endpoints.push(resolve(address, session.config.connect.tls.as_ref()).await?);
         }
-        let plan = self.plan(session, family);
+        let plan = self.plan(session, family, serializer);
         let progress = Arc::new(Progress::default());
         let bar = ProgressTask::start(Arc::clone(&progress), &plan);
         let report = hearth_cli::bench::run(&endpoints, &plan, progress).await;
@@ -130,7 +132,7 @@ impl Bench {
         Ok(outcome(&report?))
     }
 
-    fn plan(&self, session: &Session, family: Family) -> Plan {
+    fn plan(&self, session: &Session, family: Family, serializer: Serializer) -> Plan {
         let connect = &session.config.connect;
         let half =
             || std::thread::available_parallelism().map_or(1, |count| count.get().div_ceil(2));
@@ -149,7 +151,7 @@ impl Bench {
             duration: self.seconds,
             warm_up: self.warm_up,
             family,
-            serializer: connect.serializer,
+            serializer,
             hmac_key: connect.hmac_key.as_ref().map(|key| key.to_vec()),
             name_count: self.names,
             reuse_names: self.reuse,

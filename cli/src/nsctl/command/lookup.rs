@@ -19,11 +19,17 @@ JSON: {\"name\": \"sensor.1\", \"uri\": \"PYRO:obj@host:4000\", \"metadata\": [\
 pub(crate) struct Lookup {
     /// The name
     pub(crate) name: String,
+    /// True to make the one call of the original tools, which fails with marshal.
+    #[arg(skip)]
+    pub(crate) is_original: bool,
 }
 
 impl Lookup {
     pub(crate) async fn run(&self, name_server: &mut NameServer) -> Result<Outcome, Failure> {
-        let (uri, metadata) = name_server.lookup_with_metadata(&self.name).await?;
+        let (uri, metadata) = match self.is_original {
+            true => name_server.lookup_with_metadata(&self.name).await?,
+            false => name_server.lookup_entry(&self.name).await?,
+        };
         Ok(Outcome::Entry {
             name: self.name.clone(),
             uri: uri.to_string(),

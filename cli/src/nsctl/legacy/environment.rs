@@ -24,10 +24,14 @@ pub(super) fn configure(family: Family) -> Result<(Config, Option<String>), Stop
     };
     let unknown_serializer =
         variable("PYRO_SERIALIZER").filter(|name| serializer(name).is_none() && !is_pickle(name));
-    let (config, errors) = Config::from_valid_variables(|name| match name {
+    let (mut config, errors) = Config::from_valid_variables(|name| match name {
         "PYRO_SERIALIZER" if unknown_serializer.is_some() => None,
         _ => variable(name),
     });
+    // The originals do not search for a serializer that the server accepts.
+    if variable("PYRO_SERIALIZER").is_none() {
+        config.connect.serpent_fallbacks.clear();
+    }
     let is_tls = |error: &ConfigError| matches!(error, ConfigError::Tls(_));
     let (tls, errors): (Vec<_>, Vec<_>) = errors.into_iter().partition(is_tls);
     if !errors.is_empty() {

@@ -162,7 +162,8 @@ async fn run_command(
         }
         "lookup" => {
             let name = one(arguments, "name")?;
-            Lookup { name }.run(name_server).await
+            let is_original = true;
+            Lookup { name, is_original }.run(name_server).await
         }
         "register" => {
             let [name, uri] = arguments else {
