@@ -101,22 +101,28 @@ fn per_second(count: u64, duration: Duration) -> f64 {
     (count as f64 / duration.as_secs_f64()).round()
 }
 
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{} on {} over {} connections for {} s ({}, {})",
+            "{} on {} over {} for {} s ({}, {})",
             self.operation,
             self.server,
-            self.connections,
+            counted(self.connections as u64, "connection"),
             self.seconds,
             self.protocol,
             self.serializer
         )?;
         writeln!(
             f,
-            "  {:.0} operations/s, {} operations, {} errors",
-            self.operations_per_second, self.operations, self.errors
+            "  {:.0} operations/s, {}, {}",
+            self.operations_per_second,
+            counted(self.operations, "operation"),
+            counted(self.errors, "error")
         )?;
         let latency = &self.latency_us;
         write!(

@@ -17,9 +17,12 @@ use crate::nsctl::exit_code::{
 const OUTCOME_UNKNOWN_HINT: &str =
     "the change may or may not have been applied; check before you retry";
 
-const DENIED_HINT: &str = "one of these may help: the server's HMAC key (-k), the key file of the cluster \
-    (--cluster-key-file FILE), -n localhost on the server's machine, or a rule in the server's --access file; \
+const DENIED_HINT: &str = "one of these may help: the server's HMAC key (-k), the cluster key \
+    (--cluster-key-file FILE, or --config FILE), -n localhost on the server's machine, or a rule in the server's --access file; \
     `nsctl access check` shows which rule decides";
+
+const WITHOUT_TLS: &str =
+    "omit --tls-ca and --tls-cert, also as variables and in the config file, and unset PYRO_SSL";
 
 /// The reason why a command failed.
 #[derive(Debug)]
@@ -103,7 +106,10 @@ impl Failure {
     pub(crate) fn line(&self) -> String {
         match self {
             Self::Locate(error) => format!("Error: {}", python_text(error)),
-            Self::Call(error) | Self::Hinted { error, .. } | Self::Unknown(error) | Self::Interrupted { error, .. } => {
+            Self::Call(error)
+            | Self::Hinted { error, .. }
+            | Self::Unknown(error)
+            | Self::Interrupted { error, .. } => {
                 format!("Error: {} - {}", class_name(error), python_text(error))
             }
             Self::NotHealthy => "Error: not healthy".into(),
@@ -113,7 +119,9 @@ impl Failure {
             Self::FileExists(path) => format!("Error: {} exists", path.display()),
             Self::NoTerminal => "Error: standard output is not a terminal".into(),
             Self::Bench(error) => format!("Error: {error}"),
-            Self::Certificate { reason, .. } | Self::Explained { reason, .. } => format!("Error: {reason}"),
+            Self::Certificate { reason, .. } | Self::Explained { reason, .. } => {
+                format!("Error: {reason}")
+            }
         }
     }
 
@@ -164,20 +172,27 @@ impl Failure {
             Self::FileExists(_) => "--yes replaces it".into(),
             Self::Snapshot(_) => "`nsctl snapshot save FILE` creates a new one".into(),
             Self::NoTerminal => {
-                "--once prints one view, and -o json a line for programs in each interval".into()
+                "--once prints one view; -o json prints one JSON line per interval".into()
             }
             Self::Bench(_) => "`nsctl help bench` describes the operations and options".into(),
-            Self::Certificate { hint, .. } | Self::Explained { hint, .. } | Self::Hinted { hint, .. } => hint.clone(),
+            Self::Certificate { hint, .. }
+            | Self::Explained { hint, .. }
+            | Self::Hinted { hint, .. } => hint.clone(),
         }
     }
 
     /// The exit code of `nsctl`.
     pub(crate) fn exit_code(&self) -> u8 {
         let error = match self {
-            Self::Locate(error) | Self::Call(error) | Self::Hinted { error, .. } | Self::Interrupted { error, .. } => error,
+            Self::Locate(error)
+            | Self::Call(error)
+            | Self::Hinted { error, .. }
+            | Self::Interrupted { error, .. } => error,
             Self::FileExists(_) => return EXIT_CONFLICT,
             Self::NoTerminal | Self::NoSingleMember(_) => return EXIT_USAGE,
-            Self::Certificate { exit_code, .. } | Self::Explained { exit_code, .. } => return *exit_code,
+            Self::Certificate { exit_code, .. } | Self::Explained { exit_code, .. } => {
+                return *exit_code;
+            }
             Self::Unknown(error) if error.is_timeout() => return EXIT_TIMED_OUT,
             _ => return EXIT_FAILED,
         };
@@ -240,8 +255,7 @@ fn kind_of(error: &ClientError) -> Kind {
 pub(crate) fn tls_hint(fault: &TlsFault) -> String {
     match fault {
         TlsFault::NotTrusted => {
-            "name the authority of the server's certificate, or that certificate itself, with --tls-ca or \
-             PYRO_SSL_CACERTS"
+            "trust the CA of the server's certificate, or that certificate itself, with --tls-ca or PYRO_SSL_CACERTS"
                 .into()
         }
         TlsFault::WrongHost { host, names } if names.is_empty() => format!(
@@ -257,28 +271,26 @@ pub(crate) fn tls_hint(fault: &TlsFault) -> String {
         }
         TlsFault::NotYetValid => "compare the clocks of this machine and of the server".into(),
         TlsFault::WrongPurpose | TlsFault::Unverifiable(_) => {
-            "the server needs another certificate; `nsctl certs node` makes one".into()
+            "the server needs a different certificate; `nsctl certs node` makes one".into()
         }
         TlsFault::Faulty(refusal) => refusal.explanation.clone(),
         TlsFault::NoCertificate => {
-            "the server demands a certificate: name one with --tls-cert and --tls-key, or PYRO_SSL_CLIENTCERT and \
+            "the server requires a client certificate: pass one with --tls-cert and --tls-key, or PYRO_SSL_CLIENTCERT and \
              PYRO_SSL_CLIENTKEY; `nsctl certs client` makes one"
                 .into()
         }
         TlsFault::Refused(_) => {
-            "use a certificate of an authority that the server trusts (hearthd --tls-client-ca, PYRO_SSL_CACERTS); \
-             if it is one, the log of the server says what is wrong, such as an authority that has expired"
+            "use a certificate from a CA that the server trusts (hearthd --tls-client-ca, PYRO_SSL_CACERTS); \
+             if you do, the server's log has the reason, such as an expired CA"
                 .into()
         }
         TlsFault::NotTls => {
-            "this server has no TLS: leave out --tls-ca and --tls-cert, and unset PYRO_SSL".into()
+            format!("this server has no TLS: {WITHOUT_TLS}")
         }
         TlsFault::Ended(_) => {
-            "if this server has no TLS, leave out --tls-ca and --tls-cert, and unset PYRO_SSL; otherwise, its log says \
-             why it refused"
-                .into()
+            format!("if this server has no TLS, {WITHOUT_TLS}; otherwise, its log has the reason")
         }
-        _ => "the log of the server has a line about it".into(),
+        _ => "the server's log has the reason".into(),
     }
 }
 
@@ -329,8 +341,11 @@ fn client_hint(error: &ClientError) -> String {
         }
         (Kind::TimedOut, _) => "use --timeout SECONDS to wait longer".into(),
         (_, ClientError::WrongFamily { .. }) => {
-            "use --protocol auto to detect the protocol; an HMAC key requires Pyro4"
+            "use --protocol auto to detect the protocol; an HMAC key and the pickle serializers require Pyro4"
                 .into()
+        }
+        _ if error.is_unserved() => {
+            "nothing was changed; try again, or list other nodes with --endpoints".into()
         }
         (_, ClientError::Remote { address, .. }) => {
             format!("the name server at {address} raised this exception")

@@ -65,6 +65,22 @@ pub(crate) fn line(text: &str, out: &mut impl Write) -> io::Result<()> {
     out.flush()
 }
 
+/// Prints one line on standard error. It may quote a server or a registered URI, so a terminal gets it escaped.
+pub(crate) fn error_line(text: &str) {
+    match io::stderr().is_terminal() {
+        true => eprintln!("{}", harmless(text)),
+        false => eprintln!("{text}"),
+    }
+}
+
+/// Returns a number with its noun: `1 name`, `2 names`.
+pub(crate) fn counted(count: u64, noun: &str) -> String {
+    match count {
+        1 => format!("1 {noun}"),
+        _ => format!("{count} {noun}s"),
+    }
+}
+
 fn print_text(outcome: &Outcome, field: Field, out: &mut impl Write) -> io::Result<()> {
     match outcome {
         Outcome::Message { text: None, .. } => Ok(()),

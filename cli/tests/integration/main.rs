@@ -13,6 +13,8 @@ mod import;
 mod locate;
 mod name_server;
 mod nsctl;
+mod objects;
+mod serializers;
 mod tls_doctor;
 mod tls_servers;
 mod top;

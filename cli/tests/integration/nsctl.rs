@@ -216,6 +216,78 @@ fn the_protocol_is_found_out_or_demanded() {
 }
 
 #[test]
+fn an_invalid_uri_gets_its_form_as_a_hint() {
+    for setup in Setup::each() {
+        for (arguments, hint) in [
+            (
+                &["register", "a", "bench:4000"][..],
+                "here PYRO:OBJECT_ID@bench:4000;",
+            ),
+            (
+                &["register", "a", "bench"],
+                "the form PYRO:OBJECT_ID@HOST:PORT;",
+            ),
+            (
+                &["register", "PYRO:o@bench:4000", "a"],
+                "the name comes first",
+            ),
+            (&["resolve", "sensor.1"], "here PYRONAME:sensor.1"),
+        ] {
+            let finished = setup.nsctl(arguments);
+            assert_failed(&finished, 1, "Error: PyroError - invalid uri");
+            assert!(finished.stderr.contains(hint), "{finished:?}");
+        }
+    }
+}
+
+#[test]
+fn list_combines_tags_with_a_prefix() {
+    for setup in Setup::each() {
+        for (name, tags) in [
+            ("a.1", &["x", "y"][..]),
+            ("a.2", &["x"]),
+            ("b.1", &["x", "y"]),
+        ] {
+            setup.done(&["register", name, "PYRO:o@h:1"]);
+            setup.done(&[&["setmeta", name], tags].concat());
+        }
+        for (arguments, expected) in [
+            (&["--meta", "x"][..], &["a.1", "a.2", "b.1"][..]),
+            (&["--meta", "x", "--meta", "y"], &["a.1", "b.1"]),
+            (&["a.", "--meta", "y"], &["a.1"]),
+            (&["--meta", "z"], &[]),
+        ] {
+            let listed = setup.json(&[&["list"], arguments].concat());
+            let entries = listed.as_array().expect("an array").iter();
+            let names: Vec<_> = entries.filter_map(|entry| entry["name"].as_str()).collect();
+            assert_eq!(names, expected, "{arguments:?}");
+        }
+    }
+}
+
+#[test]
+fn count_and_status_tell_the_own_entry_from_the_others() {
+    for (setup, protocol) in Setup::each().iter().zip(["pyro4", "pyro5"]) {
+        setup.done(&["register", "a", "PYRO:o@h:1"]);
+        assert_eq!(setup.done(&["count"]), "2\n");
+        assert_eq!(
+            setup.done(&["-o", "table", "count"]),
+            "TOTAL  REGISTERED  NAME SERVER\n2      1           1\n"
+        );
+        let status = setup.done(&["status"]);
+        assert!(
+            status.ends_with("(not Hearth), serializer serpent, 1 name\n"),
+            "{status}"
+        );
+        let address = format!("127.0.0.1:{}", setup.server.port());
+        assert_eq!(
+            setup.json(&["status"]),
+            json!({"hearth": false, "address": address, "protocol": protocol, "serializer": "serpent", "names": 1})
+        );
+    }
+}
+
+#[test]
 fn every_serializer_reaches_both_servers() {
     for setup in Setup::each() {
         for serializer in ["serpent", "json", "marshal"] {

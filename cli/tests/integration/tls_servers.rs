@@ -141,9 +141,9 @@ async fn each_failure_of_tls_has_its_own_way_out() {
             &foreign,
             6,
             "unknown ca",
-            "an authority that the server trusts",
+            "a CA that the server trusts",
         ),
-        (&plain, &own, 5, "Connection reset", "leave out --tls-ca"),
+        (&plain, &own, 5, "Connection reset", "omit --tls-ca"),
     ] {
         let address = address.to_string();
         let all = [&["--endpoints", &address], options, &["count"]].concat();

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Command};
 use serde_json::json;
 
+use crate::nsctl::draft::named;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 
@@ -27,8 +28,9 @@ pub(crate) struct Man {
 impl Man {
     /// `nsctl` is the definition of the whole command line.
     pub(crate) fn run(&self, nsctl: Command) -> Result<Outcome, Failure> {
-        fs::create_dir_all(&self.directory)?;
-        clap_mangen::generate_to(nsctl, &self.directory)?;
+        fs::create_dir_all(&self.directory)
+            .and_then(|()| clap_mangen::generate_to(nsctl, &self.directory))
+            .map_err(|error| named(&self.directory, error))?;
         let directory = self.directory.display().to_string();
         Ok(Outcome::done(
             format!("Manual pages written to {directory}"),

@@ -19,7 +19,9 @@ mod remove;
 mod resolve;
 mod set_metadata;
 mod snapshot;
+mod status;
 mod top;
+mod uri_hint;
 mod yplookup;
 
 use std::io::ErrorKind;
@@ -42,6 +44,7 @@ use crate::nsctl::args::Global;
 use crate::nsctl::exit_code::EXIT_USAGE;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
+use crate::nsctl::output;
 use crate::nsctl::session::{Effect, Session};
 
 /// The end of the help text. Its lines have at most 80 columns, because clap would break longer ones in the
@@ -83,6 +86,7 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     Ping(Ping),
+    Status(status::Status),
     Count(Count),
     List(List),
     #[command(name = "listmatching")]
@@ -137,8 +141,8 @@ impl Cli {
             // The reader of the output has seen enough.
             Err(Failure::Io(error)) if error.kind() == ErrorKind::BrokenPipe => ExitCode::SUCCESS,
             Err(failure) => {
-                eprintln!("{}", failure.line());
-                eprintln!("hint: {}", failure.hint());
+                output::error_line(&failure.line());
+                output::error_line(&format!("hint: {}", failure.hint()));
                 ExitCode::from(failure.exit_code())
             }
         }
@@ -157,8 +161,15 @@ impl Command {
             }};
         }
         match self {
+            Self::Ping(Ping { name: Some(name) }) => Ping::object(&name, session).await,
             Self::Ping(command) => on_name_server!(Reads, command),
-            Self::Count(command) => on_name_server!(Reads, command),
+            Self::Status(command) => command.run(session).await,
+            Self::Count(command) => {
+                let work =
+                    async |server: &mut NameServer| command.run(server, session.format).await;
+                let done = session.on_name_server(Effect::Reads, work).await;
+                done.map(|(_, done)| done)
+            }
             Self::List(command) => on_name_server!(Reads, command),
             Self::ListMatching(command) => on_name_server!(Reads, command),
             Self::Lookup(command) => on_name_server!(Reads, command),
@@ -211,6 +222,41 @@ mod tests {
             command.get_subcommands().for_each(check);
         }
         check(&Cli::command());
+    }
+
+    #[test]
+    fn the_reference_has_every_command_and_shared_option() {
+        fn commands(command: &clap::Command, path: &str, found: &mut Vec<String>) {
+            for inner in command.get_subcommands() {
+                for name in inner.get_name_and_visible_aliases() {
+                    match inner.has_subcommands() {
+                        true => commands(inner, &format!("{path}{name} "), found),
+                        false => found.push(format!("{path}{name}")),
+                    }
+                }
+            }
+        }
+        let nsctl = Cli::command();
+        let mut words = Vec::new();
+        commands(&nsctl, "", &mut words);
+        for option in nsctl.get_arguments() {
+            words.extend(option.get_short().map(|short| format!("-{short}")));
+            words.extend(option.get_long().map(|long| format!("--{long}")));
+            words.extend(option.get_env().map(|name| name.display().to_string()));
+        }
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/nsctl.md");
+        let page = std::fs::read_to_string(page).expect("the page");
+        // The cells of the tables, without the descriptions.
+        let cells = page
+            .lines()
+            .filter_map(|line| line.strip_prefix("| `")?.rsplit_once(" | "));
+        let cells: String = cells.map(|(cells, _)| format!("`{cells}\n")).collect();
+        words.retain(|word| {
+            ![" ", "`"]
+                .iter()
+                .any(|end| cells.contains(&format!("`{word}{end}")))
+        });
+        assert!(words.is_empty(), "missing in docs/nsctl.md: {words:?}");
     }
 
     #[test]

@@ -6,6 +6,7 @@ use hearth_wire::Uri;
 use hearth_wire::uri::{Location, Target};
 use serde_json::json;
 
+use super::uri_hint;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::{Effect, Session};
@@ -28,19 +29,28 @@ pub(crate) struct Resolve {
 
 impl Resolve {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
-        let config = &session.config;
-        let uri = Uri::parse(&self.uri, config.ns_port).map_err(ClientError::from)?;
-        let is_elsewhere = matches!(uri.location, Some(Location::Tcp { .. }));
-        let resolved = if is_elsewhere || matches!(uri.target, Target::Object(_)) {
-            resolve(&self.uri, config).await.map_err(located)?
-        } else {
-            let work = async |server: &mut NameServer| Ok(resolve_at(server, &uri, config).await?);
-            let (_, resolved) = session.on_name_server(Effect::Reads, work).await?;
-            resolved
-        };
-        let text = resolved.to_string();
+        let uri =
+            Uri::parse(&self.uri, session.config.ns_port).map_err(|error| Failure::Hinted {
+                error: error.into(),
+                hint: uri_hint::for_resolve(&self.uri),
+            })?;
+        let text = resolved(&uri, session).await?.to_string();
         Ok(Outcome::done(text.clone(), json!({"uri": text})))
     }
+}
+
+/// Resolves a URI at the name server that it names, or else at the name server of the session.
+pub(super) async fn resolved(uri: &Uri, session: &Session) -> Result<Uri, Failure> {
+    let config = &session.config;
+    if matches!(uri.target, Target::Object(_)) {
+        return Ok(uri.clone());
+    }
+    if matches!(uri.location, Some(Location::Tcp { .. })) {
+        return resolve(&uri.to_string(), config).await.map_err(located);
+    }
+    let work = async |server: &mut NameServer| Ok(resolve_at(server, uri, config).await?);
+    let (_, resolved) = session.on_name_server(Effect::Reads, work).await?;
+    Ok(resolved)
 }
 
 fn located(error: ClientError) -> Failure {

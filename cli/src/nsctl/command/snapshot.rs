@@ -12,6 +12,7 @@ use serde_json::{Value as Json, json};
 use crate::nsctl::draft::{Access, Destination, Draft, named};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
+use crate::nsctl::output::counted;
 use crate::nsctl::session::Session;
 use crate::nsctl::transfer::in_turn;
 
@@ -25,9 +26,9 @@ Examples:
   nsctl snapshot status names.snap      contents of the file; contacts no server
 
 A snapshot is consistent: it holds all names as of one moment. Its parts are verified as they arrive, and \
-FILE appears only when it is complete, readable by its owner alone. A pipe or a device gets the parts as they \
-arrive: only exit code 0 says that they are all. `hearthd restore names.snap -s rocksdb:DIR` restores it as a new \
-cluster. Saving requires administrator rights: use --cluster-key-file, or connect to a node at localhost.
+FILE appears only when it is complete, readable only by its owner. A pipe or a device gets the parts as they \
+arrive, so check the exit code. `nsctl import names.snap` adds its names to a running server; \
+`hearthd restore names.snap -s rocksdb:DIR` restores it as a new cluster. Saving requires administrator rights: use --cluster-key-file, or connect to a node at localhost.
 
 JSON: {\"file\": \"names.snap\", \"bytes\": 4711, \"cluster\": \"hearth\", \"names\": 12, \
 \"state_hash\": \"..\", \"last_applied\": 42, \"confirmed\": true, ...}";
@@ -82,8 +83,8 @@ fn outcome(done: &str, about: &SnapshotAbout, file: &Path, len: u64) -> Outcome 
         "\nNot confirmed by a majority: the latest changes may be missing"
     };
     let text = format!(
-        "{done} {} names of the cluster {:?} in {}: {len} bytes, as of log entry {}, state hash {}{doubt}",
-        about.names,
+        "{done} {} of the cluster {:?} in {}: {len} bytes, as of log entry {}, state hash {}{doubt}",
+        counted(about.names, "name"),
         about.cluster,
         file.display(),
         about.last_applied,

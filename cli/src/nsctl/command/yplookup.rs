@@ -9,7 +9,7 @@ use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::{Outcome, TagStyle};
 
 /// Title of the list. The space before the hyphen is that of the original tools.
-const TITLE: &str = " - searched by metadata";
+pub(super) const TITLE: &str = " - searched by metadata";
 
 const ALL_EXAMPLES: &str = "\
 Examples:

@@ -151,10 +151,11 @@ async fn run_command(
         return Err(Stop::Exit("no command".into()));
     };
     Ok(match command.as_str() {
-        "ping" => Ping {}.run(name_server).await,
+        "ping" => Ping { name: None }.run(name_server).await,
         "list" => {
             let prefix = arguments.first().cloned();
-            List { prefix }.run(name_server).await
+            let meta = vec![];
+            List { prefix, meta }.run(name_server).await
         }
         "listmatching" => {
             let pattern = one(arguments, "pattern")?;

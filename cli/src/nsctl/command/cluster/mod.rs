@@ -12,6 +12,7 @@ mod which;
 
 use clap::{Args, Subcommand};
 
+pub(super) use self::status::Status;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
