@@ -317,6 +317,57 @@ while True:
 }
 
 #[test]
+fn a_second_registry_is_found_wherever_it_is() {
+    each_finds_its_cause(
+        8,
+        r#"
+        start alpha hearthd
+        for server in hearthd pyro4-ns; do
+            start beta $server -n beta -x
+            doctor registries alpha PYRO_NS_HOST=beta nsctl doctor
+            kill $!; wait $! || true
+        done
+        start alpha hearthd -n 127.0.0.2
+        doctor registries alpha PYRO_NS_HOST=127.0.0.2 nsctl doctor
+        stop
+        start alpha hearthd -p 9100; start alpha hearthd -p 9200
+        doctor registries alpha PYRO_NS_PORT=9200 nsctl -p 9100 doctor
+        stop
+        # One server under several addresses.
+        for server in hearthd pyro4-ns; do
+            start alpha $server -n 0.0.0.0
+            doctor '' alpha PYRO_NS_HOST=alpha nsctl -n 127.0.0.2 doctor
+            stop
+        done
+        # A learner on this machine, and a voter on another.
+        echo 5f1c6a8f9a0d4c0f8d2f5f1c6a8f9a0d > /mnt/key; chmod 600 /mnt/key
+        start beta hearthd -n beta -s rocksdb:/mnt/beta --cluster-key-file /mnt/key --node-id 1 --initial-cluster 1=beta:9092
+        start alpha hearthd -s rocksdb:/mnt/alpha --cluster-key-file /mnt/key --join beta:9092 --learner
+        doctor '' alpha PYRO_NS_HOST=beta nsctl doctor
+        doctor '' alpha nsctl doctor
+        "#,
+    );
+}
+
+#[test]
+fn a_server_with_one_serializer_is_examined() {
+    each_finds_its_cause(
+        5,
+        r#"
+        for server in pyro4-ns hearthd; do
+            start beta PYRO_SERIALIZERS_ACCEPTED=pickle $server -n beta
+            on alpha nsctl register gone PYRO:gone@gamma:1 > /dev/null
+            doctor 'serializer dead_uri' alpha nsctl doctor
+            doctor dead_uri alpha PYRO_SERIALIZER=pickle nsctl doctor --protocol pyro4
+            stop
+        done
+        start beta PYRO_SERIALIZERS_ACCEPTED=pickle pyro4-ns -n beta
+        doctor '' alpha PYRO_SERIALIZER=pickle nsctl doctor
+        "#,
+    );
+}
+
+#[test]
 fn variables_and_registered_addresses_are_judged() {
     each_finds_its_cause(
         5,

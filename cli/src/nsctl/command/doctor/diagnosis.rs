@@ -133,7 +133,7 @@ fn not_listening(survey: &Survey, place: &Place) -> Option<Finding> {
                  only, which is the default of all Pyro name servers."
             ),
             format!(
-                "On that machine, start the name server with `-n {host}`. If it runs so, check the port."
+                "On that machine, start the name server with `-n {host}`. If it already is, check the port."
             ),
         ),
     })
@@ -173,10 +173,10 @@ fn explain(who: &str, label: &str, trouble: &Trouble, has_key: bool) -> Option<F
         Trouble::Foreign(found) => (
             "no_pyro",
             format!(
-                "The server at {label} is no Pyro name server{}.",
+                "The server at {label} is not a Pyro name server{}.",
                 if *found == Foreign::Http { ", but a web server" } else { "" }
             ),
-            "Correct the port, or move one of the two to another one.".to_owned(),
+            "Correct the port, or move one of the two servers to a different port.".to_owned(),
         ),
         Trouble::OtherFamily(spoken) => other_family(label, *spoken, has_key),
         Trouble::Version(version) => (
@@ -207,25 +207,29 @@ fn explain(who: &str, label: &str, trouble: &Trouble, has_key: bool) -> Option<F
              and send SIGHUP to hearthd. `nsctl access check --access FILE ADDRESS read` shows which rule decides."
                 .to_owned(),
         ),
-        Trouble::Serializer(name) => (
-            "serializer",
-            format!("{who} in this environment use the serializer {name}, which {label} does not accept."),
-            format!(
-                "Unset PYRO_SERIALIZER for calls of the name server, or start the server with \
-                 PYRO_SERIALIZERS_ACCEPTED=serpent,marshal,json,{name}."
-            ),
-        ),
+        Trouble::Serializer { refused, accepted } => {
+            let name = refused.name();
+            let server_fix = format!("add {name} to the server's PYRO_SERIALIZERS_ACCEPTED");
+            (
+                "serializer",
+                format!("{who} in this environment use the serializer {name}, which {label} does not accept."),
+                match accepted {
+                    Some(accepted) => format!("Set PYRO_SERIALIZER={} for them, or {server_fix}.", accepted.name()),
+                    None => sentence(&server_fix),
+                },
+            )
+        }
         Trouble::Busy(reason) => (
             "busy",
-            format!("{who} get no connection to {label}, because all are taken: {reason}."),
-            "End programs that keep proxies they no longer use (_pyroRelease() or a `with` block), or raise the limit: \
+            format!("{who} cannot connect to {label}, because all its connections are in use: {reason}."),
+            "Release proxies that are no longer used (_pyroRelease() or a `with` block), or raise the limit: \
              --max-connections of hearthd, PYRO_THREADPOOL_SIZE of pyro4-ns and pyro5-ns."
                 .to_owned(),
         ),
         Trouble::Other(reason) => (
             "refused",
             format!("{who} cannot use {label}: {reason}."),
-            "The log of the server has a line about it.".to_owned(),
+            "The server's log has the reason.".to_owned(),
         ),
     };
     Some(Finding::problem(cause, text, fix))
@@ -253,7 +257,7 @@ fn key(who: &str, label: &str, reason: &str, has_key: bool) -> (&'static str, St
         (false, _) => {
             format!("{label} requires an HMAC key, and there is none in this environment.")
         }
-        (true, true) => format!("{label} has another HMAC key than this environment."),
+        (true, true) => format!("{label} has a different HMAC key from this environment."),
         (true, false) => format!("{label} has no HMAC key, but this environment has one."),
     };
     let fix = match has_key && !reason.contains("mismatch") {
@@ -295,8 +299,11 @@ fn trapped_server(survey: &Survey, place: &Place, server: &Server) -> Option<Fin
 /// Judges name servers that do not know each other's names.
 fn registries(survey: &Survey) -> Option<Finding> {
     let mut registries: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    let relevant = |place: &Place| survey.is_searched(place) || place.is_from(Source::Given);
-    for (place, server) in survey.serving().filter(|(place, _)| relevant(place)) {
+    // A node that has not joined its cluster yet cannot tell which registry it belongs to.
+    for (place, server) in survey
+        .serving()
+        .filter(|(_, server)| !server.registry.is_empty())
+    {
         registries
             .entry(&server.registry)
             .or_default()
@@ -325,8 +332,8 @@ fn registries(survey: &Survey) -> Option<Finding> {
             registries.len(),
             servers.join("; ")
         ),
-        "Stop the one that nobody needs, or start it with -x, so that it does not answer broadcasts. If all are needed, \
-         name the host in each program: locate_ns(HOST), PYRONAME:name@HOST.",
+        "Stop the server that is not needed; `nsctl import` copies its names first. If all are needed, name the host in \
+         each program: locate_ns(HOST), PYRONAME:name@HOST.",
     ))
 }
 
@@ -418,7 +425,7 @@ fn broadcast(survey: &Survey) -> Vec<Finding> {
         Broadcast::Off => return Vec::new(),
         Broadcast::Failed(reason) => format!("This machine cannot send broadcasts ({reason})"),
         Broadcast::Answers(answers) if answers.is_empty() => {
-            format!("Nobody answers the broadcast on UDP port {port}")
+            format!("No server answers the broadcast on UDP port {port}")
         }
         Broadcast::Answers(answers) => {
             let unusable = answers
@@ -428,7 +435,7 @@ fn broadcast(survey: &Survey) -> Vec<Finding> {
                 .map(|answer| {
                     Finding::problem(
                         "broadcast_answer",
-                        format!("{} answers broadcasts with '{}', which is no URI.", answer.from, answer.uri),
+                        format!("{} answers broadcasts with '{}', which is not a URI.", answer.from, answer.uri),
                         "Find the program on that machine and stop it: Pyro programs fail with its answer.",
                     )
                 })
@@ -482,7 +489,7 @@ fn own_name(survey: &Survey) -> Option<Finding> {
             some_of(&own.ips, 2)
         ),
         format!(
-            "Nothing, if programs on other machines call no objects here. Otherwise: {}",
+            "No action is needed if programs on other machines call no objects here. Otherwise: {}",
             own.fix()
         ),
     ))
@@ -518,7 +525,7 @@ fn nothing_found(survey: &Survey, findings: &[Finding]) -> Option<Finding> {
                 }
             }
         ),
-        "Start one with `hearthd`, or with `hearthd -n HOST` if other machines shall use it. If one runs at another port \
+        "Start one with `hearthd`, or with `hearthd -n HOST` if other machines need it. If one runs at another port \
          or host, tell your programs: PYRO_NS_PORT=9100, PYRO_NS_HOST=neptune.",
     ))
 }

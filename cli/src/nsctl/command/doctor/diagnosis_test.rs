@@ -1,6 +1,7 @@
 use std::net::IpAddr;
 
 use hearth_cli::{BroadcastAnswer, Health, TlsFault};
+use hearth_wire::Serializer;
 
 use super::super::hosts::OwnName;
 use super::*;
@@ -123,7 +124,7 @@ fn each_trouble_of_a_server_is_explained_with_its_fix() {
             fails(Trouble::Key("message hmac mismatch".into())),
             true,
             "hmac_key",
-            "has another HMAC key",
+            "has a different HMAC key",
         ),
         (
             fails(Trouble::Key("hmac key config not symmetric".into())),
@@ -144,7 +145,10 @@ fn each_trouble_of_a_server_is_explained_with_its_fix() {
             "may = [\"read\"]",
         ),
         (
-            fails(Trouble::Serializer("pickle")),
+            fails(Trouble::Serializer {
+                refused: Serializer::Pickle,
+                accepted: None,
+            }),
             false,
             "serializer",
             "PYRO_SERIALIZERS_ACCEPTED",

@@ -12,7 +12,7 @@ use super::finding::{Finding, some_of};
 pub(super) enum Programs {
     /// Both, as far as is known.
     Both,
-    /// Pyro4 only: there is an HMAC key, or the user says so.
+    /// Pyro4 only: there is an HMAC key, no server serves Pyro5, or the user says so.
     Pyro4,
     /// Pyro5 only, because the user says so.
     Pyro5,
@@ -147,10 +147,10 @@ pub(super) fn findings(variables: &[(String, String)], programs: Programs) -> Ve
         findings.push(Finding::note(
             "environment",
             format!(
-                "{} is for Pyro4 only; Pyro5 programs do not start in this environment.",
+                "Pyro5 programs do not start in this environment, because only Pyro4 knows {}.",
                 some_of(&pyro4_only, 8)
             ),
-            "Nothing, as long as only Pyro4 programs run here.",
+            "No action is needed as long as only Pyro4 programs run here.",
         ));
     }
     findings
@@ -160,7 +160,7 @@ fn of_unknown(unknown: &[&str], programs: Programs) -> Finding {
     let guesses: Vec<String> = unknown.iter().filter_map(|name| guess(name)).collect();
     let guesses = match guesses.is_empty() {
         true => String::new(),
-        false => format!(" Perhaps {} is meant.", guesses.join(", ")),
+        false => format!(" Did you mean {}?", guesses.join(", ")),
     };
     let names = some_of(unknown, 8);
     if programs.include_pyro5() {
@@ -175,7 +175,7 @@ fn of_unknown(unknown: &[&str], programs: Programs) -> Finding {
     } else {
         Finding::note(
             "environment",
-            format!("Pyro4 has no setting {names} and ignores it."),
+            format!("Pyro4 does not know {names} and ignores unknown variables."),
             format!("Unset or correct the variable.{guesses}"),
         )
     }

@@ -31,6 +31,7 @@ use self::server::{State, Trouble};
 use self::survey::{Broadcast, Plan, Survey};
 use crate::nsctl::exit_code::EXIT_FAILED;
 use crate::nsctl::outcome::Outcome;
+use crate::nsctl::output::counted;
 use crate::nsctl::session::Session;
 
 /// The longest time for connecting and for each call, unless `--timeout` is shorter. A name server in use answers much
@@ -50,7 +51,7 @@ Examples:
   nsctl --endpoints a,b,c doctor   also these, and whether they are one cluster
   nsctl doctor --protocol pyro4    for an environment with Pyro4 programs only
 
-Run it where the program runs that fails, with the same PYRO_ variables. It works with pyro4-ns and pyro5-ns, too, and \
+Run it on the machine of the failing program, with the same PYRO_ variables. It works with pyro4-ns and pyro5-ns, too, and \
 changes nothing. It usually takes three seconds.
 
 It looks for name servers on this machine, by broadcast, at PYRO_NS_HOST and at the hosts given; compares keys, \
@@ -60,7 +61,7 @@ registered objects. The exit code is 0 if there is no problem, and 1 if there is
 JSON: {\"healthy\": false, \"findings\": [{\"severity\": \"problem\", \"cause\": \"hmac_key\", \"text\": \"...\", \
 \"fix\": \"...\"}], \"places\": [...], \"objects\": [...]}";
 
-/// Find out why programs miss their name server or objects
+/// Find out why clients cannot reach their name server or objects
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Doctor {}
@@ -93,7 +94,9 @@ impl Doctor {
         let plan = Plan {
             config: &config,
             place: &session.place,
-            pickle: value("PYRO_SERIALIZER").and_then(pickle),
+            pickle: value("PYRO_SERIALIZER")
+                .and_then(pickle)
+                .filter(|_| !config.connect.serpent_fallbacks.is_empty()),
             tls_mistake: session.tls_mistake.as_deref(),
             is_tls_beyond_nsctl,
         };
@@ -105,13 +108,13 @@ impl Doctor {
         progress.set_message("looking for name servers");
         let survey = plan.survey().await;
         progress.set_message("calling the registered objects");
-        let objects = examine_objects(&survey, &config.connect).await;
+        let objects = examine_objects(&survey).await;
         progress.finish_and_clear();
 
         let programs = match config.connect.protocol {
             Protocol::Only(Family::Pyro5) => Programs::Pyro5,
             Protocol::Only(Family::Pyro4) => Programs::Pyro4,
-            Protocol::Auto if has_key => Programs::Pyro4,
+            Protocol::Auto if has_key || survey.is_pyro4_only() => Programs::Pyro4,
             Protocol::Auto => Programs::Both,
         };
         findings.extend(environment::findings(&variables, programs));
@@ -163,21 +166,14 @@ fn pickle(name: &str) -> Option<Serializer> {
 }
 
 /// Examines the objects of each registry once.
-async fn examine_objects(survey: &Survey, options: &hearth_cli::ConnectOptions) -> Vec<Objects> {
+async fn examine_objects(survey: &Survey) -> Vec<Objects> {
     let mut registries: BTreeMap<&str, Registry> = BTreeMap::new();
     for (place, server) in survey.serving() {
-        let mut options = options.clone();
-        if let Some(family) = server.families.first() {
-            options.protocol = Protocol::Only(*family);
-        }
-        if !server.speaks_tls {
-            options.tls = None;
-        }
         let registry = registries
             .entry(&server.registry)
             .or_insert_with(|| Registry {
                 address: place.address.clone(),
-                options,
+                options: server.options.clone(),
                 name_count: server.name_count,
                 is_shared: false,
                 is_here: place.is_here(),
@@ -226,8 +222,7 @@ fn outcome(survey: &Survey, objects: &[Objects], findings: &[Finding]) -> Outcom
     lines.push(String::new());
     lines.push(match problem_count {
         0 => "No problem found.".to_owned(),
-        1 => "1 problem found.".to_owned(),
-        count => format!("{count} problems found."),
+        count => format!("{} found.", counted(count as u64, "problem")),
     });
     let places: Vec<Json> = places
         .iter()
@@ -253,7 +248,7 @@ fn places(survey: &Survey) -> Vec<(String, String)> {
         State::Fails(Trouble::Key(_)) => {
             "name server, refuses the HMAC key or its absence".to_owned()
         }
-        State::Fails(Trouble::Tls(_)) => "TLS, which fails".to_owned(),
+        State::Fails(Trouble::Tls(_)) => "TLS handshake fails".to_owned(),
         State::Fails(Trouble::Denied(_)) => "Hearth, denies reading names".to_owned(),
         State::Fails(Trouble::Foreign(_)) => "another protocol".to_owned(),
         State::Fails(Trouble::NoAddress) => "no such host".to_owned(),

@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::finding::{Finding, excerpt, some_of};
 use super::hosts::{self, OwnName};
+use crate::nsctl::output::counted;
 
 /// Maximum number of names that are listed. More would take too long, and much memory.
 const NAME_COUNT_MAX: u64 = 200_000;
@@ -186,8 +187,7 @@ impl Objects {
     pub(super) fn findings(&self, own_name: Option<&OwnName>) -> Vec<Finding> {
         let server = &self.name_server;
         let some = |names: &[String]| {
-            let noun = if names.len() == 1 { "name" } else { "names" };
-            let count = format!("{} {noun}", names.len());
+            let count = counted(names.len() as u64, "name");
             (count, some_of(names, SHOWN_COUNT_MAX))
         };
         let mut findings = Vec::new();
@@ -196,7 +196,7 @@ impl Objects {
             findings.push(Finding::problem(
                 "local_uri",
                 format!(
-                    "{server} serves several machines, but {count} can be used on one machine only: on any other one, \
+                    "{server} serves several machines, but {count} can be used on one machine only: on any other machine, \
                      localhost is that machine itself. {names}"
                 ),
                 "Create the daemon with the name or address of its machine, Daemon(host=...), or set PYRO_HOST to it; \
@@ -233,16 +233,16 @@ impl Objects {
             findings.push(Finding::problem(
                 "dead_uri",
                 format!("{count} at {server} cannot be reached from this machine. {names}"),
-                "Start these programs again, or open their ports in the firewall of their machine. If they are gone for \
-                 good, remove them with `nsctl remove NAME`; a name server that is started with PYRO_NS_AUTOCLEAN=5 does \
-                 it by itself.",
+                "Start these programs again, or open their ports in the firewall of their machine. If they are gone \
+                 permanently, remove the names with `nsctl remove NAME`; a name server started with PYRO_NS_AUTOCLEAN=5 \
+                 does that automatically.",
             ));
         }
         if let Some(reason) = &self.incomplete {
             findings.push(Finding::note(
                 "incomplete",
                 format!("Not everything registered at {server} was checked: {reason}."),
-                "Nothing. To check one name, use `nsctl lookup NAME` and connect to its address.",
+                "`nsctl ping NAME` checks a single name.",
             ));
         }
         findings

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use super::finding::{excerpt, system_text};
 use super::hosts;
+use crate::nsctl::output::counted;
 
 /// The longest time for the state of a cluster, whose nodes are asked by the node that answers.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
@@ -61,6 +62,8 @@ pub(super) struct Server {
     pub(super) status: Option<ClusterStatus>,
     /// The health of the node, if the server is Hearth.
     pub(super) health: Option<Health>,
+    /// The options with which it was examined.
+    pub(super) options: ConnectOptions,
     /// True if it was examined over TLS.
     pub(super) speaks_tls: bool,
 }
@@ -90,8 +93,12 @@ pub(super) enum Trouble {
     Key(String),
     /// The access rules of a Hearth server forbid reading names. The text is the server's.
     Denied(String),
-    /// The server does not accept the serializer.
-    Serializer(&'static str),
+    /// The server does not accept the serializer of the programs.
+    Serializer {
+        refused: Serializer,
+        /// A serializer that the server accepts, if one was found.
+        accepted: Option<Serializer>,
+    },
     /// All connections of the server are taken. The text is the server's.
     Busy(String),
     /// Another refusal.
@@ -140,17 +147,29 @@ async fn examine_with(
     for family in families(options) {
         let mut options = options.clone();
         options.protocol = Protocol::Only(family);
-        if let (Family::Pyro4, Some(pickle)) = (family, pickle) {
-            options.serializer = pickle;
-        }
+        // Programs have one serializer and do not search for another.
+        let pickle = pickle.filter(|_| family == Family::Pyro4);
+        options.choose_serializer(pickle.unwrap_or(options.serializer));
         match Connection::connect(address, NAME_SERVER, &options).await {
+            Err(error) if error.is_serializer_refused() => {
+                let refused = options.serializer;
+                let accepted = accepted_serializer(address, &options).await;
+                server
+                    .troubles
+                    .push((family, Trouble::Serializer { refused, accepted }));
+                if let Some(accepted) = accepted {
+                    options.choose_serializer(accepted);
+                    server.families.push(family);
+                    good.get_or_insert(options);
+                }
+            }
             Ok(_) => {
                 server.families.push(family);
                 good.get_or_insert(options);
             }
             Err(ClientError::WrongFamily { spoken: other, .. }) => spoken = Some(other),
             Err(error) => {
-                let trouble = Trouble::of(&error, options.serializer);
+                let trouble = Trouble::of(&error);
                 let is_final = matches!(
                     trouble,
                     Trouble::NotListening
@@ -178,14 +197,27 @@ async fn examine_with(
     let is_meant = |trouble: &Trouble| {
         matches!(
             trouble,
-            Trouble::Key(_) | Trouble::Serializer(_) | Trouble::Busy(_)
+            Trouble::Key(_) | Trouble::Serializer { .. } | Trouble::Busy(_)
         )
     };
     server.troubles.retain(|(_, trouble)| is_meant(trouble));
     if let Err(error) = server.ask(address, ips, &options).await {
-        return State::Fails(Trouble::of(&error, options.serializer));
+        return State::Fails(Trouble::of(&error));
     }
+    server.options = options;
     State::Serves(Box::new(server))
+}
+
+/// Returns a serializer that the server accepts.
+async fn accepted_serializer(address: &Address, options: &ConnectOptions) -> Option<Serializer> {
+    let default = ConnectOptions::default();
+    let options = ConnectOptions {
+        serializer: default.serializer,
+        serpent_fallbacks: default.serpent_fallbacks,
+        ..options.clone()
+    };
+    let connection = Connection::connect(address, NAME_SERVER, &options).await;
+    Some(connection.ok()?.serializer())
 }
 
 /// Returns the families that programs with these options may speak.
@@ -240,8 +272,8 @@ async fn listen_for_tls(ips: &[IpAddr], port: u16, vague: Trouble) -> Trouble {
 }
 
 impl Trouble {
-    /// Returns the trouble behind an error of a connection that uses `serializer`.
-    fn of(error: &ClientError, serializer: Serializer) -> Self {
+    /// Returns the trouble behind an error of a connection.
+    fn of(error: &ClientError) -> Self {
         if error.naming_kind() == Some(NamingErrorKind::Denied) {
             let text = error.exception().map(Exception::text);
             return Self::Denied(excerpt(&text.unwrap_or_default()));
@@ -259,9 +291,6 @@ impl Trouble {
                 _ => Self::Unreachable(system_text(source)),
             },
             ClientError::TimedOut { .. } => Self::Silent,
-            ClientError::Rejected { reason, .. } if reason.contains("serializer") => {
-                Self::Serializer(serializer.name())
-            }
             ClientError::Rejected { reason, .. } if reason.contains("no free workers") => {
                 Self::Busy(excerpt(reason))
             }
@@ -362,9 +391,7 @@ impl Server {
         };
         text.push_str(&format!(", for {} programs", families.join(" and ")));
         if let Some(count) = self.name_count {
-            let count = count.saturating_sub(1);
-            let names = if count == 1 { "name" } else { "names" };
-            text.push_str(&format!(", {count} {names}"));
+            text.push_str(&format!(", {}", counted(count.saturating_sub(1), "name")));
         }
         text
     }
@@ -387,13 +414,9 @@ mod tests {
         let address = Address::tcp("h", 1);
         let rejected = |reason: &str| {
             let (address, reason) = (address.clone(), reason.to_owned());
-            Trouble::of(&ClientError::Rejected { address, reason }, Serializer::Json)
+            Trouble::of(&ClientError::Rejected { address, reason })
         };
         assert!(matches!(rejected("message hmac mismatch"), Trouble::Key(_)));
-        assert_eq!(
-            rejected("message used serializer that is not accepted: 2"),
-            Trouble::Serializer("json")
-        );
         assert!(matches!(
             rejected("no free workers, increase server threadpool size"),
             Trouble::Busy(_)
@@ -403,9 +426,6 @@ mod tests {
             address,
             source: io::ErrorKind::ConnectionRefused.into(),
         };
-        assert_eq!(
-            Trouble::of(&refused, Serializer::Json),
-            Trouble::NotListening
-        );
+        assert_eq!(Trouble::of(&refused), Trouble::NotListening);
     }
 }

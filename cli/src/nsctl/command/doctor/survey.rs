@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use hearth_cli::{
-    Address, BroadcastAnswer, Config, IpVersion, broadcast_answers, own_name_address,
+    Address, BroadcastAnswer, Config, IpVersion, NS_PORT, broadcast_answers, own_name_address,
 };
-use hearth_wire::{Serializer, Uri};
+use hearth_wire::{Family, Serializer, Uri};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -28,7 +28,7 @@ pub(super) enum Source {
     Localhost,
     /// `PYRO_NS_HOST` and `PYRO_NS_PORT` name it.
     NsHost,
-    /// It is the own name of this machine, or its address in the network. Programs do not try it, but a server there
+    /// It is another name or address of this machine. Programs do not try it, but a server there
     /// explains what they miss.
     OwnHost,
     /// The command line names it.
@@ -159,6 +159,13 @@ impl Plan<'_> {
         if let Some(host) = own_name_address {
             add(&mut targets, Source::Localhost, Address::tcp(host, port));
         }
+        if host != "localhost" {
+            add(
+                &mut targets,
+                Source::OwnHost,
+                Address::tcp("localhost", port),
+            );
+        }
         if let Some(own) = own_name.filter(|own| !own.ips.is_empty() && !own.is_trap()) {
             add(&mut targets, Source::OwnHost, Address::tcp(&own.name, port));
         }
@@ -169,7 +176,9 @@ impl Plan<'_> {
                 Address::tcp(ip.to_string(), port),
             );
         }
-        if !is_local && let Ok(address) = Address::from_host(&config.ns_host, config.ns_port) {
+        // With -p, the first place has another port than the one that programs use.
+        let is_elsewhere = !is_local || (port != config.ns_port && config.ns_port != NS_PORT);
+        if is_elsewhere && let Ok(address) = Address::from_host(&config.ns_host, config.ns_port) {
             add(&mut targets, Source::NsHost, address);
         }
         match self.place {
@@ -242,6 +251,12 @@ impl Survey {
             State::Serves(server) => Some((place, server.as_ref())),
             State::Fails(_) => None,
         })
+    }
+
+    /// Returns true if there are name servers and none of them serves Pyro5 programs.
+    pub(super) fn is_pyro4_only(&self) -> bool {
+        let mut servers = self.serving().peekable();
+        servers.peek().is_some() && servers.all(|(_, server)| server.families == [Family::Pyro4])
     }
 
     /// Makes [`Server::registry`] unique. Servers whose own URIs are equal are one if they have an address in common: a
