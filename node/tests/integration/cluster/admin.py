@@ -75,12 +75,12 @@ def is_denied(error):
 
 
 def example(family, key_file, address):
-    """Runs the example of the guide and returns its output."""
+    """Runs the example of the manual and returns its output."""
     with open(GUIDE) as file:
         blocks = re.findall(r"```python\n(.*?)```", file.read(), re.DOTALL)
     code, = [block for block in blocks if "hearth admin v1" in block]
-    assert "alpha:9090" in code and "/etc/hearth.key" in code and code.count("\n") <= 10, code
-    code = code.replace("alpha:9090", address).replace("/etc/hearth.key", key_file)
+    assert "alpha:9090" in code and "cluster.key" in code and code.count("\n") <= 10, code
+    code = code.replace("alpha:9090", address).replace("cluster.key", key_file)
     code = code.replace("Pyro5.api", "Pyro4") if family == "Pyro4" else code
     printed = io.StringIO()
     with contextlib.redirect_stdout(printed):

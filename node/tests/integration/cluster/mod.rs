@@ -100,7 +100,7 @@ fn strangers_change_no_cluster_and_those_who_prove_its_key_do() {
         .arg(python)
         .arg(root.join("tests/integration/cluster/admin.py"))
         .arg(hearthd(&[]).get_program())
-        .arg(root.join("../docs/operations.md"))
+        .arg(root.join("../docs/pyro-api.md"))
         .output()
         .unwrap();
     assert_all_is_well(&output);
