@@ -117,7 +117,7 @@ fn after_help() -> String {
     format!(
         "{}\n\nA setting comes from the command line, else from the environment (HEARTH_*, and PYRO_* as pyro4-ns reads \
          them), else from the file of --config. These keys of the file have no option; docs/hearthd.md describes them: {}",
-        parts.collect::<Vec<_>>().join("\n\n"),
+        parts.collect::<Vec<_>>().join("\n\n").trim_end(),
         keys.map(|row| row.name).collect::<Vec<_>>().join(", ")
     )
 }
