@@ -179,5 +179,7 @@ fn read(
 }
 
 #[cfg(test)]
+mod reference_test;
+#[cfg(test)]
 #[path = "settings_test.rs"]
 mod tests;
