@@ -72,15 +72,6 @@ pub(crate) enum Failure {
     NoTerminal,
     /// A load could not be run.
     Bench(BenchError),
-    /// A certificate could not be made or read.
-    Certificate {
-        /// The reason, which names the file.
-        reason: String,
-        /// The way out.
-        hint: String,
-        /// The exit code of `nsctl`.
-        exit_code: u8,
-    },
 }
 
 impl From<ClientError> for Failure {
@@ -119,7 +110,7 @@ impl Failure {
             Self::FileExists(path) => format!("Error: {} exists", path.display()),
             Self::NoTerminal => "Error: standard output is not a terminal".into(),
             Self::Bench(error) => format!("Error: {error}"),
-            Self::Certificate { reason, .. } | Self::Explained { reason, .. } => {
+            Self::Explained { reason, .. } => {
                 format!("Error: {reason}")
             }
         }
@@ -151,7 +142,7 @@ impl Failure {
             Self::FileExists(path) => format!("{} exists", path.display()),
             Self::NoTerminal => "standard output is not a terminal".into(),
             Self::Bench(error) => error.to_string(),
-            Self::Certificate { reason, .. } | Self::Explained { reason, .. } => reason.clone(),
+            Self::Explained { reason, .. } => reason.clone(),
         }
     }
 
@@ -175,9 +166,7 @@ impl Failure {
                 "--once prints one view; -o json prints one JSON line per interval".into()
             }
             Self::Bench(_) => "`nsctl help bench` describes the operations and options".into(),
-            Self::Certificate { hint, .. }
-            | Self::Explained { hint, .. }
-            | Self::Hinted { hint, .. } => hint.clone(),
+            Self::Explained { hint, .. } | Self::Hinted { hint, .. } => hint.clone(),
         }
     }
 
@@ -190,7 +179,7 @@ impl Failure {
             | Self::Interrupted { error, .. } => error,
             Self::FileExists(_) => return EXIT_CONFLICT,
             Self::NoTerminal | Self::NoSingleMember(_) => return EXIT_USAGE,
-            Self::Certificate { exit_code, .. } | Self::Explained { exit_code, .. } => {
+            Self::Explained { exit_code, .. } => {
                 return *exit_code;
             }
             Self::Unknown(error) if error.is_timeout() => return EXIT_TIMED_OUT,

@@ -10,7 +10,7 @@ use hearth_text::TextFile;
 use hearth_wire::access::{Access, Ask, FILE_LEN_MAX, Identity};
 use serde_json::json;
 
-use crate::nsctl::exit_code::EXIT_DENIED;
+use crate::nsctl::exit_code::{EXIT_DENIED, EXIT_FAILED};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 
@@ -96,8 +96,11 @@ impl AccessCommand {
                 let text = source.read().map_err(io::Error::other)?;
                 Access::parse(&text).map_err(|mistakes| {
                     let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
-                    let text = format!("{}: {}", file.display(), lines.join("; "));
-                    io::Error::new(io::ErrorKind::InvalidData, text)
+                    Failure::Explained {
+                        reason: format!("{}: {}", file.display(), lines.join("; ")),
+                        hint: "correct the access file; hearthd would refuse it too".to_owned(),
+                        exit_code: EXIT_FAILED,
+                    }
                 })?
             }
             None => Access::default(),
@@ -162,7 +165,7 @@ fn identity(text: &str) -> Result<Identity, String> {
         "loopback" => Some(IpAddr::V4(Ipv4Addr::LOCALHOST)),
         address => Some(address.parse().map_err(|_| {
             format!(
-                "'{address}' is no address; expected one such as 10.1.7.12, or unix or loopback"
+                "invalid client '{address}': expected an IP address such as 10.1.7.12, unix or loopback"
             )
         })?),
     };

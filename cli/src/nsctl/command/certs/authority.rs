@@ -39,7 +39,7 @@ const OWN_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// The owner of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Subject {
+pub(crate) enum Subject {
     /// A name server at these hosts.
     Node(Vec<String>),
     /// A program of this name.
@@ -50,8 +50,8 @@ impl Subject {
     /// Creates a node at `hosts`, and at this machine's own names.
     ///
     /// # Errors
-    /// [`Failure::Certificate`] for a text that is no host.
-    pub(super) fn node(hosts: &[String]) -> Result<Self, Failure> {
+    /// [`Failure::Explained`] for a text that is no host.
+    pub(crate) fn node(hosts: &[String]) -> Result<Self, Failure> {
         let mut known: Vec<String> = Vec::new();
         for host in hosts.iter().map(String::as_str).chain(OWN_HOSTS) {
             let host = host.trim_matches(['[', ']']);
@@ -72,7 +72,7 @@ impl Subject {
     /// Creates a client.
     ///
     /// # Errors
-    /// [`Failure::Certificate`] for a name that is empty or too long.
+    /// [`Failure::Explained`] for a name that is empty or too long.
     pub(super) fn client(name: &str) -> Result<Self, Failure> {
         match name.trim().is_empty() || name.chars().count() > COMMON_NAME_LEN_MAX {
             true => Err(refused(
@@ -133,14 +133,14 @@ impl Subject {
 }
 
 /// An authority that signs certificates.
-pub(super) struct Authority {
+pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     not_after: SystemTime,
 }
 
 impl Authority {
     /// Makes an authority, named after this machine and the day.
-    pub(super) fn create(host: &str, now: SystemTime) -> Result<Made, Failure> {
+    pub(crate) fn create(host: &str, now: SystemTime) -> Result<Made, Failure> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(internal)?;
         let name = format!("Hearth authority {} {}", host, date(now)).replace("  ", " ");
         let not_after = now + AUTHORITY_LIFETIME;
@@ -160,11 +160,20 @@ impl Authority {
         })
     }
 
+    /// Returns the authority that [`Self::create`] has made.
+    pub(crate) fn of(made: &Made) -> Result<Self, Failure> {
+        let key = KeyPair::from_pem(made.key.as_deref().unwrap_or_default()).map_err(internal)?;
+        Ok(Self {
+            issuer: Issuer::from_ca_cert_pem(&made.certificate, key).map_err(internal)?,
+            not_after: made.not_after,
+        })
+    }
+
     /// Reads the authority in the files of `pair`.
     ///
     /// # Errors
-    /// [`Failure::Certificate`] if there is none, or it cannot sign.
-    pub(super) fn read(pair: &Pair, now: SystemTime) -> Result<Self, Failure> {
+    /// [`Failure::Explained`] if there is none, or it cannot sign.
+    pub(crate) fn read(pair: &Pair, now: SystemTime) -> Result<Self, Failure> {
         let file = pair.certificate.display();
         if !pair.certificate.exists() {
             return Err(refused(
@@ -203,7 +212,7 @@ impl Authority {
     }
 
     /// Makes a key and its certificate.
-    pub(super) fn issue(&self, subject: &Subject, now: SystemTime) -> Result<Made, Failure> {
+    pub(crate) fn issue(&self, subject: &Subject, now: SystemTime) -> Result<Made, Failure> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(internal)?;
         let mut made = self.sign(subject, &key, now)?;
         made.key = Some(key.serialize_pem());
@@ -270,7 +279,7 @@ fn read_text(file: &Path) -> Result<String, Failure> {
 }
 
 /// Returns the day of `time` in UTC, such as `2029-03-25`.
-pub(super) fn date(time: SystemTime) -> String {
+pub(crate) fn date(time: SystemTime) -> String {
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
     let moment = match time.duration_since(SystemTime::UNIX_EPOCH) {
         Ok(after) => epoch + after,
@@ -280,7 +289,7 @@ pub(super) fn date(time: SystemTime) -> String {
 }
 
 pub(super) fn refused(reason: String, hint: &str) -> Failure {
-    Failure::Certificate {
+    Failure::Explained {
         reason,
         hint: hint.to_owned(),
         exit_code: EXIT_FAILED,

@@ -13,24 +13,24 @@ use crate::nsctl::exit_code::EXIT_CONFLICT;
 use crate::nsctl::failure::Failure;
 
 /// A new certificate in PEM format.
-pub(super) struct Made {
-    pub(super) certificate: String,
+pub(crate) struct Made {
+    pub(crate) certificate: String,
     /// The private key; `None` if the certificate has an existing one.
-    pub(super) key: Option<String>,
+    pub(crate) key: Option<String>,
     pub(super) names: Vec<String>,
-    pub(super) not_after: SystemTime,
+    pub(crate) not_after: SystemTime,
 }
 
 /// The paths of a certificate and its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Pair {
-    pub(super) certificate: PathBuf,
-    pub(super) key: PathBuf,
+pub(crate) struct Pair {
+    pub(crate) certificate: PathBuf,
+    pub(crate) key: PathBuf,
 }
 
 impl Pair {
     /// Returns the files of the authority in `dir`.
-    pub(super) fn of_authority(dir: &Path) -> Self {
+    pub(crate) fn of_authority(dir: &Path) -> Self {
         Self::new(dir, "ca")
     }
 
@@ -113,7 +113,7 @@ fn draft(path: &Path, text: &str, mode: u32) -> Result<NamedTempFile, Failure> {
 }
 
 fn exists(path: &Path) -> Failure {
-    Failure::Certificate {
+    Failure::Explained {
         reason: format!("{} exists", path.display()),
         hint: "no key and no certificate is overwritten: move it away, or use another --dir; `nsctl certs renew FILE` \
                gives a certificate a new lifetime"

@@ -10,8 +10,8 @@ use std::time::SystemTime;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use self::authority::{Authority, Subject};
-use self::files::{Made, Pair};
+pub(super) use self::authority::{Authority, Subject, date};
+pub(super) use self::files::{Made, Pair};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 
@@ -146,7 +146,7 @@ fn renew(file: &Path, dir: &Path, now: SystemTime) -> Result<Outcome, Failure> {
 
 fn told(made: &Made, pair: &Pair, more: Vec<String>) -> Outcome {
     let (certificate, key) = (pair.certificate.display(), pair.key.display());
-    let until = authority::date(made.not_after);
+    let until = date(made.not_after);
     let names = made.names.join(", ");
     let mut lines = vec![format!("Wrote {certificate}: {names}, valid until {until}")];
     if made.key.is_some() {

@@ -63,7 +63,7 @@ pub(super) fn run(file: &Path, now: SystemTime) -> Result<Outcome, Failure> {
 /// Returns the owner of the certificate in `file`, and its files.
 ///
 /// # Errors
-/// [`Failure::Certificate`] if the certificate cannot be made again.
+/// [`Failure::Explained`] if the certificate cannot be made again.
 pub(super) fn subject(file: &Path) -> Result<(Subject, Pair), Failure> {
     let certificates = read(file)?;
     let key = find_key(file).filter(|key| key != file);
