@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the Debian package on a bare Debian 12 that debootstrap creates. Grows its server into a cluster, backs it up,
-# restores it, and upgrades, removes and purges the package.
+# restores it, upgrades the package, forms a cluster with `nsctl cluster init`, and removes and purges the package.
 #
 # usage: scripts/release/try_package.sh PACKAGE.deb
 #
@@ -131,6 +131,22 @@ on_the_machine() {
     nsctl -n gamma lookup a.name || fail "the name did not survive"
     stop
 
+    say "form a cluster with nsctl cluster init"
+    mv /var/lib/hearth /var/lib/hearth.grown
+    nsctl cluster init alpha beta gamma --out /lab --data-dir /var/lib/hearth | tee /init.log
+    # alpha follows the printed step. The other two share its machine, so they need other directories.
+    (cd /lab && eval "$(sed -n 's|sudo \(install .* alpha/\)|\1|p' /init.log)")
+    launch alpha
+    local host
+    for host in beta gamma; do
+        sed -i "s|hearth/names|hearth/$host|" /lab/$host/hearthd.toml
+        install -D -m 600 -o hearth -t /$host /lab/$host/*
+        launch $host /$host/hearthd.toml
+    done
+    eventually has_three_voters
+    nsctl --config /lab/admin/nsctl.toml snapshot save /init.snap
+    stop
+
     say "remove"
     dpkg --remove hearth
     has_not /usr/bin/hearthd
@@ -141,7 +157,7 @@ on_the_machine() {
     has /etc/hearth/hearthd.toml
 
     say "purge"
-    rm /etc/hearth/cluster.key
+    rm /etc/hearth/{cluster.key,access.toml,*.pem}
     dpkg --purge hearth | tee /purge.log
     has_not /etc/hearth
     has_not $enabled
@@ -175,6 +191,7 @@ trap 'exit 130' INT TERM HUP
 
 say "debootstrap in $folder"
 # The mirror that this machine uses, if it is a Debian.
+# shellcheck disable=SC2016 # a field of apt-get
 mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' 2> /dev/null | head -n 1) || true
 debootstrap --variant=minbase --include=adduser,procps bookworm "$folder" ${mirror:+"$mirror"} > "$folder/debootstrap.out" 2>&1 ||
     { tail -n 20 "$folder/debootstrap.out" >&2; fail "debootstrap"; }

@@ -6,6 +6,7 @@ mod support;
 mod bench;
 mod certs;
 mod cluster;
+mod cluster_init;
 mod compatibility;
 mod config_file;
 mod connection;

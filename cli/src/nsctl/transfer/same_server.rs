@@ -29,7 +29,7 @@ pub(super) async fn check(
         }
         _ => return Ok(()),
     };
-    Err(Failure::Certificate {
+    Err(Failure::Explained {
         reason: format!(
             "the source is the target itself, {}: {evidence}",
             target.address()

@@ -107,7 +107,7 @@ impl Source {
     /// Returns the failure of an import whose source cannot be read.
     pub(super) fn failure(&self, stop: Stop) -> Failure {
         match stop {
-            Stop::Fault { reason, hint } => Failure::Certificate {
+            Stop::Fault { reason, hint } => Failure::Explained {
                 reason: format!("{}: {reason}", self.path().display()),
                 hint,
                 exit_code: EXIT_FAILED,
@@ -138,7 +138,7 @@ async fn fetch(family: Family, address: &Address, session: &Session) -> Result<C
             }
             _ => return Failure::Call(error),
         };
-        Failure::Certificate { reason: error.to_string(), hint, exit_code: Failure::Call(error).exit_code() }
+        Failure::Explained { reason: error.to_string(), hint, exit_code: Failure::Call(error).exit_code() }
     })?;
     Ok(Content::Server {
         listing: server.list_all().await?,

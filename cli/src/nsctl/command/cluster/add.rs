@@ -18,7 +18,7 @@ Examples:
 
 The other nodes are not affected until the new one starts. It then copies the registry, and becomes a voter \
 when it has caught up. This command is optional: a node that is started with --join and without --node-id \
-gets an id automatically.
+gets an id automatically. For a cluster made by `cluster init`, use `cluster init --add HOST` instead.
 
 JSON: {\"node_id\": 4, \"command\": [\"hearthd\", \"--node-id\", \"4\", ...]}";
 

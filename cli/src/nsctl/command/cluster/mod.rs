@@ -3,6 +3,7 @@
 mod add;
 mod cells;
 mod health;
+mod init;
 mod members;
 mod promote;
 mod remove;
@@ -19,6 +20,7 @@ use crate::nsctl::session::Session;
 
 const EXAMPLES: &str = "\
 Examples:
+  nsctl cluster init a b c --out lab           the files for a new cluster
   nsctl cluster status                         role and state of every node
   nsctl --endpoints a,b,c cluster health       succeeds if one of the nodes is healthy
   nsctl help cluster add                       details of one command
@@ -26,10 +28,10 @@ Examples:
 Every node answers for the whole cluster. Exit codes: 1 the change may or may not have been applied, \
 3 unknown member, 4 refused (the reason is printed), 5 no node reached or no quorum, 6 denied.
 
-Reading is open to every client. Changes require one of these: a connection to localhost on the node's \
-own machine (unless it was started with -n NAME), the node's HMAC key, or the cluster key (--cluster-key-file FILE or NSCTL_CLUSTER_KEY_FILE).";
+Reading is open to every client. Changes require the cluster key (--config FILE or --cluster-key-file FILE). \
+A node without access rules also accepts its HMAC key, and connections to localhost unless it was started with -n NAME.";
 
-/// Inspect and change the cluster behind the name server
+/// Set up, inspect and change a cluster
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ClusterCommand {
@@ -39,6 +41,7 @@ pub(crate) struct ClusterCommand {
 
 #[derive(Debug, Subcommand)]
 enum Subject {
+    Init(init::Init),
     Status(status::Status),
     Health(health::Health),
     Members(members::Members),
@@ -51,6 +54,7 @@ enum Subject {
 impl ClusterCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<Outcome, Failure> {
         match self.subject {
+            Subject::Init(command) => command.run(session),
             Subject::Status(command) => command.run(session).await,
             Subject::Health(command) => command.run(session).await,
             Subject::Members(command) => command.run(session).await,

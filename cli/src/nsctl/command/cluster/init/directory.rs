@@ -1,0 +1,98 @@
+//! Writes directories of files: all of them, or none.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::Path;
+
+use crate::nsctl::draft::named;
+use crate::nsctl::failure::Failure;
+
+/// The mode of a file that only its owner may read.
+pub(super) const SECRET: u32 = 0o600;
+
+/// The mode of other files.
+pub(super) const PUBLIC: u32 = 0o644;
+
+/// A directory that is to be written. Only its owner may enter it.
+pub(super) struct Directory {
+    pub(super) name: String,
+    /// Name, mode and content of each file.
+    pub(super) files: Vec<(&'static str, u32, Vec<u8>)>,
+}
+
+/// Writes `directories` into `out`, which is created if it is missing. After a failure, nothing new is left.
+pub(super) fn write_all(out: &Path, directories: &[Directory]) -> Result<(), Failure> {
+    let is_missing = |dir: &&Path| dir.symlink_metadata().is_err();
+    let missing: Vec<&Path> = out.ancestors().take_while(is_missing).collect();
+    let written = fs::create_dir_all(out)
+        .map_err(|error| named(out, error))
+        .and_then(|()| write_into(out, directories));
+    if written.is_err() {
+        for dir in missing {
+            // This fails, as it should, if another program has put something there.
+            let _ = fs::remove_dir(dir);
+        }
+    }
+    written
+}
+
+fn write_into(out: &Path, directories: &[Directory]) -> Result<(), Failure> {
+    let drafts = tempfile::Builder::new().prefix(".init-").tempdir_in(out);
+    let drafts = drafts.map_err(|error| named(out, error))?;
+    let paths = |it: &Directory| (drafts.path().join(&it.name), out.join(&it.name));
+    for directory in directories {
+        let (draft, path) = paths(directory);
+        write(&draft, directory).map_err(|error| named(&path, error))?;
+    }
+    for (done_count, (draft, path)) in directories.iter().map(paths).enumerate() {
+        // The system renames a directory neither onto a file nor onto a directory that has files.
+        let moved = fs::rename(draft, &path);
+        if let Err(error) = moved {
+            for (draft, path) in directories.iter().take(done_count).map(paths) {
+                let _ = fs::rename(path, draft);
+            }
+            return Err(named(&path, error));
+        }
+    }
+    Ok(())
+}
+
+fn write(path: &Path, directory: &Directory) -> io::Result<()> {
+    DirBuilder::new().mode(0o700).create(path)?;
+    for (name, mode, content) in &directory.files {
+        let mut options = File::options();
+        options.write(true).create_new(true).mode(*mode);
+        let mut file = options.open(path.join(name))?;
+        file.write_all(content)?;
+        file.sync_all()?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn directories(names: [&str; 2]) -> [Directory; 2] {
+        names.map(|name| Directory {
+            name: name.to_owned(),
+            files: vec![("key", SECRET, b"new".to_vec())],
+        })
+    }
+
+    #[test]
+    fn a_failure_leaves_nothing_new_and_replaces_nothing() {
+        let out = tempfile::tempdir().unwrap();
+        let out = out.path();
+        let too_long = directories(["first", &"x".repeat(300)]);
+        assert!(write_all(&out.join("new/deeper"), &too_long).is_err());
+        assert_eq!(fs::read_dir(out).unwrap().count(), 0);
+
+        fs::create_dir(out.join("second")).unwrap();
+        fs::write(out.join("second/key"), "old").unwrap();
+        assert!(write_all(out, &directories(["first", "second"])).is_err());
+        assert_eq!(fs::read_dir(out).unwrap().count(), 1);
+        assert_eq!(fs::read(out.join("second/key")).unwrap(), b"old");
+    }
+}

@@ -1,0 +1,196 @@
+//! The `cluster init` command: writes the files with which the nodes of a cluster start. It contacts no server.
+
+mod contents;
+mod directory;
+mod node;
+mod plan;
+mod steps;
+
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use clap::Args;
+use hearth_text::TextFile;
+
+use self::contents::{ACCESS, CA, CLUSTER_KEY, Shared};
+use self::node::{ADMIN, Host, Node, invalid};
+use self::plan::Plan;
+use self::steps::Steps;
+use crate::nsctl::command::certs::{Authority, Pair};
+use crate::nsctl::exit_code::{EXIT_CONFLICT, EXIT_FAILED};
+use crate::nsctl::failure::Failure;
+use crate::nsctl::outcome::Outcome;
+use crate::nsctl::session::{Place, Session};
+
+/// Maximum length in bytes of a file that is copied from the administrator's directory.
+const FILE_LEN_MAX: u64 = 1 << 20;
+
+const EXAMPLES: &str = "\
+Examples:
+  nsctl cluster init alpha beta gamma --out lab
+  nsctl cluster init alpha beta gamma --out lab --data-dir /var/lib/hearth
+                                               for the Debian package
+  nsctl cluster init localhost:9090 localhost:9190 localhost:9290 --out lab
+  nsctl cluster init --add delta --out lab     one more node, which joins
+
+Contacts no server and overwrites no file. Writes DIR/HOST for each node, with its settings, the cluster key and a \
+certificate, and DIR/admin with the CA and a configuration file for nsctl. Then prints the remaining steps.
+
+PORT is the port for clients, 9090 by default. Peers use PORT+2 and the web page PORT+3, or the next ports that no \
+other node on that host has. If a host has several nodes, their directories are named HOST-PORT.
+
+JSON: {\"nodes\": [{\"host\": \"alpha\", \"directory\": \"lab/alpha\", \"config\": \"lab/alpha/hearthd.toml\", \
+\"address\": \"alpha:9090\", \"peer_addr\": \"alpha:9092\", \"page\": \"http://alpha:9093/\", \"learner\": false}, ..], \
+\"admin_config\": \"lab/admin/nsctl.toml\", \"client_tls\": false, \"valid_until\": \"2029-03-25\", \
+\"tolerated_failures\": 1}; with --add, tolerated_failures is null.";
+
+/// Write the settings, keys and certificates for a new cluster, or for one more node
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Init {
+    /// The hosts of the nodes, by the names or IP addresses at which other machines reach them
+    #[arg(
+        value_name = "HOST[:PORT]",
+        value_delimiter = ',',
+        required_unless_present = "add"
+    )]
+    hosts: Vec<Host>,
+
+    /// Directory for the new directories
+    #[arg(long, value_name = "DIR")]
+    out: PathBuf,
+
+    /// Require TLS of clients and browsers, too. Nodes always use it with each other
+    #[arg(long)]
+    client_tls: bool,
+
+    /// Directory for data and snapshots on each host [default: the node's own directory]
+    #[arg(long, value_name = "PATH", value_parser = data_dir)]
+    data_dir: Option<String>,
+
+    /// Write the directory of one more node, which joins the cluster in DIR
+    #[arg(long, value_name = "HOST[:PORT]", conflicts_with = "hosts")]
+    add: Option<Host>,
+
+    /// With --add: the node does not vote
+    #[arg(long, requires = "add", conflicts_with = "hosts")]
+    learner: bool,
+}
+
+impl Init {
+    pub(crate) fn run(&self, session: &Session) -> Result<Outcome, Failure> {
+        if let Place::Pyro { host, port } = &session.place
+            && (host.is_some() || port.is_some())
+        {
+            return Err(invalid(
+                "-n, -p and -u have no effect here, because cluster init contacts no server",
+                "give each node as HOST:PORT",
+            ));
+        }
+        match &self.add {
+            Some(host) => self.add(host, SystemTime::now()),
+            None => self.found(SystemTime::now()),
+        }
+    }
+
+    fn found(&self, now: SystemTime) -> Result<Outcome, Failure> {
+        let plan = Plan {
+            client_tls: self.client_tls,
+            data_dir: self.data_dir.clone(),
+            founders: Node::founders(&self.hosts)?,
+        };
+        let nodes = &plan.founders;
+        for name in nodes.iter().map(|node| node.name.as_str()).chain([ADMIN]) {
+            let hint = "no file is overwritten: use another --out for a new cluster, or --add HOST for one more node";
+            check_free(&self.out.join(name), hint)?;
+        }
+        let ca = Authority::create(&dns_lookup::get_hostname().unwrap_or_default(), now)?;
+        let (authority, shared) = (Authority::of(&ca)?, Shared::new(&ca));
+        let mut directories = vec![contents::of_admin(&plan, &shared, &ca)?];
+        let mut valid_until = now;
+        for node in nodes {
+            let made = authority.issue(&node.subject()?, now)?;
+            let settings = contents::settings(&plan, node, None);
+            directories.push(contents::of_node(node, settings, &shared, &made));
+            valid_until = made.not_after;
+        }
+        directory::write_all(&self.out, &directories)?;
+        Ok(Steps::new(&self.out, &plan, nodes, valid_until).of_new_cluster())
+    }
+
+    fn add(&self, host: &Host, now: SystemTime) -> Result<Outcome, Failure> {
+        let admin = self.out.join(ADMIN);
+        let mut plan = Plan::read(&admin)?;
+        if self.client_tls && !plan.client_tls {
+            return Err(invalid(
+                "--client-tls: this cluster was set up without it, and its clients could not use the new node",
+                "leave out --client-tls; docs/tls.md describes how to move a cluster to TLS",
+            ));
+        }
+        plan.data_dir = self.data_dir.clone().or(plan.data_dir);
+        let mut others = plan.known_nodes(&self.out)?;
+        let node = Node::added(host, self.learner, &others)?;
+        let hint = "no file is overwritten: to replace that node, move its directory away and run this again";
+        check_free(&self.out.join(&node.name), hint)?;
+        let is_replacement = others.iter().any(|other| other.is_at(&node));
+        others.retain(|other| !other.is_at(&node) && !other.is_learner);
+        if others.is_empty() {
+            return Err(invalid(
+                format!(
+                    "this cluster has no other voter through which {} could join",
+                    node.host
+                ),
+                "docs/recovery.md describes how to restore a cluster that has lost its only node",
+            ));
+        }
+        let read = |name| {
+            let path = admin.join(name);
+            let read = TextFile::new(&path, FILE_LEN_MAX).read_bytes();
+            read.map(|(bytes, _)| bytes)
+                .map_err(|error| Failure::Explained {
+                    reason: error.to_string(),
+                    hint: format!("every node has this file: copy it to {}", admin.display()),
+                    exit_code: EXIT_FAILED,
+                })
+        };
+        let shared = Shared {
+            cluster_key: read(CLUSTER_KEY)?,
+            ca: read(CA)?,
+            access: read(ACCESS)?,
+        };
+        let authority = Authority::read(&Pair::of_authority(&admin), now)?;
+        let made = authority.issue(&node.subject()?, now)?;
+        let settings = contents::settings(&plan, &node, Some(&others));
+        let directory = contents::of_node(&node, settings, &shared, &made);
+        directory::write_all(&self.out, &[directory])?;
+        let steps = Steps::new(
+            &self.out,
+            &plan,
+            std::slice::from_ref(&node),
+            made.not_after,
+        );
+        Ok(steps.of_added_node(&node, is_replacement))
+    }
+}
+
+fn check_free(path: &Path, hint: &str) -> Result<(), Failure> {
+    match path.symlink_metadata() {
+        Ok(_) => Err(Failure::Explained {
+            reason: format!("{} exists", path.display()),
+            hint: hint.to_owned(),
+            exit_code: EXIT_CONFLICT,
+        }),
+        // Writing reports other errors.
+        Err(_) => Ok(()),
+    }
+}
+
+fn data_dir(text: &str) -> Result<String, &'static str> {
+    let is_odd = text.is_empty() || text.trim() != text || text.contains(char::is_control);
+    if is_odd || text.starts_with('~') {
+        return Err(
+            "expected an absolute path, or one relative to the node's directory; ~ is not expanded",
+        );
+    }
+    Ok(text.to_owned())
+}

@@ -1,0 +1,260 @@
+//! The output of `cluster init`: what was written, and the commands that remain to be run.
+
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use hearth_cli::Address;
+use serde_json::{Value as Json, json};
+
+use super::contents::{CA, NSCTL};
+use super::node::{ADMIN, BROADCAST_PORT, CLIENT_PORT, Node};
+use super::plan::{PACKAGE_DATA_DIR, Plan, SETTINGS};
+use crate::nsctl::command::certs::date;
+use crate::nsctl::outcome::Outcome;
+
+/// The output about some new nodes, while it is put together.
+pub(super) struct Steps<'a> {
+    out: &'a Path,
+    plan: &'a Plan,
+    nodes: &'a [Node],
+    valid_until: String,
+    lines: Vec<String>,
+    step_count: usize,
+}
+
+impl<'a> Steps<'a> {
+    pub(super) fn new(
+        out: &'a Path,
+        plan: &'a Plan,
+        nodes: &'a [Node],
+        valid_until: SystemTime,
+    ) -> Self {
+        let mut steps = Self {
+            out,
+            plan,
+            nodes,
+            valid_until: date(valid_until),
+            lines: Vec::new(),
+            step_count: 0,
+        };
+        for node in nodes {
+            let (dir, page) = (out.join(&node.name), steps.page(node));
+            let (dir, clients, peers) = (dir.display(), node.address(), node.peer_addr());
+            steps.say(format!(
+                "Wrote {dir}: clients at {clients}, peers at {peers}, web page at {page}"
+            ));
+        }
+        steps
+    }
+
+    pub(super) fn of_new_cluster(mut self) -> Outcome {
+        let admin = self.out.join(ADMIN);
+        self.say(format!(
+            "Wrote {}: keep it, and keep it secret. It has the cluster key and the key of the CA.",
+            admin.display()
+        ));
+        self.say(format!("The certificates expire on {}.", self.valid_until));
+        let count = self.nodes.len();
+        let tolerated = count.saturating_sub(1) / 2;
+        self.say(match count {
+            1 => "A single node tolerates no failure. --add HOST adds nodes later.".to_owned(),
+            2 => "2 nodes tolerate no failure: both must run. Use 3 nodes to tolerate one.".to_owned(),
+            _ if count.is_multiple_of(2) => format!(
+                "{tolerated} of the {count} nodes may fail, no more than with {}. Use an odd number.",
+                count - 1
+            ),
+            _ => format!("{tolerated} of the {count} nodes may fail."),
+        });
+        if count > 1 && self.nodes.iter().any(Node::has_neighbours) {
+            self.say("Nodes on one machine fail together.");
+        }
+        self.copy_and_start();
+        self.step("Check the cluster. It forms when all nodes have started:");
+        self.nsctl("cluster status");
+        self.clients();
+        self.outcome(Some(tolerated))
+    }
+
+    /// `is_replacement` is true if an earlier node had the address of `node`.
+    pub(super) fn of_added_node(mut self, node: &Node, is_replacement: bool) -> Outcome {
+        self.say(format!("The certificate expires on {}.", self.valid_until));
+        if is_replacement {
+            self.step("Remove the earlier node at this address, if it is still a member:");
+            self.nsctl(&format!("cluster remove {}", word(node.peer_addr())));
+            let storage = Path::new(&node.name).join(self.plan.storage(node));
+            let (host, storage) = (&node.host, storage.display());
+            self.say(format!(
+                "   If {host} still has that node's data in {storage}, move it away."
+            ));
+        } else if !node.is_learner {
+            self.step("If a node is dead, remove it. The new node gets no vote while a voter is unreachable:");
+            self.nsctl("cluster remove HOST");
+        }
+        self.copy_and_start();
+        self.step("Check that it has joined:");
+        self.nsctl("cluster status");
+        if !is_replacement && !node.is_learner {
+            let (address, config) = (node.address(), self.admin_config());
+            let config = config.display();
+            self.step(&format!(
+                "Add \"{address}\" to the endpoints in {config}, which was not changed."
+            ));
+        }
+        self.outcome(None)
+    }
+
+    fn copy_and_start(&mut self) {
+        let (nodes, plan) = (self.nodes, self.plan);
+        if nodes.iter().all(Node::is_local) {
+            self.step("Start each node, in a terminal of its own:");
+            for node in nodes {
+                let config = self.out.join(&node.name).join(SETTINGS);
+                self.command(format!("hearthd --config {}", path_word(&config)));
+            }
+            return;
+        }
+        self.step("Copy each directory to its host:");
+        for node in nodes {
+            let target = match node.host.contains(':') {
+                true => format!("[{}]:", node.host),
+                false => format!("{}:", node.host),
+            };
+            let dir = path_word(&self.out.join(&node.name));
+            self.command(format!("scp -rp {dir} {}", word(target)));
+        }
+        self.say("   If a copy loses the file modes, as from a zip file, run chmod -R go= on it.");
+        self.step("Start each node on its host:");
+        for node in nodes {
+            self.command(format!("hearthd --config {}/{SETTINGS}", node.name));
+        }
+        if nodes.iter().all(|node| plan.fits_package(node)) {
+            self.say("   With the Debian package, run this there instead:");
+            for node in nodes {
+                self.command(format!(
+                    "sudo install -m 600 -o hearth {}/* /etc/hearth/",
+                    node.name
+                ));
+            }
+            self.command(
+                "sudo systemctl enable hearthd && sudo systemctl restart --no-block hearthd",
+            );
+        } else if !nodes.iter().any(Node::has_neighbours) {
+            self.say(format!(
+                "   For the service of the Debian package, write the directories with --data-dir {PACKAGE_DATA_DIR}."
+            ));
+        }
+    }
+
+    /// Says how Pyro clients reach the cluster.
+    fn clients(&mut self) {
+        let Some(first) = self.nodes.first() else {
+            return;
+        };
+        let answers = |node: &Node| !node.is_local() && !node.host.contains(':');
+        let is_default = |node: &Node| node.host == "localhost" && node.port == CLIENT_PORT;
+        self.say("");
+        if self.nodes.iter().any(answers) {
+            self.say(format!(
+                "Pyro clients in the same subnet find the cluster by broadcast (UDP port {BROADCAST_PORT})."
+            ));
+        } else if self.nodes.iter().any(is_default) {
+            self.say("Pyro clients on this machine find the cluster at localhost.");
+        } else {
+            self.say("Pyro clients cannot find these addresses by broadcast. They need:");
+            self.command(format!(
+                "export PYRO_NS_HOST={} PYRO_NS_PORT={}",
+                first.host, first.port
+            ));
+        }
+        if self.plan.client_tls {
+            let admin = self.out.join(ADMIN);
+            self.say(format!(
+                "For TLS they need a copy of {}, and:",
+                admin.join(CA).display()
+            ));
+            self.command(format!("export PYRO_SSL=1 PYRO_SSL_CACERTS={CA}"));
+            self.say("A client that serves objects also needs a certificate for its own host:");
+            self.command(format!("nsctl certs node HOST --dir {}", path_word(&admin)));
+            self.command("export PYRO_SSL_SERVERCERT=HOST.pem PYRO_SSL_SERVERKEY=HOST-key.pem");
+        }
+    }
+
+    fn outcome(self, tolerated_failures: Option<usize>) -> Outcome {
+        let node = |node: &Node| {
+            let dir = self.out.join(&node.name);
+            json!({
+                "host": node.host,
+                "directory": dir.to_string_lossy(),
+                "config": dir.join(SETTINGS).to_string_lossy(),
+                "address": node.address(),
+                "peer_addr": node.peer_addr(),
+                "page": self.page(node),
+                "learner": node.is_learner,
+            })
+        };
+        let json = json!({
+            "nodes": self.nodes.iter().map(node).collect::<Json>(),
+            "admin_config": self.admin_config().to_string_lossy(),
+            "client_tls": self.plan.client_tls,
+            "valid_until": self.valid_until,
+            "tolerated_failures": tolerated_failures,
+        });
+        Outcome::Report {
+            lines: self.lines,
+            json,
+            exit_code: 0,
+        }
+    }
+
+    fn page(&self, node: &Node) -> String {
+        let scheme = if self.plan.client_tls {
+            "https"
+        } else {
+            "http"
+        };
+        format!("{scheme}://{}/", Address::tcp(&node.host, node.http_port))
+    }
+
+    fn admin_config(&self) -> PathBuf {
+        self.out.join(ADMIN).join(NSCTL)
+    }
+
+    fn say(&mut self, line: impl Into<String>) {
+        self.lines.push(line.into());
+    }
+
+    fn step(&mut self, text: &str) {
+        self.step_count += 1;
+        self.say("");
+        self.say(format!("{}. {text}", self.step_count));
+    }
+
+    fn command(&mut self, command: impl AsRef<str>) {
+        self.say(format!("     {}", command.as_ref()));
+    }
+
+    fn nsctl(&mut self, words: &str) {
+        let config = path_word(&self.admin_config());
+        self.command(format!("nsctl --config {config} {words}"));
+    }
+}
+
+/// Returns a text as one word for a shell.
+fn word(text: String) -> String {
+    // Only a zero byte cannot be quoted, and no argument has one.
+    let quoted = shlex::try_quote(&text).map(String::from);
+    quoted.unwrap_or(text)
+}
+
+/// Returns a path as a word that no program takes for an option, nor `scp` for a host.
+fn path_word(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    let has_host = text
+        .split('/')
+        .next()
+        .is_some_and(|first| first.contains(':'));
+    match has_host || text.starts_with('-') {
+        true => word(format!("./{text}")),
+        false => word(text.into_owned()),
+    }
+}
