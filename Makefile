@@ -4,12 +4,14 @@ SHELL := /bin/bash
 
 # Arguments that `make run` passes to hearthd, such as ARGS="-n 0.0.0.0 -s rocksdb:/var/lib/hearth".
 ARGS ?=
+# The port of the first node of `make cluster`.
+PORT := 9090
 # The processor that `make wheel` and `make dist` build for: x86_64 or aarch64.
 ARCH := $(shell uname -m)
 # `make install` copies the programs into PREFIX/bin.
 PREFIX := /usr/local
 
-.PHONY: run build install test test-full lint wheel dist help
+.PHONY: run cluster build install test test-full lint wheel dist help
 
 # Both packages also for one program, so that their dependencies are compiled with the same features, once.
 BUILD := scripts/cargo.sh build --release --locked --package hearth-node --package hearth-cli
@@ -19,6 +21,9 @@ run: ## Build hearthd, and run a name server on localhost:9090; ARGS="..." are i
 	scripts/setup.sh build
 	$(BUILD) --bin hearthd
 	@exec "$$(scripts/build/target_dir.sh)/release/hearthd" $(ARGS)
+
+cluster: build ## Build, and run three nodes on this machine until Ctrl-C; PORT=19090 moves their ports
+	@exec scripts/cluster.sh $(PORT)
 
 build: ## Build hearthd and nsctl, optimised, into target/release
 	scripts/setup.sh build
