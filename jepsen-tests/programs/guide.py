@@ -8,6 +8,7 @@ scratch directory is the working directory of all commands. What a block is for 
     console          After the prompt `$ `, optionally with a host before it, is a command, continued on lines after
                      `> `. The lines that follow are its output. A command without shown output must succeed.
     console server   The same, but the last command keeps running. The page continues when its output has appeared.
+    console servers  All commands keep running. All are started before the page waits for their output.
     python, toml,    If the first line is a comment with a file name, the block is saved as that file. Any other
     ini              Python block is run, and the comment after each `print(...)` is the line that it prints.
     text             Not run: a form, or an excerpt of output.
@@ -16,6 +17,10 @@ scratch directory is the working directory of all commands. What a block is for 
 In shown output, `…` stands for any text, and on a line of its own for any lines. The comment `<!-- test: COMMAND -->`
 runs a command that no reader needs, with the page itself in `$PAGE`: `stop` ends all servers, as Ctrl-C does, and
 `serve COMMAND` starts one, which is ready when it has printed a URI or `ready`.
+
+All hosts are one machine, until `<!-- test: hosts alpha beta -->` makes these separate machines (see `hosts.py`). From
+then on, a command after `alpha$ ` runs on that host, also in a comment; files are saved on all hosts; `stop alpha` ends
+only the servers there, and `crash alpha` kills them.
 """
 
 import itertools
@@ -28,6 +33,9 @@ import subprocess
 import sys
 import threading
 import time
+from pathlib import Path
+
+import hosts
 
 PATIENCE = 40  # seconds for one command, on a busy machine
 
@@ -35,7 +43,7 @@ PATIENCE = 40  # seconds for one command, on a busy machine
 HOSTS = {"neptune": "10.9.0.1", "alpha": "10.9.0.2", "beta": "10.9.0.3", "gamma": "10.9.0.4"}
 
 FENCE = re.compile(r"^( *)```(.*)$")
-PROMPT = re.compile(r"^(?:[a-z]+)?\$ (.*)$")
+PROMPT = re.compile(r"^([a-z]*)\$ (.*)$")
 FILE = re.compile(r"^# (\S+\.(?:py|toml|yml|service))$")
 PRINTS = re.compile(r"^ *print\(.*\)  # (.*)$")
 
@@ -60,11 +68,11 @@ def blocks(text):
 
 
 def commands(body):
-    """Returns the commands of a console block, each as [text, lines of output]."""
+    """Returns the commands of a console block, each as [text, lines of output, host]."""
     found, is_open = [], False
     for line in body:
         if prompt := PROMPT.match(line):
-            found.append([prompt[1], []])
+            found.append([prompt[2], [], prompt[1]])
             is_open = True
         elif is_open and line.startswith("> "):
             found[-1][0] += "\n" + line[2:]
@@ -93,9 +101,9 @@ def compare(command, shown, output):
 class Terminal:
     """One shell for all commands of a page, so that variables last from one block to the next."""
 
-    def __init__(self):
+    def __init__(self, before=()):
         self.shell = subprocess.Popen(
-            ["bash", "--norc"],
+            [*before, "bash", "--norc"],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -127,24 +135,29 @@ class Terminal:
 
 class Page:
     def __init__(self):
-        self.terminal = Terminal()
-        self.servers = []
+        self.hosts = {}
+        self.terminals = {"": Terminal()}
+        self.servers = {}
+        self.server_count = 0
 
     def run(self, info, body):
         """Runs one block."""
         if info == "test":
             self.control(body[0])
         elif info == "console":
-            for text, shown in commands(body):
-                self.command(text, shown)
+            for command in commands(body):
+                self.command(*command)
         elif info == "console server":
-            *first, (last, shown) = commands(body)
-            for text, output in first:
-                self.command(text, output)
-            self.serve(last, shown)
+            *first, last = commands(body)
+            for command in first:
+                self.command(*command)
+            self.serve(*last)()
+        elif info == "console servers":
+            for wait in [self.serve(*command) for command in commands(body)]:
+                wait()
         elif info not in ("text", "sh") and body and (name := FILE.match(body[0])):
-            with open(name[1], "w", encoding="utf-8") as file:
-                file.write("\n".join(body) + "\n")
+            for home in [Path(), *(host.home for host in self.hosts.values())]:
+                (home / name[1]).write_text("\n".join(body) + "\n", encoding="utf-8")
         elif info == "python":
             with open("block.py", "w", encoding="utf-8") as file:
                 file.write("\n".join(body) + "\n")
@@ -154,47 +167,68 @@ class Page:
 
     def control(self, text):
         word, _, rest = text.partition(" ")
-        if text == "stop":
-            self.stop()
+        if word == "stop":
+            self.stop(rest)
+        elif word == "crash":
+            self.stop(rest, signal.SIGKILL)
+        elif word == "hosts":
+            self.hosts = hosts.separate(rest.split(), Path("programs"))
+            self.terminals |= {name: Terminal(host.enter()) for name, host in self.hosts.items()}
         elif word == "serve":
-            self.serve(rest, ["…", "…URI = …"] if "hearthd" in rest or "-ns" in rest else ["ready"])
+            self.serve(rest, ["…", "…URI = …"] if "hearthd" in rest or "-ns" in rest else ["ready"])()
+        elif prompt := PROMPT.match(text):
+            self.command(prompt[2], [], prompt[1])
         else:
             self.command(text, [])
 
-    def command(self, text, shown):
-        code, output = self.terminal.run(text)
+    def machine(self, host):
+        """Returns the separate host that a prompt stands for, or "" for the page's own machine."""
+        if self.hosts and host not in ("", hosts.OWN_NAME, *self.hosts):
+            raise Wrong(f"there is no host {host}")
+        return host if host in self.hosts else ""
+
+    def command(self, text, shown, host=""):
+        code, output = self.terminals[self.machine(host)].run(text)
         if shown:
             compare(text, shown, output)
         elif code != 0:
             raise Wrong(f"$ {text}\nexit code {code}\n{output}")
 
-    def serve(self, text, shown):
-        """Starts a server in a terminal of its own, and waits for its output."""
+    def serve(self, text, shown, host=""):
+        """Starts a server in a terminal of its own. Returns a function that waits for its output."""
         if not shown:
             raise Wrong(f"$ {text}\nThe output of a server must be shown: it tells when the server is ready.")
-        log = f"server-{len(self.servers)}.log"
+        log, host = f"server-{self.server_count}.log", self.machine(host)
+        self.server_count += 1
+        words = [*(self.hosts[host].enter() if host else []), "bash", "--norc", "-c", text]
         with open(log, "w") as output:
-            server = subprocess.Popen(
-                ["bash", "--norc", "-c", text], stdout=output, stderr=output, start_new_session=True
-            )
-        self.servers.append(server)
-        deadline = time.monotonic() + PATIENCE
-        while True:
-            with open(log) as output:
-                printed = output.read()
-            if pattern(shown).fullmatch(printed):
-                return
-            if time.monotonic() > deadline or server.poll() is not None:
-                compare(text, shown, printed)
-            time.sleep(0.05)
+            server = subprocess.Popen(words, stdout=output, stderr=output, start_new_session=True)
+        self.servers[server] = host
 
-    def stop(self):
-        for server in self.servers:
+        def wait():
+            deadline = time.monotonic() + PATIENCE
+            while True:
+                with open(log) as output:
+                    printed = output.read()
+                if pattern(shown).fullmatch(printed):
+                    return
+                if time.monotonic() > deadline or server.poll() is not None:
+                    compare(text, shown, printed)
+                time.sleep(0.05)
+
+        return wait
+
+    def stop(self, host="", how=signal.SIGINT):
+        """Ends the servers of a separate host, or all."""
+        servers = [server for server, place in self.servers.items() if host in ("", place)]
+        if host and not servers:
+            raise Wrong(f"no server runs on {host}")
+        for server in servers:
             if server.poll() is None:
-                os.killpg(server.pid, signal.SIGINT)
-        for server in self.servers:
+                os.killpg(server.pid, how)
+        for server in servers:
             server.wait(PATIENCE)
-        self.servers = []
+            del self.servers[server]
 
 
 def make_host():
@@ -226,6 +260,9 @@ def main():
     with open("programs/docker", "w", opener=lambda path, flags: os.open(path, flags, 0o755)) as file:
         file.write(f'#!/bin/sh\nexec python {shlex.quote(programs)}/compose.py "$@"\n')
     os.environ |= {"HOME": scratch, "PAGE": path, "PATH": f"{scratch}/programs:{os.environ['PATH']}"}
+    # nsctl may read a configuration file that the page writes into its home directory.
+    for name in "NSCTL_CONFIG", "XDG_CONFIG_HOME":
+        os.environ.pop(name, None)
     make_host()
     page, count = Page(), 0
     for number, info, body in blocks(text):
