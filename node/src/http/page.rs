@@ -6,15 +6,38 @@ use axum::body::Body;
 use axum::http::{HeaderValue, Response, header};
 use sha2::{Digest, Sha256};
 
-const PAGE: &str = include_str!("page.html");
+/// The modules of the script. The last one starts the page.
+const MODULES: [&str; 12] = [
+    include_str!("page/text.js"),
+    include_str!("page/commands.js"),
+    include_str!("page/requests.js"),
+    include_str!("page/view.js"),
+    include_str!("page/search.js"),
+    include_str!("page/list.js"),
+    include_str!("page/changes.js"),
+    include_str!("page/nodes.js"),
+    include_str!("page/connection.js"),
+    include_str!("page/paint.js"),
+    include_str!("page/details.js"),
+    include_str!("page/input.js"),
+];
+
+/// The page, with its style and its script inside, so that it takes one request.
+static PAGE: LazyLock<String> = LazyLock::new(|| {
+    let style = format!("<style>\n{}</style>", include_str!("page/style.css"));
+    let script = format!("<script>\n{}</script>", joined(&MODULES));
+    include_str!("page/index.html")
+        .replacen("<script></script>", &script, 1)
+        .replacen("<style></style>", &style, 1)
+});
 
 /// The policy of the page: its own script and style, identified by their hashes, and requests to this server.
 static POLICY: LazyLock<Option<HeaderValue>> = LazyLock::new(|| {
     let policy = format!(
         "default-src 'none'; script-src {}; style-src {}; connect-src 'self'; img-src 'self' data:; base-uri 'none'; \
          form-action 'none'; frame-ancestors 'none'",
-        sources(PAGE, "script"),
-        sources(PAGE, "style")
+        sources(&PAGE, "script"),
+        sources(&PAGE, "style")
     );
     HeaderValue::from_str(&policy).ok()
 });
@@ -23,7 +46,7 @@ static POLICY: LazyLock<Option<HeaderValue>> = LazyLock::new(|| {
 #[utoipa::path(get, path = "/", security(()),
     responses((status = 200, description = "The page", body = String, content_type = "text/html"), (status = 403)))]
 pub(super) async fn get_page() -> Response<Body> {
-    let mut response = Response::new(Body::from(PAGE));
+    let mut response = Response::new(Body::from(PAGE.as_str()));
     let headers = response.headers_mut();
     headers.insert(
         header::CONTENT_TYPE,
@@ -35,6 +58,15 @@ pub(super) async fn get_page() -> Response<Body> {
         headers.insert(header::CONTENT_SECURITY_POLICY, policy);
     }
     response
+}
+
+/// Joins modules into one script. Each of their imports has one line, and their names at the top level all differ.
+fn joined(modules: &[&str]) -> String {
+    let lines = modules.iter().flat_map(|it| it.split_inclusive('\n'));
+    let lines = lines.filter(|line| !line.starts_with("import "));
+    let mut script = String::from("\"use strict\";\n");
+    script.extend(lines.map(|line| line.strip_prefix("export ").unwrap_or(line)));
+    script
 }
 
 /// Returns the sources of a policy that allow the content of each element with this tag, or `'none'`.

@@ -1,0 +1,91 @@
+// Changes as they happen.
+
+import {link, serverNow} from "./connection.js";
+import {opened} from "./details.js";
+import {RECOUNT_MS, RELIST_MS, fillRow, list, nameLink, relist, rowOf} from "./list.js";
+import {paintSoon} from "./paint.js";
+import {couldMatch} from "./search.js";
+import {$, clock, element, number, put, said, say} from "./text.js";
+import {view} from "./view.js";
+
+const RECENT_MAX = 25;
+
+export const KINDS = {register: "registered", remove: "removed", metadata: "tags set"};
+/** The newest changes, the last one first in the document. */
+export let recent = [];
+/** Changes of names that are in the document, not yet painted. */
+export const pending = new Map();
+const rate = {count: 0, perSecond: 0, at: Date.now()};
+
+/** Compares revisions such as `81552.3`; what follows a colon counts the names of one command. */
+export function isAfter(one, other) {
+  const [index, position] = one.split(/[.:]/).map(Number);
+  const [otherIndex, otherPosition] = other.split(/[.:]/).map(Number);
+  return index > otherIndex || (index === otherIndex && position > otherPosition);
+}
+
+export function heard(kind, message) {
+  const change = {...JSON.parse(message.data), kind, at: serverNow()};
+  link.last = message.lastEventId || change.revision;
+  rate.count++;
+  recent.push({kind, name: change.name, at: change.at});
+  if (recent.length > 2 * RECENT_MAX) recent = recent.slice(-RECENT_MAX);
+  opened.isOutdated ||= change.name === view.name;
+  if (list && isAfter(change.revision, list.revision)) {
+    const isShown = rowOf.has(change.name);
+    if (isShown) pending.set(change.name, change);
+    // The server decides what is found; this only decides how soon it is asked.
+    if (kind === "remove" || !isShown || list.query.all.length || list.query.any.length) {
+      if (isShown || (isInWindow(change.name) && couldMatch(list.query, change))) relist(RELIST_MS);
+      else if (kind !== "metadata") relist(RECOUNT_MS);
+    }
+  }
+  paintSoon();
+}
+
+function isInWindow(name) {
+  if (list.query.parts.length > 1) return true;
+  return (list.start.after === null || name > list.start.after) && (!list.next || name < list.rows.at(-1)?.name);
+}
+
+export function applyPending() {
+  for (const change of pending.values()) {
+    const row = rowOf.get(change.name);
+    if (!row || !isAfter(change.revision, row.entry.revision)) continue;
+    if (change.kind === "remove") {
+      row.isGone = true;
+      row.className = "gone";
+      row.lastChild.replaceChildren("removed");
+    } else {
+      const {uri, metadata, revision} = change;
+      fillRow(row, {...row.entry, uri, metadata, revision, changed_at: new Date(change.at).toISOString()});
+      row.className = "fresh";
+    }
+  }
+  pending.clear();
+}
+
+export function showRecent() {
+  const now = Date.now();
+  if (now - rate.at >= 1000) {
+    rate.perSecond = rate.count * 1000 / (now - rate.at);
+    rate.count = 0;
+    rate.at = now;
+  }
+  put($("rate"), link.paused ? "paused" : rate.perSecond >= 1 ? `${number(Math.round(rate.perSecond))} a second` : recent.length ? "" : "none yet");
+  // Nobody reads a list that changes four times a second.
+  const isDue = rate.perSecond < 5 || now - (showRecent.at ?? 0) >= 1000;
+  if (!$("changes").open || !isDue || showRecent.last === recent.at(-1)) return;
+  showRecent.at = now;
+  showRecent.last = recent.at(-1);
+  const lines = recent.slice(-RECENT_MAX).reverse().map(({kind, name, at, note}) => {
+    const time = element("time", {class: "muted", datetime: new Date(at).toISOString()}, clock(at));
+    return note ? element("li", {}, element("span", {class: "warn"}, note), time) :
+      element("li", {}, element("span", {class: "what"}, KINDS[kind]), nameLink(name, kind === "remove" ? "name gone-text" : "name"), time);
+  });
+  $("recent").replaceChildren(...lines);
+  const newest = recent.at(-1);
+  if (newest.name !== undefined && !said.timer && now - said.at > 15000) {
+    say(rate.perSecond >= 2 ? `${Math.round(rate.perSecond)} changes a second` : `${newest.name.slice(0, 80)}: ${newest.kind}`);
+  }
+}

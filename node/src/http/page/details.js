@@ -1,0 +1,80 @@
+// The details of a name.
+
+import {copyButton, nsctl} from "./commands.js";
+import {rowOf, tagLink} from "./list.js";
+import {ask} from "./requests.js";
+import {$, element, moment, shown} from "./text.js";
+import {view, writeView} from "./view.js";
+
+/** `isOutdated` is true if the open name has changed since its details were read. */
+export const opened = {isOutdated: false};
+
+/** Returns an element with a whole text. Only one that may have to scroll takes the focus. */
+function whole(tag, text, className = "whole") {
+  return element(tag, {class: className, ...(text.length > 300 && {tabindex: "0"})}, shown(text, Infinity));
+}
+
+/** Opens, updates or closes the details, as the view says. */
+export async function showDetails(isUpdate = false) {
+  opened.isOutdated = false;
+  const dialog = $("details");
+  const {name} = view;
+  if (name === null) return dialog.close();
+  if (!isUpdate && dialog.open && dialog.shows === name) return;
+  dialog.shows = name;
+  let entry = rowOf.get(name)?.entry ?? null, note = "";
+  if (!dialog.open) fillDetails(name, entry, entry ? "" : "Reading…");
+  if (!dialog.open) dialog.showModal();
+  try {
+    // The first name with this prefix is the name itself. A path such as names/.. would lead elsewhere.
+    const answer = await ask("names", {prefix: name, limit: 1});
+    entry = answer.names.find((found) => found.name === name) ?? null;
+    note = entry ? "" : "This name is not registered.";
+  } catch (error) {
+    note = `The server does not answer: ${error.message}`;
+  }
+  if (view.name === name) fillDetails(name, entry, note);
+}
+
+function fillDetails(name, entry, note) {
+  const key = JSON.stringify([name, entry?.revision, note]);
+  const dialog = $("details");
+  if (dialog.key === key && dialog.open) return;
+  dialog.key = key;
+  const line = (text, label) => element("div", {class: "line"}, whole("code", text), copyButton(text, label));
+  const close = element("button", {type: "button", class: "close", autofocus: ""}, "Close");
+  const focused = [...dialog.querySelectorAll("button")].indexOf(document.activeElement);
+  const title = element("h2", {id: "details-name"}, whole("div", name));
+  dialog.replaceChildren(element("header", {}, title, copyButton(name, "Copy the name"), close));
+  if (note) dialog.append(element("p", {class: "warn"}, shown(note)));
+  if (entry) {
+    const uri = element("div", {class: "line"}, whole("div", entry.uri, "whole mono"), copyButton(entry.uri, "Copy the URI"));
+    const tags = entry.metadata.length ? entry.metadata.flatMap((tag) => [tagLink(tag), " "]) : ["none"];
+    const time = entry.changed_at ? [`, ${moment(Date.parse(entry.changed_at))}`] : [];
+    const facts = [["URI", uri], ["Tags", ...tags], ["Changed", "revision ", entry.revision, ...time], ["Created", "revision ", entry.created]];
+    dialog.append(element("dl", {}, ...facts.flatMap(([term, ...text]) => [element("dt", {}, term), element("dd", {}, ...text)])));
+  }
+  // An update keeps the focus on the same button.
+  if (focused >= 0) queueMicrotask(() => (dialog.querySelectorAll("button")[focused] ?? close).focus());
+  if (!entry && note) return;
+  if ([name, ...(entry?.metadata ?? [])].some((text) => text.includes("\0"))) {
+    const url = new URL(`api/v1/names/${encodeURIComponent(name)}`, location.href.split("#")[0]);
+    dialog.append(element("p", {class: "muted"}, "No command line can carry the character NUL. Over HTTP:"), line(`curl -X DELETE '${url}'`, "Copy this command"));
+    return;
+  }
+  const commands = [nsctl("lookup", name), nsctl("setmeta", name, ...(entry?.metadata ?? [])), nsctl("remove", name)];
+  dialog.append(...commands.map((command) => line(command, "Copy this command")));
+}
+
+export function openDetails(name) {
+  writeView({name}, "details");
+  showDetails();
+}
+
+/** After the dialog was closed: Back would open it again, so this goes back. */
+export function closedDetails() {
+  if (view.name === null) return;
+  if (history.state === "details") history.back();
+  else writeView({name: null});
+  view.name = null;
+}

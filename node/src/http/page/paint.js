@@ -1,0 +1,33 @@
+// Painting.
+
+import {applyPending, showRecent} from "./changes.js";
+import {serverNow, showSignIn, showTrouble} from "./connection.js";
+import {opened, showDetails} from "./details.js";
+import {showCount} from "./list.js";
+import {showHead, showNodes} from "./nodes.js";
+import {$, age, set} from "./text.js";
+
+const PAINT_MS = 250;
+
+let paintTimer = 0;
+let paintedAt = 0;
+
+/** Paints soon, however much happens: at most four times a second. */
+export function paintSoon() {
+  paintTimer ||= setTimeout(() => requestAnimationFrame(paint), Math.max(0, paintedAt + PAINT_MS - performance.now()));
+}
+
+function paint() {
+  paintTimer = 0;
+  paintedAt = performance.now();
+  applyPending();
+  showHead();
+  showTrouble();
+  showSignIn();
+  showNodes();
+  showCount();
+  showRecent();
+  if (opened.isOutdated) showDetails(true);
+  const now = serverNow();
+  for (const time of $("rows").getElementsByTagName("time")) set(time.firstChild, "data", age(now - time.at));
+}
