@@ -227,6 +227,11 @@ impl Tls {
         self.loaded.read().client.clone()
     }
 
+    /// Returns the names of the files.
+    pub(crate) fn files(&self) -> &TlsFiles {
+        &self.files
+    }
+
     /// Returns the node's certificate.
     pub(crate) fn identity(&self) -> Identity {
         self.loaded.read().identity.clone()

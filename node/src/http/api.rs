@@ -77,6 +77,7 @@ impl Registration {
 /// Reads the conditions of a page.
 fn page_request(query: Option<&str>) -> Result<PageRequest, Problem> {
     let known = [
+        "search",
         "prefix",
         "contains",
         "regex",
@@ -98,6 +99,7 @@ fn page_request(query: Option<&str>) -> Result<PageRequest, Problem> {
             tags_all: parameters.all("metadata_all"),
             tags_any: parameters.all("metadata_any"),
         },
+        search: parameters.one("search")?.unwrap_or_default(),
         regex: parameters.one("regex")?,
         limit: limit
             .map_err(|_| Problem::invalid("invalid limit: expected a number from 1 to 1000"))?,
@@ -108,6 +110,8 @@ fn page_request(query: Option<&str>) -> Result<PageRequest, Problem> {
 /// Lists the names that satisfy all conditions, a page at a time
 #[utoipa::path(get, path = "/api/v1/names",
     params(
+        ("search" = Option<String>, Query, description = "A search as on the web page. Each word is a part of the name, the address \
+            or a tag, in any case, and `*` in it stands for any text; `#tag`, `#a|b`, `/regex/` and double quotes are also known"),
         ("prefix" = Option<String>, Query, description = "The start of the name"),
         ("contains" = Option<String>, Query, description = "A part of the name"),
         ("regex" = Option<String>, Query, description = "A regular expression in Python's syntax, which must match at the start of the name"),

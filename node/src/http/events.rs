@@ -18,14 +18,16 @@ use crate::service::{EventPage, EventRecord};
 
 /// Streams changes as they happen, as server-sent events
 ///
-/// `register`, `remove` and `metadata` have the data `{"revision", "name", "uri", "metadata"}`. `hello` comes first, with
-/// `{"revision", "node", "run"}`. After `reset`, with `{"revision"}`, list the names anew: this node no longer has the
+/// `register`, `remove` and `metadata` have the data `{"revision", "name", "uri", "metadata", "changed_at"}`. `hello` comes
+/// first, with `{"revision", "node", "run"}`. After `reset`, with `{"revision"}`, list the names anew: this node no longer has the
 /// events since the given one, or that one is of another registry. With linearizable reads, the stream ends when the node
 /// loses its majority.
 #[utoipa::path(get, path = "/api/v1/events",
     params(
         ("since" = Option<String>, Query, pattern = r"^[0-9]{1,19}\.[0-9]{1,10}(:[0-9]{1,9})?$",
             description = "The id of the last event that the client has seen; by default the latest one"),
+        ("recent" = Option<u8>, Query, minimum = 0, maximum = 100,
+            description = "Number of changes up to `since` that come first, as far as the node has them. Ignored with Last-Event-ID"),
         ("prefix" = Option<String>, Query, description = "The start of the names whose events the client wants"),
         ("Last-Event-ID" = Option<String>, Header, nullable = false, pattern = r"^[0-9]{1,19}\.[0-9]{1,10}(:[0-9]{1,9})?$",
             description = "Like `since`, and stronger; browsers send it when they connect again")),
@@ -36,11 +38,17 @@ pub(super) async fn get_events(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response<Body>, Problem> {
-    let mut parameters = Parameters::parse(uri.query(), &["since", "prefix"])?;
-    let since = start(parameters.one("since")?, &headers)?;
+    let mut parameters = Parameters::parse(uri.query(), &["since", "recent", "prefix"])?;
+    let (since, recent_count) = start(
+        parameters.one("since")?,
+        parameters.one("recent")?,
+        &headers,
+    )?;
     let prefix = parameters.one("prefix")?.unwrap_or_default();
     let reader = server.service.reader(&caller)?;
-    let mut feed = reader.follow(since.as_deref(), prefix).await?;
+    let mut feed = reader
+        .follow(since.as_deref(), recent_count, prefix)
+        .await?;
     let EventPage { revision, run, .. } = feed.position();
     let node = server.service.replica().node_id();
     let greeting = json!({"revision": revision, "node": node, "run": run});
@@ -65,18 +73,25 @@ pub(super) async fn get_events(
     Ok(response)
 }
 
-/// Returns the id of the last event that the client has seen. A browser that connects again sends it as a header, and the
-/// address that it began with.
-fn start(since: Option<String>, headers: &HeaderMap) -> Result<Option<String>, Problem> {
+/// Returns the id of the last event that the client has seen, and the number of earlier ones that it wants. A browser that
+/// connects again sends that id as a header, and the address that it began with.
+fn start(
+    since: Option<String>,
+    recent: Option<String>,
+    headers: &HeaderMap,
+) -> Result<(Option<String>, usize), Problem> {
+    let recent_count = recent.map_or(Ok(0), |text| text.parse());
+    let recent_count = recent_count
+        .map_err(|_| Problem::invalid("invalid recent: expected a number from 0 to 100"))?;
     let last = headers
         .get("last-event-id")
         .map(HeaderValue::to_str)
         .transpose();
     let last = last.map_err(|_| Problem::invalid("invalid header Last-Event-ID"))?;
-    Ok(last
-        .filter(|last| !last.is_empty())
-        .map(str::to_owned)
-        .or(since))
+    Ok(match last {
+        None | Some("") => (since, recent_count),
+        Some(last) => (Some(last.to_owned()), 0),
+    })
 }
 
 fn text(page: EventPage) -> String {
@@ -97,6 +112,7 @@ fn event(event: &EventRecord) -> String {
         "name": event.name,
         "uri": event.uri,
         "metadata": event.metadata,
+        "changed_at": event.changed_at,
     });
     message(&event.id, event.event, &data)
 }
@@ -119,6 +135,7 @@ mod tests {
             name: "a\nevent: remove\r\n\n".to_owned(),
             uri: "PYRO:o@h:1".to_owned(),
             metadata: ["x".to_owned()].into(),
+            changed_at: None,
         };
         let text = event(&record);
         let lines: Vec<&str> = text.split(['\r', '\n']).collect();
@@ -135,9 +152,11 @@ mod tests {
     #[test]
     fn a_browser_that_returns_continues_where_it_was() {
         let mut headers = HeaderMap::new();
-        let started = |headers: &HeaderMap| start(Some("5.0".into()), headers).expect("valid");
-        assert_eq!(started(&headers).as_deref(), Some("5.0"));
+        let started = |headers: &HeaderMap| {
+            start(Some("5.0".into()), Some("7".into()), headers).expect("valid")
+        };
+        assert_eq!(started(&headers), (Some("5.0".into()), 7));
         headers.insert("last-event-id", HeaderValue::from_static("9.2"));
-        assert_eq!(started(&headers).as_deref(), Some("9.2"));
+        assert_eq!(started(&headers), (Some("9.2".into()), 0));
     }
 }

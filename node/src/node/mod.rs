@@ -38,8 +38,8 @@ use crate::network::whereabouts::Whereabouts;
 use crate::process::open_files;
 use crate::process::{self, IgnoredSignals, StopSignals, Unstopping};
 use crate::pyro::{Front, FrontConfig, serve_as};
-use crate::service::Service;
 use crate::service::audit::Audit;
+use crate::service::{Directions, Service};
 use crate::settings::cluster::has_data;
 use crate::settings::founders::is_same_machine;
 use crate::settings::machine::host_of;
@@ -196,6 +196,7 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
         );
     }
 
+    let directions = Directions::new(&config, nat_location.as_ref().unwrap_or(&bound.location));
     let front_config = front_config(
         &config,
         bound.parts,
@@ -207,6 +208,10 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
     let front = Front::observed(front_config, replica.clone(), Metrics::new(), audit.clone());
     if let Some(addr) = peer_addr {
         front.service().set_peer_addr(addr);
+    }
+    front.service().set_directions(directions);
+    if let hearth_raft::StorageLocation::Rocks(data_dir) = &config.storage.location {
+        front.service().keep_timeline_in(data_dir);
     }
     let front = Arc::new(front);
     let (withdraw, withdrawn) = watch::channel(false);

@@ -6,12 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearth_storage::{Event, EventId, Events, Tags};
+use hearth_raft::Replica;
+use hearth_storage::{Event, EventId, Events, Revision, StoreError, Tags};
 use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::revisions::{Revisions, is_of_other_registry};
+use super::timeline::rfc3339;
 use super::{Caller, Place, Reader, Service, ServiceError, pages};
 use crate::config::ReadMode;
 
@@ -34,6 +36,9 @@ const MAJORITY_LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The longest time that a stream waits for a majority. It outlasts an election.
 const MAJORITY_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Maximum number of earlier changes with which a stream begins.
+const RECENT_COUNT_MAX: usize = 100;
 
 /// Changes in their order.
 #[derive(Debug, Serialize)]
@@ -59,6 +64,8 @@ pub(crate) struct EventRecord {
     pub(crate) name: String,
     pub(crate) uri: String,
     pub(crate) metadata: Tags,
+    /// The time at which this node applied it, if the node has a record of that.
+    pub(crate) changed_at: Option<String>,
 }
 
 /// A client's position among the events.
@@ -99,15 +106,21 @@ impl Reader<'_> {
         Ok(cursor.leave_other_registry().await?.unwrap_or(page))
     }
 
-    /// Opens a stream of the changes after `since`, or from now on, of the names that start with `prefix`.
+    /// Opens a stream of the changes after `since`, or from now on, of the names that start with `prefix`. It begins
+    /// up to `recent_count` changes earlier.
     ///
     /// # Errors
     /// [`ServiceError::TooMany`] streams. With linearizable reads, those of the read policy.
     pub(crate) async fn follow(
         self,
         since: Option<&str>,
+        recent_count: usize,
         prefix: String,
     ) -> Result<Feed, ServiceError> {
+        if recent_count > RECENT_COUNT_MAX {
+            let text = format!("invalid recent {recent_count}: expected 0 to {RECENT_COUNT_MAX}");
+            return Err(ServiceError::Invalid(text));
+        }
         let service = self.service;
         let mut cursor = Cursor::at(service, since)?;
         if service.read_mode() == ReadMode::Linearizable {
@@ -118,6 +131,12 @@ impl Reader<'_> {
             let text = "too many event streams; close another one, or ask another node";
             ServiceError::TooMany(text.to_owned())
         })?;
+        if recent_count > 0 {
+            let (replica, end) = (service.replica.clone(), cursor.after);
+            let look = move |_: &_| start_before(&replica, end, recent_count);
+            let turns = &service.event_reads;
+            cursor.after = turns.run_soon(self.caller.presence(), look).await??;
+        }
         Ok(Feed {
             cursor,
             caller: self.caller.clone(),
@@ -171,7 +190,7 @@ impl Cursor {
 
     fn advance(&mut self, upto: EventId, reset: bool, events: Vec<Event>) -> EventPage {
         self.after = upto;
-        let revisions = self.revisions;
+        let (revisions, timeline) = (self.revisions, &self.service.timeline);
         let record = |event: Event| EventRecord {
             id: revisions.id(event.id),
             revision: revisions.revision(event.id.revision),
@@ -179,6 +198,7 @@ impl Cursor {
             name: event.name,
             uri: event.uri,
             metadata: event.tags,
+            changed_at: timeline.time_of(event.id.revision).map(rfc3339),
         };
         EventPage {
             revision: revisions.id(upto),
@@ -231,6 +251,26 @@ impl Feed {
         }
         Some(self.position())
     }
+}
+
+/// Returns the earliest id after which the node has all events up to `end`, and at most `count_max` of them. The history
+/// can only be read forwards, so this bisects the ids, in at most 128 short reads.
+fn start_before(replica: &Replica, end: EventId, count_max: usize) -> Result<EventId, StoreError> {
+    let id = |number: u128| EventId {
+        revision: Revision::new((number >> 64) as u64, (number >> 32) as u32),
+        part: number as u32,
+    };
+    let Revision { index, position } = end.revision;
+    let mut low = 0;
+    let mut high = u128::from(index) << 64 | u128::from(position) << 32 | u128::from(end.part);
+    while low < high {
+        let middle = low.midpoint(high);
+        match replica.events(id(middle), count_max, STREAM_PAGE_LEN_MAX)? {
+            Events::Next { upto, .. } if upto >= end => high = middle,
+            _ => low = middle + 1,
+        }
+    }
+    Ok(id(high))
 }
 
 /// Resolves when a node with linearizable reads has lost its majority. Its silence would pass for the absence of changes,

@@ -20,6 +20,7 @@ mod audited;
 mod caller;
 mod changes;
 mod conditions;
+mod directions;
 mod error;
 mod events;
 mod listing;
@@ -32,6 +33,7 @@ mod reader;
 mod reads;
 mod removal;
 mod revisions;
+mod search;
 mod shares;
 mod snapshots;
 mod status;
@@ -40,6 +42,7 @@ mod turns;
 mod upkeep;
 
 use std::convert::Infallible;
+use std::path::Path;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -49,6 +52,7 @@ use hearth_raft::{ClusterKeys, ClusterStatus, Replica};
 pub(crate) use self::audit::Deed;
 pub(crate) use self::caller::{Caller, Host, Peer, Via};
 pub(crate) use self::changes::{Change, Changed, NewUri, Registration};
+pub(crate) use self::directions::Directions;
 pub(crate) use self::error::ServiceError;
 pub(crate) use self::events::{EventPage, EventRecord};
 pub(crate) use self::listing::{INLINE_LEN_MAX, Listed, Listing, Selection, entry_len};
@@ -111,7 +115,8 @@ pub(crate) struct Service {
     snapshots: Arc<Snapshots>,
     /// The last status of the cluster, and the time when the nodes gave it.
     report: tokio::sync::Mutex<Option<(Instant, ClusterStatus)>>,
-    timeline: Timeline,
+    timeline: Arc<Timeline>,
+    directions: OnceLock<Directions>,
     /// The peer address that the node was started with, if any.
     peer_addr: OnceLock<String>,
     /// Found when a client first needs it.
@@ -141,7 +146,8 @@ impl Service {
             gate: Gate::new(clients.clone(), metrics.clone()),
             snapshots: Arc::default(),
             report: tokio::sync::Mutex::default(),
-            timeline: Timeline::new(applied_index),
+            timeline: Arc::new(Timeline::new(applied_index)),
+            directions: OnceLock::new(),
             peer_addr: OnceLock::new(),
             machine: OnceLock::new(),
             config,
@@ -154,6 +160,16 @@ impl Service {
     /// Records the times of changes. Pages have them only while this runs.
     pub(crate) async fn keep_timeline(&self) -> Infallible {
         self.timeline.keep(self.replica.applied_index()).await
+    }
+
+    /// Reads the times of earlier changes from a data directory, and saves them there from now on.
+    pub(crate) fn keep_timeline_in(&self, data_dir: &Path) {
+        self.timeline.attach(data_dir, &self.revisions().run());
+    }
+
+    /// Records what `nsctl` needs to reach this node.
+    pub(crate) fn set_directions(&self, directions: Directions) {
+        let _ = self.directions.set(directions);
     }
 
     /// Returns the replica, for its state as a member of the cluster. Names are read and changed through the service.

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use hearth_storage::pattern::STEP_COUNT_MAX;
 use hearth_storage::{Bounds, Entry, Name, Pattern, Selection, Steps, Tags};
+use hearth_text::Search;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::revisions::Revisions;
 use super::timeline::rfc3339;
-use super::{Presence, Reader, Service, ServiceError};
+use super::{Presence, Reader, Service, ServiceError, search};
 
 /// Number of pages that are made at once.
 pub(super) const TURN_COUNT: usize = 2;
@@ -33,10 +34,31 @@ pub(crate) struct PageRequest {
     pub(crate) selection: Selection,
     /// A pattern that is not yet compiled, which may take a while.
     pub(crate) regex: Option<String>,
+    /// The text of a search box.
+    pub(crate) search: String,
     /// The number of names.
     pub(crate) limit: Option<i64>,
     /// `next` of the page before.
     pub(crate) after: Option<Name>,
+}
+
+impl PageRequest {
+    /// Reads the search, and moves its regular expression into the request.
+    fn read_search(&mut self) -> Result<Search, ServiceError> {
+        let search = Search::parse(&self.search);
+        let mut search = search.map_err(|error| ServiceError::Invalid(error.to_string()))?;
+        check_tag_count("the search", &search.tags_all)?;
+        check_tag_count("the search", &search.tags_any)?;
+        let twice = if search.regex.is_some() && self.regex.is_some() {
+            "an /expression/ cannot be combined with regex"
+        } else if !search.tags_any.is_empty() && !self.selection.tags_any.is_empty() {
+            "#a|b cannot be combined with metadata_any"
+        } else {
+            self.regex = self.regex.take().or(search.regex.take());
+            return Ok(search);
+        };
+        Err(ServiceError::Invalid(format!("a search with {twice}")))
+    }
 }
 
 /// A page of names.
@@ -72,7 +94,7 @@ pub(crate) struct NameRecord {
     pub(crate) revision: String,
     /// The change that created the name.
     pub(crate) created: String,
-    /// The time of the last change. `null` if this node has started since.
+    /// The time of the last change. `null` if this node has no record of it.
     changed_at: Option<String>,
 }
 
@@ -91,12 +113,13 @@ impl Reader<'_> {
     /// the read policy.
     pub(crate) async fn page<T: Send + 'static>(
         self,
-        request: PageRequest,
+        mut request: PageRequest,
         encode: impl FnOnce(NamePage) -> T + Send + 'static,
     ) -> Result<T, ServiceError> {
         let count_max = count_max(request.limit)?;
         check_tag_count("metadata_all", &request.selection.tags_all)?;
         check_tag_count("metadata_any", &request.selection.tags_any)?;
+        let search = request.read_search()?;
         self.service.read_point().await?;
         let pattern_turn = match request.regex {
             Some(_) => Some(self.service.page_patterns.take_soon().await?),
@@ -104,7 +127,7 @@ impl Reader<'_> {
         };
         let service = Arc::clone(self.service);
         let make = move |presence: &Presence| {
-            let page = service.page(request, count_max, presence);
+            let page = service.page(request, search, count_max, presence);
             drop(pattern_turn);
             page.map(encode)
         };
@@ -117,6 +140,7 @@ impl Service {
     fn page(
         &self,
         mut request: PageRequest,
+        search: Search,
         count_max: usize,
         presence: &Presence,
     ) -> Result<NamePage, ServiceError> {
@@ -124,14 +148,17 @@ impl Service {
         request.selection.pattern = pattern.transpose()?;
         // First, so that no change is missing from both the page and the events after this revision.
         let revision = self.replica.latest_event()?;
-        let bounds = Bounds {
-            len_max: LEN_MAX,
-            steps: Steps::new(SEARCH_STEP_COUNT_MAX),
-            is_given_up: &|| presence.is_gone(),
-            owner: None,
+        let find = |selection: &Selection, after: Option<&str>, count_max| {
+            let bounds = Bounds {
+                len_max: LEN_MAX,
+                steps: Steps::new(SEARCH_STEP_COUNT_MAX),
+                is_given_up: &|| presence.is_gone(),
+                owner: None,
+            };
+            Ok(self.replica.find(selection, after, count_max, bounds)??)
         };
-        let (selection, after) = (&request.selection, request.after.as_deref());
-        let found = self.replica.find(selection, after, count_max, bounds)??;
+        let after = request.after.as_deref();
+        let found = search::page(&find, request.selection, search, after, count_max)?;
         let (names, revisions) = (found.entries.into_iter(), Revisions::of(&self.replica));
         Ok(NamePage {
             revision: revisions.id(revision),

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use super::reads::ReadPolicy;
 use super::revisions::Revisions;
 use super::timeline::rfc3339;
-use super::{Reader, ServiceError};
+use super::{Directions, Reader, ServiceError};
 
 /// The longest time that each of the other nodes may take to report its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,6 +35,7 @@ pub(crate) struct ClusterReport {
     reads: &'static str,
     #[schema(format = DateTime)]
     now: String,
+    nsctl: Directions,
 }
 
 /// What each node reports about itself.
@@ -146,6 +147,7 @@ impl Reader<'_> {
             revision: Revisions::of(replica).id(replica.latest_event()?),
             reads: service.read_mode().as_str(),
             now: rfc3339(SystemTime::now()),
+            nsctl: service.directions.get().cloned().unwrap_or_default(),
         })
     }
 

@@ -1,16 +1,37 @@
 //! The times of changes. Log entries have none, because nodes must apply them alike. So each node remembers when it had
-//! applied how much of the log.
+//! applied how much of the log, and a node with a data directory saves that in a file:
+//! ```text
+//! hearth times 1 RUN      the format, and the registry whose log is meant
+//! INDEX SECONDS           the entries since the line before were applied at this time of Unix,
+//! INDEX -                 or at an unknown time
+//! ```
+//! The file is never synced. If it is missing, damaged or cannot be written, only times are lost.
 
 use std::convert::Infallible;
+use std::fmt::Write as _;
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use hearth_storage::Revision;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// The shortest time between two samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The shortest time between two writes of the file.
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The file in a data directory. Inside the database's directory, it is copied and removed with the database.
+const FILE: &str = "rocksdb/hearth-times";
+
+/// Maximum length of the file in bytes. A line has 32 at most.
+const FILE_LEN_MAX: u64 = 64 * SAMPLE_COUNT_MAX as u64;
 
 /// Maximum number of samples.
 const SAMPLE_COUNT_MAX: usize = 8192;
@@ -18,72 +39,173 @@ const SAMPLE_COUNT_MAX: usize = 8192;
 /// A sample is dropped if its neighbours are then still closer together than one in this many parts of their age.
 const PRECISION: u32 = 128;
 
-/// The times at which this node had applied its log, since its start.
+/// The times at which this node had applied its log.
 #[derive(Debug)]
 pub(crate) struct Timeline {
-    /// The index that was applied at the start. The times of earlier changes are unknown.
-    began: u64,
-    /// In the order of their indexes.
+    /// In the order of their indexes. There is at least one.
     samples: Mutex<Vec<Sample>>,
+    /// The path of the file, and its first line.
+    file: OnceLock<(PathBuf, String)>,
+    /// The last index in the file. It is locked while the file is written.
+    saved_index: Mutex<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Sample {
     applied_index: u64,
-    time: SystemTime,
+    /// `None` if the entries since the sample before were applied while nobody took samples.
+    time: Option<SystemTime>,
 }
 
 impl Timeline {
     /// Creates a timeline that begins at this index.
     pub(crate) fn new(applied_index: u64) -> Self {
+        let start = Sample {
+            applied_index,
+            time: None,
+        };
         Self {
-            began: applied_index,
-            samples: Mutex::default(),
+            samples: Mutex::new(vec![start]),
+            file: OnceLock::new(),
+            saved_index: Mutex::new(applied_index),
         }
     }
 
-    /// Samples the index as it grows.
-    pub(crate) async fn keep(&self, mut applied_index: watch::Receiver<u64>) -> Infallible {
+    /// Takes the earlier samples of the registry `run` from the file in `data_dir`, and saves to that file from now on.
+    pub(crate) fn attach(&self, data_dir: &Path, run: &str) {
+        let named = || (data_dir.join(FILE), format!("hearth times 1 {run}"));
+        let (path, title) = self.file.get_or_init(named);
+        let mut earlier = read(path, title).unwrap_or_default();
+        let mut samples = self.samples.lock();
+        let began = samples.first().map_or(0, |start| start.applied_index);
+        earlier.retain(|sample| sample.applied_index <= began);
+        earlier.append(&mut samples);
+        earlier.dedup_by_key(|sample| sample.applied_index);
+        *samples = earlier;
+    }
+
+    /// Samples the index as it grows. Saves the samples now and then, and when it is dropped.
+    pub(crate) async fn keep(
+        self: &Arc<Self>,
+        mut applied_index: watch::Receiver<u64>,
+    ) -> Infallible {
+        let _last_save = LastSave(self, applied_index.clone());
+        let mut next_save = Instant::now();
         loop {
             let index = *applied_index.borrow_and_update();
             self.add(index, SystemTime::now());
+            // A write that is still in progress delays neither the samples nor this thread.
+            let saved_index = self.saved_index.try_lock().map(|saved| *saved);
+            let is_unsaved = self.file.get().is_some() && saved_index.is_none_or(|it| it < index);
+            if is_unsaved && Instant::now() >= next_save {
+                next_save = Instant::now() + SAVE_INTERVAL;
+                if saved_index.is_some() {
+                    let timeline = Arc::clone(self);
+                    tokio::task::spawn_blocking(move || timeline.save());
+                }
+            }
             sleep(SAMPLE_INTERVAL).await;
-            if applied_index.changed().await.is_err() {
+            tokio::select! {
+                Ok(()) = applied_index.changed() => {}
+                () = sleep_until(next_save), if is_unsaved => {}
                 // The replica has stopped.
-                std::future::pending::<()>().await;
+                else => std::future::pending().await,
             }
         }
     }
 
     fn add(&self, applied_index: u64, time: SystemTime) {
         let mut samples = self.samples.lock();
-        let last = samples.last().map_or(self.began, |last| last.applied_index);
-        if applied_index <= last {
+        if applied_index <= samples.last().map_or(0, |last| last.applied_index) {
             return;
         }
         samples.push(Sample {
             applied_index,
-            time,
+            time: Some(time),
         });
         if samples.len() > SAMPLE_COUNT_MAX {
             thin_out(&mut samples, time);
         }
     }
 
-    /// Returns the time at which this node applied a change: a second late at most, or by less than a hundredth of its
-    /// age. Returns `None` for a change from before the start.
-    pub(crate) fn time_of(&self, revision: Revision) -> Option<SystemTime> {
-        if revision.index <= self.began {
-            return None;
+    /// Writes the file, if there is one and it lacks samples. Blocks on the disk.
+    fn save(&self) {
+        let Some((path, title)) = self.file.get() else {
+            return;
+        };
+        let mut saved_index = self.saved_index.lock();
+        let samples = self.samples.lock().clone();
+        let index = samples.last().map_or(0, |last| last.applied_index);
+        if index > *saved_index {
+            *saved_index = index;
+            if let Err(error) = write(path, title, &samples) {
+                tracing::info!(%error, ?path, "cannot save the times of changes");
+            }
         }
+    }
+
+    /// Returns the time at which this node applied a change: a second late at most, or by less than a hundredth of its
+    /// age. Returns `None` if it has no record of that.
+    pub(crate) fn time_of(&self, revision: Revision) -> Option<SystemTime> {
         let samples = self.samples.lock();
         let next = samples.partition_point(|sample| sample.applied_index < revision.index);
         match samples.get(next) {
-            Some(sample) => Some(sample.time),
+            Some(sample) => sample.time,
             // It was applied within the last second.
             None => Some(SystemTime::now()),
         }
     }
+}
+
+/// Takes a last sample and saves it when the node stops.
+struct LastSave<'a>(&'a Timeline, watch::Receiver<u64>);
+
+impl Drop for LastSave<'_> {
+    fn drop(&mut self) {
+        let index = *self.1.borrow();
+        self.0.add(index, SystemTime::now());
+        self.0.save();
+    }
+}
+
+fn write(path: &Path, title: &str, samples: &[Sample]) -> io::Result<()> {
+    let mut text = format!("{title}\n");
+    for sample in samples {
+        let index = sample.applied_index;
+        let _ = match sample
+            .time
+            .map(|it| it.duration_since(SystemTime::UNIX_EPOCH))
+        {
+            Some(Ok(time)) => writeln!(text, "{index} {}", time.as_secs()),
+            _ => writeln!(text, "{index} -"),
+        };
+    }
+    let draft = path.with_extension("draft");
+    let mut options = File::options();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    options.open(&draft)?.write_all(text.as_bytes())?;
+    fs::rename(draft, path)
+}
+
+/// Returns the samples in a file that begins with the line `title`; `None` if anything about it is wrong.
+fn read(path: &Path, title: &str) -> Option<Vec<Sample>> {
+    let text = io::read_to_string(File::open(path).ok()?.take(FILE_LEN_MAX)).ok()?;
+    let mut lines = text.strip_suffix('\n')?.lines();
+    lines.next().filter(|line| *line == title)?;
+    let sample = |line: &str| {
+        let (index, seconds) = line.split_once(' ')?;
+        let seconds: Option<u32> = match seconds {
+            "-" => None,
+            seconds => Some(seconds.parse().ok()?),
+        };
+        Some(Sample {
+            applied_index: index.parse().ok()?,
+            time: seconds.map(|it| SystemTime::UNIX_EPOCH + Duration::from_secs(it.into())),
+        })
+    };
+    let samples: Vec<Sample> = lines.map(sample).collect::<Option<_>>()?;
+    let is_sorted = samples.is_sorted_by_key(|sample| sample.applied_index);
+    is_sorted.then_some(samples)
 }
 
 /// Drops samples, the more the older they are.
@@ -91,21 +213,22 @@ fn thin_out(samples: &mut Vec<Sample>, now: SystemTime) {
     let mut kept: Vec<Sample> = Vec::with_capacity(samples.len());
     let mut rest = samples.iter().rev().peekable();
     while let Some(sample) = rest.next() {
-        let is_dispensable = match (kept.last(), rest.peek()) {
-            (Some(next), Some(before)) => {
-                let gap = next.time.duration_since(before.time).unwrap_or_default();
-                let age = now.duration_since(next.time).unwrap_or_default();
-                gap < age / PRECISION
-            }
-            _ => false,
-        };
+        let next = kept.last().and_then(|next| next.time);
+        let before = rest.peek().and_then(|before| before.time);
+        let is_dispensable = next.zip(before).is_some_and(|(next, before)| {
+            let gap = next.duration_since(before).unwrap_or_default();
+            gap < now.duration_since(next).unwrap_or_default() / PRECISION
+        });
         if !is_dispensable {
             kept.push(*sample);
         }
     }
-    // A clock that was set back may keep them all.
+    // A clock that was set back may keep them all. The oldest one that stays then stands for all before it.
     kept.truncate(SAMPLE_COUNT_MAX / 2);
     kept.reverse();
+    if let Some(oldest) = kept.first_mut() {
+        oldest.time = None;
+    }
     *samples = kept;
 }
 
@@ -136,6 +259,37 @@ mod tests {
         assert_eq!(time(105), Some(at(20)));
         assert_eq!(time(106), Some(at(30)));
         assert!(time(201) > Some(at(30)), "just now");
+    }
+
+    #[test]
+    fn times_survive_a_restart_and_none_is_invented() {
+        let dir = tempfile::tempdir().expect("a directory");
+        fs::create_dir(dir.path().join("rocksdb")).expect("a directory");
+        let start = |applied_index, run| {
+            let timeline = Timeline::new(applied_index);
+            timeline.attach(dir.path(), run);
+            timeline
+        };
+        let times = |timeline: &Timeline| {
+            [1, 5, 7, 9, 10].map(|index| timeline.time_of(Revision::new(index, 0)))
+        };
+        let first = start(1, "a");
+        first.add(5, at(20));
+        first.add(7, at(30));
+        first.save();
+        // Entries 8 and 9 were applied while the node caught up, or just before it was killed.
+        let second = start(9, "a");
+        second.add(10, at(40));
+        second.save();
+        let expected = [None, Some(at(20)), Some(at(30)), None, Some(at(40))];
+        assert_eq!(times(&second), expected);
+        assert_eq!(times(&start(10, "a")), expected);
+        assert_eq!(times(&start(10, "restored")), [None; 5]);
+        for damaged in ["5 2", "7 30\n5 20\n", "5 x\n", "5 99999999999999\n"] {
+            let text = format!("hearth times 1 a\n{damaged}");
+            fs::write(dir.path().join(FILE), text).expect("written");
+            assert_eq!(times(&start(10, "a")), [None; 5], "{damaged}");
+        }
     }
 
     #[test]

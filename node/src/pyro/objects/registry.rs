@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use hearth_storage::Selection;
 use hearth_wire::{Exception, Value};
 
 use super::arguments::Arguments;
@@ -27,12 +26,11 @@ pub(super) async fn call(
 ) -> Result<Value, Exception> {
     let reader = service.reader(caller)?;
     if method == Method::RegistryFind {
-        let (selection, regex) = selection(arguments.or_none(0))?;
+        let conditions = conditions(arguments.or_none(0))?;
         let request = PageRequest {
-            selection,
-            regex,
             after: text_or_none("find() argument after", arguments.or_none(1))?,
             limit: int_or_none("find() argument limit", arguments.or_none(2))?,
+            ..conditions
         };
         return reader.page(request, |page| plain(&page)).await?;
     }
@@ -43,31 +41,34 @@ pub(super) async fn call(
     service.long_work().run(caller.presence(), encode).await
 }
 
-/// Returns the conditions of a `query` argument, and its pattern, which is still to be compiled.
-fn selection(query: Value) -> Result<(Selection, Option<String>), Exception> {
+/// Returns a request with the conditions of a `query` argument.
+fn conditions(query: Value) -> Result<PageRequest, Exception> {
     let items = match query {
         Value::None => Vec::new(),
         Value::Dict(items) => items,
         other => return Err(wrong_type("find() argument query", "dict", &other)),
     };
-    let mut selection = Selection::default();
-    let mut regex = None;
+    let mut request = PageRequest::default();
+    let selection = &mut request.selection;
     for (key, value) in items {
         let text = |what, value| text_or_none(what, value).map(Option::unwrap_or_default);
         match key.as_str() {
+            Some("search") => request.search = text("search", value)?,
             Some("prefix") => selection.prefix = text("prefix", value)?,
             Some("contains") => selection.contains = text("contains", value)?,
-            Some("regex") => regex = Some(text("regex", value)?).filter(|text| !text.is_empty()),
+            Some("regex") => {
+                request.regex = Some(text("regex", value)?).filter(|text| !text.is_empty())
+            }
             Some("metadata_all") => selection.tags_all = tags("metadata_all", value)?,
             Some("metadata_any") => selection.tags_any = tags("metadata_any", value)?,
             _ => {
                 return Err(Exception::value_error(
-                    "unknown key in the query: expected prefix, contains, regex, metadata_all or metadata_any",
+                    "unknown key in the query: expected search, prefix, contains, regex, metadata_all or metadata_any",
                 ));
             }
         }
     }
-    Ok((selection, regex))
+    Ok(request)
 }
 
 fn tags(what: &str, value: Value) -> Result<Vec<String>, Exception> {
@@ -111,7 +112,8 @@ mod tests {
 
     #[test]
     fn a_query_becomes_a_selection() {
-        let (selected, regex) = selection(query(&[
+        let request = conditions(query(&[
+            ("search", "Lamp".into()),
             ("prefix", "a".into()),
             ("contains", Value::None),
             ("regex", "x$".into()),
@@ -119,12 +121,14 @@ mod tests {
             ("metadata_any", Value::Tuple(vec!["u".into(), "v".into()])),
         ]))
         .expect("a valid query");
+        let (selected, regex) = (request.selection, request.regex);
+        assert_eq!(request.search, "Lamp");
         assert_eq!((&*selected.prefix, &*selected.contains), ("a", ""));
         assert_eq!(regex.as_deref(), Some("x$"));
         assert_eq!(selected.tags_all, ["t"]);
         assert_eq!(selected.tags_any, ["u", "v"]);
-        let (all, regex) = selection(Value::None).expect("all names");
-        assert!(all.tags_all.is_empty() && regex.is_none());
+        let all = conditions(Value::None).expect("all names");
+        assert!(all.selection.tags_all.is_empty() && all.regex.is_none());
     }
 
     #[test]
@@ -144,7 +148,7 @@ mod tests {
             ),
             (query(&[("suffix", "a".into())]), "unknown key in the query"),
         ] {
-            let error = selection(wrong).expect_err(text).text();
+            let error = conditions(wrong).expect_err(text).text();
             assert!(error.contains(text), "{error}");
         }
     }

@@ -8,6 +8,7 @@ mod conditions;
 mod probes;
 mod proxies;
 mod registries;
+mod search;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
