@@ -3,21 +3,17 @@
 import re
 import subprocess
 from pathlib import Path
-from urllib.parse import urlsplit
 
 import pytest
 from axe_playwright_python.sync_playwright import Axe
-from playwright.sync_api import expect, sync_playwright
+from playwright.sync_api import expect
 
-import browser
 import servers
-
-expect.set_options(timeout=15_000)
 
 MARKUP = "<img src=x onerror=alert(1)><script>alert(2)</script>"
 # Names from strangers, with what the page shows for the characters that cannot be seen, and a search that finds each.
 HOSTILE = {
-    MARKUP: (MARKUP, "<img"),
+    MARKUP: (MARKUP, "/<img/"),
     "\u202egnp.exe": ("U+202Egnp.exe", "gnp"),
     "nul\0name": ("nulNULname", "nul"),
     "line\nfeed": ("lineLFfeed", "line"),
@@ -26,14 +22,6 @@ HOSTILE = {
     "'; rm -rf $HOME": ("'; rm -rf $HOME", "'; rm -rf $HOME"),
     "z" * 10_000: ("z" * 10_000, "zzz"),
 }
-
-
-@pytest.fixture(scope="module")
-def chromium():
-    with sync_playwright() as playwright:
-        running = browser.launch(playwright)
-        yield running
-        running.close()
 
 
 @pytest.fixture(scope="module")
@@ -51,41 +39,6 @@ def node(tmp_path_factory):
         yield started
     finally:
         started.kill()
-
-
-class Visit:
-    """Opens pages, and records what must not happen: errors, and requests to other origins."""
-
-    def __init__(self, chromium):
-        self.chromium, self.contexts, self.errors, self.urls, self.origins = chromium, [], [], [], set()
-        # Parts of the errors that a test provokes: a browser logs each request that is refused or has no answer.
-        self.expected = ()
-
-    def open(self, url, **options):
-        context = self.chromium.new_context(**{"viewport": {"width": 1300, "height": 800}, **options})
-        self.contexts.append(context)
-        page = context.new_page()
-        self.origins.add(urlsplit(url).netloc)
-        page.on("request", lambda request: self.urls.append(request.url))
-        page.on("pageerror", lambda error: self.errors.append(str(error)))
-        page.on("console", lambda message: self.errors.append(message.text) if message.type == "error" else None)
-        page.on("dialog", lambda dialog: (self.errors.append("dialog: " + dialog.message), dialog.dismiss()))
-        page.goto(url)
-        return page
-
-    def check(self):
-        elsewhere = [url for url in self.urls if urlsplit(url).netloc not in self.origins and urlsplit(url).scheme != "data"]
-        assert not elsewhere
-        assert not [error for error in self.errors if not any(part in error for part in self.expected)]
-
-
-@pytest.fixture
-def visit(chromium):
-    made = Visit(chromium)
-    yield made
-    for context in made.contexts:
-        context.close()
-    made.check()
 
 
 def names(page):
@@ -115,7 +68,7 @@ def test_scrolling_shows_all_names_and_keeps_few(visit, node):
     page = visit.open(node.url)
     expect(page.locator("#rows tr")).to_have_count(200)
     page.mouse.move(400, 600)
-    last = page.get_by_role("link", name="z" * 40)
+    last = page.locator("#rows").get_by_role("link", name="z" * 40)
     for _ in range(60):
         page.mouse.wheel(0, 900)
         page.wait_for_timeout(30)
@@ -177,7 +130,7 @@ def test_changes_appear_without_a_reload(visit, node):
     node.register("fan.1", "PYRO:fan@h:1")
     expect(names(page)).to_have_text(["fan.1"])
     node.register("fan.1", "PYRO:fan@h:2", ["new"])
-    expect(page.locator("#rows")).to_contain_text("PYRO:fan@h:2")
+    expect(page.locator("#rows .host")).to_have_text("h:2")
     expect(page.locator("#rows a.tag")).to_have_text("new")
     expect(page.locator("#recent")).to_contain_text("fan.1")
     page.keyboard.press("Space")
@@ -212,6 +165,7 @@ def test_hostile_names_are_text_and_open_by_exact_name(visit, node):
 
 def test_commands_are_quoted_for_a_shell(visit, node):
     page = visit.open(node.url)
+    expect(page.locator("#node-1")).to_be_visible()
     for name in ["'; rm -rf $HOME", "line\nfeed", "\u202egnp.exe", "-n", "it's \\ a `test` !"]:
         command = page.evaluate("(name) => nsctl('remove', name)", name)
         arguments = command[command.index("remove"):]
@@ -259,7 +213,7 @@ def test_the_keyboard_suffices(visit, node):
 def test_axe_finds_nothing_serious(visit, node, scheme):
     # Axe runs as a script that the policy of the page does not allow.
     page = visit.open(node.url + "#q=x", color_scheme=scheme, bypass_csp=True)
-    expect(names(page)).to_have_count(3)
+    expect(names(page)).to_have_count(len(HOSTILE))
 
     def check(what):
         found = Axe().run(page).response["violations"]
@@ -308,7 +262,7 @@ def test_a_lost_server_leaves_the_names_and_comes_back(visit, tmp_path):
 
 
 @pytest.mark.parametrize("protection", ["key", "rules"])
-def test_the_page_asks_for_the_token_and_works_with_it(visit: Visit, tmp_path: Path, protection: str) -> None:
+def test_the_page_asks_for_the_token_and_works_with_it(visit, tmp_path: Path, protection: str) -> None:
     visit.expected = ["status of 401", "status of 403", "net::ERR_"]
     token, file, rules = "0123456789abcdef c/\u20ac", tmp_path / "token", tmp_path / "rules"
     file.touch(0o600)
@@ -360,11 +314,14 @@ def test_a_node_dies_and_comes_back_and_a_lost_majority_comes_first(visit, tmp_p
         page = visit.open(cluster[0].url)
         for number in (1, 2, 3):
             expect(page.locator("#node-%d" % number)).to_contain_text("ready")
+        expect(page.locator("#margin")).to_have_text("3 of 3 nodes; 1 may fail")
         cluster[2].kill()
         expect(page.locator("#node-3")).to_contain_text("no answer")
         expect(page.locator("#health")).to_contain_text("needs attention")
+        expect(page.locator("#margin")).to_have_text("2 of 3 nodes; none may fail")
         cluster[1].kill()
         expect(page.locator("#banner")).to_contain_text("This node has no majority")
+        expect(page.locator("#margin")).to_have_text("1 of 3 nodes; no majority")
         for node in cluster[1:]:
             node.start()
         expect(page.locator("#node-3")).to_contain_text("✓ ready")

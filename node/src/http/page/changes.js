@@ -4,11 +4,11 @@ import {link, serverNow} from "./connection.js";
 import {opened} from "./details.js";
 import {RECOUNT_MS, RELIST_MS, fillRow, list, nameLink, relist, rowOf} from "./list.js";
 import {paintSoon} from "./paint.js";
-import {couldMatch} from "./search.js";
-import {$, clock, element, number, put, said, say} from "./text.js";
+import {$, UNKNOWN_TIME, age, clock, element, moment, number, put, said, say} from "./text.js";
 import {view} from "./view.js";
 
-const RECENT_MAX = 25;
+export const RECENT_MAX = 25;
+const DAY_MS = 86400000;
 
 export const KINDS = {register: "registered", remove: "removed", metadata: "tags set"};
 /** The newest changes, the last one first in the document. */
@@ -24,27 +24,26 @@ export function isAfter(one, other) {
   return index > otherIndex || (index === otherIndex && position > otherPosition);
 }
 
-export function heard(kind, message) {
-  const change = {...JSON.parse(message.data), kind, at: serverNow()};
+/** Takes a change. `isEarlier` is true for one that the first list already had. */
+export function heard(kind, message, isEarlier) {
+  const change = {...JSON.parse(message.data), kind};
+  recent.push({kind, name: change.name, at: Date.parse(change.changed_at), isEarlier});
+  if (isEarlier) return;
   link.last = message.lastEventId || change.revision;
   rate.count++;
-  recent.push({kind, name: change.name, at: change.at});
   if (recent.length > 2 * RECENT_MAX) recent = recent.slice(-RECENT_MAX);
   opened.isOutdated ||= change.name === view.name;
   if (list && isAfter(change.revision, list.revision)) {
     const isShown = rowOf.has(change.name);
     if (isShown) pending.set(change.name, change);
     // The server decides what is found; this only decides how soon it is asked.
-    if (kind === "remove" || !isShown || list.query.all.length || list.query.any.length) {
-      if (isShown || (isInWindow(change.name) && couldMatch(list.query, change))) relist(RELIST_MS);
-      else if (kind !== "metadata") relist(RECOUNT_MS);
-    }
+    if (!list.query.isAll || (isShown ? kind === "remove" : isInWindow(change.name))) relist(RELIST_MS);
+    else if (!isShown && kind !== "metadata") relist(RECOUNT_MS);
   }
   paintSoon();
 }
 
 function isInWindow(name) {
-  if (list.query.parts.length > 1) return true;
   return (list.start.after === null || name > list.start.after) && (!list.next || name < list.rows.at(-1)?.name);
 }
 
@@ -57,8 +56,8 @@ export function applyPending() {
       row.className = "gone";
       row.lastChild.replaceChildren("removed");
     } else {
-      const {uri, metadata, revision} = change;
-      fillRow(row, {...row.entry, uri, metadata, revision, changed_at: new Date(change.at).toISOString()});
+      const {uri, metadata, revision, changed_at} = change;
+      fillRow(row, {...row.entry, uri, metadata, revision, changed_at});
       row.className = "fresh";
     }
   }
@@ -72,20 +71,22 @@ export function showRecent() {
     rate.count = 0;
     rate.at = now;
   }
-  put($("rate"), link.paused ? "paused" : rate.perSecond >= 1 ? `${number(Math.round(rate.perSecond))} a second` : recent.length ? "" : "none yet");
+  put($("rate"), link.paused ? "paused" : rate.perSecond >= 1 ? `${number(Math.round(rate.perSecond))} a second` : recent.length ? "" : link.isLive ? "none on record" : "");
   // Nobody reads a list that changes four times a second.
   const isDue = rate.perSecond < 5 || now - (showRecent.at ?? 0) >= 1000;
   if (!$("changes").open || !isDue || showRecent.last === recent.at(-1)) return;
   showRecent.at = now;
   showRecent.last = recent.at(-1);
   const lines = recent.slice(-RECENT_MAX).reverse().map(({kind, name, at, note}) => {
-    const time = element("time", {class: "muted", datetime: new Date(at).toISOString()}, clock(at));
+    const time = !at ? element("span", {class: "muted", title: UNKNOWN_TIME}, "–") :
+      element("time", {class: "muted", datetime: new Date(at).toISOString(), title: moment(at)},
+        serverNow() - at < DAY_MS ? clock(at) : `${age(serverNow() - at)} ago`);
     return note ? element("li", {}, element("span", {class: "warn"}, note), time) :
       element("li", {}, element("span", {class: "what"}, KINDS[kind]), nameLink(name, kind === "remove" ? "name gone-text" : "name"), time);
   });
   $("recent").replaceChildren(...lines);
   const newest = recent.at(-1);
-  if (newest.name !== undefined && !said.timer && now - said.at > 15000) {
+  if (newest.name !== undefined && !newest.isEarlier && !said.timer && now - said.at > 15000) {
     say(rate.perSecond >= 2 ? `${Math.round(rate.perSecond)} changes a second` : `${newest.name.slice(0, 80)}: ${newest.kind}`);
   }
 }

@@ -1,6 +1,6 @@
 // The connection to the server, and the banner about it.
 
-import {KINDS, heard, isAfter, pending, recent} from "./changes.js";
+import {KINDS, RECENT_MAX, heard, isAfter, pending, recent} from "./changes.js";
 import {isLoopback} from "./commands.js";
 import {opened} from "./details.js";
 import {cancelRelist, keepInPlace, list, listError, load, loading, relist, rowOf} from "./list.js";
@@ -63,6 +63,8 @@ export async function poll() {
 function answered() {
   if (cluster) {
     clusterError = null;
+    // Its commands need the address of the node.
+    opened.isOutdated ||= $("details").open && !opened.hasCommands;
     clockOffset = Date.parse(cluster.now) - Date.now() || 0;
     for (const member of cluster.members) if (member.ns_addr) addresses.set(member.id, member.ns_addr);
   }
@@ -89,12 +91,14 @@ function beginAnew(revision) {
   relist(0);
 }
 
-/** Opens the one stream of changes of this page, from the last revision on. */
+/** Opens the one stream of changes of this page, from the last revision on. The first one begins with some earlier changes. */
 export function openStream() {
   if (link.stream || link.paused || link.lostAt || document.hidden || !link.last || Date.now() < link.streamAt) return;
   const stream = link.stream = new AbortController();
+  const since = link.last, count = recent.length ? 0 : RECENT_MAX;
+  const take = (kind, message) => takeEvent(kind, message, count > 0 && !isAfter(message.lastEventId, since));
   // A stream that breaks is like one that ends: the poll finds the reason.
-  readEvents(link.last, stream.signal, takeEvent).catch(() => {}).then(() => {
+  readEvents({since, recent: count}, stream.signal, take).catch(() => {}).then(() => {
     if (link.stream !== stream) return;
     closeStream();
     link.streamAt = Date.now() + backoff(link.streamFailures++);
@@ -102,7 +106,7 @@ export function openStream() {
   });
 }
 
-function takeEvent(kind, message) {
+function takeEvent(kind, message, isEarlier) {
   if (kind === "hello") {
     const {run} = JSON.parse(message.data);
     // Registries that an earlier release has founded use the same revisions.
@@ -115,7 +119,7 @@ function takeEvent(kind, message) {
     recent.push({note: "Some changes were missed; list read anew", at: serverNow()});
     say("Some changes were missed. The list was read anew.");
   } else if (Object.hasOwn(KINDS, kind)) {
-    heard(kind, message);
+    heard(kind, message, isEarlier);
   }
   paintSoon();
 }

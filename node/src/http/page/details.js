@@ -1,17 +1,30 @@
 // The details of a name.
 
-import {copyButton, nsctl} from "./commands.js";
+import {copyButton, nsctl, python, quoted, reach} from "./commands.js";
+import {cluster} from "./connection.js";
 import {rowOf, tagLink} from "./list.js";
 import {ask} from "./requests.js";
-import {$, element, moment, shown} from "./text.js";
+import {$, UNKNOWN_TIME, element, moment, shown} from "./text.js";
 import {view, writeView} from "./view.js";
 
 /** `isOutdated` is true if the open name has changed since its details were read. */
-export const opened = {isOutdated: false};
+export const opened = {isOutdated: false, hasCommands: false};
 
 /** Returns an element with a whole text. Only one that may have to scroll takes the focus. */
 function whole(tag, text, className = "whole") {
   return element(tag, {class: className, ...(text.length > 300 && {tabindex: "0"})}, shown(text, Infinity));
+}
+
+export function commandLine(text) {
+  return element("div", {class: "line"}, whole("code", text), copyButton(text, "Copy this command"));
+}
+
+/** Returns a text with its copy button. If it needs several lines, the address at its end stays together. */
+function lineWithHost(text, label) {
+  const [, start = text, place] = /^(.+)(@[^@\s]{1,100})$/s.exec(text) ?? [];
+  const body = whole("div", start, "whole mono");
+  if (place) body.append(element("span", {class: "together"}, shown(place)));
+  return element("div", {class: "line"}, body, copyButton(text, label));
 }
 
 /** Opens, updates or closes the details, as the view says. */
@@ -37,33 +50,35 @@ export async function showDetails(isUpdate = false) {
 }
 
 function fillDetails(name, entry, note) {
-  const key = JSON.stringify([name, entry?.revision, note]);
+  opened.hasCommands = cluster !== null;
+  const key = JSON.stringify([name, entry?.revision, note, opened.hasCommands]);
   const dialog = $("details");
   if (dialog.key === key && dialog.open) return;
   dialog.key = key;
-  const line = (text, label) => element("div", {class: "line"}, whole("code", text), copyButton(text, label));
   const close = element("button", {type: "button", class: "close", autofocus: ""}, "Close");
   const focused = [...dialog.querySelectorAll("button")].indexOf(document.activeElement);
   const title = element("h2", {id: "details-name"}, whole("div", name));
   dialog.replaceChildren(element("header", {}, title, copyButton(name, "Copy the name"), close));
   if (note) dialog.append(element("p", {class: "warn"}, shown(note)));
   if (entry) {
-    const uri = element("div", {class: "line"}, whole("div", entry.uri, "whole mono"), copyButton(entry.uri, "Copy the URI"));
     const tags = entry.metadata.length ? entry.metadata.flatMap((tag) => [tagLink(tag), " "]) : ["none"];
-    const time = entry.changed_at ? [`, ${moment(Date.parse(entry.changed_at))}`] : [];
-    const facts = [["URI", uri], ["Tags", ...tags], ["Changed", "revision ", entry.revision, ...time], ["Created", "revision ", entry.created]];
+    const time = entry.changed_at ? `, ${moment(Date.parse(entry.changed_at))}` : `. ${UNKNOWN_TIME}.`;
+    const facts = [
+      ["URI", lineWithHost(entry.uri, "Copy the URI")], ...(cluster ? [["Python", lineWithHost(python(name), "Copy this expression")]] : []),
+      ["Tags", ...tags], ["Changed", "revision ", entry.revision, time], ["Created", "revision ", entry.created],
+    ];
     dialog.append(element("dl", {}, ...facts.flatMap(([term, ...text]) => [element("dt", {}, term), element("dd", {}, ...text)])));
   }
   // An update keeps the focus on the same button.
   if (focused >= 0) queueMicrotask(() => (dialog.querySelectorAll("button")[focused] ?? close).focus());
-  if (!entry && note) return;
-  if ([name, ...(entry?.metadata ?? [])].some((text) => text.includes("\0"))) {
+  if (!entry || !cluster) return;
+  if ([name, ...entry.metadata].some((text) => text.includes("\0"))) {
     const url = new URL(`api/v1/names/${encodeURIComponent(name)}`, location.href.split("#")[0]);
-    dialog.append(element("p", {class: "muted"}, "No command line can carry the character NUL. Over HTTP:"), line(`curl -X DELETE '${url}'`, "Copy this command"));
+    dialog.append(element("p", {class: "muted"}, "No command line can carry the character NUL. Over HTTP:"), commandLine(`curl -X DELETE ${quoted(url.href)}`));
     return;
   }
-  const commands = [nsctl("lookup", name), nsctl("setmeta", name, ...(entry?.metadata ?? [])), nsctl("remove", name)];
-  dialog.append(...commands.map((command) => line(command, "Copy this command")));
+  const commands = [nsctl("lookup", name), nsctl("setmeta", name, ...entry.metadata), nsctl("remove", name)];
+  dialog.append(...commands.map(commandLine), element("p", {class: "muted where"}, reach(false).note));
 }
 
 export function openDetails(name) {

@@ -5,8 +5,8 @@ import {copyButton} from "./commands.js";
 import {link, openStream, poll, serverNow} from "./connection.js";
 import {paintSoon} from "./paint.js";
 import {ask} from "./requests.js";
-import {showWrong, tagSearch} from "./search.js";
-import {$, TEXT_MAX, age, element, number, put, say, set, shown} from "./text.js";
+import {hintFor, showWrong, tagSearch} from "./search.js";
+import {$, TEXT_MAX, UNKNOWN_TIME, age, element, number, put, say, set, shown} from "./text.js";
 import {address, writeView} from "./view.js";
 
 /** Rows in the document. They are one window of the list; scrolling moves the window by half of it. */
@@ -51,13 +51,14 @@ function behind(name) {
 /** Reads up to `ROWS_MAX` names from a cursor on. A server may answer with fewer, or none, and a place to go on. */
 async function readNames({query, start, at}, signal, onPart) {
   const rows = [];
-  let cursor = start, answer = null, revision = null, part = start.part;
+  let cursor = start, answer = null, revision = null, part = start.part, counted = 0;
   while (cursor && rows.length < ROWS_MAX) {
     part = cursor.part;
     const {filter, except} = query.parts[part];
     const place = cursor.after === null ? [] : [["after", cursor.after]];
     answer = await ask("names", [...filter, ["limit", ROWS_MAX - rows.length], ...place], signal);
     revision ??= answer.revision;
+    counted = Math.max(counted, answer.total);
     for (const entry of answer.names) {
       if (except === undefined || !entry.name.startsWith(except)) rows.push({...entry, part});
     }
@@ -73,7 +74,7 @@ async function readNames({query, start, at}, signal, onPart) {
   // The server counts a part of a large registry only. The names that were read are certain.
   const seen = at + rows.length;
   const isExact = answer.total_is_exact || !cursor;
-  const total = answer.total_is_exact ? answer.total : Math.max(answer.total, seen);
+  const total = answer.total_is_exact ? answer.total : Math.max(counted, answer.total, seen);
   return {rows, next: cursor, revision, total, isExact, registered: answer.registered};
 }
 
@@ -96,7 +97,7 @@ export async function load(wanted, isNew = false) {
     openStream();
     if (isNew) {
       showWrong("");
-      if (!list.query.isAll) say(`${number(list.total)} names found`);
+      if (!list.query.isAll) say(`${number(list.total)} found`);
     }
   } catch (error) {
     if (own.signal.aborted) return;
@@ -209,6 +210,18 @@ export function nameLink(name, className = "name") {
   return made;
 }
 
+/** Returns the cells with the address and the object id of a URI. Only a PYRO: URI has them; any other is shown whole. */
+function uriCells(uri) {
+  const [, id, place = uri] = /^pyro:(.+?)@(.+)$/is.exec(uri) ?? [];
+  const [, host = place, port = ""] = /^(.+)(:\d{1,5})$/s.exec(place) ?? [];
+  const parts = element("div", {title: place.slice(0, 300)}, element("span", {}, shown(host)), port);
+  return [
+    element("td", {role: "cell", class: "host mono"}, parts),
+    element("td", {role: "cell", class: "object mono muted"},
+      element("div", {}, id ? shown(id.replace(/^(obj_[0-9a-f]{6})[0-9a-f]{26}$/, "$1…")) : ""), copyButton(uri, "Copy the URI")),
+  ];
+}
+
 export function fillRow(row, entry) {
   const hadFocus = row.contains(document.activeElement);
   const tags = entry.metadata.slice(0, TAGS_MAX).flatMap((tag) => [tagLink(tag), " "]);
@@ -218,7 +231,7 @@ export function fillRow(row, entry) {
   row.className = "";
   row.replaceChildren(
     element("td", {role: "cell"}, element("div", {class: "cut"}, nameLink(entry.name))),
-    element("td", {role: "cell", class: "uri mono"}, element("div", {class: "cut"}, shown(entry.uri)), copyButton(entry.uri, "Copy the URI")),
+    ...uriCells(entry.uri),
     element("td", {role: "cell"}, element("div", {class: "cut"}, ...tags)),
     element("td", {role: "cell", class: "number muted"}, timeOf(entry)),
   );
@@ -227,7 +240,7 @@ export function fillRow(row, entry) {
 }
 
 function timeOf(entry) {
-  if (!entry.changed_at) return element("span", {title: "The server does not know when this was"}, "–");
+  if (!entry.changed_at) return element("span", {title: UNKNOWN_TIME}, "–");
   const made = element("time", {datetime: entry.changed_at});
   made.at = Date.parse(entry.changed_at);
   made.textContent = age(serverNow() - made.at);
@@ -259,6 +272,7 @@ export function focusRow(index) {
 }
 
 export function showCount() {
+  set($("own"), "hidden", !list?.query.isAll || $("search").value.trim() !== "");
   if (loading && performance.now() - loading.searchesSince > SEARCH_MS) {
     set($("empty"), "hidden", true);
     put($("count"), "searching…");
@@ -270,7 +284,7 @@ export function showCount() {
   const isEmpty = rows.length === 0 && !list.next;
   set($("empty"), "hidden", !isEmpty);
   put($("empty"), !isEmpty ? "" : query.isAll ? "No names are registered yet. A Pyro program registers its objects; by hand: nsctl register NAME URI" :
-    query.isExpression ? "Nothing matches. An expression must match from the beginning of the name; .* stands for any beginning." : "Nothing matches.");
+    `Nothing matches. ${hintFor(query.text)}`.trim());
   const all = total === null ? "…" : (isExact ? "" : "at least ") + number(total);
   const range = rows.length && (at || list.next) ? `, showing ${number(at + 1)}–${number(at + rows.length)}` : "";
   put($("count"), query.isAll ? `${all} ${total === 1 ? "name" : "names"}${range}` : `${all} of ${number(registered)}${range}`);

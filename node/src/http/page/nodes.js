@@ -1,7 +1,8 @@
 // The nodes and the headline.
 
-import {nsctl} from "./commands.js";
+import {nsctl, ownAddress, reach} from "./commands.js";
 import {cluster, clusterError, link} from "./connection.js";
+import {commandLine} from "./details.js";
 import {list} from "./list.js";
 import {paintSoon} from "./paint.js";
 import {$, bytes, element, number, put, set} from "./text.js";
@@ -24,46 +25,61 @@ function roleOf(member) {
   return !member.role || member.role === vote ? vote : `${member.role}, ${vote}`;
 }
 
-/** Returns what an operator may want to do with a node, as a command. */
-function commandFor(member) {
-  if (cluster.members.length < 2 || !cluster.health.ready) return "";
-  if (!member.reachable) return nsctl("cluster remove", String(member.id));
-  if (!member.voter) return nsctl("cluster promote", String(member.id));
-  return member.role === "leader" ? nsctl("cluster transfer-leader") : nsctl("cluster transfer-leader", String(member.id));
+/** Returns what an operator may want to do with a node: a label, and the command. */
+function deedFor(member) {
+  const id = String(member.id);
+  if (cluster.members.length < 2 || !cluster.health.ready) return ["", ""];
+  if (!member.reachable) return ["How to remove", nsctl("cluster remove", id)];
+  if (!member.voter) return ["How to promote", nsctl("cluster promote", id)];
+  if (cluster.health.voters < 2) return ["", ""];
+  return member.role === "leader" ? ["How to hand over", nsctl("cluster transfer-leader")] : ["How to make leader", nsctl("cluster transfer-leader", id)];
+}
+
+/** Shows the button for the command of a node, and below the node the command, if the button was pressed. */
+function showDeed(member, button, row) {
+  const [label, command] = deedFor(member);
+  // Another deed must not take the place of the one that the user has opened.
+  if (button.text !== label) button.ariaExpanded = "false";
+  set(put(button, label), "hidden", !label);
+  set(row, "hidden", button.ariaExpanded !== "true");
+  if (row.hidden || row.command === command) return;
+  row.command = command;
+  row.lastChild.replaceChildren(commandLine(command), element("p", {class: "muted where"}, reach(true).note));
+}
+
+function newNode(id) {
+  const cell = (className) => element("td", {role: "cell", class: className});
+  const below = (className) => element("tr", {role: "row", class: className}, cell(""), element("td", {role: "cell", colspan: 8}));
+  const button = element("button", {type: "button", class: "deed"});
+  button.addEventListener("click", () => {
+    button.ariaExpanded = String(button.ariaExpanded !== "true");
+    paintSoon();
+  });
+  const cells = ["", "address", "", "", "number", "number", "number", "version", "act"].map(cell);
+  cells.at(-1).append(button);
+  return element("tbody", {role: "rowgroup", id}, element("tr", {role: "row"}, ...cells), below("note"), below("note"));
 }
 
 function showNode(member) {
-  const id = `node-${member.id}`;
-  let body = $(id);
-  if (!body) {
-    const cell = (className, label) => element("td", {role: "cell", class: className, ...(label && {"data-label": label})});
-    const command = element("button", {type: "button", class: "command", title: "Copy this command"});
-    body = element("tbody", {role: "rowgroup", id},
-      element("tr", {role: "row"}, cell("", "Node"), cell("address"), cell(""), cell(""), cell("number", "applied"), cell("number", "lag"),
-        cell("number", "free"), cell("", "version"), cell("act")),
-      element("tr", {role: "row", class: "note"}, element("td", {role: "cell"}), element("td", {role: "cell", colspan: 8})));
-    body.querySelector(".act").append(command);
-  }
-  const [what, note] = body.children;
+  const body = $(`node-${member.id}`) ?? newNode(`node-${member.id}`);
+  const [what, note, deed] = body.children;
   const cells = what.children;
   const [state, color] = stateOf(member);
   const optional = (value, format) => (value === null || value === undefined ? "" : format(value));
   put(cells[0], String(member.id));
-  const address = member.ns_addr || addresses.get(member.id) || member.peer_addr;
-  // A node alone has no address for other nodes.
-  put(cells[1], [address, member.id === cluster.answered_by && (address ? "(this node)" : "this node")].filter(Boolean).join(" "));
+  // A node that does not answer does not tell its port for clients.
+  const address = member.ns_addr || addresses.get(member.id) || member.peer_addr.replace(/:\d+$/, "");
+  put(cells[1], member.id === cluster.answered_by ? `${address || ownAddress()} (this node)` : address);
   put(cells[2], roleOf(member));
   put(cells[3], state, color);
   put(cells[4], optional(member.last_applied, number));
-  put(cells[5], optional(member.lag, number));
+  put(cells[5], optional(member.reachable ? member.lag : null, number));
   put(cells[6], optional(member.disk_free, bytes));
   put(cells[7], optional(member.version, String));
-  const command = commandFor(member);
-  put(cells[8].firstChild, command);
-  cells[8].firstChild.copied = command;
+  showDeed(member, cells[8].firstChild, deed);
   const notes = [...member.alarms];
   if (!member.reachable) {
-    const advice = member.voter && cluster.health.ready ? ". Start it again. If it is lost for good, remove it and add another." : "";
+    const advice = member.voter && cluster.health.ready ? ". Start it again. If it is lost permanently, remove it and add another." : "";
     notes.push((member.error ?? "unknown reason") + advice);
   }
   put(note.lastChild, notes.join(" · "), member.voter || member.reachable ? "warn" : "muted");
@@ -95,12 +111,23 @@ export function showAllNodes() {
   paintSoon();
 }
 
+/** Says how many voters are ready, and how many more may fail. */
+function margin() {
+  const {voters, voters_ready: ready, may_fail: spare} = cluster.health;
+  const node = voters < cluster.members.length ? "voting node" : "node";
+  if (voters === 1) return `single ${node}; it must not fail`;
+  if (ready > voters / 2) return `${ready} of ${voters} ${node}s; ${spare || "none"} may fail`;
+  const there = cluster.members.filter((member) => member.voter && member.reachable).length;
+  return there > voters / 2 ? `${ready} of ${voters} ${node}s ready, too few` : `${there} of ${voters} ${node}s; no majority`;
+}
+
 export function showHead() {
   const revision = link.last ?? cluster?.revision;
   if (cluster) {
     const {healthy, ready} = cluster.health;
     put($("health"), link.lostAt ? "✕ no answer" : healthy ? "✓ healthy" : ready ? "▲ needs attention" : "✕ not ready",
       link.lostAt ? "bad" : healthy ? "good" : ready ? "warn" : "bad");
+    put($("margin"), link.lostAt ? "" : margin());
     put($("seen"), `${cluster.cluster}, as seen by node ${cluster.answered_by}` +
       (revision ? `, revision ${number(Number(revision.split(".")[0]))}` : "") + `, term ${number(cluster.term)}`);
     const title = `${healthy && !link.lostAt ? "" : "▲ "}${cluster.cluster} · Hearth`;

@@ -51,8 +51,8 @@ export async function ask(path, parameters = [], signal = null) {
 }
 
 /** Calls `take` with each event of the stream of changes, until that ends. `EventSource` cannot send a token. */
-export async function readEvents(since, signal, take) {
-  const response = await request("events", {since}, signal);
+export async function readEvents(parameters, signal, take) {
+  const response = await request("events", parameters, signal);
   if (!response.ok) return;
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";

@@ -69,6 +69,8 @@ export const number = formatter(() => new Intl.NumberFormat("en-US"));
 export const moment = formatter(() => new Intl.DateTimeFormat("sv-SE", {dateStyle: "short", timeStyle: "long"}));
 export const clock = formatter(() => new Intl.DateTimeFormat("en-GB", {timeStyle: "medium"}));
 
+export const UNKNOWN_TIME = "This node has no record of the time, for example because it was not running";
+
 export function bytes(count) {
   const units = ["B", "kB", "MB", "GB", "TB", "PB"];
   let unit = 0;
