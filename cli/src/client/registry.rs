@@ -54,7 +54,7 @@ pub struct FoundName {
     pub revision: String,
     /// The revision of the first registration since the name last did not exist.
     pub created: String,
-    /// The time when the node applied the last change, as in RFC 3339; `None` if the node has started since.
+    /// The time when the node applied the last change, as in RFC 3339; `None` if the node has no record of it.
     #[serde(default)]
     pub changed_at: Option<String>,
 }
@@ -124,8 +124,40 @@ impl<'c> Registry<'c> {
         after: Option<&str>,
         limit: u32,
     ) -> Result<FoundNames, ClientError> {
+        self.page(None, query, after, limit).await
+    }
+
+    /// Like [`Self::find`], for the names that `search` also finds. That is a text as in the search box of the web page.
+    /// Returns `None` if the version of the node cannot search so.
+    ///
+    /// # Errors
+    /// `ValueError` for an invalid search, and those of [`Self::find`].
+    pub async fn search(
+        &mut self,
+        search: &str,
+        query: &NameQuery,
+        after: Option<&str>,
+        limit: u32,
+    ) -> Result<Option<FoundNames>, ClientError> {
+        match self.page(Some(search), query, after, limit).await {
+            Err(ClientError::Remote { exception, .. })
+                if exception.text().starts_with("unknown key in the query") =>
+            {
+                Ok(None)
+            }
+            page => page.map(Some),
+        }
+    }
+
+    async fn page(
+        &mut self,
+        search: Option<&str>,
+        query: &NameQuery,
+        after: Option<&str>,
+        limit: u32,
+    ) -> Result<FoundNames, ClientError> {
         let tags = |tags: &[String]| Value::List(tags.iter().map(|tag| text(tag)).collect());
-        let conditions = vec![
+        let mut conditions = vec![
             ("prefix".into(), text(&query.prefix)),
             ("contains".into(), text(&query.contains)),
             (
@@ -135,6 +167,7 @@ impl<'c> Registry<'c> {
             ("metadata_all".into(), tags(&query.tags_all)),
             ("metadata_any".into(), tags(&query.tags_any)),
         ];
+        conditions.extend(search.map(|search| ("search".into(), text(search))));
         let arguments = vec![
             ("query", Value::Dict(conditions)),
             ("after", after.map_or(Value::None, text)),

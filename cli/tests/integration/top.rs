@@ -6,7 +6,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-use crate::support::{Finished, clean, nsctl, run};
+use crate::support::{Finished, Python, RealServer, clean, nsctl, run};
 use hearth_ports::reserved_port;
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
@@ -377,6 +377,108 @@ fn scripts_get_text_or_json() {
     let wrong = node.nsctl(&["top", "--once", "/(/"]);
     assert_eq!(wrong.code, Some(1), "{wrong:?}");
     assert!(wrong.stdout.contains("! invalid regex"), "{wrong:?}");
+}
+
+/// Registers some names with `nsctl`, and checks what the searches of `top` find.
+fn check_searches(nsctl: impl Fn(&[&str]) -> Finished) {
+    let uri = "PYRO:obj_5d1c0e0b8f6a4f0f9b1e7c3a2d4e6f80@daq-win10:4000";
+    nsctl(&["register", "optics.Laser", uri, "--meta", "gpib"]).done();
+    let text = nsctl(&["top", "--once"]).done();
+    for part in ["1 name (+ Pyro.NameServer)", "optics.Laser  daq-win10:4000"] {
+        assert!(text.contains(part), "no {part} in {text}");
+    }
+    for name in ["a.optics.lens", "Größe"] {
+        nsctl(&["register", name, "PYRO:o@h:1", "--meta", "other"]).done();
+    }
+    for (search, expected) in [
+        ("LASER", &["optics.Laser"][..]),
+        ("Daq-Win10", &["optics.Laser"]),
+        ("GPIB", &["optics.Laser"]),
+        ("optics.*", &["optics.Laser"]),
+        ("GRÖSSE", &["Größe"]),
+        ("optics", &["optics.Laser", "a.optics.lens"]),
+        ("#other /.*s$/ H:1", &["a.optics.lens"]),
+    ] {
+        let document = nsctl(&["-o", "json", "top", "--once", search]).done();
+        let document: Json = serde_json::from_str(&document).expect("one document");
+        let found = &document["names"];
+        let names = found["names"].as_array().expect("a list").iter();
+        let names: Vec<&str> = names.filter_map(|it| it["name"].as_str()).collect();
+        assert_eq!(names, expected, "{search}");
+        let counts = json!([found["total"], found["total_is_exact"], found["registered"]]);
+        assert_eq!(counts, json!([expected.len(), true, 3]), "{search}");
+    }
+}
+
+#[test]
+fn a_search_covers_names_hosts_and_tags_in_any_case() {
+    if let Some(node) = Node::start(reserved_port()) {
+        check_searches(|arguments| node.nsctl(arguments));
+    }
+}
+
+#[test]
+fn the_names_of_a_pyro_name_server_are_searched_too() {
+    let Some(python) = Python::find() else {
+        return;
+    };
+    for program in ["pyro4-ns", "pyro5-ns"] {
+        let server = RealServer::start(&python, program);
+        let place = ["-n", "127.0.0.1", "-p", &server.port()];
+        check_searches(|arguments| run(&nsctl(), &[&place, arguments].concat(), &[], ""));
+    }
+}
+
+#[test]
+fn the_names_of_an_earlier_version_are_searched_too() {
+    let (Some(python), Some(node)) = (Python::find(), Node::start(reserved_port())) else {
+        return;
+    };
+    let earlier = RealServer::start_script(&python, "without_search.py", &[&node.port]);
+    let place = ["-n", "127.0.0.1", "-p", &earlier.port()];
+    check_searches(|arguments| match arguments.contains(&"top") {
+        true => run(&nsctl(), &[&place, arguments].concat(), &[], ""),
+        false => node.nsctl(arguments),
+    });
+}
+
+#[test]
+fn a_search_is_followed_to_the_last_of_many_names() {
+    let Some(node) = Node::start(reserved_port()) else {
+        return;
+    };
+    let line = |number| format!("{{\"name\":\"n{number:05}\",\"uri\":\"PYRO:o@h{number}:1\"}}\n");
+    let lines: String = (0..31_000).map(line).collect();
+    let place = ["-n", "127.0.0.1", "-p", &node.port];
+    run(
+        &nsctl(),
+        &[&place[..], &["import", "-"]].concat(),
+        &[],
+        &lines,
+    )
+    .done();
+    let top = ["top", "--interval", "0.2", "H30999"];
+    let mut terminal = Terminal::run(&[&place[..], &top].concat());
+    terminal.wait_for(&["  1 of 31,000", "n30999"]);
+    node.nsctl(&["register", "z", "PYRO:o@h30999:2"]).done();
+    terminal.wait_for(&["  2 of 31,001", "h30999:2"]);
+}
+
+#[test]
+fn a_shown_command_has_the_credentials_that_were_typed() {
+    let Some(node) = Node::start(reserved_port()) else {
+        return;
+    };
+    node.nsctl(&["register", "it's", "PYRO:o@h:1"]).done();
+    let key = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&key, "0123456789abcdef0123456789abcdef").expect("written");
+    let key = key.path().to_str().expect("a plain path");
+    let arguments = ["-p", &node.port, "--cluster-key-file", key, "top"];
+    let mut terminal = Terminal::run(&arguments);
+    terminal.wait_for(&["1 of 1"]);
+    terminal.press("\r");
+    let options = format!("nsctl -p {} --cluster-key-file", node.port);
+    terminal.wait_for(&[&options, key, r"'it'\''s'", "Proxy(\"PYRONAME:it's@"]);
 }
 
 #[test]

@@ -57,6 +57,17 @@ pub(super) struct Column {
     pub(super) is_number: bool,
 }
 
+impl Column {
+    /// Creates a column of texts. One without width is left out.
+    pub(super) const fn text(title: &'static str, width: u16) -> Self {
+        Self {
+            title,
+            width,
+            is_number: false,
+        }
+    }
+}
+
 /// The rows of a table.
 #[derive(Debug)]
 pub(super) struct Rows {
@@ -175,7 +186,7 @@ impl<'b> Canvas<'b> {
             self.put(area.x, area.y, area.width, ">", tone);
         }
         let mut x = area.x.saturating_add(2);
-        for (column, cell) in columns.iter().zip(cells) {
+        for (column, cell) in columns.iter().zip(cells).filter(|(it, _)| it.width > 0) {
             let width_max = column.width.min(area.right().saturating_sub(x));
             let cell_width = u16::try_from(width(cell)).unwrap_or(u16::MAX);
             let indent = match column.is_number {

@@ -1,15 +1,17 @@
 //! The `top` command: a live view of the nodes, the rates, the names and their changes. It reads and changes nothing.
 //!
-//! `reporter` asks the nodes, `state` keeps what is shown, `screen` draws it, and `terminal` connects them.
+//! `reporter` and `finder` ask the nodes, `state` keeps what is shown, `screen` draws it, and `terminal` connects them.
 
 mod canvas;
+mod commands;
 mod details;
+mod finder;
+mod names;
 mod numbers;
 mod reporter;
 mod screen;
 #[cfg(test)]
 mod screen_test;
-mod search;
 mod state;
 mod terminal;
 mod visible;
@@ -28,7 +30,8 @@ use crate::nsctl::args::{Format, seconds};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output;
-use crate::nsctl::session::{Effect, Place, Session};
+use crate::nsctl::session::{Effect, Session};
+use commands::Credentials;
 use reporter::{Report, Reporter, Trail};
 use state::State;
 
@@ -45,8 +48,8 @@ Examples:
   nsctl top --once '#camera'             prints one view, with the names that have a tag
   nsctl -o json top --interval 10        one JSON object per line, every 10 seconds
 
-Search: words find the names that begin with them, then those that contain them. \
-/regex/ is a Python regular expression, #tag a metadata tag, #this|that one of \
+Search: each word is a part of a name, a host or a tag, in any case; * stands for any text, \
+as in optics.*. /regex/ is a Python regular expression, #tag a whole tag, #this|that one of \
 several. All of them can be combined. Quotes keep spaces and signs: #\"my tag\".
 
 Changes are shown if the node keeps them, which it does with hearthd --http.
@@ -69,6 +72,9 @@ pub(crate) struct Top {
     /// Names to show at the start, as in the search box
     #[arg(value_name = "SEARCH")]
     search: Option<String>,
+
+    #[command(flatten)]
+    credentials: Credentials,
 }
 
 impl Top {
@@ -83,7 +89,8 @@ impl Top {
         let reporter = Reporter::new(session, server.address(), &first, trail);
         drop(server);
         let search = self.search.unwrap_or_default();
-        let state = State::new(nsctl(session), has_colours(), search, first);
+        let nsctl = commands::nsctl(session, self.credentials);
+        let state = State::new(nsctl, has_colours(), search, first);
         if self.once {
             return Ok(once(state, reporter).await);
         }
@@ -162,37 +169,14 @@ fn document(state: &State, changes: &[Change]) -> Json {
         "answered": errors.is_none(),
         "errors": errors.unwrap_or_default(),
         "address": survey.address,
-        "status": survey.status,
-        "health": survey.health,
+        "status": (!survey.is_of_pyro()).then_some(&survey.status),
+        "health": (!survey.is_of_pyro()).then_some(&survey.health),
         "revision": survey.news.revision,
         "changes_per_second": state.rate.map(|rate| rate.per_second),
         "changes": changes,
         "names": state.names,
         "search_error": state.search_fault,
     })
-}
-
-/// Returns `nsctl` with the options that select this cluster.
-fn nsctl(session: &Session) -> String {
-    let mut line = "nsctl".to_owned();
-    let mut add = |option: &str, value: &str| {
-        line.push_str(&format!(" {option} {}", visible::quoted(value)));
-    };
-    match &session.place {
-        Place::Endpoints(endpoints) => {
-            let endpoints: Vec<String> = endpoints.iter().map(ToString::to_string).collect();
-            add("--endpoints", &endpoints.join(","));
-        }
-        Place::Pyro { host, port } => {
-            if let Some(host) = host {
-                add("-n", host);
-            }
-            if let Some(port) = port {
-                add("-p", &port.to_string());
-            }
-        }
-    }
-    line
 }
 
 /// Returns false if the user wants no colours (<https://no-color.org>).

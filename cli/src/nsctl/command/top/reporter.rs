@@ -1,17 +1,16 @@
 //! Asks the nodes: their status, the changes of names, and the names that a search finds. Goes to the next endpoint
 //! when a node does not answer, and never gives up.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use hearth_cli::{
-    Address, Change, ClientError, Cluster, ClusterStatus, ConnectOptions, FoundName, Health,
-    MemberStatus, NameQuery, NameServer, Registry,
+    Address, Change, ClientError, Cluster, ClusterStatus, ConnectOptions, Health, MemberStatus,
+    NameServer, Registry,
 };
-use serde::Serialize;
 use tokio::sync::{mpsc, watch};
 
-use super::search::Search;
+use super::finder::{Finder, Names};
 use crate::nsctl::session::{Place, Session};
 
 /// Longest time for connecting and for each call. A node that hangs must not hide the others for long.
@@ -20,15 +19,11 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest time for a search while there is no majority: a node may then wait for one before it answers.
 const DOUBTFUL_SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Number of names by which a search grows when one scrolls.
-pub(super) const NAME_PAGE_LEN: usize = 200;
+/// Time after which a new search shows what it has found so far.
+const PATIENCE: Duration = Duration::from_millis(300);
 
-/// Maximum number of names that a search shows, and that a node returns at once.
-pub(super) const NAME_COUNT_MAX: usize = 1000;
-
-/// Time after which a search asks for no further names. In a large registry, a node answers a search for few names in
-/// many steps.
-const SEARCH_DURATION_MAX: Duration = Duration::from_secs(2);
+/// The same search is repeated after four times its duration, or after this time if that is shorter.
+const REST_DURATION_MAX: Duration = Duration::from_secs(15);
 
 /// Number of changes in one call.
 const CHANGE_COUNT: u32 = 1000;
@@ -53,6 +48,37 @@ pub(super) struct Survey {
 }
 
 impl Survey {
+    /// Creates the survey of a name server of Pyro, which tells nothing but names.
+    fn of_pyro(address: String) -> Self {
+        Self {
+            at: Instant::now(),
+            address,
+            status: ClusterStatus {
+                cluster: String::new(),
+                cluster_id: None,
+                answered_by: None,
+                leader: None,
+                term: 0,
+                members: Vec::new(),
+                more: BTreeMap::new(),
+            },
+            health: Health {
+                healthy: true,
+                ready: None,
+                leader: None,
+                alarms: Vec::new(),
+                reason: None,
+                more: BTreeMap::new(),
+            },
+            news: News::default(),
+        }
+    }
+
+    /// Returns true if the server is not Hearth. Status and health mean nothing then.
+    pub(super) fn is_of_pyro(&self) -> bool {
+        self.status.members.is_empty()
+    }
+
     /// Returns the index of the last log entry that the node has applied.
     pub(super) fn applied(&self) -> Option<u64> {
         let members = self.status.members.iter();
@@ -82,16 +108,6 @@ pub(super) struct News {
     pub(super) is_history: bool,
 }
 
-/// The names that a search finds.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Names {
-    /// The first names, at most [`NAME_COUNT_MAX`].
-    pub(super) names: Vec<FoundName>,
-    pub(super) total: u64,
-    pub(super) total_is_exact: bool,
-    pub(super) registered: u64,
-}
-
 /// No endpoint answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Loss {
@@ -113,11 +129,28 @@ pub(super) enum Report {
 /// What the view asks for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Wishes {
-    pub(super) search: Search,
+    /// The text of the search box.
+    pub(super) search: String,
     /// Maximum number of names.
     pub(super) name_count: usize,
     /// While the view is paused, only new searches are carried out.
     pub(super) is_paused: bool,
+}
+
+/// The search that the view has asked for last.
+#[derive(Debug)]
+struct Job {
+    search: String,
+    name_count: usize,
+    /// The log entry that the node had applied at its start. It finds the same until another one is applied.
+    applied: Option<u64>,
+    /// `None` once it is complete.
+    finder: Option<Finder>,
+    began: Instant,
+    /// True if the view has the names of another search, and so prefers a part of the result.
+    is_new: bool,
+    /// It is not repeated before this time, because it may cost the node a long scan.
+    rests_until: Instant,
 }
 
 /// A client of the cluster that survives the loss of any node.
@@ -168,15 +201,10 @@ impl Reporter {
         reports: mpsc::Sender<Report>,
     ) {
         let mut next_survey = Instant::now();
-        // The search that the view has the names of, and the log entry. A search may cost the node a long scan, and
-        // finds the same until something is applied.
-        let mut shown: Option<(Search, usize, Option<u64>)> = None;
+        let mut job: Option<Job> = None;
         loop {
-            let Wishes {
-                search,
-                name_count,
-                is_paused,
-            } = wishes.borrow_and_update().clone();
+            let wished = wishes.borrow_and_update().clone();
+            let is_paused = wished.is_paused;
             let is_due = !is_paused && Instant::now() >= next_survey;
             let mut is_lost = false;
             if is_due {
@@ -192,13 +220,14 @@ impl Reporter {
                     return;
                 }
             }
-            let wanted = (search, name_count, self.applied);
-            let is_known = wanted.2.is_some() && shown.as_ref() == Some(&wanted);
-            if !is_lost && !is_known {
-                let names = self.names(&wanted.0, name_count).await;
-                shown = names.is_ok().then_some(wanted);
-                if reports.send(Report::Names(names)).await.is_err() {
+            if !is_lost {
+                if let Some(names) = self.work(&mut job, wished, is_due).await
+                    && reports.send(Report::Names(names)).await.is_err()
+                {
                     return;
+                }
+                if job.as_ref().is_some_and(|job| job.finder.is_some()) {
+                    continue;
                 }
             }
             let pause = async {
@@ -212,6 +241,50 @@ impl Reporter {
                 () = pause => {}
             }
         }
+    }
+
+    /// Makes the next call of a search, if one is in progress or needed. Returns what the view is to show.
+    async fn work(
+        &mut self,
+        slot: &mut Option<Job>,
+        wished: Wishes,
+        is_due: bool,
+    ) -> Option<Result<Names, String>> {
+        let now = Instant::now();
+        let is_new = slot.as_ref().is_none_or(|job| job.search != wished.search);
+        slot.take_if(|job| {
+            let is_outdated = job.applied.is_none() || job.applied != self.applied;
+            let may_repeat = is_due && job.finder.is_none() && now >= job.rests_until;
+            is_new || job.name_count != wished.name_count || is_outdated && may_repeat
+        });
+        let job = match slot {
+            Some(job) => job,
+            None => match Finder::new(&wished.search, wished.name_count) {
+                Ok(finder) => slot.insert(Job {
+                    search: wished.search,
+                    name_count: wished.name_count,
+                    applied: self.applied,
+                    finder: Some(finder),
+                    began: now,
+                    is_new,
+                    rests_until: now,
+                }),
+                Err(error) => return Some(Err(error.to_string())),
+            },
+        };
+        let mut finder = job.finder.take()?;
+        if let Err(reason) = self.advance(&mut finder).await {
+            job.applied = None;
+            return Some(Err(reason));
+        }
+        let took = job.began.elapsed();
+        if finder.found.is_searching {
+            let part = (job.is_new && took >= PATIENCE).then(|| Ok(finder.found.clone()));
+            job.finder = Some(finder);
+            return part;
+        }
+        job.rests_until = Instant::now() + (4 * took).min(REST_DURATION_MAX);
+        Some(Ok(finder.found))
     }
 
     /// Asks the endpoints in turn, beginning with the one that answered last.
@@ -265,30 +338,23 @@ impl Reporter {
     ///
     /// # Errors
     /// The reason, for the user.
-    pub(super) async fn names(
-        &mut self,
-        search: &Search,
-        count_max: usize,
-    ) -> Result<Names, String> {
-        if let Some(fault) = &search.fault {
-            return Err(fault.clone());
+    pub(super) async fn names(&mut self, search: &str, count_max: usize) -> Result<Names, String> {
+        let mut finder = Finder::new(search, count_max).map_err(|error| error.to_string())?;
+        while finder.found.is_searching {
+            self.advance(&mut finder).await?;
         }
+        Ok(finder.found)
+    }
+
+    async fn advance(&mut self, finder: &mut Finder) -> Result<(), String> {
         let patience = match self.has_majority {
             true => CALL_TIMEOUT,
             false => DOUBTFUL_SEARCH_TIMEOUT,
         };
-        let find = async {
-            let server = self.server().await?;
-            let mut registry = Registry::on(server.connection().await?);
-            find(&mut registry, search, count_max).await
-        };
+        let find = async { finder.advance(self.server().await?).await };
         // A search that is given up leaves its connection unusable, and the next call opens another one.
         match tokio::time::timeout(patience, find).await {
-            Ok(Ok(names)) => Ok(names),
-            Ok(Err(ClientError::NotHearth { .. })) => {
-                Err("the version of this node cannot search; other nodes may".to_owned())
-            }
-            Ok(Err(error)) => Err(error.to_string()),
+            Ok(done) => done.map_err(|error| error.to_string()),
             Err(_) => Err(format!("no answer within {} s", patience.as_secs())),
         }
     }
@@ -308,7 +374,10 @@ pub(super) async fn survey(
 ) -> Result<Survey, ClientError> {
     let address = server.address().to_string();
     let connection = server.connection().await?;
-    let status = Cluster::on(connection).status().await?;
+    let status = match Cluster::on(connection).status().await {
+        Err(ClientError::NotHearth { .. }) => return Ok(Survey::of_pyro(address)),
+        status => status?,
+    };
     let health = Cluster::on(connection).health().await?;
     let news = match follow(&mut Registry::on(connection), trail).await {
         // An earlier version, which tells no changes.
@@ -383,50 +452,6 @@ fn earlier(revision: &str, len: u64) -> String {
     let index = revision.split('.').next();
     let index: Option<u64> = index.and_then(|index| index.parse().ok());
     format!("{}.0", index.unwrap_or(0).saturating_sub(len))
-}
-
-async fn find(
-    registry: &mut Registry<'_>,
-    search: &Search,
-    count_max: usize,
-) -> Result<Names, ClientError> {
-    let mut found = Names::default();
-    let mut before: Option<NameQuery> = None;
-    let deadline = Instant::now() + SEARCH_DURATION_MAX;
-    for query in search.queries() {
-        let mut after: Option<String> = None;
-        let mut seen_count = 0;
-        loop {
-            let page = registry
-                .find(&query, after.as_deref(), count_max as u32)
-                .await?;
-            if after.is_none() {
-                found.total = page.total;
-                found.total_is_exact = page.total_is_exact;
-            }
-            found.registered = page.registered;
-            seen_count += page.names.len() as u64;
-            // Names with the prefix were found before.
-            let is_new = |name: &FoundName| match &before {
-                Some(query) => !name.name.starts_with(&query.prefix),
-                None => true,
-            };
-            found.names.extend(page.names.into_iter().filter(is_new));
-            after = page.next;
-            let is_full = found.names.len() >= count_max;
-            if after.is_none() || is_full || Instant::now() >= deadline {
-                break;
-            }
-        }
-        // A node counts only as far as one call may take it.
-        if !found.total_is_exact {
-            found.total = found.total.max(seen_count);
-            found.total_is_exact = after.is_none();
-        }
-        before = Some(query);
-    }
-    found.names.truncate(count_max);
-    Ok(found)
 }
 
 #[cfg(test)]

@@ -1,17 +1,20 @@
 //! Draws a state: what is wrong first, then the nodes, the rates, the names and the changes. There are three layouts:
 //! narrow ones have fewer columns, and wide ones have names and changes side by side.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
-use hearth_cli::{Change, FoundName, MemberStatus};
+use hearth_cli::{Change, MemberStatus};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Position;
 
 use super::canvas::{Canvas, Column, Rows, Tone};
-use super::numbers::{age, bytes, count};
+use super::commands::shell_lines;
+use super::details::DETAIL_LEN_MAX;
+use super::names::draw_names;
+use super::numbers::{bytes, count};
 use super::reporter::Survey;
 use super::state::{Overlay, Pane, State};
-use super::visible::{visible, width, wrapped};
+use super::visible::{excerpt, visible, width, wrapped};
 
 /// Number of columns below which the layout is the narrow one.
 const MEDIUM_WIDTH: u16 = 60;
@@ -23,9 +26,6 @@ const REASON_LINE_COUNT_MAX: usize = 3;
 
 /// Time after which a survey is old enough to say so.
 const STALE_AFTER: Duration = Duration::from_secs(15);
-
-/// Maximum number of characters of one text in the details.
-const DETAIL_LEN_MAX: usize = 20_000;
 
 /// The columns of the nodes, and the order in which they are left out on narrow screens, the last one first. The first
 /// ones always stay.
@@ -48,8 +48,8 @@ const TYPING_KEYS: &str = "Enter done  Esc clear";
 const OVERLAY_KEYS: &str = "Esc back  c copy URI  Up Down scroll  q quit";
 
 const HELP: &str = "\
-/        search: words find names that begin with them, then those that contain
-         them; /regex/ as in Python, #tag, #this|that; all can be combined;
+/        search: words are parts of a name, a host or a tag, in any case;
+         optics.* as in a shell, /regex/ as in Python, #tag, #this|that;
          quotes keep spaces and signs: #\"my tag\" \"#1\"
 Esc      clears the search
 Up Down  select (also k j, PageUp PageDown, Home End)
@@ -63,27 +63,39 @@ Ctrl-Z   leaves for the shell; fg comes back
 q        quits
 
 LAG is the number of log entries that a node is behind the leader, and FREE the
-space on its disk. At the top, the list of changes follows the latest one.";
+space on its disk. At the top, the list of changes follows the latest one.
+nsctl count is one higher: it includes Pyro.NameServer, the server's own name.";
 
 /// Draws `state` into the whole buffer. Returns the place of the cursor, if it is in the search box.
 pub(super) fn draw(state: &State, now: Instant, buffer: &mut Buffer) -> Option<Position> {
     let mut canvas = Canvas::new(buffer, state.has_colours);
     draw_keys(state, &mut canvas.take_bottom());
     draw_loss(state, now, &mut canvas);
-    draw_health(state, &mut canvas);
+    let is_hearth = !state.survey.is_of_pyro();
+    if is_hearth {
+        draw_health(state, &mut canvas);
+    }
     draw_view(state, now, &mut canvas);
     if let Some(overlay) = &state.overlay {
         draw_overlay(overlay, state.scroll, &mut canvas);
         return None;
     }
-    let height = canvas.area.height;
-    let nodes_height = line_count(state.survey.status.members.len()).min((height / 3).max(2));
-    draw_nodes(state, &mut canvas.take_top(nodes_height));
+    if is_hearth {
+        let (height, members) = (canvas.area.height, &state.survey.status.members);
+        let nodes_height = line_count(members.len()).min((height / 3).max(2));
+        draw_nodes(state, &mut canvas.take_top(nodes_height));
+    }
     draw_rates(state, &mut canvas);
     let cursor = draw_search(state, &mut canvas);
+    let tone = tone_of(state, Tone::Plain);
+    if state.survey.news.revision.is_none() && state.changes.is_empty() {
+        // The server keeps no changes.
+        draw_names(state, tone, &mut canvas);
+        return cursor;
+    }
     if canvas.area.width >= WIDE_WIDTH {
-        let names_width = canvas.area.width / 5 * 3;
-        draw_names(state, &mut canvas.take_left(names_width, 2));
+        let names_width = canvas.area.width / 10 * 7;
+        draw_names(state, tone, &mut canvas.take_left(names_width, 2));
     } else {
         let height = canvas.area.height;
         // Without room for both, names come first.
@@ -97,7 +109,7 @@ pub(super) fn draw(state: &State, now: Instant, buffer: &mut Buffer) -> Option<P
             true => names_height.min(line_count(state.names.names.len())),
             false => names_height,
         };
-        draw_names(state, &mut canvas.take_top(names_height));
+        draw_names(state, tone, &mut canvas.take_top(names_height));
     }
     draw_changes(state, &mut canvas);
     cursor
@@ -150,10 +162,11 @@ fn draw_loss(state: &State, now: Instant, canvas: &mut Canvas<'_>) {
 
 fn draw_health(state: &State, canvas: &mut Canvas<'_>) {
     let health = &state.survey.health;
+    let margin = margin(&state.survey.status.members);
     if health.healthy {
         let text = match health.alarms.as_slice() {
-            [] => "healthy".to_owned(),
-            alarms => format!("healthy; {}", alarms.join("; ")),
+            [] => format!("healthy: {margin}"),
+            alarms => format!("healthy: {margin}; {}", alarms.join("; ")),
         };
         canvas.line(&text, tone_of(state, Tone::Good));
         return;
@@ -161,7 +174,7 @@ fn draw_health(state: &State, canvas: &mut Canvas<'_>) {
     let reason = health.reason.as_deref().unwrap_or("no reason given");
     let text = match reason.strip_prefix("no majority") {
         Some(rest) => format!("! NO MAJORITY{rest}"),
-        None => format!("! NOT HEALTHY: {reason}"),
+        None => format!("! NOT HEALTHY: {margin}; {reason}"),
     };
     let text = visible(&text, DETAIL_LEN_MAX);
     let lines = wrapped(&text, usize::from(canvas.area.width).max(1));
@@ -170,6 +183,25 @@ fn draw_health(state: &State, canvas: &mut Canvas<'_>) {
         let is_cut = index + 1 == REASON_LINE_COUNT_MAX && !rest.is_empty();
         let end = if is_cut { " …" } else { "" };
         canvas.line(&format!("{line}{end}"), tone_of(state, Tone::Bad));
+    }
+}
+
+/// Says how many voters are ready, and how many more may fail.
+fn margin(members: &[MemberStatus]) -> String {
+    let voters = || members.iter().filter(|member| member.voter);
+    let voter_count = voters().count();
+    let is_ready = |it: &&MemberStatus| it.reachable && it.ready != Some(false);
+    let ready_count = voters().filter(is_ready).count();
+    let node = match voter_count < members.len() {
+        true => "voting node",
+        false => "node",
+    };
+    let nodes = format!("{ready_count} of {voter_count} {node}s");
+    match ready_count.checked_sub(voter_count / 2 + 1) {
+        _ if voter_count == 1 => format!("single {node}; it must not fail"),
+        None => format!("{nodes} ready, too few"),
+        Some(0) => format!("{nodes}; none may fail"),
+        Some(spare_count) => format!("{nodes}; {spare_count} may fail"),
     }
 }
 
@@ -185,6 +217,7 @@ fn draw_view(state: &State, now: Instant, canvas: &mut Canvas<'_>) {
         None => format!("log entry {}", or_unknown(survey.applied(), state.is_raw)),
     };
     let mut text = match canvas.area.width < MEDIUM_WIDTH {
+        _ if survey.is_of_pyro() => format!("{node} is not Hearth, and tells only its names"),
         true => format!("as seen by {node}, {revision}"),
         false => format!(
             "cluster {}, as seen by {node} ({}), {revision}",
@@ -257,7 +290,8 @@ fn draw_nodes(state: &State, canvas: &mut Canvas<'_>) {
 fn node_cells(survey: &Survey, member: &MemberStatus, is_raw: bool) -> Vec<String> {
     let more = |key: &str| member.more.get(key).and_then(serde_json::Value::as_u64);
     let address = survey.client_address(member);
-    let address = address.or(member.peer_addr.as_deref());
+    // A node that does not answer does not tell its port for clients.
+    let address = address.or_else(|| Some(member.peer_addr.as_deref()?.rsplit_once(':')?.0));
     let role = match (member.role, member.voter) {
         (Some(role), _) => role.to_string(),
         (None, true) => "voter".to_owned(),
@@ -277,7 +311,7 @@ fn node_cells(survey: &Survey, member: &MemberStatus, is_raw: bool) -> Vec<Strin
         if member.voter { "yes" } else { "no" }.to_owned(),
         or_unknown(more("term"), is_raw),
         or_unknown(member.last_applied, is_raw),
-        or_unknown(member.lag, is_raw),
+        or_unknown(member.lag.filter(|_| member.reachable), is_raw),
         more("disk_free").map_or_else(|| "-".to_owned(), |free| bytes(free, is_raw)),
         visible(member.version.as_deref().unwrap_or("-"), 20),
         state,
@@ -293,14 +327,18 @@ fn draw_rates(state: &State, canvas: &mut Canvas<'_>) {
     let changes = match (&state.rate, &state.survey.news.revision) {
         (Some(rate), _) => {
             let more = if rate.is_at_least { "more than " } else { "" };
-            format!("{more}{:.1} changes/s", rate.per_second)
+            format!(", {more}{:.1} changes/s", rate.per_second)
         }
-        (None, Some(_)) => "… changes/s".to_owned(),
-        (None, None) => "changes unknown: this node keeps none (hearthd --http PORT)".to_owned(),
+        (None, Some(_)) => ", … changes/s".to_owned(),
+        (None, None) if state.survey.is_of_pyro() => String::new(),
+        (None, None) => ", no changes kept (hearthd --http PORT)".to_owned(),
     };
     let members = state.survey.status.members.iter();
     let names = members.filter_map(|member| member.name_count).max();
-    let text = format!("{} names, {changes}", or_unknown(names, state.is_raw));
+    let names = names.unwrap_or(state.names.registered);
+    let noun = if names == 1 { "name" } else { "names" };
+    let names = count(names, state.is_raw);
+    let text = format!("{names} {noun} (+ Pyro.NameServer){changes}");
     canvas.line(&text, tone_of(state, Tone::Strong));
 }
 
@@ -311,6 +349,7 @@ fn draw_search(state: &State, canvas: &mut Canvas<'_>) -> Option<Position> {
     let shown_count = names.names.len() as u64;
     let result = match &state.search_fault {
         Some(fault) => format!("! {fault}"),
+        None if names.is_searching => format!("searching, {shown_count} so far"),
         None => {
             let more = if names.total_is_exact {
                 ""
@@ -352,55 +391,6 @@ fn draw_search(state: &State, canvas: &mut Canvas<'_>) -> Option<Position> {
     is_visible.then(|| Position::new(area.x + text_width, area.y))
 }
 
-fn draw_names(state: &State, canvas: &mut Canvas<'_>) {
-    // Without the marker and the gaps.
-    let age = if canvas.area.width < MEDIUM_WIDTH {
-        0
-    } else {
-        6
-    };
-    let free = canvas.area.width.saturating_sub(7 + age);
-    let (name, uri) = match canvas.area.width {
-        0..MEDIUM_WIDTH => (free.saturating_sub(free / 3), free / 3),
-        _ => (free / 5 * 2, free / 5 * 2),
-    };
-    let rest = free.saturating_sub(name).saturating_sub(uri);
-    let columns = [
-        column("NAME", name),
-        column("URI", uri),
-        Column {
-            is_number: true,
-            ..column("AGE", age)
-        },
-        column("TAGS", rest),
-    ];
-    let now = SystemTime::now();
-    let row = |found: &FoundName| {
-        let cells = vec![
-            excerpt(&found.name, name),
-            excerpt(&found.uri, uri),
-            age_of(found, now),
-            excerpts(&found.metadata, rest),
-        ];
-        (tone_of(state, Tone::Plain), cells)
-    };
-    let rows = Rows {
-        rows: state.names.names.iter().map(row).collect(),
-        selected: state.name.index(),
-        has_focus: state.has_focus(Pane::Names),
-    };
-    canvas.table(&columns, &rows);
-}
-
-/// Returns the time since the last change of a name, by the clocks of its node and of this machine.
-fn age_of(found: &FoundName, now: SystemTime) -> String {
-    let time = found.changed_at.as_deref();
-    match time.map(humantime::parse_rfc3339) {
-        Some(Ok(time)) => age(now.duration_since(time).unwrap_or_default()),
-        _ => "-".to_owned(),
-    }
-}
-
 fn draw_changes(state: &State, canvas: &mut Canvas<'_>) {
     let free = canvas.area.width.saturating_sub(6);
     // `register` is the longest of them.
@@ -419,9 +409,9 @@ fn draw_changes(state: &State, canvas: &mut Canvas<'_>) {
     };
     let rest = free.saturating_sub(event + revision);
     let columns = [
-        column("CHANGE", event),
-        column("NAME", rest),
-        column("REVISION", revision),
+        Column::text("CHANGE", event),
+        Column::text("NAME", rest),
+        Column::text("REVISION", revision),
     ];
     let row = |change: &Change| {
         let cells = vec![
@@ -437,25 +427,6 @@ fn draw_changes(state: &State, canvas: &mut Canvas<'_>) {
         has_focus: state.has_focus(Pane::Changes),
     };
     canvas.table(&columns, &rows);
-}
-
-const fn column(title: &'static str, width: u16) -> Column {
-    Column {
-        title,
-        width,
-        is_number: false,
-    }
-}
-
-/// Returns the beginning of a text that may be very long, longer than a column of this width shows.
-fn excerpt(text: &str, width: u16) -> String {
-    text.chars().take(usize::from(width) * 8 + 1).collect()
-}
-
-fn excerpts(texts: &[String], width: u16) -> String {
-    let texts = texts.iter().take(usize::from(width));
-    let texts: Vec<String> = texts.map(|text| excerpt(text, width)).collect();
-    texts.join(" ")
 }
 
 fn draw_overlay(overlay: &Overlay, scroll: usize, canvas: &mut Canvas<'_>) {
@@ -474,7 +445,7 @@ fn draw_overlay(overlay: &Overlay, scroll: usize, canvas: &mut Canvas<'_>) {
             }
             lines.push(String::new());
             for command in &details.commands {
-                lines.extend(wrapped(&visible(command, DETAIL_LEN_MAX), width_max));
+                lines.extend(shell_lines(command, width_max));
             }
         }
     }

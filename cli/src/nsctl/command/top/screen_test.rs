@@ -9,7 +9,8 @@ use ratatui::backend::TestBackend;
 use serde_json::{Value as Json, json};
 
 use super::canvas::lines;
-use super::reporter::{Loss, Names, News, Report, Survey};
+use super::finder::Names;
+use super::reporter::{Loss, News, Report, Survey};
 use super::screen::draw;
 use super::state::{Deed, State};
 
@@ -27,7 +28,7 @@ fn member(id: u64, role: Option<&str>) -> Json {
     json!({
         "id": id,
         "peer_addr": format!("host{id}:9092"),
-        "ns_addr": format!("host{id}:9090"),
+        "ns_addr": role.map(|_| format!("host{id}:9090")),
         "role": role,
         "voter": true,
         "term": 7,
@@ -84,6 +85,7 @@ fn found(names: &[&str]) -> Names {
         total: names.len() as u64,
         total_is_exact: true,
         registered: 12_431,
+        is_searching: false,
     }
 }
 
@@ -97,7 +99,7 @@ fn state(names: &[&str]) -> State {
         has_gap: false,
         is_history: true,
     };
-    let mut state = State::new("nsctl".to_owned(), true, String::new(), survey(news));
+    let mut state = State::new(vec!["nsctl".to_owned()], true, String::new(), survey(news));
     state.take(Report::Names(Ok(found(names))), Instant::now());
     state
 }
@@ -155,7 +157,7 @@ fn each_size_shows_what_matters() {
             "12 GB",
             "no answer",
             "12,431 names",
-            "PYRO:lab.lamp@h:1",
+            "lab.lamp     h:1 ",
             "taglab.lamp",
             " 2 h ",
             "register lab.shutter",
@@ -219,7 +221,10 @@ fn a_lost_server_leaves_what_was_known() {
         Report::Survey(Box::new(survey(News::default()))),
         Instant::now(),
     );
-    assert_eq!(shown(&state, 80, 24)[0], "healthy");
+    assert_eq!(
+        shown(&state, 80, 24)[0],
+        "healthy: 2 of 3 nodes; none may fail"
+    );
 }
 
 #[test]
@@ -253,7 +258,78 @@ fn a_printed_view_has_no_gap_between_names_and_changes() {
     state.is_printed = true;
     let lines = shown(&state, 100, 40);
     assert!(!lines.contains(&String::new()), "{lines:?}");
-    assert_has(&lines, &["PYRO:lab.shutter@h:1", "register lab.shutter"]);
+    assert_has(&lines, &["lab.shutter  h:1", "register lab.shutter"]);
+}
+
+#[test]
+fn the_host_and_its_port_stay_beside_a_long_object_id() {
+    let id = "obj_5d1c0e0b8f6a4f0f9b1e7c3a2d4e6f80";
+    let names = ["optics.table2.laser.pump", "b", "c", "d", "e"];
+    let (mut state, mut found) = (state(&names), found(&names));
+    let places = [
+        "gpu01.cluster.example.org:40123",
+        "[fd00::7]:4000",
+        "./u:/run/lab.sock",
+    ];
+    let uris = places.map(|place| format!("PYRO:{id}@{place}"));
+    let others = ["PYRONAME:other@ns", "PYROMETA:a,b"];
+    let uris = uris.into_iter().chain(others.map(str::to_owned));
+    for (name, uri) in found.names.iter_mut().zip(uris) {
+        name.uri = uri;
+    }
+    state.take(Report::Names(Ok(found)), Instant::now());
+    for (width, height) in [(80, 24), (140, 40)] {
+        let lines = shown(&state, width, height);
+        assert_has(&lines, &[&places[..], &others, &names[..1]].concat());
+    }
+    assert_has(&shown(&state, 140, 40), &[" obj_5d1c0e… "]);
+    assert_has(&shown(&state, 44, 24), &["gpu01.cluste…:40123"]);
+    press(&mut state, KeyCode::Enter);
+    let python = r#"Proxy("PYRONAME:optics.table2.laser.pump")"#;
+    assert_has(&shown(&state, 100, 24), &[id, python]);
+}
+
+#[test]
+fn a_name_that_no_uri_can_hold_is_looked_up_in_python() {
+    for (name, python) in [
+        ("a@b", r#"Proxy(ns.lookup("a@b"))"#),
+        ("\"a\\ \n", r#"Proxy(ns.lookup("\"a\\ \u000a"))"#),
+        ("ü\u{e0001}", r#"Proxy("PYRONAME:ü\U000e0001")"#),
+    ] {
+        let mut state = state(&[name]);
+        press(&mut state, KeyCode::Enter);
+        assert_has(&shown(&state, 80, 24), &[python]);
+    }
+}
+
+#[test]
+fn the_headline_says_how_many_nodes_may_fail() {
+    // A voter that is ready, one that is down, and a learner.
+    for (nodes, expected) in [
+        ("v", "single node; it must not fail"),
+        ("vll", "single voting node; it must not fail"),
+        ("vv", "2 of 2 nodes; none may fail"),
+        ("vvv", "3 of 3 nodes; 1 may fail"),
+        ("vvdl", "2 of 3 voting nodes; none may fail"),
+        ("vvvvd", "4 of 5 nodes; 1 may fail"),
+        ("vddll", "1 of 3 voting nodes ready, too few"),
+    ] {
+        let node = |(id, kind)| {
+            let mut node = member(id, (kind != 'd').then_some("follower"));
+            node["voter"] = json!(kind != 'l');
+            serde_json::from_value(node).expect("a member")
+        };
+        let mut state = state(&[]);
+        state.survey.status.members = (1..).zip(nodes.chars()).map(node).collect();
+        assert_has(&shown(&state, 80, 24)[..1], &[expected]);
+    }
+}
+
+#[test]
+fn a_dead_node_has_no_lag_and_no_port() {
+    let lines = shown(&state(&[]), 80, 24);
+    let cells: Vec<&str> = lines[5].split_whitespace().collect();
+    assert_eq!((cells[1], cells[6]), ("host3", "-"), "{cells:?}");
 }
 
 #[test]

@@ -6,11 +6,14 @@ use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use hearth_cli::{Change, FoundName, MemberStatus};
 
 use super::details::{self, Details, node_uri};
-use super::reporter::{Loss, NAME_COUNT_MAX, NAME_PAGE_LEN, Names, News, Report, Survey, Wishes};
-use super::search::Search;
+use super::finder::{NAME_COUNT_MAX, Names};
+use super::reporter::{Loss, News, Report, Survey, Wishes};
 
 /// Number of changes that are kept.
 const CHANGE_COUNT_MAX: usize = 500;
+
+/// Number of names by which a search grows when one scrolls.
+const NAME_PAGE_LEN: usize = 200;
 
 /// Number of rows by which the page keys move.
 const PAGE_LEN: isize = 10;
@@ -98,7 +101,7 @@ impl<K: Clone + PartialEq> Selection<K> {
 #[derive(Debug)]
 pub(super) struct State {
     /// `nsctl` with the options that reach this cluster, for the commands that the view shows.
-    pub(super) nsctl: String,
+    pub(super) nsctl: Vec<String>,
     pub(super) has_colours: bool,
     /// True if nobody can press a key, because the view goes to a file or pipe.
     pub(super) is_printed: bool,
@@ -129,7 +132,12 @@ pub(super) struct State {
 
 impl State {
     /// Creates the view of the first survey.
-    pub(super) fn new(nsctl: String, has_colours: bool, search: String, survey: Survey) -> Self {
+    pub(super) fn new(
+        nsctl: Vec<String>,
+        has_colours: bool,
+        search: String,
+        survey: Survey,
+    ) -> Self {
         let mut state = Self {
             nsctl,
             has_colours,
@@ -161,7 +169,7 @@ impl State {
         // The next page comes before the selection is at the end of the last one.
         let page_count = (self.name.index() + NAME_PAGE_LEN / 4) / NAME_PAGE_LEN + 1;
         Wishes {
-            search: Search::parse(&self.search),
+            search: self.search.clone(),
             name_count: (page_count * NAME_PAGE_LEN).min(NAME_COUNT_MAX),
             is_paused: self.is_paused,
         }
@@ -324,7 +332,7 @@ impl State {
     fn selected_details(&self) -> Option<Details> {
         let nsctl = &self.nsctl;
         Some(match self.pane {
-            Pane::Names => details::of_name(self.selected_name()?, nsctl),
+            Pane::Names => details::of_name(&self.survey, self.selected_name()?, nsctl),
             Pane::Changes => details::of_change(self.selected_change()?, nsctl),
             Pane::Nodes => details::of_node(&self.survey, self.selected_node()?, nsctl),
         })

@@ -56,6 +56,11 @@ pub(super) fn visible(text: &str, char_count_max: usize) -> String {
     shown
 }
 
+/// Returns the beginning of a text that may be very long, longer than a column of this width shows.
+pub(super) fn excerpt(text: &str, width: u16) -> String {
+    text.chars().take(usize::from(width) * 8 + 1).collect()
+}
+
 /// Returns true if [`visible`] changes nothing.
 pub(super) fn is_plain(text: &str) -> bool {
     visible(text, usize::MAX) == text
@@ -113,6 +118,20 @@ pub(super) fn quoted(text: &str) -> String {
     }
     out.push('\'');
     out
+}
+
+/// Returns `text` as a string literal of Python. Characters that are not plain become escapes.
+pub(super) fn python_string(text: &str) -> String {
+    let mut out = String::from('"');
+    for character in text.chars() {
+        match u32::from(character) {
+            0x22 | 0x5c => out.extend(['\\', character]),
+            _ if is_plain(character.encode_utf8(&mut [0; 4])) => out.push(character),
+            code @ ..=0xffff => out.push_str(&format!("\\u{code:04x}")),
+            code => out.push_str(&format!("\\U{code:08x}")),
+        }
+    }
+    out + "\""
 }
 
 #[cfg(test)]
