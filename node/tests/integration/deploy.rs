@@ -256,7 +256,7 @@ fn every_metric_of_the_dashboard_and_the_alerts_exists() {
 
 #[test]
 fn the_guide_explains_every_alert() {
-    let (alerts, guide) = (read("deploy/alerts.yml"), read("docs/guide/monitoring.md"));
+    let (alerts, guide) = (read("deploy/alerts.yml"), read("docs/monitoring.md"));
     let defined = words(&alerts, &["Hearth"]);
     assert!(defined.len() > 10, "{defined:?}");
     let rows: String = guide
