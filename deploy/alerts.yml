@@ -1,5 +1,5 @@
 # Alerts for Prometheus about servers that it scrapes as the job `hearth`, or as pods with the label `app: hearth`.
-# docs/guide/monitoring.md says of each what it means and what to do; docs/metrics.md describes the metrics.
+# docs/monitoring.md says what each means and what to do; docs/metrics.md describes the metrics.
 groups:
   - name: hearth
     rules:
