@@ -15,7 +15,7 @@ from playwright.sync_api import expect, sync_playwright
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("file")
-    parser.add_argument("--size", nargs=2, type=int, default=[1280, 600], metavar=("WIDTH", "HEIGHT"))
+    parser.add_argument("--size", nargs=2, type=int, default=[1060, 533], metavar=("WIDTH", "HEIGHT"))
     parser.add_argument("--scheme", choices=["light", "dark"], default="light")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory, sync_playwright() as playwright:
