@@ -102,13 +102,18 @@ impl Reason {
             return text.into();
         };
         let name = serializer.name();
-        Self::new(
-            format!("{text} ({name})"),
-            format!(
+        let fix = match serializer {
+            // These are accepted by default, so the server has a list of its own.
+            Serializer::Serpent | Serializer::Marshal | Serializer::Json => format!(
+                "add {name} to this server's PYRO_SERIALIZERS_ACCEPTED, or set the client's PYRO_SERIALIZER to one in \
+                 that list"
+            ),
+            _ => format!(
                 "start this server with PYRO_SERIALIZERS_ACCEPTED=serpent,marshal,json,{name}, or the program with \
                  PYRO_SERIALIZER=serpent"
             ),
-        )
+        };
+        Self::new(format!("{text} ({name})"), fix)
     }
 
     /// The reason for a Pyro5 client of a server with an HMAC key.
