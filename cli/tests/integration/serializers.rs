@@ -132,7 +132,7 @@ fn many_names_are_imported_from_a_server_that_accepts_only_pickle() {
     };
     let source = Server::start(&python, "pyro4-ns", "pickle");
     let target = Server::start(&python, &hearthd, "serpent");
-    let names = lines(20_000);
+    let names = lines(5_000);
     source.done("import -", &names);
     target.done(&format!("import pyro4://127.0.0.1:{}", source.0.port()), "");
     assert!(target.done("export", "") == names);

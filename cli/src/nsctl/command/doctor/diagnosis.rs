@@ -340,9 +340,11 @@ fn registries(survey: &Survey) -> Option<Finding> {
 /// Returns the place whose name server a program without arguments uses.
 fn first_found(survey: &Survey) -> Option<&Place> {
     let rank = |place: &Place| match place.is_from(Source::Localhost) {
-        true => 0,
-        false if place.answerer().is_some() => 1,
-        false => 2,
+        // Programs know nothing of the port that -p gave to the other local places.
+        false if place.is_from(Source::NsHost) && hosts::is_local(&survey.ns_host) => 0,
+        true => 1,
+        false if place.answerer().is_some() => 2,
+        false => 3,
     };
     let searched = survey.serving().map(|(place, _)| place);
     searched

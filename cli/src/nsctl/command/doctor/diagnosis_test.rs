@@ -254,6 +254,31 @@ fn separate_servers_are_told_apart_from_one_cluster() {
 }
 
 #[test]
+fn a_second_registry_is_reported_with_the_one_that_programs_use() {
+    for (ns_host, address, ip) in [
+        ("beta", "beta:9090", REMOTE),
+        ("localhost", "localhost:9200", HERE),
+    ] {
+        let mut survey = survey(vec![
+            place(
+                Source::Localhost,
+                "localhost:9100",
+                HERE,
+                server("a", "localhost"),
+            ),
+            place(Source::NsHost, address, ip, server("b", ns_host)),
+        ]);
+        survey.ns_host = ns_host.into();
+        let (found, text) = problems(&survey, false);
+        assert_eq!(found, ["registries"], "{text}");
+        assert!(
+            text.contains(&format!("names no host uses {address}")),
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn servers_on_all_interfaces_are_compared_by_their_addresses() {
     let at = |ips: &[u8]| {
         let mut state = server("PYRO:Pyro.NameServer@0.0.0.0:9090", "0.0.0.0");

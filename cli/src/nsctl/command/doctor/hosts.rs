@@ -51,7 +51,7 @@ impl OwnName {
     pub(super) fn fix(&self) -> String {
         match &self.line {
             Some((number, line)) => format!(
-                "In {HOSTS_FILE}, line {number} (`{line}`), replace the address by this machine's address in the network."
+                "In {HOSTS_FILE}, line {number} (`{line}`), replace the address with this machine's address in the network."
             ),
             None => format!(
                 "Give '{}' this machine's address in the network, in {HOSTS_FILE} or DNS.",
