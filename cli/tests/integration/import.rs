@@ -397,3 +397,29 @@ fn a_server_is_not_imported_into_itself() {
         );
     }
 }
+
+#[test]
+fn names_come_back_from_a_copy_of_the_data_directory() {
+    let Some(first) = Bench::start(&["-s", "rocksdb:FOLDER/data"]) else {
+        return;
+    };
+    first.sh("ns register lost PYRO:o@h:1").done();
+    let folder = first.stop();
+    let storage = |name| format!("rocksdb:{}", folder.path().join(name).display());
+    let copy = std::process::Command::new("cp")
+        .args(["-r", "data", "copy"])
+        .current_dir(&folder)
+        .status();
+    assert!(copy.is_ok_and(|status| status.success()));
+    let [Some(live), Some(copy)] =
+        ["data", "copy"].map(|name| Bench::start(&["-s", &storage(name)]))
+    else {
+        return;
+    };
+    live.sh("ns remove lost").done();
+    let imported = live.sh(&format!(
+        "ns -o json import pyro4://127.0.0.1:{}",
+        copy.port
+    ));
+    assert_eq!(document(&imported), counts(1, 1, 0, 0, 0));
+}

@@ -420,9 +420,14 @@ impl Bench {
             folder,
         };
         wait_until("hearthd answers", || {
-            bench.sh("ns register a PYRO:o@h:1").code == Some(0)
+            bench.sh("ns register --replace a PYRO:o@h:1").code == Some(0)
         });
         Some(bench)
+    }
+
+    /// Kills the server, and returns the directory.
+    pub(crate) fn stop(self) -> tempfile::TempDir {
+        self.folder
     }
 
     /// Runs a shell script in which `ns` is `nsctl` for this server.

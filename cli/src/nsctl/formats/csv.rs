@@ -7,7 +7,9 @@ use std::io::BufRead;
 use csv_core::{ReadFieldResult, ReaderBuilder, Terminator};
 use hearth_text::{DecodeError, Lines};
 
-use super::entry::{TEXT_LEN_MAX, Unreadable, mentions_uri, shown, without_line};
+use super::entry::{
+    TEXT_LEN_MAX, Unreadable, is_remark, is_uri_like, mentions_uri, shown, without_line,
+};
 use super::record::{self, Field, Item, Role};
 use super::sink::{Sink, Stop};
 
@@ -15,6 +17,9 @@ const DELIMITERS: [u8; 3] = *b",;\t";
 
 /// Maximum number of cells in a row; a sheet of Excel has no more.
 const CELL_COUNT_MAX: usize = 16_384;
+
+/// What people and programs put into a cell that has no value.
+const PLACEHOLDERS: [&str; 7] = ["-", "n/a", "#n/a", "na", "nan", "none", "null"];
 
 /// Returns the delimiter that Excel's line `sep=;` declares.
 pub(super) fn declared_delimiter(line: &str) -> Option<u8> {
@@ -33,9 +38,7 @@ pub(super) fn delimiter_of_header(line: &str, declared: Option<u8>) -> Option<u8
 
 fn is_header(line: &str, splitter: &mut Splitter) -> bool {
     splitter.push(line);
-    let cells = splitter.take().cells;
-    let has = |role| cells.iter().any(|(_, cell)| Role::of(&cell.text) == role);
-    has(Role::Name) && has(Role::Uri)
+    splitter.take().is_header()
 }
 
 pub(super) fn read(input: impl BufRead, delimiter: u8, sink: &mut Sink<'_>) -> Result<(), Stop> {
@@ -58,12 +61,15 @@ pub(super) fn read(input: impl BufRead, delimiter: u8, sink: &mut Sink<'_>) -> R
         };
         if open.is_none() {
             let is_skipped = match header {
-                Some(_) => text.trim().is_empty() || text.starts_with('#') && !text.contains(':'),
+                Some(_) => {
+                    text.trim().is_empty()
+                        || is_remark(&text) && !text.to_ascii_uppercase().contains("PYRO")
+                }
                 // A title may have a quote that is not closed, so each line is judged by itself.
                 None => !is_header(&text, &mut splitter),
             };
             if is_skipped {
-                if mentions_uri(&text) {
+                if header.is_none() && mentions_uri(&text) {
                     sink.put(Err(Unreadable::at(number, "this row is above the header")))?;
                 }
                 continue;
@@ -76,10 +82,13 @@ pub(super) fn read(input: impl BufRead, delimiter: u8, sink: &mut Sink<'_>) -> R
             if len > TEXT_LEN_MAX {
                 break;
             }
-        } else if let Some(header) = &header {
-            header.row(splitter.take(), first, sink)?;
-        } else {
-            header = Some(Header::new(splitter.take()));
+            continue;
+        }
+        let row = splitter.take();
+        match &header {
+            // Files that were joined have a header each.
+            Some(header) if !row.is_header() => header.row(row, first, sink)?,
+            _ => header = Some(Header::new(row)),
         }
     }
     match (open, header) {
@@ -114,23 +123,8 @@ impl Header {
         if let Some(reason) = row.damage {
             return refuse(sink, reason);
         }
-        // Files that were joined repeat the header.
-        let is_title = |(index, cell): &(usize, Cell)| self.0.get(*index) == Some(&cell.text);
-        if row.cells.iter().all(is_title) && row.cells.len() != 1 {
+        if row.cells.is_empty() {
             return Ok(());
-        }
-        let is_comment = |(index, cell): &(usize, Cell)| {
-            *index == 0 && !cell.is_quoted && cell.text.starts_with('#')
-        };
-        if row.cells.first().is_some_and(is_comment) {
-            if !row
-                .cells
-                .iter()
-                .any(|(_, cell)| cell.text.to_ascii_uppercase().starts_with("PYRO"))
-            {
-                return Ok(());
-            }
-            sink.warn_if_comment(line, "#");
         }
         let mut fields = Vec::with_capacity(row.cells.len());
         for (index, cell) in row.cells {
@@ -150,18 +144,33 @@ impl Header {
                 );
                 continue;
             }
-            if cell.is_trimmed && Role::of(title) == Role::Name {
-                sink.warn_once(
-                    line,
-                    "spaces around a name are removed; put the name in quotes to keep them",
-                );
+            let mut text = cell.text;
+            match Role::of(title) {
+                Role::Name => {
+                    sink.check_name(line, &text);
+                    if cell.is_trimmed {
+                        sink.warn_once(
+                            line,
+                            "spaces around a name are removed; put the name in quotes to keep them",
+                        );
+                    }
+                }
+                Role::Uri if cell.is_quoted => text = text.trim().to_owned(),
+                Role::Tags
+                    if PLACEHOLDERS
+                        .iter()
+                        .any(|word| word.eq_ignore_ascii_case(&text)) =>
+                {
+                    sink.warn_once(
+                        line,
+                        &format!(
+                            "{} is imported as a tag; an empty cell means no tags",
+                            shown(&text)
+                        ),
+                    );
+                }
+                _ => {}
             }
-            let is_uri = cell.is_quoted && Role::of(title) == Role::Uri;
-            let text = if is_uri {
-                cell.text.trim().to_owned()
-            } else {
-                cell.text
-            };
             fields.push((title, Item::Text(text)));
         }
         let entry = record::entry(fields, Field::Column, line, sink);
@@ -185,6 +194,14 @@ struct Row {
     count: usize,
     /// The reason why the cells are not exact.
     damage: Option<String>,
+}
+
+impl Row {
+    fn is_header(&self) -> bool {
+        let texts = || self.cells.iter().map(|(_, cell)| cell.text.as_str());
+        let has = |role| texts().any(|text| Role::of(text) == role);
+        !texts().any(is_uri_like) && has(Role::Name) && has(Role::Uri)
+    }
 }
 
 /// Divides lines into cells.

@@ -1,5 +1,6 @@
 //! The files of `pyro4-ns -s dbm:FILE`, which have no tags. They are not locked: Pyro's next call would fail.
 
+use std::fmt::Display;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::fs::FileExt;
@@ -136,9 +137,9 @@ fn checked_len(len: u64) -> Result<usize, Stop> {
     })
 }
 
-fn damaged(reason: impl ToString) -> Stop {
+fn damaged(reason: impl Display) -> Stop {
     Stop::fault(
-        format!("this dbm file is damaged: {}", reason.to_string()),
+        format!("this dbm file is damaged: {reason}"),
         "nothing was imported; copy it again while its server is stopped, or use a backup",
     )
 }

@@ -38,7 +38,7 @@ pub(super) fn read(input: impl BufRead, first_line: u64, sink: &mut Sink<'_>) ->
             reader.array()?;
         } else if reader.scanner.eat(b'{')? {
             reader.object()?;
-        } else {
+        } else if !reader.scanner.eat_remark()? {
             return Err(reader.scanner.expected("'[', '{' or the end"));
         }
     }

@@ -103,3 +103,10 @@ pub(super) fn mentions_uri(line: &str) -> bool {
     let mut words = line.split(|c: char| c.is_whitespace() || ",;|\"'".contains(c));
     words.any(|word| is_uri_like(word) && word.contains('@') && !word.contains(NAME_SERVER))
 }
+
+/// Returns true for a comment, and for the fence around text that was copied from Markdown.
+pub(super) fn is_remark(line: &str) -> bool {
+    ["#", "//", "```"]
+        .iter()
+        .any(|start| line.trim_start().starts_with(start))
+}

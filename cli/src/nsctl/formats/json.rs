@@ -12,7 +12,7 @@ use std::fmt;
 use hearth_cli::NAME_SERVER;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 
-use super::entry::{Entry, is_uri_like};
+use super::entry::{Entry, is_uri_like, shown};
 use super::record::{self, Field, Item, Role};
 use super::sink::Sink;
 
@@ -20,9 +20,13 @@ use super::sink::Sink;
 pub(super) fn parse(text: &str) -> Result<Item, String> {
     serde_json::from_str(text).map_err(|error| {
         // The parser has seen a part of the file only.
-        let text = error.to_string();
-        let reason = text.split(" at line ").next().unwrap_or_default();
-        format!("invalid JSON: {reason}")
+        let message = error.to_string();
+        let reason = message.split(" at line ").next().unwrap_or_default();
+        let line = text.lines().nth(error.line().saturating_sub(1));
+        match line.and_then(|line| line.get(error.column().saturating_sub(1)..)) {
+            Some(rest) if !error.is_eof() => format!("invalid JSON: {reason}, at {}", shown(rest)),
+            _ => format!("invalid JSON: {reason}"),
+        }
     })
 }
 

@@ -11,7 +11,7 @@ use hearth_cli::Listing;
 use hearth_text::Lines;
 use serde::Serialize;
 
-use super::entry::{TEXT_LEN_MAX, Unreadable, without_line};
+use super::entry::{TEXT_LEN_MAX, Unreadable, is_remark, without_line};
 use super::json;
 use super::sink::{Sink, Stop};
 
@@ -41,7 +41,7 @@ pub(super) fn read(input: impl BufRead, sink: &mut Sink<'_>) -> Result<(), Stop>
     for line in Lines::new(input, TEXT_LEN_MAX)? {
         let hearth_text::Line { number, text } = line?;
         let entry = match text {
-            Ok(text) if text.trim().is_empty() || text.trim_start().starts_with('#') => continue,
+            Ok(text) if text.trim().is_empty() || is_remark(&text) => continue,
             Ok(text) => json::parse(&text).and_then(|item| json::entry(item, number, sink)),
             Err(error) => Err(without_line(error, number)),
         };

@@ -13,7 +13,7 @@ use std::io::BufRead;
 use hearth_text::Lines;
 
 use super::entry::{
-    Entry, TEXT_LEN_MAX, Unreadable, is_uri_like, mentions_uri, shown, without_line,
+    Entry, TEXT_LEN_MAX, Unreadable, is_remark, is_uri_like, mentions_uri, shown, without_line,
 };
 use super::sink::{Sink, Stop};
 use super::tags;
@@ -100,7 +100,7 @@ impl Reader<'_, '_> {
             self.last = Some(Err(no_entry(number, text)));
             Ok(())
         } else {
-            if self.indent.is_some() && !trimmed.is_empty() && !trimmed.starts_with('#') {
+            if self.indent.is_some() && !trimmed.is_empty() && !is_remark(trimmed) {
                 self.stray.get_or_insert_with(|| no_entry(number, text));
             }
             Ok(())
@@ -126,7 +126,7 @@ impl Reader<'_, '_> {
                 name
             }
         };
-        self.sink.warn_if_comment(number, name);
+        self.sink.check_name(number, name);
         if name.trim() != name {
             self.sink
                 .warn_once(number, "spaces around a name are part of the name");

@@ -1,6 +1,6 @@
 //! The files that hold a registry, for `nsctl import` and `export`.
 //!
-//! [`file`] opens a source, [`recognise`] tells its format, and the reader of that format passes what it finds to a
+//! [`mod@file`] opens a source, [`recognise`] tells its format, and the reader of that format passes what it finds to a
 //! [`sink::Sink`].
 
 mod csv;

@@ -5,6 +5,7 @@ use std::io::{BufRead, Read};
 use hearth_text::Utf8Stream;
 use serde::de::IgnoredAny;
 
+use super::entry::is_remark;
 use super::sink::Stop;
 use super::{csv, foreign, json, listing};
 
@@ -50,7 +51,7 @@ pub(super) fn text_format(input: impl BufRead) -> Result<TextFormat, Stop> {
             }
         }
     }
-    match head.document {
+    match head.document.or(head.header) {
         Some(format) => Ok(format),
         None if head.text.is_empty() && input.limit() > 0 => Ok(TextFormat::Lines),
         None => Err(foreign::text(&head.text)),
@@ -66,6 +67,8 @@ struct Head {
     document: Option<TextFormat>,
     /// The last line, if it is the first that begins as JSON does.
     json_start: Option<String>,
+    /// The format of the last line that is a header.
+    header: Option<TextFormat>,
     declared_delimiter: Option<u8>,
 }
 
@@ -97,10 +100,14 @@ impl Head {
         } else if listing::is_part(line) {
             return Some(TextFormat::Listing);
         } else if let Some(delimiter) = csv::delimiter_of_header(line, self.declared_delimiter) {
-            return Some(TextFormat::Csv { delimiter });
+            self.header = Some(TextFormat::Csv { delimiter });
+        }
+        // A header behind `#` may be a comment in another format.
+        if self.header.is_some() && !is_remark(trimmed) && !begins_as_json(trimmed) {
+            return self.header;
         }
         self.declared_delimiter = self.declared_delimiter.or(csv::declared_delimiter(line));
-        if !trimmed.starts_with('#') {
+        if !is_remark(trimmed) {
             self.text.extend([trimmed, "\n"]);
         }
         None

@@ -46,6 +46,16 @@ impl<R: BufRead> Scanner<R> {
         Ok(is_next)
     }
 
+    /// Passes the rest of the line if a comment or a Markdown fence comes next.
+    pub(super) fn eat_remark(&mut self) -> Result<bool, Stop> {
+        let is_remark = matches!(self.peek()?, Some(b'#' | b'/' | b'`'));
+        if is_remark {
+            self.input.skip_until(b'\n')?;
+            self.line += 1;
+        }
+        Ok(is_remark)
+    }
+
     /// Passes the comma after an element, unless `end` comes next.
     pub(super) fn separator(&mut self, end: u8) -> Result<(), Stop> {
         if self.eat(b',')? || self.peek()? == Some(end) {

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::io;
 use std::ops::ControlFlow;
 
-use super::entry::{Entry, Unreadable};
+use super::entry::{Entry, Unreadable, is_remark};
 
 /// Number of different warnings about one source. Each record may have keys of its own.
 const WARNING_COUNT_MAX: usize = 100;
@@ -90,11 +90,16 @@ impl<'a> Sink<'a> {
         });
     }
 
-    /// Warns about an entry that somebody may have tried to comment out.
-    pub(super) fn warn_if_comment(&mut self, line: u64, text: &str) {
-        if text.trim_start().starts_with('#') {
-            let warning = "a line that starts with # and has a URI is imported, with the #; delete it if it is a comment";
-            self.warn_once(line, warning);
+    /// Warns about a name that may be meant otherwise, in a format that has no escapes.
+    pub(super) fn check_name(&mut self, line: u64, name: &str) {
+        if is_remark(name) {
+            self.warn_once(line, "a name that starts like a comment is imported as it is; delete lines that you do not want");
+        }
+        if name.contains(|c: char| c.is_control() || "\u{a0}\u{200b}\u{202f}\u{feff}".contains(c)) {
+            self.warn_once(
+                line,
+                "invisible characters, such as no-break spaces or colour codes, are part of a name",
+            );
         }
     }
 }

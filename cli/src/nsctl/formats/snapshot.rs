@@ -1,5 +1,6 @@
 //! The names in a snapshot file.
 
+use std::fmt::Display;
 use std::io::BufRead;
 
 use hearth_cli::SnapshotAbout;
@@ -61,9 +62,9 @@ pub(super) fn load(mut input: impl BufRead) -> Result<(Spool, Vec<String>), Stop
     Ok((spool, warnings))
 }
 
-fn unsound(reason: impl ToString) -> Stop {
+fn unsound(reason: impl Display) -> Stop {
     Stop::fault(
-        format!("this snapshot cannot be used: {}", reason.to_string()),
+        format!("this snapshot cannot be used: {reason}"),
         "nothing was imported; use another snapshot, or the nsctl of the version that saved this one",
     )
 }

@@ -1,8 +1,9 @@
 //! The sqlite files of `pyro4-ns -s sql:FILE` and `pyro5-ns -s sql:FILE`.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -80,7 +81,9 @@ fn copy_bytes(path: &Path) -> Result<Connection, Stop> {
     };
     let sources = parts(&fs::canonicalize(path)?);
     let folder = steady(&sources, || {
-        let folder = tempfile::tempdir()?;
+        let folder = tempfile::Builder::new()
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir()?;
         for (source, target) in sources.iter().zip(parts(&folder.path().join("copy"))) {
             if source.is_file() {
                 io::copy(&mut File::open(source)?, &mut File::create(target)?)?;

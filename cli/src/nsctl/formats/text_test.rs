@@ -107,6 +107,8 @@ fn every_shape_of_json_gives_the_same_entries() {
     let assigned = r#"{"uri":"U2","name":"b","metadata":null,"revision":"1.0","created":"1.0","changed_at":null}"#;
     for text in [
         format!("# the lab\n{a}\n\n{b}"),
+        format!("# name, uri, tags\n// the lab\n{a}\n{b}"),
+        format!("```json\n[{a},{b}]\n```\n"),
         format!("[{a},{b}]"),
         format!("[\n{a},\n{b}\n]\n"),
         format!("[{a}]\n\u{feff}[{b}]"),
@@ -200,6 +202,10 @@ fn no_key_is_dropped_in_silence() {
 
 #[test]
 fn damaged_json_loses_only_what_is_named() {
+    check(
+        r#"[{"name":"b","uri":"U2"},{"tags": NaN}]"#,
+        &["b=2", "refused: …invalid JSON: expected value, at 'NaN}'"],
+    );
     let b = r#"{"name":"b","uri":"U2"}"#;
     for first in [
         "garbage",
@@ -351,6 +357,7 @@ fn csv_is_read_as_people_save_it() {
         "Names of the 5\" lab,,,,\n,,,,\n\n,name,uri,tags,\n,ä 🐍,U1,x;y,\n,,,,\n,b,U2,,\n,,,,\n",
         "\"name\", \"uri\", \"tags\"\n\"ä 🐍\" , \"U1\" , \"['x', 'y']\"\n\"b\", U2 , \"[]\"\n",
         "# name,uri,Tag 1,Tag 2,revision\nä 🐍,U1,x,y,1.0\n# a comment: one, two\nb,U2\n",
+        "```\n# name, uri\nname,tags,uri\nä 🐍,x;y,U1\nURI,Name\nU2,b\n```\n",
         "name,uri,tags\nä 🐍,U1,\"x\ny\"\nname,uri,tags\nb,U2,set()\n",
     ] {
         check(text, TWO);
@@ -361,12 +368,25 @@ fn csv_is_read_as_people_save_it() {
     );
     check(
         "name,uri,tags\n\" a,\"\"b\"\"\n\",U1,\"[\"\"x,y\"\"]\"\n5\" disk,U2\nname,U3",
-        &[" a,\"b\"\n=1 x,y", "5\" disk=2", "name=3"],
+        &[
+            "warning: invisible…",
+            " a,\"b\"\n=1 x,y",
+            "5\" disk=2",
+            "name=3",
+        ],
     );
 }
 
 #[test]
 fn no_cell_is_dropped_in_silence() {
+    check(
+        "name,uri,tags\na\u{a0}b,U1,N/A",
+        &[
+            "warning: invisible characters…",
+            "warning: 'N/A' is imported as a tag…",
+            "a\u{a0}b=1 N/A",
+        ],
+    );
     check(
         "name,uri,room,\na,U1,7,x\nb,U2,8,y",
         &[
@@ -401,7 +421,7 @@ fn no_cell_is_dropped_in_silence() {
         &[
             "warning: spaces…",
             "a=1",
-            "warning: a line that starts with #…",
+            "warning: a name that starts like a comment…",
             "#b=2",
         ],
     );

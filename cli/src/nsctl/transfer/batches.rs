@@ -317,7 +317,10 @@ impl Batches {
         let exception = match results {
             Ok(results) => {
                 let time = begin.elapsed();
-                if time < SHORT {
+                if results.len() < count {
+                    // The rest was sent in vain.
+                    self.entry_count = (results.len() * 2).clamp(1, count);
+                } else if time < SHORT {
                     self.entry_count = (self.entry_count * 2).min(ENTRY_COUNT_MAX);
                 } else if time > LONG {
                     self.entry_count = (count / 2).max(1);

@@ -1,23 +1,19 @@
 //! An import: a thread reads the source, and several connections register its entries.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use hearth_cli::{ClientError, Cluster, ConnectOptions, NAME_SERVER, NameServer, Protocol};
-use hearth_wire::Uri;
+use hearth_cli::{ClientError, Cluster, ConnectOptions, NameServer, Protocol};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use super::batches::{Batches, Ended, OnConflict, Rules};
-use super::repeats::Repeats;
+use super::batches::{Batches, Ended, Rules};
+use super::feed::Feed;
 use super::same_server;
 use super::source::{Content, Source};
 use super::tally::{Counts, Tally};
 use crate::nsctl::failure::Failure;
-use crate::nsctl::formats::entry::{Entry, Unreadable};
-use crate::nsctl::formats::sink::{Found, Sink, Stop};
+use crate::nsctl::formats::sink::{Sink, Stop};
 use crate::nsctl::session::Session;
 
 /// Number of connections to a cluster, which commits concurrent registrations together.
@@ -28,6 +24,10 @@ const PYRO_CONNECTION_COUNT: u64 = 8;
 
 /// Number of entries for which one more connection is worth its handshake.
 const ENTRIES_PER_CONNECTION: u64 = 16;
+
+/// Maximum number of entries that keep their order. That takes a single connection, on which each name needs a commit
+/// of its own, and so several times as long.
+const ORDERED_COUNT_MAX: u64 = 10_000;
 
 /// Number of entries that wait for one connection.
 const WAITING_COUNT_MAX: usize = 512;
@@ -43,22 +43,12 @@ pub(crate) async fn import(
 ) -> Result<Counts, Failure> {
     let content = source.open(session).await?;
     let mut target = session.locate().await?;
-    let keeps_order = match &content {
-        Content::Server {
-            listing,
-            cluster_id,
-        } => {
-            same_server::check(listing, cluster_id.as_deref(), &mut target).await?;
-            false
-        }
-        // Only one connection keeps the order. That is lost anyway if the server has names besides its own.
-        Content::File(file) => {
-            file.is_ordered()
-                && !rules.is_dry_run
-                && target.count().await.is_ok_and(|count| count <= 1)
-        }
-    };
+    if let Content::Server { listing, status } = &content {
+        same_server::check(listing, status.as_deref(), &mut target).await?;
+    }
     let entry_count = content.count();
+    let keeps_order = matches!(&content, Content::File(file) if file.is_ordered())
+        && entry_count <= Some(ORDERED_COUNT_MAX);
     let targets = match keeps_order {
         true => vec![target],
         false => connect(target, entry_count, &session.config.connect).await?,
@@ -73,7 +63,7 @@ pub(crate) async fn import(
         let batches = Batches::new(target, incoming, stopped.clone(), rules, tally.clone());
         connections.spawn(batches.run());
     }
-    let reading = read(content, senders, rules, tally.clone());
+    let reading = read(content, Feed::new(senders, rules, tally.clone()));
     let mut first_end = None;
     while let Some(joined) = connections.join_next().await {
         if let Err(ended) = joined.map_err(io::Error::from)? {
@@ -97,7 +87,7 @@ pub(crate) async fn import(
             let counts = tally.counts();
             match ended {
                 Ok(()) => Ok(counts),
-                Err(Stop::Fault { reason, hint }) if counts != Counts::default() => {
+                Err(Stop::Fault { reason, hint }) if counts.total() > 0 => {
                     eprintln!("incomplete: {}: {reason}; {hint}", source.path().display());
                     Ok(Counts {
                         incomplete: true,
@@ -136,53 +126,11 @@ async fn connect(
     Ok(all)
 }
 
-/// Reads the source in a thread of its own, because reading may block for any time. Entries of one name go to one
-/// connection, which keeps their order.
-fn read(
-    content: Content,
-    senders: Vec<mpsc::Sender<Entry>>,
-    rules: Rules,
-    tally: Arc<Tally>,
-) -> oneshot::Receiver<Result<(), Stop>> {
+/// Reads the source in a thread of its own, because reading may block for any time.
+fn read(content: Content, mut feed: Feed) -> oneshot::Receiver<Result<(), Stop>> {
     let (done, receiver) = oneshot::channel();
     std::thread::spawn(move || {
-        let mut repeats = Repeats::default();
-        let mut take = |found| {
-            let entry = match found {
-                Found::Entry(entry) if entry.name == NAME_SERVER => {
-                    return ControlFlow::Continue(());
-                }
-                Found::Entry(entry) => entry,
-                Found::Unreadable(Unreadable { place, reason }) => {
-                    tally.refused(&place, &reason);
-                    return ControlFlow::Continue(());
-                }
-                Found::Warning(text) => {
-                    tally.warn(&text);
-                    return ControlFlow::Continue(());
-                }
-            };
-            if let Err(error) = Uri::parse(&entry.registration.uri, rules.ns_port) {
-                tally.refused(&entry, &error.to_string());
-                return ControlFlow::Continue(());
-            }
-            if repeats.contradicts(&entry) {
-                let rule = match rules.on_conflict {
-                    OnConflict::Overwrite => "the last entry counts",
-                    _ => "only --on-conflict overwrite lets a later entry replace it",
-                };
-                tally.warn(&format!("{entry}: the source has this name already, with another URI or other tags; {rule}"));
-            }
-            let mut hasher = DefaultHasher::new();
-            entry.name.hash(&mut hasher);
-            let index = hasher.finish() % senders.len() as u64;
-            let sender = usize::try_from(index).ok().and_then(|i| senders.get(i));
-            match sender.map(|sender| sender.blocking_send(entry)) {
-                Some(Ok(())) => ControlFlow::Continue(()),
-                _ => ControlFlow::Break(()),
-            }
-        };
-        let result = content.read(&mut Sink::new(&mut take));
+        let result = content.read(&mut Sink::new(&mut |found| feed.take(found)));
         // The import may have ended already.
         let _ = done.send(result);
     });

@@ -1,9 +1,9 @@
 //! The import of a registry into a name server, from a file or from another name server.
 
 mod batches;
+mod feed;
 mod import;
 mod patience;
-mod repeats;
 mod same_server;
 mod source;
 mod tally;

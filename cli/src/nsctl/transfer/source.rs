@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use hearth_cli::{Address, ClientError, Listing, NameServer, Protocol};
+use hearth_cli::{Address, ClientError, ClusterStatus, Listing, NameServer, Protocol};
 use hearth_wire::Family;
 
 use super::same_server;
@@ -74,8 +74,8 @@ impl FromStr for Source {
 pub(super) enum Content {
     Server {
         listing: Listing,
-        /// The id of its cluster, if it is a Hearth server.
-        cluster_id: Option<String>,
+        /// Only a Hearth server has one.
+        status: Option<Box<ClusterStatus>>,
     },
     File(Box<NamesFile>),
 }
@@ -138,11 +138,11 @@ async fn fetch(family: Family, address: &Address, session: &Session) -> Result<C
             }
             _ => return Failure::Call(error),
         };
-        Failure::Explained { reason: error.to_string(), hint, exit_code: Failure::Call(error).exit_code() }
+        Failure::Hinted { error, hint }
     })?;
     Ok(Content::Server {
         listing: server.list_all().await?,
-        cluster_id: same_server::cluster_id(&mut server).await,
+        status: same_server::status(&mut server).await.map(Box::new),
     })
 }
 

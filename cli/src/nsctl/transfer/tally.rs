@@ -28,6 +28,12 @@ pub(crate) struct Counts {
     pub(crate) incomplete: bool,
 }
 
+impl Counts {
+    pub(super) fn total(&self) -> u64 {
+        self.added + self.equal + self.overwritten + self.skipped + self.conflicts + self.refused
+    }
+}
+
 /// Prints the numbers as a sentence. Conflicts are mentioned if there are any.
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
