@@ -293,6 +293,19 @@ mod tests {
     }
 
     #[test]
+    fn a_file_of_format_1_is_read() {
+        let dir = tempfile::tempdir().expect("a directory");
+        fs::create_dir(dir.path().join("rocksdb")).expect("a directory");
+        let bytes = "hearth times 1 5f0c3a9e41d7b286\n1 -\n5 1700000000\n7 -\n9 1700000060\n";
+        fs::write(dir.path().join("rocksdb/hearth-times"), bytes).expect("written");
+        let timeline = Timeline::new(9);
+        timeline.attach(dir.path(), "5f0c3a9e41d7b286");
+        let times = [1, 2, 6, 9].map(|index| timeline.time_of(Revision::new(index, 0)));
+        let expected = [None, Some(1_700_000_000), None, Some(1_700_000_060)];
+        assert_eq!(times, expected.map(|seconds| seconds.map(at)));
+    }
+
+    #[test]
     fn years_of_changes_take_little_memory_and_stay_precise() {
         let timeline = Timeline::new(0);
         let end = 3_000_000;
