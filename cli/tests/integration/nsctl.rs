@@ -270,10 +270,7 @@ fn count_and_status_tell_the_own_entry_from_the_others() {
     for (setup, protocol) in Setup::each().iter().zip(["pyro4", "pyro5"]) {
         setup.done(&["register", "a", "PYRO:o@h:1"]);
         assert_eq!(setup.done(&["count"]), "2\n");
-        assert_eq!(
-            setup.done(&["-o", "table", "count"]),
-            "TOTAL  REGISTERED  NAME SERVER\n2      1           1\n"
-        );
+        assert_eq!(setup.done(&["-o", "table", "count"]), "2\n");
         let status = setup.done(&["status"]);
         assert!(
             status.ends_with("(not Hearth), serializer serpent, 1 name\n"),
@@ -584,6 +581,25 @@ fn completions_know_the_commands() {
         let script = alone(&["completions", shell], &[]);
         assert_eq!(script.code, Some(0), "{shell}");
         assert!(script.stdout.contains("removematching"), "{shell}");
+    }
+}
+
+#[test]
+fn a_terminal_gets_a_note_on_the_count_and_escaped_hints() {
+    let Some(python) = Python::find() else { return };
+    let setup = Setup {
+        server: RealServer::start(&python, "pyro5-ns"),
+    };
+    setup.done(&["register", "a", "PYRO:\u{1b}[2J@127.0.0.1:99999"]);
+    let (program, port) = (nsctl().display().to_string(), setup.server.port());
+    let on_a_terminal = ["-c", "import pty, sys; pty.spawn(sys.argv[1:])", &program];
+    for (command, expected) in [
+        (&["count"][..], "1 name and the name server's own entry"),
+        (&["ping", "a"], r"hint: PYRO:\u001b[2J@"),
+    ] {
+        let server = ["-n", "127.0.0.1", "-p", &port];
+        let shown = python.run(&[&on_a_terminal[..], &server, command].concat());
+        assert!(shown.stdout.contains(expected), "{shown:?}");
     }
 }
 

@@ -1,17 +1,18 @@
 //! The `count` command.
 
+use std::io::{self, IsTerminal};
+
 use clap::Args;
 use hearth_cli::NameServer;
 use serde_json::json;
 
-use crate::nsctl::args::Format;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
+use crate::nsctl::output::counted;
 
 const EXAMPLES: &str = "\
 Examples:
   nsctl count
-  nsctl -o table count          with and without the name server's own entry
   nsctl -o json count | jq .count
 
 Like Pyro's count(), the number includes the name server's own entry, Pyro.NameServer. `nsctl top`, `nsctl status` \
@@ -25,23 +26,12 @@ JSON: {\"count\": 3}";
 pub(crate) struct Count {}
 
 impl Count {
-    pub(crate) async fn run(
-        &self,
-        name_server: &mut NameServer,
-        format: Format,
-    ) -> Result<Outcome, Failure> {
+    pub(crate) async fn run(&self, name_server: &mut NameServer) -> Result<Outcome, Failure> {
         let count = name_server.count().await?;
-        let json = json!({"count": count});
-        if format != Format::Table {
-            return Ok(Outcome::done(count.to_string(), json));
+        if io::stderr().is_terminal() {
+            let names = counted(count.saturating_sub(1), "name");
+            eprintln!("note: {names} and the name server's own entry");
         }
-        let row = [count, count.saturating_sub(1), count.min(1)];
-        Ok(Outcome::Table {
-            heading: None,
-            columns: vec!["TOTAL", "REGISTERED", "NAME SERVER"],
-            rows: vec![row.iter().map(u64::to_string).collect()],
-            notes: Vec::new(),
-            json,
-        })
+        Ok(Outcome::done(count.to_string(), json!({"count": count})))
     }
 }

@@ -164,12 +164,7 @@ impl Command {
             Self::Ping(Ping { name: Some(name) }) => Ping::object(&name, session).await,
             Self::Ping(command) => on_name_server!(Reads, command),
             Self::Status(command) => command.run(session).await,
-            Self::Count(command) => {
-                let work =
-                    async |server: &mut NameServer| command.run(server, session.format).await;
-                let done = session.on_name_server(Effect::Reads, work).await;
-                done.map(|(_, done)| done)
-            }
+            Self::Count(command) => on_name_server!(Reads, command),
             Self::List(command) => on_name_server!(Reads, command),
             Self::ListMatching(command) => on_name_server!(Reads, command),
             Self::Lookup(command) => on_name_server!(Reads, command),
