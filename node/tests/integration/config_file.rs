@@ -82,7 +82,7 @@ fn starts_reloads_and_offline_commands_find_the_files_beside_it() {
     until("a snapshot", || {
         let files = std::fs::read_dir(dir.join("saved")).into_iter().flatten();
         let mut paths = files.map(|file| file.unwrap().path().display().to_string());
-        snapshot = paths.find(|path| path.ends_with(".snapshot"));
+        snapshot = paths.find(|path| path.contains("/hearth-") && path.ends_with(".snapshot"));
         snapshot.is_some()
     });
     server.stop();
