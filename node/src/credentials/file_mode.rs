@@ -80,7 +80,8 @@ fn check_mode(file: &str, mode: u32, owner: u32, user: u32) -> Result<(), String
     if owner != user && owner != 0 {
         let (chown, run_as) = (format!("chown {user}"), format!("runAsUser: {owner}"));
         return Err(format!(
-            "{file} belongs to user {owner}, who can use the key, and this process runs as user {user}; {}",
+            "{file} belongs to user {owner}, who can use the key, and this process runs as user {user}; if the server \
+             runs as user {owner}, run this command as that user too (sudo -u); otherwise, {}",
             advice(file.as_ref(), &chown, &run_as, &format!("uid: \"{user}\""))
         ));
     }

@@ -1,5 +1,6 @@
 //! The settings of a cluster: their parsers, and the rules between them.
 
+use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
@@ -164,9 +165,14 @@ fn continues(sources: &mut Sources) -> bool {
     false
 }
 
-/// Returns true if a node has run on this storage before.
+/// Returns true if a node has run on this storage before, or may have: systemd hides the directory of a service from
+/// `--check-config` in a shell.
 pub(crate) fn has_data(storage: &StorageLocation) -> bool {
-    matches!(storage, StorageLocation::Rocks(dir) if dir.join("FORMAT").exists())
+    let StorageLocation::Rocks(dir) = storage else {
+        return false;
+    };
+    let exists = dir.join("FORMAT").try_exists();
+    exists.unwrap_or_else(|error| error.kind() == ErrorKind::PermissionDenied)
 }
 
 /// Returns the members to join without this node's own address, which may be in a list that all nodes are given.

@@ -291,7 +291,7 @@ fn the_keys_are_read_from_their_file() {
     assert!(notices[0].contains("5 bytes"), "{notices:?}");
     if rustix::process::geteuid().is_root() {
         std::os::unix::fs::chown(&path, Some(4711), None).unwrap();
-        refused(&words, option, &[file, "user 4711", "chown 0"]);
+        refused(&words, option, &[file, "user 4711", "sudo -u", "chown 0"]);
     }
 }
 

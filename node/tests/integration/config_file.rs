@@ -2,13 +2,15 @@
 
 #![allow(clippy::unwrap_used)]
 
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::process::Command;
 
 use crate::support::client::Client;
 use crate::support::cluster::until;
 use crate::support::load::entry;
-use crate::support::{Server, hearthd};
+use crate::support::{Server, hearthd, hearthd_by};
 use crate::text_files::{KEY, write};
 use hearth_ports::reserved_addr;
 use rustix::process::Signal;
@@ -110,6 +112,21 @@ fn missing_parents_are_created_only_if_the_file_asks_for_it() {
     until("a directory of snapshots", || {
         top.join("c/d/saved").exists()
     });
+}
+
+#[test]
+fn a_data_directory_that_the_user_cannot_enter_may_hold_a_cluster() {
+    let top = tempfile::tempdir().unwrap();
+    let closed = top.path().join("closed");
+    DirBuilder::new().mode(0o400).create(&closed).unwrap();
+    let script = match rustix::process::getuid().is_root() {
+        true => "exec setpriv --bounding-set=-dac_override,-dac_read_search \"$@\"",
+        false => "exec \"$@\"",
+    };
+    let storage = format!("rocksdb:{}/data", closed.display());
+    let words = ["--check-config", "--peer-addr", "localhost", "-s", &storage];
+    let output = hearthd_by(script, &words).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
 }
 
 #[test]
