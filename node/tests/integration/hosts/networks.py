@@ -1,7 +1,7 @@
 """Nodes on networks that are slow, new or different: `networks.py HEARTHD SCENE`.
 
-The process runs in a folder, a network, a host name and mounts of its own. It is on the machine alpha (10.66.0.1), and the other
-machine is beta (10.66.0.2).
+The process runs in a folder, a network, a host name and mounts of its own. It is on the machine alpha
+(10.66.0.1), and the other machine is beta (10.66.0.2).
 """
 
 import os
