@@ -1,21 +1,17 @@
-//! Tests of the user guide (`docs/guide`): all commands and programs of a page run in order as they are written,
+//! Tests of the manual's examples: all commands and programs of a page run in order as they are written,
 //! with the real Pyro clients, and print what the page shows. `programs/guide.py` describes the blocks.
 //!
 //! Each page has a network of its own, so the ports and the broadcasts of this machine are not touched.
 
 #![allow(clippy::unwrap_used)]
 
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use hearth_jepsen_tests::programs;
 
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
+use crate::workspace::{manual, read, root};
 
-/// Runs the blocks of a page, given by its path below `docs`.
+/// Runs the blocks of a page, given by its path in the workspace.
 fn run_page(page: &str) {
     let isolated = || {
         let mut command = Command::new("unshare");
@@ -48,7 +44,7 @@ fn run_page(page: &str) {
     let output = command
         .arg(python)
         .arg(root().join("jepsen-tests/programs/guide.py"))
-        .arg(root().join("docs").join(page).canonicalize().unwrap())
+        .arg(root().join(page).canonicalize().unwrap())
         .arg(scratch.path())
         .env("PATH", path)
         .env("PYTHONUNBUFFERED", "1")
@@ -78,80 +74,35 @@ macro_rules! pages {
 }
 
 pages! {
-    starting: "guide/starting.md",
-    finding: "guide/finding.md",
-    registering: "guide/registering.md",
-    tags: "guide/tags.md",
-    control: "guide/control.md",
-    configuration: "guide/configuration.md",
-    connections: "guide/connections.md",
-    pickle: "guide/pickle.md",
-    service: "guide/service.md",
-    backups: "guide/backups.md",
-    monitoring: "guide/monitoring.md",
-    tls: "guide/tls.md",
-    cluster: "guide/cluster.md",
-    python: "guide/python.md",
-    containers: "guide/containers.md",
-    programs: "guide/programs.md",
-    problems: "guide/problems.md",
-    moving: "moving.md",
+    getting_started: "docs/getting-started.md",
+    names: "docs/names.md",
+    autoclean: "docs/autoclean.md",
+    migration: "docs/migration.md",
+    cluster: "docs/cluster.md",
+    deployment: "docs/deployment.md",
+    tls: "docs/tls.md",
+    access: "docs/access.md",
+    monitoring: "docs/monitoring.md",
+    backups: "docs/backups.md",
+    troubleshooting: "docs/troubleshooting.md",
+    hearthd: "docs/hearthd.md",
+    nsctl: "docs/nsctl.md",
+    http: "docs/http.md",
+    pyro_api: "docs/pyro-api.md",
+    compatibility: "docs/compatibility.md",
+    python: "python/README.md",
+    cluster_init_on_separate_hosts: "jepsen-tests/tests/project/cluster_init/hosts.md",
+    cluster_init_on_one_machine: "jepsen-tests/tests/project/cluster_init/one_machine.md",
 }
 
 #[test]
-fn every_page_is_run_and_in_the_index() {
-    let folder = root().join("docs/guide");
-    let index = std::fs::read_to_string(folder.join("README.md")).unwrap();
-    let mut pages: BTreeSet<String> = std::fs::read_dir(folder)
-        .unwrap()
-        .map(|entry| format!("guide/{}", entry.unwrap().file_name().to_str().unwrap()))
-        .collect();
-    pages.remove("guide/README.md");
-    pages.insert("moving.md".to_owned());
-    assert_eq!(pages, PAGES.iter().map(|&page| page.to_owned()).collect());
-    for page in &pages {
-        let link = page
-            .strip_prefix("guide/")
-            .map_or_else(|| format!("(../{page})"), |name| format!("({name})"));
-        assert!(index.contains(&link), "the index has no link to {page}");
+fn every_page_with_commands_is_run() {
+    for page in manual() {
+        // `recovery_guide.rs` runs each case of that page after its failure.
+        let is_run = PAGES.contains(&page.as_str()) || page == "docs/recovery.md";
+        assert!(
+            is_run || !read(&page).contains("```console"),
+            "no test runs {page}"
+        );
     }
-}
-
-/// Returns the anchors of a page, as they are made from its headings.
-fn anchors(text: &str) -> BTreeSet<String> {
-    let headings = text.lines().filter_map(|line| line.strip_prefix('#'));
-    headings
-        .map(|heading| {
-            let title = heading.trim_start_matches('#').trim().to_lowercase();
-            let kept = title
-                .chars()
-                .filter(|c| c.is_alphanumeric() || " -_".contains(*c));
-            kept.map(|c| if c == ' ' { '-' } else { c }).collect()
-        })
-        .collect()
-}
-
-#[test]
-fn the_links_of_the_guide_lead_somewhere() {
-    let docs = root().join("docs").canonicalize().unwrap();
-    let mut count = 0;
-    for page in PAGES.iter().chain(&["guide/README.md"]) {
-        let path = docs.join(page);
-        let text = std::fs::read_to_string(&path).unwrap();
-        for rest in text.split("](").skip(1) {
-            let link = rest.split(')').next().unwrap();
-            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
-            let target = match file {
-                "" => path.clone(),
-                file => path.parent().unwrap().join(file),
-            };
-            assert!(target.exists(), "{page}: no file for the link {link}");
-            if !anchor.is_empty() {
-                let found = anchors(&std::fs::read_to_string(&target).unwrap());
-                assert!(found.contains(anchor), "{page}: no heading for {link}");
-            }
-            count += 1;
-        }
-    }
-    assert!(count > 40, "only {count} links found");
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::workspace::{crates, read, root};
+use crate::workspace::{crates, documents, read, root};
 
 /// Returns the parts of a text between backticks.
 fn quoted(text: &str) -> impl Iterator<Item = &str> {
@@ -13,9 +13,10 @@ fn quoted(text: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn the_tests_that_the_security_page_names_exist() {
-    let text = read("SECURITY.md");
-    let named: Vec<_> = quoted(&text)
+fn the_tests_that_the_table_of_threats_names_exist() {
+    let page = read("docs/testing.md");
+    let (_, rest) = page.split_once("### Threats and their tests").unwrap();
+    let named: Vec<_> = quoted(rest.split("\n## ").next().unwrap())
         .filter_map(|word| word.split_once("::"))
         .collect();
     assert!(named.len() > 20, "{named:?}");
@@ -51,30 +52,8 @@ fn what_a_build_makes_is_no_path_into_the_sources() {
 fn the_paths_that_the_documents_name_exist() {
     let mut missing = Vec::new();
     let mut count = 0;
-    for document in [
-        "ARCHITECTURE.md",
-        "CONTRIBUTING.md",
-        "README.md",
-        "SECURITY.md",
-        "docs/install.md",
-        "docs/stability.md",
-        "docs/cluster.md",
-        "docs/differences.md",
-        "docs/hearthd.md",
-        "docs/metrics.md",
-        "docs/http.md",
-        "docs/moving.md",
-        "docs/nsctl.md",
-        "docs/operations.md",
-        "docs/page.md",
-        "docs/performance.md",
-        "docs/recovery.md",
-        "docs/reliability.md",
-        "python/README.md",
-        "raft/fuzz/README.md",
-        "wire/fuzz/README.md",
-        "tls/fuzz/README.md",
-    ] {
+    // The changelog also names what is gone.
+    for document in documents().iter().filter(|path| *path != "CHANGELOG.md") {
         let text = read(document);
         for path in quoted(&text) {
             if is_source_path(path) {

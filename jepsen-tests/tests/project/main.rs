@@ -5,6 +5,7 @@ mod doctor;
 mod guide;
 mod house;
 mod imports;
+mod manual;
 mod python_package;
 mod recovery_guide;
 mod scripts;

@@ -23,3 +23,42 @@ pub(crate) fn crates() -> Vec<String> {
         .map(|entry| entry.file_name().into_string().unwrap())
         .collect()
 }
+
+/// Returns the Markdown files in a directory of the workspace and below it, without those that a build makes.
+fn markdown_below(directory: &Path) -> Vec<String> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
+        let (path, name) = (entry.path(), entry.file_name().into_string().unwrap());
+        if entry.file_type().unwrap().is_dir() {
+            let is_made =
+                name.starts_with('.') || name == "target" || path.join("CACHEDIR.TAG").exists();
+            if !is_made {
+                found.extend(markdown_below(&path));
+            }
+        } else if name.ends_with(".md") {
+            found.push(path.strip_prefix(root()).unwrap().display().to_string());
+        }
+    }
+    found
+}
+
+/// Returns the paths of the manual's pages.
+pub(crate) fn manual() -> Vec<String> {
+    markdown_below(&root().join("docs"))
+}
+
+/// Returns the paths of all documents: the manual, those at the top, and those beside the code.
+pub(crate) fn documents() -> Vec<String> {
+    let top = [
+        "README",
+        "ARCHITECTURE",
+        "CHANGELOG",
+        "CONTRIBUTING",
+        "SECURITY",
+    ];
+    let top = top.map(|name| format!("{name}.md"));
+    let others = ["docs", "deploy", "examples", "python", "scripts"].map(str::to_owned);
+    let directories = crates().into_iter().chain(others);
+    let below = directories.flat_map(|directory| markdown_below(&root().join(directory)));
+    top.into_iter().chain(below).collect()
+}
