@@ -29,7 +29,8 @@ pub struct Tuning {
     /// four times as much is kept while a snapshot is being sent.
     pub log_len_max: u64,
     /// Maximum number of log entries with commands of this node's clients that are under way at once. A lower
-    /// number makes larger entries.
+    /// number makes larger entries, but three nodes take about a fifth fewer registrations with one or two than with
+    /// the default of four.
     pub entries_in_flight_max: usize,
     /// The time of silence after which a follower campaigns: minimum and maximum.
     pub election_timeout: (Duration, Duration),

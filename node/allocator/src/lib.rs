@@ -1,4 +1,6 @@
 //! The memory allocator of `hearthd`: jemalloc, with settings that are part of the program however it is built.
+//!
+//! It is here because it returns memory to the system after a peak. Neither it nor mimalloc makes a node faster.
 
 pub use tikv_jemallocator::Jemalloc;
 

@@ -3,6 +3,9 @@
 //! Each node of a cluster packs the commands of its own clients into lists ([`crate::write`]); the leader proposes
 //! the lists of all nodes here. There is no second layer of batching: openraft merges the proposals that wait for it
 //! into one append, and the log syncs the appends that are under way together.
+//!
+//! The leader does not wait for further proposals either. A wait of a millisecond makes the groups larger and each
+//! command a sixth cheaper, but then nothing runs while the disks sync, and the rate rises by only 3 %.
 
 use std::fmt;
 use std::sync::Arc;

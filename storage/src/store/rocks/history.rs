@@ -12,6 +12,9 @@
 //!
 //! The hashes tie the events to the state. An earlier build that runs on the data directory changes the state and
 //! leaves the events alone; then no hash matches any more, and the history begins anew.
+//!
+//! Each change is written once more for this. Larger write buffers, larger blocks and later compaction do not make
+//! that cheaper.
 
 use parking_lot::Mutex;
 use rocksdb::WriteBatch;
