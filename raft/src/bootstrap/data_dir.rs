@@ -297,7 +297,7 @@ impl Founding {
         }
         Err(format!(
             "founder {} was given the list {}, and founder {other} the list {}; give all founders \
-             the same --initial-cluster",
+             the same --initial-cluster, in the same order",
             self.node_id,
             list(&self.founders),
             list(&theirs)
