@@ -132,7 +132,12 @@ fn a_registration_that_is_too_large_is_refused_with_the_option() {
 fn refused_registrations_leave_nothing_that_grows() {
     const URI_LEN: usize = 7_000_000;
     const COUNT: usize = 60;
-    let options = ["--max-registration-size", "8000000"];
+    // On a busy machine, a debug build needs longer for this entry than the usual election timeout of tests.
+    let options = [
+        "--max-registration-size=8000000",
+        "--election-timeout=3000-5000",
+        "--call-timeout=30",
+    ];
     let mut cluster = Cluster::found_with(3, |_| options.to_vec());
     let leader = cluster.leader(1);
     let uri = format!("PYRO:{}@h:1", "o".repeat(URI_LEN));
