@@ -31,12 +31,12 @@ fn the_tests_that_the_table_of_threats_names_exist() {
 }
 
 /// Returns true if a word of a document is a path into the sources. What builds make is not: it may be missing, or lie
-/// elsewhere.
+/// elsewhere. Nor is a path in the reader's working directory.
 fn is_source_path(word: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/_.-".contains(c);
     let first = word.split_once('/').map(|(first, _)| first);
     word.chars().all(is_plain)
-        && first.is_some_and(|first| !first.is_empty() && root().join(first).exists())
+        && first.is_some_and(|first| !["", "."].contains(&first) && root().join(first).exists())
         && !word.split('/').any(|part| part == "target")
 }
 
