@@ -18,16 +18,16 @@ use crate::service::{EventPage, EventRecord};
 
 /// Streams changes as they happen, as server-sent events
 ///
-/// `register`, `remove` and `metadata` have the data `{"revision", "name", "uri", "metadata", "changed_at"}`. `hello` comes
-/// first, with `{"revision", "node", "run"}`. After `reset`, with `{"revision"}`, list the names anew: this node no longer has the
-/// events since the given one, or that one is of another registry. With linearizable reads, the stream ends when the node
-/// loses its majority.
+/// `register`, `remove` and `metadata` have the data `{"revision", "name", "uri", "metadata"}`, and with `recent` also
+/// `"changed_at"`. `hello` comes first, with `{"revision", "node", "run"}`. After `reset`, with `{"revision"}`, list the names
+/// again: this node no longer has the events since the given one, or that one is of another registry. With linearizable
+/// reads, the stream ends when the node loses its majority.
 #[utoipa::path(get, path = "/api/v1/events",
     params(
         ("since" = Option<String>, Query, pattern = r"^[0-9]{1,19}\.[0-9]{1,10}(:[0-9]{1,9})?$",
             description = "The id of the last event that the client has seen; by default the latest one"),
         ("recent" = Option<u8>, Query, minimum = 0, maximum = 100,
-            description = "Number of changes up to `since` that come first, as far as the node has them. Ignored with Last-Event-ID"),
+            description = "Number of changes up to `since` that come first, as far as the node has them; none with Last-Event-ID. Adds changed_at to all events"),
         ("prefix" = Option<String>, Query, description = "The start of the names whose events the client wants"),
         ("Last-Event-ID" = Option<String>, Header, nullable = false, pattern = r"^[0-9]{1,19}\.[0-9]{1,10}(:[0-9]{1,9})?$",
             description = "Like `since`, and stronger; browsers send it when they connect again")),
@@ -39,11 +39,10 @@ pub(super) async fn get_events(
     headers: HeaderMap,
 ) -> Result<Response<Body>, Problem> {
     let mut parameters = Parameters::parse(uri.query(), &["since", "recent", "prefix"])?;
-    let (since, recent_count) = start(
-        parameters.one("since")?,
-        parameters.one("recent")?,
-        &headers,
-    )?;
+    let recent = parameters.one("recent")?;
+    // Without times, an event is the same on every node.
+    let has_times = recent.is_some();
+    let (since, recent_count) = start(parameters.one("since")?, recent, &headers)?;
     let prefix = parameters.one("prefix")?.unwrap_or_default();
     let reader = server.service.reader(&caller)?;
     let mut feed = reader
@@ -53,8 +52,8 @@ pub(super) async fn get_events(
     let node = server.service.replica().node_id();
     let greeting = json!({"revision": revision, "node": node, "run": run});
     let hello = stream::iter([message(&revision, "hello", &greeting)]);
-    let pages = stream::unfold(feed, |mut feed| async move {
-        Some((text(feed.next().await?), feed))
+    let pages = stream::unfold(feed, move |mut feed| async move {
+        Some((text(feed.next().await?, has_times), feed))
     });
     let mut stopping = server.stopping.clone();
     let pages = pages.take_until(async move { stopped(&mut stopping).await });
@@ -94,7 +93,7 @@ fn start(
     })
 }
 
-fn text(page: EventPage) -> String {
+fn text(page: EventPage, has_times: bool) -> String {
     let id = page.revision;
     if page.reset {
         message(&id, "reset", &json!({"revision": id}))
@@ -102,18 +101,20 @@ fn text(page: EventPage) -> String {
         // A comment. The client also learns which events it need not ask for again, although it got none.
         format!(": no news\nid: {id}\n\n")
     } else {
-        page.events.iter().map(event).collect()
+        page.events.iter().map(|it| event(it, has_times)).collect()
     }
 }
 
-fn event(event: &EventRecord) -> String {
-    let data = json!({
+fn event(event: &EventRecord, has_time: bool) -> String {
+    let mut data = json!({
         "revision": event.revision,
         "name": event.name,
         "uri": event.uri,
         "metadata": event.metadata,
-        "changed_at": event.changed_at,
     });
+    if has_time {
+        data["changed_at"] = json!(event.changed_at);
+    }
     message(&event.id, event.event, &data)
 }
 
@@ -137,7 +138,7 @@ mod tests {
             metadata: ["x".to_owned()].into(),
             changed_at: None,
         };
-        let text = event(&record);
+        let text = event(&record, false);
         let lines: Vec<&str> = text.split(['\r', '\n']).collect();
         let [id, kind, data, "", ""] = lines[..] else {
             panic!("{lines:?}");
@@ -147,6 +148,7 @@ mod tests {
         let data: serde_json::Value = serde_json::from_str(data).expect("JSON");
         assert_eq!(data["name"], record.name);
         assert_eq!(data["revision"], "7.1");
+        assert_eq!(data.get("changed_at"), None);
     }
 
     #[test]

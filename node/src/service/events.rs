@@ -64,7 +64,9 @@ pub(crate) struct EventRecord {
     pub(crate) name: String,
     pub(crate) uri: String,
     pub(crate) metadata: Tags,
-    /// The time at which this node applied it, if the node has a record of that.
+    /// The time at which this node applied it, if the node has a record of that. It is left out of Pyro's events,
+    /// which are equal on all nodes.
+    #[serde(skip)]
     pub(crate) changed_at: Option<String>,
 }
 
