@@ -141,7 +141,7 @@ impl Scrape {
         )?;
         out.counters(
             "hearth_connections_dropped",
-            "Connections that the node ended: for a new client, for a fault of the client, or after a bug",
+            "Connections that the node closed: to admit a new client, after a client's error, or after a bug",
             labelled("reason", numbers.dropped.all()),
         )
     }
@@ -150,7 +150,7 @@ impl Scrape {
         let numbers = &self.metrics;
         out.counters(
             "hearth_broadcasts",
-            "Datagrams at the port for broadcasts, and what became of them",
+            "Datagrams received on the broadcast port, by result",
             labelled("result", numbers.broadcasts.all()),
         )?;
         out.counters(
@@ -181,7 +181,7 @@ impl Scrape {
         let roles = [Role::Leader, Role::Follower, Role::Candidate, Role::Learner];
         out.gauges(
             "hearth_raft_role",
-            "1 for the present role of this node, 0 for the others",
+            "1 for the current role of this node, 0 for the others",
             roles.map(|role| {
                 let is_present = u64::from(role == replica.role);
                 ([("role", role.to_string())], is_present)
@@ -197,7 +197,11 @@ impl Scrape {
             "Times that this node learned of a leader",
             replica.leader_change_count,
         )?;
-        out.gauge("hearth_raft_term", "The present term", Some(status.term))?;
+        out.gauge(
+            "hearth_raft_term",
+            "The current Raft term",
+            Some(status.term),
+        )?;
         out.gauge(
             "hearth_raft_last_log_index",
             "Index of the last entry in the log of this node",
@@ -254,7 +258,7 @@ impl Scrape {
         )?;
         out.counters(
             "hearth_read_confirmations",
-            "Reads for which this node asked a majority whether it is up to date; a node alone need not ask",
+            "Reads for which this node asked a majority whether it is up to date; a single node need not ask",
             [
                 ([("result", "confirmed")], replica.confirmed_read_count),
                 ([("result", "failed")], replica.failed_read_count),
@@ -291,22 +295,22 @@ impl Scrape {
         )?;
         out.gauge(
             "hearth_storage_memtable_bytes",
-            "Memory with data that is not in a table yet",
+            "Size of the memtables in bytes",
             engine.map(|engine| engine.memtable_len),
         )?;
         out.gauge(
             "hearth_storage_pending_compaction_bytes",
-            "Data that compaction has to rewrite, approximately",
+            "Estimated bytes that compaction has to rewrite",
             engine.map(|engine| engine.compaction_len),
         )?;
         out.gauge(
             "hearth_storage_cache_bytes",
-            "Memory of the block cache that is in use",
+            "Bytes in use in the block cache",
             engine.map(|engine| engine.cache_len),
         )?;
         out.gauge(
             "hearth_storage_live_bytes",
-            "Data in tables, without what was replaced or removed, approximately",
+            "Estimated bytes of live data in the tables",
             engine.map(|engine| engine.live_len),
         )?;
         out.gauge(

@@ -109,7 +109,7 @@ impl Gate {
     /// Returns the error for a wrong bearer token, whatever the client may do without one, and logs it.
     pub(crate) fn refuse_token(&self, caller: &Caller) -> ServiceError {
         self.denials.note_denial(&caller.peer(), "HTTP token", None);
-        ServiceError::Unproved("the bearer token is not one of this server (--http-token-file)")
+        ServiceError::Unproved("invalid bearer token (see --http-token-file)")
     }
 
     /// Calls `decide` with the rules for the protocol of `caller`.
