@@ -136,7 +136,8 @@ def test_changes_appear_without_a_reload(visit, node):
     page.keyboard.press("Space")
     expect(page.locator("#live")).to_have_text("paused")
     node.remove("fan.1")
-    page.wait_for_timeout(500)
+    # Longer than the page waits before it reads the list again because of the last change.
+    page.wait_for_timeout(1500)
     expect(names(page)).to_have_text(["fan.1"])
     page.keyboard.press("Space")
     expect(names(page)).to_have_count(0)

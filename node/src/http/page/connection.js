@@ -158,6 +158,7 @@ export function pause(isPaused) {
   say(isPaused ? "Paused" : "Live again");
   if (isPaused) {
     closeStream();
+    cancelRelist();
   } else {
     link.streamAt = 0;
     openStream();

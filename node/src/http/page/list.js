@@ -127,10 +127,15 @@ export function relist(waitMs) {
   if (due >= relistDue) return;
   relistDue = due;
   clearTimeout(relistTimer);
-  relistTimer = setTimeout(() => load({query: list.query, start: list.start, at: list.at, above: list.above}), Math.max(0, due - Date.now()));
+  relistTimer = setTimeout(() => {
+    load({query: list.query, start: list.start, at: list.at, above: list.above});
+    loading.isRelist = true;
+  }, Math.max(0, due - Date.now()));
 }
 
+/** Cancels the reading that `relist` has planned or begun. */
 export function cancelRelist() {
+  if (loading?.isRelist) loading.abort();
   clearTimeout(relistTimer);
   relistDue = Infinity;
 }
