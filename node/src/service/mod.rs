@@ -12,8 +12,12 @@
 //! | members, leadership, snapshots | `administration` |
 //! | autoclean's | `upkeep` |
 
+pub(crate) mod addresses;
 pub(crate) mod audit;
+pub(crate) mod health;
+pub(crate) mod leases;
 pub(crate) mod snapshot_file;
+pub(crate) mod watch;
 
 mod administration;
 mod audited;
@@ -116,6 +120,9 @@ pub(crate) struct Service {
     /// The last status of the cluster, and the time when the nodes gave it.
     report: tokio::sync::Mutex<Option<(Instant, ClusterStatus)>>,
     timeline: Arc<Timeline>,
+    hub: watch::Hub,
+    health: health::Board,
+    addresses: addresses::Addresses,
     directions: OnceLock<Directions>,
     /// The peer address that the node was started with, if any.
     peer_addr: OnceLock<String>,
@@ -147,6 +154,9 @@ impl Service {
             snapshots: Arc::default(),
             report: tokio::sync::Mutex::default(),
             timeline: Arc::new(Timeline::new(applied_index)),
+            hub: watch::Hub::default(),
+            health: health::Board::default(),
+            addresses: addresses::Addresses::default(),
             directions: OnceLock::new(),
             peer_addr: OnceLock::new(),
             machine: OnceLock::new(),

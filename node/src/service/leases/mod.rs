@@ -1,0 +1,1 @@
+//! Leases: their grants, renewals and revocations.

@@ -1,0 +1,1 @@
+//! Leases, conditional changes, unique names and repaired addresses.

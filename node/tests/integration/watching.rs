@@ -1,0 +1,1 @@
+//! Waiting for names, and watching their changes.
