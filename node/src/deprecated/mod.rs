@@ -62,6 +62,7 @@ impl NodeConfig {
             storage: self.storage,
             cluster: self.cluster,
             autoclean: self.autoclean,
+            health: self.health,
             http: self.http,
             backups: self.backups,
             audit: self.audit,

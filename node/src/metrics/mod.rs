@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use hearth_raft::Replica;
+use prometheus_client::metrics::gauge::Gauge;
 
 use self::calls::Calls;
 pub(crate) use self::calls::{CallKind, CallResult};
@@ -92,6 +93,8 @@ pub(crate) struct Numbers {
     /// Names that autoclean has removed.
     pub(crate) autocleaned: Count,
     is_guarded: AtomicBool,
+    watchers: Gauge,
+    waits: Gauge,
     front: OnceLock<FrontReader>,
 }
 
@@ -148,6 +151,16 @@ impl Metrics {
     /// Sets the source of the numbers that the front end keeps. Only the first one counts.
     pub(crate) fn watch_front(&self, read: impl Fn() -> FrontNumbers + Send + Sync + 'static) {
         let _ = self.front.set(Box::new(read));
+    }
+
+    /// Returns the number of open `watch` streams, which their owner raises and lowers.
+    pub(crate) fn watchers(&self) -> &Gauge {
+        &self.watchers
+    }
+
+    /// Returns the number of calls that wait for a name, which their owner raises and lowers.
+    pub(crate) fn waits(&self) -> &Gauge {
+        &self.waits
     }
 
     /// Says whether the guard of autoclean keeps names at the moment.

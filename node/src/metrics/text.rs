@@ -129,6 +129,16 @@ impl Scrape {
             "Clients that are connected",
             Some(front.connection_count),
         )?;
+        out.gauge(
+            "hearth_watchers",
+            "Open watch streams on this node",
+            Some(numbers.watchers().get()),
+        )?;
+        out.gauge(
+            "hearth_waits",
+            "Calls that wait for a name on this node",
+            Some(numbers.waits().get()),
+        )?;
         out.counter(
             "hearth_connections_accepted",
             "Connections of clients that were accepted",

@@ -210,6 +210,7 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
         front.service().set_peer_addr(addr);
     }
     front.service().set_directions(directions);
+    front.service().set_health_check(config.health.check);
     if let hearth_raft::StorageLocation::Rocks(data_dir) = &config.storage.location {
         front.service().keep_timeline_in(data_dir);
     }
@@ -572,7 +573,7 @@ async fn start_replica(
     tuning.heartbeat_interval = cluster.heartbeat_interval;
     tuning.rocks.sync_record = storage.sync_record.clone();
     tuning.log_len_max = storage.log_len_max;
-    tuning.keeps_events = config.http.bind.is_some();
+    tuning.keeps_events = true;
     if config.clients.reads != ReadMode::Linearizable {
         // Time for two failed elections and for the first connections.
         tuning.majority_wait = Some(cluster.election_timeout.1 * 2 + MAJORITY_WAIT_MIN);

@@ -6,6 +6,7 @@ use hearth_raft::{ClusterStatus, MemberStatus};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::health::HealthSummary;
 use super::reads::ReadPolicy;
 use super::revisions::Revisions;
 use super::timeline::rfc3339;
@@ -29,6 +30,7 @@ pub(crate) struct ClusterReport {
     term: u64,
     members: Vec<Member>,
     health: Health,
+    name_health: HealthSummary,
     /// The last change that this node has applied
     revision: String,
     #[schema(pattern = "^(linearizable|available|stale)$")]
@@ -47,6 +49,7 @@ pub(crate) struct Status {
     leader: Option<u64>,
     term: u64,
     members: Vec<Member>,
+    name_health: HealthSummary,
 }
 
 /// A node, as it reports itself. What it does not tell is null
@@ -113,7 +116,8 @@ impl Reader<'_> {
 
     /// Asks all nodes for their status.
     pub(crate) async fn status(self) -> Result<Status, ServiceError> {
-        Ok(self.ask_all().await?.into())
+        let status = self.ask_all().await?;
+        Ok(Status::new(status, self.service.health_view().summary()))
     }
 
     /// Asks all nodes for their status, and judges it.
@@ -138,6 +142,7 @@ impl Reader<'_> {
         drop(last);
         Ok(ClusterReport {
             health: health(&status, replica.is_ready(), &service.reads),
+            name_health: service.health_view().summary(),
             cluster: status.cluster_name,
             cluster_id: status.cluster_id,
             answered_by: status.answered_by,
@@ -156,9 +161,10 @@ impl Reader<'_> {
     }
 }
 
-impl From<ClusterStatus> for Status {
-    fn from(status: ClusterStatus) -> Self {
+impl Status {
+    fn new(status: ClusterStatus, name_health: HealthSummary) -> Self {
         Self {
+            name_health,
             cluster: status.cluster_name,
             cluster_id: status.cluster_id,
             answered_by: status.answered_by,
@@ -334,7 +340,7 @@ mod tests {
                 lag: None,
             },
         ];
-        let value = json!(Status::from(ClusterStatus {
+        let status = ClusterStatus {
             cluster_name: "hearth".to_owned(),
             cluster_id: "ab".to_owned(),
             answered_by: 1,
@@ -342,7 +348,8 @@ mod tests {
             term: 3,
             members,
             alarms: Vec::new(),
-        }));
+        };
+        let value = json!(Status::new(status, HealthSummary::default()));
         assert_eq!(value["leader"], Value::Null);
         assert_eq!(value["term"], json!(3));
         let Value::Array(members) = &value["members"] else {

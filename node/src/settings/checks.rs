@@ -7,7 +7,9 @@ use std::time::Duration;
 use hearth_raft::{COMMAND_LEN_MAX, StorageLocation};
 use hearth_wire::Limits;
 
-use super::config::{AuditConfig, AutocleanConfig, BackupConfig, Bind, Broadcast, Nat};
+use super::config::{
+    AuditConfig, AutocleanConfig, BackupConfig, Bind, Broadcast, HealthCheck, Nat,
+};
 use super::sources::{Given, Origin, Sources};
 use super::table::*;
 use crate::credentials::access::{self, AccessRules};
@@ -213,6 +215,17 @@ impl Sources {
                 .get(&AUTOCLEAN_GUARD)
                 .then_some(AUTOCLEAN_GUARD_PATIENCE),
         })
+    }
+
+    pub(super) fn health_check(&mut self) -> Option<HealthCheck> {
+        let check = self.get(&HEALTH_CHECK);
+        if check.is_none() && self.is_given(&HEALTH_INTERVAL) {
+            let origin = self.origin(&HEALTH_INTERVAL);
+            self.notice(format!(
+                "{origin} has no effect while health checks are off; add --health-check tcp or --health-check pyro"
+            ));
+        }
+        check
     }
 
     /// Returns the option or the variable that gives the log filter, and so hides that of the file of settings.

@@ -32,6 +32,13 @@ const PYRO4_NS: [&str; 11] = [
     "key",
 ];
 
+/// Abbreviations that were unique in a release, before other options began with them, and their options.
+const RELEASED_ABBREVIATIONS: [(&str, &str); 3] = [
+    ("hea", "heartbeat-interval"),
+    ("r", "reads"),
+    ("re", "reads"),
+];
+
 /// The result of reading a command line.
 #[derive(Debug)]
 pub(crate) enum Parsed {
@@ -149,16 +156,17 @@ pub(crate) fn command() -> Command {
         .arg(help)
 }
 
-/// Returns the abbreviations of an option that `pyro4-ns` accepts. They keep their meaning, although other options
-/// here may begin with them too.
+/// Returns the abbreviations of an option that `pyro4-ns` or a release accepts. They keep their meaning, although
+/// other options here may begin with them too.
 fn abbreviations(name: &'static str) -> impl Iterator<Item = &'static str> {
     let is_unique = move |start: &&str| {
         let mut options = PYRO4_NS.iter().filter(|option| option.starts_with(start));
         options.next() == Some(&name) && options.next().is_none()
     };
+    let is_released = move |start: &&str| RELEASED_ABBREVIATIONS.contains(&(start, name));
     (1..name.len())
-        .filter_map(|len| name.get(..len))
-        .filter(is_unique)
+        .filter_map(move |len| name.get(..len))
+        .filter(move |start| is_unique(start) || is_released(start))
 }
 
 fn option(row: &'static Row) -> Option<Arg> {
@@ -283,6 +291,7 @@ mod tests {
         gives(&["--p", "7"], &[("port", "7")]);
         gives(&["--p=7"], &[("port", "7")]);
         gives(&["--no"], &[("nobc", "true")]);
+        gives(&["--re", "stale"], &[("reads", "stale")]);
         gives(&["--unix", "/s"], &[("unixsocket", "/s")]);
         gives(
             &["--peer-a", "h:1", "--nod", "3", "--hea=5"],

@@ -85,6 +85,8 @@ groups! { sources:
         pub cluster: ClusterConfig = ClusterConfig::read(sources),
         /// Removal of entries whose objects are gone. `None`: entries stay until they are removed.
         pub autoclean: Option<AutocleanConfig> = sources.autoclean(),
+        /// Health checks of the daemons behind the names.
+        pub health: HealthConfig = HealthConfig::read(sources),
         /// The web page, the HTTP API, metrics and probes.
         pub http: HttpConfig = HttpConfig::read(sources),
         /// Snapshots on a schedule. `None`: there are none.
@@ -208,6 +210,14 @@ groups! { sources:
         pub connections_per_second_max: Option<NonZeroU32> = sources.given(&LIMIT_CONNECTIONS),
         /// Maximum number of calls per second from one address, each call of a batch counted. `None`: no limit.
         pub calls_per_second_max: Option<NonZeroU32> = sources.given(&LIMIT_CALLS),
+        /// Maximum number of leases in the cluster.
+        pub lease_count_max: usize = sources.get(&MAX_LEASES),
+        /// Maximum number of leases of one client.
+        pub lease_share_max: usize = sources.get(&MAX_LEASES_PER_CLIENT),
+        /// The longest time that a lookup waits for an unknown name to be registered.
+        pub lookup_wait: Duration = sources.get(&LOOKUP_WAIT),
+        /// True if the host `0.0.0.0` or `::` in a registered URI is replaced by the address of the client.
+        pub repairs_addresses: bool = sources.get(&REPAIR_ADDRESSES),
         /// A call that takes longer than this is logged. `None`: no call is.
         pub slow_call: Option<Duration> = sources.given(&LOG_SLOW),
         /// `COMPRESSION`: true if replies are compressed.
@@ -226,6 +236,17 @@ groups! { sources:
         pub server_type: ServerType = sources.get(&SERVERTYPE),
         /// `NS_PORT`: the port of `PYRONAME:` and `PYROMETA:` URIs whose location has none.
         pub ns_port: u16 = sources.ns_port(),
+    }
+
+    /// Health checks of the daemons behind the names.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub struct HealthConfig {
+        /// The kind of check. `None`: nothing is checked, and the health of all names is unknown.
+        pub check: Option<HealthCheck> = sources.health_check(),
+        /// Time between two checks of a daemon.
+        pub interval: Duration = sources.get(&HEALTH_INTERVAL),
+        /// True if no names turn unhealthy while this node may be the one that is cut off.
+        pub has_guard: bool = sources.get(&AUTOCLEAN_GUARD),
     }
 
     /// The web page, the HTTP API, metrics and probes.
@@ -329,6 +350,7 @@ impl fmt::Debug for NodeConfig {
             .field("storage", &self.storage)
             .field("cluster", &self.cluster)
             .field("autoclean", &self.autoclean)
+            .field("health", &self.health)
             .field("http", &self.http)
             .field("backups", &self.backups)
             .field("audit", &self.audit)
@@ -466,6 +488,27 @@ pub struct AutocleanConfig {
     /// The same time while most objects are unreachable, which may be a fault of this node. `None`: no difference is
     /// made.
     pub guard: Option<Duration>,
+}
+
+/// The kind of a health check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum HealthCheck {
+    /// Connects to the daemon.
+    Tcp,
+    /// Also shakes hands in the daemon's protocol, and asks for its objects.
+    Pyro,
+}
+
+impl HealthCheck {
+    /// Returns the value of `--health-check`.
+    pub(crate) const fn word(check: Option<Self>) -> &'static str {
+        match check {
+            None => "off",
+            Some(Self::Tcp) => "tcp",
+            Some(Self::Pyro) => "pyro",
+        }
+    }
 }
 
 /// Format of a log line.

@@ -16,7 +16,7 @@ pub(super) use super::cluster::{
     cluster_name, election_timeout, heartbeat_interval, peer_addr, peer_addrs,
 };
 use super::config::{
-    HttpAddress, IpPreference, LogFormat, ReadMode, SerializerSet, ServerType, TlsMode,
+    HealthCheck, HttpAddress, IpPreference, LogFormat, ReadMode, SerializerSet, ServerType, TlsMode,
 };
 
 /// Maximum length of a unix socket's path in bytes: kernels take 107 and a terminator.
@@ -27,6 +27,10 @@ const DURATION_MAX: Duration = Duration::from_secs(366 * 86_400);
 
 /// The shortest period of autoclean, as in Pyro.
 const AUTOCLEAN_PERIOD_MIN: Duration = Duration::from_secs(3);
+
+/// The shortest and the longest time between two health checks of a daemon.
+const HEALTH_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const HEALTH_INTERVAL_MAX: Duration = Duration::from_secs(86_400);
 
 /// The shortest time between two scheduled snapshots.
 const SNAPSHOT_INTERVAL_MIN: Duration = Duration::from_secs(10);
@@ -194,6 +198,28 @@ pub(super) fn autoclean_period(text: &str) -> Result<Duration, String> {
             AUTOCLEAN_PERIOD_MIN.as_secs()
         )),
         period => Ok(period),
+    }
+}
+
+pub(super) fn health_check(text: &str) -> Result<Option<HealthCheck>, String> {
+    let checks = [
+        ("off", None),
+        ("tcp", Some(HealthCheck::Tcp)),
+        ("pyro", Some(HealthCheck::Pyro)),
+    ];
+    choice("check", text, &checks)
+}
+
+pub(super) fn health_interval(text: &str) -> Result<Duration, String> {
+    match seconds(text) {
+        Ok(interval) if (HEALTH_INTERVAL_MIN..=HEALTH_INTERVAL_MAX).contains(&interval) => {
+            Ok(interval)
+        }
+        _ => Err(format!(
+            "invalid interval '{text}': expected {} to {} seconds",
+            HEALTH_INTERVAL_MIN.as_secs_f64(),
+            HEALTH_INTERVAL_MAX.as_secs()
+        )),
     }
 }
 

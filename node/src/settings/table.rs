@@ -11,7 +11,7 @@ use std::time::Duration;
 use hearth_raft::{NODE_ID_MAX, StorageLocation};
 
 use super::config::{
-    HttpAddress, IpPreference, LogFormat, ReadMode, SerializerSet, ServerType, TlsMode,
+    HealthCheck, HttpAddress, IpPreference, LogFormat, ReadMode, SerializerSet, ServerType, TlsMode,
 };
 use super::founders::{Founders, founders};
 use super::parse::*;
@@ -89,8 +89,24 @@ table! {
         "Seconds between checks for names whose objects are unreachable; 0 turns autoclean off")
         .default("0");
     AUTOCLEAN_GUARD: bool = Setting::new("autoclean-guard", &["HEARTH_AUTOCLEAN_GUARD"], truth,
-        "Make autoclean wait while most objects are unreachable, because the fault may be this node's")
+        "Make autoclean and health checks wait while most objects are unreachable, because the fault may be this \
+         node's")
         .option(Text("on|off")).default("on");
+}
+"Health, waiting and addresses" {
+    HEALTH_CHECK: Option<HealthCheck> = Setting::new("health-check", &["HEARTH_HEALTH_CHECK"], health_check,
+        "Check the daemons behind the names, and leave unhealthy names out of tag queries: off, tcp (connect) or \
+         pyro (also notices a hung process and a missing object); use the same on all nodes")
+        .option(Text("CHECK")).default("off");
+    HEALTH_INTERVAL: Duration = Setting::new("health-interval", &["HEARTH_HEALTH_INTERVAL"], health_interval,
+        "Seconds between two health checks of a daemon; use the same on all nodes")
+        .option(Text("SECONDS")).default("5");
+    LOOKUP_WAIT: Duration = Setting::new("lookup-wait", &["HEARTH_LOOKUP_WAIT"], seconds,
+        "Seconds that a lookup waits for an unknown name to be registered, so that programs may start in any order")
+        .option(Text("SECONDS")).default("0");
+    REPAIR_ADDRESSES: bool = Setting::new("repair-addresses", &["HEARTH_REPAIR_ADDRESSES"], truth,
+        "Replace the host 0.0.0.0 or :: in a registered URI by the address of the client that registers it")
+        .option(Argument::None).default("false");
 }
 "Limits" {
     MAX_CONNECTIONS: usize = Setting::new("max-connections", &["HEARTH_MAX_CONNECTIONS"], count,
@@ -109,6 +125,12 @@ table! {
     MAX_REGISTRATION_SIZE: usize = Setting::new("max-registration-size", &["HEARTH_MAX_REGISTRATION_SIZE"], count,
         "Maximum size of the name, URI and metadata of a registration together")
         .option(Text("BYTES")).default("1048576");
+    MAX_LEASES: usize = Setting::new("max-leases", &["HEARTH_MAX_LEASES"], count,
+        "Maximum number of leases in the cluster")
+        .option(Text("COUNT")).default("100000");
+    MAX_LEASES_PER_CLIENT: usize = Setting::new("max-leases-per-client", &["HEARTH_MAX_LEASES_PER_CLIENT"], count,
+        "Maximum number of leases of one client")
+        .option(Text("COUNT")).default("20000");
     MAX_MESSAGE_SIZE: usize = Setting::new(
         "max-message-size", &["HEARTH_MAX_MESSAGE_SIZE", "PYRO_MAX_MESSAGE_SIZE"], size,
         "Maximum size of a client's message in bytes; 0 means the default")
