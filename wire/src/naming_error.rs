@@ -32,10 +32,34 @@ pub enum NamingErrorKind {
     NothingChanged,
     /// The change may or may not have been made, or may still be made.
     OutcomeUnknown,
+    /// The name does not have the revision that the call demands. Nothing was changed.
+    Conflict,
+    /// The lease has expired, was revoked, or never existed.
+    UnknownLease,
+    /// The name was not registered within the time that the call waits.
+    TimedOut,
 }
 
 impl NamingErrorKind {
     /// All kinds.
+    pub const KNOWN: &'static [Self] = &[
+        Self::UnknownName,
+        Self::NameTaken,
+        Self::InvalidRegex,
+        Self::UnknownMember,
+        Self::Denied,
+        Self::Refused,
+        Self::NoQuorum,
+        Self::CannotAnswer,
+        Self::NothingChanged,
+        Self::OutcomeUnknown,
+        Self::Conflict,
+        Self::UnknownLease,
+        Self::TimedOut,
+    ];
+
+    /// The first ten kinds. The length is part of the type, so this array cannot grow.
+    #[deprecated(note = "use `KNOWN`, which has all kinds")]
     pub const ALL: [Self; 10] = [
         Self::UnknownName,
         Self::NameTaken,
@@ -62,14 +86,16 @@ impl NamingErrorKind {
             Self::CannotAnswer => "cannot answer: ",
             Self::NothingChanged => "nothing was changed: ",
             Self::OutcomeUnknown => "outcome unknown: ",
+            Self::Conflict => "conflict: ",
+            Self::UnknownLease => "unknown lease: ",
+            Self::TimedOut => "timed out: ",
         }
     }
 
     /// Returns the kind of a `NamingError` with this text; `None` if the text has no known prefix.
     pub fn of_text(text: &str) -> Option<Self> {
-        Self::ALL
-            .into_iter()
-            .find(|kind| text.starts_with(kind.prefix()))
+        let mut kinds = Self::KNOWN.iter().copied();
+        kinds.find(|kind| text.starts_with(kind.prefix()))
     }
 
     /// Returns the kind of an exception; `None` for other classes and unknown texts.
@@ -115,7 +141,7 @@ mod tests {
 
     #[test]
     fn every_kind_is_read_from_the_text_that_was_written_for_it() {
-        for kind in NamingErrorKind::ALL {
+        for &kind in NamingErrorKind::KNOWN {
             let exception = Exception::naming_of(kind, "x: y");
             assert_eq!(exception.text(), format!("{}x: y", kind.prefix()));
             assert_eq!(NamingErrorKind::of(&exception), Some(kind));
@@ -128,8 +154,8 @@ mod tests {
 
     #[test]
     fn no_prefix_begins_with_another() {
-        for one in NamingErrorKind::ALL {
-            for other in NamingErrorKind::ALL {
+        for one in NamingErrorKind::KNOWN {
+            for other in NamingErrorKind::KNOWN {
                 let begins = one.prefix().starts_with(other.prefix());
                 assert_eq!(begins, one == other, "{one:?} {other:?}");
             }

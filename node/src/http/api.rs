@@ -165,7 +165,7 @@ pub(super) async fn get_name(
 ) -> Result<Response<Body>, Problem> {
     let name = query::name(uri.path())?;
     Parameters::parse(uri.query(), &[])?;
-    let record = server.service.reader(&caller)?.record(name).await?;
+    let record = server.service.reader(&caller)?.get(name).await?;
     let json = serde_json::to_vec(&record).map_err(Problem::defect)?;
     let memory = server.reserve(caller.peer(), json.len())?;
     tagged(&server, &record, reply(StatusCode::OK, json, memory))

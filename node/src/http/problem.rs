@@ -107,7 +107,9 @@ impl From<ServiceError> for Problem {
             }
             E::Unproved(_) => StatusCode::UNAUTHORIZED,
             E::Denied(_) => StatusCode::FORBIDDEN,
-            E::UnknownName(_) | E::UnknownMember(_) => StatusCode::NOT_FOUND,
+            E::UnknownName(_) | E::UnknownMember(_) | E::UnknownLease(_) | E::TimedOut(_) => {
+                StatusCode::NOT_FOUND
+            }
             E::NameTaken(_) | E::Refused(_) => StatusCode::CONFLICT,
             E::Unmet(_) => StatusCode::PRECONDITION_FAILED,
             E::TooLarge { .. } | E::ListTooLong { .. } => StatusCode::PAYLOAD_TOO_LARGE,

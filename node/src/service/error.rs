@@ -15,8 +15,14 @@ pub(crate) enum ServiceError {
     UnknownName(Name),
     #[error("{}{_0}", Kind::NameTaken.prefix())]
     NameTaken(Name),
-    #[error("{}the name does not meet the condition of the request, and is unchanged: {_0}", Kind::Refused.prefix())]
+    #[error("{}the name does not meet the condition of the request, and is unchanged: {_0}", Kind::Conflict.prefix())]
     Unmet(Name),
+    /// The id as the client has given it.
+    #[error("{}{_0}", Kind::UnknownLease.prefix())]
+    UnknownLease(String),
+    /// A wait has ended before its name was registered.
+    #[error("{}{_0}", Kind::TimedOut.prefix())]
+    TimedOut(String),
     #[error("{}{_0}", Kind::UnknownMember.prefix())]
     UnknownMember(u64),
     /// An argument is out of its range.

@@ -100,7 +100,7 @@ pub(crate) struct NameRecord {
 
 impl Reader<'_> {
     /// Returns the record of one name.
-    pub(crate) async fn record(self, name: Name) -> Result<NameRecord, ServiceError> {
+    pub(crate) async fn get(self, name: Name) -> Result<NameRecord, ServiceError> {
         let found = self.lookup(name).await?;
         let service = self.service;
         Ok(service.record(found, Revisions::of(&service.replica)))

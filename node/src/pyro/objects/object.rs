@@ -57,6 +57,17 @@ pub(crate) enum Method {
     ClusterTransferLeader,
     RegistryEvents,
     RegistryFind,
+    RegistryGet,
+    RegistryGrantLease,
+    RegistryHistory,
+    RegistryKeepAddresses,
+    RegistryRegister,
+    RegistryRegisterUnique,
+    RegistryRemove,
+    RegistryRenewLease,
+    RegistryRevokeLease,
+    RegistryWait,
+    RegistryWatch,
 }
 
 impl Object {
@@ -135,7 +146,21 @@ impl Object {
                 M::ClusterStatus,
                 M::ClusterTransferLeader,
             ],
-            (Self::Registry, _) => &[M::RegistryEvents, M::RegistryFind],
+            (Self::Registry, _) => &[
+                M::RegistryEvents,
+                M::RegistryFind,
+                M::RegistryGet,
+                M::RegistryGrantLease,
+                M::RegistryHistory,
+                M::RegistryKeepAddresses,
+                M::RegistryRegister,
+                M::RegistryRegisterUnique,
+                M::RegistryRemove,
+                M::RegistryRenewLease,
+                M::RegistryRevokeLease,
+                M::RegistryWait,
+                M::RegistryWatch,
+            ],
         }
     }
 
@@ -308,6 +333,27 @@ impl Method {
             (Self::ClusterTransferLeader, _) => signature!("transfer_leader", 0, "node_id"),
             (Self::RegistryEvents, _) => signature!("events", 0, "since", "limit"),
             (Self::RegistryFind, _) => signature!("find", 0, "query", "after", "limit"),
+            (Self::RegistryGet, _) => signature!("get", 1, "name"),
+            (Self::RegistryGrantLease, _) => signature!("grant_lease", 1, "seconds"),
+            (Self::RegistryHistory, _) => signature!("history", 1, "name", "count"),
+            (Self::RegistryKeepAddresses, _) => signature!("keep_addresses", 0,),
+            (Self::RegistryRegister, _) => signature!(
+                "register",
+                2,
+                "name",
+                "uri",
+                "metadata",
+                "lease",
+                "if_revision"
+            ),
+            (Self::RegistryRegisterUnique, _) => {
+                signature!("register_unique", 2, "prefix", "uri", "metadata", "lease")
+            }
+            (Self::RegistryRemove, _) => signature!("remove", 1, "name", "if_revision"),
+            (Self::RegistryRenewLease, _) => signature!("renew_lease", 1, "id"),
+            (Self::RegistryRevokeLease, _) => signature!("revoke_lease", 1, "id"),
+            (Self::RegistryWait, _) => signature!("wait", 1, "name", "timeout"),
+            (Self::RegistryWatch, _) => signature!("watch", 0, "prefix", "since"),
         }
     }
 }

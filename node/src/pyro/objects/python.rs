@@ -17,7 +17,35 @@ pub(crate) fn unhashable_type(value: &Value) -> Option<&str> {
 pub(crate) fn text(what: &str, value: Value) -> Result<String, Exception> {
     match value {
         Value::Str(text) => Ok(text),
+        Value::SurrogateStr(points) => Err(surrogates_not_allowed(points)),
         other => Err(wrong_type(what, "str", &other)),
+    }
+}
+
+pub(crate) fn text_or_none(what: &str, value: Value) -> Result<Option<String>, Exception> {
+    match value {
+        Value::None => Ok(None),
+        value => text(what, value).map(Some),
+    }
+}
+
+pub(crate) fn int_or_none(what: &str, value: Value) -> Result<Option<i64>, Exception> {
+    match value {
+        Value::None => Ok(None),
+        Value::Int(number) => Ok(Some(number)),
+        other => Err(wrong_type(what, "int", &other)),
+    }
+}
+
+/// Returns the seconds of the argument `what`, which may be out of any range, or not a number.
+pub(crate) fn seconds(what: &str, value: Value) -> Result<f64, Exception> {
+    match value {
+        Value::Int(seconds) => Ok(seconds as f64),
+        Value::Float(seconds) => Ok(seconds),
+        Value::BigInt(_) => Err(Exception::value_error(format!(
+            "{what} is out of range: it has more than 64 bits"
+        ))),
+        other => Err(wrong_type(what, "int or float", &other)),
     }
 }
 

@@ -10,7 +10,7 @@ use hearth_wire::{Exception, Value};
 
 use super::arguments::Arguments;
 use super::object::Method;
-use super::python::{self, wrong_type};
+use super::python::{int_or_none, text_or_none, wrong_type};
 use super::results::plain;
 use crate::service::{Caller, PageRequest, Service};
 
@@ -84,21 +84,6 @@ fn tags(what: &str, value: Value) -> Result<Vec<String>, Exception> {
         other => Err(wrong_type(what, "list of str", &other)),
     };
     items.into_iter().map(tag).collect()
-}
-
-fn text_or_none(what: &str, value: Value) -> Result<Option<String>, Exception> {
-    match value {
-        Value::None => Ok(None),
-        value => python::text(what, value).map(Some),
-    }
-}
-
-fn int_or_none(what: &str, value: Value) -> Result<Option<i64>, Exception> {
-    match value {
-        Value::None => Ok(None),
-        Value::Int(number) => Ok(Some(number)),
-        other => Err(wrong_type(what, "int", &other)),
-    }
 }
 
 #[cfg(test)]
