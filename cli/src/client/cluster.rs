@@ -341,7 +341,16 @@ pub(crate) async fn ask<T: DeserializeOwned>(
     arguments: Vec<(&str, Value)>,
 ) -> Result<T, ClientError> {
     let reply = call(connection, object, method, arguments).await?;
-    serde_json::from_value(json(&reply)).map_err(|error| ClientError::Unexpected {
+    typed(connection, method, &reply)
+}
+
+/// Deserializes the reply to `method`.
+pub(crate) fn typed<T: DeserializeOwned>(
+    connection: &Connection,
+    method: &str,
+    reply: &Value,
+) -> Result<T, ClientError> {
+    serde_json::from_value(json(reply)).map_err(|error| ClientError::Unexpected {
         address: connection.address().clone(),
         method: method.to_owned(),
         found: format!("{} ({error})", reply.type_name()),
@@ -360,12 +369,17 @@ async fn call(
         .map(|(name, value)| (name.to_owned(), value))
         .collect();
     let reply = connection.call(object, method, vec![], arguments);
-    reply.await.map_err(|error| match error {
+    reply.await.map_err(without_object)
+}
+
+/// Replaces the exception for an unknown object by [`ClientError::NotHearth`].
+pub(crate) fn without_object(error: ClientError) -> ClientError {
+    match error {
         ClientError::Remote { address, exception } if is_unknown_object(&exception) => {
             ClientError::NotHearth { address }
         }
         error => error,
-    })
+    }
 }
 
 /// The bytes in a value: plain bytes, or the dict of base64 text that serpent and json give.

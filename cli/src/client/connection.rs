@@ -22,6 +22,9 @@ use super::stream::{self, Stream};
 /// The method name that both families use for a batch.
 const BATCH_METHOD: &str = "<batch>";
 
+/// The annotation that has the id of an item stream.
+const STREAM_ID: [u8; 4] = *b"STRM";
+
 /// The description of an object that a server sends in the handshake.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ObjectMetadata {
@@ -225,7 +228,48 @@ impl Connection {
             return Ok(Value::None);
         }
         let call = new_call(object, method, args, kwargs);
-        let reply = self.invoke(&call, Flags::default()).await?;
+        self.value_of(&call, method, self.options.timeout).await
+    }
+
+    /// Calls a method that waits for up to `wait` before it replies. The timeout starts after that time.
+    pub(crate) async fn call_waiting(
+        &mut self,
+        object: &str,
+        method: &str,
+        args: Vec<Value>,
+        wait: Duration,
+    ) -> Result<Value, ClientError> {
+        let timeout = self.options.timeout.and_then(|time| time.checked_add(wait));
+        let call = new_call(object, method, args, vec![]);
+        self.value_of(&call, method, timeout).await
+    }
+
+    /// Calls a method that returns an item stream, and returns the id of the stream.
+    pub(crate) async fn open_stream(
+        &mut self,
+        object: &str,
+        method: &str,
+        args: Vec<Value>,
+    ) -> Result<String, ClientError> {
+        let call = new_call(object, method, args, vec![]);
+        let timeout = self.options.timeout;
+        let reply = self.invoke(&call, Flags::default(), timeout).await?;
+        match reply.annotations.get(STREAM_ID) {
+            Some(id) if reply.flags.item_stream_result => Ok(String::from_utf8_lossy(id).into()),
+            _ => {
+                let value = self.result(reply)?;
+                Err(self.unexpected(method, value.type_name()))
+            }
+        }
+    }
+
+    async fn value_of(
+        &mut self,
+        call: &Call,
+        method: &str,
+        timeout: Option<Duration>,
+    ) -> Result<Value, ClientError> {
+        let reply = self.invoke(call, Flags::default(), timeout).await?;
         if reply.flags.item_stream_result {
             return Err(self.unexpected(method, "item stream"));
         }
@@ -248,7 +292,8 @@ impl Connection {
             oneway: true,
             ..Flags::default()
         };
-        self.exchange(Some(&call), flags, false).await.map(drop)
+        let sent = self.exchange(Some(&call), flags, false, self.options.timeout);
+        sent.await.map(drop)
     }
 
     /// Makes several calls in one message. The results are in the order of the calls and end with the first
@@ -266,7 +311,8 @@ impl Connection {
             batch: true,
             ..Flags::default()
         };
-        let reply = self.invoke(&batch_call(object, calls), flags).await?;
+        let call = batch_call(object, calls);
+        let reply = self.invoke(&call, flags, self.options.timeout).await?;
         match self.result(reply)? {
             Value::List(items) | Value::Tuple(items) => Ok(items
                 .into_iter()
@@ -284,12 +330,18 @@ impl Connection {
     /// # Errors
     /// The error of the exchange.
     pub async fn ping(&mut self) -> Result<(), ClientError> {
-        self.exchange(None, Flags::default(), true).await.map(drop)
+        let reply = self.exchange(None, Flags::default(), true, self.options.timeout);
+        reply.await.map(drop)
     }
 
     /// Sends a call and returns its reply after checking the sequence number and the serializer.
-    async fn invoke(&mut self, call: &Call, flags: Flags) -> Result<Frame, ClientError> {
-        let reply = self.exchange(Some(call), flags, true).await?;
+    async fn invoke(
+        &mut self,
+        call: &Call,
+        flags: Flags,
+        timeout: Option<Duration>,
+    ) -> Result<Frame, ClientError> {
+        let reply = self.exchange(Some(call), flags, true, timeout).await?;
         reply.ok_or_else(|| self.closed())
     }
 
@@ -317,6 +369,7 @@ impl Connection {
         call: Option<&Call>,
         mut flags: Flags,
         wants_reply: bool,
+        timeout: Option<Duration>,
     ) -> Result<Option<Frame>, ClientError> {
         if !self.is_in_step {
             return Err(self.closed());
@@ -333,7 +386,6 @@ impl Connection {
         };
         flags.oneway |= !wants_reply;
         let seq = self.seq;
-        let timeout = self.options.timeout;
         self.encode_frame(kind, flags, seq, payload)?;
         self.is_in_step = false;
         let address = self.address.clone();

@@ -118,6 +118,14 @@ pub enum ClientError {
         /// The server.
         address: Address,
     },
+    /// The server is a version of Hearth from before this method or condition. Nothing was changed.
+    #[error("the name server at {address} is an older version of Hearth, without {feature}")]
+    Unsupported {
+        /// The server.
+        address: Address,
+        /// The method or condition that it lacks.
+        feature: String,
+    },
     /// The serializer cannot express the arguments.
     #[error(transparent)]
     Encode(#[from] EncodeError),
@@ -258,6 +266,7 @@ impl ClientError {
             self,
             Self::Remote { .. }
                 | Self::NotHearth { .. }
+                | Self::Unsupported { .. }
                 | Self::Encode(_)
                 | Self::NoCandidate { .. }
                 | Self::Uri(_)

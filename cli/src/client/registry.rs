@@ -1,13 +1,18 @@
-//! What the registry of Hearth can do beyond Pyro: pages of names, and recent changes, as methods of another Pyro
-//! object.
+//! What the registry of Hearth can do beyond Pyro: pages of names, changes, waiting, conditional changes and leases, as
+//! methods of another Pyro object.
+
+use std::time::Duration;
 
 use hearth_wire::Value;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::cluster::ask;
+use super::cluster::{ask, typed, without_object};
 use super::connection::Connection;
 use super::error::ClientError;
 use super::object_ids::REGISTRY;
+use super::record::{Record, RecordPage, RecordQuery};
+use super::watch::Watch;
 
 /// The conditions for a page of names; every one must hold. Empty conditions select all names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -64,7 +69,7 @@ pub struct FoundName {
 pub struct Changes {
     /// The `since` of the next call.
     pub revision: String,
-    /// True if changes are missing, because the node no longer keeps them, or keeps none (`--http` is off).
+    /// True if changes are missing, because the node no longer keeps them.
     pub reset: bool,
     /// The changes.
     pub events: Vec<Change>,
@@ -75,7 +80,7 @@ pub struct Changes {
 pub struct Change {
     /// The revision, which no other change has.
     pub revision: String,
-    /// `register`, `remove` or `metadata`.
+    /// `register`, `remove` or `metadata`; in a [`Watch`] also `reset`.
     pub event: String,
     /// The name.
     pub name: String,
@@ -85,10 +90,18 @@ pub struct Change {
     pub metadata: Vec<String>,
 }
 
+impl Change {
+    /// Returns true for the item by which a [`Watch`] reports that changes are missing. It has only a revision.
+    pub fn is_reset(&self) -> bool {
+        self.event == "reset"
+    }
+}
+
 /// The registry's methods, called over a connection to any node of Hearth.
 ///
 /// Besides the errors that every call can have, each method fails with [`ClientError::NotHearth`] if the server is
-/// another program, or a version of Hearth without this object.
+/// another program, or a version of Hearth without this object, and with [`ClientError::Unsupported`] if that version
+/// lacks the method. [`ClientError::naming_kind`] tells the server's refusals apart; the methods name those kinds.
 ///
 /// ```no_run
 /// use hearth_cli::{Config, NameQuery, Registry, locate_ns};
@@ -124,7 +137,7 @@ impl<'c> Registry<'c> {
         after: Option<&str>,
         limit: u32,
     ) -> Result<FoundNames, ClientError> {
-        self.page(None, query, after, limit).await
+        self.page(vec![], query, after, limit).await
     }
 
     /// Like [`Self::find`], for the names that `search` also finds. That is a text as in the search box of the web page.
@@ -139,24 +152,41 @@ impl<'c> Registry<'c> {
         after: Option<&str>,
         limit: u32,
     ) -> Result<Option<FoundNames>, ClientError> {
-        match self.page(Some(search), query, after, limit).await {
-            Err(ClientError::Remote { exception, .. })
-                if exception.text().starts_with("unknown key in the query") =>
-            {
-                Ok(None)
-            }
+        let more = vec![("search", text(search))];
+        match self.page(more, query, after, limit).await {
+            Err(ClientError::Unsupported { .. }) => Ok(None),
             page => page.map(Some),
         }
     }
 
-    async fn page(
+    /// Like [`Self::find`], with the lease and the health of each name, and with more conditions.
+    ///
+    /// # Errors
+    /// Those of [`Self::search`]. [`ClientError::Unsupported`] if the version of the node lacks a condition.
+    pub async fn records(
         &mut self,
-        search: Option<&str>,
+        query: &RecordQuery,
+        after: Option<&str>,
+        limit: u32,
+    ) -> Result<RecordPage, ClientError> {
+        let more = [
+            query.search.as_ref().map(|search| ("search", text(search))),
+            query.health.map(|health| ("health", text(health.as_str()))),
+            query.is_loopback.then_some(("loopback", Value::Bool(true))),
+        ];
+        let more = more.into_iter().flatten().collect();
+        self.page(more, &query.names, after, limit).await
+    }
+
+    /// Returns a page. `more` has the conditions that not all versions know.
+    async fn page<T: DeserializeOwned>(
+        &mut self,
+        more: Vec<(&str, Value)>,
         query: &NameQuery,
         after: Option<&str>,
         limit: u32,
-    ) -> Result<FoundNames, ClientError> {
-        let tags = |tags: &[String]| Value::List(tags.iter().map(|tag| text(tag)).collect());
+    ) -> Result<T, ClientError> {
+        let last_key = more.last().map(|(key, _)| *key);
         let mut conditions = vec![
             ("prefix".into(), text(&query.prefix)),
             ("contains".into(), text(&query.contains)),
@@ -167,13 +197,22 @@ impl<'c> Registry<'c> {
             ("metadata_all".into(), tags(&query.tags_all)),
             ("metadata_any".into(), tags(&query.tags_any)),
         ];
-        conditions.extend(search.map(|search| ("search".into(), text(search))));
+        conditions.extend(more.into_iter().map(|(key, value)| (text(key), value)));
         let arguments = vec![
             ("query", Value::Dict(conditions)),
             ("after", after.map_or(Value::None, text)),
             ("limit", Value::Int(limit.into())),
         ];
-        ask(self.connection, REGISTRY, "find", arguments).await
+        let page = ask(self.connection, REGISTRY, "find", arguments).await;
+        page.map_err(|error| match (error, last_key) {
+            (ClientError::Remote { address, exception }, Some(key))
+                if exception.text().starts_with("unknown key in the query") =>
+            {
+                let feature = format!("the condition '{key}'");
+                ClientError::Unsupported { address, feature }
+            }
+            (error, _) => error,
+        })
     }
 
     /// Returns the next `limit` changes after the revision `since`, at most 1,000. Without `since` there are none, and
@@ -192,6 +231,163 @@ impl<'c> Registry<'c> {
         ];
         ask(self.connection, REGISTRY, "events", arguments).await
     }
+
+    /// Returns the record of a name.
+    ///
+    /// # Errors
+    /// `UnknownName`, and those of [`Registry`], as for all methods below.
+    pub async fn get(&mut self, name: &str) -> Result<Record, ClientError> {
+        self.ask("get", vec![("name", text(name))]).await
+    }
+
+    /// Returns the record of a name as soon as the name is registered. The timeout of the connection starts when
+    /// `timeout` has elapsed.
+    ///
+    /// # Errors
+    /// `TimedOut` if the name is not registered within `timeout`.
+    pub async fn wait(&mut self, name: &str, timeout: Duration) -> Result<Record, ClientError> {
+        let args = vec![text(name), seconds(timeout)];
+        let reply = self
+            .connection
+            .call_waiting(REGISTRY, "wait", args, timeout);
+        let reply = reply.await.map_err(|error| without_method("wait", error))?;
+        typed(self.connection, "wait", &reply)
+    }
+
+    /// Opens a stream of the changes of the names that begin with `prefix`, after the revision `since` or from now on.
+    ///
+    /// # Errors
+    /// `ValueError` for an invalid revision.
+    pub async fn watch(self, prefix: &str, since: Option<&str>) -> Result<Watch<'c>, ClientError> {
+        let args = vec![text(prefix), since.map_or(Value::None, text)];
+        let id = self.connection.open_stream(REGISTRY, "watch", args).await;
+        let id = id.map_err(|error| without_method("watch", error))?;
+        Ok(Watch::new(self.connection, id))
+    }
+
+    /// Returns the last `count` changes of a name among those that the node keeps, newest first.
+    pub async fn history(&mut self, name: &str, count: u32) -> Result<Vec<Change>, ClientError> {
+        let arguments = vec![("name", text(name)), ("count", Value::Int(count.into()))];
+        self.ask("history", arguments).await
+    }
+
+    /// Registers a name, or replaces its entry, and returns the record. The name is removed when `lease` ends.
+    /// `if_revision` is the revision that the name must have, or [`ABSENT`](crate::ABSENT).
+    ///
+    /// # Errors
+    /// `Conflict` if the name has another revision, `UnknownLease` if the lease has ended.
+    pub async fn register(
+        &mut self,
+        name: &str,
+        uri: &str,
+        metadata: &[String],
+        lease: Option<&str>,
+        if_revision: Option<&str>,
+    ) -> Result<Record, ClientError> {
+        let arguments = vec![
+            ("name", text(name)),
+            ("uri", text(uri)),
+            ("metadata", tags(metadata)),
+            ("lease", lease.map_or(Value::None, text)),
+            ("if_revision", if_revision.map_or(Value::None, text)),
+        ];
+        self.ask("register", arguments).await
+    }
+
+    /// Registers a new name that begins with `prefix` and is unique in the cluster, and returns its record.
+    ///
+    /// # Errors
+    /// `UnknownLease` if the lease has ended.
+    pub async fn register_unique(
+        &mut self,
+        prefix: &str,
+        uri: &str,
+        metadata: &[String],
+        lease: Option<&str>,
+    ) -> Result<Record, ClientError> {
+        let arguments = vec![
+            ("prefix", text(prefix)),
+            ("uri", text(uri)),
+            ("metadata", tags(metadata)),
+            ("lease", lease.map_or(Value::None, text)),
+        ];
+        self.ask("register_unique", arguments).await
+    }
+
+    /// Removes a name, and returns the number of names removed.
+    ///
+    /// # Errors
+    /// `Conflict` if the name does not have the revision `if_revision`.
+    pub async fn remove(
+        &mut self,
+        name: &str,
+        if_revision: Option<&str>,
+    ) -> Result<u64, ClientError> {
+        let if_revision = if_revision.map_or(Value::None, text);
+        let arguments = vec![("name", text(name)), ("if_revision", if_revision)];
+        self.ask("remove", arguments).await
+    }
+
+    /// Creates a lease that expires `duration` after its last renewal, and returns its id.
+    ///
+    /// # Errors
+    /// `ValueError` for a duration out of range, `NamingError` at the limit of leases.
+    pub async fn grant_lease(&mut self, duration: Duration) -> Result<String, ClientError> {
+        let arguments = vec![("seconds", seconds(duration))];
+        self.ask("grant_lease", arguments).await
+    }
+
+    /// Renews a lease, and returns the time that it has left.
+    ///
+    /// # Errors
+    /// `UnknownLease` if the lease has ended.
+    pub async fn renew_lease(&mut self, id: &str) -> Result<Duration, ClientError> {
+        let left: f64 = self.ask("renew_lease", vec![("id", text(id))]).await?;
+        Duration::try_from_secs_f64(left).map_err(|_| ClientError::Unexpected {
+            address: self.connection.address().clone(),
+            method: "renew_lease".to_owned(),
+            found: left.to_string(),
+        })
+    }
+
+    /// Ends a lease, and returns the number of names that were removed with it.
+    ///
+    /// # Errors
+    /// `UnknownLease` if the lease has ended already.
+    pub async fn revoke_lease(&mut self, id: &str) -> Result<u64, ClientError> {
+        self.ask("revoke_lease", vec![("id", text(id))]).await
+    }
+
+    /// Calls a method that not all versions have.
+    async fn ask<T: DeserializeOwned>(
+        &mut self,
+        method: &str,
+        arguments: Vec<(&str, Value)>,
+    ) -> Result<T, ClientError> {
+        let reply = ask(self.connection, REGISTRY, method, arguments).await;
+        reply.map_err(|error| without_method(method, error))
+    }
+}
+
+/// Replaces the exceptions by which a server reports that it lacks the object or `method`.
+fn without_method(method: &str, error: ClientError) -> ClientError {
+    match error {
+        ClientError::Remote { address, exception }
+            if exception.class.name() == "AttributeError" =>
+        {
+            let feature = format!("{REGISTRY}.{method}");
+            ClientError::Unsupported { address, feature }
+        }
+        error => without_object(error),
+    }
+}
+
+fn seconds(duration: Duration) -> Value {
+    Value::Float(duration.as_secs_f64())
+}
+
+fn tags(tags: &[String]) -> Value {
+    Value::List(tags.iter().map(|tag| text(tag)).collect())
 }
 
 fn text(text: &str) -> Value {
