@@ -41,12 +41,22 @@ class Family:
 
     def __init__(self, name: str) -> None:
         package = importlib.import_module(name)
+        #: ``Pyro4`` or ``Pyro5``.
+        self.name = name
+        #: The module ``errors``.
+        self.errors: Any = importlib.import_module(f"{name}.errors")
         #: The configuration of the running program.
         self.config: Any = package.config
         #: The class ``URI``.
         self.URI: Any = importlib.import_module(f"{name}.core").URI
         #: The class ``Proxy``.
         self.Proxy: Any = importlib.import_module(_CLIENT_MODULES[name]).Proxy
+
+    def locate(self, hmac_key: str | bytes | None) -> Any:
+        """Returns a proxy for the name server that Pyro finds."""
+        if self.name == "Pyro4":
+            return importlib.import_module("Pyro4").locateNS(hmac_key=hmac_key)
+        return importlib.import_module("Pyro5.core").locate_ns()
 
     def changed_items(self) -> dict[str, str]:
         """Returns the items that the program has changed and a name server reads, as environment variables."""
@@ -86,3 +96,9 @@ def family(preferred: str) -> Family | None:
         with contextlib.suppress(ImportError, ValueError):
             return Family(name)
     return None
+
+
+def family_name_of(value: object) -> str | None:
+    """Returns ``Pyro4`` or ``Pyro5`` for a proxy, a URI or another object of that package."""
+    packages = (base.__module__.partition(".")[0] for base in type(value).__mro__)
+    return next((package for package in packages if package in _CLIENT_MODULES), None)

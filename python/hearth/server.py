@@ -310,4 +310,5 @@ def _forget_all() -> None:
 
 atexit.register(_stop_all)
 # A forked process would otherwise keep the server alive after its parent.
-os.register_at_fork(after_in_child=_forget_all)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_forget_all)

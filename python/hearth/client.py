@@ -1,0 +1,260 @@
+"""A client of the name server that moves to another node when one fails."""
+
+from __future__ import annotations
+
+import math
+import time
+from typing import Any, Dict, Iterable, List, cast
+
+from .changes import Watch, current_position
+from .endpoints import Endpoint, parse_endpoints
+from .nodes import NAME_SERVER, REGISTRY, Nodes
+from .pyro import Family, family, family_name_of
+
+Record = Dict[str, Any]
+
+#: The value of ``if_revision`` for a name that must be absent.
+ABSENT = "0.0"
+
+_TIMEOUT = 10.0
+#: Seconds that one call of ``wait`` lasts at most. A longer wait is a series of calls.
+_WAIT_CALL_MAX = 30.0
+#: The attributes of a stock proxy that apply to the connections which replace it.
+_PROXY_SETTINGS = ("_pyroSerializer", "_pyroHandshake", "_pyroHmacKey")
+
+
+class Client:
+    """The methods of ``Pyro.NameServer`` and ``Hearth.Registry``. :func:`hearth.connect` returns it.
+
+    Threads may share it. It raises the errors of its Pyro: ``NamingError`` as the name server does, and
+    ``CommunicationError`` if it reaches no node. A read is repeated at other nodes. A write is repeated only if it has
+    changed nothing; otherwise it raises a ``NamingError`` that starts with ``outcome unknown: ``.
+    """
+
+    def __init__(self, nodes: Nodes) -> None:
+        self._nodes = nodes
+
+    def _read(self, target: str, method: str, /, *args: Any, **kwargs: Any) -> Any:
+        return self._nodes.read(self._nodes.search(), target, method, *args, **kwargs)
+
+    def _write(self, target: str, method: str, /, *args: Any) -> Any:
+        return self._nodes.write(self._nodes.search(), target, method, *args)
+
+    def lookup(self, name: str, return_metadata: bool = False) -> Any:
+        """Returns the URI of a name, or the URI and the tags."""
+        return self._read(NAME_SERVER, "lookup", name, return_metadata)
+
+    def list(self, *args: Any, **kwargs: Any) -> dict[str, Any]:
+        """Returns names with their URIs. The parameters are those of the Pyro in use."""
+        return dict(self._read(NAME_SERVER, "list", *args, **kwargs))
+
+    def yplookup(
+        self, meta_all: Iterable[str] | None = None, meta_any: Iterable[str] | None = None, return_metadata: bool = True
+    ) -> dict[str, Any]:
+        """Returns the names that have all or any of some tags, also with Pyro4."""
+        arguments = (tag_list(meta_all), tag_list(meta_any), return_metadata)
+        if self._nodes.pyro.name == "Pyro5":
+            return dict(self._read(NAME_SERVER, "yplookup", *arguments))
+        return self.list(None, None, *arguments) if arguments[0] or arguments[1] else {}
+
+    def count(self) -> int:
+        """Returns the number of names."""
+        return int(self._read(NAME_SERVER, "count"))
+
+    def ping(self) -> None:
+        """Returns if a node responds."""
+        self._read(NAME_SERVER, "ping")
+
+    def register(
+        self,
+        name: str,
+        uri: Any,
+        safe: bool = False,
+        metadata: Iterable[str] | None = None,
+        *,
+        lease: str | None = None,
+        if_revision: str | None = None,
+    ) -> Record | None:
+        """Registers a name as the name server does. With ``lease`` or ``if_revision``, returns its record."""
+        if not isinstance(safe, int) and safe is not None:
+            raise TypeError(f"invalid safe {safe!r}: expected a bool; pass tags as metadata=")
+        if lease is None and if_revision is None:
+            self._write(NAME_SERVER, "register", name, uri_text(uri), safe, tag_list(metadata))
+            return None
+        if safe and if_revision not in (None, ABSENT):
+            raise ValueError(f"safe=True needs an absent name, and if_revision={if_revision!r} a registered one")
+        condition = ABSENT if safe else if_revision
+        return dict(self._write(REGISTRY, "register", name, uri_text(uri), tag_list(metadata), lease, condition))
+
+    def register_unique(
+        self, prefix: str, uri: Any, metadata: Iterable[str] | None = None, lease: str | None = None
+    ) -> Record:
+        """Registers a new name that starts with ``prefix``, and returns its record."""
+        return dict(self._write(REGISTRY, "register_unique", prefix, uri_text(uri), tag_list(metadata), lease))
+
+    def set_metadata(self, name: str, metadata: Iterable[str] | None) -> None:
+        """Replaces the tags of a name."""
+        self._write(NAME_SERVER, "set_metadata", name, tag_list(metadata))
+
+    def remove(
+        self,
+        name: str | None = None,
+        prefix: str | None = None,
+        regex: str | None = None,
+        *,
+        if_revision: str | None = None,
+    ) -> int:
+        """Removes names, and returns their number."""
+        if if_revision is None:
+            return int(self._write(NAME_SERVER, "remove", name, prefix, regex))
+        if prefix is not None or regex is not None:
+            raise ValueError("if_revision applies to one name, not to a prefix or a regex")
+        return int(self._write(REGISTRY, "remove", name, if_revision))
+
+    def get(self, name: str) -> Record:
+        """Returns the record of a name."""
+        return dict(self._read(REGISTRY, "get", name))
+
+    def find(self, query: dict[str, Any] | None = None, after: str | None = None, limit: int | None = None) -> Record:
+        """Returns one page of records."""
+        return dict(self._read(REGISTRY, "find", query, after, limit))
+
+    def events(self, since: str | None = None, limit: int | None = None) -> Record:
+        """Returns one page of changes, without waiting for new ones."""
+        return dict(self._read(REGISTRY, "events", since, limit))
+
+    def history(self, name: str, count: int = 20) -> List[Record]:  # noqa: UP006 (`list` is a method here)
+        """Returns the latest changes of a name, newest first."""
+        return cast(List[Record], self._read(REGISTRY, "history", name, count))
+
+    def wait(self, name: str, timeout: float | None = 30) -> Record:
+        """Returns the record of a name as soon as it is registered. Also waits for the name server.
+
+        Raises a ``NamingError`` that starts with ``timed out: `` after ``timeout`` seconds; ``None`` is no limit.
+        """
+        nodes, errors = self._nodes, self._nodes.pyro.errors
+        deadline = math.inf if timeout is None else time.monotonic() + seconds("timeout", timeout, 0)
+
+        def attempt(endpoint: Endpoint) -> Record:
+            left = min(max(deadline - time.monotonic(), 0), _WAIT_CALL_MAX)
+            return dict(nodes.call(search, endpoint, REGISTRY, "wait", [name, left]))
+
+        while True:
+            search = nodes.search(math.inf, deadline)
+            try:
+                return nodes.run(search, attempt)
+            except errors.PyroError as error:
+                is_absent = str(error).startswith("timed out: ")
+                is_away = isinstance(error, errors.CommunicationError) or str(error) == search.declined()
+                if not is_absent and not (is_away and search.has_timed_out):
+                    raise
+                if time.monotonic() >= deadline:
+                    reason = "it is not registered" if is_absent else error
+                    raise errors.NamingError(f"timed out: waited {timeout:g} s for {name}: {reason}") from None
+
+    def watch(self, prefix: str = "", since: str | None = None) -> Watch:
+        """Returns an iterator of the changes after the revision ``since``, or after this call."""
+        if since is None:
+            since = current_position(self._nodes, self._nodes.search())["revision"]
+        return Watch(self._nodes, prefix, since)
+
+    def grant_lease(self, seconds: float) -> str:
+        """Returns the id of a new lease."""
+        return str(self._write(REGISTRY, "grant_lease", seconds))
+
+    def renew_lease(self, id: str) -> float:
+        """Gives a lease its full time again, and returns the seconds left."""
+        return float(self._read(REGISTRY, "renew_lease", id))
+
+    def revoke_lease(self, id: str) -> int:
+        """Ends a lease, and returns the number of names that were removed with it."""
+        return int(self._write(REGISTRY, "revoke_lease", id))
+
+    def close(self) -> None:
+        """Closes the idle connections. A later call connects again."""
+        self._nodes.close()
+
+    def __enter__(self) -> Client:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+def connect(
+    endpoints: str | Iterable[object] | None = None,
+    *,
+    timeout: float = _TIMEOUT,
+    pyro: str | None = None,
+    hmac_key: str | bytes | None = None,
+) -> Client:
+    """Returns a client of the nodes at ``endpoints``, such as ``"alpha,beta,gamma"``. Its first call connects.
+
+    Without ``endpoints``, Pyro locates a node. A call fails when no node has served it for ``timeout`` seconds.
+    ``pyro`` is ``"Pyro4"`` or ``"Pyro5"``, by default the one that the program has imported. ``hmac_key`` needs Pyro4.
+    """
+    if pyro not in (None, "Pyro4", "Pyro5"):
+        raise ValueError(f"invalid pyro {pyro!r}: expected 'Pyro4' or 'Pyro5'")
+    if hmac_key and pyro == "Pyro5":
+        raise ValueError("Pyro5 cannot sign with an hmac_key: use Pyro4, or a client certificate")
+    name = "Pyro4" if hmac_key else pyro
+    chosen = Family(name) if name else family("Pyro5")
+    if chosen is None:
+        raise ImportError("a client of the name server needs Pyro5 or Pyro4: pip install Pyro5")
+    if family_name_of(endpoints):
+        endpoints = [endpoints]
+    parsed = None if endpoints is None else parse_endpoints(endpoints, chosen.config.NS_PORT)
+    settings = {"_pyroHmacKey": hmac_key} if hmac_key else {}
+    return Client(Nodes(chosen, parsed, settings, seconds("timeout", timeout, 0)))
+
+
+def wait_for(name: str, timeout: float | None = None, ns: Any = None) -> Record:
+    """Returns the record of a name as soon as it is registered; see :meth:`Client.wait`.
+
+    ``ns`` is a :class:`Client`, endpoints as for :func:`connect`, or a Pyro proxy of the name server. By default, Pyro
+    locates a node.
+    """
+    return Client(nodes_of(ns)).wait(name, timeout)
+
+
+def watch(prefix: str = "", since: str | None = None, ns: Any = None) -> Watch:
+    """Returns an iterator of the changes after the revision ``since``, or after this call. ``ns`` is as for
+    :func:`wait_for`."""
+    return Client(nodes_of(ns)).watch(prefix, since)
+
+
+def nodes_of(ns: Any, uri: object = None) -> Nodes:
+    """Returns the nodes that an argument ``ns`` means. Unless that decides it, the Pyro is that of ``uri``."""
+    if isinstance(ns, Client):
+        return ns._nodes
+    name = family_name_of(ns)
+    if name and hasattr(ns, "_pyroUri"):
+        # The proxy itself belongs to the caller's thread, so only its address and settings are used.
+        pyro, location = Family(name), ns._pyroUri.location
+        names = _PROXY_SETTINGS if name == "Pyro4" else _PROXY_SETTINGS[:-1]
+        endpoints = parse_endpoints(location, pyro.config.NS_PORT) if location else None
+        return Nodes(pyro, endpoints, {setting: getattr(ns, setting) for setting in names}, _TIMEOUT)
+    if not (name or ns is None or isinstance(ns, (str, list, tuple, set))):
+        raise TypeError(f"invalid ns {ns!r}: expected endpoints, the result of hearth.connect, or a Pyro proxy")
+    return connect(ns, pyro=name or family_name_of(uri))._nodes
+
+
+def uri_text(uri: object) -> object:
+    """Returns a URI object as a string, which either Pyro can send. The name server judges any other value."""
+    return str(uri) if family_name_of(uri) and not hasattr(uri, "_pyroUri") else uri
+
+
+def tag_list(tags: Iterable[str] | None) -> list[str] | None:
+    """Returns tags in a form that every serializer can send."""
+    if isinstance(tags, (str, bytes)):
+        raise TypeError(f"invalid metadata {tags!r}: expected a list or a set of strings")
+    return None if tags is None else list(tags)
+
+
+def seconds(what: str, value: object, minimum: float) -> float:
+    """Returns a duration that the user has given, or raises the error for it."""
+    if isinstance(value, bool) or not isinstance(value, (int, float)):
+        raise TypeError(f"invalid {what} {value!r}: expected a number of seconds")
+    if not value >= minimum:
+        raise ValueError(f"invalid {what} {value!r}: expected {minimum:g} seconds or more")
+    return value
