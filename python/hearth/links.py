@@ -1,4 +1,4 @@
-"""The command ``hearth-ns``: gives the programs the names of Pyro's own."""
+"""The command ``hearth-ns``: its command line, and ``link``, which gives the programs the names of Pyro's own."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import sys
 import tempfile
 from pathlib import Path
 
+from . import proxy
 from .programs import program
 
 #: The names of Pyro's programs, each with the program that takes its place and behaves as its name says.
@@ -46,9 +47,30 @@ def main(arguments: list[str] | None = None) -> int:
     )
     command.add_argument("directory", metavar="DIR", type=Path, help="where to create them: a directory in the PATH")
     command.add_argument("--force", action="store_true", help="also replace files that are not from this command")
+    command = commands.add_parser(
+        "proxy",
+        help="serve Pyro programs at localhost from a cluster",
+        description="Listens on localhost, where Pyro programs look for a name server, and forwards their connections "
+        "to a node that responds. When that node fails, they continue at another.",
+    )
+    command.add_argument("endpoints", metavar="ENDPOINTS", help="the nodes, such as alpha,beta,gamma:9190")
+    command.add_argument("--port", type=int, default=proxy.PORT, help="the port to listen on (default: %(default)s)")
+    command.add_argument(
+        "--timeout",
+        metavar="SECONDS",
+        type=float,
+        default=proxy.TIMEOUT,
+        help="how long a call waits while no node serves (default: %(default)g)",
+    )
     options = parser.parse_args(arguments)
     try:
-        return link(options.directory, options.force)
+        if options.command == "link":
+            return link(options.directory, options.force)
+        try:
+            proxy.run(options.endpoints, options.port, options.timeout)
+        except ValueError as error:
+            command.error(str(error))
+        return 0
     except OSError as error:
         print(f"hearth-ns: {error}", file=sys.stderr)
         return 1
