@@ -1,6 +1,7 @@
 """Puts the programs into the wheel: `hearthd` and `nsctl`, stripped, and the licences of what they are made of.
 
-They come from the folder that HEARTH_BIN_DIR names. Without it, they are built as `make build` does it.
+They come from the folder that HEARTH_BIN_DIR names. Without it, they are built as `make build` does it. On other
+systems than Linux, and with HEARTH_NO_PROGRAMS=1, the wheel has only the Python code and is for any platform.
 """
 
 import json
@@ -26,11 +27,8 @@ class ProgramsHook(BuildHookInterface[Any]):
 
     def initialize(self, version: str, build_data: Dict[str, Any]) -> None:
         """Adds the programs and the licences to the wheel, and names the platform that it is for."""
-        if sys.platform != "linux":
-            raise RuntimeError(
-                f"Hearth's server is for Linux, and this is {sys.platform}. Pyro programs on this machine need nothing "
-                "of Hearth: run the server on a Linux machine."
-            )
+        if not has_programs():
+            return
         workspace = Path(self.root)
         source = Path(os.environ.get("HEARTH_BIN_DIR") or build(workspace))
         for program in PROGRAMS:
@@ -52,7 +50,13 @@ class ProgramsHook(BuildHookInterface[Any]):
 
     def finalize(self, version: str, build_data: Dict[str, Any], artifact_path: str) -> None:
         """Removes the stripped programs."""
-        self.scratch.cleanup()
+        if has_programs():
+            self.scratch.cleanup()
+
+
+def has_programs() -> bool:
+    """Returns true if the wheel gets the programs."""
+    return sys.platform == "linux" and os.environ.get("HEARTH_NO_PROGRAMS", "") in ("", "0")
 
 
 def build(workspace: Path) -> Path:

@@ -5,4 +5,7 @@ import sys
 
 from .programs import program
 
-os.execv(program("hearthd"), ["hearthd", *sys.argv[1:]])
+try:
+    os.execv(program("hearthd"), ["hearthd", *sys.argv[1:]])
+except FileNotFoundError as error:
+    sys.exit(f"hearth: {error}")

@@ -12,7 +12,7 @@ BIN_DIR = "HEARTH_BIN_DIR"
 def program(name: str) -> str:
     """Returns the path of ``hearthd`` or ``nsctl``.
 
-    Raises :exc:`FileNotFoundError` if this package was not installed as a wheel.
+    Raises :exc:`FileNotFoundError` if this package was not installed from a wheel with the programs.
     """
     folder = os.environ.get(BIN_DIR)
     if folder:
@@ -29,4 +29,7 @@ def program(name: str) -> str:
         path = os.path.abspath(str(file.locate()))
         if file.name == name and os.path.isfile(path):
             return path
-    raise FileNotFoundError(f"{name} is not installed; install the wheel of hearth-ns, or set {BIN_DIR} to its folder")
+    raise FileNotFoundError(
+        f"{name} is not installed: only the Linux wheels of hearth-ns contain it. Install one of those, set {BIN_DIR} "
+        "to its directory, or run the name server on another machine and use hearth.connect or `hearth-ns proxy`"
+    )

@@ -88,3 +88,27 @@ def test_pip_installs_from_an_sdist_into_a_target(tmp_path: Path, monkeypatch: p
         "import hearth; _, daemon, _ = hearth.start_ns(port=0); print(hearth.program('nsctl'), daemon.nameserver.count())"
     )
     assert program.communicate() == (f"{target}/bin/nsctl 1\n", "")
+
+
+def test_other_platforms_get_the_package_without_programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("HEARTH_BIN_DIR")
+    release = PACKAGE.parent / "scripts" / "release"
+    subprocess.run([str(release / "wheel.sh"), "--no-programs", sys.executable, str(tmp_path)], check=True)
+    (wheel,) = tmp_path.glob("*.whl")
+    assert wheel.name.endswith("-py3-none-any.whl")
+    subprocess.run([sys.executable, str(release / "try_files.py"), "x86_64", str(wheel)], check=True)
+
+    target = tmp_path / "target"
+    pip = [sys.executable, "-m", "pip", "install", "--no-index", "--find-links", str(tmp_path), "--target", str(target)]
+    subprocess.run([*pip, "--platform", "win_amd64", "--only-binary", ":all:", "hearth-ns"], check=True)
+    monkeypatch.setenv("PYTHONPATH", str(target))
+    monkeypatch.chdir(tmp_path)
+    errors = start_python("import hearth; hearth.start_ns(port=0)").communicate()[1]
+    assert "FileNotFoundError: hearthd is not installed: only the Linux wheels of hearth-ns contain it" in errors
+
+    # From source, too, another system compiles nothing: it would find no tool here.
+    monkeypatch.chdir(PACKAGE.parent)
+    monkeypatch.setenv("PATH", "")
+    build = "import sys, hatchling.build, hatchling.builders.wheel; sys.platform = 'darwin'\n"
+    build += f"print(hatchling.build.build_wheel({str(target)!r}))"
+    assert start_python(build).communicate() == (f"{wheel.name}\n", "")

@@ -3,7 +3,8 @@
 #
 # usage: scripts/release/all.sh wheel|dist x86_64|aarch64
 #
-# `wheel` puts the wheel into target/wheels. `dist` puts it into target/dist, with the sdist and what dist.sh makes.
+# `wheel` puts the wheel into target/wheels, and beside it the one without programs. `dist` puts both into target/dist,
+# with the sdist and what dist.sh makes.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -17,13 +18,14 @@ export HEARTH_BIN_DIR SOURCE_DATE_EPOCH
 output=$(scripts/build/target_dir.sh)/$([ "$what" = wheel ] && echo wheels || echo dist)
 
 wheel=$(scripts/release/wheel.sh "$python" "$output")
+any_wheel=$(scripts/release/wheel.sh --no-programs "$python" "$output")
 if [ "$what" = wheel ]; then
-    "$python" scripts/release/try_files.py "$arch" "$wheel"
+    "$python" scripts/release/try_files.py "$arch" "$wheel" "$any_wheel"
     exit
 fi
 "$python" -m hatchling build --target sdist --directory "$output" > /dev/null 2>&1
 scripts/release/dist.sh "$output" "$arch"
 version=$("$python" -m hatchling version)
 [ "$arch" = aarch64 ] && debian_arch=arm64 || debian_arch=amd64
-"$python" scripts/release/try_files.py "$arch" "$wheel" "$output/hearth-$version-$arch-linux.tar.gz" \
+"$python" scripts/release/try_files.py "$arch" "$wheel" "$any_wheel" "$output/hearth-$version-$arch-linux.tar.gz" \
     "$output/hearth_$version"-*"_$debian_arch.deb"

@@ -3,7 +3,8 @@
 usage: try_files.py x86_64|aarch64 FILE...
 
 The programs in each file must need no more than glibc 2.28. Its server must register a name for a Pyro5 program, and
-still have it after a restart, when `nsctl` asks. Programs for another processor run under qemu-user.
+still have it after a restart, when `nsctl` asks. Programs for another processor run under qemu-user. The wheel
+for any platform must have no program, and its package must run.
 """
 
 from __future__ import annotations
@@ -58,6 +59,14 @@ def server(arch: str, hearthd: Path, data: Path) -> Iterator[int]:
         sys.exit(f"{hearthd} exited with code {process.returncode}")
 
 
+def try_any_wheel(file: Path, folder: Path) -> None:
+    shutil.unpack_archive(file, folder, "zip")
+    if any(path.name in ("hearthd", "nsctl") for path in folder.rglob("*")):
+        sys.exit(f"{file.name} is for any platform, and has a program")
+    code = f"import sys; sys.path.insert(0, {str(folder)!r}); import hearth.links; hearth.links.main()"
+    output(sys.executable, "-I", "-S", "-c", code, "proxy", "--help")
+
+
 def try_file(arch: str, file: Path, folder: Path) -> None:
     if file.suffix == ".deb":
         output("dpkg-deb", "--extract", str(file), str(folder))
@@ -89,7 +98,10 @@ def main() -> None:
     arch, *files = sys.argv[1:]
     for file in files:
         with tempfile.TemporaryDirectory() as folder:
-            try_file(arch, Path(file), Path(folder))
+            if file.endswith("-any.whl"):
+                try_any_wheel(Path(file), Path(folder))
+            else:
+                try_file(arch, Path(file), Path(folder))
         print(f"tried: {file}")
 
 
