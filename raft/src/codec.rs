@@ -22,7 +22,7 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use hearth_storage::{Action, Command, Edit, Term};
+use hearth_storage::{Action, Command, Edit, HealthMark, LeaseCommand, Term};
 
 use crate::types::{
     LeaderId, LogEntry, LogId, Member, Membership, NumberedCommand, Payload, Proposal,
@@ -412,6 +412,21 @@ pub(crate) fn command_len(command: &Command) -> usize {
         }
         Command::RemoveOwn { names, owner } => texts_len(names) + text_len(owner),
         Command::Edit(edit) => edit_len(edit),
+        Command::Lease(LeaseCommand::Grant { client, .. }) => {
+            // The duration is two integers.
+            LEASE_ID_LEN_MAX + text_len(client) + 4 * INTEGER_LEN_MAX
+        }
+        Command::Lease(LeaseCommand::Revoke { .. }) => LEASE_ID_LEN_MAX,
+        Command::Lease(LeaseCommand::Expire { ids, .. }) => {
+            ids.len() * LEASE_ID_LEN_MAX + 3 * INTEGER_LEN_MAX
+        }
+        Command::MarkHealth(marks) => {
+            let mark_len = |mark: &HealthMark| 1 + INTEGER_LEN_MAX + text_len(&mark.reason);
+            let lens = marks
+                .iter()
+                .map(|(target, mark)| text_len(target) + 1 + mark.as_ref().map_or(0, mark_len));
+            INTEGER_LEN_MAX + lens.sum::<usize>()
+        }
     };
     // At most two enum tags, of one byte each.
     texts + 2
@@ -419,13 +434,12 @@ pub(crate) fn command_len(command: &Command) -> usize {
 
 /// Returns an upper bound of the bytes of an edit, without the tag of its action.
 fn edit_len(edit: &Edit) -> usize {
-    /// Maximum number of bytes of the length of a list.
-    const COUNT_LEN_MAX: usize = 9;
     let term_len = |term: &Term| match term {
         Term::Owner(owner) => 1 + text_len(owner),
         Term::Absent | Term::Present => 1,
+        Term::Lease(_) => 1 + LEASE_ID_LEN_MAX,
         Term::RevisionIn(revisions) | Term::RevisionNotIn(revisions) => {
-            1 + COUNT_LEN_MAX + revisions.len() * REVISION_LEN_MAX
+            1 + INTEGER_LEN_MAX + revisions.len() * REVISION_LEN_MAX
         }
     };
     let action_len = match &edit.action {
@@ -434,9 +448,15 @@ fn edit_len(edit: &Edit) -> usize {
     };
     text_len(&edit.name)
         + action_len
-        + COUNT_LEN_MAX
+        + INTEGER_LEN_MAX
         + edit.terms.iter().map(term_len).sum::<usize>()
 }
+
+/// Maximum number of bytes of a u64, such as the length of a list.
+const INTEGER_LEN_MAX: usize = 9;
+
+/// Maximum number of bytes of a lease id.
+const LEASE_ID_LEN_MAX: usize = 17;
 
 /// Maximum number of bytes of a revision: two integers, of at most nine and five bytes.
 const REVISION_LEN_MAX: usize = 14;

@@ -31,6 +31,18 @@ pub enum ReadError {
     Stopping(String),
 }
 
+/// The reason why another member has not answered a question.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum AskMemberError {
+    /// The member runs an earlier version, or has no handler.
+    #[error("{0}")]
+    Unsupported(String),
+    /// The member was not reached, or did not answer in time.
+    #[error("{0}")]
+    NoAnswer(String),
+}
+
 /// The reason why a replica could not be started.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

@@ -38,7 +38,7 @@ pub use config::{
     Tuning,
 };
 pub use environment::Environment;
-pub use error::{ReadError, StartError, WriteError};
+pub use error::{AskMemberError, ReadError, StartError, WriteError};
 pub use membership::VOTER_COUNT_MAX;
 pub use replica::{FailedWriteCounts, Replica, ReplicaMetrics, Status};
 #[cfg(fuzzing)]

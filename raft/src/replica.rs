@@ -4,6 +4,8 @@
 //! tasks, which hand work to each other in turn, so that a second thread would mostly wake up in vain; and the
 //! sync thread of storage. [`Replica`] is the only interface to them.
 
+mod health;
+mod leases;
 mod metrics;
 mod stopping;
 mod writes;
@@ -21,7 +23,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use hearth_storage::{
-    Answer, Bounds, Command, Entries, EventId, Events, Filter, FoundPage, ListRefusal, Name,
+    Answer, Bounds, Command, Entries, Event, EventId, Events, Filter, FoundPage, ListRefusal, Name,
     Pattern, Query, Reply, Revision, Selection, StoreError,
 };
 
@@ -42,6 +44,9 @@ use crate::types::TypeConfig;
 
 /// The longest time that [`Replica::shutdown`] waits for one task before it continues without it.
 const STOP_DURATION_MAX: Duration = Duration::from_secs(10);
+
+/// Bytes of texts after which [`Replica::events_of`] returns no further event.
+const EVENTS_OF_LEN_MAX: usize = 4 << 20;
 
 /// A snapshot of a node's own state, for `status`, logs and tests.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -416,6 +421,18 @@ impl Replica {
         }
     }
 
+    /// Returns up to `count` of the changes of `name` that this node keeps, newest first, with about 4 MiB at most. There
+    /// are none without [`Tuning::keeps_events`]. May read all that the node keeps, and blocks on the disk.
+    ///
+    /// # Errors
+    /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`].
+    pub fn events_of(&self, name: &str, count: usize) -> Result<Vec<Event>, StoreError> {
+        match self.shared.storage()?.registry.history() {
+            Some(history) => history.events_of(name, count, EVENTS_OF_LEN_MAX),
+            None => Ok(Vec::new()),
+        }
+    }
+
     /// Returns the id of the latest change of a name that this node's own copy includes, with all changes before it.
     /// To follow the registry, take this id, then list, and then call [`Self::events`] with the id. Cheap.
     ///
@@ -651,7 +668,11 @@ impl Replica {
             tracing::warn!(%error, "Raft did not stop in order");
         }
         drop(running.node);
-        *shared.open.write() = None;
+        let open = shared.open.write().take();
+        if let Some(open) = open {
+            // The handler may hold this replica.
+            open.questions.clear();
+        }
         let store = running.store;
         let on_callers_runtime = runtime.0.is_none();
         let close = move || {

@@ -1,10 +1,11 @@
 //! Type aliases for openraft, and the application's types in the log.
 //!
 //! The aliases are not part of a disk or wire format: [`crate::codec`] has its own structures for those.
-//! [`Member`], [`NumberedCommand`] and [`NumberedReply`] are serialized as they are.
+//! [`Member`], [`NumberedCommand`], [`NumberedReply`] and [`Standing`] are serialized as they are.
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::raft::responder::Responder;
 use openraft::{EntryPayload, OptionalSend, RaftTypeConfig};
@@ -217,6 +218,17 @@ pub(crate) enum NumberedReply {
     Stale,
     /// Too many unacknowledged numbers precede this one. The command was not executed.
     BeyondWindow,
+}
+
+/// The leader's answer about one lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Standing {
+    /// The lease exists, and has this much time.
+    Left(Duration),
+    /// There is no such lease.
+    Unknown,
+    /// Its expiry is decided and not applied yet. The next leader may not get to know of it, so the outcome is open.
+    Expiring,
 }
 
 impl fmt::Display for Proposal {

@@ -5,6 +5,7 @@
 
 pub mod dbm;
 pub mod format;
+pub mod lease;
 pub mod model;
 pub mod snapshot;
 pub mod sqlite;

@@ -31,6 +31,9 @@ const CREATED_COUNT_MAX: usize = 4096;
 const SINGLE_COUNT_MAX: usize = 1000;
 const SINGLE_LEN_MAX: usize = 64 << 10;
 
+/// The limit of bytes for the names of leases that end. It is higher, so that their watchers get an event for each.
+const LEASED_LEN_MAX: usize = 32 << 20;
+
 /// The effects of a sequence of commands on the registry before they are written. Each command sees the effects
 /// of the commands before it; readers see none of them until [`crate::Registry::commit`].
 pub struct Change {
@@ -167,17 +170,32 @@ impl Change {
             }
             Command::RemoveOwn { names, owner } => self.remove_own(revision, names, owner),
             Command::Edit(edit) => self.edit(revision, edit),
+            Command::Lease(command) => self.apply_lease(revision, command),
+            Command::MarkHealth(marks) => self.mark_health(marks),
         }
     }
 
     fn edit(&mut self, revision: Revision, edit: &Edit) -> Result<Reply, StoreError> {
-        let name = &edit.name;
+        let (name, lease) = (&edit.name, edit.lease());
+        if lease.is_some_and(|id| !self.has_lease(id)) {
+            return Ok(Reply::Refused(Refusal::UnknownLease));
+        }
         if let Some(reply) = edit.reply_without_effect(self.slot(name)?.0.current()) {
             return Ok(reply);
         }
         match &edit.action {
             Action::Register { uri, tags } => {
-                self.register(revision, name, uri, tags, IfTaken::Replace, edit.owner())
+                if let Some(id) = lease
+                    && let Some(limit) = self.link_limit(name, id)?
+                {
+                    return Ok(Reply::Refused(Refusal::LeaseLimit(limit)));
+                }
+                let reply =
+                    self.register(revision, name, uri, tags, IfTaken::Replace, edit.owner())?;
+                if let Some(id) = lease {
+                    self.link(name, id, self.in_force.stamp(revision, None).0)?;
+                }
+                Ok(reply)
             }
             Action::Remove => self.remove_if(revision, name, |_| true),
         }
@@ -233,22 +251,44 @@ impl Change {
 
     /// Returns the extra records whose keys start with `prefix` after the change so far.
     pub fn extras(&self, prefix: &[u8]) -> Extras {
-        let from = (Bound::Included(prefix), Bound::Unbounded);
-        let before = self.extras_before.range::<[u8], _>(from);
-        let mut found: Extras = before
-            .take_while(|(key, _)| key.starts_with(prefix))
-            .map(|(key, value)| (key.clone(), value.clone()))
+        let mut found: Extras = with_prefix(&self.extras_before, prefix)
+            .map(|(key, value)| (key.to_vec(), value.clone()))
             .collect();
-        for (key, after) in self.extras.range::<[u8], _>(from) {
-            if !key.starts_with(prefix) {
-                break;
-            }
+        for (key, after) in with_prefix(&self.extras, prefix) {
             match after {
-                Some(value) => found.insert(key.clone(), value.clone()),
+                Some(value) => found.insert(key.to_vec(), value.clone()),
                 None => found.remove(key),
             };
         }
         found
+    }
+
+    /// Returns the extra records with this prefix that differ from the committed ones: key, old value and new value.
+    pub(crate) fn extra_changes<'a>(
+        &'a self,
+        prefix: &'a [u8],
+    ) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>, Option<&'a [u8]>)> {
+        with_prefix(&self.extras, prefix).filter_map(|(key, after)| {
+            let before = self.extras_before.get(key).map(Vec::as_slice);
+            (before != after.as_deref()).then_some((key, before, after.as_deref()))
+        })
+    }
+
+    /// Returns the number in the extra record under `key`, a big-endian u64; 0 if there is no record.
+    pub(crate) fn number(&self, key: &[u8]) -> Result<u64, StoreError> {
+        let bytes = self.extra(key).map_or(Ok([0; 8]), <[u8; 8]>::try_from);
+        bytes.map(u64::from_be_bytes).map_err(|_| {
+            StoreError::corrupt(
+                format!("the record {}", key.escape_ascii()),
+                "it is no number",
+            )
+        })
+    }
+
+    /// Writes what [`Self::number`] reads.
+    pub(crate) fn put_number(&mut self, key: &[u8], number: u64) {
+        let value = (number > 0).then(|| number.to_be_bytes().to_vec());
+        self.extras.insert(key.to_vec(), value);
     }
 
     fn register(
@@ -276,6 +316,7 @@ impl Change {
             created,
             owner: owner.map(str::to_owned),
         }));
+        self.unlink(name)?;
         Ok(Reply::Done)
     }
 
@@ -301,6 +342,9 @@ impl Change {
             created,
             owner: entry.owner.clone(),
         }));
+        if let Some(id) = self.unlink(name)? {
+            self.link(name, id, revision)?;
+        }
         Ok(Reply::Done)
     }
 
@@ -410,6 +454,7 @@ impl Change {
             events.add(revision, EventKind::Remove, name, &entry.uri, &entry.tags);
         }
         slot.after = Some(None);
+        self.unlink(name)?;
         Ok(Reply::Removed(1))
     }
 
@@ -443,10 +488,31 @@ impl Change {
         self.remove_all(revision, &Target::Names(names))
     }
 
-    /// Removes the entries that `target` covers: name by name, or as a whole if there are many.
+    /// Removes the names of leases that end.
+    pub(crate) fn remove_leased(
+        &mut self,
+        revision: Revision,
+        names: &[Name],
+    ) -> Result<Reply, StoreError> {
+        let names: BTreeSet<&str> = names.iter().map(String::as_str).collect();
+        let target = Target::Names(names.into_iter().collect());
+        self.remove_within(revision, &target, (usize::MAX, LEASED_LEN_MAX))
+    }
+
     fn remove_all(&mut self, revision: Revision, target: &Target<'_>) -> Result<Reply, StoreError> {
+        self.remove_within(revision, target, (SINGLE_COUNT_MAX, SINGLE_LEN_MAX))
+    }
+
+    /// Removes the entries that `target` covers: name by name, or as a whole if their number or their bytes exceed the
+    /// `limits`.
+    fn remove_within(
+        &mut self,
+        revision: Revision,
+        target: &Target<'_>,
+        limits: (usize, usize),
+    ) -> Result<Reply, StoreError> {
         // Without positions, the entries of one log entry cannot be ordered by age.
-        if self.in_force.rules >= 2 && self.is_large(target)? {
+        if self.in_force.rules >= 2 && self.is_large(target, limits)? {
             return self.remove_at_once(revision, target);
         }
         let names: Vec<Name> = match target {
@@ -471,6 +537,7 @@ impl Change {
                 events.add(revision, EventKind::Remove, &name, &entry.uri, &entry.tags);
             }
             slot.after = Some(None);
+            self.unlink(&name)?;
             removed += 1;
         }
         if removed > 0
@@ -483,12 +550,16 @@ impl Change {
     }
 
     /// Returns true if `target` covers more than is removed name by name. Stops as soon as a limit is exceeded.
-    fn is_large(&self, target: &Target<'_>) -> Result<bool, StoreError> {
+    fn is_large(
+        &self,
+        target: &Target<'_>,
+        (count_max, len_max): (usize, usize),
+    ) -> Result<bool, StoreError> {
         let (mut count, mut len) = (0, 0);
         let mut add = |entry_len: usize| {
             count += 1;
             len += entry_len;
-            count > SINGLE_COUNT_MAX || len > SINGLE_LEN_MAX
+            count > count_max || len > len_max
         };
         let changed = |(_, slot): (&Name, &Slot)| slot.current().map(format::entry_len);
         if target
@@ -535,6 +606,10 @@ impl Change {
         match target {
             Target::Prefixes(prefixes) => removal.add_prefixes(prefixes.iter().copied()),
             Target::Names(names) => removal.add_names(names.iter().copied()),
+        }
+        match target {
+            Target::Prefixes(all) => all.iter().try_for_each(|one| self.unlink_prefix(one))?,
+            Target::Names(all) => all.iter().try_for_each(|one| self.unlink(one).map(drop))?,
         }
         if let Some(events) = &mut self.events {
             events.add_many_removed(revision);
@@ -738,6 +813,17 @@ impl Target<'_> {
             }
         }
     }
+}
+
+/// Returns the records whose keys start with `prefix`.
+pub(crate) fn with_prefix<'a, V>(
+    records: &'a BTreeMap<Vec<u8>, V>,
+    prefix: &'a [u8],
+) -> impl Iterator<Item = (&'a [u8], &'a V)> {
+    records
+        .range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded))
+        .take_while(move |(key, _)| key.starts_with(prefix))
+        .map(|(key, value)| (key.as_slice(), value))
 }
 
 fn covers(removal: &Option<Removal>, name: &str) -> bool {

@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::edit::{Action, Edit};
+use crate::health::HealthMark;
+use crate::lease::{LeaseCommand, LeaseLimit};
 use crate::model::{Name, Revision, Tags};
 
 /// The effect of `register` on a name that is already registered.
@@ -119,6 +121,11 @@ pub enum Command {
     /// Registers or removes one name if it meets some terms. Proposed only under
     /// [`EDIT_RULES`](crate::EDIT_RULES).
     Edit(Edit),
+    /// Grants or ends leases. This command and the next are proposed only under
+    /// [`LEASE_RULES`](crate::LEASE_RULES).
+    Lease(LeaseCommand),
+    /// Sets the health marks of these targets; `None` drops a mark. Refused with [`Refusal::MarkLimit`].
+    MarkHealth(Vec<(String, Option<HealthMark>)>),
 }
 
 impl Command {
@@ -129,14 +136,17 @@ impl Command {
             | Self::SetMetadata { .. }
             | Self::UseRules { .. }
             | Self::RegisterOwn { .. }
-            | Self::SetOwnMetadata { .. } => false,
+            | Self::SetOwnMetadata { .. }
+            | Self::Lease(LeaseCommand::Grant { .. })
+            | Self::MarkHealth(_) => false,
             Self::Remove { .. }
             | Self::RemoveIf { .. }
             | Self::RemovePrefix { .. }
             | Self::RemoveRegex { .. }
             | Self::RemoveIfUnchanged { .. }
             | Self::RemoveListed { .. }
-            | Self::RemoveOwn { .. } => true,
+            | Self::RemoveOwn { .. }
+            | Self::Lease(LeaseCommand::Revoke { .. } | LeaseCommand::Expire { .. }) => true,
             Self::Edit(edit) => edit.action == Action::Remove,
         }
     }
@@ -211,6 +221,12 @@ pub enum Refusal {
     NotOwner,
     /// The name does not meet a [`Term`](crate::Term) about its presence or its revision.
     Unmet,
+    /// The lease does not exist: it has expired, was revoked, or was never granted.
+    UnknownLease,
+    /// The command would exceed a limit of leases.
+    LeaseLimit(LeaseLimit),
+    /// The health marks would exceed [`MARKS_LEN_MAX`](crate::health::MARKS_LEN_MAX).
+    MarkLimit,
 }
 
 impl Refusal {

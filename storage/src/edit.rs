@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Refusal, Reply};
+use crate::lease::LeaseId;
 use crate::model::{Entry, Name, Revision, Tags};
 
 /// The content of [`Command::Edit`](crate::Command::Edit).
@@ -46,16 +47,28 @@ pub enum Term {
     RevisionIn(Vec<Revision>),
     /// The name is not registered or has none of these revisions, else [`Refusal::Unmet`].
     RevisionNotIn(Vec<Revision>),
+    /// The lease exists, else [`Refusal::UnknownLease`]; this is checked before all other terms. A registration attaches
+    /// the name to it, or is refused with [`Refusal::LeaseLimit`]. Any other registration detaches the name. Proposed only
+    /// under [`LEASE_RULES`](crate::LEASE_RULES).
+    Lease(LeaseId),
 }
 
 impl Edit {
-    /// Returns the reply if the edit changes nothing while its name has this entry.
+    /// Returns the reply if the edit changes nothing while its name has this entry, and its lease exists.
     pub fn reply_without_effect(&self, entry: Option<&Entry>) -> Option<Reply> {
         if self.action == Action::Remove && entry.is_none() {
             return Some(Reply::Removed(0));
         }
         let mut terms = self.terms.iter();
         terms.find_map(|term| term.refusal(entry).map(Reply::Refused))
+    }
+
+    /// Returns the lease to which a registration attaches the name.
+    pub fn lease(&self) -> Option<LeaseId> {
+        self.terms.iter().find_map(|term| match term {
+            Term::Lease(id) => Some(*id),
+            _ => None,
+        })
     }
 
     /// Returns the owner that a registration gives the name.
@@ -80,6 +93,7 @@ impl Term {
             Self::Present => entry.is_none().then_some(Refusal::Unmet),
             Self::RevisionIn(revisions) => (!is_among(revisions)).then_some(Refusal::Unmet),
             Self::RevisionNotIn(revisions) => is_among(revisions).then_some(Refusal::Unmet),
+            Self::Lease(_) => None,
         }
     }
 }

@@ -156,7 +156,7 @@ pub struct Event {
 
 impl Event {
     /// Returns the bytes of the texts.
-    fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         let tags: usize = self.tags.iter().map(String::len).sum();
         self.name.len() + self.uri.len() + tags
     }
@@ -204,6 +204,22 @@ pub trait History: Send + Sync {
         count_max: usize,
         len_max: usize,
     ) -> Result<Events, StoreError>;
+
+    /// Returns the latest events of `name`, newest first: up to `count_max` of them with about `len_max` bytes of texts.
+    /// A removal of many names as a whole has no event of any name. May read the whole history, and blocks on the disk.
+    ///
+    /// # Errors
+    /// [`StoreError`]; also from a history that cannot be read backwards, as by default.
+    fn events_of(
+        &self,
+        _name: &str,
+        _count_max: usize,
+        _len_max: usize,
+    ) -> Result<Vec<Event>, StoreError> {
+        Err(StoreError::Stopped {
+            reason: "this store cannot list the changes of one name".into(),
+        })
+    }
 }
 
 /// The events of a batch, encoded. Adding one allocates nothing but room for its bytes.
@@ -329,6 +345,26 @@ fn read_event(reader: &mut Reader<'_>) -> Result<(EventId, Option<Event>), Strin
         tags,
     };
     Ok((id, Some(event)))
+}
+
+/// Returns the events of `name` in a part, oldest first. The others are skipped without being decoded.
+pub(crate) fn events_in(part: &[u8], name: &str) -> Result<Vec<Event>, String> {
+    let (mut reader, mut events) = (Reader(part), Vec::new());
+    while !reader.0.is_empty() {
+        let mut start = Reader(reader.0);
+        EventId::read(&mut reader)?;
+        if reader.u8()? == MANY_REMOVED {
+            continue;
+        }
+        if reader.bytes()? == name.as_bytes() {
+            events.extend(read_event(&mut start)?.1);
+        }
+        reader.bytes()?;
+        for _ in 0..reader.u32()? {
+            reader.bytes()?;
+        }
+    }
+    Ok(events)
 }
 
 /// The answer to a reader under construction.

@@ -8,15 +8,16 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 pub use crate::change::Change;
 use crate::entries::Entries;
 use crate::error::StoreError;
 use crate::find::{self, FoundPage, Selection};
 use crate::history::History;
+use crate::lease::{self, LeaseId, LeasedEntries};
 use crate::list::{self, Bounds};
-use crate::model::{Extras, Name, Revision};
+use crate::model::{Entry, Extras, Name, Revision};
 use crate::pattern::Pattern;
 use crate::query::{Answer, Filter, ListRefusal, Query};
 use crate::rules::{self, InForce};
@@ -36,6 +37,8 @@ struct Shared {
     writes: Mutex<Writes>,
     /// The rules in force, readable while a change is written; 0 if they were not read yet.
     rules: AtomicU32,
+    /// The leases of entries, readable while a change is written; `None` if they were not read yet.
+    leased: RwLock<Option<LeasedEntries>>,
 }
 
 #[derive(Default)]
@@ -47,8 +50,8 @@ struct Writes {
 }
 
 /// The part of the committed state that each change starts from. It is kept in memory, so that a batch of
-/// commands reads only the entries that it changes. It is small: the extra records are those of the members'
-/// sessions and ids.
+/// commands reads only the entries that it changes. The extra records are those of the members' sessions and ids, of
+/// leases and of health marks, all of which have limits.
 struct Committed {
     in_force: InForce,
     summary: Summary,
@@ -79,6 +82,7 @@ impl Registry {
                 store,
                 writes: Mutex::default(),
                 rules: AtomicU32::new(0),
+                leased: RwLock::default(),
             }),
         }
     }
@@ -205,6 +209,12 @@ impl Registry {
         let batch = change.into_batch();
         let summary = batch.summary;
         let extras = batch.extras.clone();
+        if lease::changed_links(&batch).next().is_some() {
+            let before = &self.committed(&mut writes)?.extras;
+            if let Some(leased) = &mut *self.shared.leased.write() {
+                leased.update(before, &batch)?;
+            }
+        }
         // After a failure the next change starts from what the store says.
         let committed = writes.committed.take();
         self.shared.store.commit(batch)?;
@@ -234,11 +244,26 @@ impl Registry {
         }
     }
 
+    /// Returns the lease of an entry that was just read, even if its name has changed since. Reads memory only.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub fn lease_of(&self, entry: &Entry) -> Result<Option<LeaseId>, StoreError> {
+        let get = || Some(self.shared.leased.read().as_ref()?.get(entry.revision));
+        if let Some(lease) = get() {
+            return Ok(lease);
+        }
+        let mut writes = self.shared.writes.lock();
+        self.committed(&mut writes)?;
+        Ok(get().flatten())
+    }
+
     fn committed<'a>(&self, writes: &'a mut Writes) -> Result<&'a Committed, StoreError> {
         match writes.committed {
             Some(ref committed) => Ok(committed),
             ref mut empty => {
                 let extras = self.extras(&[])?;
+                *self.shared.leased.write() = Some(LeasedEntries::load(&extras)?);
                 let record = extras.get(rules::RECORD_KEY).map(Vec::as_slice);
                 Ok(empty.insert(Committed {
                     in_force: InForce::from_record(record)?,
@@ -308,11 +333,11 @@ impl Registry {
         write: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let mut writes = self.shared.writes.lock();
+        // Whoever reads an entry of the new state must wait for its links.
+        writes.committed = None;
+        *self.shared.leased.write() = None;
         write()?;
-        *writes = Writes {
-            count: writes.count.wrapping_add(1),
-            committed: None,
-        };
+        writes.count = writes.count.wrapping_add(1);
         self.shared.rules.store(0, Ordering::Release);
         Ok(())
     }

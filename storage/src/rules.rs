@@ -12,6 +12,7 @@
 //! | 2 | a revision has a position, too, and an entry keeps the revision of its creation |
 //! | 3 | an entry can have an owner |
 //! | 4 | a change can have [terms](crate::edit), such as the revision that its name must have |
+//! | 5 | names can have [leases](crate::lease), and the state has [health marks](crate::health) |
 //!
 //! Raft's own records of node ids use the same number.
 
@@ -20,13 +21,16 @@ use crate::format::Reader;
 use crate::model::{Entry, Revision};
 
 /// The latest rules that this version knows.
-pub const RULES: u32 = 4;
+pub const RULES: u32 = 5;
 
 /// The rules under which entries can have owners.
 pub const OWNER_RULES: u32 = 3;
 
 /// The rules under which [`Command::Edit`](crate::Command::Edit) may be proposed.
 pub const EDIT_RULES: u32 = 4;
+
+/// The rules under which commands about leases and health marks may be proposed.
+pub const LEASE_RULES: u32 = 5;
 
 /// The key of the extra record of the rules in force. (It is sealed like every extra record, and the seal holds
 /// the version of the layout.)
@@ -131,7 +135,7 @@ mod tests {
         let error = InForce::from_record(Some(&record)).unwrap_err();
         assert!(matches!(
             error,
-            StoreError::NewerRules { found: 5, known: 4 }
+            StoreError::NewerRules { found: 6, known: 5 }
         ));
     }
 }

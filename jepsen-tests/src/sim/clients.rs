@@ -236,6 +236,7 @@ async fn write(replica: &Replica, command: Option<Command>, patience: Duration) 
         Ok(Reply::Refused(Refusal::Changed)) => Outcome::Failed("names came meanwhile".to_owned()),
         Ok(Reply::Refused(Refusal::NotOwner)) => Outcome::Failed("another's name".to_owned()),
         Ok(Reply::Refused(Refusal::Unmet)) => Outcome::Failed("a term is not met".to_owned()),
+        Ok(Reply::Refused(other)) => Outcome::Failed(format!("{other:?}")),
         Err(error @ WriteError::Unknown(_)) => Outcome::Unknown(error.to_string()),
         Err(error) => Outcome::Failed(error.to_string()),
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use hearth_raft::offline;
-use hearth_storage::Entry;
+use hearth_storage::{Entry, LeaseId};
 use serde::Serialize;
 
 use super::{EXIT_FAILURE, Outcome, on_stdout, say};
@@ -16,14 +16,16 @@ struct Name<'a> {
     name: &'a str,
     uri: &'a str,
     metadata: Vec<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease: Option<String>,
 }
 
 pub(super) fn run(dir: &Path) -> Outcome {
     let mut out = BufWriter::new(io::stdout().lock());
     let mut is_damaged = false;
-    offline::dump(
+    offline::dump_with_leases(
         dir,
-        &mut |name, entry| write_line(&mut out, name, entry).map_err(on_stdout),
+        &mut |name, entry, lease| write_line(&mut out, name, entry, lease).map_err(on_stdout),
         &mut |reason| {
             is_damaged = true;
             say(&format_args!("damaged: {reason}"));
@@ -37,11 +39,17 @@ pub(super) fn run(dir: &Path) -> Outcome {
     })
 }
 
-fn write_line(out: &mut impl Write, name: &str, entry: &Entry) -> io::Result<()> {
+fn write_line(
+    out: &mut impl Write,
+    name: &str,
+    entry: &Entry,
+    lease: Option<LeaseId>,
+) -> io::Result<()> {
     let line = Name {
         name,
         uri: &entry.uri,
         metadata: entry.tags.iter().map(String::as_str).collect(),
+        lease: lease.map(|id| id.to_string()),
     };
     serde_json::to_writer(&mut *out, &line)?;
     out.write_all(b"\n")

@@ -57,6 +57,9 @@ use crate::rpc::credentials::{Credentials, LocalNode};
 use crate::rpc::refusal::{Refusal, RefusalCode};
 use crate::rpc::{LinkState, Peers, Strangers, server};
 use crate::service::leader::Lead;
+use crate::service::leases::LeaseKeeper;
+use crate::service::questions::Questions;
+use crate::service::renewals::Renewals;
 use crate::service::{self, Incoming};
 use crate::store::Raft;
 use crate::store::log_store::LogStore;
@@ -107,6 +110,8 @@ pub(crate) struct Open {
     pub(crate) reporter: Arc<Reporter>,
     /// `None` for a single-node cluster.
     pub(crate) admin: Option<Arc<Admin>>,
+    pub(crate) renewals: Renewals,
+    pub(crate) questions: Questions,
 }
 
 /// The parts that a shutdown stops.
@@ -404,7 +409,7 @@ fn start_services(
         node: node.clone(),
         log_store: core.log_store.clone(),
     };
-    let reads = Reads::start(Arc::clone(counters), route, tasks);
+    let reads = Reads::start(Arc::clone(counters), route.clone(), tasks);
 
     let store = Arc::clone(&settled.store);
     let disk = disk_space::start(&config.storage, tuning, node.clone(), store, tasks);
@@ -437,6 +442,25 @@ fn start_services(
     if cluster.is_some() {
         tasks.spawn(watch_divergence(Arc::clone(&reporter)));
     }
+    let lead = Lead::new(
+        leadership.clone(),
+        node.raft.clone(),
+        proposals,
+        Arc::clone(&reads),
+        Arc::clone(&disk),
+    );
+    let leases = LeaseKeeper {
+        lead: lead.clone(),
+        fast_path: Arc::clone(&core.fast_path),
+        counters: Arc::clone(counters),
+    };
+    let timeout = tuning.election_timeout.0;
+    tasks.spawn(
+        leases
+            .clone()
+            .run(writer.clone(), Arc::clone(&disk), timeout),
+    );
+    let questions = Questions::default();
     settled.incoming.runs(service::Services {
         raft: node.raft.clone(),
         admin: admin.clone(),
@@ -448,13 +472,9 @@ fn start_services(
             Arc::clone(&disk),
             tasks,
         ),
-        lead: Lead::new(
-            leadership.clone(),
-            node.raft.clone(),
-            proposals,
-            Arc::clone(&reads),
-            Arc::clone(&disk),
-        ),
+        lead,
+        leases: leases.clone(),
+        questions: questions.clone(),
         leadership: leadership.clone(),
     });
     let services = Services {
@@ -475,6 +495,8 @@ fn start_services(
         log: settled.store.log(),
         reporter,
         admin,
+        renewals: Renewals::start(leases, route, tasks),
+        questions,
     };
     (services, open, batcher)
 }

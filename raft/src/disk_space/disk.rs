@@ -31,6 +31,9 @@ pub(super) const VERDICT_DURATION_MAX: Duration = Duration::from_secs(5);
 /// The longest time that a read waits on a stalled node. It succeeds only if the refused entries were not committed.
 const STALLED_READ_DURATION_MAX: Duration = Duration::from_millis(500);
 
+/// Free bytes below which not even leases expire.
+const EXPIRY_FREE_MIN: u64 = 1 << 20;
+
 impl Verdict {
     fn admits(&self, command: &Command) -> Result<(), String> {
         match self {
@@ -265,6 +268,13 @@ impl Disk {
             bytes(space.free),
             bytes(needed),
         ))
+    }
+
+    /// Returns true unless the log entry of an expiry may fail for lack of room, which would stop this node. No verdict
+    /// holds it back. A store over a file has neither its log nor leased names on the disk.
+    pub(crate) fn has_room_for_expiry(&self) -> bool {
+        let has_room = |space: DiskSpace| space.free >= EXPIRY_FREE_MIN;
+        self.file_store.is_some() || self.look().is_none_or(has_room)
     }
 
     /// Returns the level of this node's disk.

@@ -12,13 +12,13 @@
 
 use std::time::Duration;
 
-use hearth_storage::{Command, EDIT_RULES, OWNER_RULES, RULES, Registry, StoreError};
+use hearth_storage::{Command, EDIT_RULES, LEASE_RULES, OWNER_RULES, RULES, Registry, StoreError};
 use tokio::time::{Instant, sleep};
 
 use crate::error::WriteError;
 use crate::node::Node;
 use crate::rpc::LinkState;
-use crate::rpc::handshake::PROTOCOL;
+use crate::rpc::handshake::{PROTOCOL, PROTOCOL_LEASES};
 use crate::write::Writer;
 
 /// The rules that the leader proposes by itself, and the first protocol version whose programs support them.
@@ -44,16 +44,30 @@ const OWNERS: Feature = Feature {
 const EDITS: Feature = Feature {
     rules: EDIT_RULES,
     protocol: 5,
-    what: "writes can have conditions (If-Match, If-None-Match)",
+    what: "writes can have conditions (if_revision, If-Match, If-None-Match)",
 };
 
-const _: () = assert!(RULES == EDITS.rules && PROTOCOL >= EDITS.protocol);
+const LEASES: Feature = Feature {
+    rules: LEASE_RULES,
+    protocol: PROTOCOL_LEASES,
+    what: "names can have leases",
+};
+
+const MARKS: Feature = Feature {
+    what: "the health of names can be recorded (--health-check)",
+    ..LEASES
+};
+
+const _: () = assert!(RULES == LEASES.rules && PROTOCOL >= LEASES.protocol);
 
 impl Feature {
     /// Returns the feature that a command needs, if any.
     pub(crate) fn of(command: &Command) -> Option<Self> {
         match command {
+            Command::Edit(edit) if edit.lease().is_some() => Some(LEASES),
             Command::Edit(_) => Some(EDITS),
+            Command::Lease(_) => Some(LEASES),
+            Command::MarkHealth(_) => Some(MARKS),
             _ => command.needs_owners().then_some(OWNERS),
         }
     }

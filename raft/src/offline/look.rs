@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use hearth_storage::{Entry, FolderCopy, Registry, RocksStore, StoreError};
+use hearth_storage::{Entry, FolderCopy, LeaseId, Registry, RocksStore, StoreError};
 
 use super::alone::log_end;
 use super::{OfflineError, describe_end, index};
@@ -71,6 +71,22 @@ fn verify_store(
         "{} names with {} tags, {} records beside them, state hash {}",
         summary.entry_count, findings.tag_count, summary.extra_count, summary.hash
     ));
+    let registry = Registry::new(std::sync::Arc::new(store.clone()));
+    // Records that cannot be read are among the findings.
+    if findings.problems.is_empty() {
+        match registry.verify_leases() {
+            Ok((0, _)) => {}
+            Ok((count, name_count)) => {
+                lines.push(format!("{count} leases with {name_count} names"))
+            }
+            Err(error) => problem(error),
+        }
+        match registry.health_marks() {
+            Ok(marks) if marks.is_empty() => {}
+            Ok(marks) => lines.push(format!("{} health marks", marks.len())),
+            Err(error) => problem(error),
+        }
+    }
     match findings.log {
         Some((first, last)) => lines.push(format!("log entries {first} to {last}")),
         None => lines.push("no log entries".to_owned()),
@@ -127,17 +143,33 @@ pub fn dump(
     found: &mut dyn FnMut(&str, &Entry) -> Result<(), OfflineError>,
     damaged: &mut dyn FnMut(&str),
 ) -> Result<(), OfflineError> {
+    dump_with_leases(data_dir, &mut |name, entry, _| found(name, entry), damaged)
+}
+
+/// Takes a name, its entry and its lease.
+type Found<'a> = dyn FnMut(&str, &Entry, Option<LeaseId>) -> Result<(), OfflineError> + 'a;
+
+/// Does what [`dump`] does, and hands over the lease of each name as well.
+///
+/// # Errors
+/// Those of [`dump`].
+pub fn dump_with_leases(
+    data_dir: &Path,
+    found: &mut Found<'_>,
+    damaged: &mut dyn FnMut(&str),
+) -> Result<(), OfflineError> {
     let copy = FolderCopy::of(data_dir)?;
     let store = copy
         .open_remains(damaged)
         .map_err(|error| OfflineError::Refused(copy.tell(&error)))?;
     let registry = Registry::new(std::sync::Arc::new(store.clone()));
+    let leases = store.read_links(&mut |reason| damaged(&copy.tell(&reason)));
     let mut result = Ok(());
     let mut count = 0;
     store.read_entries(
         &mut |name, entry| {
             count += 1;
-            result = found(name, &entry);
+            result = found(name, &entry, leases.get(name).copied());
             match result {
                 Ok(()) => ControlFlow::Continue(()),
                 Err(_) => ControlFlow::Break(()),

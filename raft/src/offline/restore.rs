@@ -105,6 +105,10 @@ pub fn restore_on(
         installation.chunk(&chunk?)?;
     }
     installation.finish()?;
+    // They describe the daemons at the time of the snapshot.
+    let mut change = registry.begin()?;
+    change.clear_marks();
+    registry.commit(change)?;
     alone::begin_behind(&log, Some(applied))?;
     alone::append(&log, &identity, membership)?;
     alone::admit(&log, &identity)?;

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use hearth_storage::{Answer, Command, Entry, Query, Refusal, Reply, StoreError};
+use hearth_storage::{
+    Answer, Command, Entry, LeaseCommand, LeaseLimit, Query, Refusal, Reply, StoreError,
+};
 
 use super::{Replica, not_proposed};
 use crate::error::WriteError;
@@ -61,8 +63,8 @@ impl Replica {
 
     /// Ensures that commands which need `feature` can be proposed.
     ///
-    /// New rules cannot be taken back, so an edit that would change nothing does not bring them in. If `alone`, the only
-    /// command to be written, is such an edit, its reply is returned, as that of a linearizable read.
+    /// New rules cannot be taken back, so a command that would change nothing does not bring them in. If `alone`, the
+    /// only command to be written, is such a one, its reply is returned, as that of a linearizable read.
     pub(super) async fn allow(
         &self,
         feature: Feature,
@@ -75,14 +77,13 @@ impl Replica {
         // A member that has just joined counts, too.
         let timeout = deadline.saturating_duration_since(Instant::now());
         self.read_barrier(timeout).await.map_err(not_proposed)?;
-        if let Some(Command::Edit(edit)) = alone {
-            let entry = self.entry(edit.name.clone()).map_err(not_proposed)?;
-            if let Some(reply) = edit.reply_without_effect(entry.as_ref()) {
-                return Ok(Some(reply));
-            }
-        }
         // The barrier may have brought them.
         if self.rules().map_err(not_proposed)? < feature.rules {
+            if let Some(command) = alone
+                && let Some(reply) = self.reply_without_effect(command).map_err(not_proposed)?
+            {
+                return Ok(Some(reply));
+            }
             let open = self.shared.storage().map_err(not_proposed)?;
             let node = open.reporter.node.clone();
             drop(open);
@@ -90,6 +91,29 @@ impl Replica {
             rules::allow(feature, &node, writer, deadline.into()).await?;
         }
         Ok(None)
+    }
+
+    /// Returns the reply if a command changes nothing in a state without its rules, which has no lease and no mark.
+    fn reply_without_effect(&self, command: &Command) -> Result<Option<Reply>, StoreError> {
+        let refused = |refusal| Some(Reply::Refused(refusal));
+        Ok(match command {
+            Command::Edit(edit) if edit.lease().is_some() => refused(Refusal::UnknownLease),
+            Command::Edit(edit) => {
+                edit.reply_without_effect(self.entry(edit.name.clone())?.as_ref())
+            }
+            Command::Lease(LeaseCommand::Revoke { .. }) => refused(Refusal::UnknownLease),
+            Command::Lease(LeaseCommand::Grant { count_max: 0, .. }) => {
+                refused(Refusal::LeaseLimit(LeaseLimit::Count(0)))
+            }
+            Command::Lease(LeaseCommand::Grant {
+                client_count_max: 0,
+                ..
+            }) => refused(Refusal::LeaseLimit(LeaseLimit::ClientCount(0))),
+            Command::MarkHealth(marks) if marks.iter().all(|(_, mark)| mark.is_none()) => {
+                Some(Reply::Done)
+            }
+            _ => None,
+        })
     }
 
     fn entry(&self, name: String) -> Result<Option<Entry>, StoreError> {

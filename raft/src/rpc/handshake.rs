@@ -55,7 +55,11 @@ use crate::config::Key;
 /// | 3 | hellos without an identity, signed frames, refusals with a code; rules 2 of the registry |
 /// | 4 | rules 3 of the registry |
 /// | 5 | rules 4 of the registry |
-pub(crate) const PROTOCOL: u32 = 5;
+/// | 6 | rules 5 of the registry; `Request::Leases`, `Request::Question` |
+pub(crate) const PROTOCOL: u32 = 6;
+
+/// The first protocol version with leases, health marks and questions.
+pub(crate) const PROTOCOL_LEASES: u32 = 6;
 
 /// The oldest protocol version that this program speaks.
 pub(crate) const PROTOCOL_MIN: u32 = 1;

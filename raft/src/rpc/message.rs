@@ -6,12 +6,13 @@
 
 use std::sync::Arc;
 
+use hearth_storage::LeaseId;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use crate::codec::{self, LogIdRecord, VoteRecord};
 use crate::status::{ClusterChange, ClusterError, ClusterReply, NodeReport};
-use crate::types::{Member, NumberedCommand, NumberedReply, Proposal};
+use crate::types::{Member, NumberedCommand, NumberedReply, Proposal, Standing};
 
 /// A request to another node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -45,6 +46,10 @@ pub(crate) enum Request {
     /// heartbeat acknowledgement if the receiver leads in the same vote. Protocol version 2; the response is
     /// the same.
     AcknowledgedReadIndex(VoteRecord),
+    /// Asks the leader about leases. Protocol version 6, like the next.
+    Leases(LeasesAsk),
+    /// Asks the receiver's handler of questions.
+    Question(ByteBuf),
 }
 
 /// A response. Each variant answers the request of the same name.
@@ -64,6 +69,10 @@ pub(crate) enum Response {
     Found(FoundAnswer),
     Join(JoinAnswer),
     Disk(DiskNews),
+    /// One standing for each lease of the request.
+    Leases(Vec<Standing>),
+    /// `None` from a node without a handler.
+    Question(Option<ByteBuf>),
 }
 
 /// A request with the type of its response.
@@ -113,6 +122,8 @@ rpcs! {
     ask, FoundAsk => Request::Found(ask), Found(FoundAnswer);
     ask, JoinAsk => Request::Join(ask), Join(JoinAnswer);
     news, DiskNews => Request::Disk(news), Disk(DiskNews);
+    ask, LeasesAsk => Request::Leases(ask), Leases(Vec<Standing>);
+    Question(bytes), Question => Request::Question(bytes), Question(Option<ByteBuf>);
 }
 
 /// Length in bytes of a message without long fields, approximately.
@@ -168,6 +179,18 @@ pub(crate) struct PreVoteAsk(pub(crate) VoteAsk);
 /// The request for the read index. The vote is that of [`Request::AcknowledgedReadIndex`]; `None` for a receiver
 /// that does not know that request.
 pub(crate) struct ReadIndexAsk(pub(crate) Option<VoteRecord>);
+
+/// The request about leases.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct LeasesAsk {
+    /// As in [`Request::AcknowledgedReadIndex`].
+    pub(crate) vote: Option<VoteRecord>,
+    /// The leases, each with true if it is to be renewed.
+    pub(crate) asks: Vec<(LeaseId, bool)>,
+}
+
+/// A question to the receiver's handler.
+pub(crate) struct Question(pub(crate) ByteBuf);
 
 /// The request for a node's report on itself.
 pub(crate) struct ReportAsk;

@@ -81,24 +81,35 @@ impl Lead {
         &self,
         acknowledgement: Option<Acknowledgement>,
     ) -> ReadIndexAnswer {
-        let me = self.leadership.node_id();
         let leader = self.leadership.leader();
-        if leader != Some(me) {
+        if leader != Some(self.leadership.node_id()) {
             return ReadIndexAnswer::NotLeader { leader };
         }
+        match self.confirmed_index(acknowledgement).await {
+            Ok(index) => ReadIndexAnswer::Index(index),
+            Err(reason) => ReadIndexAnswer::NoQuorum(reason),
+        }
+    }
+
+    /// Returns the index of [`Self::read_index`], which is that of another leader if this node does not lead.
+    ///
+    /// # Errors
+    /// The reason why no leader could confirm an index.
+    pub(crate) async fn confirmed_index(
+        &self,
+        acknowledgement: Option<Acknowledgement>,
+    ) -> Result<u64, String> {
+        let me = self.leadership.node_id();
         if let Some(acknowledgement) = acknowledgement {
             let index = self.raft.with_raft_state(move |raft| {
                 let membership = raft.membership_state.effective().membership();
                 acknowledgement.index(me, *raft.vote_ref(), raft.cluster_committed(), membership)
             });
             if let Ok(Some(index)) = index.await {
-                return ReadIndexAnswer::Index(index);
+                return Ok(index);
             }
         }
-        match self.reads.index().await {
-            Ok(index) => ReadIndexAnswer::Index(index),
-            Err(reason) => ReadIndexAnswer::NoQuorum(reason),
-        }
+        self.reads.index().await
     }
 }
 

@@ -5,6 +5,9 @@
 //! changed.
 
 pub(crate) mod leader;
+pub(crate) mod leases;
+pub(crate) mod questions;
+pub(crate) mod renewals;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -15,7 +18,7 @@ use openraft::raft::{
 };
 use serde_bytes::ByteBuf;
 
-use crate::codec::{self, LogIdRecord};
+use crate::codec::{self, LogIdRecord, VoteRecord};
 use crate::disk_space::Disk;
 use crate::environment::spawn_blocking;
 use crate::leader::tracker::Leadership;
@@ -27,6 +30,8 @@ use crate::rpc::message::{
 };
 use crate::rpc::server::{Answer, Caller};
 use crate::service::leader::{Acknowledgement, Lead};
+use crate::service::leases::LeaseKeeper;
+use crate::service::questions::Questions;
 use crate::store::Raft;
 use crate::types::{LogEntry, LogId, TypeConfig};
 
@@ -50,6 +55,8 @@ pub(crate) struct Services {
     pub(crate) disk: Arc<Disk>,
     pub(crate) snapshots: Receiver,
     pub(crate) lead: Lead,
+    pub(crate) leases: LeaseKeeper,
+    pub(crate) questions: Questions,
     pub(crate) leadership: Leadership,
 }
 
@@ -117,6 +124,10 @@ impl Services {
     async fn answer(&self, caller: Caller, request: Request) -> Result<Response, String> {
         let raft = &self.raft;
         let admin = || self.admin.as_ref().ok_or("it runs alone");
+        let acknowledgement = |vote: VoteRecord| {
+            let vote = vote.into();
+            caller.node_id.map(|node| Acknowledgement { node, vote })
+        };
         Ok(match request {
             Request::Append(ask) => Response::Append(self.append(ask).await?),
             Request::Vote(ask) => {
@@ -155,11 +166,15 @@ impl Services {
             Request::Propose(record) => Response::Propose(self.lead.propose(record).await),
             Request::ReadIndex => Response::ReadIndex(self.lead.read_index(None).await),
             Request::AcknowledgedReadIndex(vote) => {
-                let acknowledgement = caller.node_id.map(|node| Acknowledgement {
-                    node,
-                    vote: vote.into(),
-                });
-                Response::ReadIndex(self.lead.read_index(acknowledgement).await)
+                Response::ReadIndex(self.lead.read_index(acknowledgement(vote)).await)
+            }
+            Request::Leases(ask) => {
+                let acknowledgement = ask.vote.and_then(acknowledgement);
+                Response::Leases(self.leases.answer(&ask.asks, acknowledgement).await?)
+            }
+            Request::Question(question) => {
+                let answer = self.questions.answer(question.into_vec()).await?;
+                Response::Question(answer.map(ByteBuf::from))
             }
             Request::Found(_) => return Err("this is answered elsewhere".to_owned()),
         })

@@ -1,5 +1,6 @@
 //! Implements openraft's storage: the log, the state machine, and the records that they keep in a store.
 
+pub(crate) mod deadlines;
 pub mod inspect;
 pub(crate) mod log_store;
 pub(crate) mod node_ids;

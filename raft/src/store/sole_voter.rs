@@ -59,14 +59,15 @@ struct Facts {
 }
 
 impl Facts {
+    fn leadership(&self, node_id: u64) -> Option<LeaderId> {
+        let leader = self.vote.filter(|vote| vote.committed)?.leader_id;
+        let leads = leader.node_id == node_id && self.applied == Some(leader);
+        (leads && !self.stopped).then_some(leader)
+    }
+
     fn open(&self, node_id: u64) -> bool {
-        let leads = self.vote.as_ref().is_some_and(|vote| {
-            vote.committed
-                && vote.leader_id.node_id == node_id
-                && self.applied == Some(vote.leader_id)
-        });
         let alone = self.applied_sole && self.appended.iter().all(|&(_, sole)| sole);
-        leads && alone && !self.stopped
+        alone && self.leadership(node_id).is_some()
     }
 }
 
@@ -84,6 +85,11 @@ impl FastPath {
     /// Returns true if this node's applied state has every write that was acknowledged before this call.
     pub(crate) fn is_open(&self) -> bool {
         self.open.load(Ordering::SeqCst)
+    }
+
+    /// Returns the leadership of this node while conditions 1 and 2 hold, whoever else votes.
+    pub(crate) fn leadership(&self) -> Option<LeaderId> {
+        self.facts.lock().leadership(self.node_id)
     }
 
     /// Waits until the fast path is open.

@@ -9,15 +9,22 @@ use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use futures::{FutureExt, Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
-use tokio::sync::{oneshot, watch};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::Instant;
 
-use hearth_storage::{Change, Command, Extras, Registry, Revision, StoreError};
+use hearth_storage::{
+    Change, Command, Extras, HealthMark, HealthMarks, LeaseCommand, LeaseId, Refusal, Registry,
+    Reply, Revision, StoreError,
+};
 
 use crate::codec;
+use crate::store::deadlines::Deadlines;
 use crate::store::log_store::io_error;
 use crate::store::node_ids::{self, NodeIds};
 use crate::store::receipts::Receipts;
@@ -26,8 +33,8 @@ use crate::store::session::{self, Admission, Sessions};
 use crate::store::snapshot::{self, Position, Snapshot, SnapshotBuilder, SnapshotData};
 use crate::store::sole_voter::FastPath;
 use crate::types::{
-    LogEntry, LogId, NumberedCommand, NumberedReply, Outcome, Payload, Proposal, SnapshotMeta,
-    StoredMembership, TypeConfig,
+    LeaderId, LogEntry, LogId, NumberedCommand, NumberedReply, Outcome, Payload, Proposal,
+    SnapshotMeta, StoredMembership, TypeConfig,
 };
 
 /// Bytes of commands, and of the entries that they change, in one batch, approximately. Replies to these
@@ -45,6 +52,44 @@ pub(crate) struct Counters {
     pub(crate) install_count: AtomicU64,
     /// The receipts that this node's writer waits for.
     pub(crate) receipts: Receipts,
+    /// The leases of the applied state. They change before `applied` does, and so do the `marks`.
+    pub(crate) deadlines: Mutex<Deadlines>,
+    /// Notified when leases have come or gone.
+    pub(crate) leases_changed: Notify,
+    /// Leases that have expired since the start.
+    pub(crate) expired_count: AtomicU64,
+    /// The health marks of the applied state.
+    pub(crate) marks: watch::Sender<Arc<HealthMarks>>,
+}
+
+impl Counters {
+    /// Adds the leases that have a duration, and removes the others.
+    fn set_leases(&self, leases: Vec<(LeaseId, Option<Duration>)>) {
+        if leases.is_empty() {
+            return;
+        }
+        let mut deadlines = self.deadlines.lock();
+        let now = Instant::now();
+        for (id, duration) in leases {
+            deadlines.set(id, duration, now);
+        }
+        self.leases_changed.notify_one();
+    }
+
+    fn set_marks(&self, changes: Vec<(String, Option<HealthMark>)>) {
+        if changes.is_empty() {
+            return;
+        }
+        self.marks.send_modify(|marks| {
+            let marks = Arc::make_mut(marks);
+            for (target, mark) in changes {
+                match mark {
+                    Some(mark) => marks.insert(target, mark),
+                    None => marks.remove(&target),
+                };
+            }
+        });
+    }
 }
 
 /// The index of the last applied entry, whose effects are visible to readers.
@@ -196,6 +241,16 @@ impl StateMachine {
         if let Some(history) = self.registry.history() {
             history.begin(Revision::end_of(last))?;
         }
+        let leases = self.registry.lease_durations()?;
+        self.counters
+            .deadlines
+            .lock()
+            .replace(leases, Instant::now());
+        self.counters.leases_changed.notify_one();
+        let marks = self.registry.health_marks()?;
+        if **self.counters.marks.borrow() != marks {
+            self.counters.marks.send_replace(Arc::new(marks));
+        }
         self.counters.applied.set(last);
         Ok(())
     }
@@ -237,7 +292,7 @@ impl StateMachine {
                 for (position, numbered) in (0..).zip(list.iter()) {
                     pending.len += codec::numbered_len(numbered);
                     let revision = Revision::new(log_id.index, position);
-                    replies.push(self.execute(revision, numbered, pending)?);
+                    replies.push(self.execute(log_id.leader_id, revision, numbered, pending)?);
                 }
                 Outcome::Replies(replies)
             }
@@ -267,6 +322,7 @@ impl StateMachine {
 
     fn execute(
         &mut self,
+        author: LeaderId,
         revision: Revision,
         numbered: &NumberedCommand,
         pending: &mut Pending,
@@ -280,7 +336,9 @@ impl StateMachine {
         Ok(match self.sessions.admit(*session, *seq, *acked_upto) {
             Admission::Execute => {
                 let change = &mut pending.change;
-                let reply = if may_take_long(command) {
+                let reply = if !self.admits(author, command, change) {
+                    Reply::Refused(Refusal::Unmet)
+                } else if may_take_long(command) {
                     blocking(|| change.apply(revision, command))?
                 } else {
                     change.apply(revision, command)?
@@ -302,6 +360,21 @@ impl StateMachine {
         })
     }
 
+    /// Returns false for an expiry in an entry of another leader than the one that decided it: that leader may have
+    /// renewed the leases. Counts the leases of any other expiry.
+    fn admits(&self, author: LeaderId, command: &Command, change: &Change) -> bool {
+        let Command::Lease(LeaseCommand::Expire { ids, decided_by }) = command else {
+            return true;
+        };
+        if *decided_by != (author.term, author.node_id) {
+            return false;
+        }
+        let count = ids.iter().filter(|&&id| change.has_lease(id)).count();
+        let expired = &self.counters.expired_count;
+        expired.fetch_add(count as u64, Ordering::Relaxed);
+        true
+    }
+
     /// Writes the batch, then answers the proposers.
     fn finish(&mut self, mut pending: Pending) -> Result<(), StoreError> {
         let Some(last) = pending.last else {
@@ -314,9 +387,13 @@ impl StateMachine {
             let membership = codec::encode_membership(&self.position.membership);
             pending.change.put_meta(snapshot::MEMBERSHIP, membership);
         }
+        let leases = pending.change.lease_changes()?;
+        let marks = pending.change.mark_changes()?;
         self.registry.commit(pending.change)?;
 
         let counters = &self.counters;
+        counters.set_leases(leases);
+        counters.set_marks(marks);
         counters.applied.set(last.index);
         counters
             .command_count
@@ -376,7 +453,8 @@ fn may_take_long(command: &Command) -> bool {
     match command {
         Command::RemovePrefix { .. }
         | Command::RemoveRegex { .. }
-        | Command::RemoveListed { .. } => true,
+        | Command::RemoveListed { .. }
+        | Command::Lease(LeaseCommand::Revoke { .. } | LeaseCommand::Expire { .. }) => true,
         Command::RemoveOwn { names, .. } => names.len() > 1,
         _ => false,
     }

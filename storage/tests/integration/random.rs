@@ -68,6 +68,7 @@ impl Rules {
             | Command::SetOwnMetadata { .. }
             | Command::RemoveOwn { .. }) => self.apply_own(revision, own),
             Command::Edit(edit) => self.apply_edit(revision, edit),
+            Command::Lease(_) | Command::MarkHealth(_) => unreachable!("leases.rs has their model"),
             Command::SetMetadata { name, tags } => {
                 let (revision, created) = stamp(self.entries.get(&name));
                 let Some(entry) = self.entries.get_mut(&name) else {
@@ -174,7 +175,7 @@ impl Rules {
                     true
                 }
                 Term::Absent if found.is_some() => return Reply::Refused(Refusal::name_taken()),
-                Term::Absent => true,
+                Term::Absent | Term::Lease(_) => true,
                 Term::Present => found.is_some(),
                 Term::RevisionIn(some) => some.iter().any(|&one| Some(one) == found),
                 Term::RevisionNotIn(some) => some.iter().all(|&one| Some(one) != found),

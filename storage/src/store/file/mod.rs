@@ -2,6 +2,7 @@
 //!
 //! [`FileStore`] answers all reads from memory, and writes each batch to its [`EntryFile`] before anybody sees it.
 //! The file has names, URIs and tags only: revisions, owners, extra and meta records last as long as the process.
+//! Leased names are kept out of it, because they would come back without their leases.
 //! One program at a time can use such a file, and one node alone can serve it.
 
 mod dbm;
@@ -12,11 +13,12 @@ mod held;
 mod room;
 mod sqlite;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use hearth_records::lease::{LINK_PREFIX, leased_name};
 use parking_lot::Mutex;
 
 pub use self::dbm::open_dbm;
@@ -25,9 +27,10 @@ pub use self::sqlite::SqliteFile;
 
 use self::room::Gauge;
 use super::rocks::{Location, RocksOptions, RocksStore};
-use super::{Batch, EntryChange, Install, Store, View};
+use super::{Batch, Install, Store, View};
 use crate::error::StoreError;
 use crate::history::History;
+use crate::lease::changed_links;
 use crate::model::{Entry, Name, Revision, Tags};
 use crate::summary::Summary;
 
@@ -92,8 +95,8 @@ pub struct FileChanges<'a> {
 
 impl<'a> FileChanges<'a> {
     /// Adds the change of `name`. A new revision alone is none: the file has no revisions.
-    fn add(&mut self, name: &'a str, change: &'a EntryChange) {
-        match (&change.before, &change.after) {
+    fn add(&mut self, name: &'a str, before: Option<&Entry>, after: Option<&'a Entry>) {
+        match (before, after) {
             (Some(before), Some(after)) if before.created == after.created => {
                 if (&before.uri, &before.tags) != (&after.uri, &after.tags) {
                     self.updated.push((name, after));
@@ -103,8 +106,7 @@ impl<'a> FileChanges<'a> {
                 if before.is_some() {
                     self.removed.push(name.to_owned());
                 }
-                self.created
-                    .extend(after.as_ref().map(|after| (name, after)));
+                self.created.extend(after.map(|after| (name, after)));
             }
         }
     }
@@ -183,8 +185,22 @@ impl FileStore {
     /// Returns the entries that a batch changes.
     fn changes<'a>(&self, batch: &'a Batch) -> Result<FileChanges<'a>, StoreError> {
         let mut changes = FileChanges::default();
+        // The link of a name changes whenever its entry does.
+        let (mut was_leased, mut is_leased) = (BTreeSet::new(), BTreeSet::new());
+        for (key, after) in changed_links(batch) {
+            if self.state.extra(key)?.is_some() {
+                was_leased.extend(leased_name(key));
+            }
+            is_leased.extend(after.and(leased_name(key)));
+        }
         for (name, change) in &batch.entries {
-            changes.add(name, change);
+            let name = name.as_str();
+            let before = change
+                .before
+                .as_ref()
+                .filter(|_| !was_leased.contains(name));
+            let after = change.after.as_ref().filter(|_| !is_leased.contains(name));
+            changes.add(name, before, after);
         }
         changes.created.sort_by_key(|(_, entry)| entry.created);
         let Some(removal) = &batch.removal else {
@@ -192,7 +208,10 @@ impl FileStore {
         };
         let view = Store::view(&self.state)?;
         let mut take = |name: &str, entry: &Entry| {
-            if removal.takes(name, entry.created) && !batch.entries.contains_key(name) {
+            if removal.takes(name, entry.created)
+                && !batch.entries.contains_key(name)
+                && !was_leased.contains(name)
+            {
                 changes.removed.push(name.to_owned());
             }
         };
@@ -257,6 +276,7 @@ impl Store for FileStore {
             state: self.state.clone(),
             install: self.state.begin_install()?,
             entries: Vec::new(),
+            leased: BTreeSet::new(),
         }))
     }
 
@@ -317,6 +337,7 @@ struct FileInstall {
     state: RocksStore,
     install: Box<dyn Install>,
     entries: Vec<(Name, Entry)>,
+    leased: BTreeSet<Name>,
 }
 
 impl Install for FileInstall {
@@ -326,6 +347,8 @@ impl Install for FileInstall {
     }
 
     fn put_extras(&mut self, extras: &[(Vec<u8>, Vec<u8>)]) -> Result<(), StoreError> {
+        let leased = extras.iter().filter_map(|(key, _)| leased_name(key));
+        self.leased.extend(leased.map(str::to_owned));
         self.install.put_extras(extras)
     }
 
@@ -340,12 +363,21 @@ impl Install for FileInstall {
     ) -> Result<(), StoreError> {
         let mut file = self.file.lock();
         let mut changes = FileChanges::default();
-        Store::view(&self.state)?.entries("", "", &mut |name, _| {
-            changes.removed.push(name.to_owned());
+        let view = Store::view(&self.state)?;
+        let mut was_leased = BTreeSet::new();
+        view.extras(LINK_PREFIX, &[], &mut |key, _| {
+            was_leased.extend(leased_name(key).map(str::to_owned));
+            Ok(ControlFlow::Continue(()))
+        })?;
+        view.entries("", "", &mut |name, _| {
+            if !was_leased.contains(name) {
+                changes.removed.push(name.to_owned());
+            }
             Ok(ControlFlow::Continue(()))
         })?;
         let entries = self.entries.iter();
         changes.created = entries
+            .filter(|(name, _)| !self.leased.contains(name))
             .map(|(name, entry)| (name.as_str(), entry))
             .collect();
         changes.created.sort_by_key(|(_, entry)| entry.created);

@@ -17,7 +17,7 @@
 //! that cheaper.
 
 use parking_lot::Mutex;
-use rocksdb::WriteBatch;
+use rocksdb::{ReadOptions, WriteBatch};
 
 use super::database::{Database, Family, Fixed, record_name};
 use super::options::RocksOptions;
@@ -25,7 +25,9 @@ use super::state::SUMMARY;
 use super::{Location, RocksStore, Shared};
 use crate::error::StoreError;
 use crate::format::{self, Reader};
-use crate::history::{Answering, EVENT_LEN_MAX_IN_MEMORY, EventId, Events, History};
+use crate::history::{
+    Answering, EVENT_LEN_MAX_IN_MEMORY, Event, EventId, Events, History, events_in,
+};
 use crate::model::Revision;
 use crate::store::{Batch, Store};
 use crate::summary::Summary;
@@ -347,6 +349,44 @@ impl History for RocksStore {
     fn latest(&self) -> EventId {
         let ends = self.shared.kept.as_ref().and_then(|kept| *kept.ends.lock());
         ends.map_or_else(EventId::default, |ends| ends.last.id)
+    }
+
+    fn events_of(
+        &self,
+        name: &str,
+        count_max: usize,
+        len_max: usize,
+    ) -> Result<Vec<Event>, StoreError> {
+        let (mut events, mut len) = (Vec::new(), 0);
+        let ends = self.shared.kept.as_ref().and_then(|kept| *kept.ends.lock());
+        let (Some(ends), Some(family)) = (ends, &self.shared.families().events) else {
+            return Ok(events);
+        };
+        let database = self.shared.database();
+        let mut options = ReadOptions::default();
+        // The scan would evict from the cache what lookups need.
+        options.fill_cache(false);
+        options.set_iterate_lower_bound(key_behind(ends.begin.id));
+        let mut iterator = database.db.raw_iterator_cf_opt(family, options);
+        iterator.seek_for_prev(event_key(ends.last.id));
+        while let Some((key, record)) = iterator.item() {
+            let found = format::unseal(record)
+                .and_then(|payload| events_in(payload.get(HEAD_LEN..).unwrap_or_default(), name))
+                .map_err(|reason| StoreError::corrupt(record_name(key), reason));
+            for event in database.decoded(found)?.into_iter().rev() {
+                len += event.len();
+                if events.len() >= count_max || len > len_max && !events.is_empty() {
+                    return Ok(events);
+                }
+                events.push(event);
+            }
+            if events.len() >= count_max {
+                break;
+            }
+            iterator.prev();
+        }
+        database.read(iterator.status())?;
+        Ok(events)
     }
 
     fn events(

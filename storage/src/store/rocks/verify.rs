@@ -1,9 +1,11 @@
 //! Verification of a database: it reads everything, even where a part cannot be read.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::str;
 use std::sync::Arc;
 
+use hearth_records::lease::{LeaseId, Link, leased_name};
 use rocksdb::{DBRawIteratorWithThreadMode, ReadOptions};
 use siphasher::sip::SipHasher13;
 
@@ -13,7 +15,7 @@ use super::generation::{created_in, created_key, split_index_key};
 use super::log::index_in;
 use crate::error::StoreError;
 use crate::format;
-use crate::model::{Entry, Revision};
+use crate::model::{Entry, Name, Revision};
 use crate::rules::{self, InForce};
 use crate::store::Store;
 use crate::summary::Summary;
@@ -259,6 +261,23 @@ impl RocksStore {
             false => found(name, entry),
         };
         self.stored_entries(&mut visit, damaged);
+    }
+
+    /// Returns the lease of each name whose link can be read. Calls `damaged` as [`Self::read_entries`] does.
+    pub fn read_links(&self, damaged: &mut dyn FnMut(String)) -> BTreeMap<Name, LeaseId> {
+        let generation = Arc::clone(&self.shared.current().generation);
+        let (mut links, mut problems) = (BTreeMap::new(), Problems::default());
+        let extra = &generation.families().extra;
+        self.walk_all(extra, &mut problems, &mut |key, record| {
+            if let Some(name) = leased_name(key) {
+                let link = format::unseal(record).and_then(Link::decode);
+                let link = link.map_err(|reason| format!("the lease of {name:?}: {reason}"))?;
+                links.insert(name.to_owned(), link.lease);
+            }
+            Ok(())
+        });
+        problems.finish().into_iter().for_each(damaged);
+        links
     }
 
     /// Reads entries as [`Self::read_entries`] does, including those that a large removal hides; for these the

@@ -1,0 +1,123 @@
+//! The leases of a replica. They are granted and revoked by [`Replica::write`], and expire by themselves.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use hearth_storage::{Entry, Lease, LeaseId, StoreError};
+
+use super::Replica;
+use crate::error::ReadError;
+use crate::time::Backoff;
+use crate::types::Standing;
+
+/// The first and the longest pause before the leader is asked again. A change of leader ends the pause.
+const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(200));
+
+impl Replica {
+    /// Returns a lease in this node's own copy. Call [`Self::read_barrier`] first for a linearizable answer.
+    ///
+    /// # Errors
+    /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`].
+    pub fn lease(&self, id: LeaseId) -> Result<Option<Lease>, StoreError> {
+        self.shared.storage()?.registry.lease(id)
+    }
+
+    /// Returns up to `count_max` leases of this node's own copy in the order of their ids, from the first one above
+    /// `after`. Blocks on the disk.
+    ///
+    /// # Errors
+    /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`].
+    pub fn leases(
+        &self,
+        after: Option<LeaseId>,
+        count_max: usize,
+    ) -> Result<Vec<(LeaseId, Lease)>, StoreError> {
+        self.shared.storage()?.registry.leases(after, count_max)
+    }
+
+    /// Returns the lease of an entry that was just read or written under this name, even if the name has changed
+    /// since. Cheap. `None` also after the storage was closed or has failed.
+    pub fn lease_of(&self, _name: &str, entry: &Entry) -> Option<LeaseId> {
+        self.shared.open()?.registry.lease_of(entry).ok()?
+    }
+
+    /// Returns the number of leases in this node's own copy. Cheap.
+    pub fn lease_count(&self) -> u64 {
+        self.shared.services.counters.deadlines.lock().len() as u64
+    }
+
+    /// Returns the number of expiries of leases that this node has applied since its start.
+    pub fn expired_lease_count(&self) -> u64 {
+        let counters = &self.shared.services.counters;
+        counters.expired_count.load(Ordering::Relaxed)
+    }
+
+    /// Gives a lease its full time again, and returns that time; `None` if there is no such lease. Unless it is
+    /// revoked, the lease lasts at least that long from the beginning of this call. Writes nothing to the log.
+    ///
+    /// # Errors
+    /// [`ReadError`] if no leader has answered by `deadline`. The lease may have been renewed.
+    pub async fn renew_lease(
+        &self,
+        id: LeaseId,
+        deadline: Instant,
+    ) -> Result<Option<Duration>, ReadError> {
+        self.ask_leader(id, true, deadline).await
+    }
+
+    /// Returns the time that a lease has left on the leader's clock; `None` if there is no such lease.
+    ///
+    /// # Errors
+    /// [`ReadError`] if no leader has answered by `deadline`.
+    pub async fn lease_time_left(
+        &self,
+        id: LeaseId,
+        deadline: Instant,
+    ) -> Result<Option<Duration>, ReadError> {
+        self.ask_leader(id, false, deadline).await
+    }
+
+    async fn ask_leader(
+        &self,
+        id: LeaseId,
+        renews: bool,
+        deadline: Instant,
+    ) -> Result<Option<Duration>, ReadError> {
+        let deadline = tokio::time::Instant::from(deadline);
+        let services = &self.shared.services;
+        let is_known = || services.counters.deadlines.lock().has(id);
+        // A leader of an earlier version cannot be asked, and has no leases.
+        let barrier = || self.read_barrier(deadline - tokio::time::Instant::now());
+        if !is_known() {
+            barrier().await?;
+            if !is_known() {
+                return Ok(None);
+            }
+        }
+        let mut reason = "the leader has not answered in time".to_owned();
+        let attempts = async {
+            let mut backoff = Backoff::new(RETRY_PAUSE);
+            loop {
+                let stopped = || ReadError::Stopping("it was shut down".to_owned());
+                let open = self.shared.open().ok_or_else(stopped)?;
+                let mut leader = open.renewals.leadership.watch();
+                match open.renewals.ask(id, renews).await {
+                    Ok(Standing::Left(time)) => return Ok(Some(time)),
+                    Ok(Standing::Unknown) => return Ok(None),
+                    Ok(Standing::Expiring) if !renews => return Ok(Some(Duration::ZERO)),
+                    Ok(Standing::Expiring) => {
+                        "the lease's time is over, and its expiry is not committed yet"
+                            .clone_into(&mut reason);
+                    }
+                    Err(failure) => reason = failure,
+                }
+                drop(open);
+                let _ = tokio::time::timeout(backoff.next(), leader.changed()).await;
+            }
+        };
+        match tokio::time::timeout_at(deadline, attempts).await {
+            Ok(result) => result,
+            Err(_) => Err(ReadError::NoQuorum(reason)),
+        }
+    }
+}
