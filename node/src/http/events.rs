@@ -14,7 +14,8 @@ use super::port::{Call, Client};
 use super::problem::Problem;
 use super::query::Parameters;
 use super::server::stopped;
-use crate::service::{EventPage, EventRecord};
+use crate::service::EventRecord;
+use crate::service::watch::News;
 
 /// Streams changes as they happen, as server-sent events
 ///
@@ -45,14 +46,14 @@ pub(super) async fn get_events(
     let (since, recent_count) = start(parameters.one("since")?, recent, &headers)?;
     let prefix = parameters.one("prefix")?.unwrap_or_default();
     let reader = server.service.reader(&caller)?;
-    let mut feed = reader
-        .follow(since.as_deref(), recent_count, prefix)
+    let feed = reader
+        .follow(since.as_deref(), recent_count, &prefix)
         .await?;
-    let EventPage { revision, run, .. } = feed.position();
-    let node = server.service.replica().node_id();
-    let greeting = json!({"revision": revision, "node": node, "run": run});
-    let hello = stream::iter([message(&revision, "hello", &greeting)]);
-    let pages = stream::unfold(feed, move |mut feed| async move {
+    let service = &server.service;
+    let (node, run) = (service.replica().node_id(), service.revisions().run());
+    let greeting = json!({"revision": feed.start, "node": node, "run": run});
+    let hello = stream::iter([message(&feed.start, "hello", &greeting)]);
+    let pages = stream::unfold(feed, move |feed| async move {
         Some((text(feed.next().await?, has_times), feed))
     });
     let mut stopping = server.stopping.clone();
@@ -93,19 +94,18 @@ fn start(
     })
 }
 
-fn text(page: EventPage, has_times: bool) -> String {
-    let id = page.revision;
-    if page.reset {
-        message(&id, "reset", &json!({"revision": id}))
-    } else if page.events.is_empty() {
+fn text(news: News, has_times: bool) -> String {
+    match news {
+        News::Events(events) => events.iter().map(|it| event(it, has_times)).collect(),
         // A comment. The client also learns which events it need not ask for again, although it got none.
-        format!(": no news\nid: {id}\n\n")
-    } else {
-        page.events.iter().map(|it| event(it, has_times)).collect()
+        News::Silence(id) => format!(": no news\nid: {id}\n\n"),
     }
 }
 
 fn event(event: &EventRecord, has_time: bool) -> String {
+    if event.is_reset() {
+        return message(&event.id, event.event, &json!({"revision": event.id}));
+    }
     let mut data = json!({
         "revision": event.revision,
         "name": event.name,

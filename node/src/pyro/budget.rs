@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 /// Number of bytes of each message that are not counted. Nearly all messages are smaller.
-const FREE_LEN: usize = 16 << 10;
+pub(super) const FREE_LEN: usize = 16 << 10;
 
 /// A number of bytes that all connections share. Clones are cheap and share the same budget.
 #[derive(Debug, Clone)]

@@ -22,6 +22,7 @@ pub use config::FrontConfig;
 pub(crate) use connection::listener::serve_as;
 
 use self::connection::{listener, places};
+use self::objects::streams::Streams;
 pub use crate::config::{ReadMode, SerializerSet, ServerType};
 use crate::logging::drops::DropLog;
 use crate::metrics::{FrontNumbers, Metrics};
@@ -49,6 +50,7 @@ pub struct Front {
     /// One permit: while a large list is made, it takes a multiple of its bytes.
     large_lists: Semaphore,
     places: Arc<places::Places>,
+    streams: Streams,
     /// One permit for each client that may be refused for lack of a slot at the same time.
     refusals: Arc<Semaphore>,
     metrics: Metrics,
@@ -93,6 +95,7 @@ impl Front {
         Self {
             service,
             places,
+            streams: Streams::default(),
             refusals: Arc::new(Semaphore::new(open_files::REFUSALS.count())),
             large_calls: Semaphore::new(connection::LARGE_CALL_COUNT_MAX),
             large_batches: Semaphore::new(connection::LARGE_CALL_COUNT_MAX),

@@ -1,21 +1,17 @@
-//! Changes of the registry after a revision: one page of them, or a stream of pages.
-//!
-//! A stream reads the next page once its client has taken the last one. So a slow client costs one page of memory, whatever
-//! happens meanwhile.
+//! Changes of the registry: a page of them after a revision, those of one name, or a stream of pages for HTTP.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use hearth_raft::Replica;
-use hearth_storage::{Event, EventId, Events, Revision, StoreError, Tags};
+use hearth_storage::{Event, EventId, Events, Name, Revision, StoreError, Tags};
 use serde::Serialize;
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::timeout;
 
 use super::revisions::{Revisions, is_of_other_registry};
 use super::timeline::rfc3339;
-use super::{Caller, Place, Reader, Service, ServiceError, pages};
-use crate::config::ReadMode;
+use super::watch::Subscription;
+use super::{Place, Reader, Service, ServiceError, pages};
 
 /// Number of reads of events at once.
 pub(super) const TURN_COUNT: usize = 2;
@@ -24,21 +20,23 @@ pub(super) const TURN_COUNT: usize = 2;
 pub(super) const STREAM_COUNT_MAX: usize = 64;
 pub(super) const STREAM_SHARE_MAX: usize = 16;
 
-/// The shortest time between two pages of one stream, and the approximate maximum of their bytes.
-const STREAM_INTERVAL: Duration = Duration::from_millis(50);
-const STREAM_PAGE_LEN_MAX: usize = 256 << 10;
+/// Approximate maximum number of bytes of the earlier changes with which a stream begins.
+const RECENT_LEN_MAX: usize = 256 << 10;
 
 /// The longest silence of a stream. Proxies close connections that are silent for a minute.
 const SILENCE_DURATION_MAX: Duration = Duration::from_secs(15);
 
-/// Interval at which a silent stream checks that its node reaches a majority.
-const MAJORITY_LOOK_INTERVAL: Duration = Duration::from_millis(500);
-
-/// The longest time that a stream waits for a majority. It outlasts an election.
-const MAJORITY_WAIT_MAX: Duration = Duration::from_secs(5);
-
 /// Maximum number of earlier changes with which a stream begins.
 const RECENT_COUNT_MAX: usize = 100;
+
+/// Number of bytes with which a page of a stream is full.
+const STREAM_PAGE_LEN_MAX: usize = 256 << 10;
+
+/// Number of changes of a name if the client does not say.
+const HISTORY_COUNT_DEFAULT: i64 = 20;
+
+/// The kind of the item that tells a subscriber to list the names again.
+const RESET: &str = "reset";
 
 /// Changes in their order.
 #[derive(Debug, Serialize)]
@@ -70,25 +68,41 @@ pub(crate) struct EventRecord {
     pub(crate) changed_at: Option<String>,
 }
 
-/// A client's position among the events.
-#[derive(Debug)]
-struct Cursor {
-    service: Arc<Service>,
-    revisions: Revisions,
-    /// All events up to this one were read.
-    after: EventId,
+impl EventRecord {
+    /// Creates the item that stands for the changes up to `id` that this node no longer has.
+    pub(super) fn reset(id: String) -> Self {
+        Self {
+            revision: id.clone(),
+            id,
+            event: RESET,
+            name: String::new(),
+            uri: String::new(),
+            metadata: Tags::new(),
+            changed_at: None,
+        }
+    }
+
+    pub(crate) fn is_reset(&self) -> bool {
+        self.event == RESET
+    }
 }
 
 /// A stream of events.
 #[derive(Debug)]
 pub(crate) struct Feed {
-    cursor: Cursor,
-    caller: Caller,
-    /// The start of the names whose events the client wants.
-    prefix: String,
-    applied_index: watch::Receiver<u64>,
-    next_read: Instant,
+    /// The id after which the stream begins.
+    pub(crate) start: String,
+    subscription: Subscription,
     _place: Place,
+}
+
+/// The next part of a [`Feed`].
+#[derive(Debug)]
+pub(crate) enum News {
+    /// Changes and resets.
+    Events(Vec<EventRecord>),
+    /// There was none for a long time, up to this id.
+    Silence(String),
 }
 
 impl Reader<'_> {
@@ -99,159 +113,143 @@ impl Reader<'_> {
         since: Option<&str>,
         limit: Option<i64>,
     ) -> Result<EventPage, ServiceError> {
-        let mut cursor = Cursor::at(self.service, since)?;
-        let (before, count_max) = (cursor.after, pages::count_max(limit)?);
-        let page = cursor.read(self.caller, count_max, pages::LEN_MAX).await?;
-        if page.reset || cursor.after != before {
-            return Ok(page);
-        }
-        Ok(cursor.leave_other_registry().await?.unwrap_or(page))
+        let (service, revisions) = (self.service, self.service.revisions());
+        let after = match since {
+            Some(text) => service.event_id(text)?,
+            None => service.replica.latest_event()?,
+        };
+        let (replica, count_max) = (service.replica.clone(), pages::count_max(limit)?);
+        let read = move |_: &_| replica.events(after, count_max, pages::LEN_MAX);
+        let (turns, replica) = (&service.event_reads, &service.replica);
+        let (upto, reset, events) = match turns.run_soon(self.caller.presence(), read).await?? {
+            Events::Reset { from } => (from, true, Vec::new()),
+            // The client would wait in vain for the successors of a change that this registry never had.
+            Events::Next { upto, .. }
+                if upto == after && is_of_other_registry(replica, after).await =>
+            {
+                (replica.latest_event()?, true, Vec::new())
+            }
+            Events::Next { events, upto } => (upto, false, events),
+        };
+        Ok(EventPage {
+            revision: revisions.id(upto),
+            run: revisions.run(),
+            reset,
+            events: service.event_records(events),
+        })
+    }
+
+    /// Returns the last `count` changes of a name among those that this node keeps, newest first.
+    ///
+    /// # Errors
+    /// [`ServiceError::Invalid`] for `count`, [`ServiceError::Busy`], and those of the read policy.
+    pub(crate) async fn history(
+        self,
+        name: Name,
+        count: Option<i64>,
+    ) -> Result<Vec<EventRecord>, ServiceError> {
+        let count = count.unwrap_or(HISTORY_COUNT_DEFAULT);
+        let count_max = pages::count_max(Some(count)).map_err(|_| {
+            let max = pages::COUNT_MAX;
+            ServiceError::Invalid(format!("invalid count {count}: expected 1 to {max}"))
+        })?;
+        let service = self.service;
+        service.read_point().await?;
+        let replica = service.replica.clone();
+        let read = move |_: &_| replica.events_of(&name, count_max);
+        // It may read the whole history, which must not delay the metrics, as a turn among the reads of events would.
+        let events = service
+            .pages
+            .run_soon(self.caller.presence(), read)
+            .await??;
+        Ok(service.event_records(events))
     }
 
     /// Opens a stream of the changes after `since`, or from now on, of the names that start with `prefix`. It begins
     /// up to `recent_count` changes earlier.
     ///
     /// # Errors
-    /// [`ServiceError::TooMany`] streams. With linearizable reads, those of the read policy.
+    /// [`ServiceError::TooMany`] streams, and those of [`Self::watch`].
     pub(crate) async fn follow(
         self,
         since: Option<&str>,
         recent_count: usize,
-        prefix: String,
+        prefix: &str,
     ) -> Result<Feed, ServiceError> {
         if recent_count > RECENT_COUNT_MAX {
             let text = format!("invalid recent {recent_count}: expected 0 to {RECENT_COUNT_MAX}");
             return Err(ServiceError::Invalid(text));
         }
         let service = self.service;
-        let mut cursor = Cursor::at(service, since)?;
-        if service.read_mode() == ReadMode::Linearizable {
-            service.read_point().await?;
-            cursor = Cursor::at(service, since)?;
-        }
+        let mut start = self.start_of_stream(since).await?;
         let place = service.streams.take(self.caller.peer()).ok_or_else(|| {
             let text = "too many event streams; close another one, or ask another node";
             ServiceError::TooMany(text.to_owned())
         })?;
         if recent_count > 0 {
-            let (replica, end) = (service.replica.clone(), cursor.after);
-            let look = move |_: &_| start_before(&replica, end, recent_count);
+            let replica = service.replica.clone();
+            let look = move |_: &_| start_before(&replica, start, recent_count);
             let turns = &service.event_reads;
-            cursor.after = turns.run_soon(self.caller.presence(), look).await??;
+            start = turns.run_soon(self.caller.presence(), look).await??;
         }
         Ok(Feed {
-            cursor,
-            caller: self.caller.clone(),
-            prefix,
-            applied_index: service.replica.applied_index(),
-            next_read: Instant::now(),
+            start: service.revisions().id(start),
+            subscription: self.watch_after(prefix, start)?,
             _place: place,
         })
     }
 }
 
-impl Cursor {
-    fn at(service: &Arc<Service>, since: Option<&str>) -> Result<Self, ServiceError> {
-        let revisions = Revisions::of(&service.replica);
-        let after = match since.map(|text| revisions.parse(text)) {
-            Some(id) => id.map_err(|error| ServiceError::Invalid(error.to_string()))?,
-            None => service.replica.latest_event()?,
-        };
-        Ok(Self {
-            service: Arc::clone(service),
-            revisions,
-            after,
-        })
+impl Service {
+    /// Reads the id of an event that a client has sent.
+    pub(super) fn event_id(&self, text: &str) -> Result<EventId, ServiceError> {
+        let id = self.revisions().parse(text);
+        id.map_err(|error| ServiceError::Invalid(error.to_string()))
     }
 
-    /// Reads the next events.
-    async fn read(
-        &mut self,
-        caller: &Caller,
-        count_max: usize,
-        len_max: usize,
-    ) -> Result<EventPage, ServiceError> {
-        let (replica, after) = (self.service.replica.clone(), self.after);
-        let read = move |_: &_| replica.events(after, count_max, len_max);
-        let turns = &self.service.event_reads;
-        Ok(match turns.run_soon(caller.presence(), read).await?? {
-            Events::Next { events, upto } => self.advance(upto, false, events),
-            Events::Reset { from } => self.advance(from, true, Vec::new()),
-        })
-    }
-
-    /// Returns a reset if the client has seen a change that this registry never had, and would wait for it in vain. It
-    /// comes from another registry, which a backup may have replaced since.
-    async fn leave_other_registry(&mut self) -> Result<Option<EventPage>, ServiceError> {
-        if !is_of_other_registry(&self.service.replica, self.after).await {
-            return Ok(None);
-        }
-        let latest = self.service.replica.latest_event()?;
-        Ok(Some(self.advance(latest, true, Vec::new())))
-    }
-
-    fn advance(&mut self, upto: EventId, reset: bool, events: Vec<Event>) -> EventPage {
-        self.after = upto;
-        let (revisions, timeline) = (self.revisions, &self.service.timeline);
-        let record = |event: Event| EventRecord {
+    pub(super) fn event_record(&self, event: Event, revisions: Revisions) -> EventRecord {
+        EventRecord {
             id: revisions.id(event.id),
             revision: revisions.revision(event.id.revision),
             event: event.kind.as_str(),
             name: event.name,
             uri: event.uri,
             metadata: event.tags,
-            changed_at: timeline.time_of(event.id.revision).map(rfc3339),
-        };
-        EventPage {
-            revision: revisions.id(upto),
-            run: revisions.run(),
-            reset,
-            events: events.into_iter().map(record).collect(),
+            changed_at: self.timeline.time_of(event.id.revision).map(rfc3339),
         }
+    }
+
+    fn event_records(&self, events: Vec<Event>) -> Vec<EventRecord> {
+        let revisions = self.revisions();
+        let record = |event| self.event_record(event, revisions);
+        events.into_iter().map(record).collect()
     }
 }
 
 impl Feed {
-    /// Returns a page without events, which tells where the stream is.
-    pub(crate) fn position(&mut self) -> EventPage {
-        self.cursor.advance(self.cursor.after, false, Vec::new())
-    }
-
     /// Waits for the next events, or returns the position after a long silence. Returns `None` at the end of the stream:
-    /// the node stops, is cut off or is busy, or the client may no longer read.
-    pub(crate) async fn next(&mut self) -> Option<EventPage> {
-        let silent_until = Instant::now() + SILENCE_DURATION_MAX;
-        while Instant::now() < silent_until {
-            sleep_until(self.next_read).await;
-            self.next_read = Instant::now() + STREAM_INTERVAL;
-            // Marked before the events are read, so that a change in between leads to another read.
-            self.applied_index.mark_unchanged();
-            // The access rules may have changed since the last read.
-            self.cursor.service.reader(&self.caller).ok()?;
-            let before = self.cursor.after;
-            let read = self
-                .cursor
-                .read(&self.caller, pages::COUNT_MAX, STREAM_PAGE_LEN_MAX);
-            let mut page = read.await.ok()?;
-            // A store without a history, such as that of an embedding program, answers each read with a reset.
-            if self.cursor.after != before {
-                let events = &mut page.events;
-                events.retain(|event| event.name.starts_with(&self.prefix));
-                if page.reset || !events.is_empty() {
-                    return Some(page);
-                }
-                continue;
+    /// the node stops or is cut off, or the client may no longer read.
+    pub(crate) async fn next(&self) -> Option<News> {
+        let subscription = &self.subscription;
+        let (mut events, mut len) = (Vec::new(), 0);
+        while len < STREAM_PAGE_LEN_MAX {
+            // Only the first event is waited for.
+            let ready = match events.is_empty() {
+                true => timeout(SILENCE_DURATION_MAX, subscription.ready())
+                    .await
+                    .ok(),
+                false => subscription.ready().now_or_never(),
+            };
+            match ready {
+                Some(ready) => len += ready.ok()?,
+                None => break,
             }
-            if let Some(reset) = self.cursor.leave_other_registry().await.ok()? {
-                return Some(reset);
-            }
-            tokio::select! {
-                () = cut_off(&self.cursor.service) => return None,
-                changed = self.applied_index.changed() => changed.ok()?,
-                () = sleep_until(silent_until) => {}
-            }
+            events.extend(subscription.take());
         }
-        Some(self.position())
+        match events.is_empty() {
+            true => subscription.position().map(News::Silence),
+            false => Some(News::Events(events)),
+        }
     }
 }
 
@@ -267,22 +265,10 @@ fn start_before(replica: &Replica, end: EventId, count_max: usize) -> Result<Eve
     let mut high = u128::from(index) << 64 | u128::from(position) << 32 | u128::from(end.part);
     while low < high {
         let middle = low.midpoint(high);
-        match replica.events(id(middle), count_max, STREAM_PAGE_LEN_MAX)? {
+        match replica.events(id(middle), count_max, RECENT_LEN_MAX)? {
             Events::Next { upto, .. } if upto >= end => high = middle,
             _ => low = middle + 1,
         }
     }
     Ok(id(high))
-}
-
-/// Resolves when a node with linearizable reads has lost its majority. Its silence would pass for the absence of changes,
-/// and the client should go to another node.
-async fn cut_off(service: &Service) {
-    if service.read_mode() != ReadMode::Linearizable {
-        return std::future::pending().await;
-    }
-    let replica = &service.replica;
-    while replica.is_ready() || replica.read_barrier(MAJORITY_WAIT_MAX).await.is_ok() {
-        sleep(MAJORITY_LOOK_INTERVAL).await;
-    }
 }

@@ -25,6 +25,11 @@ impl Presence {
         self.0.is_gone.load(Ordering::Relaxed)
     }
 
+    /// Returns true if both are those of one connection.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
     /// Records that the client is gone.
     pub(crate) fn leave(&self) {
         self.0.is_gone.store(true, Ordering::Relaxed);

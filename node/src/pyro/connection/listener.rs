@@ -113,6 +113,7 @@ pub(crate) async fn serve_as(
         _ => peer,
     };
     let mut stopping = pin!(stopped(shutdown.clone()));
+    let listening = front.service.listening();
     let mut served = Served::new();
     let mut backoff = BACKOFF_MIN;
     loop {
@@ -139,6 +140,7 @@ pub(crate) async fn serve_as(
             },
         }
     }
+    drop(listening);
     let take = |(socket, peer)| start(&front, socket, seen(peer), &shutdown, &mut served);
     if let Err(error) = listener.close(take).await {
         tracing::warn!(%error, "clients that were about to be accepted are not served");

@@ -3,7 +3,7 @@
 //! A call begins when its message has arrived, and ends when its reply is ready to be sent. Its measurement reads the
 //! clock twice and makes three additions.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use hearth_wire::{Call, Exception, Value};
 
@@ -39,6 +39,11 @@ impl Measure {
             kind: CallKind::Other,
             details: None,
         }
+    }
+
+    /// Leaves out the time for which the call has waited for a change: that does not make it slow.
+    pub(super) fn leave_out(&mut self, waited: Duration) {
+        self.began += waited;
     }
 
     /// Takes note of what `peer` calls. Returns the call: if it were only borrowed here, the future of each connection

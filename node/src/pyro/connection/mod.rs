@@ -10,6 +10,7 @@ pub(super) mod places;
 mod reason;
 mod reply;
 mod socket;
+mod waiting;
 mod wire_log;
 
 use std::cell::RefCell;
@@ -41,8 +42,9 @@ use crate::pyro::Front;
 use crate::pyro::budget::Share;
 use crate::pyro::objects::dispatch;
 use crate::pyro::objects::listing::{Items, Later, Made};
+use crate::pyro::objects::outcome::Outcome;
 use crate::pyro::objects::python;
-use crate::pyro::objects::results::Outcome;
+use crate::pyro::objects::streams::Opened;
 use crate::service::{Caller, Peer, Presence, ServiceError, Via};
 
 /// The longest time that the node waits for a client's next call once it stops. A client that stays idle for
@@ -138,6 +140,8 @@ pub(super) struct Connection {
     request: Share,
     /// Memory of the answers in `out`.
     answer: Share,
+    /// `None` until the client opens a stream.
+    streams: Option<Box<Opened>>,
     is_greeted: bool,
     /// The time when the connection was accepted, or when the message that has partly arrived began.
     waiting_since: Option<Instant>,
@@ -166,6 +170,7 @@ impl Connection {
             front,
             decoder,
             out: Vec::new(),
+            streams: None,
             is_greeted: false,
             waiting_since: Some(Instant::now()),
             parting: None,
@@ -401,10 +406,16 @@ impl Connection {
             Ok(Outcome::Later(later)) => {
                 return Box::pin(self.write_list(reply, later)).await;
             }
+            Ok(Outcome::Waiting(waiting)) => return Box::pin(self.wait(reply, waiting)).await,
+            Ok(Outcome::Stream(stream)) => return self.open_stream(&reply, *stream),
             Err(exception) => Err(exception),
         };
+        self.write_result(&reply, result)
+    }
+
+    fn write_result(&mut self, reply: &Reply, result: Result<Value, Exception>) -> Result<(), End> {
         let before = self.out.len();
-        let next = answer(&self.front, &reply, result, &mut self.out);
+        let next = answer(&self.front, reply, result, &mut self.out);
         // An exception may repeat a long argument. It is in memory now, so it is counted even if it overdraws
         // the budget.
         self.answer.grow(self.out.len() - before);
@@ -652,7 +663,7 @@ impl Connection {
                 End::Dropped(this.incomplete("message incomplete after the header timeout"))
             }));
         }
-        let heard = self.heard?;
+        let heard = self.heard.filter(|_| !self.has_streams())?;
         Some((heard + config.clients.idle_timeout?, |_| End::Idle))
     }
 

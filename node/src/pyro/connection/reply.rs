@@ -13,6 +13,9 @@ use crate::pyro::config::FrontConfig;
 /// Number of bytes that most replies do not exceed.
 const RESERVED_LEN: usize = 256;
 
+/// The annotation that has the id of an item stream.
+const STREAM_ID: [u8; 4] = *b"STRM";
+
 /// The destination of a result: the fields that its frame takes from the frame of the call.
 #[derive(Debug)]
 pub(super) struct Reply {
@@ -72,6 +75,21 @@ impl Reply {
         match encoded {
             Ok(()) => Next::Open,
             Err(error) => self.write_exception(config, self.refused_result(&error), out),
+        }
+    }
+
+    /// Appends the RESULT that opens the item stream `id`. As in Pyro, its payload is an exception for clients that know no
+    /// streams.
+    pub(super) fn write_stream(&self, config: &FrontConfig, id: &str, out: &mut Vec<u8>) -> Next {
+        let mut frame = self.frame(true);
+        frame.flags.item_stream_result = true;
+        frame.annotations.insert(STREAM_ID, id.into());
+        let exception = Exception::pyro(PyroClass::ProtocolError, "result of call is an iterator");
+        let exception = Value::Exception(Box::new(exception));
+        let options = options(config, false, self.is_signed);
+        match frame.encode_with(&options, out, |out| self.dialect.encode(&exception, out)) {
+            Ok(()) => Next::Open,
+            Err(error) => Next::Close(format!("its stream cannot be sent: {error}")),
         }
     }
 
@@ -160,12 +178,23 @@ impl Reply {
         out: &mut Vec<u8>,
         write_payload: impl FnOnce(&mut Vec<u8>) -> Result<(), EncodeError>,
     ) -> Result<(), EncodeError> {
+        out.reserve(RESERVED_LEN);
+        let options = options(config, !self.is_bare(is_exception), self.is_signed);
+        self.frame(is_exception)
+            .encode_with(&options, out, write_payload)
+    }
+
+    /// In Pyro4, exceptions bypass the code that compresses and annotates a reply.
+    fn is_bare(&self, is_exception: bool) -> bool {
+        is_exception && self.dialect.family == Family::Pyro4
+    }
+
+    /// Returns the RESULT without its payload.
+    fn frame(&self, is_exception: bool) -> Frame {
         let Dialect {
             family, serializer, ..
         } = self.dialect;
-        // In Pyro4, exceptions bypass the code that compresses and annotates a reply.
-        let is_bare = is_exception && family == Family::Pyro4;
-        let frame = Frame {
+        Frame {
             family,
             kind: MessageType::Result,
             flags: Flags {
@@ -175,16 +204,10 @@ impl Reply {
             },
             seq: self.seq,
             serializer_id: serializer.id(family),
-            correlation_id: (!is_bare).then_some(self.correlation_id),
+            correlation_id: (!self.is_bare(is_exception)).then_some(self.correlation_id),
             annotations: Default::default(),
             payload: Vec::new(),
-        };
-        out.reserve(RESERVED_LEN);
-        frame.encode_with(
-            &options(config, !is_bare, self.is_signed),
-            out,
-            write_payload,
-        )
+        }
     }
 }
 

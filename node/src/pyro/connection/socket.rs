@@ -19,6 +19,9 @@ use crate::service::Presence;
 /// connection would otherwise keep its slot for ever.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
 
+/// Interval at which a socket with unread bytes is checked for its end.
+const END_LOOK_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The byte stream of one client.
 #[derive(Debug)]
 pub(crate) enum Socket {
@@ -77,26 +80,50 @@ impl Socket {
     /// failed. If it returns false, the task is woken when that may have changed, unless unread bytes are
     /// waiting.
     fn poll_is_at_end(&self, cx: &mut Context<'_>) -> bool {
-        let mut byte = [MaybeUninit::uninit()];
         loop {
-            let (ready, peeked) = match (self, self.tcp_stream()) {
-                (Self::Unix(stream), _) => (
-                    stream.poll_read_ready(cx),
-                    stream.try_io(Interest::READABLE, || SockRef::from(stream).peek(&mut byte)),
-                ),
-                (_, Some(stream)) => (
-                    stream.poll_read_ready(cx),
-                    stream.try_io(Interest::READABLE, || SockRef::from(stream).peek(&mut byte)),
-                ),
+            let ready = match (self, self.tcp_stream()) {
+                (Self::Unix(stream), _) => stream.poll_read_ready(cx),
+                (_, Some(stream)) => stream.poll_read_ready(cx),
                 (_, None) => return true,
             };
-            match (ready, peeked) {
+            match (ready, self.peek()) {
                 (Poll::Pending, _) => return false,
                 // The readiness was outdated; the failed read has cleared it.
                 (Poll::Ready(_), Err(error)) if error.kind() == io::ErrorKind::WouldBlock => {}
                 (Poll::Ready(_), Ok(len)) => return len == 0,
                 (Poll::Ready(_), Err(_)) => return true,
             }
+        }
+    }
+
+    /// Resolves when the peer has ended its stream, also behind unread bytes, or when the socket has failed.
+    pub(super) async fn closed(&self) {
+        loop {
+            let ready = match (self, self.tcp_stream()) {
+                (Self::Unix(stream), _) => stream.ready(Interest::READABLE).await,
+                (_, Some(stream)) => stream.ready(Interest::READABLE).await,
+                (_, None) => return,
+            };
+            if ready.map_or(true, |ready| ready.is_read_closed()) {
+                return;
+            }
+            match self.peek() {
+                // The readiness was outdated; the failed read has cleared it.
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Ok(0) | Err(_) => return,
+                // The socket stays readable, so its end wakes nobody.
+                Ok(_) => tokio::time::sleep(END_LOOK_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Returns 1 if a byte waits to be read, and 0 at the end of the stream.
+    fn peek(&self) -> io::Result<usize> {
+        let peek = |socket: SockRef<'_>| socket.peek(&mut [MaybeUninit::uninit()]);
+        match (self, self.tcp_stream()) {
+            (Self::Unix(stream), _) => stream.try_io(Interest::READABLE, || peek(stream.into())),
+            (_, Some(stream)) => stream.try_io(Interest::READABLE, || peek(stream.into())),
+            (_, None) => Ok(0),
         }
     }
 

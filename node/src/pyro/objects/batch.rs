@@ -1,5 +1,7 @@
 //! A batch: a sequence of calls to one object that stops at the first exception.
 
+use std::vec;
+
 use hearth_wire::{Exception, Family, Value};
 
 use super::changes::Request;
@@ -8,6 +10,7 @@ use super::listing::Made;
 use super::nameserver::NameServer;
 use super::object::{Method, Object};
 use super::outcome::{INLINE_RESULT_LEN_MAX, Outcome, memory_len};
+use super::waiting::Waiting;
 use super::{python, results};
 use crate::pyro::Front;
 use crate::pyro::budget::Share;
@@ -20,6 +23,8 @@ const PIPELINED_COUNT_MAX: usize = 512;
 /// Maximum number of bytes in the results of a batch. A batch that exceeds it ends there: each of its calls may
 /// request the whole registry.
 const BATCH_RESULT_LEN_MAX: usize = 16 << 20;
+/// Maximum number of bytes in the results and the remaining calls of a batch that waits. No budget counts them meanwhile.
+const WAITING_LEN_MAX: usize = 64 << 10;
 
 /// Runs the calls of a batch in order. A call that raises an exception ends the batch, with the exception as
 /// its result. A member that may not be called fails the whole batch. Changes by earlier calls remain.
@@ -38,51 +43,28 @@ pub(super) async fn batch(
             calls.len()
         )));
     }
-    let mut batch = Batch {
+    let batch = Batch {
+        family,
+        object,
         results: Vec::with_capacity(calls.len()),
+        calls: calls.into_iter(),
         results_len: 0,
         memory: front.answers.share(),
         is_too_large: false,
         changes: Vec::new(),
     };
-    for (index, call) in calls.into_iter().enumerate() {
-        if index % BATCH_TURN_CALL_COUNT == BATCH_TURN_CALL_COUNT - 1 {
-            tokio::task::yield_now().await;
-        }
-        let call = python::unpack_three(call)
-            .and_then(|[method, args, kwargs]| Ok((object.method(family, &method)?, args, kwargs)));
-        let goes_on = match call {
-            Ok((method, args, kwargs)) if method.changes_names() && !batch.is_too_large => {
-                let signature = method.signature(family);
-                let bound = signature.bind(object.class(family), args, kwargs);
-                let name_server = name_server(front, caller, family);
-                let request =
-                    bound.map(|mut arguments| name_server.request(method, &mut arguments));
-                batch.take(&name_server, request).await
-            }
-            call => {
-                let goes_on = batch.catch_up(&name_server(front, caller, family)).await;
-                goes_on && {
-                    let (method, args, kwargs) = call?;
-                    let result = batch
-                        .run(front, caller, family, object, method, args, kwargs)
-                        .await;
-                    batch.push(result)
-                }
-            }
-        };
-        if !goes_on {
-            return Ok(batch.answer());
-        }
-    }
-    batch.catch_up(&name_server(front, caller, family)).await;
-    Ok(batch.answer())
+    batch.go_on(front, caller).await
 }
 
 /// A batch under way.
 ///
 /// Consecutive changes go to the service together, which pipelines them.
-struct Batch {
+#[derive(Debug)]
+pub(super) struct Batch {
+    family: Family,
+    object: Object,
+    /// The calls that have not begun.
+    calls: vec::IntoIter<Value>,
     results: Vec<Value>,
     results_len: usize,
     memory: Share,
@@ -92,6 +74,70 @@ struct Batch {
 }
 
 impl Batch {
+    /// Runs the remaining calls, until the batch ends or one of them waits.
+    async fn go_on(mut self, front: &Front, caller: &mut Caller) -> Result<Outcome, Exception> {
+        let (family, object) = (self.family, self.object);
+        while let Some(call) = self.calls.next() {
+            if self.calls.len() % BATCH_TURN_CALL_COUNT == BATCH_TURN_CALL_COUNT - 1 {
+                tokio::task::yield_now().await;
+            }
+            let call = python::unpack_three(call).and_then(|[method, args, kwargs]| {
+                Ok((object.method(family, &method)?, args, kwargs))
+            });
+            let goes_on = match call {
+                Ok((method, args, kwargs)) if method.changes_names() && !self.is_too_large => {
+                    let signature = method.signature(family);
+                    let bound = signature.bind(object.class(family), args, kwargs);
+                    let name_server = name_server(front, caller, family);
+                    let request =
+                        bound.map(|mut arguments| name_server.request(method, &mut arguments));
+                    self.take(&name_server, request).await
+                }
+                call => {
+                    let goes_on = self.catch_up(&name_server(front, caller, family)).await;
+                    goes_on && {
+                        let (method, args, kwargs) = call?;
+                        match self.run(front, caller, method, args, kwargs).await {
+                            Ok(Outcome::Waiting(waiting)) => return Ok(self.pause(waiting)),
+                            outcome => self.push(value_of(outcome, caller).await),
+                        }
+                    }
+                }
+            };
+            if !goes_on {
+                return Ok(self.answer());
+            }
+        }
+        self.catch_up(&name_server(front, caller, family)).await;
+        Ok(self.answer())
+    }
+
+    /// Hands the batch to its call that waits. A large batch ends instead.
+    fn pause(mut self, mut waiting: Box<Waiting>) -> Outcome {
+        let calls_len: usize = self.calls.as_slice().iter().map(memory_len).sum();
+        if self.results_len + calls_len > WAITING_LEN_MAX {
+            self.push(Err(waiting.awaited.refusal(WAITING_LEN_MAX)));
+            return self.answer();
+        }
+        self.memory.clear();
+        self.results.shrink_to_fit();
+        waiting.batch = Some(self);
+        Outcome::Waiting(waiting)
+    }
+
+    /// Continues with the outcome of the call that has waited.
+    pub(super) async fn resume(
+        mut self,
+        front: &Front,
+        caller: &mut Caller,
+        outcome: Result<Outcome, Exception>,
+    ) -> Result<Outcome, Exception> {
+        match self.push(value_of(outcome, caller).await) {
+            true => self.go_on(front, caller).await,
+            false => Ok(self.answer()),
+        }
+    }
+
     /// Takes over a call that changes the registry. Returns false if the batch has ended.
     async fn take(
         &mut self,
@@ -120,38 +166,29 @@ impl Batch {
         done.all(|result| self.push(results::changed(result, name_server.family)))
     }
 
-    /// Runs one call to its end.
-    #[expect(
-        clippy::too_many_arguments,
-        reason = "a call, and who calls what where"
-    )]
     async fn run(
         &self,
         front: &Front,
         caller: &mut Caller,
-        family: Family,
-        object: Object,
         method: Method,
         args: Value,
         kwargs: Value,
-    ) -> Result<Value, Exception> {
+    ) -> Result<Outcome, Exception> {
         if self.is_too_large {
             return Err(Exception::value_error(
                 "the results of this batch are too large",
             ));
         }
-        match run(front, caller, family, object, method, args, kwargs).await? {
-            Outcome::Now(value) | Outcome::Large(value, _) => Ok(value),
-            Outcome::Later(later) => {
-                // A longer list ends the batch anyway.
-                let len_max = later.listing.len_max().min(BATCH_RESULT_LEN_MAX);
-                let turns = later.listing.turns();
-                let make = move |presence: &Presence| {
-                    later.make_within(len_max, presence).map(Made::into_value)
-                };
-                Ok(turns.run(caller.presence(), make).await?)
-            }
-        }
+        run(
+            front,
+            caller,
+            self.family,
+            self.object,
+            method,
+            args,
+            kwargs,
+        )
+        .await
     }
 
     /// Appends the result of the next call. Returns false if it ends the batch.
@@ -180,5 +217,27 @@ impl Batch {
         } else {
             Outcome::Now(results)
         }
+    }
+}
+
+/// Completes the result of a call in a batch.
+async fn value_of(
+    outcome: Result<Outcome, Exception>,
+    caller: &Caller,
+) -> Result<Value, Exception> {
+    match outcome? {
+        Outcome::Now(value) | Outcome::Large(value, _) => Ok(value),
+        Outcome::Later(later) => {
+            // A longer list ends the batch anyway.
+            let len_max = later.listing.len_max().min(BATCH_RESULT_LEN_MAX);
+            let turns = later.listing.turns();
+            let make = move |presence: &Presence| {
+                later.make_within(len_max, presence).map(Made::into_value)
+            };
+            Ok(turns.run(caller.presence(), make).await?)
+        }
+        Outcome::Waiting(_) | Outcome::Stream(_) => Err(Exception::value_error(
+            "the result of watch() is a stream, which Pyro cannot return from a batch; call it outside of the batch",
+        )),
     }
 }

@@ -1,10 +1,9 @@
-//! The object `Pyro.Daemon`: queries about the server itself.
+//! The object `Pyro.Daemon`: queries about the server itself. `waiting` has its methods for streams.
 
-use hearth_wire::{Exception, Family, PyroClass, Value};
+use hearth_wire::{Exception, Family, Value};
 
 use super::arguments::Arguments;
 use super::object::{DAEMON, Method, Object};
-use super::python;
 use crate::config::ServerType;
 use crate::pyro::config::FrontConfig;
 use crate::service::NAME_SERVER;
@@ -30,17 +29,6 @@ pub(super) fn call(
         Method::GetMetadata => {
             let object = Object::by_id(&arguments.required(0))?;
             Ok(object.metadata(family, arguments.flag(1, false)))
-        }
-        Method::GetNextStreamItem => {
-            python::check_hashable(&arguments.required(0))?;
-            Err(Exception::pyro(
-                PyroClass::PyroError,
-                "item stream terminated",
-            ))
-        }
-        Method::CloseStream => {
-            python::check_hashable(&arguments.required(0))?;
-            Ok(Value::None)
         }
         _ => Ok(Value::None),
     }

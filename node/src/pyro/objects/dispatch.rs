@@ -9,7 +9,7 @@ use super::batch::batch;
 use super::nameserver::NameServer;
 use super::object::{Method, Object};
 use super::outcome::{Outcome, by_len};
-use super::{cluster, daemon, python, registry};
+use super::{cluster, daemon, python, registry, waiting};
 use crate::pyro::Front;
 use crate::service::{Caller, Deed, Via};
 
@@ -32,7 +32,10 @@ pub(crate) async fn invoke(
         Value::List(calls) | Value::Tuple(calls) if is_batch => calls.len(),
         _ => 1,
     };
-    if let Err(error) = front.service.gate().admit(caller, count) {
+    // A stream counts as one call, however many items it has.
+    if (is_batch || !front.streams.is_continued_by(&call, caller))
+        && let Err(error) = front.service.gate().admit(caller, count)
+    {
         let deed = || first_change(name_server(front, caller, family), call, is_batch);
         front.service.note_refusal(caller, deed, &error);
         return Err(error.into());
@@ -101,6 +104,10 @@ pub(super) async fn run(
             let name_server = name_server(front, caller, family);
             name_server.call(method, &mut arguments).await
         }
+        _ if is_about_changes(method) => {
+            let name_server = name_server(front, caller, family);
+            Box::pin(waiting::call(name_server, method, &mut arguments)).await
+        }
         Object::Daemon => daemon::call(
             method,
             family,
@@ -116,6 +123,19 @@ pub(super) async fn run(
             .await
             .map(|value| by_len(front, value)),
     }
+}
+
+/// Returns true for the methods in `waiting`.
+const fn is_about_changes(method: Method) -> bool {
+    use Method as M;
+    matches!(
+        method,
+        M::RegistryWait
+            | M::RegistryWatch
+            | M::RegistryHistory
+            | M::GetNextStreamItem
+            | M::CloseStream
+    )
 }
 
 pub(super) fn name_server<'a>(

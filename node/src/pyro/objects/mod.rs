@@ -2,7 +2,7 @@
 //!
 //! A call passes through `dispatch` (object and member), `arguments` (binding), and `nameserver` with `changes`, `daemon`,
 //! `cluster` or `registry` (the method). `results` and `listing` make the values and exceptions, and `outcome` says how they
-//! are sent. `batch` runs several calls.
+//! are sent. `batch` runs several calls. `waiting` has the methods that wait, and `streams` their item streams.
 
 mod arguments;
 mod batch;
@@ -16,4 +16,6 @@ pub(super) mod object;
 pub(super) mod outcome;
 pub(super) mod python;
 mod registry;
-pub(super) mod results;
+mod results;
+pub(super) mod streams;
+pub(super) mod waiting;

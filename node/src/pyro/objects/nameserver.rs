@@ -9,10 +9,14 @@ use hearth_wire::{Exception, Family, NamingErrorKind, Value};
 use super::arguments::Arguments;
 use super::listing::{Form, Later};
 use super::object::Method;
+use super::outcome::Outcome;
 use super::python;
-use super::results::{Outcome, int};
+use super::results::int;
+use super::waiting::Awaited;
 use crate::pyro::Front;
-use crate::service::{Caller, INLINE_LEN_MAX, NAME_SERVER, Reader, Selection, entry_len};
+use crate::service::{
+    Caller, INLINE_LEN_MAX, NAME_SERVER, Reader, Selection, ServiceError, entry_len,
+};
 
 /// The name server as clients of one family see it.
 pub(super) struct NameServer<'a> {
@@ -78,7 +82,10 @@ impl NameServer<'_> {
             }
             self.own_entry().1
         } else {
-            let (name, entry) = reader.lookup(name).await?;
+            let (name, entry) = match reader.lookup(name).await {
+                Ok(found) => found,
+                Err(error) => return self.wait_if_unknown(reader, error, with_tags),
+            };
             if entry_len(&entry) > INLINE_LEN_MAX {
                 // The entry is read again when it is written, so that clients that wait for large answers hold no memory.
                 drop(entry);
@@ -87,6 +94,23 @@ impl NameServer<'_> {
             entry
         };
         Ok(Outcome::Now(self.form(with_tags).looked_up(entry)?))
+    }
+
+    /// Returns the outcome of a lookup that has failed: under `--lookup-wait`, it waits for an unknown name.
+    fn wait_if_unknown(
+        &self,
+        reader: Reader<'_>,
+        error: ServiceError,
+        with_tags: bool,
+    ) -> Result<Outcome, Exception> {
+        let timeout = self.front.config.clients.lookup_wait;
+        match error {
+            ServiceError::UnknownName(name) if !timeout.is_zero() => {
+                let wait = reader.begin_wait(name, timeout)?;
+                Ok(Awaited::Lookup(wait, self.form(with_tags)).into())
+            }
+            other => Err(other.into()),
+        }
     }
 
     fn list_pyro4(&self, arguments: &mut Arguments) -> Result<(Selection, bool), Exception> {
@@ -241,7 +265,7 @@ impl NameServer<'_> {
     }
 
     /// Returns this node's entry for itself, as clients of this family expect it.
-    fn own_entry(&self) -> (Name, Entry) {
+    pub(super) fn own_entry(&self) -> (Name, Entry) {
         let class = match self.family {
             Family::Pyro4 => "class:Pyro4.naming.NameServer",
             Family::Pyro5 => "class:Pyro5.nameserver.NameServer",

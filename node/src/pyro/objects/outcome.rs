@@ -3,11 +3,29 @@
 use hearth_wire::uri::{Location, Target};
 use hearth_wire::{Uri, Value};
 
-pub(crate) use super::results::Outcome;
+use super::listing::Later;
+use super::waiting::Waiting;
 use crate::pyro::Front;
+use crate::pyro::budget::Share;
+use crate::service::watch::Subscription;
 
 /// Approximate maximum number of bytes of a result that is encoded on a reactor thread.
 pub(super) const INLINE_RESULT_LEN_MAX: usize = 64 << 10;
+
+/// The result of a call, or the description of a result that is still to be made.
+#[derive(Debug)]
+pub(crate) enum Outcome {
+    /// A small result.
+    Now(Value),
+    /// A result that is too large to be encoded on a reactor thread, and the memory that it has taken.
+    Large(Value, Share),
+    /// A list, or another large result, that is still to be made off the reactor threads.
+    Later(Later),
+    /// A result that depends on a later change.
+    Waiting(Box<Waiting>),
+    /// An item stream that is still to be opened.
+    Stream(Box<Subscription>),
+}
 
 /// Returns a complete result, together with its memory if it is large.
 pub(super) fn by_len(front: &Front, value: Value) -> Outcome {

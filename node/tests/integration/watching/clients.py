@@ -1,0 +1,397 @@
+"""Stock Pyro4 and Pyro5 proxies that wait and watch. Usage: clients.py CASE PORT:HTTP_PORT:PID... [FILE]"""
+
+import os
+import pathlib
+import re
+import signal
+import socket
+import sys
+import time
+import urllib.request
+from concurrent.futures import Future
+from contextlib import contextmanager
+from threading import Thread
+from unittest import mock
+
+import Pyro4
+import Pyro5.api
+import Pyro5.errors
+
+PATIENCE = 30
+URI = "PYRO:o@h:1"
+NAMING = (Pyro4.errors.NamingError, Pyro5.errors.NamingError)
+PYRO = (Pyro4.errors.PyroError, Pyro5.errors.PyroError)
+FAMILIES = (Pyro4, Pyro5.api)
+
+
+class Node:
+    def __init__(self, text):
+        self.port, self.http, self.pid = map(int, text.split(":"))
+
+    def proxy(self, family=Pyro4, name="Hearth.Registry", serializer=None):
+        proxy = family.Proxy(f"PYRO:{name}@localhost:{self.port}")
+        proxy._pyroTimeout = PATIENCE
+        proxy._pyroSerializer = serializer
+        if family is Pyro4:
+            proxy._pyroHmacKey = os.environ.get("KEY")
+        return proxy
+
+    def ns(self, family=Pyro4):
+        return self.proxy(family, "Pyro.NameServer")
+
+    def register(self, *names, uri=URI):
+        batch = Pyro4.batch(self.ns())
+        for name in names:
+            batch.register(name, uri)
+        list(batch())
+
+    def gauge(self, name):
+        text = urllib.request.urlopen(f"http://127.0.0.1:{self.http}/metrics").read().decode()
+        return int(re.search(rf"^hearth_{name} (\d+)$", text, re.M)[1])
+
+    def until(self, name, count):
+        deadline = time.monotonic() + PATIENCE
+        while (found := self.gauge(name)) != count:
+            assert time.monotonic() < deadline, f"{found} {name}, not {count}"
+            time.sleep(0.01)
+
+    def memory(self):
+        return 1024 * int(re.search(r"RssAnon:\s+(\d+)", pathlib.Path(f"/proc/{self.pid}/status").read_text())[1])
+
+
+def begin(call, *args):
+    future = Future()
+
+    def run():
+        try:
+            future.set_result(call(*args))
+        except Exception as error:
+            future.set_exception(error)
+
+    Thread(target=run, daemon=True).start()
+    return future
+
+
+@contextmanager
+def raises(kind, start):
+    try:
+        yield
+    except kind as error:
+        assert str(error).startswith(start), repr(error)
+    else:
+        raise AssertionError(f"no error {start}")
+
+
+def batch_of(family, proxy):
+    return Pyro4.batch(proxy) if family is Pyro4 else family.BatchProxy(proxy)
+
+
+def take(stream, count):
+    return [next(stream) for _ in range(count)]
+
+
+def names(items):
+    return [item["name"] for item in items]
+
+
+def check_changes(node, family, serializer):
+    registry, ns = node.proxy(family, serializer=serializer), node.ns()
+    prefix = f"{family.__name__}.{serializer}."
+    start = registry.events()["revision"]
+    stream = registry.watch(prefix)
+    ns.register(prefix + "ä", URI, metadata={"t"})
+    ns.register("other", URI)
+    ns.set_metadata(prefix + "ä", {"u"})
+    ns.register(prefix + "b", URI)
+    ns.remove(prefix=prefix)
+    events = [event for event in registry.events(start)["events"] if event["name"] != "other"]
+    assert [event["event"] for event in events] == ["register", "metadata", "register", "remove", "remove"]
+    assert take(stream, 5) == events
+    # The two removals are one command, and a stream resumes between them.
+    for seen in range(4):
+        assert take(registry.watch(prefix, since=events[seen]["revision"]), 4 - seen) == events[seen + 1 :]
+    history = [event for event in reversed(events) if event["name"] == prefix + "ä"]
+    assert registry.history(prefix + "ä") == history and registry.history(prefix + "ä", count=2) == history[:2]
+    assert registry.history("never") == []
+
+
+def changes(node):
+    for family in FAMILIES:
+        for serializer in ["serpent", "json", "marshal", "msgpack"] + ["pickle"] * (family is Pyro4):
+            check_changes(node, family, serializer)
+
+
+def signed(node):
+    check_changes(node, Pyro4, "serpent")
+
+
+def arguments(node):
+    node.register("there")
+    for family in FAMILIES:
+        registry = node.proxy(family)
+        for timeout in (0, None, 0.5, 1e300, 10**30):
+            assert registry.wait("there", timeout)["uri"] == URI
+        for timeout in (0, 0.01):
+            with raises(NAMING, f"timed out: absent was not registered within {timeout} s"):
+                registry.wait("absent", timeout=timeout)
+        for timeout in (-1, -0.5, float("nan"), -(10**30)):
+            with raises(ValueError, "invalid timeout "):
+                registry.wait("there", timeout)
+        assert registry.wait("Pyro.NameServer")["uri"] == str(node.ns().lookup("Pyro.NameServer"))
+        for call, args in [("wait", [1]), ("wait", ["a", "1"]), ("watch", [1]), ("history", ["a", "1"])]:
+            with raises(TypeError, f"{call}() argument "):
+                getattr(registry, call)(*args)
+        with raises(ValueError, "invalid revision"):
+            registry.watch(since="yesterday")
+        for count in (0, 1001):
+            with raises(ValueError, f"invalid count {count}: expected 1 to 1000"):
+                registry.history("there", count)
+        batch = batch_of(family, registry)
+        batch.watch()
+        with raises(ValueError, "the result of watch() is a stream"):
+            list(batch())
+        # Neither of these has a result, so the next call does not wait for them.
+        registry._pyroOneway |= {"wait", "watch"}
+        assert registry.wait("absent", None) is None and registry.watch() is None
+        assert names(registry.history("there")) == ["there"]
+    assert node.gauge("watchers") == node.gauge("waits") == 0
+
+
+def waits(node):
+    timeouts = [(), (None,), (1e300,), (10**30,), (25.5,)]
+    calls = [(family, timeout) for family in FAMILIES for timeout in timeouts]
+    futures = [begin(lambda family, timeout: node.proxy(family).wait("late", *timeout), *call) for call in calls]
+    node.until("waits", len(calls))
+    node.register("lat", "later", "late")
+    record = node.proxy().wait("late", 0)
+    assert all(future.result()["revision"] == record["revision"] for future in futures)
+
+    future = begin(lambda: node.proxy().wait("brief"))
+    node.until("waits", 1)
+    batch = Pyro4.batch(node.ns())
+    batch.register("brief", URI, metadata={"t"})
+    batch.remove("brief")
+    list(batch())
+    assert (future.result()["uri"], future.result()["metadata"]) == (URI, ["t"])
+
+    large = "PYRO:" + "o" * 500_000 + "@h:1"
+    futures = [begin(lambda: node.proxy(serializer="marshal").wait("large")["uri"] == large) for _ in range(3)]
+    node.until("waits", 3)
+    node.register("large", uri=large)
+    assert all(future.result() for future in futures)
+
+
+def lookups(node):
+    def in_batch(family, name, count):
+        batch = batch_of(family, node.ns(family))
+        batch.lookup(name + ".1")
+        batch.register(name + ".between", URI)
+        batch.lookup(name + ".2")
+        for _ in range(count):
+            batch.ping()
+        return [str(result) for result in batch()]
+
+    for family in FAMILIES:
+        name = family.__name__
+        future = begin(lambda family, name: node.ns(family).lookup(name, return_metadata=True), family, name)
+        node.until("waits", 1)
+        node.ns().register(name, URI, metadata={"t"})
+        assert future.result() == node.ns(family).lookup(name, return_metadata=True)
+
+        future = begin(in_batch, family, name, 1)
+        node.until("waits", 1)
+        node.register(name + ".1")
+        node.proxy().wait(name + ".between")
+        node.register(name + ".2")
+        assert future.result() == [URI, "None", URI, "None"]
+        with raises(NAMING, "unknown name: large.1"):
+            in_batch(family, "large", 2000)
+
+
+def short_lookups(node):
+    for family in FAMILIES:
+        began = time.monotonic()
+        with raises(NAMING, "unknown name: absent"):
+            node.ns(family).lookup("absent")
+        assert time.monotonic() - began >= 0.2
+
+
+def hang_up(node):
+    for family in FAMILIES:
+        # The second client has sent more, which the node does not read while it waits.
+        for more in (b"", b"PYRO"):
+            registry = node.proxy(family)
+            registry._pyroBind()
+            stream = registry.watch()
+            connection = registry._pyroConnection
+            with mock.patch.object(connection, "recv", side_effect=EOFError), raises(EOFError, ""):
+                registry.wait("absent", None)
+            node.until("waits", 1)
+            connection.send(more)
+            assert node.gauge("watchers") == 1
+            registry._pyroRelease()
+            node.until("waits", 0)
+            node.until("watchers", 0)
+            del stream
+
+
+def streams(node):
+    for family in FAMILIES:
+        registry, daemon = node.proxy(family), node.proxy(family, "Pyro.Daemon")
+        stream = registry.watch("s.")
+        registry._pyroTimeout = 0.05
+        with raises(PYRO, "receiving: timeout"):
+            next(stream)
+        registry._pyroTimeout = PATIENCE
+        node.register("s.1")
+        registry._pyroReconnect()
+        with raises(PYRO, "item stream terminated"):
+            next(stream)
+
+        # After another call, Pyro closes a stream on a connection of its own.
+        for has_called in (False, True):
+            stream = registry.watch()
+            node.until("watchers", 1)
+            if has_called:
+                registry.events()
+            stream.close()
+            node.until("watchers", 0)
+
+        # Any connection may read a stream, but a second one would not know what the first one has lost.
+        stream = registry.watch("s.")
+        node.register("s.2", "s.3")
+        assert daemon.get_next_stream_item(stream.streamId)["name"] == "s.2"
+        with raises(PYRO, "item stream terminated"):
+            next(stream)
+
+        stream, connect = registry.watch("s."), socket.socket.connect
+        node.register("s.4")
+        with mock.patch("socket.socket.connect", lambda it, to: (it.bind(("127.0.0.2", 0)), connect(it, to))):
+            other = family.Proxy(f"PYRO:Pyro.Daemon@127.0.0.1:{node.port}")
+            with raises(PYRO, "item stream terminated"):
+                other.get_next_stream_item(stream.streamId)
+            other.close_stream(stream.streamId)
+        assert next(stream)["name"] == "s.4"
+        registry._pyroRelease()
+
+
+def many(node):
+    registries = [node.proxy(serializer="marshal") for _ in range(20)]
+    before = node.memory()
+    opened = [registry.watch(f"m.{at}.{number}.") for at, registry in enumerate(registries) for number in range(256)]
+    assert node.gauge("watchers") == 5120
+    assert node.memory() - before < 5120 * 5000, node.memory() - before
+    with raises(NAMING, "too many watches on one connection (max=256)"):
+        registries[0].watch()
+    node.register("m.19.255.x", "m.0.1.x")
+    assert names([next(opened[1]), next(opened[-1])]) == ["m.0.1.x", "m.19.255.x"]
+    # Long prefixes count for more.
+    registries.append(node.proxy(serializer="marshal"))
+    with raises(NAMING, "too many watches and waits (max=20000"):
+        opened.extend(registries[-1].watch("p" * 4_000_000) for _ in range(4))
+    for registry in registries:
+        registry._pyroRelease()
+    node.until("watchers", 0)
+
+
+def resets(node):
+    registry = node.proxy(serializer="marshal")
+    everything = [f"r.{number}" for number in range(1500)]
+    slow = registry.watch("r.")
+    node.register(*everything)
+    assert names(take(slow, 1500)) == everything
+
+    future = begin(lambda: node.proxy().wait("r.new"))
+    node.until("waits", 1)
+    batch = Pyro4.batch(node.ns())
+    batch.remove(prefix="r.")
+    batch.register("r.new", URI)
+    list(batch())
+    assert future.result()["name"] == "r.new"
+    reset = next(slow)
+    assert reset == {"event": "reset", "revision": reset["revision"], "name": "", "uri": "", "metadata": []}
+    resumed = registry.watch("r.", reset["revision"])
+    foreign = registry.watch("r.", "7.1")
+    assert next(foreign)["event"] == "reset"
+    node.register("r.last")
+    for stream in (slow, resumed, foreign):
+        assert next(name for name in (item["name"] for item in stream) if name != "r.new") == "r.last"
+
+
+def timeouts(node):
+    """The node closes idle connections after a second, gives calls a second, and allows 20 calls a second."""
+    future = begin(lambda: node.proxy().wait("t.0"))
+    waiting = begin(lambda: next(node.proxy().watch("t.")))
+    stream = node.proxy().watch("t.")
+    node.until("waits", 1)
+    node.until("watchers", 2)
+    time.sleep(2.2)
+    everything = [f"t.{number}" for number in range(200)]
+    node.register(*everything)
+    assert names(take(stream, 200)) == everything
+    assert future.result()["name"] == waiting.result()["name"] == "t.0"
+
+
+def begin_all(node):
+    """Begins a wait, a lookup and a watch of each family."""
+    calls = [
+        lambda family: node.proxy(family).wait("absent", None),
+        lambda family: node.ns(family).lookup("absent"),
+        lambda family: next(node.proxy(family).watch("absent")),
+    ]
+    futures = [begin(call, family) for call in calls for family in FAMILIES]
+    node.until("waits", 4)
+    node.until("watchers", 2)
+    return futures
+
+
+def check_ended(futures, start):
+    for future in futures:
+        with raises(NAMING, start):
+            future.result()
+
+
+def rules(node, file):
+    futures = begin_all(node)
+    pathlib.Path(file).write_text("[[rule]]\nwho = 'unix'\nmay = 'read'\n")
+    os.kill(node.pid, signal.SIGHUP)
+    check_ended(futures, "denied: ")
+
+
+def stop(node):
+    futures = begin_all(node)
+    os.kill(node.pid, signal.SIGTERM)
+    check_ended(futures[:4], "cannot answer: this node is stopping")
+    # A watcher that has not asked for its item yet finds the connection closed.
+    for future in futures[4:]:
+        assert isinstance(future.exception(), PYRO)
+
+
+def cluster(first, second, stale):
+    everything = [f"c.{number}" for number in range(40)]
+    start = first.proxy().events()["revision"]
+    future = begin(lambda: second.proxy(Pyro5.api).wait("c.0"))
+    second.until("waits", 1)
+    lagging = stale.proxy()
+    lagging._pyroBind()
+    os.kill(stale.pid, signal.SIGSTOP)
+    first.register(*everything[:20])
+    assert future.result()["name"] == "c.0"
+    items = take(first.proxy().watch("c.", start), 10)
+    items += take(second.proxy(Pyro5.api).watch("c.", items[-1]["revision"]), 5)
+    future = begin(lambda: take(lagging.watch("c.", items[-1]["revision"]), 25))
+    os.kill(stale.pid, signal.SIGCONT)
+    second.register(*everything[20:])
+    assert names(items + future.result()) == everything
+    assert second.proxy().history("c.39") == future.result()[-1:]
+    assert next(second.proxy().watch(since="7.1"))["event"] == "reset"
+
+    first.until("watchers", 0)
+    futures = begin_all(first)
+    for node in (second, stale):
+        os.kill(node.pid, signal.SIGKILL)
+    check_ended(futures, "no quorum: ")
+
+
+if __name__ == "__main__":
+    globals()[sys.argv[1]](*(Node(text) if text[0].isdigit() else text for text in sys.argv[2:]))
