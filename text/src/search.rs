@@ -7,6 +7,7 @@
 //! | `"a b*"` | like a word, with spaces and signs as they are, and the escapes of JSON |
 //! | `#a`, `#"a b"`, `#a\|b` | entries with this tag, or with one of several |
 //! | `/regex/` | left to the caller, who has Python's regular expressions |
+//! | `health:unhealthy` | left to the caller, who knows the health of entries; also `healthy` and `unknown` |
 
 /// Maximum length of a search in bytes.
 const LEN_MAX: usize = 16 << 10;
@@ -27,6 +28,8 @@ const WORD_COUNT_MAX: usize = 32;
 pub struct Search {
     /// The regular expression for the name. [`Self::matches`] does not apply it.
     pub regex: Option<String>,
+    /// The state that an entry must have: `healthy`, `unhealthy` or `unknown`. [`Self::matches`] does not apply it.
+    pub health: Option<String>,
     /// Tags that an entry must all have.
     pub tags_all: Vec<String>,
     /// Tags of which an entry must have one, if there are any.
@@ -57,6 +60,9 @@ pub enum SearchError {
     /// This quoted text has an escape that JSON does not have.
     #[error(r#"invalid escape in "{0}"; write a backslash as \\"#)]
     Escape(String),
+    /// It has two states of health.
+    #[error("only one health:STATE is possible")]
+    TwoStates,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,6 +110,15 @@ impl Search {
             };
         }
         let (word, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
+        // Any other word that begins so may be a part of a name or a tag.
+        if let Some(state @ ("healthy" | "unhealthy" | "unknown")) =
+            folded(word).strip_prefix("health:")
+        {
+            return match self.health.replace(state.to_owned()) {
+                Some(_) => Err(SearchError::TwoStates),
+                None => Ok(rest),
+            };
+        }
         match word.strip_prefix('#') {
             Some(tags) => self.add_tags(tags)?,
             None => self.add_word(word, word.contains('*'))?,
@@ -159,7 +174,7 @@ impl Search {
         !self.words.is_empty() || !self.tags_in_any_case.is_empty()
     }
 
-    /// Returns true if an entry satisfies all terms but the regular expression. The cost for each term is linear in the
+    /// Returns true if an entry satisfies all terms but the regular expression and health. The cost for each term is linear in the
     /// length of the entry.
     pub fn matches<T>(&self, name: &str, uri: &str, tags: T) -> bool
     where
@@ -324,6 +339,20 @@ fn unescaped(quote: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_three_states_of_health_are_no_words() {
+        let search = Search::parse("Health:Unhealthy").unwrap();
+        assert_eq!(search.health.as_deref(), Some("unhealthy"));
+        assert!(!search.needs_scan() && search.lead.is_empty());
+        for line in ["health:monitor", "\"health:healthy\"", "#health:healthy"] {
+            let search = Search::parse(line).unwrap();
+            assert_eq!(search.health, None);
+            assert!(search.matches("a", "", ["health:healthy", "health:monitor"]));
+        }
+        let two = Search::parse("health:healthy health:unknown");
+        assert_eq!(two, Err(SearchError::TwoStates));
+    }
 
     const ENTRIES: [(&str, &str, &[&str]); 7] = [
         (
