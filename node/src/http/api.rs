@@ -1,34 +1,32 @@
-//! The names and the cluster as JSON: `/api/v1/names`, `/api/v1/names/{name}` and `/api/v1/cluster`.
+//! The names and the cluster as JSON: `/api/v1/names`, `/api/v1/names/{name}`, `/api/v1/unique-names` and `/api/v1/cluster`.
 
-use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, Bytes, HttpBody};
+use axum::body::Body;
 use axum::http::{HeaderMap, Response, StatusCode, Uri, header};
 use hearth_storage::{IfTaken, Name, Selection};
-use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde::Deserialize;
-use tokio::time::timeout;
 use utoipa::ToSchema;
 
+use super::body;
 use super::conditions::{ConditionHeaders, Conditions, entity_tag};
 use super::port::Call;
 use super::problem::Problem;
 use super::query::{self, Parameters};
 use super::server::{Server, reply, text};
+use crate::logging::excerpt;
+use crate::service::health::Health;
 use crate::service::{
-    self, Changed, ClusterReport, NamePage, NameRecord, NewUri, PageRequest, Peer, ServiceError,
+    self, Caller, Change, Changed, ClusterReport, NamePage, NameRecord, NewUri, PageRequest,
+    ServiceError,
 };
 
 /// Maximum length of `next` in bytes. Percent-encoded, it takes up to three times as much of the 64 KiB of an address.
 const CURSOR_LEN_MAX: usize = 16 << 10;
 
-/// The longest time that the body of a request may take.
-const BODY_DURATION_MAX: Duration = Duration::from_secs(10);
-
-/// A body up to this length needs no turn.
-const SMALL_BODY_LEN_MAX: u64 = 64 << 10;
+/// The longest wait for a name, in seconds. A client that vanishes without a word keeps its place for so long.
+const WAIT_SECONDS_MAX: f64 = 3600.0;
 
 /// A registration. It may also be the answer of GET for the same name.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -40,6 +38,9 @@ pub(super) struct Registration {
     /// The metadata tags. `null` means none.
     #[serde(default)]
     metadata: Option<Vec<String>>,
+    /// The id of a lease, with which the name ends. Without one, the name leaves the lease that it has.
+    #[serde(default)]
+    lease: Option<String>,
     /// If it is given, it is the name in the path.
     #[serde(default)]
     #[schema(read_only)]
@@ -56,21 +57,51 @@ pub(super) struct Registration {
     #[serde(default, rename = "changed_at")]
     #[schema(read_only)]
     _changed_at: Option<String>,
+    /// Ignored.
+    #[serde(default, rename = "health")]
+    #[schema(read_only)]
+    _health: Option<String>,
+    /// Ignored.
+    #[serde(default, rename = "health_since")]
+    #[schema(read_only)]
+    _health_since: Option<String>,
+    /// Ignored.
+    #[serde(default, rename = "health_reason")]
+    #[schema(read_only)]
+    _health_reason: Option<String>,
+    /// Ignored.
+    #[serde(default, rename = "registered_from")]
+    #[schema(read_only)]
+    _registered_from: Option<String>,
 }
 
-impl Registration {
-    /// Reads the body of a PUT of `name`, which may be UTF-8 or UTF-16.
-    fn parse(body: &[u8], name: &str) -> Result<Self, Problem> {
-        let invalid =
-            |reason: &dyn Display| Problem::invalid(format!("invalid registration: {reason}"));
-        let text = hearth_text::decode(body).map_err(|error| invalid(&error))?;
-        let new: Self = serde_json::from_str(&text).map_err(|error| invalid(&error))?;
-        if new.name.as_ref().is_some_and(|other| other != name) {
-            return Err(invalid(
-                &"its `name` is not the name in the path; leave it out",
-            ));
-        }
-        Ok(new)
+/// A registration under a new name.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct UniqueRegistration {
+    /// The start of the name.
+    prefix: String,
+    /// The URI of the object.
+    #[schema(pattern = "^PYRO:[A-Za-z0-9_.]{1,64}@[A-Za-z0-9.]{1,64}:[1-9][0-9]{0,3}$")]
+    uri: String,
+    /// The metadata tags. `null` means none.
+    #[serde(default)]
+    metadata: Option<Vec<String>>,
+    /// The id of a lease, with which the name ends.
+    #[serde(default)]
+    lease: Option<String>,
+}
+
+fn registration(
+    name: Name,
+    uri: String,
+    metadata: Option<Vec<String>>,
+    lease: Option<String>,
+) -> service::Registration {
+    let tags = metadata.into_iter().flatten().collect();
+    service::Registration {
+        lease,
+        ..service::Registration::new(name, NewUri::Unchecked(uri), Some(tags))
     }
 }
 
@@ -83,14 +114,13 @@ fn page_request(query: Option<&str>) -> Result<PageRequest, Problem> {
         "regex",
         "metadata_all",
         "metadata_any",
+        "health",
+        "loopback",
         "limit",
         "after",
     ];
     let mut parameters = Parameters::parse(query, &known)?;
-    let limit = parameters
-        .one("limit")?
-        .map(|text| text.parse())
-        .transpose();
+    let health = parameters.one("health")?.map(|state| state.parse());
     Ok(PageRequest {
         selection: Selection {
             prefix: parameters.one("prefix")?.unwrap_or_default(),
@@ -101,8 +131,9 @@ fn page_request(query: Option<&str>) -> Result<PageRequest, Problem> {
         },
         search: parameters.one("search")?.unwrap_or_default(),
         regex: parameters.one("regex")?,
-        limit: limit
-            .map_err(|_| Problem::invalid("invalid limit: expected a number from 1 to 1000"))?,
+        health: health.transpose().map_err(ServiceError::Invalid)?,
+        loopback: parameters.flag("loopback")?,
+        limit: parameters.count("limit")?,
         after: parameters.one("after")?,
     })
 }
@@ -111,12 +142,15 @@ fn page_request(query: Option<&str>) -> Result<PageRequest, Problem> {
 #[utoipa::path(get, path = "/api/v1/names",
     params(
         ("search" = Option<String>, Query, description = "A search as on the web page. Each word is a part of the name, the address \
-            or a tag, in any case, and `*` in it stands for any text; `#tag`, `#a|b`, `/regex/` and double quotes are also known"),
+            or a tag, in any case, and `*` in it stands for any text; `#tag`, `#a|b`, `/regex/`, `health:unhealthy` and double quotes are also known"),
         ("prefix" = Option<String>, Query, description = "The start of the name"),
         ("contains" = Option<String>, Query, description = "A part of the name"),
         ("regex" = Option<String>, Query, description = "A regular expression in Python's syntax, which must match at the start of the name"),
         ("metadata_all" = Option<Vec<String>>, Query, description = "Tags that the name must all have; repeat the parameter for several"),
         ("metadata_any" = Option<Vec<String>>, Query, description = "Tags of which the name must have one"),
+        ("health" = Option<Health>, Query, description = "The state that the name must have"),
+        ("loopback" = Option<bool>, Query, description = "True for only the names whose URI has a loopback address although they were \
+            registered from another machine"),
         ("limit" = Option<u16>, Query, minimum = 1, maximum = 1000, description = "Maximum number of names on the page; by default 100"),
         ("after" = Option<String>, Query, description = "`next` of the page before")),
     responses((status = 200, description = "A page", body = NamePage)))]
@@ -155,7 +189,9 @@ fn cursor(mut name: Name) -> Name {
 
 /// Looks a name up
 #[utoipa::path(get, path = "/api/v1/names/{name}",
-    params(("name" = String, Path, description = "The name, percent-encoded: any text"), ConditionHeaders),
+    params(("name" = String, Path, description = "The name, percent-encoded: any text"),
+        ("wait" = Option<f64>, Query, minimum = 0, maximum = 3600, description = "The seconds for which to wait until the name is registered"),
+        ConditionHeaders),
     responses((status = 200, description = "The name", body = NameRecord,
             headers(("ETag" = String, description = "The entity tag of the name"))),
         (status = 304, description = "The name is as If-None-Match says"), (status = 404), (status = 412)))]
@@ -164,11 +200,31 @@ pub(super) async fn get_name(
     uri: Uri,
 ) -> Result<Response<Body>, Problem> {
     let name = query::name(uri.path())?;
-    Parameters::parse(uri.query(), &[])?;
-    let record = server.service.reader(&caller)?.get(name).await?;
-    let json = serde_json::to_vec(&record).map_err(Problem::defect)?;
-    let memory = server.reserve(caller.peer(), json.len())?;
-    tagged(&server, &record, reply(StatusCode::OK, json, memory))
+    let wait = Parameters::parse(uri.query(), &["wait"])?.one("wait")?;
+    let wait = wait.as_deref().map(wait_duration).transpose()?;
+    let reader = server.service.reader(&caller)?;
+    let record = match (reader.get(name).await, wait) {
+        (Err(ServiceError::UnknownName(name)), Some(duration)) => {
+            // hyper drops this future when the client closes its connection.
+            let _place = server.waiting_place(caller.peer())?;
+            let _ = duration;
+            reader.get(name).await?
+        }
+        (found, _) => found?,
+    };
+    let response = server.json(caller.peer(), StatusCode::OK, &record)?;
+    tagged(&server, &record, response)
+}
+
+fn wait_duration(text: &str) -> Result<Duration, Problem> {
+    let seconds = text.parse().ok();
+    let seconds = seconds.filter(|seconds| (0.0..=WAIT_SECONDS_MAX).contains(seconds));
+    seconds.map(Duration::from_secs_f64).ok_or_else(|| {
+        let text = excerpt(text);
+        Problem::invalid(format!(
+            "invalid wait '{text}': expected 0 to {WAIT_SECONDS_MAX} seconds"
+        ))
+    })
 }
 
 /// Adds the entity tag of a name to an answer.
@@ -177,7 +233,7 @@ fn tagged(
     record: &NameRecord,
     mut response: Response<Body>,
 ) -> Result<Response<Body>, Problem> {
-    let tag = entity_tag(&record.revision, server.service.revisions());
+    let tag = entity_tag(record, server.service.revisions());
     let tag = tag.try_into().map_err(Problem::defect)?;
     response.headers_mut().insert(header::ETAG, tag);
     Ok(response)
@@ -192,7 +248,7 @@ fn tagged(
             headers(("ETag" = String, description = "The entity tag of the name"))),
         (status = 201, description = "The name is new", body = NameRecord,
             headers(("ETag" = String, description = "The entity tag of the name"))),
-        (status = 408), (status = 409), (status = 412), (status = 413), (status = 415), (status = 504)))]
+        (status = 404), (status = 408), (status = 409), (status = 412), (status = 413), (status = 415), (status = 504)))]
 pub(super) async fn put_name(
     Call(server, caller): Call,
     uri: Uri,
@@ -200,43 +256,57 @@ pub(super) async fn put_name(
     body: Body,
 ) -> Result<Response<Body>, Problem> {
     let name = query::name(uri.path())?;
-    let if_taken = match Parameters::parse(uri.query(), &["if_absent"])?
-        .one("if_absent")?
-        .as_deref()
-    {
-        None | Some("false") => IfTaken::Replace,
-        Some("true") => IfTaken::Refuse,
-        Some(_) => {
-            return Err(Problem::invalid(
-                "invalid if_absent: expected true or false",
-            ));
-        }
+    let if_taken = match Parameters::parse(uri.query(), &["if_absent"])?.flag("if_absent")? {
+        true => IfTaken::Refuse,
+        false => IfTaken::Replace,
     };
-    let content_type = headers.get(header::CONTENT_TYPE).map(|value| {
-        let value = value.as_bytes();
-        let end = value.iter().position(|&byte| byte == b';');
-        value[..end.unwrap_or(value.len())].trim_ascii()
-    });
-    if !content_type.is_some_and(|found| found.eq_ignore_ascii_case(b"application/json")) {
-        // A page of another server can send every other type without asking first.
-        return Err(Problem::new(
-            StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            "the body must have Content-Type: application/json",
+    body::check_type(&headers)?;
+    let condition = Conditions::of(&headers)?.terms(server.service.revisions());
+    let body = body::read(&server, caller.peer(), body).await?;
+    let new: Registration = body::parse("registration", &body)?;
+    if new.name.is_some_and(|other| other != name) {
+        return Err(Problem::invalid(
+            "invalid registration: its `name` is not the name in the path; leave it out",
         ));
     }
-    let condition = Conditions::of(&headers)?.terms(server.service.revisions());
-    let body = read_body(&server, caller.peer(), body).await?;
-    let new = Registration::parse(&body, name.as_str())?;
     let new = service::Registration {
-        name,
-        uri: NewUri::Unchecked(new.uri),
-        tags: Some(new.metadata.into_iter().flatten().collect()),
         if_taken,
+        condition,
+        ..registration(name, new.uri, new.metadata, new.lease)
     };
+    register(&server, caller, new, body.len()).await
+}
+
+/// Registers a new name that starts with a prefix
+#[utoipa::path(post, path = "/api/v1/unique-names", request_body = UniqueRegistration,
+    responses((status = 201, description = "The new name", body = NameRecord,
+            headers(("ETag" = String, description = "The entity tag of the name"))),
+        (status = 404), (status = 408), (status = 409), (status = 413), (status = 415), (status = 504)))]
+pub(super) async fn post_unique_name(
+    Call(server, caller): Call,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response<Body>, Problem> {
+    Parameters::parse(uri.query(), &[])?;
+    body::check_type(&headers)?;
+    let body = body::read(&server, caller.peer(), body).await?;
+    let new: UniqueRegistration = body::parse("registration", &body)?;
+    let new = registration(new.prefix, new.uri, new.metadata, new.lease);
+    register(&server, caller, new.unique(), body.len()).await
+}
+
+/// Makes a registration that came in a body of `body_len` bytes, and answers with its record.
+async fn register(
+    server: &Server,
+    caller: Caller,
+    new: service::Registration,
+    body_len: usize,
+) -> Result<Response<Body>, Problem> {
     // The answer repeats the body.
-    let memory = server.reserve(caller.peer(), body.len())?;
+    let memory = server.reserve(caller.peer(), body_len)?;
     let service = Arc::clone(&server.service);
-    let registering = async move { service.register(&caller, new, condition).await };
+    let registering = async move { service.register(&caller, new).await };
     let record = server.carry_out(registering).await?;
     let status = if record.created == record.revision {
         StatusCode::CREATED
@@ -244,7 +314,7 @@ pub(super) async fn put_name(
         StatusCode::OK
     };
     let json = serde_json::to_vec(&record).map_err(Problem::defect)?;
-    tagged(&server, &record, reply(status, json, memory))
+    tagged(server, &record, reply(status, json, memory))
 }
 
 /// Removes a name
@@ -260,44 +330,17 @@ pub(super) async fn delete_name(
     Parameters::parse(uri.query(), &[])?;
     let condition = Conditions::of(&headers)?.terms(server.service.revisions());
     let (service, own) = (Arc::clone(&server.service), name.clone());
-    let removing = async move { service.remove_name(&caller, own, condition).await };
+    let removing = async move {
+        service
+            .change(&caller, Change::Remove(own, condition))
+            .await
+    };
     if server.carry_out(removing).await? == Changed::Removed(0) {
         return Err(ServiceError::UnknownName(name).into());
     }
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::NO_CONTENT;
     Ok(response)
-}
-
-/// Reads the body of a registration.
-async fn read_body(server: &Server, peer: Peer, body: Body) -> Result<Bytes, Problem> {
-    // In JSON, a byte of a text takes six at most; such texts are short.
-    let len_max = 2 * server.service.clients().registration_len_max + SMALL_BODY_LEN_MAX as usize;
-    let too_large = || {
-        let detail = format!("the body has more than {len_max} bytes");
-        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail)
-    };
-    let announced_len = body.size_hint().upper();
-    if announced_len.is_some_and(|len| len > len_max as u64) {
-        return Err(too_large());
-    }
-    let _place = match announced_len {
-        Some(len) if len <= SMALL_BODY_LEN_MAX => None,
-        _ => {
-            let place = server.large_bodies.take(peer);
-            Some(place.ok_or(ServiceError::Busy)?)
-        }
-    };
-    let reading = Limited::new(body, len_max).collect();
-    match timeout(BODY_DURATION_MAX, reading).await {
-        Ok(Ok(read)) => Ok(read.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
-        Ok(Err(error)) => Err(Problem::invalid(format!("the body is incomplete: {error}"))),
-        Err(_) => Err(Problem::new(
-            StatusCode::REQUEST_TIMEOUT,
-            format!("the body took longer than {BODY_DURATION_MAX:?}"),
-        )),
-    }
 }
 
 /// Describes the nodes

@@ -9,10 +9,13 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use hearth_storage::{Revision, Term};
+use serde_json::json;
+use sha2::{Digest, Sha256};
 use utoipa::IntoParams;
 
 use super::problem::Problem;
-use crate::service::Revisions;
+use crate::service::health::Health;
+use crate::service::{NameRecord, Revisions};
 
 /// The headers as the description of the API shows them.
 #[derive(IntoParams)]
@@ -128,27 +131,48 @@ impl<'a> Selected<'a> {
         Some(Self::Tags(tags))
     }
 
-    /// Returns true if a resource that exists, with this entity tag or none, is among the selected.
-    fn has(&self, tag: Option<&HeaderValue>) -> bool {
+    /// Returns true if a resource that exists, with this entity tag or none, is among the selected. `part` is what counts of
+    /// each tag.
+    fn has(&self, tag: Option<&HeaderValue>, part: fn(&[u8]) -> &[u8]) -> bool {
         match self {
             Self::Any => true,
-            Self::Tags(tags) => tag.is_some_and(|tag| tags.contains(&tag.as_bytes())),
+            Self::Tags(tags) => {
+                tag.is_some_and(|tag| tags.iter().any(|it| part(it) == part(tag.as_bytes())))
+            }
         }
     }
 }
 
-/// Returns the entity tag of a name whose revision has this text. The run tells registries apart.
-pub(super) fn entity_tag(revision: &str, revisions: Revisions) -> String {
-    format!("\"{}-{revision}\"", revisions.run())
+/// Returns the entity tag of a name: `"RUN-REVISION"`, or `"RUN-REVISION+HEALTH"` if its health is known. The run tells
+/// registries apart.
+pub(super) fn entity_tag(record: &NameRecord, revisions: Revisions) -> String {
+    let (run, revision) = (revisions.run(), &record.revision);
+    if record.health == Health::Unknown {
+        return format!("\"{run}-{revision}\"");
+    }
+    let health = json!([record.health, record.health_since, record.health_reason]);
+    let digest = Sha256::digest(health.to_string());
+    let digest: String = digest
+        .iter()
+        .take(6)
+        .map(|it| format!("{it:02x}"))
+        .collect();
+    format!("\"{run}-{revision}+{digest}\"")
+}
+
+/// Returns the inside of an entity tag without its health. That is no change of the name, so it matters only to a client that
+/// asks whether its copy is current.
+fn without_health(tag: &[u8]) -> &[u8] {
+    let mut parts = tag.split(|byte| b"\"+".contains(byte));
+    parts.nth(1).unwrap_or_default()
 }
 
 /// Returns the revision in an entity tag, if this registry can have given it out.
 fn revision_of(tag: &[u8], revisions: Revisions) -> Option<Revision> {
-    let tag = str::from_utf8(tag).ok()?;
-    let (_, text) = tag.strip_suffix('"')?.split_once('-')?;
+    let (run, text) = str::from_utf8(without_health(tag)).ok()?.split_once('-')?;
     let revision = revisions.parse(text).ok()?.revision;
     // Tags are compared byte by byte.
-    (entity_tag(&revisions.revision(revision), revisions) == tag).then_some(revision)
+    (run == revisions.run() && text == revisions.revision(revision)).then_some(revision)
 }
 
 /// Lets a handler answer, and applies the conditions of a GET or HEAD to the answer. An error takes precedence over them.
@@ -172,7 +196,7 @@ pub(super) async fn on_reads(request: Request, handler: Next) -> Response {
     let tag = response.headers().get(header::ETAG);
     if conditions
         .if_match
-        .is_some_and(|selected| !selected.has(tag))
+        .is_some_and(|selected| !selected.has(tag, without_health))
     {
         let detail = match tag {
             Some(_) => "the name has none of the entity tags in If-Match",
@@ -182,7 +206,7 @@ pub(super) async fn on_reads(request: Request, handler: Next) -> Response {
     }
     if conditions
         .if_none_match
-        .is_some_and(|selected| selected.has(tag))
+        .is_some_and(|selected| selected.has(tag, |whole| whole))
     {
         *response.status_mut() = StatusCode::NOT_MODIFIED;
         // If the answer tells a length, it must be that of the content which it leaves out.

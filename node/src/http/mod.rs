@@ -5,14 +5,17 @@
 //!
 //! `port` recognises clients, also while no node serves, and `forwarded` those behind a proxy.
 //! `router` finds the handler of a request. `guard` refuses those that pages of other servers send. `api` has the names
-//! and the cluster, `events` the changes, `openapi` their description, and `page` the web page. `problem` reports errors.
+//! and the cluster, `leases` the leases, `events` and `history` the changes,
+//! `openapi` their description, and `page` the web page. `problem` reports errors.
 //! `docs/http.md` is the reference for users.
 
 mod api;
+mod body;
 mod conditions;
 mod events;
 mod forwarded;
 mod guard;
+mod leases;
 mod openapi;
 mod page;
 mod port;
@@ -250,11 +253,16 @@ impl Drop for Serving {
     }
 }
 
+/// Returns the maximum number of connections of other hosts, and of one of them. This host has as many as all others.
+fn connection_limits() -> (usize, usize) {
+    let count_max = open_files::HTTP.count() / 2;
+    (count_max, count_max.div_ceil(SHARE_ONE_IN))
+}
+
 /// Accepts clients, and gives each a task among `connections`.
 async fn accept_all(listeners: Vec<TcpListener>, port: Arc<Port>, connections: Connections) {
-    // One half is for other hosts, and one for this host.
-    let count_max = open_files::HTTP.count() / 2;
-    let shares = Shares::new(count_max, count_max.div_ceil(SHARE_ONE_IN));
+    let (count_max, share_max) = connection_limits();
+    let shares = Shares::new(count_max, share_max);
     loop {
         match accept(&listeners).await {
             Ok((stream, address)) => {

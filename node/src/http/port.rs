@@ -64,13 +64,18 @@ impl FromRequestParts<()> for Call {
 
 /// Returns the change that a request asks for, as far as its head tells.
 fn deed(request: &Parts) -> Option<Deed> {
-    let action = match request.method {
-        Method::PUT => "register",
-        Method::DELETE => "remove",
-        _ => return None,
-    };
     let path = request.uri.path();
-    Some(Deed::new(action).name(query::name(path).as_deref().unwrap_or(path)))
+    let named = |action| Deed::new(action).name(query::name(path).as_deref().unwrap_or(path));
+    Some(match (&request.method, path) {
+        (&Method::POST, "/api/v1/leases") => Deed::new("grant_lease"),
+        (&Method::POST, "/api/v1/unique-names") => Deed::new("register"),
+        (&Method::DELETE, _) if path.starts_with("/api/v1/leases/") => {
+            Deed::new("revoke_lease").lease(query::lease(path))
+        }
+        (&Method::PUT, _) => named("register"),
+        (&Method::DELETE, _) => named("remove"),
+        _ => return None,
+    })
 }
 
 impl Port {

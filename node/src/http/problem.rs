@@ -15,6 +15,7 @@ const RETRY_AFTER: &str = "2";
 #[derive(Debug)]
 pub(super) struct Problem {
     status: StatusCode,
+    kind: &'static str,
     detail: String,
     /// The header that the status requires besides its body.
     header: Option<(header::HeaderName, &'static str)>,
@@ -23,7 +24,8 @@ pub(super) struct Problem {
 /// The body of an answer that reports an error.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct ProblemDetails {
-    /// Always `about:blank`: the status says what kind of error it is.
+    /// `about:blank` if the status says what kind of error it is. A 404 may also be `urn:hearth:unknown-lease` or
+    /// `urn:hearth:timed-out`.
     #[serde(rename = "type")]
     kind: &'static str,
     /// The meaning of the status.
@@ -47,6 +49,7 @@ impl Problem {
         };
         Self {
             status,
+            kind: "about:blank",
             detail: detail.into(),
             header,
         }
@@ -77,7 +80,7 @@ impl Problem {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response<Body> {
         let details = ProblemDetails {
-            kind: "about:blank",
+            kind: self.kind,
             title: self.status.canonical_reason().unwrap_or("Error"),
             status: self.status.as_u16(),
             detail: self.detail,
@@ -119,7 +122,13 @@ impl From<ServiceError> for Problem {
             }
             E::OutcomeUnknown(_) => StatusCode::GATEWAY_TIMEOUT,
         };
-        Self::new(status, error.to_string())
+        let problem = Self::new(status, error.to_string());
+        let kind = match error {
+            E::UnknownLease(_) => "urn:hearth:unknown-lease",
+            E::TimedOut(_) => "urn:hearth:timed-out",
+            _ => problem.kind,
+        };
+        Self { kind, ..problem }
     }
 }
 

@@ -60,6 +60,26 @@ impl Parameters {
         }
         Ok(value)
     }
+
+    /// Takes a parameter that is `true` or `false`, and false by default.
+    pub(super) fn flag(&mut self, name: &str) -> Result<bool, Problem> {
+        let flag = self.one(name)?.map_or(Ok(false), |text| text.parse());
+        flag.map_err(|_| Problem::invalid(format!("invalid {name}: expected true or false")))
+    }
+
+    /// Takes a parameter that is the number of items in an answer. The service checks its range.
+    pub(super) fn count(&mut self, name: &str) -> Result<Option<i64>, Problem> {
+        let count = self.one(name)?.map(|text| text.parse()).transpose();
+        count.map_err(|_| {
+            Problem::invalid(format!("invalid {name}: expected a number from 1 to 1000"))
+        })
+    }
+}
+
+/// Returns the id in a path below `/api/v1/leases/`. No id needs percent-encoding.
+pub(super) fn lease(path: &str) -> &str {
+    let rest = path.strip_prefix("/api/v1/leases/").unwrap_or(path);
+    rest.strip_suffix("/renew").unwrap_or(rest)
 }
 
 /// Decodes the name in the path of a request, which is everything behind `/api/v1/names/`.

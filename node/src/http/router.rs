@@ -15,7 +15,7 @@ use super::guard::protect;
 use super::port::Client;
 use super::problem::Problem;
 use super::socket::Lack;
-use super::{api, conditions, events, openapi, page, probes};
+use super::{api, conditions, events, leases, openapi, page, probes};
 
 /// Maximum length of all headers of a request in bytes.
 const HEADERS_LEN_MAX: usize = 16 << 10;
@@ -32,6 +32,10 @@ pub(super) static ROUTES: LazyLock<(Router, OpenApi)> = LazyLock::new(|| {
         routes!(page::get_page),
         routes!(api::list_names),
         routes!(api::get_name, api::put_name, api::delete_name),
+        routes!(api::post_unique_name),
+        routes!(leases::list_leases, leases::grant_lease),
+        routes!(leases::get_lease, leases::revoke_lease),
+        routes!(leases::renew_lease),
         routes!(api::get_cluster),
         routes!(events::get_events),
         routes!(probes::get_livez),
@@ -42,6 +46,7 @@ pub(super) static ROUTES: LazyLock<(Router, OpenApi)> = LazyLock::new(|| {
         for (path, item) in &paths.paths {
             let methods = [
                 item.get.as_ref().and(Some("GET, HEAD")),
+                item.post.as_ref().and(Some("POST")),
                 item.put.as_ref().and(Some("PUT")),
                 item.delete.as_ref().and(Some("DELETE")),
                 item.options.as_ref().and(Some("OPTIONS")),

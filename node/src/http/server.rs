@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderValue, Response, StatusCode, header};
 use futures::stream;
+use serde::Serialize;
 use tokio::sync::{Semaphore, watch};
 
 use super::problem::Problem;
@@ -33,13 +34,17 @@ pub(super) struct Server {
     pub(super) large_bodies: Shares,
     changes: Arc<Semaphore>,
     answers: Shares,
+    waits: Shares,
     /// Turns true when the node stops.
     pub(super) stopping: watch::Receiver<bool>,
 }
 
 impl Server {
     pub(super) fn new(service: Arc<Service>, stopping: watch::Receiver<bool>) -> Self {
+        // Requests that wait leave half of the connections to others, also within one address.
+        let (count_max, share_max) = super::connection_limits();
         Self {
+            waits: Shares::new(count_max.div_ceil(2), share_max.div_ceil(2)),
             service,
             large_bodies: Shares::new(LARGE_BODY_COUNT_MAX, LARGE_BODY_SHARE_MAX),
             changes: Arc::new(Semaphore::new(CHANGE_COUNT_MAX)),
@@ -64,6 +69,26 @@ impl Server {
             done
         });
         Ok(task.await.map_err(Problem::defect)??)
+    }
+
+    /// Takes the place of a request that waits for a name.
+    pub(super) fn waiting_place(&self, peer: Peer) -> Result<Place, ServiceError> {
+        self.waits.take(peer).ok_or_else(|| {
+            let text = "too many HTTP requests wait for names; follow /api/v1/events, which serves many names at once";
+            ServiceError::TooMany(text.to_owned())
+        })
+    }
+
+    /// Returns an answer to `peer` with `value` as JSON.
+    pub(super) fn json(
+        &self,
+        peer: Peer,
+        status: StatusCode,
+        value: &impl Serialize,
+    ) -> Result<Response<Body>, Problem> {
+        let json = serde_json::to_vec(value).map_err(Problem::defect)?;
+        let memory = self.reserve(peer, json.len())?;
+        Ok(reply(status, json, memory))
     }
 
     /// Reserves memory for an answer of `len` bytes to `peer`. A short answer needs none, so that clients

@@ -80,7 +80,7 @@ impl Drop for Lines {
 /// A change that a client asks for, as far as the log shows it. A key without a value is left out.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Deed {
-    /// `register`, `remove`, `set_metadata`, or a call that administers the cluster.
+    /// `register`, `remove`, `set_metadata`, `grant_lease`, `revoke_lease`, or a call that administers the cluster.
     action: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<String>,
@@ -92,6 +92,11 @@ pub(crate) struct Deed {
     uri: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     tags: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease: Option<String>,
+    /// The duration of a new lease.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    seconds: Option<f64>,
     /// The number of names that were removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) count: Option<u64>,
@@ -128,6 +133,16 @@ impl Deed {
 
     pub(crate) fn uri(mut self, uri: &str) -> Self {
         self.uri = Some(cut(uri).into_owned());
+        self
+    }
+
+    pub(crate) fn lease(mut self, id: &str) -> Self {
+        self.lease = Some(cut(id).into_owned());
+        self
+    }
+
+    pub(super) const fn seconds(mut self, seconds: f64) -> Self {
+        self.seconds = Some(seconds);
         self
     }
 

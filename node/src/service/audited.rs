@@ -8,7 +8,7 @@ use std::fmt;
 use hearth_wire::access::Who;
 
 use super::audit::{Audit, Deed, cut};
-use super::{Caller, Change, Changed, Peer, Service, ServiceError, Via};
+use super::{Caller, Change, Changed, Peer, Registration, Service, ServiceError, Via};
 
 /// A change under way, if there is an audit log. Its line is written when it is dropped: a request that is given up,
 /// because its connection ends, may still change something.
@@ -66,17 +66,22 @@ impl Change {
     /// Returns the change as the audit log shows it.
     pub(crate) fn deed(&self) -> Deed {
         match self {
-            Self::Register(new) => Deed::new("register")
-                .name(&new.name)
-                .uri(new.uri.text())
-                .tags(new.tags.as_ref()),
+            Self::Register(new) => new.deed(),
             Self::SetMetadata { name, tags } => {
                 Deed::new("set_metadata").name(name).tags(Some(tags))
             }
-            Self::Remove(name) => Deed::new("remove").name(name),
+            Self::Remove(name, _) => Deed::new("remove").name(name),
             Self::RemovePrefixes(all) => Deed::new("remove").prefixes(all),
             Self::RemoveMatching(pattern) => Deed::new("remove").regex(pattern),
         }
+    }
+}
+
+impl Registration {
+    pub(super) fn deed(&self) -> Deed {
+        let deed = Deed::new("register").name(&self.name);
+        let deed = deed.uri(&self.uri.text()).tags(self.tags.as_ref());
+        self.lease.iter().fold(deed, |deed, id| deed.lease(id))
     }
 }
 

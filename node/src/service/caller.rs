@@ -29,6 +29,8 @@ pub(crate) struct Caller {
     /// The open challenge.
     nonce: Option<Box<str>>,
     wrong_proof_count: u8,
+    /// True if the URIs that it registers are those of other machines' daemons.
+    keeps_addresses: bool,
     presence: Presence,
 }
 
@@ -147,6 +149,7 @@ impl Caller {
             doubt: None,
             nonce: None,
             wrong_proof_count: 0,
+            keeps_addresses: false,
             presence: Presence::default(),
         }
     }
@@ -159,6 +162,15 @@ impl Caller {
     /// Records that the client signs its messages with the HMAC key, which the first one tells.
     pub(crate) const fn show_key(&mut self) {
         self.identity.has_key = true;
+    }
+
+    /// Records that the client registers on behalf of others, so that its URIs are neither repaired nor reported.
+    pub(crate) const fn keep_addresses(&mut self) {
+        self.keeps_addresses = true;
+    }
+
+    pub(super) const fn keeps_addresses(&self) -> bool {
+        self.keeps_addresses
     }
 
     pub(super) const fn via(&self) -> Via {

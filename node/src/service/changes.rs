@@ -1,15 +1,16 @@
 //! Changes of names: their checks, their commands, and the meaning of the replies.
 
+use std::borrow::Cow;
 use std::sync::Once;
 use std::time::Instant;
 
-use hearth_storage::{Command, IfTaken, Name, Refusal, Reply, Tags};
+use hearth_storage::{Action, Command, Edit, IfTaken, LeaseId, Name, Refusal, Reply, Tags, Term};
 use hearth_wire::Uri;
 use hearth_wire::access::Ask;
 
 use super::audited::Audited;
-use super::permission::Reach;
-use super::{Caller, NAME_SERVER, Service, ServiceError};
+use super::leases::{self, Use};
+use super::{Caller, NAME_SERVER, NameRecord, Service, ServiceError, conditions};
 
 /// Limit on the bytes that a registration takes in the index by tag, as a multiple of `registration_len_max`.
 const INDEX_GROWTH_MAX: usize = 16;
@@ -22,7 +23,8 @@ pub(crate) enum Change {
         name: Name,
         tags: Tags,
     },
-    Remove(Name),
+    /// Removes a name if it meets these terms. One that is not registered needs to meet none.
+    Remove(Name, Vec<Term>),
     /// Removes all names that start with one of these prefixes, atomically.
     RemovePrefixes(Vec<String>),
     /// Removes all names that this pattern matches at their start, atomically.
@@ -37,14 +39,17 @@ pub(crate) struct Registration {
     /// `None` if the client has given none.
     pub(crate) tags: Option<Tags>,
     pub(crate) if_taken: IfTaken,
+    /// The id of the lease that the name ends with. Without one, the name leaves the lease that it has.
+    pub(crate) lease: Option<String>,
+    /// The terms that the name must meet. They are checked where the change is applied, after everything else.
+    pub(crate) condition: Vec<Term>,
 }
 
-/// The URI of a registration. It is stored as the client wrote it.
+/// The URI of a registration. It is stored as the client wrote it, unless its address is repaired.
 #[derive(Debug, Clone)]
 pub(crate) enum NewUri {
     Unchecked(String),
-    /// The text of a [`Uri`].
-    Parsed(String),
+    Parsed(Box<Uri>),
 }
 
 /// The result of a change.
@@ -56,7 +61,7 @@ pub(crate) enum Changed {
 }
 
 /// A change after its checks.
-pub(super) enum Plan {
+enum Plan {
     /// Nothing is to be changed.
     Known(Changed),
     Write(Command, Then),
@@ -70,14 +75,18 @@ pub(super) enum Plan {
 pub(super) enum Then {
     /// That of a registration that replaces.
     Registered,
-    /// That of a registration that is refused if this name is taken, or is not the client's own.
-    RegisteredUnlessTaken(Name),
+    /// That of a registration that the registry may refuse.
+    RegisteredOnTerms {
+        name: Name,
+        if_taken: IfTaken,
+        lease: Option<LeaseId>,
+    },
     /// That of new metadata for this name.
     MetadataSet(Name),
     /// That of a removal, whose result is a count.
     Removed,
-    /// That of a removal that is refused if this name is not the client's own.
-    RemovedOwn(Name),
+    /// That of a removal that is refused if this name is not the client's own, or does not meet a condition.
+    RemovedOnTerms(Name),
 }
 
 /// Commands that are proposed together, with the meanings of their replies and their lines in the audit log.
@@ -86,10 +95,34 @@ struct Group(Vec<Command>, Vec<(Then, Audited)>);
 
 type Results = Vec<Result<Changed, ServiceError>>;
 
+impl Registration {
+    /// Creates a registration that replaces, without a lease and without a condition.
+    pub(crate) const fn new(name: Name, uri: NewUri, tags: Option<Tags>) -> Self {
+        Self {
+            name,
+            uri,
+            tags,
+            if_taken: IfTaken::Replace,
+            lease: None,
+            condition: Vec::new(),
+        }
+    }
+
+    /// Turns the name into a new one that starts with it. The 64 random bits make a conflict all but impossible, and the
+    /// condition makes it harmless.
+    pub(crate) fn unique(mut self) -> Self {
+        self.name = format!("{}{:016x}", self.name, rand::random::<u64>());
+        self.condition = vec![Term::Absent];
+        self
+    }
+}
+
 impl NewUri {
-    pub(crate) fn text(&self) -> &str {
-        let (Self::Unchecked(text) | Self::Parsed(text)) = self;
-        text
+    pub(crate) fn text(&self) -> Cow<'_, str> {
+        match self {
+            Self::Unchecked(text) => text.into(),
+            Self::Parsed(uri) => uri.to_string().into(),
+        }
     }
 }
 
@@ -101,11 +134,37 @@ impl Service {
         change: Change,
     ) -> Result<Changed, ServiceError> {
         let audited = self.audited(caller, || change.deed());
-        let result = match self.plan(caller, change) {
+        let result = match self.plan(caller, change).await {
             Ok(plan) => self.carry_out(caller, plan).await,
             Err(error) => Err(error),
         };
         audited.end_change(&result);
+        result
+    }
+
+    /// Makes a registration as [`Self::change`] does, and returns the record that it wrote. The name server's own name has
+    /// none, and so counts as taken.
+    pub(crate) async fn register(
+        &self,
+        caller: &Caller,
+        new: Registration,
+    ) -> Result<NameRecord, ServiceError> {
+        let audited = self.audited(caller, || new.deed());
+        let name = new.name.clone();
+        let registering = async {
+            let Plan::Write(command, then) = self.plan_registration(caller, new).await? else {
+                return Err(ServiceError::NameTaken(name));
+            };
+            let lease = match then {
+                Then::RegisteredOnTerms { lease, .. } => lease,
+                _ => None,
+            };
+            let written = self.replica.register(command, self.deadline()).await?;
+            let entry = written.map_err(|refusal| self.refused(caller, then, refusal))?;
+            Ok(self.written_record(caller, (name, entry), lease))
+        };
+        let result = registering.await;
+        audited.end(&result);
         result
     }
 
@@ -117,7 +176,7 @@ impl Service {
         let mut group = Group::default();
         for change in changes {
             let audited = self.audited(caller, || change.deed());
-            let plan = self.plan(caller, change);
+            let plan = self.plan(caller, change).await;
             if let Ok(Plan::Write(command, then)) = plan {
                 let may_be_refused = !matches!(then, Then::Registered | Then::Removed);
                 group.0.push(command);
@@ -174,13 +233,18 @@ impl Service {
         self.permit(caller, Ask::Write(name))
     }
 
-    /// Checks the URI of a registration.
-    pub(crate) fn check_uri(&self, uri: &NewUri) -> Result<(), ServiceError> {
-        if let NewUri::Unchecked(text) = uri {
-            let parsed = Uri::parse(text, self.config.clients.ns_port);
-            parsed.map_err(|error| ServiceError::InvalidUri(error.to_string()))?;
+    /// Checks the URI of a registration, and returns it with its text.
+    pub(crate) fn check_uri(&self, uri: NewUri) -> Result<(Uri, String), ServiceError> {
+        match uri {
+            NewUri::Parsed(uri) => {
+                let text = uri.to_string();
+                Ok((*uri, text))
+            }
+            NewUri::Unchecked(text) => match Uri::parse(&text, self.config.clients.ns_port) {
+                Ok(uri) => Ok((uri, text)),
+                Err(error) => Err(ServiceError::InvalidUri(error.to_string())),
+            },
         }
-        Ok(())
     }
 
     /// Checks the number of tags or prefixes in a request.
@@ -193,9 +257,9 @@ impl Service {
         Ok(())
     }
 
-    pub(super) fn plan(&self, caller: &Caller, change: Change) -> Result<Plan, ServiceError> {
+    async fn plan(&self, caller: &Caller, change: Change) -> Result<Plan, ServiceError> {
         Ok(match change {
-            Change::Register(new) => return self.plan_registration(caller, new),
+            Change::Register(new) => return self.plan_registration(caller, new).await,
             Change::SetMetadata { name, mut tags } => {
                 let owner = self.check_change(caller, &name)?;
                 if name == NAME_SERVER {
@@ -209,22 +273,37 @@ impl Service {
                 };
                 Plan::Write(command, then)
             }
-            Change::Remove(name) => match self.check_change(caller, &name)? {
-                _ if name == NAME_SERVER => Plan::Known(Changed::Removed(0)),
-                None => Plan::Write(Command::Remove { name }, Then::Removed),
-                Some(owner) => {
-                    let names = vec![name.clone()];
-                    Plan::Write(Command::RemoveOwn { names, owner }, Then::RemovedOwn(name))
+            Change::Remove(name, condition) => {
+                let owner = self.check_change(caller, &name)?.map(Term::Owner);
+                if name == NAME_SERVER {
+                    return Ok(Plan::Known(Changed::Removed(0)));
                 }
-            },
+                let terms: Vec<_> = owner.into_iter().chain(condition).collect();
+                let then = match terms.is_empty() {
+                    true => Then::Removed,
+                    false => Then::RemovedOnTerms(name.clone()),
+                };
+                let action = Action::Remove;
+                Plan::Write(
+                    conditions::command(Edit {
+                        name,
+                        action,
+                        terms,
+                    }),
+                    then,
+                )
+            }
             Change::RemovePrefixes(prefixes) => Plan::RemovePrefixes(prefixes),
             Change::RemoveMatching(pattern) => Plan::RemoveMatching(pattern),
         })
     }
 
-    fn plan_registration(&self, caller: &Caller, new: Registration) -> Result<Plan, ServiceError> {
-        self.check_uri(&new.uri)?;
-        let (NewUri::Unchecked(uri) | NewUri::Parsed(uri)) = new.uri;
+    async fn plan_registration(
+        &self,
+        caller: &Caller,
+        new: Registration,
+    ) -> Result<Plan, ServiceError> {
+        let (uri, text) = self.check_uri(new.uri)?;
         let (name, mut tags, if_taken) = (new.name, new.tags.unwrap_or_default(), new.if_taken);
         let owner = self.check_change(caller, &name)?;
         if name == NAME_SERVER {
@@ -233,27 +312,35 @@ impl Service {
                 IfTaken::Replace => Ok(Plan::Known(Changed::Done)),
             };
         }
+        let uri = self.examine_address(caller, &name, &uri, text);
         self.check_entry(&name, uri.len(), &mut tags)?;
-        let then = match (if_taken, &owner) {
-            (IfTaken::Replace, None) => Then::Registered,
-            _ => Then::RegisteredUnlessTaken(name.clone()),
+        let lease = match &new.lease {
+            Some(id) => Some(Box::pin(self.permit_lease(caller, id, Use::Attach)).await?),
+            None => None,
         };
-        let command = match owner {
-            None => Command::Register {
-                name,
-                uri,
-                tags,
+        // The first term that is not met is the refusal. A client that asks for a free name is told that it is taken, whoever
+        // owns it.
+        let must_be_free = if_taken == IfTaken::Refuse || new.condition == [Term::Absent];
+        let mut terms = Vec::from_iter(lease.map(Term::Lease));
+        terms.extend(must_be_free.then_some(Term::Absent));
+        terms.extend(owner.map(Term::Owner).into_iter().chain(new.condition));
+        let then = match terms.is_empty() {
+            true => Then::Registered,
+            false => Then::RegisteredOnTerms {
+                name: name.clone(),
                 if_taken,
-            },
-            Some(owner) => Command::RegisterOwn {
-                name,
-                uri,
-                tags,
-                if_taken,
-                owner,
+                lease,
             },
         };
-        Ok(Plan::Write(command, then))
+        let action = Action::Register { uri, tags };
+        Ok(Plan::Write(
+            conditions::command(Edit {
+                name,
+                action,
+                terms,
+            }),
+            then,
+        ))
     }
 
     /// Checks the size of an entry, and drops tags that the storage cannot keep, as Pyro does. Each record in the index by
@@ -331,29 +418,53 @@ impl Service {
         then: Then,
         reply: Reply,
     ) -> Result<Changed, ServiceError> {
-        let refusal = match (reply, &then) {
-            (Reply::Refused(refusal), _) => refusal,
-            (Reply::Removed(count), _) => return Ok(Changed::Removed(count)),
-            (Reply::Done, Then::Removed | Then::RemovedOwn(_)) => return Ok(Changed::Removed(0)),
-            (Reply::Done, _) => return Ok(Changed::Done),
-        };
-        let may_read = || self.reach(caller, Ask::Read) == Reach::All;
-        Err(match (then, refusal) {
-            (Then::RegisteredUnlessTaken(name), Refusal::NotOwner) => {
-                self.refuse_foreign(caller, &name)
-            }
-            (Then::MetadataSet(name) | Then::RemovedOwn(name), Refusal::NotOwner) if may_read() => {
-                self.refuse_foreign(caller, &name)
-            }
+        match (reply, then) {
+            (Reply::Removed(count), _) => Ok(Changed::Removed(count)),
+            (Reply::Done, Then::Removed | Then::RemovedOnTerms(_))
+            | (Reply::Refused(Refusal::NotOwner), Then::Removed) => Ok(Changed::Removed(0)),
+            (Reply::Done, _) => Ok(Changed::Done),
             // A client that may not read is not told that the name exists.
-            (Then::RemovedOwn(_), _) | (Then::Removed, Refusal::NotOwner) => {
-                return Ok(Changed::Removed(0));
+            (Reply::Refused(Refusal::NotOwner), Then::RemovedOnTerms(_))
+                if !self.may_read(caller) =>
+            {
+                Ok(Changed::Removed(0))
             }
-            (Then::MetadataSet(name), _) => ServiceError::UnknownName(name),
-            (Then::RegisteredUnlessTaken(name), _) => ServiceError::NameTaken(name),
+            (Reply::Refused(refusal), then) => Err(self.refused(caller, then, refusal)),
+        }
+    }
+
+    /// Returns the error for a command that the registry has refused.
+    fn refused(&self, caller: &Caller, then: Then, refusal: Refusal) -> ServiceError {
+        use Then::{MetadataSet, RegisteredOnTerms, RemovedOnTerms};
+        match (then, refusal) {
+            (RegisteredOnTerms { name, .. } | RemovedOnTerms(name), Refusal::NotOwner) => {
+                self.refuse_foreign(caller, &name)
+            }
+            (MetadataSet(name), Refusal::NotOwner) if self.may_read(caller) => {
+                self.refuse_foreign(caller, &name)
+            }
+            (MetadataSet(name), _) => ServiceError::UnknownName(name),
+            (
+                RegisteredOnTerms {
+                    name,
+                    if_taken: IfTaken::Refuse,
+                    ..
+                },
+                Refusal::NameTaken { .. },
+            ) => ServiceError::NameTaken(name),
+            (
+                RegisteredOnTerms { name, .. } | RemovedOnTerms(name),
+                Refusal::NameTaken { .. } | Refusal::Unmet,
+            ) => ServiceError::Unmet(name),
+            (
+                RegisteredOnTerms {
+                    lease: Some(id), ..
+                },
+                refusal,
+            ) => leases::refused(refusal, id),
             (_, Refusal::Pattern(text)) => ServiceError::PatternRefused(text),
             (_, other) => ServiceError::Refused(format!("{other:?}")),
-        })
+        }
     }
 
     /// Returns the time until which a change that begins now may wait for the cluster.

@@ -43,6 +43,14 @@ impl Directions {
         }
         directions
     }
+
+    /// Returns the host at which clients reach the node; `None` for a unix socket.
+    pub(super) fn host(&self) -> Option<String> {
+        match Location::parse(&self.address, None) {
+            Ok(Location::Tcp { host, .. }) => Some(host),
+            _ => None,
+        }
+    }
 }
 
 /// Returns `host` if the node's certificate covers it, and otherwise a host that it does cover.

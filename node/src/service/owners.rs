@@ -38,6 +38,8 @@ pub(super) struct Machine {
     cards: Vec<String>,
     /// [`NONE`] for a node alone.
     peer_addr: String,
+    /// The IP addresses of all its interfaces.
+    pub(super) addresses: Vec<IpAddr>,
 }
 
 /// A client as the owner of names.
@@ -58,10 +60,12 @@ impl Service {
 
     /// Returns `caller` as the owner of names.
     pub(super) fn owner(&self, caller: &Caller) -> Owner {
-        let machine = self
-            .machine
-            .get_or_init(|| Machine::of(&self.replica, self.peer_addr.get()).into());
-        Owner::new(caller.identity(), machine)
+        Owner::new(caller.identity(), self.machine())
+    }
+
+    pub(super) fn machine(&self) -> &Arc<Machine> {
+        let find = || Machine::of(&self.replica, self.peer_addr.get()).into();
+        self.machine.get_or_init(find)
     }
 
     /// Returns the owner that a command of `caller` about `name` carries.
@@ -149,7 +153,13 @@ impl Machine {
             card,
             cards,
             peer_addr,
+            addresses: (interfaces.iter().filter_map(|it| it.address.ip_addr())).collect(),
         }
+    }
+
+    /// Returns the host at which other nodes reach this one.
+    pub(super) fn peer_host(&self) -> Option<&str> {
+        (self.peer_addr != NONE).then(|| host_of(&self.peer_addr))
     }
 
     /// Returns true if the facts behind the `@` of an owner are those of this machine, now or earlier.
@@ -209,6 +219,7 @@ mod tests {
             card: words[3].clone(),
             cards: Vec::from_iter((words[3] != NONE).then(|| words[3].clone())),
             peer_addr: words[4].clone(),
+            addresses: Vec::new(),
         }
     }
 

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use hearth_storage::pattern::STEP_COUNT_MAX;
-use hearth_storage::{Bounds, Entry, Name, Pattern, Selection, Steps, Tags};
+use hearth_storage::{Bounds, Entry, LeaseId, Name, Pattern, Selection, Steps, Tags};
 use hearth_text::Search;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::addresses::Origins;
+use super::health::{Health, NameHealth};
 use super::revisions::Revisions;
 use super::timeline::rfc3339;
-use super::{Presence, Reader, Service, ServiceError, search};
+use super::{Caller, Presence, Reader, Service, ServiceError, search};
 
 /// Number of pages that are made at once.
 pub(super) const TURN_COUNT: usize = 2;
@@ -36,6 +38,10 @@ pub(crate) struct PageRequest {
     pub(crate) regex: Option<String>,
     /// The text of a search box.
     pub(crate) search: String,
+    /// The state that the names must have.
+    pub(crate) health: Option<Health>,
+    /// True for only the names with a loopback URI that were registered from another machine.
+    pub(crate) loopback: bool,
     /// The number of names.
     pub(crate) limit: Option<i64>,
     /// `next` of the page before.
@@ -43,17 +49,25 @@ pub(crate) struct PageRequest {
 }
 
 impl PageRequest {
-    /// Reads the search, and moves its regular expression into the request.
+    /// Reads the search, and moves its regular expression and its state of health into the request.
     fn read_search(&mut self) -> Result<Search, ServiceError> {
         let search = Search::parse(&self.search);
         let mut search = search.map_err(|error| ServiceError::Invalid(error.to_string()))?;
         check_tag_count("the search", &search.tags_all)?;
         check_tag_count("the search", &search.tags_any)?;
+        let health = search.health.take().map(|state| state.parse());
+        let health = health.transpose().map_err(ServiceError::Invalid)?;
         let twice = if search.regex.is_some() && self.regex.is_some() {
             "an /expression/ cannot be combined with regex"
         } else if !search.tags_any.is_empty() && !self.selection.tags_any.is_empty() {
             "#a|b cannot be combined with metadata_any"
+        } else if health
+            .zip(self.health)
+            .is_some_and(|(one, other)| one != other)
+        {
+            "health:STATE cannot be combined with another health"
         } else {
+            self.health = self.health.or(health);
             self.regex = self.regex.take().or(search.regex.take());
             return Ok(search);
         };
@@ -96,6 +110,18 @@ pub(crate) struct NameRecord {
     pub(crate) created: String,
     /// The time of the last change. `null` if this node has no record of it.
     changed_at: Option<String>,
+    /// The id of the lease with which the name ends. `null` without one.
+    lease: Option<String>,
+    /// The result of the health checks of its object.
+    pub(crate) health: Health,
+    /// The time since which it has that state. `null` while the state is unknown.
+    pub(crate) health_since: Option<String>,
+    /// The reason why it is unhealthy, or `null`.
+    pub(crate) health_reason: Option<String>,
+    /// The IP address of the client that registered it. Only in a list with `loopback=true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    registered_from: Option<String>,
 }
 
 impl Reader<'_> {
@@ -121,13 +147,17 @@ impl Reader<'_> {
         check_tag_count("metadata_any", &request.selection.tags_any)?;
         let search = request.read_search()?;
         self.service.read_point().await?;
+        let origins = match request.loopback {
+            true => Some(self.service.loopback_origins().await),
+            false => None,
+        };
         let pattern_turn = match request.regex {
             Some(_) => Some(self.service.page_patterns.take_soon().await?),
             None => None,
         };
         let service = Arc::clone(self.service);
         let make = move |presence: &Presence| {
-            let page = service.page(request, search, count_max, presence);
+            let page = service.page(request, search, origins.as_ref(), count_max, presence);
             drop(pattern_turn);
             page.map(encode)
         };
@@ -141,6 +171,7 @@ impl Service {
         &self,
         mut request: PageRequest,
         search: Search,
+        origins: Option<&Origins>,
         count_max: usize,
         presence: &Presence,
     ) -> Result<NamePage, ServiceError> {
@@ -158,8 +189,32 @@ impl Service {
             Ok(self.replica.find(selection, after, count_max, bounds)??)
         };
         let after = request.after.as_deref();
-        let found = search::page(&find, request.selection, search, after, count_max)?;
+        let view = self.health_view();
+        let origin = |name: &str, uri: &str| origins.and_then(|origins| origins.of(name, uri));
+        let passes = |name: &str, uri: &str| {
+            request
+                .health
+                .is_none_or(|state| view.of(uri).state == state)
+                && (origins.is_none() || origin(name, uri).is_some())
+        };
+        // The web page asks for these all the time, and usually there are none.
+        let finds_none = origins.is_some_and(Origins::is_empty);
+        let found = if finds_none {
+            search::nothing(self.applied_count()?)
+        } else {
+            let has_sieve = request.health.is_some() || origins.is_some();
+            let sieve = has_sieve.then_some::<&search::Sieve<'_>>(&passes);
+            search::page(&find, request.selection, search, sieve, after, count_max)?
+        };
         let (names, revisions) = (found.entries.into_iter(), Revisions::of(&self.replica));
+        let record = |(name, entry): (Name, Entry)| {
+            let registered_from = origin(&name, &entry.uri).map(|it| it.to_string());
+            let (lease, health) = (self.replica.lease_of(&name, &entry), view.of(&entry.uri));
+            NameRecord {
+                registered_from,
+                ..self.record_with((name, entry), revisions, lease, health)
+            }
+        };
         Ok(NamePage {
             revision: revisions.id(revision),
             run: revisions.run(),
@@ -167,11 +222,37 @@ impl Service {
             total_is_exact: found.total_is_exact,
             registered: found.registered,
             next: found.next,
-            names: names.map(|found| self.record(found, revisions)).collect(),
+            names: names.map(record).collect(),
         })
     }
 
     pub(super) fn record(&self, (name, entry): (Name, Entry), revisions: Revisions) -> NameRecord {
+        let lease = self.replica.lease_of(&name, &entry);
+        let health = self.health_view().of(&entry.uri);
+        self.record_with((name, entry), revisions, lease, health)
+    }
+
+    /// Returns the record of an entry that `caller` has written. Health is only for clients that may read.
+    pub(super) fn written_record(
+        &self,
+        caller: &Caller,
+        (name, entry): (Name, Entry),
+        lease: Option<LeaseId>,
+    ) -> NameRecord {
+        let health = match self.may_read(caller) {
+            true => self.health_view().of(&entry.uri),
+            false => NameHealth::default(),
+        };
+        self.record_with((name, entry), self.revisions(), lease, health)
+    }
+
+    fn record_with(
+        &self,
+        (name, entry): (Name, Entry),
+        revisions: Revisions,
+        lease: Option<LeaseId>,
+        health: NameHealth,
+    ) -> NameRecord {
         NameRecord {
             name,
             uri: entry.uri,
@@ -179,6 +260,11 @@ impl Service {
             revision: revisions.revision(entry.revision),
             created: revisions.revision(entry.created),
             changed_at: self.timeline.time_of(entry.revision).map(rfc3339),
+            lease: lease.map(|id| id.to_string()),
+            health: health.state,
+            health_since: health.since.map(rfc3339),
+            health_reason: health.reason,
+            registered_from: None,
         }
     }
 }

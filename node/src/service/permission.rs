@@ -176,7 +176,13 @@ impl Gate {
         self.deny(caller, what, name, verdict)
     }
 
-    fn deny(&self, caller: &Caller, what: &str, name: Option<&str>, verdict: &str) -> ServiceError {
+    pub(super) fn deny(
+        &self,
+        caller: &Caller,
+        what: &str,
+        name: Option<&str>,
+        verdict: &str,
+    ) -> ServiceError {
         self.denials.note_denial(&caller.peer(), what, name);
         let quoted = name.map(|name| format!(" '{}'", beginning(name)));
         let doubt = caller
@@ -241,6 +247,31 @@ impl Service {
         Err(self
             .gate
             .deny(caller, what, Some(pattern), "do not allow it"))
+    }
+
+    /// Checks that there is any name that `caller` may change. `what` and `subject` describe the call.
+    pub(super) fn permit_any_change(
+        &self,
+        caller: &Caller,
+        what: &str,
+        subject: Option<&str>,
+    ) -> Result<(), ServiceError> {
+        let gate = &self.gate;
+        let samples = |access: &Access| access.samples("").map(str::to_owned).collect();
+        let samples: Vec<String> = gate.with_rules(caller, samples);
+        let mut asks = samples.iter().map(|name| Ask::Write(name));
+        if asks.clone().any(|ask| gate.verdict(caller, ask).0) {
+            return Ok(());
+        }
+        let denied = gate.deny(caller, what, subject, "let this client change no name");
+        Err(match asks.any(|ask| gate.lacks_only_key(caller, ask)) {
+            true => needs_key(caller),
+            false => denied,
+        })
+    }
+
+    pub(super) fn may_read(&self, caller: &Caller) -> bool {
+        self.reach(caller, Ask::Read) == Reach::All
     }
 
     /// Returns the error for a change of a name that is not the client's own, and logs the denial.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hearth_storage::{Answer, Entry, Name, Query};
 use hearth_wire::access::Ask;
 
-use super::{Caller, Service, ServiceError};
+use super::{Caller, Service, ServiceError, reads};
 use crate::metrics::Metrics;
 
 /// A client that may read. Every read is a method of this type, so none can leave out the check.
@@ -32,6 +32,12 @@ impl Service {
     /// Returns once the state that this node has applied may be shown.
     pub(super) async fn read_point(&self) -> Result<(), ServiceError> {
         self.reads.admit(&self.replica).await
+    }
+
+    /// Returns once this node has applied all acknowledged changes, whatever `--reads` says.
+    pub(super) async fn catch_up(&self) -> Result<(), ServiceError> {
+        let barrier = self.replica.read_barrier(self.config.clients.call_timeout);
+        barrier.await.map_err(reads::refusal)
     }
 
     /// Returns the name and its entry in the state that this node has applied.

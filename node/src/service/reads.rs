@@ -156,7 +156,7 @@ async fn confirmation(replica: &Replica) -> Option<Result<(), ReadError>> {
     }
 }
 
-fn refusal(error: ReadError) -> ServiceError {
+pub(super) fn refusal(error: ReadError) -> ServiceError {
     match error {
         ReadError::NoQuorum(reason) => ServiceError::NoQuorum(reason),
         other => ServiceError::CannotAnswer(other.to_string()),

@@ -1,6 +1,6 @@
 //! Pages of the names that a [`Search`] finds.
 //!
-//! Tags and the regular expression go to the store, which has an index. For words, one call examines a bounded part of the
+//! Tags and the regular expression go to the store, which has an index. For words and for a [`Sieve`], one call examines a bounded part of the
 //! names that the store selects, and tells where the next call continues.
 
 use hearth_storage::{FoundPage, Selection};
@@ -15,12 +15,27 @@ const SCAN_COUNT_MAX: usize = 30_000;
 pub(super) type Find<'a> =
     dyn Fn(&Selection, Option<&str>, usize) -> Result<FoundPage, ServiceError> + 'a;
 
-/// Returns up to `count_max` names after `after` that satisfy both `selection` and `search`. The caller has moved the
+/// A further condition on a name and its URI.
+pub(super) type Sieve<'a> = dyn Fn(&str, &str) -> bool + 'a;
+
+/// Returns the page without names, of a registry that has `registered` of them.
+pub(super) const fn nothing(registered: u64) -> FoundPage {
+    FoundPage {
+        entries: Vec::new(),
+        next: None,
+        total: 0,
+        total_is_exact: true,
+        registered,
+    }
+}
+
+/// Returns up to `count_max` names after `after` that satisfy `selection`, `search` and `sieve`. The caller has moved the
 /// regular expression of the search into the selection.
 pub(super) fn page(
     find: &Find<'_>,
     mut selection: Selection,
     mut search: Search,
+    sieve: Option<&Sieve<'_>>,
     after: Option<&str>,
     count_max: usize,
 ) -> Result<FoundPage, ServiceError> {
@@ -29,13 +44,16 @@ pub(super) fn page(
     }
     selection.tags_all.append(&mut search.tags_all);
     selection.tags_any.append(&mut search.tags_any);
-    if !search.needs_scan() {
+    if !search.needs_scan() && sieve.is_none() {
         return find(&selection, after, count_max);
     }
     let scan = |after| {
         let mut page = find(&selection, after, SCAN_COUNT_MAX)?;
         let entries = &mut page.entries;
-        entries.retain(|(name, entry)| search.matches(name, &entry.uri, &entry.tags));
+        entries.retain(|(name, entry)| {
+            sieve.is_none_or(|passes| passes(name, &entry.uri))
+                && search.matches(name, &entry.uri, &entry.tags)
+        });
         Ok::<_, ServiceError>(page)
     };
     let mut page = scan(after)?;
@@ -125,7 +143,7 @@ mod tests {
             loop {
                 let search = Search::parse(line).expect(line);
                 let all = Selection::default();
-                let page = page(&find, all, search, after.as_deref(), count_max).expect(line);
+                let page = page(&find, all, search, None, after.as_deref(), count_max).expect(line);
                 calls += 1;
                 assert!(page.entries.len() <= count_max, "{line}");
                 assert_eq!(page.total_is_exact, is_exact, "{line}");

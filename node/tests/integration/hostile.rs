@@ -341,7 +341,21 @@ const METHODS: [(&str, &[&str]); 5] = [
             "transfer_leader",
         ],
     ),
-    ("Hearth.Registry", &["events", "find"]),
+    (
+        "Hearth.Registry",
+        &[
+            "events",
+            "find",
+            "get",
+            "grant_lease",
+            "history",
+            "register",
+            "register_unique",
+            "remove",
+            "renew_lease",
+            "revoke_lease",
+        ],
+    ),
     ("Nobody", &["list"]),
 ];
 

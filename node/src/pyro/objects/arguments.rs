@@ -42,6 +42,11 @@ impl Arguments {
         self.optional(index).unwrap_or(Value::None)
     }
 
+    /// Returns the argument without taking it.
+    pub(crate) fn peek(&self, index: usize) -> Option<&Value> {
+        self.0.get(index)?.as_ref()
+    }
+
     /// Takes the argument, or returns `None` if the client did not give one.
     pub(crate) fn optional(&mut self, index: usize) -> Option<Value> {
         self.0.get_mut(index).and_then(Option::take)

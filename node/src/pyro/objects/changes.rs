@@ -63,7 +63,8 @@ impl NameServer<'_> {
             Request::Change(change) => change,
             Request::Removal(name, otherwise) => {
                 if let Some(name) = name {
-                    let removed = Box::pin(service.change(caller, Change::Remove(name))).await;
+                    let removed =
+                        Box::pin(service.change(caller, Change::Remove(name, Vec::new()))).await;
                     if removed != Ok(Changed::Removed(0)) {
                         return results::changed(removed, self.family);
                     }
@@ -91,7 +92,10 @@ impl NameServer<'_> {
     /// registered.
     async fn check(&self, seen: &Understood) -> Result<(), ServiceError> {
         let (service, caller) = (&self.front.service, self.caller);
-        seen.uri.iter().try_for_each(|uri| service.check_uri(uri))?;
+        seen.uri
+            .clone()
+            .map(|uri| service.check_uri(uri))
+            .transpose()?;
         let Some(name) = &seen.name else {
             return Ok(());
         };
@@ -111,16 +115,7 @@ impl NameServer<'_> {
         seen: &mut Understood,
     ) -> Result<Change, Exception> {
         seen.action = "register";
-        let uri = match arguments.required(1) {
-            Value::Uri(uri) => NewUri::Parsed(uri.to_string()),
-            Value::Str(text) => NewUri::Unchecked(text),
-            Value::SurrogateStr(points) => return Err(python::surrogates_not_allowed(points)),
-            _ => {
-                return Err(Exception::type_error(
-                    "only URIs or strings can be registered",
-                ));
-            }
-        };
+        let uri = new_uri(arguments.required(1))?;
         let is_safe = arguments.flag(2, false);
         let (name, tags) = (arguments.required(0), arguments.or_none(3));
         let has_tags = tags != Value::None;
@@ -132,10 +127,8 @@ impl NameServer<'_> {
             IfTaken::Replace
         };
         Ok(Change::Register(Registration {
-            name,
-            uri,
-            tags: has_tags.then_some(tags),
             if_taken,
+            ..Registration::new(name, uri, has_tags.then_some(tags))
         }))
     }
 
@@ -214,7 +207,7 @@ impl NameServer<'_> {
         };
         match (name, otherwise) {
             (Value::Str(name), Ok(None)) if !name.is_empty() => {
-                Request::Change(Change::Remove(name))
+                Request::Change(Change::Remove(name, Vec::new()))
             }
             (Value::Str(name), otherwise) if !name.is_empty() => {
                 Request::Removal(Some(name), otherwise)
@@ -243,14 +236,26 @@ impl Understood {
             deed = deed.name(name);
         }
         if let Some(uri) = &self.uri {
-            deed = deed.uri(uri.text());
+            deed = deed.uri(&uri.text());
         }
         deed
     }
 }
 
+/// Returns the `uri` argument of a registration.
+pub(super) fn new_uri(uri: Value) -> Result<NewUri, Exception> {
+    match uri {
+        Value::Uri(uri) => Ok(NewUri::Parsed(uri)),
+        Value::Str(text) => Ok(NewUri::Unchecked(text)),
+        Value::SurrogateStr(points) => Err(python::surrogates_not_allowed(points)),
+        _ => Err(Exception::type_error(
+            "only URIs or strings can be registered",
+        )),
+    }
+}
+
 /// Returns the text of one element of a `metadata` argument.
-fn tag_text(tag: Value) -> Result<String, Exception> {
+pub(super) fn tag_text(tag: Value) -> Result<String, Exception> {
     match tag {
         Value::Str(tag) => Ok(tag),
         Value::SurrogateStr(points) => Err(python::surrogates_not_allowed(points)),

@@ -1,30 +1,98 @@
-//! The object `Hearth.Registry`: pages of names, and recent changes, for programs that show a registry.
+//! The object `Hearth.Registry`: what the registry can do beyond Pyro's name server, such as pages of names, leases and
+//! conditional changes. The methods that wait are not in this file.
 //!
 //! Like `Hearth.Cluster` it exists beside the two objects of Pyro, appears in none of their lists, and returns plain
-//! dicts, lists, texts and numbers. `find` keeps the promise of `--reads`, as `list` does. `events` tells what this node
-//! has applied so far; a node that lags behind tells the rest later. The name server's own entry is in neither.
+//! dicts, lists, texts and numbers. `get` and `find` keep the promise of `--reads`, as `list` does. `events` tells what this
+//! node has applied so far; a node that lags behind tells the rest later. The name server's own entry is in none of them.
 
 use std::sync::Arc;
 
+use hearth_storage::{Tags, Term};
 use hearth_wire::{Exception, Value};
 
 use super::arguments::Arguments;
+use super::changes::{new_uri, tag_text};
+use super::nameserver::text_for_tags;
 use super::object::Method;
-use super::python::{int_or_none, text_or_none, wrong_type};
-use super::results::plain;
-use crate::service::{Caller, PageRequest, Service};
+use super::python::{self, int_or_none, text, text_or_none, wrong_type};
+use super::results::{int, plain};
+use crate::service::{Caller, Change, Changed, Deed, PageRequest, Registration, Service};
 
 /// Runs a method with arguments that were bound to its signature.
 ///
 /// # Errors
-/// `NamingError` for a bad pattern, and as reads and lists raise it; `TypeError` and `ValueError` for bad arguments.
+/// `NamingError` as the service refuses; `TypeError` and `ValueError` for bad arguments.
 pub(super) async fn call(
+    service: &Arc<Service>,
+    caller: &mut Caller,
+    method: Method,
+    arguments: &mut Arguments,
+) -> Result<Value, Exception> {
+    if method == Method::RegistryKeepAddresses {
+        caller.keep_addresses();
+        return Ok(Value::None);
+    }
+    let caller = &*caller;
+    if method == Method::RegistryRenewLease {
+        let id = text("renew_lease() argument id", arguments.required(0))?;
+        let left = service.renew_lease(caller, &id).await?;
+        return Ok(Value::Float(left.as_secs_f64()));
+    }
+    let Some(deed) = deed(method, arguments) else {
+        return Box::pin(read(service, caller, method, arguments)).await;
+    };
+    // The service writes all other results to the audit log.
+    let note = |exception: &Exception| service.note_failure(caller, deed, &exception.text());
+    Ok(match method {
+        Method::RegistryGrantLease => {
+            let seconds = python::seconds("grant_lease() argument seconds", arguments.required(0));
+            let granting = service.grant_lease(caller, seconds.inspect_err(note)?);
+            Box::pin(granting).await?.id.into()
+        }
+        Method::RegistryRevokeLease => {
+            let id = text("revoke_lease() argument id", arguments.required(0));
+            int(Box::pin(service.revoke_lease(caller, &id.inspect_err(note)?)).await?)
+        }
+        Method::RegistryRemove => {
+            let removal = removal(service, arguments).inspect_err(note)?;
+            match Box::pin(service.change(caller, removal)).await? {
+                Changed::Removed(count) => int(count),
+                Changed::Done => int(0),
+            }
+        }
+        _ => {
+            let new = registration(service, method, arguments).inspect_err(note)?;
+            plain(&Box::pin(service.register(caller, new)).await?)?
+        }
+    })
+}
+
+/// Returns the change that a call asks for, as the audit log shows one that has failed early. `None` if it is no change.
+pub(super) fn deed(method: Method, arguments: &Arguments) -> Option<Deed> {
+    let (deed, with_subject): (_, fn(Deed, &str) -> Deed) = match method {
+        Method::RegistryRegister | Method::RegistryRegisterUnique => {
+            (Deed::new("register"), Deed::name)
+        }
+        Method::RegistryRemove => (Deed::new("remove"), Deed::name),
+        Method::RegistryRevokeLease => (Deed::new("revoke_lease"), Deed::lease),
+        Method::RegistryGrantLease => return Some(Deed::new("grant_lease")),
+        _ => return None,
+    };
+    let subject = arguments.peek(0).and_then(Value::as_str);
+    Some(subject.into_iter().fold(deed, with_subject))
+}
+
+async fn read(
     service: &Arc<Service>,
     caller: &Caller,
     method: Method,
     arguments: &mut Arguments,
 ) -> Result<Value, Exception> {
     let reader = service.reader(caller)?;
+    if method == Method::RegistryGet {
+        let name = text("get() argument name", arguments.required(0))?;
+        return plain(&reader.get(name).await?);
+    }
     if method == Method::RegistryFind {
         let conditions = conditions(arguments.or_none(0))?;
         let request = PageRequest {
@@ -39,6 +107,51 @@ pub(super) async fn call(
     let page = reader.events(since.as_deref(), limit).await?;
     let encode = move |_: &_| plain(&page);
     service.long_work().run(caller.presence(), encode).await
+}
+
+/// Reads the arguments of `register` or `register_unique`.
+fn registration(
+    service: &Service,
+    method: Method,
+    arguments: &mut Arguments,
+) -> Result<Registration, Exception> {
+    let is_unique = method == Method::RegistryRegisterUnique;
+    let name = text(
+        if is_unique { "prefix" } else { "name" },
+        arguments.required(0),
+    )?;
+    let uri = new_uri(arguments.required(1))?;
+    let mut new = Registration::new(name, uri, metadata(service, arguments.or_none(2))?);
+    new.lease = text_or_none("lease", arguments.or_none(3))?;
+    if is_unique {
+        return Ok(new.unique());
+    }
+    new.condition = condition(service, arguments.or_none(4))?;
+    Ok(new)
+}
+
+fn removal(service: &Service, arguments: &mut Arguments) -> Result<Change, Exception> {
+    let name = text("name", arguments.required(0))?;
+    let condition = condition(service, arguments.or_none(1))?;
+    Ok(Change::Remove(name, condition))
+}
+
+fn metadata(service: &Service, metadata: Value) -> Result<Option<Tags>, Exception> {
+    let items = match metadata {
+        Value::None => return Ok(None),
+        Value::Str(_) | Value::SurrogateStr(_) => return Err(text_for_tags("metadata")),
+        other => python::iterate(other)
+            .map_err(|it| wrong_type("metadata", "an iterable of str", &it))?,
+    };
+    service.check_item_count("metadata tags", items.len())?;
+    let tags: Result<Tags, _> = items.into_iter().map(tag_text).collect();
+    tags.map(Some)
+}
+
+fn condition(service: &Service, if_revision: Value) -> Result<Vec<Term>, Exception> {
+    let revision = text_or_none("if_revision", if_revision)?;
+    let term = revision.map(|text| service.if_revision(&text));
+    Ok(term.transpose()?.into_iter().collect())
 }
 
 /// Returns a request with the conditions of a `query` argument.
@@ -61,9 +174,19 @@ fn conditions(query: Value) -> Result<PageRequest, Exception> {
             }
             Some("metadata_all") => selection.tags_all = tags("metadata_all", value)?,
             Some("metadata_any") => selection.tags_any = tags("metadata_any", value)?,
+            Some("health") => {
+                let state = text_or_none("health", value)?.map(|state| state.parse());
+                request.health = state
+                    .transpose()
+                    .map_err(|text: String| Exception::value_error(text))?;
+            }
+            Some("loopback") => match value {
+                Value::None | Value::Bool(_) => request.loopback = value.is_truthy(),
+                other => return Err(wrong_type("loopback", "bool", &other)),
+            },
             _ => {
                 return Err(Exception::value_error(
-                    "unknown key in the query: expected search, prefix, contains, regex, metadata_all or metadata_any",
+                    "unknown key in the query: expected search, prefix, contains, regex, metadata_all, metadata_any, health or loopback",
                 ));
             }
         }

@@ -1,1 +1,229 @@
-//! Leases: their grants, renewals and revocations.
+//! Leases: granting, renewing, revoking and showing them. `rights` decides who may. The leader lets them expire.
+
+mod rights;
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use hearth_storage::{Command, Lease, LeaseCommand, LeaseId, Name, Refusal, Reply};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+pub(super) use self::rights::Use;
+use super::{Caller, Changed, Deed, Reader, Service, ServiceError, pages, reads};
+use crate::logging::excerpt;
+
+/// The durations that a lease may have, in seconds: up to a week.
+const SECONDS: RangeInclusive<f64> = 2.0..=604_800.0;
+
+/// Approximate maximum number of bytes of the names in the description of a lease.
+const NAMES_LEN_MAX: usize = 1 << 20;
+
+/// A lease.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct LeaseRecord {
+    /// Its id.
+    pub(crate) id: String,
+    /// Its duration, which each renewal starts again.
+    seconds: f64,
+    /// The client that it was granted to: `cert:NAME`, an address, or for a local client an address and the id of its node.
+    client: String,
+    /// The number of its names.
+    name_count: usize,
+}
+
+/// A lease with its time and its names.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct LeaseDetails {
+    #[serde(flatten)]
+    lease: LeaseRecord,
+    /// The time until it expires, unless it is renewed.
+    seconds_left: f64,
+    /// Its first names. There may be fewer than `name_count`.
+    names: Vec<String>,
+}
+
+/// A page of leases.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct LeasePage {
+    /// The number of all leases.
+    total: u64,
+    /// `after` of the next page. `null` on the last one.
+    next: Option<String>,
+    /// The leases, in the order of their ids.
+    leases: Vec<LeaseRecord>,
+}
+
+impl LeaseRecord {
+    fn new(id: LeaseId, lease: &Lease) -> Self {
+        Self {
+            id: id.to_string(),
+            seconds: lease.duration.as_secs_f64(),
+            client: rights::shown(&lease.client).to_owned(),
+            name_count: lease.names.len(),
+        }
+    }
+}
+
+impl Service {
+    /// Grants a lease without names.
+    ///
+    /// # Errors
+    /// [`ServiceError::Invalid`] for seconds out of range, and [`ServiceError::Refused`] if there are too many leases.
+    pub(crate) async fn grant_lease(
+        &self,
+        caller: &Caller,
+        seconds: f64,
+    ) -> Result<LeaseRecord, ServiceError> {
+        let id = LeaseId(rand::random());
+        let deed = || Deed::new("grant_lease").lease(&id.to_string());
+        let audited = self.audited(caller, || deed().seconds(seconds));
+        let result = self.grant(caller, id, seconds).await;
+        audited.end(&result);
+        result
+    }
+
+    async fn grant(
+        &self,
+        caller: &Caller,
+        id: LeaseId,
+        seconds: f64,
+    ) -> Result<LeaseRecord, ServiceError> {
+        let client = self.permit_grant(caller)?;
+        let duration = duration(seconds)?;
+        let record = LeaseRecord {
+            id: id.to_string(),
+            seconds: duration.as_secs_f64(),
+            client: rights::shown(&client).to_owned(),
+            name_count: 0,
+        };
+        let clients = &self.config.clients;
+        let grant = Command::Lease(LeaseCommand::Grant {
+            id,
+            duration,
+            client,
+            count_max: clients.lease_count_max as u64,
+            client_count_max: clients.lease_share_max as u64,
+        });
+        match self.replica.write(grant, self.deadline()).await? {
+            Reply::Refused(refusal) => Err(refused(refusal, id)),
+            _ => Ok(record),
+        }
+    }
+
+    /// Gives a lease its full time again, and returns that time. Writes neither to the log nor to the audit log.
+    ///
+    /// # Errors
+    /// [`ServiceError::UnknownLease`], also for a text that is no id.
+    pub(crate) async fn renew_lease(
+        &self,
+        caller: &Caller,
+        id: &str,
+    ) -> Result<Duration, ServiceError> {
+        let id = self.permit_lease(caller, id, Use::Renew).await?;
+        let left = self.replica.renew_lease(id, self.deadline()).await;
+        left.map_err(reads::refusal)?.ok_or_else(|| unknown(id))
+    }
+
+    /// Ends a lease and removes its names in one step. Returns their number.
+    ///
+    /// # Errors
+    /// [`ServiceError::UnknownLease`], also for a text that is no id.
+    pub(crate) async fn revoke_lease(
+        &self,
+        caller: &Caller,
+        id: &str,
+    ) -> Result<u64, ServiceError> {
+        let audited = self.audited(caller, || Deed::new("revoke_lease").lease(id));
+        let revoking = async {
+            let id = self.permit_lease(caller, id, Use::Revoke).await?;
+            let revoke = Command::Lease(LeaseCommand::Revoke { id });
+            match self.replica.write(revoke, self.deadline()).await? {
+                Reply::Refused(refusal) => Err(refused(refusal, id)),
+                Reply::Removed(count) => Ok(count),
+                Reply::Done => Ok(0),
+            }
+        };
+        let result = revoking.await;
+        audited.end_change(&result.clone().map(Changed::Removed));
+        result
+    }
+}
+
+impl Reader<'_> {
+    /// Describes a lease. The leader tells its time.
+    pub(crate) async fn lease(self, id: &str) -> Result<LeaseDetails, ServiceError> {
+        let (service, id) = (self.service, parse(id)?);
+        let left = service.replica.lease_time_left(id, service.deadline());
+        let left = left.await.map_err(reads::refusal)?;
+        service.catch_up().await?;
+        let (left, lease) = left.zip(service.replica.lease(id)?).ok_or(unknown(id))?;
+        let mut len = 0;
+        let fits = |name: &Name| {
+            len += name.len();
+            len <= NAMES_LEN_MAX
+        };
+        let record = LeaseRecord::new(id, &lease);
+        let names = lease.names.into_iter().take(pages::COUNT_MAX);
+        Ok(LeaseDetails {
+            lease: record,
+            seconds_left: left.as_millis() as f64 / 1000.0,
+            names: names.take_while(fits).collect(),
+        })
+    }
+
+    /// Returns a page of the leases whose ids come after `after`.
+    pub(crate) async fn leases(
+        self,
+        after: Option<&str>,
+        limit: Option<i64>,
+    ) -> Result<LeasePage, ServiceError> {
+        let count_max = pages::count_max(limit)?;
+        let invalid = |_| ServiceError::Invalid("invalid after: expected the id of a lease".into());
+        let after = after.map(parse).transpose().map_err(invalid)?;
+        self.service.read_point().await?;
+        let replica = self.service.replica.clone();
+        let make = move |_: &_| {
+            let found = replica.leases(after, count_max + 1)?;
+            let records = found.iter().map(|(id, lease)| LeaseRecord::new(*id, lease));
+            let leases: Vec<_> = records.take(count_max).collect();
+            let last = leases.last().filter(|_| found.len() > count_max);
+            Ok(LeasePage {
+                total: replica.lease_count(),
+                next: last.map(|lease| lease.id.clone()),
+                leases,
+            })
+        };
+        let turns = &self.service.pages;
+        turns.run_soon(self.caller.presence(), make).await?
+    }
+}
+
+/// Returns the duration of a lease, rounded up to milliseconds.
+fn duration(seconds: f64) -> Result<Duration, ServiceError> {
+    if !SECONDS.contains(&seconds) {
+        let (min, max) = SECONDS.into_inner();
+        return Err(ServiceError::Invalid(format!(
+            "invalid duration of a lease {seconds:?}: expected {min} to {max} seconds"
+        )));
+    }
+    Ok(Duration::from_millis((seconds * 1000.0).ceil() as u64))
+}
+
+fn parse(id: &str) -> Result<LeaseId, ServiceError> {
+    id.parse()
+        .map_err(|_| ServiceError::UnknownLease(excerpt(id).into_owned()))
+}
+
+/// Returns the error for a command about the lease `id` that the registry has refused.
+pub(super) fn refused(refusal: Refusal, id: LeaseId) -> ServiceError {
+    match refusal {
+        Refusal::UnknownLease => unknown(id),
+        Refusal::LeaseLimit(limit) => ServiceError::refused(limit),
+        other => ServiceError::Refused(format!("{other:?}")),
+    }
+}
+
+fn unknown(id: LeaseId) -> ServiceError {
+    ServiceError::UnknownLease(id.to_string())
+}

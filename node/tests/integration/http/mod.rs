@@ -3,7 +3,7 @@
 // A helper may panic, which fails its test.
 #![allow(clippy::unwrap_used)]
 
-mod client;
+pub(crate) mod client;
 mod conditions;
 mod probes;
 mod proxies;
@@ -407,7 +407,7 @@ fn each_route_has_the_methods_of_its_description_and_counts_under_its_path() {
     }
     let mut ids = BTreeSet::new();
     for (path, item) in description["paths"].as_object().unwrap() {
-        let mut described = BTreeSet::from(["HEAD".to_owned()]);
+        let mut described = BTreeSet::from_iter(item.get("get").map(|_| "HEAD".to_owned()));
         for (method, operation) in item.as_object().unwrap() {
             described.insert(method.to_uppercase());
             assert!(ids.insert(operation["operationId"].as_str().unwrap()));
@@ -416,9 +416,10 @@ fn each_route_has_the_methods_of_its_description_and_counts_under_its_path() {
                 assert_ne!(meaning.as_str().unwrap(), "", "{method} {path} {status}");
             }
         }
-        let names = ["", "a", "/a/../b//"].map(|name| path.replace("{name}", name));
+        let names =
+            ["", "a", "/a/../b//"].map(|name| path.replace("{name}", name).replace("{id}", "7"));
         for target in &names {
-            let refused = Request::new(&http, "POST", target).send();
+            let refused = Request::new(&http, "PATCH", target).send();
             let allowed = refused.header("allow").unwrap().split(", ");
             assert_eq!(described, allowed.map(str::to_owned).collect(), "{target}");
         }
