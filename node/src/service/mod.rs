@@ -9,6 +9,9 @@
 //! | lookups, lists, pages, events, the status of the cluster | [`Service::reader`] |
 //! | registrations, removals, new metadata | [`Service::change`], [`Service::change_all`] |
 //! | a registration with its record, changes with a condition | [`Service::register`], [`Service::remove_name`] |
+//! | waits for a name, watches | [`watch`] |
+//! | leases | [`leases`] |
+//! | the health of names | [`health`] |
 //! | members, leadership, snapshots | `administration` |
 //! | autoclean's | `upkeep` |
 
@@ -58,7 +61,7 @@ pub(crate) use self::caller::{Caller, Host, Peer, Via};
 pub(crate) use self::changes::{Change, Changed, NewUri, Registration};
 pub(crate) use self::directions::Directions;
 pub(crate) use self::error::ServiceError;
-pub(crate) use self::events::{EventPage, EventRecord};
+pub(crate) use self::events::EventRecord;
 pub(crate) use self::listing::{INLINE_LEN_MAX, Listed, Listing, Selection, entry_len};
 pub(crate) use self::pages::{NamePage, NameRecord, PageRequest};
 pub(crate) use self::permission::Gate;
