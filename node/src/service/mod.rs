@@ -8,7 +8,7 @@
 //! |---|---|
 //! | lookups, lists, pages, events, the status of the cluster | [`Service::reader`] |
 //! | registrations, removals, new metadata | [`Service::change`], [`Service::change_all`] |
-//! | a registration with its record, changes with a condition | [`Service::register`], [`Service::remove_name`] |
+//! | a registration with its record | [`Service::register`] |
 //! | waits for a name, watches | [`watch`] |
 //! | leases | [`leases`] |
 //! | the health of names | [`health`] |
@@ -175,9 +175,11 @@ impl Service {
         self.timeline.keep(self.replica.applied_index()).await
     }
 
-    /// Reads the times of earlier changes from a data directory, and saves them there from now on.
+    /// Reads the times of earlier changes and the notes about loopback URIs from a data directory, and saves them there
+    /// from now on.
     pub(crate) fn keep_timeline_in(&self, data_dir: &Path) {
         self.timeline.attach(data_dir, &self.revisions().run());
+        self.addresses.attach(data_dir);
     }
 
     /// Records what `nsctl` needs to reach this node.
