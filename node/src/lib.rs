@@ -36,6 +36,7 @@ mod http;
 mod metrics;
 mod network;
 mod node;
+mod probe;
 mod process;
 mod service;
 mod settings;

@@ -18,7 +18,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::check::{Finding, Verdict};
+use crate::probe::{Finding, Verdict};
 
 /// Number of addresses that may fail at once for reasons of their own, whatever the number of all addresses.
 const FEW: usize = 2;

@@ -1,6 +1,6 @@
 //! `NS_AUTOCLEAN`: removes entries whose objects are gone.
 //!
-//! In each period the leader checks the address of every entry ([`check`]). An entry is removed if its address has
+//! In each period the leader checks the address of every entry ([`crate::probe`]). An entry is removed if its address has
 //! failed for [`AutocleanConfig::grace`] or longer, fails once more right before, and the name was not registered
 //! again meanwhile, even with the same URI. When most checks fail, the [`guard`] keeps the entries. Entries without
 //! an address stay, and so do those whose check failed for a reason on this node, such as too many open files. In a
@@ -10,7 +10,6 @@
 //! A new leader knows nothing of its predecessor's checks. Failures are also forgotten when the leader loses its
 //! majority, because its network may be the cause.
 
-mod check;
 mod guard;
 mod suspects;
 
@@ -23,12 +22,12 @@ use hearth_raft::Replica;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
-use self::check::{Address, Checker, Finding, Verdict};
 use self::guard::{Tallies, Trust, Trusted};
 use self::suspects::Suspects;
 use crate::config::AutocleanConfig;
 use crate::logging::excerpt;
 use crate::metrics::Check;
+use crate::probe::{Address, Checker, Finding, Verdict};
 use crate::service::{NAME_SERVER, Registered, Service, ServiceError};
 
 /// Maximum number of entries of one round. The next round continues behind them.

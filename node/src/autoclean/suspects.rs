@@ -6,7 +6,7 @@ use std::time::Instant;
 use hearth_storage::Revision;
 
 use super::Registered;
-use super::check::Verdict;
+use crate::probe::Verdict;
 
 /// Maximum number of suspects. More are noted when these have gone.
 const SUSPECT_COUNT_MAX: usize = 100_000;

@@ -28,7 +28,7 @@ use crate::network::listen::{is_local, local_address_towards};
 use crate::process::open_files::spare_sockets;
 
 /// Maximum number of checks at the same time. Each has one socket. Fewer where few files may be open.
-pub(super) const CHECK_COUNT_MAX: usize = 256;
+pub(crate) const CHECK_COUNT_MAX: usize = 256;
 
 /// Time between two connections to the same other machine. A stranger may register thousands of its ports.
 const PACE: Duration = Duration::from_millis(2);
@@ -45,14 +45,14 @@ const NO_LOOKUP: &str = "host names cannot be resolved";
 
 /// The address of an object.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) enum Address {
+pub(crate) enum Address {
     Tcp(String, u16),
     Unix(String),
 }
 
 impl Address {
     /// Returns the address at which the object of `uri` listens. `None` if the URI does not tell it.
-    pub(super) fn of(uri: &str, ns_port: u16) -> Option<Self> {
+    pub(crate) fn of(uri: &str, ns_port: u16) -> Option<Self> {
         let uri = Uri::parse(uri, ns_port).ok()?;
         if !matches!(uri.target, Target::Object(_)) {
             return None;
@@ -77,7 +77,7 @@ fn is_host(text: &str) -> bool {
 
 /// The result of a check, the most telling first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     /// Something listens at the address.
     Alive,
     /// The machine answers, and nothing listens at the address.
@@ -92,7 +92,7 @@ pub(super) enum Verdict {
 
 impl Verdict {
     /// Returns true if the object is unreachable, as far as this node can tell.
-    pub(super) fn is_failure(self) -> bool {
+    pub(crate) fn is_failure(self) -> bool {
         matches!(self, Self::Refused | Self::Silent)
     }
 
@@ -122,15 +122,15 @@ fn hindrance(error: &io::Error) -> Option<&'static str> {
 
 /// A verdict, and the place of the address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Finding {
-    pub(super) verdict: Verdict,
+pub(crate) struct Finding {
+    pub(crate) verdict: Verdict,
     /// True unless the address is on this machine, where it answers even without a network.
-    pub(super) is_far: bool,
+    pub(crate) is_far: bool,
 }
 
 /// Checks addresses within the bounds of this module.
 #[derive(Debug)]
-pub(super) struct Checker {
+pub(crate) struct Checker {
     /// The longest time that a connection or a lookup may take.
     patience: Duration,
     /// Slots of lookups. A lookup may outlive the round that began it.
@@ -138,7 +138,7 @@ pub(super) struct Checker {
 }
 
 impl Checker {
-    pub(super) fn new(patience: Duration) -> Self {
+    pub(crate) fn new(patience: Duration) -> Self {
         Self {
             patience,
             lookups: Arc::new(Semaphore::new(LOOKUP_COUNT_MAX)),
@@ -147,7 +147,7 @@ impl Checker {
 
     /// Checks `addresses`, each once, in a random order. After `duration_max` no more checks begin, and the
     /// addresses that are left have no finding. `is_spread` is true if the cluster has members on several machines.
-    pub(super) async fn check_all(
+    pub(crate) async fn check_all(
         &self,
         mut addresses: Vec<Address>,
         duration_max: Duration,
@@ -192,7 +192,7 @@ impl Checker {
     }
 
     /// Returns true if the host of `HOST:PORT` is another machine. `None` if its name cannot be resolved.
-    pub(super) async fn is_far(&self, location: &str) -> Option<bool> {
+    pub(crate) async fn is_far(&self, location: &str) -> Option<bool> {
         let host = location.rsplit_once(':').map_or(location, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let places = look_up(host, self.patience, &self.lookups).await.ok()?;
