@@ -39,13 +39,21 @@ const WITHOUT_EFFECT: &[(&str, &str, &str)] = &[
     ("USE_MSG_WAITALL", "", "there is no Python to run"),
     ("JSON_MODULE", "json", "there is no Python to run"),
     ("SERPENT_BYTES_REPR", "false", "no reply contains bytes"),
-    ("ITER_STREAMING", "", "the name server streams nothing"),
+    (
+        "ITER_STREAMING",
+        "true",
+        "only Hearth.Registry.watch returns a stream, and it always does",
+    ),
     (
         "ITER_STREAM_LIFETIME",
-        "",
-        "the name server streams nothing",
+        "0",
+        "a stream lasts as long as its connection",
     ),
-    ("ITER_STREAM_LINGER", "", "the name server streams nothing"),
+    (
+        "ITER_STREAM_LINGER",
+        "0",
+        "a stream ends with its connection; watch(since=...) resumes it",
+    ),
 ];
 
 /// Returns the text that the value of a variable stands for in the table of settings. `None` if it means "not

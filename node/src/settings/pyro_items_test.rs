@@ -108,14 +108,9 @@ const CASES: &[Case] = &[
         Warns("no reply contains bytes"),
         "maybe",
     ),
-    ("ITER_STREAMING", "1", Warns("streams nothing"), "maybe"),
-    (
-        "ITER_STREAM_LIFETIME",
-        "1",
-        Warns("streams nothing"),
-        "soon",
-    ),
-    ("ITER_STREAM_LINGER", "1", Warns("streams nothing"), "soon"),
+    ("ITER_STREAMING", "0", Warns("returns a stream"), "maybe"),
+    ("ITER_STREAM_LIFETIME", "1", Warns("its connection"), "soon"),
+    ("ITER_STREAM_LINGER", "1", Warns("its connection"), "soon"),
     (
         "LOGLEVEL",
         "INFO",

@@ -102,7 +102,7 @@ table! {
         "Seconds between two health checks of a daemon; use the same on all nodes")
         .option(Text("SECONDS")).default("5");
     LOOKUP_WAIT: Duration = Setting::new("lookup-wait", &["HEARTH_LOOKUP_WAIT"], seconds,
-        "Seconds that a lookup waits for an unknown name to be registered, so that programs may start in any order")
+        "Seconds that Pyro's lookup waits for an unknown name to be registered, so that programs may start in any order")
         .option(Text("SECONDS")).default("0");
     REPAIR_ADDRESSES: bool = Setting::new("repair-addresses", &["HEARTH_REPAIR_ADDRESSES"], truth,
         "Replace the host 0.0.0.0 or :: in a registered URI by the address of the client that registers it")
