@@ -32,6 +32,7 @@ mod backups;
 mod credentials;
 mod deprecated;
 mod error;
+mod health;
 mod http;
 mod metrics;
 mod network;

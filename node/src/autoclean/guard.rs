@@ -18,10 +18,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::probe::{Finding, Verdict};
-
-/// Number of addresses that may fail at once for reasons of their own, whatever the number of all addresses.
-const FEW: usize = 2;
+use crate::probe::{FEW, Finding, Verdict};
 
 const REMOVE_NOW: &str =
     "to remove them now, use nsctl remove, or start the nodes with --autoclean-guard off";

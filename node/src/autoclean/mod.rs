@@ -27,7 +27,8 @@ use self::suspects::Suspects;
 use crate::config::AutocleanConfig;
 use crate::logging::excerpt;
 use crate::metrics::Check;
-use crate::probe::{Address, Checker, Finding, Verdict};
+use crate::probe::{Finding, Plan, Prober, Verdict};
+use crate::service::health::Address;
 use crate::service::{NAME_SERVER, Registered, Service, ServiceError};
 
 /// Maximum number of entries of one round. The next round continues behind them.
@@ -55,9 +56,11 @@ const WARN_INTERVAL: Duration = Duration::from_secs(60);
 /// Names that are never checked: they belong to the name server itself.
 const EXEMPT: [&str; 2] = [NAME_SERVER, "Pyro.Daemon"];
 
-/// Runs a round in each period until `shutdown` turns true.
+/// Runs a round in each period until `shutdown` turns true. `shakes_hands` is true if health checks do: a daemon with SSL
+/// logs a warning for a check that only connects.
 pub(crate) async fn run(
     config: AutocleanConfig,
+    (prober, shakes_hands): (Arc<Prober>, bool),
     service: Arc<Service>,
     mut shutdown: watch::Receiver<bool>,
 ) {
@@ -65,7 +68,8 @@ pub(crate) async fn run(
         config,
         replica: service.replica().clone(),
         service,
-        checker: Checker::new(config.probe_timeout),
+        prober,
+        shakes_hands,
         term: 0,
         memory: Memory::default(),
         alarm: None,
@@ -82,7 +86,8 @@ struct Autoclean {
     service: Arc<Service>,
     /// For leadership and the other members.
     replica: Replica,
-    checker: Checker,
+    prober: Arc<Prober>,
+    shakes_hands: bool,
     /// The term in which `memory` was gathered.
     term: u64,
     memory: Memory,
@@ -187,7 +192,7 @@ impl Autoclean {
             *name_counts.entry(address.clone()).or_default() += 1;
         }
         let addresses = name_counts.keys().cloned().collect();
-        let findings = self.check_all(addresses).await;
+        let findings = self.check_all(addresses, self.config.period).await;
         tracing::debug!(
             names = entries.len(),
             addresses = name_counts.len(),
@@ -215,20 +220,29 @@ impl Autoclean {
     async fn next_entries(
         &self,
     ) -> Result<(Vec<(Registered, Address)>, Option<String>), ServiceError> {
-        let ns_port = self.service.clients().ns_port;
-        let with_address = move |entry: Registered| {
-            let address = Address::of(&entry.uri, ns_port)?;
+        let with_address = |entry: Registered| {
+            let (address, _) = Address::of(&entry.uri)?;
             (!EXEMPT.contains(&entry.name.as_str())).then_some((entry, address))
         };
         let (from, bounds) = (self.memory.next.clone(), (ENTRY_COUNT_MAX, ENTRIES_LEN_MAX));
         self.service.sweep(from, bounds, with_address).await
     }
 
-    async fn check_all(&self, addresses: Vec<Address>) -> HashMap<Address, Finding> {
-        let is_spread = self.is_spread().await;
+    /// Checks the addresses for which no health check is younger than `age_max`.
+    async fn check_all(
+        &self,
+        addresses: Vec<Address>,
+        age_max: Duration,
+    ) -> HashMap<Address, Finding> {
+        let patience = self.config.probe_timeout;
+        let plan = Plan {
+            shakes_hands: self.shakes_hands,
+            patience,
+            is_spread: self.prober.is_spread(&self.replica, patience).await,
+        };
         let findings = self
-            .checker
-            .check_all(addresses, ROUND_DURATION_MAX, is_spread)
+            .prober
+            .check_all(addresses, plan, age_max, ROUND_DURATION_MAX)
             .await;
         for finding in findings.values() {
             self.service.metrics().checks.add(match finding.verdict {
@@ -238,20 +252,6 @@ impl Autoclean {
             });
         }
         findings
-    }
-
-    /// Returns true if the cluster has members on other machines, or if that cannot be found out.
-    async fn is_spread(&self) -> bool {
-        let Ok(members) = self.replica.members() else {
-            return true;
-        };
-        let own_id = self.replica.status().node_id;
-        for other in members.iter().filter(|member| member.id != own_id) {
-            if self.checker.is_far(&other.peer_addr).await != Some(false) {
-                return true;
-            }
-        }
-        false
     }
 
     /// Returns true if a majority confirms that this node leads in the term in which the round began.
@@ -286,7 +286,10 @@ impl Autoclean {
         };
         for other in &status.members {
             let answers = other.report.is_some() && other.member.id != status.answered_by;
-            if answers && self.checker.is_far(&other.member.peer_addr).await == Some(true) {
+            let is_far = self
+                .prober
+                .is_far(&other.member.peer_addr, self.config.probe_timeout);
+            if answers && is_far.await == Some(true) {
                 return true;
             }
         }
@@ -322,7 +325,7 @@ impl Autoclean {
         }
         let addresses: HashSet<Address> = gone.iter().map(|(_, address)| address.clone()).collect();
         let addresses = addresses.into_iter().collect();
-        let findings = self.check_all(addresses).await;
+        let findings = self.check_all(addresses, Duration::ZERO).await;
         gone.retain(|(_, address)| {
             let finding = findings.get(address);
             finding.is_some_and(|finding| finding.verdict.is_failure())

@@ -1,8 +1,8 @@
 //! The numbers of this node for Prometheus.
 //!
 //! The parts of the node add to [`Metrics`] while they work. Everything else, such as the state of the replica, is read
-//! when it is asked for. `docs/metrics.md` describes each metric. No label is ever a text of a client: labels are
-//! declared in `calls` and here, so that their number is bounded.
+//! when it is asked for. `docs/metrics.md` describes each metric. Labels are declared in `calls` and here, so that
+//! their number is bounded. The only texts of clients among them are the names in a [`Census`].
 
 mod calls;
 mod counts;
@@ -10,12 +10,14 @@ mod counts;
 mod process;
 mod text;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use hearth_raft::Replica;
+use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 
 use self::calls::Calls;
@@ -64,13 +66,31 @@ label! {
 }
 
 label! {
-    /// The result of a check by autoclean.
+    /// The result of a check of a daemon.
     Check {
         Alive = "alive",
         Unreachable = "unreachable",
         /// The check itself failed, or the address means nothing here.
         Unclear = "unclear",
     }
+}
+
+label! {
+    /// The state that a daemon or an object has turned to.
+    Transition {
+        Healthy = "healthy",
+        Unhealthy = "unhealthy",
+        Unknown = "unknown",
+    }
+}
+
+/// The names by their health, as the leader has last counted them.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Census {
+    /// The number of names in each state.
+    pub(crate) counts: BTreeMap<&'static str, u64>,
+    /// A bounded number of unhealthy names, shortened, with the seconds since 1970 at which they turned so.
+    pub(crate) unhealthy: BTreeMap<String, u64>,
 }
 
 /// The numbers of one node. Cheap to clone; all clones are the same one.
@@ -92,6 +112,11 @@ pub(crate) struct Numbers {
     pub(crate) checks: Counts<Check>,
     /// Names that autoclean has removed.
     pub(crate) autocleaned: Count,
+    pub(crate) health_checks: Counts<Check>,
+    pub(crate) transitions: Counts<Transition>,
+    /// Empty unless this node runs the health checks.
+    pub(crate) census: Mutex<Census>,
+    pub(crate) unhealthy_daemons: Gauge,
     is_guarded: AtomicBool,
     watchers: Gauge,
     waits: Gauge,

@@ -26,6 +26,8 @@ pub(super) fn render(metrics: &Metrics, replica: &hearth_raft::Replica) -> Strin
     encode(Scrape {
         metrics: metrics.clone(),
         replica: replica.metrics(),
+        lease_count: replica.lease_count(),
+        expired_lease_count: replica.expired_lease_count(),
         syncs: replica.sync_durations(),
         sent_snapshots: replica.sent_snapshot_durations(),
         process: ProcessNumbers::read(),
@@ -73,6 +75,8 @@ fn readiness(out: &mut Writer<'_>, is_ready: bool) -> fmt::Result {
 struct Scrape {
     metrics: Metrics,
     replica: ReplicaMetrics,
+    lease_count: u64,
+    expired_lease_count: u64,
     syncs: Histogram,
     sent_snapshots: Histogram,
     process: Option<ProcessNumbers>,
@@ -83,6 +87,7 @@ impl Collector for Scrape {
         let mut out = Writer(encoder);
         self.clients(&mut out)?;
         self.discovery_and_autoclean(&mut out)?;
+        self.liveness(&mut out)?;
         self.raft(&mut out)?;
         self.writes_and_reads(&mut out)?;
         self.storage(&mut out)?;
@@ -129,16 +134,6 @@ impl Scrape {
             "Clients that are connected",
             Some(front.connection_count),
         )?;
-        out.gauge(
-            "hearth_watchers",
-            "Open watch streams on this node",
-            Some(numbers.watchers().get()),
-        )?;
-        out.gauge(
-            "hearth_waits",
-            "Calls that wait for a name on this node",
-            Some(numbers.waits().get()),
-        )?;
         out.counter(
             "hearth_connections_accepted",
             "Connections of clients that were accepted",
@@ -183,6 +178,52 @@ impl Scrape {
             "hearth_alarms",
             "Conditions that need attention; nsctl cluster health has their texts",
             alarms.map(|&(source, count)| ([("source", source)], count)),
+        )
+    }
+
+    fn liveness(&self, out: &mut Writer<'_>) -> fmt::Result {
+        let numbers = &self.metrics;
+        let census = numbers.census.lock().clone();
+        out.gauges(
+            "hearth_health_names",
+            "Names by their health; only the leader has this",
+            census
+                .counts
+                .into_iter()
+                .map(|(state, count)| ([("state", state)], count)),
+        )?;
+        out.gauges("hearth_health_unhealthy_since_seconds", "Time since unix epoch at which a name turned unhealthy, for a limited number of names; \
+             only the leader has this", census.unhealthy.into_iter().map(|(name, since)| ([("name", name)], since)))?;
+        out.gauge(
+            "hearth_health_unhealthy_daemons",
+            "Daemons that are unhealthy",
+            Some(numbers.unhealthy_daemons.get()),
+        )?;
+        out.counters(
+            "hearth_health_checks",
+            "Health checks that this node has run, for itself or for the leader",
+            labelled("result", numbers.health_checks.all()),
+        )?;
+        out.counters("hearth_health_transitions", "Changes in the health of daemons and objects that this node has recorded as the leader", labelled("state", numbers.transitions.all()))?;
+        out.gauge(
+            "hearth_leases",
+            "Leases in the cluster",
+            Some(self.lease_count),
+        )?;
+        out.counter(
+            "hearth_lease_expiries",
+            "Leases whose expiry this node has applied",
+            self.expired_lease_count,
+        )?;
+        out.gauge(
+            "hearth_watchers",
+            "Open Pyro watches and HTTP event streams on this node",
+            Some(numbers.watchers().get()),
+        )?;
+        out.gauge(
+            "hearth_waits",
+            "Calls and HTTP requests that wait for a name on this node",
+            Some(numbers.waits().get()),
         )
     }
 

@@ -24,10 +24,11 @@ use self::reload::Reload;
 use self::service_manager::ServiceManager;
 use crate::autoclean;
 use crate::backups;
-use crate::config::{Bind, Nat, NodeConfig, ReadMode, StorageLocation};
+use crate::config::{Bind, HealthCheck, Nat, NodeConfig, ReadMode, StorageLocation};
 use crate::credentials::tls;
 use crate::discovery::{Reply, Responder};
 use crate::error::NodeError;
+use crate::health;
 use crate::http::HttpServer;
 use crate::logging::line_queue::LineQueue;
 use crate::metrics::Metrics;
@@ -35,6 +36,7 @@ use crate::network::listen::{self, Bound, SocketFile, is_local, location_text};
 use crate::network::own_address;
 use crate::network::peer_sockets::TlsSockets;
 use crate::network::whereabouts::Whereabouts;
+use crate::probe::Prober;
 use crate::process::open_files;
 use crate::process::{self, IgnoredSignals, StopSignals, Unstopping};
 use crate::pyro::{Front, FrontConfig, serve_as};
@@ -82,7 +84,7 @@ pub struct RunningNs {
     replica: Replica,
     whereabouts: Whereabouts,
     tasks: Tasks,
-    /// Stops the broadcast responder and autoclean.
+    /// Stops the broadcast responder, health checks and autoclean.
     withdraw: watch::Sender<bool>,
     /// Stops the front end.
     stop: watch::Sender<bool>,
@@ -514,7 +516,8 @@ impl Tasks {
     }
 }
 
-/// Starts the tasks that a node stops first: the broadcast responder, backups, the alarm of the audit log, and autoclean.
+/// Starts the tasks that a node stops first: the broadcast responder, backups, the alarm of the audit log, health checks
+/// and autoclean.
 fn spawn_helpers(
     tasks: &mut Tasks,
     config: &NodeConfig,
@@ -539,8 +542,17 @@ fn spawn_helpers(
         let task = audit.attend(replica.clone(), withdrawn.clone());
         tasks.spawn("audit log", task);
     }
+    let prober = Arc::new(Prober::new(config.clients.tls.clone()));
+    let task = health::run(
+        config.health,
+        Arc::clone(&prober),
+        Arc::clone(service),
+        withdrawn.clone(),
+    );
+    tasks.spawn("health checks", task);
     if let Some(autoclean) = config.autoclean {
-        let task = autoclean::run(autoclean, Arc::clone(service), withdrawn);
+        let checks = (prober, config.health.check == Some(HealthCheck::Pyro));
+        let task = autoclean::run(autoclean, checks, Arc::clone(service), withdrawn);
         tasks.spawn("autoclean", task);
     }
 }

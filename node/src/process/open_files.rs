@@ -1,7 +1,7 @@
 //! The budget of open files. Each kind of connection has a part of the limit, and the parts together leave the store its
 //! files: a store that cannot open one ends the node.
 //!
-//! Other nodes, HTTP clients, autoclean and refusals get what they want if the limit is ample, and otherwise a fixed
+//! Other nodes, HTTP clients, checks of daemons and refusals get what they want if the limit is ample, and otherwise a fixed
 //! fraction of it. Pyro clients get the rest.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -26,7 +26,7 @@ pub(crate) const HTTP: Part = Part {
     count_max: 512,
     one_in: 8,
 };
-/// Connections by which autoclean checks objects.
+/// Connections by which autoclean and health checks reach daemons.
 const CHECKS: Part = Part {
     count_max: 256,
     one_in: 16,
@@ -48,7 +48,7 @@ impl Part {
     }
 }
 
-/// Returns the number of sockets that autoclean may open, at most `wanted`.
+/// Returns the number of sockets that checks may open, at most `wanted`.
 pub(crate) fn spare_sockets(wanted: usize) -> usize {
     CHECKS.count().min(wanted)
 }
@@ -76,7 +76,8 @@ pub(crate) fn make_room_for(config: &NodeConfig) -> usize {
         None => 0,
     };
     let has_http = config.http.bind.is_some();
-    let parts = [has_http.then_some(HTTP), config.autoclean.map(|_| CHECKS)];
+    let has_checks = config.autoclean.is_some() || config.health.check.is_some();
+    let parts = [has_http.then_some(HTTP), has_checks.then_some(CHECKS)];
     let room = room_within(limit, parts.into_iter().flatten(), peer_count);
     if room < wanted {
         tracing::warn!(

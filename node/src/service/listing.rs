@@ -88,7 +88,9 @@ impl Listing {
             ..Bounds::default()
         };
         match self.service.replica.list_briefly(filter, bounds)? {
-            Some(Answer::Entries(entries)) => Ok(Some(Listed::Many(self.own(filter)?, entries))),
+            Some(Answer::Entries(entries)) => {
+                Ok(Some(self.many(filter, self.own(filter)?, entries)))
+            }
             None | Some(Answer::Refused(_)) => Ok(None),
             Some(other) => Err(ServiceError::unexpected(&other)),
         }
@@ -129,7 +131,15 @@ impl Listing {
             ..Bounds::default()
         };
         let entries = entries(&self.service.replica, filter, bounds)?;
-        Ok(Listed::Many(own, entries))
+        Ok(self.many(filter, own, entries))
+    }
+
+    /// Returns the list of these entries. A query for tags asks for any object that can serve, so health matters there.
+    fn many(&self, filter: &Filter, own: Option<(Name, Entry)>, mut entries: Entries) -> Listed {
+        if matches!(filter, Filter::TagsAll(_) | Filter::TagsAny(_)) {
+            entries = self.service.without_unhealthy(entries, own.is_some());
+        }
+        Listed::Many(own, entries)
     }
 
     /// Returns the name server's own entry if `filter` selects it.

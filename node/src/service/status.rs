@@ -117,7 +117,7 @@ impl Reader<'_> {
     /// Asks all nodes for their status.
     pub(crate) async fn status(self) -> Result<Status, ServiceError> {
         let status = self.ask_all().await?;
-        Ok(Status::new(status, self.service.health_view().summary()))
+        Ok(Status::new(status, self.service.health_summary()))
     }
 
     /// Asks all nodes for their status, and judges it.
@@ -142,7 +142,7 @@ impl Reader<'_> {
         drop(last);
         Ok(ClusterReport {
             health: health(&status, replica.is_ready(), &service.reads),
-            name_health: service.health_view().summary(),
+            name_health: service.health_summary(),
             cluster: status.cluster_name,
             cluster_id: status.cluster_id,
             answered_by: status.answered_by,

@@ -1,8 +1,10 @@
-//! The operations of autoclean. It is no client: no right, limit or audit log applies to it.
+//! The operations of autoclean and of health checks. They are no clients: no right, limit or audit log applies to them.
 
 use std::time::{Duration, Instant};
 
-use hearth_storage::{Command, Reply, Revision};
+use hearth_raft::WriteError;
+use hearth_storage::health::MARKS_LEN_MAX;
+use hearth_storage::{Command, EventId, EventKind, Events, HealthMark, Reply, Revision};
 
 use super::{Presence, Service, ServiceError};
 
@@ -40,6 +42,46 @@ impl Service {
             Ok((kept.collect(), next))
         };
         self.long_work.run(&Presence::default(), read).await
+    }
+
+    /// Returns the URIs of the next registrations after `after`, and the id at which to continue. `None` if the history
+    /// no longer has them.
+    pub(crate) async fn registered_after(
+        &self,
+        after: EventId,
+        (count_max, len_max): (usize, usize),
+    ) -> Result<Option<(Vec<String>, EventId)>, ServiceError> {
+        let replica = self.replica.clone();
+        let read = move |_: &Presence| {
+            let Events::Next { mut events, upto } = replica.events(after, count_max, len_max)?
+            else {
+                return Ok(None);
+            };
+            events.retain(|event| event.kind == EventKind::Register);
+            Ok(Some((
+                events.into_iter().map(|event| event.uri).collect(),
+                upto,
+            )))
+        };
+        self.long_work.run(&Presence::default(), read).await
+    }
+
+    /// Sets the health marks of targets, and drops those that are `None`.
+    pub(crate) async fn mark_health(
+        &self,
+        marks: Vec<(String, Option<HealthMark>)>,
+        deadline: Instant,
+    ) -> Result<(), WriteError> {
+        match self
+            .replica
+            .write(Command::MarkHealth(marks), deadline)
+            .await?
+        {
+            Reply::Refused(_) => Err(WriteError::NotProposed(format!(
+                "they would exceed {MARKS_LEN_MAX} bytes; remove the names of objects that are gone"
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// Removes those of `entries` that have not changed since they were read, and passes each of those to `removed`.

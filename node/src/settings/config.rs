@@ -491,7 +491,7 @@ pub struct AutocleanConfig {
 }
 
 /// The kind of a health check.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum HealthCheck {
     /// Connects to the daemon.

@@ -1,0 +1,153 @@
+//! Health checks: the leader checks the daemons behind the names, and replicates the transitions.
+//!
+//! `targets` finds the daemons, `monitor` runs their checks when they are due, `daemon` judges the results together
+//! with those of other nodes (`members`), and `marker` writes what differs from the replicated marks. The marks are the
+//! only state that outlasts a leader, so a new one writes nothing unless it finds something else.
+//!
+//! The settings of the leader decide. Every node answers its questions, and a leader without checks drops all marks.
+
+mod alarms;
+mod daemon;
+mod marker;
+mod members;
+mod monitor;
+mod targets;
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hearth_raft::Replica;
+use hearth_storage::HealthMarks;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use self::alarms::Alarms;
+use self::marker::Marker;
+use crate::config::HealthConfig;
+use crate::metrics::{Census, Check};
+use crate::probe::{Outcome, Prober};
+use crate::service::Service;
+
+/// Time between two looks at who leads.
+const ROLE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Bounds of the timeout of a check, which is half of the interval between them.
+const PATIENCE_MIN: Duration = Duration::from_secs(1);
+const PATIENCE_MAX: Duration = Duration::from_secs(5);
+
+/// The state that the parts of this module share.
+#[derive(Debug)]
+struct Context {
+    config: HealthConfig,
+    prober: Arc<Prober>,
+    service: Arc<Service>,
+    alarms: Alarms,
+}
+
+/// Answers the leader's questions from now on, and returns the task that runs the checks while this node leads, until
+/// `shutdown` turns true.
+pub(crate) fn run(
+    config: HealthConfig,
+    prober: Arc<Prober>,
+    service: Arc<Service>,
+    mut shutdown: watch::Receiver<bool>,
+) -> impl Future<Output = ()> {
+    let context = Arc::new(Context {
+        alarms: Alarms::new(service.replica().clone()),
+        config,
+        prober,
+        service,
+    });
+    members::answer(&context);
+    async move {
+        tokio::select! {
+            _ = shutdown.wait_for(|stop| *stop) => {}
+            never = context.take_turns() => match never {},
+            never = context.count_unhealthy() => match never {},
+            never = members::compare_settings(&context) => match never {},
+        }
+    }
+}
+
+impl Context {
+    fn replica(&self) -> &Replica {
+        self.service.replica()
+    }
+
+    fn marks(&self) -> Arc<HealthMarks> {
+        Arc::clone(&self.replica().health_marks().borrow())
+    }
+
+    /// Returns the timeout of a check.
+    fn patience(&self) -> Duration {
+        (self.config.interval / 2).clamp(PATIENCE_MIN, PATIENCE_MAX)
+    }
+
+    /// Returns the term if this node leads.
+    fn led_term(&self) -> Option<u64> {
+        let status = self.replica().status();
+        (status.leader == Some(status.node_id)).then_some(status.term)
+    }
+
+    fn count_check(&self, outcome: &Outcome) {
+        self.service.metrics().health_checks.add(match outcome {
+            Outcome::Alive(_) => Check::Alive,
+            Outcome::Failed(_) => Check::Unreachable,
+            Outcome::Unknown => Check::Unclear,
+        });
+    }
+
+    /// Does the leader's work in each term in which this node leads.
+    async fn take_turns(&self) -> Infallible {
+        let mut marks = self.replica().health_marks();
+        loop {
+            if self.config.check.is_none() && marks.wait_for(|it| !it.is_empty()).await.is_err() {
+                return pending().await;
+            }
+            if let Some(term) = self.led_term() {
+                let deposed = async {
+                    while self.led_term() == Some(term) {
+                        sleep(ROLE_INTERVAL).await;
+                    }
+                };
+                tokio::select! {
+                    () = deposed => {}
+                    () = self.lead(term) => {}
+                }
+                self.alarms.clear_leaders();
+                *self.service.metrics().census.lock() = Census::default();
+            }
+            sleep(ROLE_INTERVAL).await;
+        }
+    }
+
+    /// Runs the checks. Without checks, drops the marks of earlier ones and returns.
+    async fn lead(&self, term: u64) {
+        let marker = Marker::new(self, term);
+        if self.config.check.is_none() {
+            return marker.drop_all().await;
+        }
+        tokio::select! {
+            never = marker.run() => match never {},
+            never = monitor::run(self, &marker) => match never {},
+        }
+    }
+
+    /// Keeps the metric of unhealthy daemons up to date.
+    async fn count_unhealthy(&self) -> Infallible {
+        let mut marks = self.replica().health_marks();
+        loop {
+            let is_empty = marks.borrow_and_update().is_empty();
+            let count = self.service.health_summary().unhealthy_daemons;
+            let gauge = &self.service.metrics().unhealthy_daemons;
+            gauge.set(count.try_into().unwrap_or(i64::MAX));
+            // While there are marks, the count also depends on whether this node uses them.
+            if is_empty && marks.changed().await.is_err() {
+                return pending().await;
+            }
+            sleep(ROLE_INTERVAL).await;
+        }
+    }
+}
