@@ -125,3 +125,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} reaches few of the registered programs, and removes no names"
+
+      - alert: HearthDaemonsUnhealthy
+        expr: max(hearth_health_unhealthy_daemons) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Daemons behind registered names that fail their health checks: {{ $value }}"
+
+      - alert: HearthHealthChecksImpaired
+        expr: hearth_alarms{source="health"} > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports that the health of names may be wrong"

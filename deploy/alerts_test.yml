@@ -62,3 +62,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: "alpha:9093"}
             exp_annotations: {summary: "The disk of alpha:9093 will be full within a day"}
+
+  - name: a daemon that stays unhealthy is reported once for the cluster, and one that restarts is not
+    interval: 1m
+    input_series:
+      - {series: 'hearth_health_unhealthy_daemons{instance="alpha:9093"}', values: "0 1 1 0 0 0 2x14"}
+      - {series: 'hearth_health_unhealthy_daemons{instance="beta:9093"}', values: "0 1 1 0 0 0 2x14"}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: HearthDaemonsUnhealthy, exp_alerts: []}
+      - eval_time: 12m
+        alertname: HearthDaemonsUnhealthy
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "Daemons behind registered names that fail their health checks: 2"}
