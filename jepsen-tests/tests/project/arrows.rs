@@ -87,10 +87,9 @@ const NODE: &Arrows = &[
     ("service", "credentials logging metrics settings"),
     ("backups", "service settings"),
     ("offline", "service settings"),
-    (
-        "autoclean",
-        "logging metrics network process service settings",
-    ),
+    ("probe", "network process service settings"),
+    ("health", "logging metrics probe service settings"),
+    ("autoclean", "logging metrics probe service settings"),
     (
         "http",
         "credentials error logging metrics network process service settings",
@@ -226,7 +225,7 @@ fn the_service_knows_no_http() {
 #[test]
 fn front_ends_reach_the_names_only_through_the_service() {
     check_unknown(
-        &["autoclean", "http", "pyro"],
+        &["autoclean", "health", "http", "probe", "pyro"],
         &["hearth_storage::Command", "hearth_storage::Query"],
     );
 }

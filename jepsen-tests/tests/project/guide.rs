@@ -77,6 +77,7 @@ pages! {
     getting_started: "docs/getting-started.md",
     names: "docs/names.md",
     autoclean: "docs/autoclean.md",
+    liveness: "docs/liveness.md",
     migration: "docs/migration.md",
     cluster: "docs/cluster.md",
     deployment: "docs/deployment.md",
