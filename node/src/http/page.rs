@@ -7,13 +7,16 @@ use axum::http::{HeaderValue, Response, header};
 use sha2::{Digest, Sha256};
 
 /// The modules of the script. The last one starts the page.
-const MODULES: [&str; 12] = [
+const MODULES: [&str; 15] = [
     include_str!("page/text.js"),
     include_str!("page/commands.js"),
     include_str!("page/requests.js"),
     include_str!("page/view.js"),
     include_str!("page/search.js"),
     include_str!("page/list.js"),
+    include_str!("page/health.js"),
+    include_str!("page/loopback.js"),
+    include_str!("page/history.js"),
     include_str!("page/changes.js"),
     include_str!("page/nodes.js"),
     include_str!("page/connection.js"),

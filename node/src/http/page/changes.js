@@ -3,6 +3,7 @@
 import {link, serverNow} from "./connection.js";
 import {opened} from "./details.js";
 import {RECOUNT_MS, RELIST_MS, fillRow, list, nameLink, relist, rowOf} from "./list.js";
+import {noteLoopback} from "./loopback.js";
 import {paintSoon} from "./paint.js";
 import {$, UNKNOWN_TIME, age, clock, element, moment, number, put, said, say} from "./text.js";
 import {view} from "./view.js";
@@ -31,13 +32,14 @@ export function heard(kind, message, isEarlier) {
   if (isEarlier) return;
   link.last = message.lastEventId || change.revision;
   rate.count++;
+  noteLoopback(change);
   if (recent.length > 2 * RECENT_MAX) recent = recent.slice(-RECENT_MAX);
   opened.isOutdated ||= change.name === view.name;
   if (list && isAfter(change.revision, list.revision)) {
     const isShown = rowOf.has(change.name);
     if (isShown) pending.set(change.name, change);
-    // The server decides what is found; this only decides how soon it is asked.
-    if (!list.query.isAll || (isShown ? kind === "remove" : isInWindow(change.name))) relist(RELIST_MS);
+    // The server decides what is found; this only decides how soon it is asked. An event has no lease and no health.
+    if (!list.query.isAll || (isShown ? kind !== "metadata" : isInWindow(change.name))) relist(RELIST_MS);
     else if (!isShown && kind !== "metadata") relist(RECOUNT_MS);
   }
   paintSoon();
@@ -57,11 +59,18 @@ export function applyPending() {
       row.lastChild.replaceChildren("removed");
     } else {
       const {uri, metadata, revision, changed_at} = change;
-      fillRow(row, {...row.entry, uri, metadata, revision, changed_at});
+      const health = uri === row.entry.uri ? {} : {health: "unknown", health_since: null, health_reason: null};
+      fillRow(row, {...row.entry, ...health, uri, metadata, revision, changed_at});
       row.className = "fresh";
     }
   }
   pending.clear();
+}
+
+export function timeOfChange(at) {
+  if (!at) return element("span", {class: "muted", title: UNKNOWN_TIME}, "–");
+  return element("time", {class: "muted", datetime: new Date(at).toISOString(), title: moment(at)},
+    serverNow() - at < DAY_MS ? clock(at) : `${age(serverNow() - at)} ago`);
 }
 
 export function showRecent() {
@@ -78,9 +87,7 @@ export function showRecent() {
   showRecent.at = now;
   showRecent.last = recent.at(-1);
   const lines = recent.slice(-RECENT_MAX).reverse().map(({kind, name, at, note}) => {
-    const time = !at ? element("span", {class: "muted", title: UNKNOWN_TIME}, "–") :
-      element("time", {class: "muted", datetime: new Date(at).toISOString(), title: moment(at)},
-        serverNow() - at < DAY_MS ? clock(at) : `${age(serverNow() - at)} ago`);
+    const time = timeOfChange(at);
     return note ? element("li", {}, element("span", {class: "warn"}, note), time) :
       element("li", {}, element("span", {class: "what"}, KINDS[kind]), nameLink(name, kind === "remove" ? "name gone-text" : "name"), time);
   });

@@ -3,7 +3,9 @@
 import {KINDS, RECENT_MAX, heard, isAfter, pending, recent} from "./changes.js";
 import {isLoopback} from "./commands.js";
 import {opened} from "./details.js";
+import {followHealth} from "./health.js";
 import {cancelRelist, keepInPlace, list, listError, load, loading, relist, rowOf} from "./list.js";
+import {countLoopback, loopback} from "./loopback.js";
 import {addresses} from "./nodes.js";
 import {paintSoon} from "./paint.js";
 import {ask, readEvents, setToken, token} from "./requests.js";
@@ -78,6 +80,8 @@ function answered() {
   if (wasLost) say("The server answers again");
   if (listError && !loading) load(listError.wanted, !list);
   else if (wasLost) relist(0);
+  followHealth();
+  if (!listError && !link.paused) countLoopback();
   openStream();
 }
 
@@ -87,7 +91,7 @@ function beginAnew(revision) {
   pending.clear();
   for (const row of rowOf.values()) row.entry.revision = "0.0";
   if (list) list.revision = revision;
-  opened.isOutdated = true;
+  opened.isOutdated = loopback.isOutdated = true;
   relist(0);
 }
 

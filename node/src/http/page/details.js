@@ -2,13 +2,15 @@
 
 import {copyButton, nsctl, python, quoted, reach} from "./commands.js";
 import {cluster} from "./connection.js";
+import {healthFacts} from "./health.js";
+import {historySection, leaseFacts, readHistory, readLease} from "./history.js";
 import {rowOf, tagLink} from "./list.js";
 import {ask} from "./requests.js";
 import {$, UNKNOWN_TIME, element, moment, shown} from "./text.js";
 import {view, writeView} from "./view.js";
 
-/** `isOutdated` is true if the open name has changed since its details were read. */
-export const opened = {isOutdated: false, hasCommands: false};
+/** `isOutdated` is true if the open name has changed since its details were read. `readCount` readings are under way. */
+export const opened = {isOutdated: false, hasCommands: false, readCount: 0};
 
 /** Returns an element with a whole text. Only one that may have to scroll takes the focus. */
 function whole(tag, text, className = "whole") {
@@ -38,6 +40,8 @@ export async function showDetails(isUpdate = false) {
   let entry = rowOf.get(name)?.entry ?? null, note = "";
   if (!dialog.open) fillDetails(name, entry, entry ? "" : "Reading…");
   if (!dialog.open) dialog.showModal();
+  opened.readCount++;
+  const changes = readHistory(name);
   try {
     // The first name with this prefix is the name itself. A path such as names/.. would lead elsewhere.
     const answer = await ask("names", {prefix: name, limit: 1});
@@ -46,12 +50,14 @@ export async function showDetails(isUpdate = false) {
   } catch (error) {
     note = `The server does not answer: ${error.message}`;
   }
-  if (view.name === name) fillDetails(name, entry, note);
+  const [past, lease] = await Promise.all([changes, entry?.lease ? readLease(entry.lease) : ""]);
+  opened.readCount--;
+  if (view.name === name) fillDetails(name, entry, note, past, lease);
 }
 
-function fillDetails(name, entry, note) {
+function fillDetails(name, entry, note, past = null, lease = "") {
   opened.hasCommands = cluster !== null;
-  const key = JSON.stringify([name, entry?.revision, note, opened.hasCommands]);
+  const key = JSON.stringify([name, entry, note, opened.hasCommands, past, lease]);
   const dialog = $("details");
   if (dialog.key === key && dialog.open) return;
   dialog.key = key;
@@ -65,20 +71,23 @@ function fillDetails(name, entry, note) {
     const time = entry.changed_at ? `, ${moment(Date.parse(entry.changed_at))}` : `. ${UNKNOWN_TIME}.`;
     const facts = [
       ["URI", lineWithHost(entry.uri, "Copy the URI")], ...(cluster ? [["Python", lineWithHost(python(name), "Copy this expression")]] : []),
-      ["Tags", ...tags], ["Changed", "revision ", entry.revision, time], ["Created", "revision ", entry.created],
+      ...healthFacts(entry), ...leaseFacts(entry, lease), ["Tags", ...tags], ["Changed", "revision ", entry.revision, time], ["Created", "revision ", entry.created],
     ];
     dialog.append(element("dl", {}, ...facts.flatMap(([term, ...text]) => [element("dt", {}, term), element("dd", {}, ...text)])));
   }
   // An update keeps the focus on the same button.
   if (focused >= 0) queueMicrotask(() => (dialog.querySelectorAll("button")[focused] ?? close).focus());
-  if (!entry || !cluster) return;
+  if (entry && cluster) dialog.append(...commandsFor(name, entry));
+  if (past) dialog.append(historySection(past));
+}
+
+function commandsFor(name, entry) {
   if ([name, ...entry.metadata].some((text) => text.includes("\0"))) {
     const url = new URL(`api/v1/names/${encodeURIComponent(name)}`, location.href.split("#")[0]);
-    dialog.append(element("p", {class: "muted"}, "No command line can carry the character NUL. Over HTTP:"), commandLine(`curl -X DELETE ${quoted(url.href)}`));
-    return;
+    return [element("p", {class: "muted"}, "No command line can carry the character NUL. Over HTTP:"), commandLine(`curl -X DELETE ${quoted(url.href)}`)];
   }
   const commands = [nsctl("lookup", name), nsctl("setmeta", name, ...entry.metadata), nsctl("remove", name)];
-  dialog.append(...commands.map(commandLine), element("p", {class: "muted where"}, reach(false).note));
+  return [...commands.map(commandLine), element("p", {class: "muted where"}, reach(false).note)];
 }
 
 export function openDetails(name) {

@@ -25,6 +25,13 @@ function changeSearch(text, waitMs = 0) {
   searchTimer = setTimeout(() => search(text), waitMs);
 }
 
+function changeFilter(filter) {
+  writeView({...filter, ...BEGINNING, at: 0}, "search");
+  clearTimeout(searchTimer);
+  search(view.q);
+  paintSoon();
+}
+
 /** Returns true for a click on what lies around the open dialog. */
 function isBesideDetails({target, clientX, clientY}) {
   if (target !== $("details")) return false;
@@ -95,6 +102,10 @@ $("first").addEventListener("click", () => {
   writeView({...BEGINNING, at: 0});
   search(view.q);
 });
+for (const button of $("filter").children) {
+  button.addEventListener("click", () => { if (button.value !== view.health) changeFilter({health: button.value}); });
+}
+$("loopback-show").addEventListener("click", () => changeFilter({loopback: view.loopback ? "" : "true"}));
 $("pause").addEventListener("click", () => pause(!link.paused));
 $("sign-in").addEventListener("submit", signIn);
 // The reload also forgets what the token has shown.

@@ -3,6 +3,7 @@
 import {isAfter} from "./changes.js";
 import {copyButton} from "./commands.js";
 import {link, openStream, poll, serverNow} from "./connection.js";
+import {healthCell, healthHint} from "./health.js";
 import {paintSoon} from "./paint.js";
 import {ask} from "./requests.js";
 import {hintFor, showWrong, tagSearch} from "./search.js";
@@ -169,6 +170,12 @@ export function keepInPlace(change) {
   scrolledTo = scrollY;
 }
 
+/** Returns true if a record of the list outdates a row. A change may have come while the list was on its way. */
+function isNews(entry, old) {
+  if (entry.revision !== old.revision) return isAfter(entry.revision, old.revision);
+  return ["lease", "health", "health_since", "health_reason", "registered_from"].some((key) => entry[key] !== old[key]);
+}
+
 function showNames(isOther = false) {
   const rows = isOther ? list.rows.slice(0, FIRST_ROWS) : list.rows;
   const fill = () => {
@@ -182,8 +189,7 @@ function showNames(isOther = false) {
     rows.forEach((entry, index) => {
       let row = rowOf.get(entry.name);
       if (!row) rowOf.set(entry.name, row = element("tr", {role: "row"}));
-      // A change may have come while the list was on its way.
-      if (!row.entry || row.isGone || isAfter(entry.revision, row.entry.revision)) fillRow(row, entry);
+      if (!row.entry || row.isGone || isNews(entry, row.entry)) fillRow(row, entry);
       row.setAttribute("aria-rowindex", list.at + index + 2);
       if (row === place) place = place.nextSibling;
       else $("rows").insertBefore(row, place);
@@ -216,12 +222,13 @@ export function nameLink(name, className = "name") {
 }
 
 /** Returns the cells with the address and the object id of a URI. Only a PYRO: URI has them; any other is shown whole. */
-function uriCells(uri) {
+function uriCells({uri, registered_from: origin}) {
   const [, id, place = uri] = /^pyro:(.+?)@(.+)$/is.exec(uri) ?? [];
   const [, host = place, port = ""] = /^(.+)(:\d{1,5})$/s.exec(place) ?? [];
   const parts = element("div", {title: place.slice(0, 300)}, element("span", {}, shown(host)), port);
+  const from = origin ? [element("span", {class: "warn"}, "▲ from ", shown(origin))] : [];
   return [
-    element("td", {role: "cell", class: "host mono"}, parts),
+    element("td", {role: "cell", class: "host mono"}, parts, ...from),
     element("td", {role: "cell", class: "object mono muted"},
       element("div", {}, id ? shown(id.replace(/^(obj_[0-9a-f]{6})[0-9a-f]{26}$/, "$1…")) : ""), copyButton(uri, "Copy the URI")),
   ];
@@ -231,13 +238,15 @@ export function fillRow(row, entry) {
   const hadFocus = row.contains(document.activeElement);
   const tags = entry.metadata.slice(0, TAGS_MAX).flatMap((tag) => [tagLink(tag), " "]);
   if (entry.metadata.length > TAGS_MAX) tags.push(element("span", {class: "more"}, `${number(entry.metadata.length - TAGS_MAX)} more`));
+  const lease = entry.lease ? [" ", element("span", {class: "leased"}, "leased")] : [];
   row.entry = entry;
   row.isGone = false;
   row.className = "";
   row.replaceChildren(
-    element("td", {role: "cell"}, element("div", {class: "cut"}, nameLink(entry.name))),
-    ...uriCells(entry.uri),
+    element("td", {role: "cell"}, element("div", {class: "cut"}, nameLink(entry.name), ...lease)),
+    ...uriCells(entry),
     element("td", {role: "cell"}, element("div", {class: "cut"}, ...tags)),
+    healthCell(entry),
     element("td", {role: "cell", class: "number muted"}, timeOf(entry)),
   );
   for (const part of row.querySelectorAll("a, button")) part.tabIndex = entry.name === current.name ? 0 : -1;
@@ -289,7 +298,7 @@ export function showCount() {
   const isEmpty = rows.length === 0 && !list.next;
   set($("empty"), "hidden", !isEmpty);
   put($("empty"), !isEmpty ? "" : query.isAll ? "No names are registered yet. A Pyro program registers its objects; by hand: nsctl register NAME URI" :
-    `Nothing matches. ${hintFor(query.text)}`.trim());
+    `Nothing matches. ${(query.health && healthHint()) || hintFor(query.text)}`.trim());
   const all = total === null ? "…" : (isExact ? "" : "at least ") + number(total);
   const range = rows.length && (at || list.next) ? `, showing ${number(at + 1)}–${number(at + rows.length)}` : "";
   put($("count"), query.isAll ? `${all} ${total === 1 ? "name" : "names"}${range}` : `${all} of ${number(registered)}${range}`);

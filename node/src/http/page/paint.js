@@ -3,7 +3,9 @@
 import {applyPending, showRecent} from "./changes.js";
 import {serverNow, showSignIn, showTrouble} from "./connection.js";
 import {opened, showDetails} from "./details.js";
+import {showHealth} from "./health.js";
 import {showCount} from "./list.js";
+import {showLoopback} from "./loopback.js";
 import {showHead, showNodes} from "./nodes.js";
 import {$, age, set} from "./text.js";
 
@@ -25,9 +27,11 @@ function paint() {
   showTrouble();
   showSignIn();
   showNodes();
+  showHealth();
+  showLoopback();
   showCount();
   showRecent();
-  if (opened.isOutdated) showDetails(true);
+  if (opened.isOutdated && !opened.readCount) showDetails(true);
   const now = serverNow();
   for (const time of $("rows").getElementsByTagName("time")) set(time.firstChild, "data", age(now - time.at));
 }

@@ -2,18 +2,19 @@
 
 import {list, load, loading} from "./list.js";
 import {$, HIDDEN, put, say, set} from "./text.js";
-import {BEGINNING} from "./view.js";
+import {BEGINNING, view} from "./view.js";
 
 /**
- * Returns the requests for the text of the search box, which the server reads. The names that begin with the first word
- * come first: the server finds them at once, however many others it has.
+ * Returns the requests for the text of the search box, which the server reads, and for the filters. The names that begin
+ * with the first word come first: the server finds them at once, however many others it has.
  */
-function queryOf(text) {
-  const filter = [["search", text]];
+function queryOf(text, {health = "", loopback = ""} = {}) {
+  const filters = Object.entries({health, loopback}).filter(([, value]) => value !== "");
+  const filter = [["search", text], ...filters];
   const [, lead] = /(?:^|\s)([^\s#"/*][^\s*]*)/u.exec(text) ?? [];
   // The second part leaves out the names of the first.
   const parts = lead ? [{filter: [...filter, ["prefix", lead]]}, {filter, except: lead}] : [{filter}];
-  return {parts, text, isAll: text.trim() === ""};
+  return {parts, text, health, isAll: text.trim() === "" && filters.length === 0};
 }
 
 /** Explains why a search may have found nothing. */
@@ -33,7 +34,7 @@ export function tagSearch(tag) {
 
 /** Shows the names that a text finds. If it is wrong, the list stays. */
 export function search(text, start = BEGINNING) {
-  const query = queryOf(text);
+  const query = queryOf(text, view);
   load({query, start: {part: Math.min(start.part, query.parts.length - 1), after: start.after}, at: start.at ?? 0, above: []}, true);
 }
 

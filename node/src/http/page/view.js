@@ -7,11 +7,15 @@ import {$} from "./text.js";
 export const BEGINNING = {part: 0, after: null};
 export let view = readView();
 
-/** `q` is the search, `name` the open name, and `part`, `after` and `at` say where the window begins. */
+/** `q` is the search, `health` and `loopback` are filters, `name` is the open name, and `part`, `after` and `at` say where the window begins. */
 function readView() {
   const items = new URLSearchParams(location.hash.slice(1));
   const count = (name) => Math.max(0, Math.floor(Number(items.get(name)) || 0));
-  return {q: items.get("q") ?? "", name: items.get("name"), after: items.get("after"), part: count("part"), at: count("at")};
+  const text = (name) => items.get(name) ?? "";
+  return {
+    q: text("q"), health: text("health"), loopback: text("loopback"),
+    name: items.get("name"), after: items.get("after"), part: count("part"), at: count("at"),
+  };
 }
 
 export function address(wanted) {
@@ -30,7 +34,7 @@ export function writeView(changes, state) {
 export function followView() {
   const old = view;
   view = readView();
-  if (view.q !== old.q || view.after !== old.after || view.at !== old.at) {
+  if (["q", "health", "loopback", "after", "at"].some((key) => view[key] !== old[key])) {
     $("search").value = view.q;
     search(view.q, view);
   }

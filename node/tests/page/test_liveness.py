@@ -1,0 +1,151 @@
+"""Tests that the page tells live names from dead ones, and shows leases, history and loopback addresses."""
+
+import json
+import re
+import socket
+import urllib.request
+
+import pytest
+import servers
+from axe_playwright_python.sync_playwright import Axe
+from playwright.sync_api import expect
+from test_lab import paste
+
+DEAD = [f"worker.{number:02}" for number in range(29)]
+
+
+def register_at(node, name, port):
+    node.register(name, f"PYRO:worker@127.0.0.1:{port}", ["worker"])
+
+
+@pytest.fixture(scope="module")
+def checked(tmp_path_factory):
+    """A node with health checks, 29 dead names, a live one, and one without an address."""
+    node = servers.Node(str(tmp_path_factory.mktemp("node")), "node", ["--health-check", "tcp", "--health-interval", "1"])
+    try:
+        with socket.create_server(("127.0.0.1", 0), backlog=1000) as daemon:
+            node.wait_ready()
+            for name in DEAD:
+                register_at(node, name, servers.reserved_port())
+            register_at(node, "worker.live", daemon.getsockname()[1])
+            node.register("alias", "PYRONAME:worker.live")
+            yield node
+    finally:
+        node.kill()
+
+
+@pytest.fixture(scope="module")
+def plain(tmp_path_factory):
+    node = servers.Node(str(tmp_path_factory.mktemp("node")), "node", ["--http-trusted-proxy", "127.0.0.1"])
+    try:
+        node.wait_ready()
+        yield node
+    finally:
+        node.kill()
+
+
+def choose(page, health):
+    page.get_by_role("group", name="Filter by health").get_by_role("button", name=re.compile(f"^{health}")).click()
+
+
+def test_the_filter_by_health_is_in_the_url_and_combines_with_the_search(visit, checked):
+    visit.expected = ["status of 400"]
+    page = visit.open(checked.url + "#health=unhealthy")
+    names = page.locator("#rows a.name")
+    expect(names).to_have_text(DEAD, timeout=40_000)
+    expect(page.locator("#rows .health").first).to_have_text(re.compile(r"^✕ unhealthy \d+ (s|min) · .*refused", re.I))
+    expect(page.locator("#filter [aria-pressed=true]")).to_have_text("unhealthy (29 daemons)")
+    page.locator("#search").fill("worker.1")
+    expect(names).to_have_text(DEAD[10:20])
+    page.locator("#search").fill("")
+    choose(page, "healthy")
+    expect(names).to_have_text(["worker.live"])
+    expect(page.locator("#rows .health")).to_contain_text("✓ healthy")
+    choose(page, "unknown")
+    expect(names).to_have_text(["alias"])
+    page.reload()
+    expect(names).to_have_text(["alias"])
+    page.go_back()
+    expect(names).to_have_text(["worker.live"])
+    page.goto(checked.url + "#health=sick")
+    expect(page.locator("#wrong")).to_contain_text("sick")
+    choose(page, "all")
+    expect(page.locator("#wrong")).to_be_hidden()
+    expect(names).to_have_count(31)
+
+
+def test_a_row_and_its_details_follow_health_without_a_change_of_the_name(visit, checked):
+    port = servers.reserved_port()
+    register_at(checked, "late", port)
+    try:
+        page = visit.open(checked.url + "#q=late&name=late", timezone_id="UTC")
+        cell, details = page.locator("#rows .health"), page.locator("dialog dl")
+        expect(cell).to_contain_text("✕ unhealthy", timeout=40_000)
+        expect(details).to_contain_text(re.compile(r"✕ unhealthy since \d{4}-[\d: -]+ UTC: .*refused", re.I))
+        with socket.create_server(("127.0.0.1", port)):
+            expect(cell).to_contain_text("✓ healthy", timeout=40_000)
+            expect(details).to_contain_text("✓ healthy")
+    finally:
+        checked.remove("late")
+
+
+@pytest.mark.parametrize(("scheme", "width"), [("light", 390), ("dark", 1300)])
+def test_health_is_readable(visit, checked, scheme, width):
+    page = visit.open(checked.url + "#q=worker.2", color_scheme=scheme, bypass_csp=True, viewport={"width": width, "height": 800})
+    expect(page.locator("#rows .health .why").first).to_be_visible(timeout=40_000)
+    assert page.evaluate("document.documentElement.scrollWidth") <= width
+    assert not [rule["id"] for rule in Axe().run(page).response["violations"] if rule["impact"] in ("serious", "critical")]
+
+
+def test_without_checks_only_a_filter_by_health_mentions_it(visit, plain):
+    plain.register("lamp")
+    page = visit.open(plain.url + "#q=lamp&name=lamp")
+    expect(page.locator("#history li")).to_have_count(1)
+    expect(page.locator("#node-1")).to_contain_text("ready")
+    for part in "#filter", "#rows .health", "#loopback":
+        expect(page.locator(part)).to_be_hidden()
+    expect(page.locator("dialog dt")).to_have_text(["URI", "Python", "Tags", "Changed", "Created"])
+    page.goto(plain.url + "#health=unhealthy")
+    expect(page.locator("#empty")).to_contain_text("Health checks are off")
+
+
+def test_a_lease_is_shown_survives_the_shown_command_and_ends_in_the_history(visit, plain):
+    lease = plain.request("POST", "leases", {"seconds": 600})["id"]
+    for name in "fan", "heater":
+        plain.request("PUT", f"names/{name}", {"uri": "PYRO:o@h:1", "metadata": ["<b>"], "lease": lease})
+    page = visit.open(plain.url + "#q=fan&name=fan")
+    details, history = page.locator("dialog dl"), page.locator("#history .what")
+    expect(details).to_contain_text(f"{lease}The name is removed, with 1 more, if the lease is not renewed for 600 s.")
+    expect(page.locator("#history .to")).to_have_text("PYRO:o@h:1 #<b>")
+    paste(page.locator("dialog code", has_text="setmeta").text_content() + " more")
+    expect(history).to_have_text(["tags set", "registered"])
+    expect(details).to_contain_text(lease)
+    expect(page.locator("#rows .leased")).to_have_count(1)
+    plain.register("fan")
+    expect(details).not_to_contain_text(lease)
+    expect(page.locator("#rows .leased")).to_have_count(0)
+
+    page.goto(plain.url + "#name=heater")
+    expect(details).to_contain_text(lease)
+    plain.request("DELETE", f"leases/{lease}")
+    expect(history).to_have_text(["removed", "registered"])
+    expect(page.locator("dialog")).to_contain_text("This name is not registered.")
+
+
+def test_loopback_uris_from_other_machines_are_reported_until_they_are_replaced(visit, plain):
+    plain.register("local", "PYRO:o@localhost:4000")
+    page = visit.open(plain.url)
+    expect(page.locator("#live")).to_have_text("live")
+    body = json.dumps({"uri": "PYRO:o@localhost:4001"}).encode()
+    headers = {"Content-Type": "application/json", "X-Forwarded-For": "192.0.2.7"}
+    urllib.request.urlopen(urllib.request.Request(plain.url + "api/v1/names/remote", body, headers, method="PUT"), timeout=30).close()
+    report = page.locator("#loopback")
+    expect(report).to_contain_text("1 name from another machine has a loopback address", timeout=40_000)
+    expect(report).to_contain_text("PYRO_HOST")
+    report.get_by_role("button", name="Show it").click()
+    expect(page.locator("#rows a.name")).to_have_text(["remote"])
+    expect(page.locator("#rows .host")).to_contain_text("from 192.0.2.7")
+    plain.register("remote", "PYRO:o@neptune:4001")
+    expect(report).to_contain_text("No name from another machine", timeout=40_000)
+    report.get_by_role("button", name="Show all names").click()
+    expect(report).to_be_hidden()
