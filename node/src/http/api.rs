@@ -207,8 +207,7 @@ pub(super) async fn get_name(
         (Err(ServiceError::UnknownName(name)), Some(duration)) => {
             // hyper drops this future when the client closes its connection.
             let _place = server.waiting_place(caller.peer())?;
-            let _ = duration;
-            reader.get(name).await?
+            Box::pin(reader.wait(name, duration)).await?
         }
         (found, _) => found?,
     };

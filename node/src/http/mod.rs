@@ -15,6 +15,7 @@ mod conditions;
 mod events;
 mod forwarded;
 mod guard;
+mod history;
 mod leases;
 mod openapi;
 mod page;

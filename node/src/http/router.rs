@@ -15,7 +15,7 @@ use super::guard::protect;
 use super::port::Client;
 use super::problem::Problem;
 use super::socket::Lack;
-use super::{api, conditions, events, leases, openapi, page, probes};
+use super::{api, conditions, events, history, leases, openapi, page, probes};
 
 /// Maximum length of all headers of a request in bytes.
 const HEADERS_LEN_MAX: usize = 16 << 10;
@@ -33,6 +33,7 @@ pub(super) static ROUTES: LazyLock<(Router, OpenApi)> = LazyLock::new(|| {
         routes!(api::list_names),
         routes!(api::get_name, api::put_name, api::delete_name),
         routes!(api::post_unique_name),
+        routes!(history::get_history),
         routes!(leases::list_leases, leases::grant_lease),
         routes!(leases::get_lease, leases::revoke_lease),
         routes!(leases::renew_lease),

@@ -77,6 +77,7 @@ fn first_change(name_server: NameServer<'_>, call: Call, is_batch: bool) -> Opti
             Method::Register | Method::SetMetadata | Method::Remove => {
                 Some(name_server.request(method, arguments).deed())
             }
+            _ if object == Object::Registry => registry::deed(method, arguments),
             _ => Some(Deed::of_cluster(&cluster::change(method, arguments).ok()??)),
         }
     };

@@ -4,20 +4,7 @@ use hearth_storage::PatternError;
 use hearth_wire::{DecodeError, Dialect, Exception, Family, Limits, PyroClass, Serializer, Value};
 use serde::Serialize;
 
-use super::listing::Later;
-use crate::pyro::budget::Share;
 use crate::service::{Changed, ServiceError};
-
-/// The result of a call, or the description of a result that is still to be made.
-#[derive(Debug)]
-pub(crate) enum Outcome {
-    /// A small result.
-    Now(Value),
-    /// A result that is too large to be encoded on a reactor thread, and the memory that it has taken.
-    Large(Value, Share),
-    /// A list, or another large result, that is still to be made off the reactor threads.
-    Later(Later),
-}
 
 impl From<ServiceError> for Exception {
     fn from(error: ServiceError) -> Self {

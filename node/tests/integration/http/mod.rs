@@ -230,22 +230,16 @@ fn every_change_arrives_once_and_in_order_also_over_a_restart() {
 
 #[test]
 fn a_client_that_missed_changes_is_told_so() {
-    let folder = tempfile::tempdir().unwrap();
-    let storage = format!("rocksdb:{}", folder.path().join("data").display());
-    let (server, http) = server(&["-s", &storage]);
-    put(&http, "first", &json!({"uri": URI}));
+    let (server, http) = server(&[]);
+    let mut pyro = Client::connect(server.port()).unwrap();
+    for number in 0..1100 {
+        let args = vec![format!("many.{number}").into(), URI.into()];
+        pyro.call("register", args, vec![]).unwrap();
+    }
     let (_, hello) = Events::open(&Request::new(&http, "GET", "/api/v1/events"));
-    server.stop();
-    // Without --http, a node keeps no events.
-    let silent = Server::start(&["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
-    let mut pyro = Client::connect(silent.port()).unwrap();
-    let entry = Entry {
-        uri: URI.to_owned(),
-        tags: BTreeSet::new(),
-    };
-    pyro.register("unseen", &entry).unwrap();
-    silent.stop();
-    let _server = server_at(&http, &["-s", &storage]);
+    // So large a removal leaves no events.
+    let prefix = vec![("prefix", "many.".into())];
+    pyro.call("remove", vec![], prefix).unwrap();
     let stream = Request::new(&http, "GET", "/api/v1/events").header("Last-Event-ID", &hello.id);
     let (mut events, _) = Events::open(&stream);
     let reset = events.next();

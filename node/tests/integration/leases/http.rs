@@ -6,9 +6,10 @@ use std::net::{TcpListener, TcpStream};
 use hearth_ports::reserved_addr;
 use serde_json::{Value, json};
 
-use super::{URI, server};
+use super::{URI, call, server};
 use crate::http::client::{Reply, Request, connect, get, put, reply};
-use crate::support::cluster::until;
+use crate::support::client::Client;
+use crate::support::cluster::{item, until};
 use crate::support::{Server, hearthd_by};
 
 fn post(http: &str, path: &str, body: &Value) -> Reply {
@@ -146,7 +147,18 @@ fn requests_that_wait_leave_connections_to_others_and_end_with_their_client() {
 
 #[test]
 fn health_is_a_filter_and_outdates_a_copy_but_no_condition() {
-    let (_server, http) = server(&["--health-check", "tcp", "--health-interval", "1"]);
+    let rules = tempfile::NamedTempFile::new().unwrap();
+    let text = "[[rule]]\nwho = 'anyone'\nmay = 'write'\n[[rule]]\nwho = 'anyone'\nvia = 'http'\nmay = 'read'";
+    std::fs::write(&rules, text).unwrap();
+    let rules = rules.path().to_str().unwrap();
+    let (server, http) = server(&[
+        "--health-check",
+        "tcp",
+        "--health-interval",
+        "1",
+        "--access",
+        rules,
+    ]);
     let http = &http;
     let register = |name: &str| {
         let daemon = TcpListener::bind(reserved_addr()).unwrap();
@@ -180,6 +192,10 @@ fn health_is_a_filter_and_outdates_a_copy_but_no_condition() {
     let record = after.json();
     assert_eq!(record["health"], "unhealthy");
     assert!(record["health_since"].is_string() && record["health_reason"].is_string());
+    let blind = &mut Client::connect(server.port()).unwrap();
+    let same_daemon = ["same".into(), record["uri"].as_str().unwrap().into()];
+    let written = call(blind, "register", &same_daemon).unwrap();
+    assert_eq!(item(&written, "health").as_str(), Some("unknown"));
     assert_eq!(with_tag("GET", "If-Match").status, 200);
     assert_eq!(with_tag("DELETE", "If-Match").status, 204);
 }

@@ -7,6 +7,7 @@ use serde_json::json;
 use socket2::{Domain, Socket, Type};
 
 use super::{URI, call, grant, raised, register, renew, revoke, server};
+use crate::http::client::Request;
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, until};
 use crate::support::{PATIENCE, Server};
@@ -129,7 +130,7 @@ fn the_audit_log_has_everything_but_renewals() {
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("audit.jsonl");
     let (rules, log) = (rules_file(&folder), log.to_str().unwrap());
-    let (server, _) = server(&["--access", &rules, "--audit-log", log]);
+    let (server, http) = server(&["--access", &rules, "--audit-log", log]);
     let [a, b] = &mut [3, 5].map(|host| client(&server, host));
     let lease = &grant(a, 600);
     register(a, "a.1", lease).unwrap();
@@ -140,6 +141,16 @@ fn the_audit_log_has_everything_but_renewals() {
         call(a, "remove", &["a.1".into(), Value::Int(1)]),
         "if_revision",
     );
+    let (id, all) = (lease.as_str().unwrap(), "/api/v1/leases".to_owned());
+    let one = format!("{all}/{id}");
+    for (method, path) in [
+        ("POST", &all),
+        ("POST", &format!("{one}/renew")),
+        ("DELETE", &one),
+    ] {
+        let request = Request::new(&http, method, path).header("Authorization", "Bearer old");
+        assert_eq!(request.send().status, 401);
+    }
     revoke(a, lease).unwrap();
 
     let read = || std::fs::read_to_string(log).unwrap();
@@ -150,12 +161,13 @@ fn the_audit_log_has_everything_but_renewals() {
         let [action, name, lease] = ["action", "name", "lease"].map(|key| &line[key]);
         json!([action, name, lease, line["seconds"], line["count"], result])
     };
-    let id = lease.as_str().unwrap();
     let expected = [
         json!(["grant_lease", null, id, 600.0, null, "ok"]),
         json!(["register", "a.1", id, null, null, "ok"]),
         json!(["revoke_lease", null, id, null, null, "denied:"]),
         json!(["remove", "a.1", null, null, null, "if_revision"]),
+        json!(["grant_lease", null, null, null, null, "denied:"]),
+        json!(["revoke_lease", null, id, null, null, "denied:"]),
         json!(["revoke_lease", null, id, null, 1, "ok"]),
     ];
     assert_eq!(read().lines().map(summary).collect::<Vec<_>>(), expected);
