@@ -21,7 +21,8 @@ def register_at(node, name, port):
 @pytest.fixture(scope="module")
 def checked(tmp_path_factory):
     """A node with health checks, 29 dead names, a live one, and one without an address."""
-    node = servers.Node(str(tmp_path_factory.mktemp("node")), "node", ["--health-check", "tcp", "--health-interval", "1"])
+    options = ["--health-check", "tcp", "--health-interval", "1"]
+    node = servers.Node(str(tmp_path_factory.mktemp("node")), "node", options)
     try:
         with socket.create_server(("127.0.0.1", 0), backlog=1000) as daemon:
             node.wait_ready()
@@ -91,10 +92,12 @@ def test_a_row_and_its_details_follow_health_without_a_change_of_the_name(visit,
 
 @pytest.mark.parametrize(("scheme", "width"), [("light", 390), ("dark", 1300)])
 def test_health_is_readable(visit, checked, scheme, width):
-    page = visit.open(checked.url + "#q=worker.2", color_scheme=scheme, bypass_csp=True, viewport={"width": width, "height": 800})
+    size = {"width": width, "height": 800}
+    page = visit.open(checked.url + "#q=worker.2", color_scheme=scheme, bypass_csp=True, viewport=size)
     expect(page.locator("#rows .health .why").first).to_be_visible(timeout=40_000)
     assert page.evaluate("document.documentElement.scrollWidth") <= width
-    assert not [rule["id"] for rule in Axe().run(page).response["violations"] if rule["impact"] in ("serious", "critical")]
+    violations = Axe().run(page).response["violations"]
+    assert not [rule["id"] for rule in violations if rule["impact"] in ("serious", "critical")]
 
 
 def test_without_checks_only_a_filter_by_health_mentions_it(visit, plain):
@@ -138,7 +141,8 @@ def test_loopback_uris_from_other_machines_are_reported_until_they_are_replaced(
     expect(page.locator("#live")).to_have_text("live")
     body = json.dumps({"uri": "PYRO:o@localhost:4001"}).encode()
     headers = {"Content-Type": "application/json", "X-Forwarded-For": "192.0.2.7"}
-    urllib.request.urlopen(urllib.request.Request(plain.url + "api/v1/names/remote", body, headers, method="PUT"), timeout=30).close()
+    request = urllib.request.Request(plain.url + "api/v1/names/remote", body, headers, method="PUT")
+    urllib.request.urlopen(request, timeout=30).close()
     report = page.locator("#loopback")
     expect(report).to_contain_text("1 name from another machine has a loopback address", timeout=40_000)
     expect(report).to_contain_text("PYRO_HOST")
