@@ -128,7 +128,8 @@ class Search:
 
     def failed(self, endpoint: Endpoint, failure: NodeFailure) -> None:
         """Records the failure of the current node."""
-        self.failures[endpoint] = failure
+        # A copy, because the traceback would keep the connection open until the garbage collector runs.
+        self.failures[endpoint] = type(failure)(str(failure))
         self._rotation.failed(endpoint)
         # The time that a call has waited at a working node is no time of failure.
         if self._was_serving and not isinstance(failure, Declined):

@@ -263,7 +263,7 @@ def _watch_elected(claim: _Claim, changes: Watch, lost: _Lost) -> None:
     try:
         if any(_event_of(claim.name, change) in ("register", "remove") for change in changes):
             lost.set()
-    except claim.errors.PyroError as error:
+    except Exception as error:
         log.warning("cannot watch %s, so its removal is noticed only at a renewal: %s", claim.name, error)
 
 

@@ -163,10 +163,16 @@ class Nodes:
         args: Sequence[Any] = (),
         kwargs: Mapping[str, Any] | None = None,
     ) -> Any:
-        """Calls a method at one node, and waits for as long as the node passes checks."""
+        """Calls a method that may run twice at one node, and waits for as long as the node passes checks."""
         on_silence = search.checking(lambda: self.check(endpoint, search.patience))
         with self._borrowed(endpoint, search.patience) as connection:
-            return connection.call(target, method, args, kwargs or {}, search.patience, on_silence)
+            try:
+                return connection.call(target, method, args, kwargs or {}, search.patience, on_silence)
+            except NodeFailure as failure:
+                # For a call that may run twice, the result of a check is as good as a response.
+                if isinstance(failure.__cause__, Declined):
+                    raise Declined(str(failure)) from None
+                raise
 
     def check(self, endpoint: Endpoint, patience: float) -> None:
         """Raises :exc:`NodeFailure` unless the node serves a read in time, which by default needs a quorum."""
