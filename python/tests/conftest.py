@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import socket
 import subprocess
 import sys
 from pathlib import Path
+from typing import Iterator
 
 import pytest
+
+import hearth
 
 pytest_plugins = ["pytester", "hearth.pytest_plugin"]
 
@@ -26,6 +30,14 @@ def _environment(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYTHONPATH", str(PACKAGE))
 
 
+@pytest.fixture(autouse=True)
+def _no_collection() -> Iterator[None]:
+    """Python 3.11 can raise `SystemError` if the garbage collector runs while two threads parse, as serpent does."""
+    gc.disable()
+    yield
+    gc.enable()
+
+
 def reserved_port() -> int:
     """Returns a port that Linux assigns to no other socket until this process ends; see jepsen-tests/ports."""
     with socket.socket() as holder:
@@ -41,3 +53,10 @@ def start_python(code: str, *options: str) -> subprocess.Popen[str]:
     """Starts another program, which imports the package."""
     command = [sys.executable, *options, "-c", code]
     return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+
+
+@pytest.fixture(scope="session")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[hearth.Cluster]:
+    """Three nodes for all tests, each of which uses names of its own and leaves the nodes running."""
+    with hearth.Cluster(environment={}, directory=str(tmp_path_factory.getbasetemp())) as nodes:
+        yield nodes

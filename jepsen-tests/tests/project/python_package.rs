@@ -7,23 +7,34 @@ use std::process::Command;
 
 use hearth_jepsen_tests::programs;
 
+/// The tests of the client and the proxy, which mostly wait for timeouts and leases.
+const CLIENT_TESTS: [&str; 6] = [
+    "tests/test_changes.py",
+    "tests/test_connect.py",
+    "tests/test_examples.py",
+    "tests/test_leases.py",
+    "tests/test_platforms.py",
+    "tests/test_proxy.py",
+];
+
+const WHEEL_TESTS: [&str; 2] = ["tests/test_wheel.py", "tests/test_types.py"];
+
 #[test]
 fn the_python_package_passes_its_tests() {
-    pytest(
-        "pytest, xdist",
-        &[
-            "--ignore=tests/test_wheel.py",
-            "--ignore=tests/test_types.py",
-        ],
-    );
+    let others = CLIENT_TESTS.into_iter().chain(WHEEL_TESTS);
+    let arguments: Vec<_> = others.flat_map(|file| ["--ignore", file]).collect();
+    pytest("pytest, xdist", &arguments);
+}
+
+#[test]
+fn its_client_and_its_proxy_survive_failures() {
+    let arguments: Vec<_> = ["-n", "3"].into_iter().chain(CLIENT_TESTS).collect();
+    pytest("msgpack, pytest, xdist", &arguments);
 }
 
 #[test]
 fn its_wheel_installs_and_its_types_hold() {
-    pytest(
-        "auditwheel, hatchling, mypy, pytest",
-        &["tests/test_wheel.py", "tests/test_types.py"],
-    );
+    pytest("auditwheel, hatchling, mypy, pytest", &WHEEL_TESTS);
 }
 
 /// Runs pytest with further arguments, if Python has these modules.

@@ -1,0 +1,189 @@
+"""What the tests of clients share: nodes that fail, and a relay that loses responses."""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+from types import SimpleNamespace
+from typing import Any, Callable, Iterator
+
+import pytest
+
+import hearth
+from hearth.channel import readable
+from hearth.pyro import Family
+
+PATIENCE = 60.0
+URI = "PYRO:object@localhost:4001"
+OTHER_URI = "PYRO:other@localhost:4002"
+both_pyros = pytest.mark.parametrize("pyro", ["Pyro4", "Pyro5"])
+
+
+def errors(pyro: str) -> Any:
+    return importlib.import_module(f"{pyro}.errors")
+
+
+def stock_proxy(pyro: str, location: str, target: str = "Pyro.NameServer") -> Any:
+    return Family(pyro).Proxy(f"PYRO:{target}@{location}")
+
+
+def endpoints(*nodes: Any) -> str:
+    return ",".join(node.location for node in nodes)
+
+
+@contextlib.contextmanager
+def single_node(*options: str, **environment: str) -> Iterator[hearth.Server]:
+    server = hearth.Server(["-n", "127.0.0.1", "-p", "0", "-x", *options], {"HEARTH_SOCK_REUSE": "true", **environment})
+    server.start()
+    try:
+        yield server
+    finally:
+        server.kill()
+
+
+@contextlib.contextmanager
+def hung(*processes: Any) -> Iterator[None]:
+    for process in processes:
+        os.kill(process.pid, signal.SIGSTOP)
+        os.waitpid(process.pid, os.WUNTRACED)
+    try:
+        yield
+    finally:
+        for process in processes:
+            os.kill(process.pid, signal.SIGCONT)
+
+
+@contextlib.contextmanager
+def killed(*nodes: hearth.Server) -> Iterator[None]:
+    for node in nodes:
+        node.kill()
+    try:
+        yield
+    finally:
+        for node in nodes:
+            node.launch()
+        for node in nodes:
+            node.wait_until_ready(PATIENCE)
+
+
+def followers(cluster: hearth.Cluster) -> list[hearth.Server]:
+    leader = cluster.leader(PATIENCE)
+    return [node for node in cluster.nodes if node is not leader]
+
+
+class Background:
+    """Runs a function in a thread."""
+
+    def __init__(self, function: Callable[[], Any]) -> None:
+        self._outcome: list[Any] = []
+
+        def run() -> None:
+            try:
+                self._outcome.append(function())
+            except BaseException as error:
+                self._outcome.append(error)
+
+        self.thread = threading.Thread(target=run, daemon=True)
+        self.thread.start()
+
+    def result(self) -> Any:
+        self.thread.join(PATIENCE)
+        assert self._outcome, "it did not end in time"
+        if isinstance(self._outcome[0], BaseException):
+            raise self._outcome[0]
+        return self._outcome[0]
+
+
+class Tap:
+    """Forwards connections to a node, records the requests, and can lose one of them or its response."""
+
+    def __init__(self, node: hearth.Server) -> None:
+        self.requests: list[bytes] = []
+        #: The next request with these bytes ends its connection: before the node gets it, or after it responds.
+        self.lose_request: bytes | None = None
+        self.lose_response: bytes | None = None
+        #: Requests with these bytes vanish, and their connections stay open.
+        self.swallow: bytes | None = None
+        self._node = (node.host, node.port)
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self.location = f"127.0.0.1:{self._listener.getsockname()[1]}"
+        Background(self._accept)
+
+    def count(self, part: bytes) -> int:
+        return sum(part in request for request in self.requests)
+
+    def _accept(self) -> None:
+        while True:
+            threading.Thread(target=self._copy, args=[self._listener.accept()[0]], daemon=True).start()
+
+    def _copy(self, client: socket.socket) -> None:
+        with contextlib.suppress(OSError), client, socket.create_connection(self._node) as node:
+            while True:
+                for source in readable([client, node], PATIENCE):
+                    data = source.recv(1 << 16)
+                    if not data:
+                        return
+                    if source is node:
+                        client.sendall(data)
+                    elif not self._forward(data, node):
+                        return
+
+    def _forward(self, request: bytes, node: socket.socket) -> bool:
+        self.requests.append(request)
+        if self.lose_request and self.lose_request in request:
+            self.lose_request = None
+            return False
+        if not (self.swallow and self.swallow in request):
+            node.sendall(request)
+        if self.lose_response and self.lose_response in request:
+            self.lose_response = None
+            node.recv(1)
+            return False
+        return True
+
+    def __enter__(self) -> Tap:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._listener.shutdown(socket.SHUT_RDWR)
+        self._listener.close()
+
+
+#: Runs `hearth-ns` as it is without Pyro.
+COMMAND = [
+    sys.executable,
+    "-c",
+    "import sys; sys.modules.update(Pyro4=None, Pyro5=None, serpent=None)\n"
+    "import hearth.links; sys.exit(hearth.links.main())",
+]
+
+
+@contextlib.contextmanager
+def proxy_for(nodes: str, *options: str, command: list[str] = COMMAND) -> Iterator[SimpleNamespace]:
+    """Yields `location`, `port` and `process` of a proxy. Afterwards, `log` has its standard error."""
+    arguments = [*command, "proxy", nodes, "--port", "0", *options]
+    with subprocess.Popen(arguments, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            assert process.stdout is not None
+            port = int(next(line for line in process.stdout if line.startswith("URI = ")).rpartition(":")[2])
+            proxy = SimpleNamespace(location=f"localhost:{port}", port=port, process=process)
+            yield proxy
+        finally:
+            process.terminate()
+            log = process.communicate()[1]
+            print(log)
+    proxy.log = log
+    assert process.returncode == 0 and "Traceback" not in log
+
+
+def certificates(directory: Any) -> list[str]:
+    """Creates a CA and a certificate for localhost, and returns the options of a node that requires TLS."""
+    for arguments in (["init"], ["node", "neptune"]):
+        subprocess.run([hearth.program("nsctl"), "certs", *arguments], cwd=directory, check=True, capture_output=True)
+    return ["--tls-cert", f"{directory}/neptune.pem", "--tls-key", f"{directory}/neptune-key.pem"]

@@ -1,0 +1,198 @@
+"""`hearth.publish` and `hearth.elect`."""
+
+from __future__ import annotations
+
+import contextlib
+import signal
+import threading
+import time
+from typing import Any
+
+import pytest
+from conftest import start_python
+from faults import (
+    OTHER_URI,
+    PATIENCE,
+    URI,
+    Background,
+    Tap,
+    both_pyros,
+    endpoints,
+    errors,
+    followers,
+    hung,
+    killed,
+    single_node,
+    stock_proxy,
+)
+from test_start_ns import wait_until
+
+import hearth
+from hearth.pyro import Family
+
+#: Longer than any test, where nothing may expire.
+LONG = 600
+
+
+def lease_of(ns: hearth.Client, name: str) -> Any:
+    return next((record["lease"] for record in ns.find({"prefix": name})["names"] if record["name"] == name), None)
+
+
+@both_pyros
+def test_a_name_is_there_while_the_block_runs(hearth_ns: hearth.Server, pyro: str) -> None:
+    ns = hearth.connect(hearth_ns.location)
+    ns.register("a", OTHER_URI)
+    for way in (None, hearth_ns.location, hearth.connect(pyro=pyro), stock_proxy(pyro, hearth_ns.location)):
+        with pytest.raises(ZeroDivisionError), hearth.publish("a", Family(pyro).URI(URI), {"x"}, LONG, way):
+            assert (ns.get("a")["uri"], ns.get("a")["metadata"]) == (URI, ["x"])
+            raise ZeroDivisionError
+        assert ns.list("a") == {}
+    wait_until(lambda: not any(thread.name == "hearth-a" for thread in threading.enumerate()))
+    with pytest.raises(errors(pyro).PyroError, match="invalid uri"):
+        hearth.publish("a", "nonsense", ns=hearth.connect(pyro=pyro)).__enter__()
+
+
+def test_a_published_name_returns_but_yields_to_a_successor() -> None:
+    with single_node() as node, Tap(node) as tap:
+        ns = hearth.connect(node.location)
+        with hearth.publish("a", URI, {"x"}, ttl=2, ns=tap.location):
+            ns.remove("a")
+            assert ns.wait("a")["metadata"] == ["x"]
+            # To the program, this is an expiry.
+            ns.revoke_lease(lease_of(ns, "a"))
+            ns.wait("a")
+            with killed(node):
+                pass
+            ns.wait("a")
+            ns.register("a", OTHER_URI)
+            tap.requests.clear()
+            wait_until(lambda: tap.count(b"renew_lease") >= 2)
+        assert str(ns.lookup("a")) == OTHER_URI
+
+
+def test_names_outlive_their_ttl_while_a_node_hangs(cluster: hearth.Cluster) -> None:
+    first, second = followers(cluster)
+    ns = hearth.connect(second.location)
+    with Tap(second) as tap:
+        nodes = endpoints(first, tap)
+        with hearth.publish("kept.a", URI, ttl=6, ns=nodes), hearth.elect("kept.b", URI, ttl=6, ns=nodes) as term:
+            before = ns.find({"prefix": "kept."})["names"]
+            with hung(first):
+                assert not term.lost.wait(6.5)
+                assert ns.find({"prefix": "kept."})["names"] == before and tap.count(b"renew_lease") > 0
+
+
+def test_ctrl_c_revokes_and_a_forked_child_does_not(hearth_ns: hearth.Server) -> None:
+    program = start_python(
+        f"import os, signal, sys, time, hearth\nsignal.signal(signal.SIGINT, signal.default_int_handler)\n"
+        f"with hearth.publish('a', {URI!r}, ttl={LONG}), hearth.elect('b', {URI!r}, ttl={LONG}) as term:\n"
+        "    if not os.fork():\n        sys.exit(not term.lost.is_set())\n"
+        f"    print(os.wait()[1], term.lost.is_set(), flush=True)\n    time.sleep({LONG})"
+    )
+    try:
+        assert program.stdout is not None and program.stdout.readline() == "0 False\n"
+        ns = hearth.connect()
+        assert ns.count() == 3
+    finally:
+        program.send_signal(signal.SIGINT)
+    assert "KeyboardInterrupt" in program.communicate()[1]
+    assert ns.count() == 1
+
+
+def test_holders_take_turns_with_growing_tokens(cluster: hearth.Cluster) -> None:
+    terms: list[hearth.Term] = []
+
+    def compete(pyro: str, node: hearth.Server) -> Background:
+        def run() -> None:
+            for _ in range(3):
+                with hearth.elect("turns", URI, LONG, hearth.connect(node.location, pyro=pyro)) as term:
+                    assert all(earlier.lost.is_set() for earlier in terms)
+                    terms.append(term)
+                    assert not term.lost.wait(0.02)
+
+        return Background(run)
+
+    for thread in [compete(pyro, node) for pyro, node in zip(["Pyro4", "Pyro5", "Pyro5"], cluster.nodes)]:
+        thread.result()
+    tokens = [term.token for term in terms]
+    assert tokens == sorted(set(tokens)) and len(tokens) == 9 and len({term.run for term in terms}) == 1
+
+
+def test_a_standby_waits_by_watching(hearth_ns: hearth.Server) -> None:
+    ns = hearth.connect()
+    ns.register("a", OTHER_URI)
+
+    def stand_by() -> Any:
+        with hearth.elect("a", URI, LONG, tap.location):
+            return ns.get("a")["uri"]
+
+    with Tap(hearth_ns) as tap:
+        standby = Background(stand_by)
+        wait_until(lambda: tap.count(b"get_next_stream_item") == 1)
+        ns.register("a.longer", URI)
+        ns.remove("a.longer")
+        wait_until(lambda: tap.count(b"get_next_stream_item") == 3)
+        assert tap.count(b"'register'") == 1
+        ns.remove("a")
+        assert standby.result() == URI and tap.count(b"'register'") == 2
+
+
+@pytest.mark.parametrize("fault, count", [("response", 1), ("request", 2)])
+def test_an_unknown_outcome_is_resolved(hearth_ns: hearth.Server, fault: str, count: int) -> None:
+    ns = hearth.connect()
+    with Tap(hearth_ns) as tap:
+        for block in (hearth.elect("a", URI, LONG, tap.location), hearth.publish("a", URI, None, LONG, tap.location)):
+            tap.requests.clear()
+            setattr(tap, f"lose_{fault}", b"'register'")
+            with block:
+                assert lease_of(ns, "a") and tap.count(b"'register'") == count
+                setattr(tap, f"lose_{fault}", b"revoke_lease")
+            assert ns.list("a") == {}
+
+
+@pytest.mark.parametrize("change", ["remove", "register"])
+def test_a_term_is_lost_with_its_name(hearth_ns: hearth.Server, change: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    # No renewal notices it.
+    monkeypatch.setattr("hearth.leases._RENEWAL_INTERVAL_MAX", LONG)
+    ns = hearth.connect()
+    with hearth.elect("a", URI, LONG) as term:
+        ns.register("a.longer", URI)
+        ns.set_metadata("a", ["x"])
+        assert not term.lost.wait(0.1)
+        ns.remove("a") if change == "remove" else ns.register("a", OTHER_URI)
+        assert term.lost.wait(PATIENCE)
+    assert ns.list(regex="a$") == ({} if change == "remove" else {"a": OTHER_URI})
+
+
+def test_a_term_is_lost_before_the_next_begins_although_its_renewal_hangs(hearth_ns: hearth.Server) -> None:
+    with Tap(hearth_ns) as tap, hearth.elect("a", URI, 2, tap.location) as first:
+        tap.swallow = b"renew_lease"
+        with hearth.elect("a", OTHER_URI, LONG) as second:
+            assert first.lost.is_set() and second.token > first.token
+
+
+def test_a_term_counts_from_the_sending_of_a_renewal(hearth_ns: hearth.Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A clock that jumps stands for a response that takes long."""
+    real, ahead = time.monotonic, [0.0]
+    monkeypatch.setattr("hearth.leases.time", type("Clock", (), {"monotonic": lambda: real() + ahead[0]}))
+    call = hearth.nodes.Connection.call
+
+    def slow_call(connection: Any, target: str, method: str, *rest: Any) -> Any:
+        ahead[0] += LONG / 4 if method == "renew_lease" else 0
+        return call(connection, target, method, *rest)
+
+    monkeypatch.setattr(hearth.nodes.Connection, "call", slow_call)
+    monkeypatch.setattr("hearth.leases._RENEWAL_INTERVAL_MAX", LONG)
+    with hearth.elect("a", URI, LONG) as term:
+        assert not term.lost.is_set()
+        ahead[0] = LONG
+        assert term.lost.is_set()
+
+
+def test_a_new_registry_ends_the_term_and_begins_another_run() -> None:
+    with single_node() as node, contextlib.ExitStack() as stack:
+        first = stack.enter_context(hearth.elect("a", URI, LONG, node.location))
+        with killed(node):
+            standby = Background(lambda: stack.enter_context(hearth.elect("a", OTHER_URI, LONG, node.location)))
+        assert standby.result().run != first.run
+        assert first.lost.wait(PATIENCE)
