@@ -32,7 +32,7 @@ mod time;
 mod types;
 mod write;
 
-pub use cluster_id::revision_base;
+pub use cluster_id::{revision_base, stop_wall_clock};
 pub use config::{
     Bootstrap, ClusterConfig, ClusterKeys, CustomStore, DiskLimits, ReplicaConfig, StorageLocation,
     Tuning,

@@ -19,6 +19,7 @@ use crate::service::snapshot_file::Sections;
 #[serde(default)]
 struct About {
     cluster: Option<String>,
+    cluster_id: Option<String>,
 }
 
 pub(super) fn run(path: &Path, dir: &Path, node_id: u64, cluster_name: Option<String>) -> Outcome {
@@ -35,7 +36,9 @@ pub(super) fn run(path: &Path, dir: &Path, node_id: u64, cluster_name: Option<St
             .or(about.cluster)
             .unwrap_or_else(|| NodeConfig::default().cluster.name),
     };
-    let restore = || offline::restore(dir, who, &header, &mut sections);
+    let predecessor = about.cluster_id.unwrap_or_default();
+    let predecessor = u128::from_str_radix(&predecessor, 16).unwrap_or_default();
+    let restore = || offline::restore_after(predecessor, dir, who, &header, &mut sections);
     tell(&owner::keeping(dir, restore)?)?;
     Ok(ExitCode::SUCCESS)
 }

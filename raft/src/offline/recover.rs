@@ -149,8 +149,9 @@ impl Recovery {
                 return Self::open_in_place(&path)?.carry_out();
             }
         };
+        let (predecessor, last) = (self.survivor.identity.cluster_id, self.survivor.last);
         let identity = Identity {
-            cluster_id: crate::cluster_id::random(),
+            cluster_id: crate::cluster_id::succeeding(predecessor, last.index),
             ..self.survivor.identity
         };
         let member = self.survivor.membership.get_node(&identity.node_id);

@@ -36,6 +36,21 @@ pub fn restore(
     header: &[u8],
     chunks: &mut dyn Iterator<Item = Result<Vec<u8>, OfflineError>>,
 ) -> Result<NewCluster, OfflineError> {
+    restore_after(0, data_dir, who, header, chunks)
+}
+
+/// Does what [`restore`] does with a snapshot of the cluster with the id `predecessor`. The new revisions are above that
+/// cluster's even if the clock of this machine is wrong.
+///
+/// # Errors
+/// Those of [`restore`].
+pub fn restore_after(
+    predecessor: u128,
+    data_dir: &Path,
+    who: RestoreAs,
+    header: &[u8],
+    chunks: &mut dyn Iterator<Item = Result<Vec<u8>, OfflineError>>,
+) -> Result<NewCluster, OfflineError> {
     let files = DataFiles::of(data_dir);
     let present = files.present()?;
     if !present.is_empty() {
@@ -53,7 +68,7 @@ pub fn restore(
         Err(error) => Err(error.into()),
         Ok(store) => {
             check_unused(&store)?;
-            restore_on(Arc::new(store), who, header, chunks)
+            fill(Arc::new(store), predecessor, who, header, chunks)
         }
     };
     if restored.is_err()
@@ -74,6 +89,16 @@ pub fn restore_on(
     header: &[u8],
     chunks: &mut dyn Iterator<Item = Result<Vec<u8>, OfflineError>>,
 ) -> Result<NewCluster, OfflineError> {
+    fill(home, 0, who, header, chunks)
+}
+
+fn fill(
+    home: Arc<dyn Home>,
+    predecessor: u128,
+    who: RestoreAs,
+    header: &[u8],
+    chunks: &mut dyn Iterator<Item = Result<Vec<u8>, OfflineError>>,
+) -> Result<NewCluster, OfflineError> {
     check_unused(&*home)?;
     let mut header = SnapshotHeader::decode(header)?;
     let position = Position::read(|key| Ok(header.meta.get(key).cloned()))?;
@@ -83,7 +108,7 @@ pub fn restore_on(
         ));
     };
     let identity = Identity {
-        cluster_id: crate::cluster_id::random(),
+        cluster_id: crate::cluster_id::succeeding(predecessor, applied.index),
         cluster_name: who.cluster_name,
         node_id: who.node_id,
         incarnation: rand::random_range(1..=u128::MAX),
