@@ -20,11 +20,14 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::command::{Command, IfTaken, Refusal, Reply};
 use crate::edit::{Action, Edit, Term};
 use crate::error::StoreError;
+use crate::health::HealthMark;
 use crate::history::{EventId, EventKind, Events};
+use crate::lease::{LeaseCommand, LeaseId};
 use crate::model::{Entry, Name, Revision, Tags};
 use crate::pattern::Pattern;
 use crate::query::{Answer, Filter, Query};
@@ -83,6 +86,7 @@ macro_rules! conformance_suite {
             remove_listed_looks_through_so_many
             owners_change_their_own_names_only
             an_edit_needs_all_of_its_terms
+            leases_and_marks_are_part_of_the_state
             prefixes_end_where_they_should
             lists_by_pattern_match_at_the_start
             tags_find_their_entries
@@ -1500,6 +1504,63 @@ pub fn a_history_has_each_change_once(open: &Opener<'_>) -> Outcome {
     for after in [begin, EventId::after_all_of(at(3))] {
         assert_eq!(history.events(after, 9, 9)?, Events::Reset { from });
     }
+    Ok(())
+}
+
+/// Leases and health marks arrive with a snapshot, and a lease takes its names with it and leaves no record.
+#[doc(hidden)]
+pub fn leases_and_marks_are_part_of_the_state(open: &Opener<'_>) -> Outcome {
+    let (mut source, mut target) = (Bench::new(open), Bench::new(open));
+    source.apply(use_rules())?;
+    let ids = [0, 255, u128::MAX].map(LeaseId);
+    for (id, name) in ids.into_iter().zip(["", "a", "\u{10ffff}"]) {
+        source.apply(Command::Lease(LeaseCommand::Grant {
+            id,
+            duration: Duration::from_secs(2),
+            client: name.to_owned(),
+            count_max: 3,
+            client_count_max: 1,
+        }))?;
+        let (uri, tags) = ("PYRO:o@h:1".to_owned(), set(&["t"]));
+        source.apply(Command::Edit(Edit {
+            name: name.to_owned(),
+            action: Action::Register { uri, tags },
+            terms: vec![Term::Lease(id)],
+        }))?;
+    }
+    let mark = HealthMark {
+        is_healthy: false,
+        since_ms: 7,
+        reason: "refused".to_owned(),
+    };
+    let marks = |mark| Command::MarkHealth(vec![("h:1".to_owned(), mark)]);
+    source.apply(marks(Some(mark.clone())))?;
+
+    let (snapshot, registry) = (source.registry.snapshot()?, target.registry.clone());
+    registry.install(snapshot.header().clone(), snapshot.chunks(40))?;
+    target.revision = source.revision;
+    assert_eq!(registry.verify_leases()?, (3, 3));
+    assert_eq!(registry.health_marks()?, [("h:1".to_owned(), mark)].into());
+    let page = registry.leases(Some(ids[0]), 1)?;
+    assert_eq!(
+        page.iter().map(|(id, _)| *id).collect::<Vec<_>>(),
+        ids[1..2]
+    );
+    assert_eq!(
+        registry.lease(ids[1])?.map(|it| it.names),
+        Some(owned(&["a"]))
+    );
+    let entry = target.lookup("a")?;
+    let lease = entry.map(|entry| registry.lease_of(&entry)).transpose()?;
+    assert_eq!(lease, Some(Some(ids[1])));
+
+    target.register("a", &[])?;
+    let (ids, decided_by) = (ids.to_vec(), (1, 1));
+    let expire = Command::Lease(LeaseCommand::Expire { ids, decided_by });
+    assert_eq!(target.apply(expire)?, Reply::Removed(2));
+    target.apply(marks(None))?;
+    assert_eq!(target.names(Filter::All)?, ["a"]);
+    assert_eq!(registry.summary()?.extra_count, 1, "that of the rules");
     Ok(())
 }
 

@@ -32,7 +32,7 @@ pub(super) const VERDICT_DURATION_MAX: Duration = Duration::from_secs(5);
 const STALLED_READ_DURATION_MAX: Duration = Duration::from_millis(500);
 
 /// Free bytes below which not even leases expire.
-const EXPIRY_FREE_MIN: u64 = 1 << 20;
+const EXPIRY_FREE_MIN: u64 = 256 << 10;
 
 impl Verdict {
     fn admits(&self, command: &Command) -> Result<(), String> {

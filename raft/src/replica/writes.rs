@@ -75,7 +75,7 @@ impl Replica {
             return Ok(None);
         }
         // A member that has just joined counts, too.
-        let timeout = deadline.saturating_duration_since(Instant::now());
+        let timeout = tokio::time::Instant::from(deadline) - tokio::time::Instant::now();
         self.read_barrier(timeout).await.map_err(not_proposed)?;
         // The barrier may have brought them.
         if self.rules().map_err(not_proposed)? < feature.rules {

@@ -59,6 +59,11 @@ fn requests() -> Vec<Request> {
         }),
         Request::ReadIndex,
         Request::AcknowledgedReadIndex(vote()),
+        Request::Leases(LeasesAsk {
+            vote: Some(vote()),
+            asks: vec![(LeaseId(u128::MAX), true)],
+        }),
+        Request::Question(ByteBuf::from([1, 2])),
         Request::Report,
         Request::Change(ClusterChange::Remove { id: 3 }),
         Request::Found(FoundAsk::Probe {
@@ -93,6 +98,11 @@ fn responses() -> Vec<Response> {
             replies: vec![NumberedReply::Applied(Reply::Removed(2)); 5],
         }),
         Response::ReadIndex(ReadIndexAnswer::Index(100)),
+        Response::Leases(vec![
+            Standing::Left(std::time::Duration::MAX),
+            Standing::Expiring,
+        ]),
+        Response::Question(Some(ByteBuf::from([3]))),
         Response::Change(Err(ClusterError::UnknownMember(4))),
         Response::Found(FoundAnswer::Noted {
             cluster_id: 1,

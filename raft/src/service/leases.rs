@@ -19,7 +19,7 @@ use crate::disk_space::Disk;
 use crate::service::leader::{Acknowledgement, Lead};
 use crate::store::sole_voter::FastPath;
 use crate::store::state_machine::Counters;
-use crate::types::{LeaderId, Standing};
+use crate::types::{LeaderId, LogEntry, Payload, Proposal, Standing};
 use crate::write::Writer;
 
 /// Interval at which the leader confirms its leadership and looks for leases whose time is over, while there are any.
@@ -111,7 +111,8 @@ impl LeaseKeeper {
                 let now = Instant::now();
                 let gap = now - std::mem::replace(&mut last, now);
                 if gap > gap_max {
-                    deadlines.extend(gap, now);
+                    // One tick counts, so that leases expire even on a node that is always this slow.
+                    deadlines.extend(gap - TICK, now);
                 }
                 if deadlines.lead(leader, now) && deadlines.has_due(began) {
                     ticks.send_replace(Some((leader, began)));
@@ -152,4 +153,13 @@ impl LeaseKeeper {
             }
         }
     }
+}
+
+/// Returns true if a log entry does nothing but expire leases.
+pub(crate) fn is_expiry(entry: &LogEntry) -> bool {
+    let Payload::Normal(Proposal::Commands(list)) = &entry.payload else {
+        return false;
+    };
+    let mut commands = list.iter().map(|numbered| &numbered.command);
+    commands.all(|command| matches!(command, Command::Lease(LeaseCommand::Expire { .. })))
 }

@@ -182,14 +182,17 @@ impl Services {
 
     async fn append(&self, ask: AppendAsk) -> Result<AppendAnswer, String> {
         let len = ask.entries.iter().map(|entry| entry.len() as u64).sum();
+        let entries = decode_entries(ask.prev_log_id, &ask.entries).map_err(text)?;
         // Heartbeats pass: they write nothing, and both leader and follower depend on them.
-        if !ask.entries.is_empty() {
+        let passes = entries.is_empty()
+            || entries.iter().all(leases::is_expiry) && self.disk.has_room_for_expiry();
+        if !passes {
             self.disk.takes_entries(len)?;
         }
         let request = AppendEntriesRequest {
             vote: ask.vote.into(),
             prev_log_id: ask.prev_log_id.map(LogId::from),
-            entries: decode_entries(ask.prev_log_id, &ask.entries).map_err(text)?,
+            entries,
             leader_commit: ask.leader_commit.map(LogId::from),
         };
         // The message counts on its arrival, not when the disk has synced its entries.

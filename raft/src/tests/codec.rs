@@ -374,3 +374,59 @@ fn the_bytes_of_an_edit_stay_as_they_are() {
     }
     assert_eq!(encode_record(Reply::Refused(Refusal::Unmet)), [2, 2, 5]);
 }
+
+/// The commands and the replies of rules 5, as logs, sessions and peer protocol 6 have them.
+#[test]
+fn the_bytes_of_leases_and_marks_stay_as_they_are() {
+    let id = hearth_storage::LeaseId(u128::MAX);
+    let id_bytes = [&[254][..], &[255; 16]].concat();
+    let grant = LeaseCommand::Grant {
+        id,
+        duration: std::time::Duration::new(10, 7),
+        client: "c".to_owned(),
+        count_max: 5,
+        client_count_max: 4,
+    };
+    let expire = LeaseCommand::Expire {
+        ids: vec![id],
+        decided_by: (8, 3),
+    };
+    let edit = Edit {
+        name: "n".to_owned(),
+        action: Action::Remove,
+        terms: vec![Term::Lease(id)],
+    };
+    let revoke = LeaseCommand::Revoke { id };
+    let mark = HealthMark {
+        is_healthy: true,
+        since_ms: 9,
+        reason: "r".to_owned(),
+    };
+    let marks = vec![("t".to_owned(), Some(mark)), ("u".to_owned(), None)];
+    let around = |head: &[u8], tail: &[u8]| [head, &id_bytes, tail].concat();
+    for (command, bytes) in [
+        (
+            Command::Lease(grant),
+            around(&[2, 13, 0], &[10, 7, 1, b'c', 5, 4]),
+        ),
+        (Command::Lease(revoke), around(&[2, 13, 1], &[])),
+        (Command::Lease(expire), around(&[2, 13, 2, 1], &[8, 3])),
+        (Command::Edit(edit), around(&[2, 12, 1, b'n', 1, 1, 5], &[])),
+        (
+            Command::MarkHealth(marks),
+            vec![2, 14, 2, 1, b't', 1, 1, 9, 1, b'r', 1, b'u', 0],
+        ),
+    ] {
+        assert_eq!(encode_record(&command), bytes);
+        assert!(command_len(&command) >= bytes.len() - 1);
+        assert_eq!(decode_record("a command", &bytes), Ok(command));
+    }
+    let limit = hearth_storage::LeaseLimit::NamesLen(9);
+    for (refusal, bytes) in [
+        (Refusal::UnknownLease, &[2, 2, 6][..]),
+        (Refusal::LeaseLimit(limit), &[2, 2, 7, 3, 9]),
+        (Refusal::MarkLimit, &[2, 2, 8]),
+    ] {
+        assert_eq!(encode_record(Reply::Refused(refusal)), bytes);
+    }
+}

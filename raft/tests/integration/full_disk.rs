@@ -12,13 +12,17 @@ mod small_disk;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::leases::{expires, lease};
 use crate::support::{TestCluster, register, soon, until};
 use hearth_raft::{StorageLocation, WriteError};
-use hearth_storage::{Command, Reply};
+use hearth_storage::{Command, LeaseId, Reply};
 use small_disk::SmallDisk;
 
 /// Free bytes below the limit for a nearly full disk of 64 MB, and above the limit for a full one.
 const LITTLE: u64 = 3 << 20;
+
+/// Free bytes below the limit for a full disk of 64 MB.
+const NEARLY_NOTHING: u64 = 512 << 10;
 
 /// Starts three nodes on disks of their own. Returns `None`, and reports the reason, if there can
 /// be no such disks.
@@ -145,6 +149,42 @@ async fn the_leader_hands_over_and_a_cluster_without_room_takes_removals() {
     })
     .await;
     cluster.settle().await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leases_are_renewed_and_expire_while_no_disk_takes_writes() {
+    let Some((cluster, disks)) = founded().await else {
+        return;
+    };
+    let (node, id) = (cluster.node(1), LeaseId(1));
+    lease(node, "leased", id, Duration::from_secs(3)).await;
+    let renewing = async {
+        while node.renew_lease(id, soon()).await.unwrap().is_some() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let filling = until("not even removals are taken", || async {
+        disks.values().for_each(|disk| disk.fill(NEARLY_NOTHING));
+        let is_full = |id| {
+            cluster
+                .node(id)
+                .status()
+                .alarms
+                .concat()
+                .contains(" is full: ")
+        };
+        match write(&cluster, 1, remove("nobody")).await {
+            Err(WriteError::DiskFull(_)) if (1..=3).all(is_full) => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    tokio::select! {
+        () = renewing => panic!("the lease has expired although it was renewed"),
+        () = filling => {}
+    }
+    assert!(node.renew_lease(id, soon()).await.unwrap().is_some());
+    expires(node, "leased").await;
     cluster.shutdown().await;
 }
 

@@ -10,6 +10,7 @@ mod crash;
 mod distance;
 mod full_disk;
 mod learners;
+mod leases;
 mod recovery;
 mod replica;
 mod snapshot_transfer;

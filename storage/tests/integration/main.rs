@@ -11,6 +11,7 @@ mod damage;
 mod events;
 mod file;
 mod largest;
+mod leases;
 mod log;
 mod patterns;
 mod plateau;
