@@ -249,6 +249,23 @@ impl NewEvents {
         self.parts.is_empty()
     }
 
+    /// Returns the events in their order, for a store that keeps its own [`History`]. `None` stands for many names
+    /// that were removed as a whole.
+    ///
+    /// # Errors
+    /// [`StoreError::Corrupt`].
+    pub fn decode(&self) -> Result<Vec<(EventId, Option<Event>)>, StoreError> {
+        let mut events = Vec::new();
+        for part in &self.parts {
+            let mut reader = Reader(&part.bytes);
+            while !reader.0.is_empty() {
+                let event = read_event(&mut reader);
+                events.push(event.map_err(|reason| StoreError::corrupt("an event", reason))?);
+            }
+        }
+        Ok(events)
+    }
+
     pub(crate) fn parts(&self) -> &[Part] {
         &self.parts
     }

@@ -14,10 +14,12 @@ use std::time::Duration;
 
 use hearth_storage::store::memory::MemoryState;
 use hearth_storage::{
-    Batch, Entry, Home, Install, Log, LogHome, LogStats, Name, Store, StoreError, Summary,
-    SyncDone, View,
+    Batch, Entry, Event, EventId, Events, History, Home, Install, Log, LogHome, LogStats, Name,
+    Revision, Store, StoreError, Summary, SyncDone, View,
 };
 use tokio::sync::Notify;
+
+use super::history::Kept;
 
 /// The bytes of a log entry.
 type Payload = Arc<[u8]>;
@@ -31,6 +33,8 @@ struct Content {
     identity: Option<Vec<u8>>,
     /// Shared with views, and copied when it changes while a view holds it.
     registered: Arc<MemoryState>,
+    /// `None` until the history begins.
+    history: Option<Kept>,
 }
 
 /// One atomic write.
@@ -41,7 +45,7 @@ enum Write {
     Purge(u64, Vec<u8>),
     Vote(Vec<u8>),
     Identity(Vec<u8>),
-    Batch(Arc<Batch>),
+    Batch(Arc<Batch>, Vec<Event>),
     Replace(Arc<MemoryState>),
 }
 
@@ -56,8 +60,13 @@ impl Content {
             }
             Write::Vote(vote) => self.vote = Some(vote.clone()),
             Write::Identity(identity) => self.identity = Some(identity.clone()),
-            Write::Batch(batch) => Arc::make_mut(&mut self.registered).apply(batch),
-            Write::Replace(state) => self.registered = Arc::clone(state),
+            Write::Batch(batch, events) => {
+                Arc::make_mut(&mut self.registered).apply(batch);
+                if let Some(history) = &mut self.history {
+                    history.events.extend_from_slice(events);
+                }
+            }
+            Write::Replace(state) => (self.registered, self.history) = (Arc::clone(state), None),
         }
     }
 
@@ -107,6 +116,8 @@ pub enum Change<'a> {
         summary: Summary,
         /// True if it replaces the whole state, and did not follow from the one before it.
         is_installed: bool,
+        /// The events that lead to it.
+        events: &'a [Event],
     },
     /// A crash has left this content.
     Crashed {
@@ -130,10 +141,14 @@ impl Content {
             Write::Purge(_, record) => Change::Purged(record),
             Write::Vote(vote) => Change::Vote(vote),
             Write::Identity(identity) => Change::Owner(identity),
-            Write::Batch(_) | Write::Replace(_) => Change::State {
+            Write::Batch(..) | Write::Replace(_) => Change::State {
                 meta: self.registered.meta(),
                 summary: self.registered.summary(),
                 is_installed: matches!(write, Write::Replace(_)),
+                events: match write {
+                    Write::Batch(_, events) => events,
+                    _ => &[],
+                },
             },
         }
     }
@@ -541,8 +556,14 @@ impl Store for SimulatedHome {
 
     fn commit(&self, batch: Batch) -> Result<(), StoreError> {
         let mut inner = self.inner()?;
-        self.write(&mut inner, Write::Batch(Arc::new(batch)));
+        let events = batch.events.decode()?.into_iter();
+        let events = events.filter_map(|(_, event)| event).collect();
+        self.write(&mut inner, Write::Batch(Arc::new(batch), events));
         Ok(())
+    }
+
+    fn history(&self) -> Option<&dyn History> {
+        Some(self)
     }
 
     fn begin_install(&self) -> Result<Box<dyn Install>, StoreError> {
@@ -557,6 +578,37 @@ impl Store for SimulatedHome {
         self.sync_now(self.inner()?);
         self.inner()?.closed = true;
         Ok(())
+    }
+}
+
+impl History for SimulatedHome {
+    /// Begins the history without a write: after a crash it begins anew, unless all that it follows was synced.
+    fn begin(&self, applied: Revision) -> Result<(), StoreError> {
+        let mut inner = self.inner()?;
+        if inner.current.history.is_none() {
+            let (begin, events) = (EventId::after_all_of(applied), Vec::new());
+            inner.current.history = Some(Kept { begin, events });
+            if inner.unsynced.is_empty() {
+                inner.durable.history = inner.current.history.clone();
+            }
+        }
+        Ok(())
+    }
+
+    fn latest(&self) -> EventId {
+        let inner = self.disk.lock();
+        let history = inner.current.history.as_ref();
+        history.map_or_else(EventId::default, Kept::latest)
+    }
+
+    fn events(&self, after: EventId, count_max: usize, _: usize) -> Result<Events, StoreError> {
+        Ok(match &self.inner()?.current.history {
+            Some(history) => history.after(after, count_max),
+            None => Events::Next {
+                events: Vec::new(),
+                upto: after,
+            },
+        })
     }
 }
 

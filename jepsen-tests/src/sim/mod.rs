@@ -4,7 +4,7 @@
 //! replication code is simulated: turmoil simulates the network and the clocks, [`disk`] the disks. At the end
 //! all faults are healed. Then every node must work within a time limit, all states must be equal, and the
 //! checkers of the rig judge the history that the clients recorded. In some scenarios all hosts then die, and a
-//! new cluster is made by a recovery or a restore.
+//! new cluster is made by a recovery or a restore. With an odd seed, clients also hold leases and follow the events.
 //!
 //! Every random choice comes from the seed, including those inside tokio, openraft and the hash maps of the
 //! standard library: [`hearth_seeded`] replaces the system's randomness. It does so for a whole process, so
@@ -17,7 +17,9 @@ pub mod disk;
 mod clients;
 mod disaster;
 mod faults;
+mod history;
 mod invariants;
+mod leases;
 mod network;
 mod node;
 mod record;
@@ -75,6 +77,7 @@ fn simulate(seed: u64) -> Report {
         panics.push(format!("{info}{}", whence()));
     }));
     hearth_seeded::seed(seed);
+    hearth_raft::stop_wall_clock();
     // A new thread has no hash keys and random generators from before.
     let played = thread::Builder::new()
         .name("simulation".to_owned())

@@ -36,6 +36,8 @@ pub(super) struct World {
     pub(super) tuning: Tuning,
     pub(super) manner: Manner,
     pub(super) client_count: u32,
+    /// True if clients hold leases and follow the events, too.
+    pub(super) has_leases: bool,
     /// Clients stop once this is set.
     pub(super) is_over: AtomicBool,
     /// The number of clients that are working.
@@ -237,6 +239,7 @@ impl Node {
             }
             reason = replica.removed() => Phase::Gone(reason),
             never = self.watch_members(&replica) => match never {},
+            never = self.hold_leases(&replica) => match never {},
             () = Rc::clone(&self).obey(orders, replica.clone()) => Phase::Ended,
         };
         for client in clients {
@@ -261,6 +264,15 @@ impl Node {
         let text =
             format!("node {number} reports a member that has gone back in time or runs twice");
         self.world.record.problem(text);
+        std::future::pending().await
+    }
+
+    async fn hold_leases(&self, replica: &Replica) -> Infallible {
+        let world = &self.world;
+        if world.has_leases {
+            let (leases, random) = (&world.record.leases, self.random(2000));
+            leases.work(replica, random, &world.is_over).await;
+        }
         std::future::pending().await
     }
 

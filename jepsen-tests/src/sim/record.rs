@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::disk::Change;
 use super::invariants::{DiskId, Invariants};
+use super::leases::Leases;
 use super::trace::{self, Trace};
 use crate::history::{Action, Nanos, Operation, Outcome};
 
@@ -28,6 +29,7 @@ struct Inner {
 pub(super) struct Record {
     inner: Arc<Mutex<Inner>>,
     pub(super) trace: Trace,
+    pub(super) leases: Leases,
 }
 
 impl Record {
@@ -35,6 +37,7 @@ impl Record {
         Self {
             inner: Arc::default(),
             trace,
+            leases: Leases::default(),
         }
     }
 
@@ -80,6 +83,9 @@ impl Record {
 
     /// Records a change of a disk, and a violation for each invariant that it breaks.
     pub(super) fn changed(&self, disk: DiskId, change: &Change<'_>) {
+        if let Change::State { events, .. } = change {
+            self.leases.observe(events);
+        }
         let mut inner = self.lock();
         if let Change::State { meta, summary, .. } = change
             && let Some(applied) = meta.get(LAST_APPLIED)

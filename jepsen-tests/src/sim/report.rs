@@ -39,7 +39,7 @@ pub struct Report {
     pub operations: Counts,
     /// The number of registry changes that were applied, summed over all nodes.
     pub applied: u64,
-    /// The number of checks of each of Raft's invariants, by its name.
+    /// The number of checks of each invariant, by its name.
     pub checks: BTreeMap<String, u64>,
     /// The number of injections of each fault, by its name.
     pub faults: BTreeMap<String, u64>,
@@ -131,7 +131,7 @@ pub struct Summary {
     pub installs: u64,
     /// The number of registry changes that were applied, summed over all nodes.
     pub applied: u64,
-    /// The number of checks of each of Raft's invariants, by its name.
+    /// The number of checks of each invariant, by its name.
     pub checks: BTreeMap<String, u64>,
     /// The number of injections of each fault, by its name. Contains every fault.
     pub faults: BTreeMap<String, u64>,

@@ -16,6 +16,7 @@ use turmoil::Sim;
 use super::clients::{Manner, Names};
 use super::disaster;
 use super::faults::Faults;
+use super::history::{self, Watcher};
 use super::node::{Node, Order, Phase, World, host, peer_addr};
 use super::record::Record;
 use super::report::{Counts, Report};
@@ -32,6 +33,9 @@ const LIVENESS_DURATION_MAX: Duration = Duration::from_secs(30);
 
 /// A duration that exceeds any simulation.
 const FOR_EVER: Duration = Duration::from_secs(1_000_000);
+
+/// Interval at which the watcher takes events from a node.
+const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 
 const MILLIS: fn(u64) -> Duration = Duration::from_millis;
 
@@ -177,6 +181,16 @@ impl Scene<'_> {
         counts.sum()
     }
 
+    /// Lets the watcher take some events from a random node, if that serves.
+    fn watch(&self, watcher: &mut Watcher, random: &mut SmallRng) -> Result<(), String> {
+        let node = self.nodes.choose(random).ok_or("there is no node")?;
+        let Some(replica) = &*node.replica.borrow() else {
+            return Ok(());
+        };
+        let followed = watcher.follow(replica, random.random_range(1..60));
+        followed.map_err(|error| format!("the events of n{}: {error}", node.number))
+    }
+
     pub(super) fn step(&mut self) -> Result<(), String> {
         self.sim.step().map(drop).map_err(|error| error.to_string())
     }
@@ -203,6 +217,7 @@ pub(super) fn play(seed: u64) -> Report {
         tuning: plan.tuning.clone(),
         manner: plan.manner.clone(),
         client_count: plan.client_count,
+        has_leases: seed % 2 == 1,
         is_over: AtomicBool::new(false),
         busy: Cell::new(0),
     });
@@ -221,7 +236,7 @@ pub(super) fn play(seed: u64) -> Report {
         scene.add(Bootstrap::Found { founders }, Some(number));
     }
     let mut faults = Faults::draw(&mut random, plan.latency);
-    let mut began = None;
+    let (mut began, mut watched, mut watcher) = (None, Duration::ZERO, Watcher::default());
     let result = loop {
         if let Err(error) = scene.step() {
             break Err(error);
@@ -232,6 +247,12 @@ pub(super) fn play(seed: u64) -> Report {
             break Ok(());
         }
         faults.act(&mut scene, &mut random);
+        if world.has_leases && now >= watched + WATCH_INTERVAL {
+            watched = now;
+            if let Err(error) = scene.watch(&mut watcher, &mut random) {
+                break Err(error);
+            }
+        }
     };
     let disturbed = scene.sim.elapsed();
     let actions = |number| final_actions(number, &record.history());
@@ -243,6 +264,8 @@ pub(super) fn play(seed: u64) -> Report {
     // A disaster loses acknowledged writes, so the checkers judge the history before it.
     let history = record.history();
     let undecided = judge(&record, &history);
+    let (problems, lease_counts) = record.leases.judge();
+    problems.into_iter().for_each(|text| record.problem(text));
     if record.problems().is_empty()
         && random.random_ratio(1, 3)
         && let Err(error) = outlive_disaster(&mut scene, &mut faults, &mut random)
@@ -251,6 +274,11 @@ pub(super) fn play(seed: u64) -> Report {
     }
     let simulated = scene.sim.elapsed();
     let nodes = scene.nodes.len() as u64;
+    let mut checks = record.check_counts();
+    let counts = lease_counts
+        .into_iter()
+        .chain([(history::NAME, watcher.check_count)]);
+    checks.extend(counts.map(|(name, count)| (name.to_owned(), count)));
     let (trace_hash, event_count) = trace.finish();
     Report {
         seed,
@@ -262,7 +290,7 @@ pub(super) fn play(seed: u64) -> Report {
         installs,
         operations: Counts::of(&history),
         applied: record.applied(),
-        checks: record.check_counts(),
+        checks,
         faults: faults.counts(),
         undecided,
         problems: record.problems(),

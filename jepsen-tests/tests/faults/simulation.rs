@@ -71,7 +71,7 @@ fn whatever_goes_wrong_it_holds() {
         for (invariant, count) in &summary.checks {
             assert!(*count > reports.len() as u64, "{invariant}: {summary}");
         }
-        assert_eq!(summary.checks.len(), 4, "{summary}");
+        assert_eq!(summary.checks.len(), 7, "{summary}");
     }
 }
 
@@ -93,6 +93,8 @@ fn each_mutant_is_detected() {
         "reused-id",
         "no-switch",
         "membership-apart",
+        "inherited-deadlines",
+        "unconfirmed-renewal",
     ] {
         let begin = Instant::now();
         let mut seen: Option<Report> = None;

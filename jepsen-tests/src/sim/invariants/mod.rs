@@ -218,6 +218,7 @@ impl Invariants {
                 meta,
                 summary,
                 is_installed,
+                ..
             } => {
                 let (applied, voters) = inspect::applied(meta)?;
                 node.voters = voters;
