@@ -32,6 +32,16 @@ pub(crate) enum Command {
     /// Restore, roll back, clone, wipe, recover and move nodes while clients write, and check what `health` says
     /// and which writes are lost. HEARTH_BIN_DIR names the directory of other programs to test
     Operator(OperatorArgs),
+    /// Kill, stop and cut off Pyro workers, and print how soon PYROMETA no longer hands them out, and how soon it
+    /// does again. HEARTH_BIN_DIR names the directory of other programs to test
+    Pool {
+        /// Number of rounds, in which Pyro4 and Pyro5 workers fail in turn
+        #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..))]
+        rounds: u16,
+        /// Time for which the workers fail in each round
+        #[arg(long, default_value_t = 30, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(25..))]
+        away: u64,
+    },
     /// Run simulated clusters, each of which is fully determined by its seed
     Simulate {
         /// Seeds: a range A..B, or one seed

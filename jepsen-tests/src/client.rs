@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 
 use hearth_cli::wire::NamingErrorKind;
 use hearth_cli::{
-    Address, BatchCall, ClientError, ConnectOptions, Filter, IfTaken, Listing, NAME_SERVER,
-    NameServer, Removal,
+    Address, BatchCall, ClientError, ConnectOptions, Connection, Filter, IfTaken, Listing,
+    NAME_SERVER, NameServer, Removal,
 };
 
 use parking_lot::Mutex;
@@ -26,6 +26,9 @@ use parking_lot::Mutex;
 use crate::artifacts::{HistoryLine, JsonLines};
 use crate::error::{Result, RigError};
 use crate::history::{Action, Answer, Entry, Nanos, Operation, Outcome};
+
+/// A URI that has no address, so that no health check connects anywhere for it.
+pub const NO_ADDRESS: &str = "PYRONAME:nowhere";
 
 /// Records the operations of a run, or of one of its workloads, with times of one monotonic clock.
 #[derive(Debug)]
@@ -150,6 +153,46 @@ impl Client {
             self.at = at;
             self.connection = None;
         }
+    }
+
+    /// Closes its connection, and moves to its next node.
+    pub fn move_on(&mut self) {
+        self.connection = None;
+        self.at = (self.at + 1) % self.endpoints.len().max(1);
+    }
+
+    /// Returns a connection for a call that [`Self::perform`] cannot make. [`Self::record`] takes its result.
+    ///
+    /// # Errors
+    /// The error of the last node, if none accepts a connection.
+    pub async fn connection(&mut self) -> std::result::Result<&mut Connection, ClientError> {
+        self.connected().await?.connection().await
+    }
+
+    /// Records an operation that the caller began at the time `call`.
+    pub fn record(
+        &mut self,
+        call: Nanos,
+        action: Action,
+        result: std::result::Result<Answer, ClientError>,
+    ) -> Operation {
+        let is_lost = result.as_ref().is_err_and(ClientError::is_communication);
+        let outcome = result.map_or_else(
+            |error| match error.naming_kind() {
+                Some(NamingErrorKind::UnknownLease) => Outcome::Ok(Answer::UnknownLease),
+                Some(kind) if kind.is_unserved() => Outcome::Failed(error.to_string()),
+                _ if matches!(error, ClientError::Connect { .. }) => {
+                    Outcome::Failed(format!("not sent: {error}"))
+                }
+                _ => Outcome::Unknown(error.to_string()),
+            },
+            Outcome::Ok,
+        );
+        let operation = self.note(call, action, outcome);
+        if is_lost {
+            self.move_on();
+        }
+        operation
     }
 
     /// Performs an operation and records it.

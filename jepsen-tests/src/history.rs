@@ -6,10 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use hearth_cli::Change;
 use serde::{Deserialize, Serialize};
 
 /// Nanoseconds since the run began.
 pub type Nanos = u64;
+
+/// One second.
+pub const SECOND: Nanos = 1_000_000_000;
 
 /// A registry entry.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -66,7 +70,7 @@ pub enum Action {
         /// The tag.
         tag: String,
     },
-    /// Another action that changes no name, for example a broadcast. The checkers of names ignore it.
+    /// Another action, for example a broadcast or the renewal of a lease. The checkers of names ignore it.
     Other {
         /// The kind, for tables.
         kind: String,
@@ -76,6 +80,22 @@ pub enum Action {
 }
 
 impl Action {
+    /// Creates an [`Self::Other`].
+    pub fn other(kind: &str, text: impl Into<String>) -> Self {
+        Self::Other {
+            kind: kind.to_owned(),
+            text: text.into(),
+        }
+    }
+
+    /// Returns the text of an [`Self::Other`] of this kind.
+    pub fn text_of(&self, wanted: &str) -> Option<&str> {
+        match self {
+            Self::Other { kind, text } if kind == wanted => Some(text),
+            _ => None,
+        }
+    }
+
     /// Returns true if the action can change the registry.
     pub fn is_write(&self) -> bool {
         !matches!(
@@ -145,12 +165,16 @@ pub enum Answer {
     Taken,
     /// `unknown name`, as the answer to a change.
     UnknownName,
+    /// `unknown lease`.
+    UnknownLease,
     /// The number of removed names.
     Removed(u64),
     /// The entry, or `None` if the name is unknown.
     Entry(Option<Entry>),
     /// The requested entries, by name.
     Entries(BTreeMap<String, Entry>),
+    /// The items of a watch.
+    Changes(Vec<Change>),
     /// The result of [`Action::Other`].
     Text(String),
 }

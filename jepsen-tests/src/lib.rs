@@ -5,7 +5,7 @@
 //! partitioned. [`client::Client`]s record their operations as a [`history`], and the checkers in [`check`]
 //! decide whether one name server that never fails can have produced it. [`campaign::run`] runs [`workload`]s
 //! and [`nemesis`]es at the same time and writes the [`artifacts`]. [`operator::run`] makes an operator's
-//! mistakes instead. The program `hearth-jepsen-tests` is the command line of both.
+//! mistakes instead, and [`pool::run`] times the health checks. The program `hearth-jepsen-tests` is their command line.
 
 pub mod artifacts;
 pub mod campaign;
@@ -20,16 +20,19 @@ pub mod nemesis;
 pub mod net;
 pub mod node;
 pub mod operator;
+pub mod pool;
 pub mod preload;
 pub mod process;
 pub mod programs;
 pub mod report;
 pub mod run;
+mod script;
 pub mod shaper;
 pub mod shim;
 pub mod sim;
 pub mod stranger;
 pub mod volume;
+mod worker;
 pub mod workload;
 
 pub use error::{Result, RigError};

@@ -15,7 +15,7 @@ use clap::Parser;
 use hearth_jepsen_tests::artifacts::{OutcomeKind, RunDir, Valid, Verdict};
 use hearth_jepsen_tests::campaign::{self, Options, verdict};
 use hearth_jepsen_tests::nemesis;
-use hearth_jepsen_tests::{operator, report, sim, workload};
+use hearth_jepsen_tests::{operator, pool, report, sim, workload};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
@@ -42,6 +42,10 @@ fn work(command: Command) -> Result<ExitCode> {
         Command::Nightly(args) => runtime.block_on(run(&args.to_run(), args.min_installed)),
         Command::Stranger(args) => runtime.block_on(run(&args.to_run(), 0)),
         Command::Operator(args) => runtime.block_on(operate(&args)),
+        Command::Pool { rounds, away } => {
+            let valid = pool::run(rounds.into(), Duration::from_secs(away));
+            Ok(exit_code(runtime.block_on(valid)?))
+        }
         Command::Simulate { seeds } => simulate(seeds),
         Command::List => {
             list();

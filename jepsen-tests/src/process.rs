@@ -158,7 +158,8 @@ impl Process {
         }
     }
 
-    fn ended_early(&self, status: ExitStatus) -> RigError {
+    /// Returns the error for a process that has ended although it was expected to run.
+    pub(crate) fn ended_early(&self, status: ExitStatus) -> RigError {
         RigError::Ended {
             name: self.name.clone(),
             status: status.to_string(),

@@ -10,12 +10,13 @@ use crate::artifacts::{
     Availability, FaultLine, FaultOutcome, FaultPhase, HistoryLine, OutcomeKind,
 };
 use crate::history::{Nanos, Operation};
-use crate::workload::{discovery, stranger};
+use crate::workload::{discovery, elect, stranger};
 
 /// Returns true if the operations of a workload are evidence of the availability. Those of discovery are not,
-/// because they probe nodes that are known to be down; those of strangers are tallies.
+/// because they probe nodes that are known to be down; those of strangers are tallies, and those of
+/// elections are whole terms.
 pub fn counts(workload: &str) -> bool {
-    ![discovery::NAME, stranger::NAME, LIVENESS].contains(&workload)
+    ![discovery::NAME, stranger::NAME, elect::NAME, LIVENESS].contains(&workload)
 }
 
 /// The time after the end of a fault in which it still explains a gap in the writes: an election, and the start

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::artifacts::{CheckerVerdict, Valid};
-use crate::client::{Client, Recorder, plain};
+use crate::client::{Client, NO_ADDRESS, Recorder, plain};
 use crate::cluster::Cluster;
 use crate::history::{Action, Outcome};
 use crate::node;
@@ -34,7 +34,7 @@ pub async fn check(
         let subject = format!("liveness.{node}");
         let register = Action::Register {
             name: subject.clone(),
-            entry: plain("PYRO:o@h:1"),
+            entry: plain(NO_ADDRESS),
             safe: false,
         };
         for action in [register, Action::Lookup { name: subject }] {

@@ -8,7 +8,7 @@ use crate::artifacts::Network;
 use crate::error::{Result, RigError};
 use crate::net::Net;
 use crate::node::Settings;
-use crate::workload::{self, Workload, discovery, stale};
+use crate::workload::{self, LIVE_NAMES, Workload, discovery, health, stale};
 
 /// The workloads beside the strangers in a campaign of strangers.
 pub const BESIDE_STRANGERS: [&str; 7] = [
@@ -83,8 +83,21 @@ impl Options {
     /// Returns the selected workloads.
     ///
     /// # Errors
-    /// [`RigError::Refused`] if a name is unknown.
+    /// [`RigError::Refused`] if a name is unknown, or if health checks would connect to addresses outside of the run.
     pub(super) fn selected_workloads(&self) -> Result<Vec<Arc<dyn Workload>>> {
+        let is_safe = |name: &String| LIVE_NAMES.contains(&name.as_str());
+        if self.has_workload(health::NAME)
+            && (self.names > 0 || !self.workloads.iter().all(is_safe))
+        {
+            return Err(RigError::Refused {
+                what: format!("--workloads {}", self.workloads.join(",")),
+                reason: format!(
+                    "health checks would connect to the invented addresses of other names; select only from {}, \
+                     without --names",
+                    LIVE_NAMES.join(",")
+                ),
+            });
+        }
         let selected = self.workloads.iter().map(|name| {
             workload::named(name).ok_or_else(|| RigError::Refused {
                 what: format!("--workloads {name}"),
@@ -122,6 +135,9 @@ impl Options {
         settings.hearthd.clone_from(&self.hearthd);
         // openraft logs a warning for each heartbeat to a dead node: 200 MB in an hour of faults.
         settings.log_level = "info,openraft=error".into();
+        if self.has_workload(health::NAME) {
+            settings.options.push("--health-check=pyro".into());
+        }
         settings.options.extend(self.node_options.iter().cloned());
         settings
             .environment

@@ -54,7 +54,7 @@ pub async fn judge(
     let mut checkers = Vec::new();
     problems.extend(histories.iter().filter_map(answered_too_rarely));
     for history in histories {
-        checkers.extend(run_checkers(history).await?);
+        checkers.extend(run_checkers(history, faults.to_vec()).await?);
     }
     checkers.push(states::check(&states::read(dir)?));
     checkers.push(guarantees(faults));
@@ -159,10 +159,10 @@ fn answered_too_rarely(history: &History) -> Option<String> {
     })
 }
 
-async fn run_checkers(history: History) -> Result<Vec<CheckerVerdict>> {
+async fn run_checkers(history: History, faults: Vec<FaultLine>) -> Result<Vec<CheckerVerdict>> {
     let name = history.workload.name();
     let checked = tokio::task::spawn_blocking(move || {
-        let mut verdicts = history.workload.check(&history.operations);
+        let mut verdicts = history.workload.check_under(&history.operations, &faults);
         verdicts.extend(durability(name, &history.operations));
         verdicts
     });

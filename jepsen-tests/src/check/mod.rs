@@ -14,6 +14,10 @@
 //! | [`discovery`] | nodes answer broadcasts only while they can serve |
 //! | [`health`] | a node says "healthy" only while all voters serve one registry |
 //! | [`kept`] | an operator's steps lose only the writes that they must lose |
+//! | [`leases`] | leases end neither early nor late, and their names go in one step |
+//! | [`elect`] | an election has one holder at a time, and its tokens grow |
+//! | [`watch`] | all watchers get each change once and in order |
+//! | [`hidden`] | health checks hide no worker that runs |
 //!
 //! `name` and `group` also detect commands that are executed twice: a safe register is then refused because of
 //! its own entry, or a removal finds nothing to remove. An acknowledged change that is lost is detected by the
@@ -21,17 +25,22 @@
 
 pub mod discovery;
 pub mod durable;
+pub mod elect;
 pub mod group;
 pub mod health;
+pub mod hidden;
 pub mod kept;
+pub mod leases;
 pub mod list_order;
 pub mod monotonic;
 pub mod name;
 pub mod once;
 pub mod set;
+pub mod steady;
+pub mod watch;
 pub mod wgl;
 
-use crate::history::Operation;
+use crate::history::{Nanos, Operation};
 use wgl::{Budget, Model, Search, Span};
 
 /// The result of a checker.
@@ -62,6 +71,27 @@ pub struct Violation {
     /// The operations that contradict each other, in the order of their calls. There may be more than
     /// necessary.
     pub evidence: Vec<Operation>,
+}
+
+impl Violation {
+    fn new<'a>(
+        subject: impl Into<String>,
+        reason: String,
+        evidence: impl IntoIterator<Item = &'a Operation>,
+    ) -> Self {
+        let mut evidence: Vec<Operation> = evidence.into_iter().cloned().collect();
+        evidence.sort_by_key(|operation| operation.call);
+        Self {
+            subject: subject.into(),
+            reason,
+            evidence,
+        }
+    }
+}
+
+/// Formats a duration.
+pub(crate) fn seconds(duration: Nanos) -> String {
+    format!("{:.3} s", duration as f64 / 1e9)
 }
 
 /// Checks one object, the `subject`, by search. `spans` are the steps that `operations` mean for it. The
@@ -111,7 +141,29 @@ pub fn worst(verdicts: impl Iterator<Item = Verdict>) -> Verdict {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use super::Verdict;
     use crate::history::{Action, Answer, Entry, Nanos, Operation, Outcome};
+
+    pub(crate) const MS: Nanos = 1_000_000;
+
+    #[track_caller]
+    pub(crate) fn assert_violated(verdict: Verdict, reason: &str) {
+        let Verdict::Violated(violation) = verdict else {
+            panic!("{verdict:?}");
+        };
+        assert!(violation.reason.contains(reason), "{}", violation.reason);
+        assert!(!violation.evidence.is_empty());
+    }
+
+    /// Returns an answered operation that begins at a millisecond, and takes one.
+    pub(crate) fn at(ms: u64, action: Action, answer: Answer) -> Operation {
+        ok(1, ms * MS, (ms + 1) * MS, action, answer)
+    }
+
+    pub(crate) fn entries(names: &[&str]) -> Answer {
+        let named = |&name: &&str| (name.to_owned(), entry("u", &[]));
+        Answer::Entries(names.iter().map(named).collect())
+    }
 
     pub(crate) fn entry(uri: &str, tags: &[&str]) -> Entry {
         Entry {

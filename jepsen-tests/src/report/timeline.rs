@@ -56,6 +56,11 @@ pub(super) fn words(line: &HistoryLine, names: &BTreeSet<&str>) -> String {
                 }
                 text
             }
+            Answer::UnknownLease => "unknown lease".to_owned(),
+            Answer::Changes(items) => {
+                let last = items.last().map_or("", |item| &item.revision);
+                format!("{} items up to {last}", items.len())
+            }
             Answer::Text(text) => text.clone(),
         },
     };

@@ -5,10 +5,14 @@
 //! stays short in a run of any length.
 
 pub mod discovery;
+pub mod elect;
 pub mod groups;
+pub mod health;
 pub mod large;
 pub mod learner;
+pub mod leases;
 pub mod names;
+mod observers;
 pub mod once;
 pub mod program;
 pub mod pyro;
@@ -17,6 +21,7 @@ pub mod set;
 pub mod slots;
 pub mod stale;
 pub mod stranger;
+pub mod watch;
 
 use std::future::Future;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -27,10 +32,10 @@ use std::time::Duration;
 use hearth_cli::Address;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use tokio::sync::watch;
+use tokio::sync::watch::Receiver;
 use tokio::task::JoinSet;
 
-use crate::artifacts::{CheckerVerdict, HistoryLine, Network, Valid};
+use crate::artifacts::{CheckerVerdict, FaultLine, HistoryLine, Network, Valid};
 use crate::check;
 use crate::client::{Client, Recorder};
 use crate::error::{Result, RigError};
@@ -79,7 +84,16 @@ pub trait Workload: Send + Sync {
     /// Judges a history of this workload. Uses nothing but the history, so that a recorded one can be judged
     /// again.
     fn check(&self, history: &[Operation]) -> Vec<CheckerVerdict>;
+
+    /// Judges a history together with the faults of its run. Only promises about time depend on them.
+    fn check_under(&self, history: &[Operation], _faults: &[FaultLine]) -> Vec<CheckerVerdict> {
+        self.check(history)
+    }
 }
+
+/// The workloads of leases, elections, watches and health. They register no address outside of the run, so only
+/// they may run on nodes that check the health of names.
+pub const LIVE_NAMES: [&str; 4] = [leases::NAME, elect::NAME, watch::NAME, health::NAME];
 
 /// Returns all workloads, in the order in which they are listed.
 pub fn all() -> Vec<Arc<dyn Workload>> {
@@ -95,16 +109,21 @@ pub fn all() -> Vec<Arc<dyn Workload>> {
         Arc::new(pyro::PyroPrograms),
         Arc::new(learner::Learner::default()),
         Arc::new(discovery::Discovery),
+        Arc::new(leases::Leases),
+        Arc::new(elect::Elect),
+        Arc::new(watch::Watch),
+        Arc::new(health::Health),
         Arc::new(stranger::StrangersAtWork),
     ]
 }
 
-/// Returns the names of all workloads that this machine can run, and the others with the reason. The workload
-/// of strangers is left out of both: it takes most of a small machine, which slows the others down, and is
-/// meant for campaigns of its own.
+/// Returns the names of all workloads that this machine can run, and the others with the reason. Two workloads
+/// are left out of both, and meant for campaigns of their own: strangers take most of a small machine, which slows
+/// the others down, and `health` runs only beside [`LIVE_NAMES`].
 pub fn all_here(network: Network) -> (Vec<String>, Vec<(&'static str, String)>) {
     let (mut here, mut not) = (Vec::new(), Vec::new());
-    for workload in all().into_iter().filter(|one| one.name() != stranger::NAME) {
+    let is_apart = |name| [stranger::NAME, health::NAME].contains(&name);
+    for workload in all().into_iter().filter(|one| !is_apart(one.name())) {
         match workload.why_not_here(network) {
             None => here.push(workload.name().to_owned()),
             Some(reason) => not.push((workload.name(), reason)),
@@ -147,7 +166,7 @@ pub struct Stage {
     /// A place of the network that no node has, for a workload that starts a node.
     pub free_place: u64,
     /// Becomes true when the work is over.
-    pub over: watch::Receiver<bool>,
+    pub over: Receiver<bool>,
 }
 
 /// The longest time that a client waits for an answer.

@@ -70,9 +70,11 @@ fn options(folder: &Path) -> Options {
     }
 }
 
-/// Returns all workloads that this machine can run, and reports the others as skipped.
+/// Returns the workloads that this machine can run and that have no test of their own. Reports those that it cannot
+/// run as skipped.
 fn all_workloads() -> Vec<String> {
-    let (here, not) = workload::all_here(Network::Namespaces);
+    let (mut here, not) = workload::all_here(Network::Namespaces);
+    here.retain(|name| !workload::LIVE_NAMES.contains(&name.as_str()));
     for (name, reason) in not {
         hearth_skipped::skipped(format_args!("workload {name}: {reason}"));
     }
@@ -140,6 +142,33 @@ async fn all_faults_show_no_anomaly(nodes: u64) {
 
 fn installed(verdict: &Verdict) -> u64 {
     verdict.faults.values().map(|counts| counts.installed).sum()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leases_elections_watches_and_health_checks_hold_under_faults() {
+    if let Some(reason) = Net::why_not().or_else(|| programs::python().err()) {
+        return hearth_skipped::skipped(reason);
+    }
+    let _alone = alone().await;
+    let scratch = Scratch::new("live-names");
+    let nemeses = [
+        "kill-leader",
+        "pause-leader",
+        "isolate-leader",
+        "clock-jump",
+    ];
+    let verdict = run(&Options {
+        nodes: 3,
+        rate: Some(100),
+        workloads: names(workload::LIVE_NAMES.into_iter()),
+        nemeses: names(nemeses.into_iter()),
+        node_options: vec!["--health-interval=2".to_owned()],
+        ..options(&scratch.0)
+    })
+    .await;
+    figures(&verdict);
+    assert_eq!(verdict.valid, Valid::True, "{verdict:#?}");
+    assert!(installed(&verdict) >= 2, "{:?}", verdict.faults);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -361,6 +390,9 @@ fn what_cannot_be_run_is_said_with_the_way_out() {
     let (code, text) = try_to(&["run", "--loopback", "--nemeses", "storm"]);
     assert_eq!(code, Some(2));
     assert!(text.contains("storm"), "{text}");
+    let (code, text) = try_to(&["run", "--loopback", "--workloads", "health,names"]);
+    assert_eq!(code, Some(2));
+    assert!(text.contains("select only from leases,"), "{text}");
     let (code, text) = try_to(&["run", "--nodes", "2"]);
     assert_eq!(code, Some(2));
     assert!(text.contains("3..=7"), "{text}");
