@@ -1,7 +1,8 @@
 //! The questions between nodes: for their settings, and for their opinion of daemons.
 //!
 //! A question is a [`Question`] in JSON. The answer is [`Settings`], or a list with an [`Outcome`] for each daemon; it is
-//! empty if the question cannot be read.
+//! empty if the question cannot be read. A replica has one handler of questions, so [`answer`] also serves that about
+//! loopback URIs.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -19,6 +20,7 @@ use super::alarms::Topic;
 use super::{Context, PATIENCE_MAX, ROLE_INTERVAL};
 use crate::config::HealthCheck;
 use crate::probe::{CHECK_COUNT_MAX, Outcome, Plan, patiently};
+use crate::service::addresses;
 use crate::service::health::Address;
 
 /// Time between two comparisons of the settings, and the longest time that one waits for an answer.
@@ -92,6 +94,9 @@ pub(super) fn answer(context: &Arc<Context>) {
                 }
                 (Some(context), Ok(Question::Check(plan, doubts))) => {
                     serde_json::to_vec(&check(&context, plan, doubts).await)
+                }
+                (Some(context), _) if question == addresses::QUESTION => {
+                    Ok(context.service.addresses_answer())
                 }
                 _ => Ok(Vec::new()),
             };

@@ -27,7 +27,7 @@ use super::marker::Marker;
 use super::members::{self, Answers, Doubts};
 use super::targets::{self, Daemons, Update};
 use crate::config::HealthCheck;
-use crate::probe::{CHECK_COUNT_MAX, FEW, Failure, Finding, Outcome, Plan, Report, Verdict};
+use crate::probe::{CHECK_COUNT_MAX, FEW, Finding, Outcome, Plan, Report, Verdict};
 use crate::service::health::{Address, Health, object_target, split_target};
 
 /// Maximum number of checks that have begun. Some of them wait only for other nodes.
@@ -310,12 +310,8 @@ impl<'a> Monitor<'a> {
         };
         let (marks, location) = (self.context.marks(), address.to_string());
         self.context.prober.share(address, report.finding);
-        if report.finding.is_far
-            && matches!(
-                report.outcome,
-                Outcome::Alive(_) | Outcome::Failed(Failure::Refused)
-            )
-        {
+        let has_answer = report.place.is_some() || report.finding.verdict == Verdict::Refused;
+        if report.finding.is_far && has_answer {
             self.far_answer = self.far_answer.max(Some(done.began));
         }
         daemon.finding = Some(report.finding);
@@ -342,6 +338,7 @@ impl<'a> Monitor<'a> {
         }
         let is_guarded = self.context.config.has_guard
             && report.finding.is_far
+            && !has_answer
             && self.far_count > FEW
             && done.far_answer < Some(daemon.missed_since)
             && !done
@@ -350,7 +347,7 @@ impl<'a> Monitor<'a> {
                 .is_some_and(|(answers, _)| answers.has_far);
         match judgement {
             Judgement::Undecided => {}
-            Judgement::Unhealthy(Failure::Silent | Failure::NoHost) if is_guarded => {}
+            Judgement::Unhealthy(_) if is_guarded => {}
             Judgement::Unhealthy(failure) => {
                 self.marker
                     .want(location, Health::Unhealthy, failure.as_str())

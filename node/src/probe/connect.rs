@@ -172,11 +172,10 @@ impl Connector {
 
 /// Sets the options of a connection that may have to wait for its answer. It works without them, too.
 fn prepare(stream: &TcpStream) {
-    let keepalive = TcpKeepalive::new()
-        .with_time(KEEPALIVE_INTERVAL)
-        .with_interval(KEEPALIVE_INTERVAL)
-        .with_retries(3);
-    let _ = SockRef::from(stream).set_tcp_keepalive(&keepalive);
+    let socket = SockRef::from(stream);
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL);
+    let _ = socket.set_tcp_keepalive(&keepalive.with_interval(KEEPALIVE_INTERVAL));
+    let _ = socket.set_tcp_user_timeout(Some(KEEPALIVE_INTERVAL * 4));
     let _ = stream.set_nodelay(true);
 }
 
