@@ -1,6 +1,6 @@
 //! Everything about one entry of a list, and the commands that act on it.
 
-use hearth_cli::{Change, FoundName, MemberStatus, NS_PORT};
+use hearth_cli::{Change, MemberStatus, NS_PORT, NameHealth, Record};
 
 use super::reporter::Survey;
 use super::visible::python_string;
@@ -19,7 +19,7 @@ pub(super) struct Details {
     pub(super) uri: Option<String>,
 }
 
-pub(super) fn of_name(survey: &Survey, name: &FoundName, nsctl: &[String]) -> Details {
+pub(super) fn of_name(survey: &Survey, name: &Record, nsctl: &[String]) -> Details {
     let mut facts = vec![
         ("name", name.name.clone()),
         ("URI", name.uri.clone()),
@@ -31,6 +31,12 @@ pub(super) fn of_name(survey: &Survey, name: &FoundName, nsctl: &[String]) -> De
         let time = time.unwrap_or("at a time that this node has no record of");
         facts.push(("changed", format!("revision {}, {time}", name.revision)));
         facts.push(("created", format!("revision {}", name.created)));
+    }
+    facts.extend(name.lease.clone().map(|lease| ("lease", lease)));
+    if name.health != NameHealth::Unknown {
+        facts.push(("health", name.health.to_string()));
+        facts.extend(name.health_since.clone().map(|since| ("since", since)));
+        facts.extend(name.health_reason.clone().map(|reason| ("reason", reason)));
     }
     Details {
         facts,

@@ -3,7 +3,8 @@
 //! A node of an earlier version, and a name server of Pyro, cannot search. They send their names, which are searched here.
 
 use hearth_cli::{
-    ClientError, Filter, FoundName, FoundNames, NAME_SERVER, NameQuery, NameServer, Registry,
+    ClientError, Filter, NAME_SERVER, NameHealth, NameServer, Record, RecordPage, RecordQuery,
+    Registry,
 };
 use hearth_text::{Search, SearchError};
 use serde::Serialize;
@@ -15,7 +16,7 @@ pub(super) const NAME_COUNT_MAX: usize = 1000;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Names {
     /// The first names, at most [`NAME_COUNT_MAX`].
-    pub(super) names: Vec<FoundName>,
+    pub(super) names: Vec<Record>,
     pub(super) total: u64,
     pub(super) total_is_exact: bool,
     pub(super) registered: u64,
@@ -72,39 +73,42 @@ impl Finder {
         Ok(())
     }
 
-    async fn page(&mut self, server: &mut NameServer) -> Result<FoundNames, ClientError> {
+    async fn page(&mut self, server: &mut NameServer) -> Result<RecordPage, ClientError> {
         let mut registry = Registry::on(server.connection().await?);
         let (search, after) = (&self.search, self.after.as_deref());
-        let mut query = NameQuery::default();
+        let mut query = RecordQuery::default();
         if self.is_at_lead {
-            query.prefix.clone_from(&search.lead);
+            query.names.prefix.clone_from(&search.lead);
         }
         let mut limit = self.count_max as u32;
         if self.can_node_search {
-            match registry.search(&self.text, &query, after, limit).await? {
-                Some(page) => return Ok(page),
-                None => self.can_node_search = false,
+            query.search = Some(self.text.clone());
+            match registry.records(&query, after, limit).await {
+                Err(ClientError::Unsupported { .. }) => self.can_node_search = false,
+                page => return page,
             }
+            query.search = None;
         }
-        query.regex.clone_from(&search.regex);
-        query.tags_all.clone_from(&search.tags_all);
-        query.tags_any.clone_from(&search.tags_any);
-        if search.needs_scan() {
+        query.names.regex.clone_from(&search.regex);
+        query.names.tags_all.clone_from(&search.tags_all);
+        query.names.tags_any.clone_from(&search.tags_any);
+        if search.needs_scan() || search.health.is_some() {
             limit = NAME_COUNT_MAX as u32;
         }
-        let mut page = registry.find(&query, after, limit).await?;
-        if search.needs_scan() {
+        let mut page = registry.records(&query, after, limit).await?;
+        if search.needs_scan() || search.health.is_some() {
             let names = &mut page.names;
-            names.retain(|found| search.matches(&found.name, &found.uri, &found.metadata));
+            names.retain(|found| {
+                may_match(search) && search.matches(&found.name, &found.uri, &found.metadata)
+            });
             (page.total, page.total_is_exact) = (0, false);
         }
         Ok(page)
     }
 
-    fn take(&mut self, page: FoundNames) {
+    fn take(&mut self, page: RecordPage) {
         let (found, lead) = (&mut self.found, &self.search.lead);
-        let is_new =
-            |it: &FoundName| self.is_at_lead || lead.is_empty() || !it.name.starts_with(lead);
+        let is_new = |it: &Record| self.is_at_lead || lead.is_empty() || !it.name.starts_with(lead);
         found.names.extend(page.names.into_iter().filter(is_new));
         found.registered = page.registered;
         found.total = found.total.max(page.total).max(found.names.len() as u64);
@@ -128,19 +132,19 @@ impl Finder {
         let filter = search.regex.as_deref().map_or(Filter::All, Filter::Regex);
         let entries = server.list(filter).await?.into_iter();
         let entries = entries.filter(|(name, entry)| {
-            name != NAME_SERVER && search.matches(name, &entry.uri, &entry.metadata)
+            name != NAME_SERVER
+                && may_match(search)
+                && search.matches(name, &entry.uri, &entry.metadata)
         });
         let mut entries: Vec<_> = entries.collect();
         entries.sort_by_key(|(name, _)| !name.starts_with(&search.lead));
         let total = entries.len() as u64;
         let names = entries.into_iter().take(self.count_max);
-        let names = names.map(|(name, entry)| FoundName {
-            name,
-            uri: entry.uri,
-            metadata: entry.metadata.into_iter().collect(),
-            revision: String::new(),
-            created: String::new(),
-            changed_at: None,
+        let names = names.map(|(name, entry)| {
+            let mut record = Record::default();
+            (record.name, record.uri) = (name, entry.uri);
+            record.metadata.extend(entry.metadata);
+            record
         });
         self.found = Names {
             names: names.collect(),
@@ -151,4 +155,10 @@ impl Finder {
         };
         Ok(())
     }
+}
+
+/// Returns false if a search asks for a result of health checks, which a server that cannot search does not have.
+fn may_match(search: &Search) -> bool {
+    let health = search.health.as_deref();
+    health.is_none_or(|health| health == NameHealth::Unknown.as_str())
 }

@@ -50,9 +50,7 @@ Examples:
 
 Search: each word is a part of a name, a host or a tag, in any case; * stands for any text, \
 as in optics.*. /regex/ is a Python regular expression, #tag a whole tag, #this|that one of \
-several. All of them can be combined. Quotes keep spaces and signs: #\"my tag\".
-
-Changes are shown if the node keeps them, which it does with hearthd --http.
+several, health:unhealthy a result of the health checks. All of them can be combined. Quotes keep spaces and signs: #\"my tag\".
 
 JSON: {\"answered\": true, \"address\": \"a:9090\", \"status\": {...}, \"health\": {...}, \"revision\": \"81552.3\", \
 \"changes_per_second\": 1.5, \"changes\": [...], \"names\": {\"total\": 12, \"names\": [...], ...}, ...}";

@@ -86,6 +86,23 @@ impl Survey {
         own.next()?.last_applied
     }
 
+    /// Returns the number of daemons that fail their health checks.
+    pub(super) fn unhealthy_count(&self) -> u64 {
+        let health = self.status.more.get("name_health");
+        health
+            .and_then(|it| it["unhealthy_daemons"].as_u64())
+            .unwrap_or(0)
+    }
+
+    /// Returns a text that changes with the names and with their health.
+    fn version(&self) -> Option<String> {
+        let health = self.status.more.get("name_health");
+        let changed = health
+            .and_then(|it| it["changed"].as_str())
+            .unwrap_or_default();
+        Some(format!("{} {changed}", self.applied()?))
+    }
+
     /// Returns the address of a node for clients. A node that is no part of a cluster tells none; it is the one that
     /// answered.
     pub(super) fn client_address<'s>(&'s self, node: &'s MemberStatus) -> Option<&'s str> {
@@ -142,8 +159,8 @@ pub(super) struct Wishes {
 struct Job {
     search: String,
     name_count: usize,
-    /// The log entry that the node had applied at its start. It finds the same until another one is applied.
-    applied: Option<u64>,
+    /// The [`Survey::version`] at its start. It finds the same until that changes.
+    version: Option<String>,
     /// `None` once it is complete.
     finder: Option<Finder>,
     began: Instant,
@@ -164,8 +181,8 @@ pub(super) struct Reporter {
     server: Option<NameServer>,
     trail: Trail,
     has_majority: bool,
-    /// Index of the last log entry that the node had applied at the last survey.
-    applied: Option<u64>,
+    /// The [`Survey::version`] of the last survey.
+    version: Option<String>,
 }
 
 impl Reporter {
@@ -188,7 +205,7 @@ impl Reporter {
             server: None,
             trail,
             has_majority: first.health.ready.unwrap_or(true),
-            applied: first.applied(),
+            version: first.version(),
         }
     }
 
@@ -253,7 +270,7 @@ impl Reporter {
         let now = Instant::now();
         let is_new = slot.as_ref().is_none_or(|job| job.search != wished.search);
         slot.take_if(|job| {
-            let is_outdated = job.applied.is_none() || job.applied != self.applied;
+            let is_outdated = job.version.is_none() || job.version != self.version;
             let may_repeat = is_due && job.finder.is_none() && now >= job.rests_until;
             is_new || job.name_count != wished.name_count || is_outdated && may_repeat
         });
@@ -263,7 +280,7 @@ impl Reporter {
                 Ok(finder) => slot.insert(Job {
                     search: wished.search,
                     name_count: wished.name_count,
-                    applied: self.applied,
+                    version: self.version.clone(),
                     finder: Some(finder),
                     began: now,
                     is_new,
@@ -274,7 +291,7 @@ impl Reporter {
         };
         let mut finder = job.finder.take()?;
         if let Err(reason) = self.advance(&mut finder).await {
-            job.applied = None;
+            job.version = None;
             return Some(Err(reason));
         }
         let took = job.began.elapsed();
@@ -297,7 +314,7 @@ impl Reporter {
             match self.survey_current().await {
                 Ok(survey) => {
                     self.has_majority = survey.health.ready.unwrap_or(true);
-                    self.applied = survey.applied();
+                    self.version = survey.version();
                     return Ok(survey);
                 }
                 Err(error) => {

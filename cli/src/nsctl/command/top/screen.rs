@@ -15,6 +15,7 @@ use super::numbers::{bytes, count};
 use super::reporter::Survey;
 use super::state::{Overlay, Pane, State};
 use super::visible::{excerpt, visible, width, wrapped};
+use crate::nsctl::output::counted;
 
 /// Number of columns below which the layout is the narrow one.
 const MEDIUM_WIDTH: u16 = 60;
@@ -50,7 +51,7 @@ const OVERLAY_KEYS: &str = "Esc back  c copy URI  Up Down scroll  q quit";
 const HELP: &str = "\
 /        search: words are parts of a name, a host or a tag, in any case;
          optics.* as in a shell, /regex/ as in Python, #tag, #this|that;
-         quotes keep spaces and signs: #\"my tag\" \"#1\"
+         health:unhealthy; quotes keep spaces and signs: #\"my tag\" \"#1\"
 Esc      clears the search
 Up Down  select (also k j, PageUp PageDown, Home End)
 Tab      goes to the next list: names, changes, nodes
@@ -338,7 +339,11 @@ fn draw_rates(state: &State, canvas: &mut Canvas<'_>) {
     let names = names.unwrap_or(state.names.registered);
     let noun = if names == 1 { "name" } else { "names" };
     let names = count(names, state.is_raw);
-    let text = format!("{names} {noun} (+ Pyro.NameServer){changes}");
+    let unhealthy = match state.survey.unhealthy_count() {
+        0 => String::new(),
+        count => format!(", {}", counted(count, "unhealthy daemon")),
+    };
+    let text = format!("{names} {noun} (+ Pyro.NameServer){unhealthy}{changes}");
     canvas.line(&text, tone_of(state, Tone::Strong));
 }
 

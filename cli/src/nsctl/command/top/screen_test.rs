@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
-use hearth_cli::{Change, FoundName};
+use hearth_cli::{Change, Record};
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use serde_json::{Value as Json, json};
@@ -72,13 +72,16 @@ fn change(number: usize, name: &str) -> Change {
 
 fn found(names: &[&str]) -> Names {
     let changed_at = SystemTime::now() - Duration::from_secs(9000);
-    let found = |name: &&str| FoundName {
-        name: (*name).to_owned(),
-        uri: format!("PYRO:{name}@h:1"),
-        metadata: vec![format!("tag{name}")],
-        revision: "5.0".to_owned(),
-        created: "4.0".to_owned(),
-        changed_at: Some(humantime::format_rfc3339_seconds(changed_at).to_string()),
+    let found = |name: &&str| {
+        let record = serde_json::json!({
+            "name": name,
+            "uri": format!("PYRO:{name}@h:1"),
+            "metadata": [format!("tag{name}")],
+            "revision": "5.0",
+            "created": "4.0",
+            "changed_at": humantime::format_rfc3339_seconds(changed_at).to_string(),
+        });
+        serde_json::from_value::<Record>(record).expect("a record")
     };
     Names {
         names: names.iter().map(found).collect(),

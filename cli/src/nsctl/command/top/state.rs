@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
-use hearth_cli::{Change, FoundName, MemberStatus};
+use hearth_cli::{Change, MemberStatus, Record};
 
 use super::details::{self, Details, node_uri};
 use super::finder::{NAME_COUNT_MAX, Names};
@@ -360,7 +360,7 @@ impl State {
         self.pane == pane && !self.is_printed
     }
 
-    pub(super) fn selected_name(&self) -> Option<&FoundName> {
+    pub(super) fn selected_name(&self) -> Option<&Record> {
         self.names.names.get(self.name.index)
     }
 
