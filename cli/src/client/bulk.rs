@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use hearth_wire::{Exception, Serializer, Uri, Value};
 
+use super::cluster::typed;
 use super::connection::BatchCall;
 use super::error::ClientError;
 use super::name_server::{
     Filter, IfTaken, Listing, NameServer, Registration, literal_pattern, pair_of, tag_set,
     with_metadata,
 };
-use super::object_ids::NAME_SERVER;
+use super::object_ids::{NAME_SERVER, REGISTRY};
+use super::record::Record;
 
 /// Maximum length, in characters, of a prefix by which a long list is divided. It ends the search for a part that
 /// the server accepts if the server refuses all of them.
@@ -47,7 +49,7 @@ impl NameServer {
                 ("metadata".into(), tag_set(&entry.metadata)),
             ],
         });
-        let results = self.batch(calls.collect()).await?;
+        let results = self.batch(NAME_SERVER, calls.collect()).await?;
         Ok(results.into_iter().map(|result| result.map(drop)).collect())
     }
 
@@ -76,7 +78,7 @@ impl NameServer {
             args: vec![name.into()],
             kwargs: with_metadata(),
         });
-        let results = self.batch(calls.collect()).await?;
+        let results = self.batch(NAME_SERVER, calls.collect()).await?;
         let entry = |value: Value| match pair_of(&value) {
             Some((Value::Uri(uri), tags)) => {
                 Ok((uri.as_ref().clone(), self.as_tags("lookup", tags)?))
@@ -93,8 +95,33 @@ impl NameServer {
             .collect()
     }
 
+    /// Returns the records of names, as [`NameServer::lookup_all`] returns their entries. Unlike a lookup, it never waits
+    /// for a name. Only for a version of Hearth that has [`Registry::get`](crate::Registry::get).
+    ///
+    /// # Errors
+    /// Those of [`crate::Connection::batch`].
+    pub async fn get_all(
+        &mut self,
+        names: &[&str],
+    ) -> Result<Vec<Result<Record, Exception>>, ClientError> {
+        let calls = names.iter().map(|&name| BatchCall {
+            method: "get".into(),
+            args: vec![name.into()],
+            kwargs: vec![],
+        });
+        let calls = calls.collect();
+        let results = self.batch(REGISTRY, calls).await?;
+        let connection = self.connection().await?;
+        let record = |result| match result {
+            Ok(value) => typed(connection, "get", &value).map(Ok),
+            Err(exception) => Ok(Err(exception)),
+        };
+        results.into_iter().map(record).collect()
+    }
+
     async fn batch(
         &mut self,
+        object: &str,
         calls: Vec<BatchCall>,
     ) -> Result<Vec<Result<Value, Exception>>, ClientError> {
         let count = calls.len();
@@ -102,14 +129,14 @@ impl NameServer {
         if connection.serializer() == Serializer::Marshal {
             let mut results = Vec::new();
             for call in calls {
-                let result = connection.call(NAME_SERVER, &call.method, call.args, call.kwargs);
+                let result = connection.call(object, &call.method, call.args, call.kwargs);
                 if !record(result.await, &mut results)? {
                     break;
                 }
             }
             return Ok(results);
         }
-        let results = connection.batch(NAME_SERVER, calls).await?;
+        let results = connection.batch(object, calls).await?;
         if results.len() > count || (results.is_empty() && count > 0) {
             let found = Value::from(format!("{} results", results.len()));
             return Err(self.unexpected("a batch", &found));

@@ -358,6 +358,12 @@ impl<'c> Registry<'c> {
         self.ask("revoke_lease", vec![("id", text(id))]).await
     }
 
+    /// Makes a node with `--repair-addresses` take the URIs of this connection as they are. A client calls it before it
+    /// registers objects of other machines.
+    pub async fn keep_addresses(&mut self) -> Result<(), ClientError> {
+        self.ask("keep_addresses", vec![]).await
+    }
+
     /// Calls a method that not all versions have.
     async fn ask<T: DeserializeOwned>(
         &mut self,

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use hearth_cli::{Address, Protocol, variable};
+use hearth_cli::{Address, NameHealth, Protocol, variable};
 use hearth_wire::{Family, Serializer};
 
 /// The options that every command takes.
@@ -112,7 +112,7 @@ pub(crate) struct Global {
     )]
     pub(crate) serializer: Option<SerializerArg>,
 
-    /// Timeout for connecting and for each call; 0 means no limit [default: PYRO_COMMTIMEOUT, else 30]
+    /// Timeout for connecting, for each call, and for `wait`; 0 means no limit [default: PYRO_COMMTIMEOUT, else 30]
     #[arg(
         long,
         global = true,
@@ -221,6 +221,23 @@ impl From<SerializerArg> for Serializer {
             SerializerArg::Pickle => Self::Pickle,
             SerializerArg::Cloudpickle => Self::Cloudpickle,
             SerializerArg::Dill => Self::Dill,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum HealthArg {
+    Healthy,
+    Unhealthy,
+    Unknown,
+}
+
+impl From<HealthArg> for NameHealth {
+    fn from(health: HealthArg) -> Self {
+        match health {
+            HealthArg::Healthy => Self::Healthy,
+            HealthArg::Unhealthy => Self::Unhealthy,
+            HealthArg::Unknown => Self::Unknown,
         }
     }
 }

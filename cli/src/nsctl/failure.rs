@@ -17,6 +17,8 @@ use crate::nsctl::exit_code::{
 const OUTCOME_UNKNOWN_HINT: &str =
     "the change may or may not have been applied; check before you retry";
 
+pub(crate) const TAKEN_HINT: &str = "`nsctl register --replace` replaces the existing entry";
+
 const DENIED_HINT: &str = "one of these may help: the server's HMAC key (-k), the cluster key \
     (--cluster-key-file FILE, or --config FILE), -n localhost on the server's machine, or a rule in the server's --access file; \
     `nsctl access check` shows which rule decides";
@@ -93,6 +95,24 @@ impl From<BenchError> for Failure {
 }
 
 impl Failure {
+    /// Returns the failure for an error of locating the name server, or of a call.
+    pub(crate) fn located(error: ClientError) -> Self {
+        match error {
+            error @ ClientError::NotLocated { .. } => Self::Locate(error),
+            error => Self::Call(error),
+        }
+    }
+
+    /// Returns the same failure with another hint.
+    pub(crate) fn with_hint(self, hint: String) -> Self {
+        let line = self.line();
+        Self::Explained {
+            reason: line.trim_start_matches("Error: ").to_owned(),
+            hint,
+            exit_code: self.exit_code(),
+        }
+    }
+
     /// The line of the original tools, such as `Error: NamingError - unknown name: zz`.
     pub(crate) fn line(&self) -> String {
         match self {
@@ -186,8 +206,10 @@ impl Failure {
             _ => return EXIT_FAILED,
         };
         match kind_of(error) {
-            Kind::Unknown | Kind::UnknownMember | Kind::NoCandidate => EXIT_NOT_FOUND,
-            Kind::Taken | Kind::Refused => EXIT_CONFLICT,
+            Kind::Unknown | Kind::UnknownMember | Kind::UnknownLease | Kind::NoCandidate => {
+                EXIT_NOT_FOUND
+            }
+            Kind::Taken | Kind::Conflict | Kind::Refused => EXIT_CONFLICT,
             Kind::Unreachable | Kind::NoQuorum => EXIT_UNREACHABLE,
             Kind::Denied => EXIT_DENIED,
             Kind::TimedOut => EXIT_TIMED_OUT,
@@ -201,6 +223,8 @@ enum Kind {
     Unknown,
     NoCandidate,
     Taken,
+    Conflict,
+    UnknownLease,
     BadRegex,
     Denied,
     TimedOut,
@@ -224,6 +248,9 @@ fn kind_of(error: &ClientError) -> Kind {
         ClientError::Remote { exception, .. } => match error.naming_kind() {
             Some(NamingErrorKind::UnknownName) => Kind::Unknown,
             Some(NamingErrorKind::NameTaken) => Kind::Taken,
+            Some(NamingErrorKind::Conflict) => Kind::Conflict,
+            Some(NamingErrorKind::UnknownLease) => Kind::UnknownLease,
+            Some(NamingErrorKind::TimedOut) => Kind::TimedOut,
             Some(NamingErrorKind::InvalidRegex) => Kind::BadRegex,
             Some(NamingErrorKind::UnknownMember) => Kind::UnknownMember,
             Some(NamingErrorKind::Refused) => Kind::Refused,
@@ -300,7 +327,14 @@ fn client_hint(error: &ClientError) -> String {
         }
         (Kind::Unknown, _) => "`nsctl list` shows the registered names".into(),
         (Kind::NoCandidate, _) => "`nsctl yplookup_any TAG` lists the names with a tag".into(),
-        (Kind::Taken, _) => "`nsctl register --replace` replaces the existing entry".into(),
+        (Kind::Taken, _) => TAKEN_HINT.into(),
+        (Kind::Conflict, _) => "nothing was changed; `nsctl get NAME` shows the current revision".into(),
+        (Kind::UnknownLease, _) => {
+            "the lease has expired or was revoked, or the id is wrong; `nsctl lease grant SECONDS` creates a new one".into()
+        }
+        (_, ClientError::Unsupported { .. }) => {
+            "upgrade hearthd on all nodes; `nsctl cluster status` shows their versions".into()
+        }
         (Kind::BadRegex, _) => {
             "expected a Python regular expression, which must match at the start of the name".into()
         }
@@ -322,7 +356,7 @@ fn client_hint(error: &ClientError) -> String {
         (Kind::UnknownMember, _) => "`nsctl cluster members` lists the node ids".into(),
         (Kind::Refused, _) => "`nsctl cluster status` shows the state of each member".into(),
         (Kind::NotHearth, _) => {
-            "the cluster commands require hearthd; this port may belong to pyro4-ns or pyro5-ns"
+            "this command or option requires hearthd; this port may belong to pyro4-ns or pyro5-ns"
                 .into()
         }
         (_, ClientError::NotLocated { attempts }) if !attempts.is_empty() => {
@@ -363,7 +397,9 @@ fn class_name(error: &ClientError) -> String {
         ClientError::TimedOut { .. } => "TimeoutError",
         ClientError::Serializer { .. } | ClientError::Encode(_) => "SerializeError",
         ClientError::NotLocated { .. } | ClientError::NoCandidate { .. } => "NamingError",
-        ClientError::Uri(_) | ClientError::NotHearth { .. } => "PyroError",
+        ClientError::Uri(_) | ClientError::NotHearth { .. } | ClientError::Unsupported { .. } => {
+            "PyroError"
+        }
         ClientError::Address(_) => "OverflowError",
         _ => "ProtocolError",
     }
@@ -421,6 +457,9 @@ mod tests {
                 1,
             ),
             (Exception::naming("unknown member: 7"), 3),
+            (Exception::naming("unknown lease: 7"), 3),
+            (Exception::naming("conflict: a has revision 7.0"), 4),
+            (Exception::naming("timed out: a"), 124),
             (Exception::naming("refused: the last voter"), 4),
             (Exception::naming("denied: from elsewhere"), 6),
             (

@@ -6,6 +6,8 @@ use hearth_cli::{Listing, NameServer};
 use hearth_wire::{Family, Serializer};
 use serde_json::Value as Json;
 
+use crate::nsctl::records::Records;
+
 /// The form of metadata tags in text output: as Python prints the value that a Python client would
 /// get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,9 +84,13 @@ pub(crate) enum Outcome {
         title: String,
         /// The entries.
         listing: Listing,
+        /// The records of the entries, if the format shows their health and the server has them.
+        records: Records,
         /// The form of the tags in text output.
         tag_style: TagStyle,
     },
+    /// The command has printed its results while it ran.
+    Printed,
 }
 
 impl Outcome {
@@ -97,11 +103,25 @@ impl Outcome {
         }
     }
 
+    /// Creates a list of entries from `name_server`, without their records.
+    pub(crate) fn listing(title: String, listing: Listing, name_server: &NameServer) -> Self {
+        Self::Listing {
+            title,
+            listing,
+            records: Records::new(),
+            tag_style: TagStyle::of(name_server),
+        }
+    }
+
     /// The exit code of `nsctl`.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Message { exit_code, .. } | Self::Report { exit_code, .. } => *exit_code,
-            Self::Table { .. } | Self::Entry { .. } | Self::Lines(_) | Self::Listing { .. } => 0,
+            Self::Table { .. }
+            | Self::Entry { .. }
+            | Self::Lines(_)
+            | Self::Listing { .. }
+            | Self::Printed => 0,
         }
     }
 }

@@ -10,12 +10,13 @@ use std::io::{self, BufWriter, IsTerminal, Write};
 
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
-use hearth_cli::{Listing, list_repr, set_repr};
-use serde_json::json;
+use hearth_cli::{Listing, NameHealth, Record, list_repr, set_repr};
+use serde_json::{Value as Json, json};
 
 use crate::nsctl::args::Format;
 use crate::nsctl::formats::lines;
 use crate::nsctl::outcome::{Outcome, TagStyle};
+use crate::nsctl::records::Records;
 
 /// Prints `outcome` on standard output.
 pub(crate) fn show(outcome: &Outcome, format: Format) -> io::Result<()> {
@@ -83,7 +84,7 @@ pub(crate) fn counted(count: u64, noun: &str) -> String {
 
 fn print_text(outcome: &Outcome, field: Field, out: &mut impl Write) -> io::Result<()> {
     match outcome {
-        Outcome::Message { text: None, .. } => Ok(()),
+        Outcome::Message { text: None, .. } | Outcome::Printed => Ok(()),
         Outcome::Message {
             text: Some(text), ..
         } => writeln!(out, "{text}"),
@@ -121,6 +122,7 @@ fn print_text(outcome: &Outcome, field: Field, out: &mut impl Write) -> io::Resu
             title,
             listing,
             tag_style,
+            ..
         } => {
             writeln!(out, "--------START LIST {title}")?;
             for (name, entry) in listing {
@@ -161,7 +163,7 @@ fn tags_repr(tags: &BTreeSet<String>, style: TagStyle) -> String {
 
 fn print_table(outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
     match outcome {
-        Outcome::Message { text: None, .. } => Ok(()),
+        Outcome::Message { text: None, .. } | Outcome::Printed => Ok(()),
         Outcome::Message {
             text: Some(text), ..
         } => writeln!(out, "{}", visible(text)),
@@ -172,9 +174,15 @@ fn print_table(outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
             uri,
             metadata,
             ..
-        } => write_rows([(name.as_str(), uri.as_str(), metadata)], out),
+        } => write_rows(
+            [(name.as_str(), uri.as_str(), metadata)],
+            &Records::new(),
+            out,
+        ),
         Outcome::Lines(listing) => write_lines(listing, out),
-        Outcome::Listing { listing, .. } => write_rows(rows(listing), out),
+        Outcome::Listing {
+            listing, records, ..
+        } => write_rows(rows(listing), records, out),
     }
 }
 
@@ -184,18 +192,30 @@ fn rows(listing: &Listing) -> impl Iterator<Item = (&str, &str, &BTreeSet<String
         .map(|(name, entry)| (name.as_str(), entry.uri.as_str(), &entry.metadata))
 }
 
+/// Writes a table of entries. It has columns for their health if that of any is known.
 fn write_rows<'a>(
     rows: impl IntoIterator<Item = (&'a str, &'a str, &'a BTreeSet<String>)>,
+    records: &Records,
     out: &mut impl Write,
 ) -> io::Result<()> {
+    let has_health = records.values().any(|it| it.health != NameHealth::Unknown);
+    let mut columns = vec!["NAME", "URI", "METADATA"];
+    if has_health {
+        columns.extend(["HEALTH", "SINCE"]);
+    }
     let rows: Vec<_> = rows
         .into_iter()
         .map(|(name, uri, metadata)| {
             let tags: Vec<&str> = metadata.iter().map(String::as_str).collect();
-            vec![name.to_owned(), uri.to_owned(), tags.join(",")]
+            let mut row = vec![name.to_owned(), uri.to_owned(), tags.join(",")];
+            if let Some(record) = records.get(name).filter(|_| has_health) {
+                row.push(record.health.to_string());
+                row.extend(record.health_since.clone());
+            }
+            row
         })
         .collect();
-    write_table(&["NAME", "URI", "METADATA"], &rows, out)
+    write_table(&columns, &rows, out)
 }
 
 fn write_table(columns: &[&str], rows: &[Vec<String>], out: &mut impl Write) -> io::Result<()> {
@@ -224,7 +244,7 @@ fn is_obeyed(character: char) -> bool {
 }
 
 /// The text with the characters that a terminal would obey escaped as in Python.
-fn visible(text: &str) -> String {
+pub(crate) fn visible(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {
         match character {
@@ -253,12 +273,31 @@ fn print_json(outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
             ..
         } => json!({"name": name, "uri": uri, "metadata": metadata}),
         Outcome::Lines(listing) => return write_lines(listing, out),
-        Outcome::Listing { listing, .. } => rows(listing)
-            .map(|(name, uri, metadata)| json!({"name": name, "uri": uri, "metadata": metadata}))
+        Outcome::Printed => return Ok(()),
+        Outcome::Listing {
+            listing, records, ..
+        } => rows(listing)
+            .map(|(name, uri, metadata)| {
+                let entry = json!({"name": name, "uri": uri, "metadata": metadata});
+                with_record(entry, records.get(name))
+            })
             .collect(),
     };
     let document = serde_json::to_string_pretty(&document)?;
     writeln!(out, "{}", harmless(&document))
+}
+
+/// Adds to an entry its lease, if it has one, and its health, if that is known.
+fn with_record(mut entry: Json, record: Option<&Record>) -> Json {
+    if let Some(lease) = record.and_then(|it| it.lease.as_ref()) {
+        entry["lease"] = json!(lease);
+    }
+    if let Some(record) = record.filter(|it| it.health != NameHealth::Unknown) {
+        entry["health"] = json!(record.health);
+        entry["health_since"] = json!(record.health_since);
+        entry["health_reason"] = json!(record.health_reason);
+    }
+    entry
 }
 
 /// Returns the text with JSON's escapes for the characters that a terminal would obey, apart from line feeds and tabs.
@@ -293,6 +332,7 @@ mod tests {
                 ("a\u{1b}\nb".into(), entry("PYRO:a@h:1", &["y", "it's"])),
                 ("aa".into(), entry("PYRO:long.object.id@h:2", &[])),
             ]),
+            records: Records::new(),
             tag_style,
         }
     }
@@ -339,6 +379,7 @@ mod tests {
                     metadata: BTreeSet::new(),
                 },
             )]),
+            records: Records::new(),
             tag_style: TagStyle::Set,
         };
         for (format, escaped) in [

@@ -8,8 +8,8 @@ use std::time::Duration;
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use hearth_cli::{
-    Address, Attempt, ClientError, Cluster, Config, ConfigError, NameServer, Protocol, TlsFiles,
-    hmac_key, is_pickle, locate_ns, locate_ns_at_port, variable,
+    Address, Attempt, ClientError, Cluster, Config, ConfigError, NameServer, Protocol, Registry,
+    TlsFiles, hmac_key, is_pickle, locate_ns, locate_ns_at_port, variable,
 };
 use hearth_text::{Secrets, TextFile};
 use hearth_wire::{Family, admin};
@@ -27,7 +27,7 @@ use crate::nsctl::output;
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Longest time for connecting to an endpoint while there are others to try.
-const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Pyro's prefix of a unix socket that is given as a host.
 const UNIX_PREFIX: &str = "./u:";
@@ -82,6 +82,8 @@ pub(crate) struct Session {
     pub(crate) config: Config,
     /// The configuration file that was read.
     pub(crate) config_file: Option<PathBuf>,
+    /// The longest time for `wait`, and for `watch` to reconnect; `None` means no limit. Pyro's timeout is for calls only.
+    pub(crate) wait_limit: Option<Duration>,
     /// The output format.
     pub(crate) format: Format,
     /// True if standard output gets the data of the command. All else goes to standard error then.
@@ -266,6 +268,8 @@ impl Session {
             place,
             config,
             config_file: file.path.clone(),
+            wait_limit: Some(global.timeout.unwrap_or(DEFAULT_TIMEOUT))
+                .filter(|time| !time.is_zero()),
             format: global.output,
             is_output_taken: false,
             tls_mistake,
@@ -278,6 +282,10 @@ impl Session {
 
     /// Prints the result of a command and returns the exit code.
     pub(crate) fn print(&self, outcome: &Outcome) -> Result<u8, Failure> {
+        if matches!(outcome, Outcome::Printed) {
+            // Another thread may still be writing to standard output.
+            return Ok(0);
+        }
         if self.is_output_taken && !matches!(outcome, Outcome::Lines(_)) {
             output::show_on(io::stderr().lock(), outcome, self.format)?;
         } else {
@@ -304,11 +312,7 @@ impl Session {
         self.say("Locating name server...")?;
         let endpoints = match &self.place {
             Place::Pyro { host, port } => {
-                let found = match (host, port) {
-                    // A command must not reach a server at another port instead.
-                    (None, Some(port @ 1..)) => locate_ns_at_port(*port, &self.config).await,
-                    (host, port) => locate_ns(host.as_deref(), *port, &self.config).await,
-                };
+                let found = self.locate_as_pyro(host.as_deref(), *port).await;
                 let mut name_server = found.map_err(Failure::Locate)?;
                 self.say(&format!("Name server found: {}", name_server.uri()))?;
                 // A name server found by broadcast is not connected yet.
@@ -353,6 +357,19 @@ impl Session {
         })
     }
 
+    /// Finds the name server of [`Place::Pyro`].
+    pub(crate) async fn locate_as_pyro(
+        &self,
+        host: Option<&str>,
+        port: Option<u16>,
+    ) -> Result<NameServer, ClientError> {
+        match (host, port) {
+            // A command must not reach a server at another port instead.
+            (None, Some(port @ 1..)) => locate_ns_at_port(port, &self.config).await,
+            (host, port) => locate_ns(host, port, &self.config).await,
+        }
+    }
+
     /// Returns the index of the endpoint to try next: the first one, unless its name is slow to resolve. Then it is the
     /// one that resolves first, and the wait does not count as time for connecting.
     async fn next_endpoint(&self, endpoints: &[Address]) -> usize {
@@ -395,6 +412,19 @@ impl Session {
                 waited: ENDPOINT_TIMEOUT,
             })
         })
+    }
+
+    /// Runs `work` on the registry of Hearth, with the rules of [`Session::on_name_server`].
+    pub(crate) async fn on_registry<T>(
+        &self,
+        effect: Effect,
+        mut work: impl AsyncFnMut(&mut Registry<'_>) -> Result<T, ClientError>,
+    ) -> Result<T, Failure> {
+        let work = async |name_server: &mut NameServer| {
+            Ok(work(&mut Registry::on(name_server.connection().await?)).await?)
+        };
+        let (_, done) = self.on_name_server(effect, work).await?;
+        Ok(done)
     }
 
     /// Runs `work` on the cluster of the name server, with the rules of [`Session::on_name_server`].
@@ -444,6 +474,13 @@ impl Session {
     /// Returns true if `-v` is given.
     pub(crate) fn is_verbose(&self) -> bool {
         self.verbose
+    }
+
+    /// Prints a line on standard error if `-v` is given.
+    pub(crate) fn note(&self, line: &str) {
+        if self.verbose {
+            output::error_line(line);
+        }
     }
 
     /// Prints a line if `-v` is given. The original tools print such lines on standard output.

@@ -9,6 +9,7 @@
 
 pub mod fake;
 pub mod lab;
+pub mod node;
 
 use std::env;
 use std::io::{BufRead, BufReader, Write};

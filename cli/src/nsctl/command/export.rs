@@ -14,7 +14,8 @@ use crate::nsctl::draft::{Access, Destination, Draft, named};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::formats::{plain_path, sqlite};
 use crate::nsctl::outcome::Outcome;
-use crate::nsctl::output::write_lines;
+use crate::nsctl::output::{counted, write_lines};
+use crate::nsctl::records;
 use crate::nsctl::session::{Effect, Session};
 
 const EXAMPLES: &str = "\
@@ -26,12 +27,12 @@ Examples:
 
 FILE appears only when it is complete. An existing one is replaced only with --yes, and never while a running \
 hearthd serves it. Links are followed; pipes and devices are written to. The entry Pyro.NameServer, by \
-which each name server lists itself, is left out.
+which each name server lists itself, is left out. So are names with a lease, which an import would make permanent; a note counts them.
 
 Format, one name per line, ordered by name:
   {\"name\":\"a\",\"uri\":\"PYRO:obj@host:4000\",\"metadata\":[\"tag\"]}
 
-JSON, if there is a FILE: {\"file\": \"names.jsonl\", \"names\": 12}";
+JSON, if there is a FILE: {\"file\": \"names.jsonl\", \"names\": 12}; if names were left out, also \"leased\"";
 
 /// Write all names to a file or to standard output
 #[derive(Debug, Args)]
@@ -80,7 +81,7 @@ impl Export {
     pub(crate) async fn run(self, session: &Session) -> Result<Outcome, Failure> {
         let path = match &self.target {
             Some(Target::Lines(path) | Target::Sqlite(path)) if !self.prints_names() => path,
-            _ => return Ok(Outcome::Lines(names(session).await?)),
+            _ => return Ok(Outcome::Lines(names(session).await?.0)),
         };
         let failed = |error| named(path, error);
         let is_sqlite = matches!(self.target, Some(Target::Sqlite(_)));
@@ -100,7 +101,7 @@ impl Export {
             _ => Ok(()),
         };
         check_free()?;
-        let listing = names(session).await?;
+        let (listing, leased_count) = names(session).await?;
         let mut draft = Draft::create(&destination, Access::Kept(0o666)).map_err(failed)?;
         let written = match draft.part().filter(|_| is_sqlite) {
             Some(part) => sqlite::write(&listing, part).map_err(io::Error::other),
@@ -113,19 +114,28 @@ impl Export {
             remove_journals(file).map_err(failed)?;
         }
         let file = path.display().to_string();
-        Ok(Outcome::done(
-            format!("Exported {} names to {file}", listing.len()),
-            json!({"file": file, "names": listing.len()}),
-        ))
+        let mut json = json!({"file": file, "names": listing.len()});
+        if leased_count > 0 {
+            json["leased"] = json!(leased_count);
+        }
+        let text = format!("Exported {} names to {file}", listing.len());
+        Ok(Outcome::done(text, json))
     }
 }
 
-/// Returns all names but that of the name server itself.
-async fn names(session: &Session) -> Result<Listing, Failure> {
-    let work = async |server: &mut NameServer| Ok(server.list_all().await?);
-    let (_, mut listing) = session.on_name_server(Effect::Reads, work).await?;
+/// Returns all names but that of the name server itself and those with a lease, and the number of the latter.
+async fn names(session: &Session) -> Result<(Listing, u64), Failure> {
+    let work = async |server: &mut NameServer| Ok(records::list_all(server).await?);
+    let (_, (mut listing, leased)) = session.on_name_server(Effect::Reads, work).await?;
     listing.remove(NAME_SERVER);
-    Ok(listing)
+    let leased_count = leased.len() as u64;
+    if leased_count > 0 {
+        eprintln!(
+            "note: {} left out, which an import would make permanent; `nsctl snapshot save` keeps leases",
+            counted(leased_count, "leased name")
+        );
+    }
+    Ok((listing, leased_count))
 }
 
 /// Removes what a killed server has left beside the file that was replaced. sqlite would apply it to the new one.

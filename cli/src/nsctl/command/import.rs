@@ -31,10 +31,11 @@ An import may be repeated: names that are registered already with the same URI a
 Each refused entry is reported on standard error with its line or name, and the others are imported. An unknown key \
 or column is named once in a warning. The exit code is 1 if any entry was refused or the source is incomplete, and \
 4 for a conflict with `--on-conflict fail`. The entry Pyro.NameServer, by which \
-each name server lists itself, is never imported. While the name server limits calls or cannot serve, the import \
+each name server lists itself, is never imported. Names with a lease are left out and counted, because they would become permanent. While the name server limits calls or cannot serve, the import \
 waits; it ends after 30 seconds without progress.
 
-JSON: {\"added\": 12, \"equal\": 0, \"overwritten\": 0, \"skipped\": 0, \"conflicts\": 0, \"refused\": 0, \"dry_run\": false}";
+JSON: {\"added\": 12, \"equal\": 0, \"overwritten\": 0, \"skipped\": 0, \"conflicts\": 0, \"refused\": 0, \"dry_run\": false}; \
+if there are such names, also \"leased\"";
 
 /// Register the names of another name server or of a file
 #[derive(Debug, Args)]

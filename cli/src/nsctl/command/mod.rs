@@ -1,5 +1,5 @@
 //! The command line of `nsctl`, with one file per command. Each command turns its arguments into calls and the
-//! replies into an [`Outcome`]. None prints. The doc comments are the help texts.
+//! replies into an [`Outcome`]. Only those that run until they are interrupted print. The doc comments are the help texts.
 
 mod access;
 mod bench;
@@ -9,7 +9,10 @@ mod completions;
 mod count;
 mod doctor;
 mod export;
+mod get;
+mod history;
 mod import;
+mod lease;
 mod list;
 mod lookup;
 mod man;
@@ -22,6 +25,8 @@ mod snapshot;
 mod status;
 mod top;
 mod uri_hint;
+mod wait;
+mod watch;
 mod yplookup;
 
 use std::io::ErrorKind;
@@ -92,6 +97,7 @@ pub(crate) enum Command {
     #[command(name = "listmatching")]
     ListMatching(ListMatching),
     Lookup(Lookup),
+    Get(get::Get),
     Register(Register),
     Remove(Remove),
     #[command(name = "removematching")]
@@ -103,6 +109,10 @@ pub(crate) enum Command {
     #[command(name = "yplookup_any", visible_alias = "listmeta_any")]
     YplookupAny(YplookupAny),
     Resolve(Resolve),
+    Wait(wait::Wait),
+    Watch(watch::Watch),
+    History(history::History),
+    Lease(lease::LeaseCommand),
     Doctor(doctor::Doctor),
     Cluster(cluster::ClusterCommand),
     Top(top::Top),
@@ -133,6 +143,7 @@ impl Cli {
         session.is_output_taken = match &self.command {
             Command::Export(command) => command.prints_names(),
             Command::Snapshot(command) => command.prints_snapshot(),
+            Command::Watch(_) => true,
             _ => false,
         };
         let result = self.command.run(&session).await;
@@ -160,14 +171,30 @@ impl Command {
                     .map(|(_, done)| done)
             }};
         }
+        macro_rules! listing {
+            ($command:expr) => {{
+                let work = async |server: &mut NameServer| {
+                    let list = async |server: &mut NameServer| $command.run(server).await;
+                    list::with_records(session.format, $command.query(), server, list).await
+                };
+                let done = session.on_name_server(Effect::Reads, work).await;
+                done.map(|(_, done)| done)
+            }};
+        }
         match self {
             Self::Ping(Ping { name: Some(name) }) => Ping::object(&name, session).await,
             Self::Ping(command) => on_name_server!(Reads, command),
             Self::Status(command) => command.run(session).await,
             Self::Count(command) => on_name_server!(Reads, command),
-            Self::List(command) => on_name_server!(Reads, command),
-            Self::ListMatching(command) => on_name_server!(Reads, command),
+            Self::List(command) => {
+                let work =
+                    async |server: &mut NameServer| command.run_in(session.format, server).await;
+                let done = session.on_name_server(Effect::Reads, work).await;
+                done.map(|(_, done)| done)
+            }
+            Self::ListMatching(command) => listing!(command),
             Self::Lookup(command) => on_name_server!(Reads, command),
+            Self::Get(command) => on_name_server!(Reads, command),
             Self::Register(command) => on_name_server!(Writes, command),
             Self::Remove(command) => on_name_server!(Writes, command),
             Self::RemoveMatching(command) => {
@@ -177,9 +204,13 @@ impl Command {
                 done.map(|(_, done)| done)
             }
             Self::SetMetadata(command) => on_name_server!(Writes, command),
-            Self::YplookupAll(command) => on_name_server!(Reads, command),
-            Self::YplookupAny(command) => on_name_server!(Reads, command),
+            Self::YplookupAll(command) => listing!(command),
+            Self::YplookupAny(command) => listing!(command),
             Self::Resolve(command) => command.run(session).await,
+            Self::Wait(command) => command.run(session).await,
+            Self::Watch(command) => command.run(session).await,
+            Self::History(command) => on_name_server!(Reads, command),
+            Self::Lease(command) => command.run(session).await,
             Self::Doctor(command) => Ok(command.run(session).await),
             Self::Cluster(command) => command.run(session).await,
             Self::Top(command) => command.run(session).await,

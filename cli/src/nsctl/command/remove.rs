@@ -1,7 +1,8 @@
 //! The `remove` and `removematching` commands.
 
 use clap::Args;
-use hearth_cli::{NameServer, Removal};
+use clap::builder::NonEmptyStringValueParser;
+use hearth_cli::{NameServer, Registry, Removal};
 use serde_json::json;
 
 use crate::nsctl::confirm::Confirm;
@@ -12,8 +13,9 @@ use crate::nsctl::outcome::Outcome;
 const REMOVE_EXAMPLES: &str = "\
 Examples:
   nsctl remove sensor.1
+  nsctl remove sensor.1 --if-revision 81552.3
 
-The exit code is 3 if the name is not registered.
+The exit code is 3 if the name is not registered, and 4 if it does not have the revision of --if-revision.
 
 JSON: {\"removed\": 1}";
 
@@ -36,11 +38,20 @@ const QUESTION: &str =
 pub(crate) struct Remove {
     /// The name
     pub(crate) name: String,
+    /// Remove the name only if it has this revision, as `nsctl get` shows it
+    #[arg(long, value_name = "REVISION", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) if_revision: Option<String>,
 }
 
 impl Remove {
     pub(crate) async fn run(&self, name_server: &mut NameServer) -> Result<Outcome, Failure> {
-        let count = name_server.remove(Removal::Name(&self.name)).await?;
+        let count = match self.if_revision.as_deref() {
+            None => name_server.remove(Removal::Name(&self.name)).await?,
+            revision => {
+                let mut registry = Registry::on(name_server.connection().await?);
+                registry.remove(&self.name, revision).await?
+            }
+        };
         let json = json!({"removed": count});
         if count > 0 {
             return Ok(Outcome::done(format!("Removed {}", self.name), json));

@@ -1,7 +1,7 @@
 //! The `resolve` command.
 
 use clap::Args;
-use hearth_cli::{ClientError, NameServer, resolve, resolve_at};
+use hearth_cli::{NameServer, resolve, resolve_at};
 use hearth_wire::Uri;
 use hearth_wire::uri::{Location, Target};
 use serde_json::json;
@@ -46,16 +46,11 @@ pub(super) async fn resolved(uri: &Uri, session: &Session) -> Result<Uri, Failur
         return Ok(uri.clone());
     }
     if matches!(uri.location, Some(Location::Tcp { .. })) {
-        return resolve(&uri.to_string(), config).await.map_err(located);
+        return resolve(&uri.to_string(), config)
+            .await
+            .map_err(Failure::located);
     }
     let work = async |server: &mut NameServer| Ok(resolve_at(server, uri, config).await?);
     let (_, resolved) = session.on_name_server(Effect::Reads, work).await?;
     Ok(resolved)
-}
-
-fn located(error: ClientError) -> Failure {
-    match error {
-        error @ ClientError::NotLocated { .. } => Failure::Locate(error),
-        error => Failure::Call(error),
-    }
 }

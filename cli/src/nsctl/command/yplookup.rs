@@ -2,11 +2,11 @@
 //! `listmeta_any`.
 
 use clap::Args;
-use hearth_cli::{Filter, NameServer};
+use hearth_cli::{Filter, NameQuery, NameServer};
 
 use crate::nsctl::args::tag_set;
 use crate::nsctl::failure::Failure;
-use crate::nsctl::outcome::{Outcome, TagStyle};
+use crate::nsctl::outcome::Outcome;
 
 /// Title of the list. The space before the hyphen is that of the original tools.
 pub(super) const TITLE: &str = " - searched by metadata";
@@ -15,11 +15,15 @@ const ALL_EXAMPLES: &str = "\
 Examples:
   nsctl yplookup_all sensor outdoor
 
+As for Pyro programs, Hearth leaves out unhealthy names, unless all matches are unhealthy.
+
 JSON: as `nsctl list`";
 
 const ANY_EXAMPLES: &str = "\
 Examples:
   nsctl yplookup_any indoor outdoor
+
+As for Pyro programs, Hearth leaves out unhealthy names, unless all matches are unhealthy.
 
 JSON: as `nsctl list`";
 
@@ -36,6 +40,13 @@ impl YplookupAll {
     pub(crate) async fn run(&self, name_server: &mut NameServer) -> Result<Outcome, Failure> {
         search(name_server, Filter::MetaAll(&tag_set(&self.tags))).await
     }
+
+    pub(super) fn query(&self) -> NameQuery {
+        NameQuery {
+            tags_all: self.tags.clone(),
+            ..NameQuery::default()
+        }
+    }
 }
 
 /// List the names that have at least one of the given metadata tags
@@ -51,13 +62,16 @@ impl YplookupAny {
     pub(crate) async fn run(&self, name_server: &mut NameServer) -> Result<Outcome, Failure> {
         search(name_server, Filter::MetaAny(&tag_set(&self.tags))).await
     }
+
+    pub(super) fn query(&self) -> NameQuery {
+        NameQuery {
+            tags_any: self.tags.clone(),
+            ..NameQuery::default()
+        }
+    }
 }
 
 async fn search(name_server: &mut NameServer, filter: Filter<'_>) -> Result<Outcome, Failure> {
     let listing = name_server.list(filter).await?;
-    Ok(Outcome::Listing {
-        title: TITLE.into(),
-        listing,
-        tag_style: TagStyle::of(name_server),
-    })
+    Ok(Outcome::listing(TITLE.into(), listing, name_server))
 }

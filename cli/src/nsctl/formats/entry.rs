@@ -24,6 +24,8 @@ pub(crate) struct Entry {
     pub(crate) registration: Registration,
     /// Number of the line that it stands on, from 1, if the source has lines.
     pub(crate) line: Option<u64>,
+    /// True if the name has a lease in its source.
+    pub(crate) is_leased: bool,
 }
 
 impl Entry {
@@ -37,7 +39,12 @@ impl Entry {
             name,
             registration: Registration { uri, metadata },
             line,
+            is_leased: false,
         }
+    }
+
+    pub(crate) fn leased_if(self, is_leased: bool) -> Self {
+        Self { is_leased, ..self }
     }
 
     /// Number of bytes of name, URI and tags.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use hearth_records::lease::LeaseId;
+
 use super::entry::{Entry, shown};
 use super::sink::Sink;
 use super::tags;
@@ -36,6 +38,7 @@ pub(super) enum Role {
     Name,
     Uri,
     Tags,
+    Lease,
     /// Hearth prints it, and the name server assigns it anew.
     Assigned,
     Unknown,
@@ -57,7 +60,10 @@ impl Role {
         match key {
             "name" | "pyroname" => Some(Self::Name),
             "uri" | "pyrouri" => Some(Self::Uri),
-            "revision" | "created" | "changedat" => Some(Self::Assigned),
+            "lease" => Some(Self::Lease),
+            "revision" | "created" | "changedat" | "health" | "healthsince" | "healthreason" => {
+                Some(Self::Assigned)
+            }
             // A sheet may have the columns `Tag 1` and `Tag 2`.
             _ => match key.trim_end_matches(|c: char| c.is_ascii_digit()) {
                 "metadata" | "meta" | "tags" | "tag" | "metadatatags" => Some(Self::Tags),
@@ -87,6 +93,7 @@ pub(super) fn entry<K: AsRef<str>>(
     let noun = if kind == Field::Key { "key" } else { "column" };
     let (mut names, mut uris, mut metadata) = (Vec::new(), Vec::new(), BTreeSet::new());
     let (mut unknown, mut warnings) = (Vec::new(), Vec::new());
+    let mut is_leased = false;
     for (key, item) in fields {
         match Role::of(key.as_ref()) {
             Role::Name => names.push((key, item)),
@@ -100,6 +107,13 @@ pub(super) fn entry<K: AsRef<str>>(
                     "the key {} is ignored where it is not a list of strings",
                     shown(key.as_ref())
                 )),
+            },
+            Role::Lease => match item {
+                Item::Text(id) if id.parse::<LeaseId>().is_ok() => is_leased = true,
+                Item::Text(text) if text.is_empty() => {}
+                Item::Null => {}
+                // An inventory may use the word for something else.
+                _ => unknown.push(shown(key.as_ref())),
             },
             Role::Assigned => {}
             Role::Unknown => unknown.push(shown(key.as_ref())),
@@ -124,7 +138,7 @@ pub(super) fn entry<K: AsRef<str>>(
     for warning in warnings {
         sink.warn_once(line, &warning);
     }
-    Ok(Entry::new(name, uri, metadata, Some(line)))
+    Ok(Entry::new(name, uri, metadata, Some(line)).leased_if(is_leased))
 }
 
 /// Returns the one string that the fields for the key `exact` give.

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io::BufRead;
 
 use hearth_cli::SnapshotAbout;
+use hearth_records::lease::leased_name;
 use hearth_records::snapshot::{Progress, decode_header};
 use hearth_records::sums::Sums;
 use hearth_wire::snapshot::{Section, SnapshotError, SnapshotReader};
@@ -40,7 +41,10 @@ pub(super) fn load(mut input: impl BufRead) -> Result<(Spool, Vec<String>), Stop
                 }
                 Section::Header(header) => (sums, _) = decode_header(&header).map_err(unsound)?,
                 Section::Chunk(chunk) => {
-                    for (name, entry) in progress.read(&chunk).map_err(unsound)?.entries {
+                    let chunk = progress.read(&chunk).map_err(unsound)?;
+                    let leased = chunk.extras.iter().filter_map(|(key, _)| leased_name(key));
+                    spool.leased.extend(leased.map(str::to_owned));
+                    for (name, entry) in chunk.entries {
                         owned_count += u64::from(entry.owner.is_some());
                         let parts = [&name, &entry.uri].into_iter().chain(&entry.tags);
                         spool.push(entry.created, parts.map(String::as_bytes))?;

@@ -1,5 +1,6 @@
 //! Entries that are kept until their source has been read to its end and found sound.
 
+use std::collections::HashSet;
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 
 use hearth_records::format::{Reader, write_bytes};
@@ -18,6 +19,8 @@ pub(super) struct Spool {
     len: u64,
     /// The rank of each entry, and its offset and length in the file.
     places: Vec<(Revision, u64, usize)>,
+    /// The names that have a lease. A snapshot tells them after all entries.
+    pub(super) leased: HashSet<String>,
 }
 
 impl Spool {
@@ -26,6 +29,7 @@ impl Spool {
             file: BufWriter::new(SpooledTempFile::new(MEMORY_LEN_MAX)),
             len: 0,
             places: Vec::new(),
+            leased: HashSet::new(),
         }
     }
 
@@ -59,7 +63,11 @@ impl Spool {
             record.resize(len, 0);
             file.seek(SeekFrom::Start(offset))?;
             file.read_exact(&mut record)?;
-            sink.put(entry(&record).map_err(|reason| {
+            let entry = entry(&record).map(|entry| {
+                let is_leased = self.leased.contains(&entry.name);
+                entry.leased_if(is_leased)
+            });
+            sink.put(entry.map_err(|reason| {
                 let name = Reader(&record).bytes().unwrap_or_default();
                 let place = shown(&String::from_utf8_lossy(name));
                 Unreadable { place, reason }

@@ -154,8 +154,14 @@ async fn run_command(
         "ping" => Ping { name: None }.run(name_server).await,
         "list" => {
             let prefix = arguments.first().cloned();
-            let meta = vec![];
-            List { prefix, meta }.run(name_server).await
+            let (meta, health) = (vec![], None);
+            List {
+                prefix,
+                meta,
+                health,
+            }
+            .run(name_server)
+            .await
         }
         "listmatching" => {
             let pattern = one(arguments, "pattern")?;
@@ -173,14 +179,14 @@ async fn run_command(
             let command = Register {
                 name: name.clone(),
                 uri: uri.clone(),
-                replace: false,
-                meta: vec![],
+                ..Register::default()
             };
             command.run(name_server).await
         }
         "remove" => {
             let name = one(arguments, "name")?;
-            Remove { name }.run(name_server).await
+            let if_revision = None;
+            Remove { name, if_revision }.run(name_server).await
         }
         "removematching" => {
             let pattern = one(arguments, "pattern")?;

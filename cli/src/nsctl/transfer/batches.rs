@@ -9,18 +9,19 @@
 //! A call that fails for the state of the server, such as a limit on calls or an election, is repeated after a pause.
 //! That is safe even if its outcome is unknown: the name is then found to be taken, and equal.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
-use hearth_cli::{ClientError, IfTaken, NameServer};
+use hearth_cli::{ClientError, IfTaken, NameServer, Record, Registry};
 use hearth_wire::{Exception, NamingErrorKind, Uri};
 use tokio::sync::{mpsc, watch};
 
 use super::patience::{Patience, may_pass};
 use super::tally::{Counts, Tally};
 use crate::nsctl::formats::entry::Entry;
+use crate::nsctl::records::is_unsupported;
 
 /// Maximum number of entries of one batch.
 const ENTRY_COUNT_MAX: usize = 512;
@@ -74,6 +75,9 @@ impl From<ClientError> for Ended {
     }
 }
 
+/// The URI and the tags of a registered name.
+type Present = (Option<Uri>, BTreeSet<String>);
+
 /// One connection with its entries.
 pub(super) struct Batches {
     target: NameServer,
@@ -84,6 +88,8 @@ pub(super) struct Batches {
     tally: Arc<Tally>,
     /// Entries that were received and not dealt with.
     queue: VecDeque<Entry>,
+    /// True if the name server has records. Its lookups may wait for a free name (`--lookup-wait`).
+    has_records: bool,
     /// True if the last name was registered already.
     expects_present: bool,
     /// The number of entries of the next batch, 1 to [`ENTRY_COUNT_MAX`].
@@ -109,6 +115,7 @@ impl Batches {
             rules,
             tally,
             queue: VecDeque::new(),
+            has_records: false,
             expects_present: false,
             entry_count: ENTRY_COUNT_FIRST,
             hindrance: None,
@@ -118,6 +125,7 @@ impl Batches {
 
     /// Deals with all entries that arrive, until there are no more or the import is stopped.
     pub(super) async fn run(mut self) -> Result<(), Ended> {
+        self.prepare().await?;
         while self.receive().await {
             if self.expects_present || self.rules.is_dry_run {
                 self.compare().await?;
@@ -126,6 +134,22 @@ impl Batches {
             }
             self.pause().await?;
         }
+        Ok(())
+    }
+
+    /// Keeps the name server from replacing unspecified hosts by the address of this machine.
+    async fn prepare(&mut self) -> Result<(), ClientError> {
+        let mut registry = Registry::on(self.target.connection().await?);
+        let mut patience = Patience::new();
+        self.has_records = loop {
+            match registry.keep_addresses().await {
+                Err(error) if patience.wait_if_busy(&error).await => {}
+                Err(error) if is_unsupported(&error) => break false,
+                // Each entry is then refused with its name.
+                Err(error) if error.is_denied() => break true,
+                kept => break kept.map(|()| true)?,
+            }
+        };
         Ok(())
     }
 
@@ -217,8 +241,7 @@ impl Batches {
         };
         let count = fitting(&self.queue, count_max);
         let begin = Instant::now();
-        let names = self.queue.iter().take(count).map(|entry| &*entry.name);
-        let results = self.target.lookup_all(names).await;
+        let results = self.look_up(count).await;
         let Some(results) = self.judge(results, count, begin)? else {
             return Ok(());
         };
@@ -231,7 +254,8 @@ impl Batches {
                 Ok((uri, tags)) => {
                     self.expects_present = true;
                     let wanted = Uri::parse(&entry.registration.uri, self.rules.ns_port);
-                    let is_equal = wanted == Ok(uri) && entry.registration.metadata == tags;
+                    let is_equal =
+                        uri.is_some() && wanted.ok() == uri && entry.registration.metadata == tags;
                     // A source may have a name twice. The last entry counts, also if it equals the entry that the
                     // first one replaces.
                     let is_replaced = |other: &Entry| other.name == entry.name;
@@ -257,6 +281,26 @@ impl Batches {
             }
         }
         self.replace(replacements).await
+    }
+
+    /// Returns the URIs and tags that the name server has for the next `count` entries; `None` for an invalid URI.
+    async fn look_up(
+        &mut self,
+        count: usize,
+    ) -> Result<Vec<Result<Present, Exception>>, ClientError> {
+        let names: Vec<&str> = self.queue.iter().take(count).map(|it| &*it.name).collect();
+        if !self.has_records {
+            let results = self.target.lookup_all(names).await?.into_iter();
+            return Ok(results
+                .map(|it| it.map(|(uri, tags)| (Some(uri), tags)))
+                .collect());
+        }
+        let results = self.target.get_all(&names).await?.into_iter();
+        let present = |record: Record| {
+            let uri = Uri::parse(&record.uri, self.rules.ns_port).ok();
+            (uri, record.metadata.into_iter().collect())
+        };
+        Ok(results.map(|result| result.map(present)).collect())
     }
 
     /// Applies the rule for conflicts to an entry.

@@ -55,6 +55,10 @@ impl Feed {
             Found::Warning(text) => self.tally.warn(&text),
             Found::Unreadable(Unreadable { place, reason }) => self.refuse(&place, &reason),
             Found::Entry(entry) if entry.name == NAME_SERVER => {}
+            Found::Entry(entry) if entry.is_leased => {
+                self.count += 1;
+                self.tally.leased(&entry);
+            }
             Found::Entry(entry) => match Uri::parse(&entry.registration.uri, self.rules.ns_port) {
                 Ok(_) => return self.send(entry),
                 Err(error) => self.refuse(&entry, &error.to_string()),

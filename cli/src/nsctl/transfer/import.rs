@@ -43,7 +43,10 @@ pub(crate) async fn import(
 ) -> Result<Counts, Failure> {
     let content = source.open(session).await?;
     let mut target = session.locate().await?;
-    if let Content::Server { listing, status } = &content {
+    if let Content::Server {
+        listing, status, ..
+    } = &content
+    {
         same_server::check(listing, status.as_deref(), &mut target).await?;
     }
     let entry_count = content.count();

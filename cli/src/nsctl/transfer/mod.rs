@@ -10,6 +10,6 @@ mod tally;
 
 pub(crate) use batches::{OnConflict, Rules};
 pub(crate) use import::import;
-pub(crate) use patience::in_turn;
+pub(crate) use patience::{Patience, in_turn};
 pub(crate) use source::Source;
 pub(crate) use tally::Counts;

@@ -13,13 +13,13 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_s
 
 /// The pauses since the last progress.
 #[derive(Debug)]
-pub(super) struct Patience {
+pub(crate) struct Patience {
     since: Instant,
     pause: Duration,
 }
 
 impl Patience {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             since: Instant::now(),
             pause: PAUSE.0,
@@ -41,6 +41,12 @@ impl Patience {
         self.pause = (self.pause * 2).min(PAUSE.1);
         true
     }
+
+    /// Pauses if the server was too busy for a call. Returns true if the call is to be repeated. Unlike [`in_turn`], it
+    /// can be used in a spawned task.
+    pub(crate) async fn wait_if_busy(&mut self, error: &ClientError) -> bool {
+        error.exception().is_some_and(Exception::is_busy) && self.wait().await
+    }
 }
 
 /// Returns true if an exception is about the state of the server and not about the call, so that it may pass.
@@ -57,10 +63,9 @@ pub(crate) async fn in_turn<T>(
 ) -> Result<T, ClientError> {
     let mut patience = Patience::new();
     loop {
-        let result = call().await;
-        let exception = result.as_ref().err().and_then(ClientError::exception);
-        if !(exception.is_some_and(Exception::is_busy) && patience.wait().await) {
-            return result;
+        match call().await {
+            Err(error) if patience.wait_if_busy(&error).await => {}
+            result => return result,
         }
     }
 }

@@ -15,6 +15,7 @@ use crate::nsctl::formats::entry::Entry;
 use crate::nsctl::formats::file::NamesFile;
 use crate::nsctl::formats::plain_path;
 use crate::nsctl::formats::sink::{Sink, Stop};
+use crate::nsctl::records;
 use crate::nsctl::session::Session;
 
 /// The place from which names are imported.
@@ -73,7 +74,9 @@ impl FromStr for Source {
 /// An open source.
 pub(super) enum Content {
     Server {
+        /// The entries without a lease.
         listing: Listing,
+        leased: Listing,
         /// Only a Hearth server has one.
         status: Option<Box<ClusterStatus>>,
     },
@@ -140,8 +143,10 @@ async fn fetch(family: Family, address: &Address, session: &Session) -> Result<C
         };
         Failure::Hinted { error, hint }
     })?;
+    let (listing, leased) = records::list_all(&mut server).await?;
     Ok(Content::Server {
-        listing: server.list_all().await?,
+        listing,
+        leased,
         status: same_server::status(&mut server).await.map(Box::new),
     })
 }
@@ -150,16 +155,26 @@ impl Content {
     /// The number of entries, if it is known before they are read.
     pub(super) fn count(&self) -> Option<u64> {
         match self {
-            Self::Server { listing, .. } => Some(listing.len() as u64),
+            Self::Server {
+                listing, leased, ..
+            } => Some((listing.len() + leased.len()) as u64),
             Self::File(file) => file.count(),
         }
     }
 
     pub(super) fn read(self, sink: &mut Sink<'_>) -> Result<(), Stop> {
         match self {
-            Self::Server { listing, .. } => listing.into_iter().try_for_each(|(name, entry)| {
-                sink.put(Ok(Entry::new(name, entry.uri, entry.metadata, None)))
-            }),
+            Self::Server {
+                listing, leased, ..
+            } => {
+                for (part, is_leased) in [(listing, false), (leased, true)] {
+                    for (name, entry) in part {
+                        let entry = Entry::new(name, entry.uri, entry.metadata, None);
+                        sink.put(Ok(entry.leased_if(is_leased)))?;
+                    }
+                }
+                Ok(())
+            }
             Self::File(file) => file.read(sink),
         }
     }

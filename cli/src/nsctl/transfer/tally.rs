@@ -7,6 +7,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
 use serde::Serialize;
 
+use crate::nsctl::output::counted;
+
 /// Numbers of entries by their outcome. Each entry that was dealt with counts once. In a dry run they are the
 /// outcomes that the entries would have.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
@@ -23,18 +25,31 @@ pub(crate) struct Counts {
     pub(crate) conflicts: u64,
     /// Entries that are not valid, or that the name server refused.
     pub(crate) refused: u64,
+    /// Names with a lease. They are left out, because nothing would remove them when their program is gone.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) leased: u64,
     /// True if the source is cut off or damaged, so that it has lost an unknown number of entries.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) incomplete: bool,
 }
 
+fn is_zero(count: &u64) -> bool {
+    *count == 0
+}
+
 impl Counts {
     pub(super) fn total(&self) -> u64 {
-        self.added + self.equal + self.overwritten + self.skipped + self.conflicts + self.refused
+        self.added
+            + self.equal
+            + self.overwritten
+            + self.skipped
+            + self.conflicts
+            + self.refused
+            + self.leased
     }
 }
 
-/// Prints the numbers as a sentence. Conflicts are mentioned if there are any.
+/// Prints the numbers as a sentence. Conflicts and leased names are mentioned if there are any.
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -44,6 +59,7 @@ impl fmt::Display for Counts {
             skipped,
             conflicts,
             refused,
+            leased,
             incomplete,
         } = self;
         write!(
@@ -52,6 +68,9 @@ impl fmt::Display for Counts {
         )?;
         if *conflicts > 0 {
             write!(f, ", {conflicts} in conflict")?;
+        }
+        if *leased > 0 {
+            write!(f, ", {} left out", counted(*leased, "leased name"))?;
         }
         if *incomplete {
             f.write_str("; the source is incomplete")?;
@@ -65,7 +84,7 @@ impl fmt::Display for Counts {
 pub(crate) struct Tally {
     counts: Mutex<Counts>,
     bar: ProgressBar,
-    /// True to report skipped and overwritten names as well.
+    /// True to report skipped, overwritten and leased names as well.
     is_verbose: bool,
 }
 
@@ -145,6 +164,13 @@ impl Tally {
     pub(super) fn refused(&self, place: &dyn ToString, reason: &str) {
         self.count(|counts| &mut counts.refused);
         self.say("refused", place, reason);
+    }
+
+    pub(super) fn leased(&self, place: &dyn ToString) {
+        self.count(|counts| &mut counts.leased);
+        if self.is_verbose {
+            self.say("left out", place, "it has a lease");
+        }
     }
 
     pub(super) fn warn(&self, text: &str) {

@@ -1,0 +1,234 @@
+//! The `watch` command.
+//!
+//! A stream says nothing while nothing changes, just like a node that hangs or a connection that a firewall has dropped.
+//! So a quiet stream is checked with `events` on a second connection. That also moves the position past the changes of
+//! other names, which a node would not keep forever.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use hearth_cli::{Change, ClientError, NameQuery, NameServer, Registry};
+use hearth_wire::Exception;
+use serde_json::json;
+use tokio::io::{AsyncWriteExt, Stdout};
+use tokio::time::timeout;
+
+use crate::nsctl::args::Format;
+use crate::nsctl::failover::{Failover, may_pass, registry_of};
+use crate::nsctl::failure::Failure;
+use crate::nsctl::interrupt::{output_closed, until_interrupted};
+use crate::nsctl::outcome::Outcome;
+use crate::nsctl::output::{harmless, visible};
+use crate::nsctl::session::{Effect, Session};
+use crate::nsctl::transfer::in_turn;
+
+/// Time without an item after which the node is checked.
+const QUIET_DURATION: Duration = Duration::from_secs(2);
+
+/// Number of changes in one call of a check, and maximum number of its calls.
+const PAGE_LEN: u32 = 1000;
+const PAGE_COUNT_MAX: usize = 10;
+
+const EXAMPLES: &str = "\
+Examples:
+  nsctl watch                            all changes from now on, until Ctrl-C
+  nsctl --endpoints a,b,c watch lab.     continues at another node if one fails
+  nsctl watch lab. --since 81552.3       first the changes after this revision
+  nsctl watch lab. --count 1             exits after the first change
+
+Each line has the revision, the event (register, remove or metadata), the name, the URI and the tags. No change is lost \
+or repeated when the node fails. The event `reset` means that the server no longer has some changes: list the names again.
+
+A watch does not end because nothing changes. --timeout is the time for which it tries to reconnect; 0 means no limit.
+
+JSON, one object per line: {\"revision\": \"81552.3\", \"event\": \"register\", \"name\": \"a\", \"uri\": \"PYRO:o@h:4000\", \
+\"metadata\": []}";
+
+/// Print the changes of names as they happen
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Watch {
+    /// Watch only names that start with this string
+    prefix: Option<String>,
+    /// Begin after this revision [default: now]
+    #[arg(long, value_name = "REVISION", value_parser = NonEmptyStringValueParser::new())]
+    since: Option<String>,
+    /// Exit after this number of events
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    count: Option<u64>,
+}
+
+/// A watch in progress.
+struct Follower<'a> {
+    session: &'a Session,
+    failover: Failover<'a>,
+    prefix: &'a str,
+    /// The revision up to which all changes with the prefix are printed.
+    position: String,
+    /// Number of events that are still to be printed.
+    left_count: u64,
+    /// It writes in another thread, so that a reader that has stalled does not keep signals from being handled.
+    out: Stdout,
+}
+
+impl Watch {
+    pub(crate) async fn run(self, session: &Session) -> Result<Outcome, Failure> {
+        until_interrupted(async {
+            tokio::select! {
+                done = self.follow(session) => done,
+                () = output_closed() => Ok(()),
+            }
+        })
+        .await
+    }
+
+    async fn follow(&self, session: &Session) -> Result<(), Failure> {
+        let query = NameQuery {
+            prefix: self.prefix.clone().unwrap_or_default(),
+            ..NameQuery::default()
+        };
+        // The revision of `events` may be in the past on a follower, and that of a page is not.
+        let now = async |server: &mut NameServer| {
+            let mut registry = Registry::on(server.connection().await?);
+            Ok(in_turn(async || registry.find(&query, None, 1).await).await?)
+        };
+        let (server, now) = session.on_name_server(Effect::Reads, now).await?;
+        let mut follower = Follower {
+            session,
+            failover: Failover::new(session),
+            prefix: &query.prefix,
+            position: self.since.clone().unwrap_or(now.revision),
+            left_count: self.count.unwrap_or(u64::MAX),
+            out: tokio::io::stdout(),
+        };
+        follower.failover.stay_at(server.address());
+        drop(server);
+        if session.format == Format::Table {
+            let titles = ["REVISION", "EVENT", "NAME", "URI", "METADATA"];
+            follower.write(row(titles)).await?;
+        }
+        follower.run().await
+    }
+}
+
+impl Follower<'_> {
+    async fn run(&mut self) -> Result<(), Failure> {
+        loop {
+            let error = match self.follow_one_node().await {
+                Err(Failure::Call(error)) if may_pass(&error) => error,
+                done => return done,
+            };
+            let times = self.failover.outage().zip(self.session.wait_limit);
+            if times.is_some_and(|(outage, limit)| outage >= limit) {
+                let failure = Failure::located(error);
+                let hint = format!(
+                    "{}; continue with --since {}",
+                    failure.hint(),
+                    self.position
+                );
+                return Err(failure.with_hint(hint));
+            }
+            self.failover.leave(&error).await;
+        }
+    }
+
+    /// Prints the changes that one node sends, until there are enough.
+    async fn follow_one_node(&mut self) -> Result<(), Failure> {
+        let mut server = self.failover.connect().await?;
+        let address = server.address().clone();
+        let mut checked = NameServer::new(address.clone(), self.session.config.connect.clone());
+        let registry = Registry::on(server.connection().await?);
+        let opening = registry.watch(self.prefix, Some(&self.position));
+        let mut stream = self
+            .failover
+            .within(&address, Duration::ZERO, opening)
+            .await?;
+        let position = &self.position;
+        self.session
+            .note(&format!("Watching at {address} since {position}"));
+        while self.left_count > 0 {
+            let mut next = pin!(stream.next());
+            let mut was_due = false;
+            let change = loop {
+                if let Ok(change) = timeout(QUIET_DURATION, &mut next).await {
+                    break change?;
+                }
+                if was_due {
+                    let waited = QUIET_DURATION;
+                    return Err(ClientError::TimedOut { address, waited }.into());
+                }
+                was_due = self.is_change_due(&mut checked).await?;
+                self.failover.served();
+            };
+            self.failover.served();
+            self.print(&change).await?;
+            self.position = change.revision;
+            self.left_count -= 1;
+        }
+        Ok(())
+    }
+
+    /// Moves the position past the changes of other names. Returns true if the next one has the prefix, so that the
+    /// stream must deliver it.
+    async fn is_change_due(&mut self, server: &mut NameServer) -> Result<bool, ClientError> {
+        let address = server.address().clone();
+        for _ in 0..PAGE_COUNT_MAX {
+            let call = async {
+                let mut registry = registry_of(server).await?;
+                registry.events(Some(&self.position), PAGE_LEN).await
+            };
+            let changes = match self.failover.within(&address, Duration::ZERO, call).await {
+                Err(error) if error.exception().is_some_and(Exception::is_busy) => break,
+                page => page?.events,
+            };
+            let is_last = changes.len() < PAGE_LEN as usize;
+            for change in changes {
+                if change.name.starts_with(self.prefix) {
+                    return Ok(true);
+                }
+                self.position = change.revision;
+            }
+            if is_last {
+                break;
+            }
+        }
+        Ok(false)
+    }
+
+    async fn print(&mut self, change: &Change) -> Result<(), Failure> {
+        if change.is_reset() {
+            eprintln!(
+                "warning: reset: the server does not have the changes after {}; list the names again",
+                visible(&self.position)
+            );
+        }
+        let tags = change.metadata.join(",");
+        let cells = [
+            &change.revision,
+            &change.event,
+            &change.name,
+            &change.uri,
+            &tags,
+        ];
+        let cells = cells.map(|cell| visible(cell));
+        self.write(match self.session.format {
+            Format::Text => cells.join(" "),
+            Format::Table => row(cells.each_ref().map(String::as_str)),
+            Format::Json => harmless(&json!(change).to_string()),
+        })
+        .await
+    }
+
+    async fn write(&mut self, line: String) -> Result<(), Failure> {
+        let line = format!("{}\n", line.trim_end_matches(' '));
+        self.out.write_all(line.as_bytes()).await?;
+        Ok(self.out.flush().await?)
+    }
+}
+
+/// Returns a line of a table whose later rows are not known yet.
+fn row([revision, event, name, uri, tags]: [&str; 5]) -> String {
+    format!("{revision:20}  {event:8}  {name:24}  {uri:32}  {tags}")
+}

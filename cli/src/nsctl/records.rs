@@ -1,0 +1,111 @@
+//! The leases and the health of many names, which Pyro's lists do not have.
+
+use std::collections::BTreeMap;
+
+use hearth_cli::{
+    ClientError, Listing, NAME_SERVER, NameServer, Record, RecordQuery, Registration, Registry,
+};
+use hearth_wire::NamingErrorKind;
+
+use crate::nsctl::transfer::{Patience, in_turn};
+
+/// Number of records in one call.
+const PAGE_LEN: u32 = 1000;
+
+/// Records by name.
+pub(crate) type Records = BTreeMap<String, Record>;
+
+/// Returns true if the server is one of Pyro, or a version of Hearth without the method or condition.
+pub(crate) fn is_unsupported(error: &ClientError) -> bool {
+    matches!(
+        error,
+        ClientError::NotHearth { .. } | ClientError::Unsupported { .. }
+    )
+}
+
+/// Returns all records that `query` selects. Their pages are of different moments.
+pub(crate) async fn find(
+    server: &mut NameServer,
+    query: &RecordQuery,
+) -> Result<Records, ClientError> {
+    let mut registry = Registry::on(server.connection().await?);
+    let (mut records, mut after) = (Records::new(), None::<String>);
+    let mut patience = Patience::new();
+    loop {
+        let page = match registry.records(query, after.as_deref(), PAGE_LEN).await {
+            Err(error) if patience.wait_if_busy(&error).await => continue,
+            page => page?,
+        };
+        patience = Patience::new();
+        records.extend(page.names.into_iter().map(|it| (it.name.clone(), it)));
+        after = page.next;
+        if after.is_none() {
+            return Ok(records);
+        }
+    }
+}
+
+/// Like [`find`]; `None` for a server that has neither leases nor health checks.
+pub(crate) async fn find_if_any(
+    server: &mut NameServer,
+    query: &RecordQuery,
+) -> Result<Option<Records>, ClientError> {
+    // Older versions have `find`, but not `get`.
+    match get(server, NAME_SERVER).await {
+        Ok(_) => find(server, query).await.map(Some),
+        Err(error) if is_unsupported(&error) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Adds to `records` the names that were registered between their pages and the later `listing`. Such a name that is gone
+/// again is taken out of the listing, because it may have had a lease.
+pub(crate) async fn complete(
+    server: &mut NameServer,
+    records: &mut Records,
+    listing: &mut Listing,
+) -> Result<(), ClientError> {
+    let is_new = |(name, entry): &(&String, &Registration)| {
+        *name != NAME_SERVER && records.get(*name).is_none_or(|it| it.uri != entry.uri)
+    };
+    let names = listing.iter().filter(is_new).map(|(name, _)| name.clone());
+    for name in names.collect::<Vec<_>>() {
+        match get(server, &name).await? {
+            Some(record) => {
+                listing.insert(name.clone(), registration(&record));
+                records.insert(name, record);
+            }
+            None => drop(listing.remove(&name)),
+        }
+    }
+    Ok(())
+}
+
+/// Returns all entries in two parts: those without a lease, and those with one.
+pub(crate) async fn list_all(server: &mut NameServer) -> Result<(Listing, Listing), ClientError> {
+    let records = find_if_any(server, &RecordQuery::default()).await?;
+    // Unlike the pages, a list is of one moment.
+    let mut listing = server.list_all().await?;
+    let Some(mut records) = records else {
+        return Ok((listing, Listing::new()));
+    };
+    complete(server, &mut records, &mut listing).await?;
+    let is_lasting = |name: &String| records.get(name).is_none_or(|it| it.lease.is_none());
+    Ok(listing.into_iter().partition(|(name, _)| is_lasting(name)))
+}
+
+/// Returns the part of a record that Pyro's lists have.
+pub(crate) fn registration(record: &Record) -> Registration {
+    Registration {
+        uri: record.uri.clone(),
+        metadata: record.metadata.iter().cloned().collect(),
+    }
+}
+
+async fn get(server: &mut NameServer, name: &str) -> Result<Option<Record>, ClientError> {
+    let mut registry = Registry::on(server.connection().await?);
+    match in_turn(async || registry.get(name).await).await {
+        Err(error) if error.naming_kind() == Some(NamingErrorKind::UnknownName) => Ok(None),
+        found => found.map(Some),
+    }
+}
