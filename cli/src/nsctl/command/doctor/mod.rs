@@ -9,6 +9,7 @@ mod environment;
 mod finding;
 mod hosts;
 mod objects;
+mod reported;
 mod server;
 mod survey;
 
@@ -56,7 +57,7 @@ changes nothing. It usually takes three seconds.
 
 It looks for name servers on this machine, by broadcast, at PYRO_NS_HOST and at the hosts given; compares keys, \
 serializers, protocol versions and TLS; and checks the PYRO_ variables, the hosts file and the addresses of the \
-registered objects. The exit code is 0 if there is no problem, and 1 if there is one; notes do not count.
+registered objects. Hearth also reports unhealthy names, and loopback addresses that other machines have registered. The exit code is 0 if there is no problem, and 1 if there is one; notes do not count.
 
 JSON: {\"healthy\": false, \"findings\": [{\"severity\": \"problem\", \"cause\": \"hmac_key\", \"text\": \"...\", \
 \"fix\": \"...\"}], \"places\": [...], \"objects\": [...]}";

@@ -13,13 +13,14 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::finding::{Finding, excerpt, some_of};
 use super::hosts::{self, OwnName};
+use super::reported::Reported;
 use crate::nsctl::output::counted;
 
 /// Maximum number of names that are listed. More would take too long, and much memory.
 const NAME_COUNT_MAX: u64 = 200_000;
 
 /// The longest time for the list.
-const LIST_TIMEOUT: Duration = Duration::from_secs(6);
+pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Maximum number of addresses that are connected to, and of those at the same time.
 const DIAL_COUNT_MAX: usize = 256;
@@ -30,7 +31,7 @@ const DIAL_TIMEOUT: Duration = Duration::from_millis(1500);
 const DIAL_TIMEOUT_ALL: Duration = Duration::from_secs(5);
 
 /// Number of names that a finding shows.
-const SHOWN_COUNT_MAX: usize = 5;
+pub(super) const SHOWN_COUNT_MAX: usize = 5;
 
 /// A name server whose registered URIs are examined.
 #[derive(Debug, Clone)]
@@ -69,11 +70,24 @@ pub(super) struct Objects {
     /// Names of which nobody answers.
     #[serde(skip)]
     dead: Vec<String>,
+    /// What the name server itself has noticed.
+    #[serde(skip)]
+    reported: Reported,
 }
 
 impl Objects {
-    /// Lists the names of a name server and connects to their addresses.
+    /// Examines the names of a name server, and asks it for what it has noticed.
     pub(super) async fn examine(registry: &Registry, own_name: Option<&OwnName>) -> Self {
+        let (mut objects, reported) = tokio::join!(
+            Self::examine_uris(registry, own_name),
+            Reported::ask(registry)
+        );
+        objects.reported = reported;
+        objects
+    }
+
+    /// Lists the names and connects to their addresses.
+    async fn examine_uris(registry: &Registry, own_name: Option<&OwnName>) -> Self {
         let mut objects = Self {
             name_server: registry.address.to_string(),
             ..Self::default()
@@ -191,14 +205,21 @@ impl Objects {
             (count, some_of(names, SHOWN_COUNT_MAX))
         };
         let mut findings = Vec::new();
-        if !self.local.is_empty() {
+        let local = (!self.local.is_empty()).then(|| {
             let (count, names) = some(&self.local);
+            format!(
+                "{server} serves several machines, but {count} can be used on one machine only: on any other machine, \
+                 localhost is that machine itself. {names}"
+            )
+        });
+        let local: Vec<String> = local
+            .into_iter()
+            .chain(self.reported.loopback(server))
+            .collect();
+        if !local.is_empty() {
             findings.push(Finding::problem(
                 "local_uri",
-                format!(
-                    "{server} serves several machines, but {count} can be used on one machine only: on any other machine, \
-                     localhost is that machine itself. {names}"
-                ),
+                local.join(". "),
                 "Create the daemon with the name or address of its machine, Daemon(host=...), or set PYRO_HOST to it; \
                  then register the objects again.",
             ));
@@ -212,7 +233,8 @@ impl Objects {
                      to. {names}"
                 ),
                 "Keep Daemon(host=\"0.0.0.0\") and add nathost=... and natport=... with the address for others, or \
-                 create the daemon with this address as host; then register the objects again.",
+                 create the daemon with this address as host, or start hearthd with --repair-addresses, which puts in the \
+                 address that a registration comes from; then register the objects again.",
             ));
         }
         if let Some(own) = own_name.filter(|_| !self.trapped.is_empty()) {
@@ -238,6 +260,7 @@ impl Objects {
                  does that automatically.",
             ));
         }
+        findings.extend(self.reported.findings(server));
         if let Some(reason) = &self.incomplete {
             findings.push(Finding::note(
                 "incomplete",

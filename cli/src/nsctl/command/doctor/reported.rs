@@ -1,0 +1,95 @@
+//! What only the name server knows about its names: the results of its health checks, and the machines that they were
+//! registered from.
+
+use hearth_cli::{NameHealth, NameServer, Record, RecordQuery};
+use tokio::time::timeout;
+
+use super::finding::{Finding, excerpt, some_of};
+use super::objects::{LIST_TIMEOUT, Registry, SHOWN_COUNT_MAX};
+use crate::nsctl::output::counted;
+use crate::nsctl::records::{self, is_unsupported};
+
+/// The names that a name server reports. Pyro's servers report none.
+#[derive(Debug, Default)]
+pub(super) struct Reported {
+    unhealthy: Vec<String>,
+    /// Names that another machine has registered with a loopback address.
+    loopback: Vec<String>,
+    /// The reason why the server has not answered one of the questions.
+    fault: Option<String>,
+}
+
+impl Reported {
+    pub(super) async fn ask(registry: &Registry) -> Self {
+        let (mut unhealthy, mut loopback) = (RecordQuery::default(), RecordQuery::default());
+        unhealthy.health = Some(NameHealth::Unhealthy);
+        loopback.is_loopback = true;
+        let (unhealthy, loopback) =
+            tokio::join!(names(registry, &unhealthy), names(registry, &loopback));
+        Self {
+            fault: unhealthy.as_ref().and(loopback.as_ref()).err().cloned(),
+            unhealthy: unhealthy.unwrap_or_default(),
+            loopback: loopback.unwrap_or_default(),
+        }
+    }
+
+    /// Returns a sentence about the loopback addresses that other machines have registered, if there are any.
+    pub(super) fn loopback(&self, server: &str) -> Option<String> {
+        let (count, names) = some(&self.loopback)?;
+        Some(format!(
+            "Other machines have registered {count} at {server} with a loopback address, which not even the name \
+             server's machine can call: {names}"
+        ))
+    }
+
+    /// Returns the other findings.
+    pub(super) fn findings(&self, server: &str) -> impl Iterator<Item = Finding> {
+        let unhealthy = some(&self.unhealthy).map(|(count, names)| {
+            Finding::problem(
+                "unhealthy_name",
+                format!(
+                    "The health checks of {server} find {count} unhealthy. PYROMETA and other tag queries leave such \
+                     names out, unless all matches are unhealthy. {names}"
+                ),
+                "Start these programs again, or let the name server's machines reach their ports. If they are gone \
+                 permanently, remove the names. `nsctl list --health unhealthy` lists them all.",
+            )
+        });
+        let fault = self.fault.as_ref().map(|fault| {
+            Finding::note(
+                "incomplete",
+                format!("{server} has not told which names are unhealthy or have a loopback address: {fault}."),
+                "`nsctl list --health unhealthy` waits longer.",
+            )
+        });
+        [unhealthy, fault].into_iter().flatten()
+    }
+}
+
+/// Returns the number of names and the first of them, if there are any.
+fn some(names: &[String]) -> Option<(String, String)> {
+    let count = counted(names.len() as u64, "name");
+    (!names.is_empty()).then(|| (count, some_of(names, SHOWN_COUNT_MAX)))
+}
+
+/// Returns the names that `query` selects, each with its URI.
+async fn names(registry: &Registry, query: &RecordQuery) -> Result<Vec<String>, String> {
+    let mut server = NameServer::new(registry.address.clone(), registry.options.clone());
+    match timeout(LIST_TIMEOUT, records::find(&mut server, query)).await {
+        Ok(Ok(found)) => Ok(found.values().map(described).collect()),
+        Ok(Err(error)) if is_unsupported(&error) => Ok(Vec::new()),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err(format!(
+            "no result within {} seconds",
+            LIST_TIMEOUT.as_secs()
+        )),
+    }
+}
+
+fn described(record: &Record) -> String {
+    let (name, uri) = (excerpt(&record.name), excerpt(&record.uri));
+    match &record.health_reason {
+        Some(reason) => format!("{name} ({uri}: {})", excerpt(reason)),
+        None => format!("{name} ({uri})"),
+    }
+}
