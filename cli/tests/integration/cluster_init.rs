@@ -250,6 +250,7 @@ fn an_added_node_takes_the_choices_and_the_current_files_of_the_cluster() {
             .contains("install -m 600 -o hearth l/* /etc/hearth/")
     );
     let file = out.toml("l/hearthd.toml");
+    assert_eq!(file["health-check"], "pyro");
     assert_eq!(file["storage"], "rocksdb:/var/lib/hearth/names");
     assert_eq!(file["learner"], true);
 
