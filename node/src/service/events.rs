@@ -253,21 +253,34 @@ impl Feed {
     }
 }
 
-/// Returns the earliest id after which the node has all events up to `end`, and at most `count_max` of them. The history
-/// can only be read forwards, so this bisects the ids, in at most 128 short reads.
+/// Returns the earliest id after which the node has all events up to `end`, and at most `count_max` of them.
 fn start_before(replica: &Replica, end: EventId, count_max: usize) -> Result<EventId, StoreError> {
+    bisect(EventId::default(), end, |id| {
+        let events = replica.events(id, count_max, RECENT_LEN_MAX)?;
+        Ok(matches!(events, Events::Next { upto, .. } if upto >= end))
+    })
+}
+
+/// Returns the first id from `low` on that is late enough, or else `high`. The history can only be read forwards, so this
+/// is how a place in it is found, in at most 128 short reads.
+pub(super) fn bisect(
+    low: EventId,
+    high: EventId,
+    is_late_enough: impl Fn(EventId) -> Result<bool, StoreError>,
+) -> Result<EventId, StoreError> {
     let id = |number: u128| EventId {
         revision: Revision::new((number >> 64) as u64, (number >> 32) as u32),
         part: number as u32,
     };
-    let Revision { index, position } = end.revision;
-    let mut low = 0;
-    let mut high = u128::from(index) << 64 | u128::from(position) << 32 | u128::from(end.part);
+    let number = |EventId { revision, part }| {
+        u128::from(revision.index) << 64 | u128::from(revision.position) << 32 | u128::from(part)
+    };
+    let (mut low, mut high) = (number(low), number(high));
     while low < high {
         let middle = low.midpoint(high);
-        match replica.events(id(middle), count_max, RECENT_LEN_MAX)? {
-            Events::Next { upto, .. } if upto >= end => high = middle,
-            _ => low = middle + 1,
+        match is_late_enough(id(middle))? {
+            true => high = middle,
+            false => low = middle + 1,
         }
     }
     Ok(id(high))

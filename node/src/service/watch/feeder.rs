@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use hearth_raft::ReadError;
-use hearth_storage::EventId;
+use hearth_raft::{ReadError, Replica};
+use hearth_storage::{EventId, Events, StoreError};
 use hearth_wire::access::Access;
 use tokio::time::sleep;
 
 use super::table::Mode;
 use crate::config::ReadMode;
+use crate::service::events::bisect;
 use crate::service::{Service, ServiceError};
 
 /// Maximum number of changes in one read, and the approximate maximum of their bytes.
@@ -86,10 +87,23 @@ async fn feed(service: &Service) -> Result<(), ServiceError> {
 /// Reads and distributes the page after `from`. Returns false if it held nothing.
 async fn read(service: &Service, mode: Mode, from: EventId) -> Result<bool, ServiceError> {
     let replica = service.replica.clone();
-    let read = move || replica.events(from, PAGE_COUNT_MAX, PAGE_LEN_MAX);
+    let read = move || match replica.events(from, PAGE_COUNT_MAX, PAGE_LEN_MAX)? {
+        Events::Reset { from: latest } if mode == Mode::Live => short_reset(&replica, from, latest),
+        page => Ok(page),
+    };
     let page = tokio::task::spawn_blocking(read).await;
     let page = page.map_err(unreadable)?.map_err(unreadable)?;
     Ok(service.hub.state.lock().table.deliver(mode, from, page))
+}
+
+/// Returns a reset that ends where the history goes on. One that ended at `latest` would also swallow the changes just after
+/// a large removal or a snapshot, such as the brief registration that a client waits for.
+fn short_reset(replica: &Replica, from: EventId, latest: EventId) -> Result<Events, StoreError> {
+    let goes_on = |id| Ok(matches!(replica.events(id, 1, 0)?, Events::Next { .. }));
+    let end = bisect(from, latest, goes_on)?;
+    // While a snapshot is installed, every read comes back empty.
+    let from = if end > from { end } else { latest };
+    Ok(Events::Reset { from })
 }
 
 /// Returns an error that sends clients to another node, and logs it.

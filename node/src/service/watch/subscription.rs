@@ -133,6 +133,7 @@ impl Subscription {
             };
             // The client has seen a change that this node lacks: the node lags, or a backup has replaced the registry.
             let is_ahead = position.revision.index > *replica.applied_index().borrow();
+            // Its future is large, and is made only if it is polled.
             let is_lost = async { Box::pin(is_of_other_registry(replica, position)).await };
             tokio::select! {
                 () = self.signal.bell.notified() => {}

@@ -151,7 +151,8 @@ impl Table {
     }
 
     pub(super) fn end_all(&mut self, reason: &ServiceError) {
-        for id in self.ids() {
+        let ids: Vec<_> = self.subscribers.keys().copied().collect();
+        for id in ids {
             self.end(id, reason);
         }
     }
@@ -336,10 +337,6 @@ impl Table {
         for (id, before) in evicted {
             self.seat(id, Mode::Paused, before);
         }
-    }
-
-    fn ids(&self) -> Vec<u64> {
-        self.subscribers.keys().copied().collect()
     }
 
     fn behind_within(&self, from: EventId, upto: EventId) -> Vec<u64> {

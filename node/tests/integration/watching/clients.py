@@ -306,16 +306,18 @@ def resets(node):
     batch = Pyro4.batch(node.ns())
     batch.remove(prefix="r.")
     batch.register("r.new", URI)
+    batch.remove("r.new")
     list(batch())
     assert future.result()["name"] == "r.new"
     reset = next(slow)
     assert reset == {"event": "reset", "revision": reset["revision"], "name": "", "uri": "", "metadata": []}
     resumed = registry.watch("r.", reset["revision"])
+    for stream in (slow, resumed):
+        assert [item["event"] for item in take(stream, 2)] == ["register", "remove"]
     foreign = registry.watch("r.", "7.1")
     assert next(foreign)["event"] == "reset"
     node.register("r.last")
-    for stream in (slow, resumed, foreign):
-        assert next(name for name in (item["name"] for item in stream) if name != "r.new") == "r.last"
+    assert names([next(slow), next(resumed), next(foreign)]) == ["r.last"] * 3
 
 
 def timeouts(node):
