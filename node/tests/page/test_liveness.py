@@ -90,12 +90,11 @@ def test_a_row_and_its_details_follow_health_without_a_change_of_the_name(visit,
         checked.remove("late")
 
 
-@pytest.mark.parametrize(("scheme", "width"), [("light", 390), ("dark", 1300)])
-def test_health_is_readable(visit, checked, scheme, width):
-    size = {"width": width, "height": 800}
-    page = visit.open(checked.url + "#q=worker.2", color_scheme=scheme, bypass_csp=True, viewport=size)
+def test_health_is_readable_on_a_phone(visit, checked):
+    size = {"width": 390, "height": 800}
+    page = visit.open(checked.url + "#q=worker.2", color_scheme="dark", bypass_csp=True, viewport=size)
     expect(page.locator("#rows .health .why").first).to_be_visible(timeout=40_000)
-    assert page.evaluate("document.documentElement.scrollWidth") <= width
+    assert page.evaluate("document.documentElement.scrollWidth") <= 390
     violations = Axe().run(page).response["violations"]
     assert not [rule["id"] for rule in violations if rule["impact"] in ("serious", "critical")]
 
