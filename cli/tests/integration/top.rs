@@ -362,7 +362,10 @@ fn scripts_get_text_or_json() {
     for part in ["healthy", "as seen by node 1", "1 of 2", "lab.lamp"] {
         assert!(text.contains(part), "no {part} in {text}");
     }
-    assert!(!text.contains("dome"), "{text}");
+    // The search selects names, not changes.
+    let (names, changes) = text.split_once("CHANGE").expect("a list of changes");
+    assert!(!names.contains("dome"), "{text}");
+    assert!(changes.contains("register dome"), "{text}");
     assert!(!text.contains('\x1b') && !text.contains("q quit"), "{text}");
     let document = node.nsctl(&["-o", "json", "top", "--once", "lamp"]).done();
     let document: Json = serde_json::from_str(&document).expect("one document");
