@@ -39,11 +39,11 @@ def run(endpoints: str, port: int = PORT, timeout: float = TIMEOUT) -> None:
     nodes = parse_endpoints(endpoints, PORT)
     for node in nodes:
         _check_endpoint(node, port)
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s")
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     with contextlib.suppress(KeyboardInterrupt), contextlib.ExitStack() as stack:
         listeners = _listen(port, stack)
         port = listeners[0].getsockname()[1]
+        logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s")
+        signal.signal(signal.SIGTERM, signal.default_int_handler)
         print(f"Forwarding to {', '.join(map(str, nodes))}\nURI = PYRO:Pyro.NameServer@localhost:{port}", flush=True)
         _serve(listeners, Upstream(nodes, timeout), port)
 

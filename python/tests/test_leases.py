@@ -76,10 +76,10 @@ def test_names_outlive_their_ttl_while_a_node_hangs(cluster: hearth.Cluster) -> 
     with Tap(second) as tap:
         nodes = endpoints(first, tap)
         with hearth.publish("kept.a", URI, ttl=6, ns=nodes), hearth.elect("kept.b", URI, ttl=6, ns=nodes) as term:
-            before = ns.find({"prefix": "kept."})["names"]
+            before = ns.history("kept.a"), ns.history("kept.b")
             with hung(first):
                 assert not term.lost.wait(6.5)
-                assert ns.find({"prefix": "kept."})["names"] == before and tap.count(b"renew_lease") > 0
+                assert (ns.history("kept.a"), ns.history("kept.b")) == before and tap.count(b"renew_lease") > 0
 
 
 def test_ctrl_c_revokes_and_a_forked_child_does_not(hearth_ns: hearth.Server) -> None:

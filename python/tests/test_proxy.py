@@ -6,7 +6,7 @@ import contextlib
 import importlib
 import signal
 import socket
-import subprocess
+import sys
 import threading
 from pathlib import Path
 from typing import Any, Callable
@@ -34,6 +34,7 @@ from test_start_ns import wait_until
 
 import hearth
 from hearth import frames
+from hearth.links import main
 from hearth.pyro import Family
 
 SERIALIZERS = ["serpent", "json", "marshal", "msgpack"]
@@ -228,7 +229,7 @@ def test_clients_and_messages_have_limits(hearth_ns: hearth.Server) -> None:
     assert "neither Pyro4 nor Pyro5" in proxy.log and "message too large (2147483648, max=65536)" in proxy.log
 
 
-def test_mistakes_end_it_with_a_reason(hearth_ns: hearth.Server) -> None:
+def test_mistakes_end_it_with_a_reason(hearth_ns: hearth.Server, capsys: pytest.CaptureFixture[str]) -> None:
     port, free = str(hearth_ns.port), str(reserved_port())
     for arguments, code, text in [
         ([f"127.0.0.1:{free}", "--port", port], 1, f"cannot listen on 127.0.0.1:{port}: the port is in use"),
@@ -236,5 +237,6 @@ def test_mistakes_end_it_with_a_reason(hearth_ns: hearth.Server) -> None:
         (["127.0.0.1:x", "--port", free], 2, "invalid endpoint '127.0.0.1:x'"),
         ([hearth_ns.location, "--port", "70000"], 2, "invalid port 70000"),
     ]:
-        done = subprocess.run([*COMMAND, "proxy", *arguments], capture_output=True, text=True, timeout=PATIENCE)
-        assert (done.returncode, text in done.stderr) == (code, True), done.stderr
+        with pytest.raises(SystemExit, match=f"^{code}$"):
+            sys.exit(main(["proxy", *arguments]))
+        assert text in capsys.readouterr().err
