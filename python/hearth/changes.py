@@ -16,13 +16,13 @@ _CHECK_INTERVAL = 2.0
 _PAUSE = 0.1
 
 
-def current_position(nodes: Nodes, search: Search) -> dict[str, Any]:
-    """Returns the ``revision`` and the ``run`` of the registry."""
+def current_revision(nodes: Nodes, search: Search) -> str:
+    """Returns the revision of the latest change."""
 
-    def attempt(endpoint: Endpoint) -> dict[str, Any]:
-        # A node reports its position even if it lags, but has caught up once it passes a check.
+    def attempt(endpoint: Endpoint) -> str:
+        # A node reports its revision even if it lags, but has caught up once it passes a check.
         nodes.check(endpoint, search.patience)
-        return dict(nodes.call(search, endpoint, REGISTRY, "events"))
+        return str(nodes.call(search, endpoint, REGISTRY, "events")["revision"])
 
     return nodes.run(search, attempt)
 

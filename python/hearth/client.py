@@ -6,7 +6,7 @@ import math
 import time
 from typing import Any, Dict, Iterable, List, cast
 
-from .changes import Watch, current_position
+from .changes import Watch, current_revision
 from .endpoints import Endpoint, parse_endpoints
 from .nodes import NAME_SERVER, REGISTRY, Nodes
 from .pyro import Family, family, family_name_of
@@ -155,7 +155,7 @@ class Client:
     def watch(self, prefix: str = "", since: str | None = None) -> Watch:
         """Returns an iterator of the changes after the revision ``since``, or after this call."""
         if since is None:
-            since = current_position(self._nodes, self._nodes.search())["revision"]
+            since = current_revision(self._nodes, self._nodes.search())
         return Watch(self._nodes, prefix, since)
 
     def grant_lease(self, seconds: float) -> str:

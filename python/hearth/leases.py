@@ -9,7 +9,7 @@ import threading
 import time
 from typing import Any, Callable, Iterable, Iterator
 
-from .changes import Watch, current_position
+from .changes import Watch, current_revision
 from .client import ABSENT, Record, nodes_of, seconds, tag_list, uri_text
 from .endpoints import Endpoint
 from .failover import OUTCOME_UNKNOWN, PATIENCE, Search, log
@@ -31,11 +31,9 @@ _POSITION_COUNT = 1000
 class Term:
     """The time during which a program holds a name. :func:`hearth.elect` yields it."""
 
-    def __init__(self, token: int, run: str, lost: threading.Event) -> None:
-        #: The fencing token, which is greater than that of each earlier holder in the same :attr:`run`.
+    def __init__(self, token: int, lost: threading.Event) -> None:
+        #: The fencing token, which is greater than that of each earlier holder.
         self.token = token
-        #: Identifies the registry. It changes with a restore, and with the restart of a single node without RocksDB.
-        self.run = run
         #: Set once this program must stop acting as the holder. It stays set.
         self.lost = lost
 
@@ -67,14 +65,14 @@ def elect(name: str, uri: Any, ttl: float = 10, ns: Any = None) -> Iterator[Term
     :func:`hearth.wait_for`.
     """
     with contextlib.closing(_Claim(nodes_of(ns, uri), name, uri, None, ttl)) as claim:
-        record, run = _win(claim)
+        record = _win(claim)
         index, position = record["revision"].split(".")
         lost = _Lost(claim.valid_until)
         with Watch(claim.nodes, name, record["revision"]) as changes:
             try:
                 claim.start(lambda: _keep_elected(claim, record, lost))
-                claim.start(lambda: _watch_elected(claim, changes, lost))
-                yield Term(int(index) * _POSITION_COUNT + int(position), run, lost)
+                claim.start(lambda: _watch_elected(claim, record, changes, lost))
+                yield Term(int(index) * _POSITION_COUNT + int(position), lost)
             finally:
                 lost.set()
 
@@ -143,6 +141,11 @@ class _Claim:
             if not str(error).startswith("unknown name: "):
                 raise
             return None
+
+    def has(self, record: Record, timeout: float) -> bool:
+        """Returns true if the name is still this registration. A restore keeps its lease, but not its revisions."""
+        now = self.look(timeout)
+        return now is not None and (now["lease"], now["created"]) == (record["lease"], record["created"])
 
     def renew(self, timeout: float) -> bool:
         """Renews the lease. Returns false if it has ended."""
@@ -219,26 +222,25 @@ def _keep_published(claim: _Claim) -> None:
             claim.is_closed.wait(claim.interval)
 
 
-def _win(claim: _Claim) -> tuple[Record, str]:
-    """Waits until the name is registered under a fresh lease. Returns its record and the run of the registry."""
+def _win(claim: _Claim) -> Record:
+    """Waits until the name is registered under a fresh lease. Returns its record."""
     nodes = claim.nodes
     while True:
         # From before the attempt, so that no removal after a conflict is missed.
-        position = current_position(nodes, nodes.search(math.inf))
+        since = current_revision(nodes, nodes.search(math.inf))
         try:
             record = claim.register(ABSENT, math.inf)
         except claim.errors.NamingError as error:
             if not str(error).startswith("conflict: "):
                 raise
             claim.revoke()
-            with Watch(nodes, claim.name, position["revision"]) as changes:
+            with Watch(nodes, claim.name, since) as changes:
                 next(change for change in changes if _event_of(claim.name, change) in ("remove", "reset"))
             continue
         if record is not None:
-            run = current_position(nodes, nodes.search(math.inf))["run"]
-            # The steps so far may have taken most of the lease, or a restore may lie between them.
-            if run == position["run"] and claim.renew(math.inf) and time.monotonic() < claim.valid_until:
-                return record, run
+            # The steps so far may have taken most of the lease.
+            if claim.renew(math.inf) and time.monotonic() < claim.valid_until:
+                return record
             claim.revoke()
         time.sleep(_PAUSE)
 
@@ -250,21 +252,24 @@ def _keep_elected(claim: _Claim, record: Record, lost: _Lost) -> None:
                 lost.set()
                 return
             lost.postpone(claim.valid_until)
-            # The watch is quicker, but cannot tell what has happened during a reset.
-            now = claim.look(claim.interval)
-            if now is None or (now["lease"], now["created"]) != (record["lease"], record["created"]):
+            # The watch is quicker, but a node may refuse it.
+            if not claim.has(record, claim.interval):
                 lost.set()
         except Exception as error:
             if not claim.is_closed.is_set():
                 log.warning("cannot renew the lease of %s: %s", claim.name, error)
 
 
-def _watch_elected(claim: _Claim, changes: Watch, lost: _Lost) -> None:
+def _watch_elected(claim: _Claim, record: Record, changes: Watch, lost: _Lost) -> None:
     try:
-        if any(_event_of(claim.name, change) in ("register", "remove") for change in changes):
-            lost.set()
+        for change in changes:
+            event = _event_of(claim.name, change)
+            if event in ("register", "remove") or (event == "reset" and not claim.has(record, math.inf)):
+                lost.set()
+                return
     except Exception as error:
-        log.warning("cannot watch %s, so its removal is noticed only at a renewal: %s", claim.name, error)
+        if not claim.is_closed.is_set():
+            log.warning("cannot watch %s, so its removal is noticed only at a renewal: %s", claim.name, error)
 
 
 def _event_of(name: str, change: Record) -> str | None:

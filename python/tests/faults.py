@@ -108,8 +108,8 @@ class Tap:
         #: The next request with these bytes ends its connection: before the node gets it, or after it responds.
         self.lose_request: bytes | None = None
         self.lose_response: bytes | None = None
-        #: Requests with these bytes vanish, and their connections stay open.
-        self.swallow: bytes | None = None
+        #: Requests with any of these vanish, and their connections stay open.
+        self.swallow: list[bytes] = []
         self._node = (node.host, node.port)
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.location = f"127.0.0.1:{self._listener.getsockname()[1]}"
@@ -139,7 +139,7 @@ class Tap:
         if self.lose_request and self.lose_request in request:
             self.lose_request = None
             return False
-        if not (self.swallow and self.swallow in request):
+        if not any(part in request for part in self.swallow):
             node.sendall(request)
         if self.lose_response and self.lose_response in request:
             self.lose_response = None

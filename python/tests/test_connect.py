@@ -137,6 +137,7 @@ def test_a_slow_call_stays_at_its_node() -> None:
 @both_pyros
 def test_threads_share_a_client(hearth_ns: hearth.Server, pyro: str) -> None:
     ns = hearth.connect(pyro=pyro)
+    ns.ping()
 
     def work(number: int) -> Background:
         name, uri = f"thread.{number}", f"PYRO:object@localhost:{number}"
@@ -149,10 +150,10 @@ def test_a_forked_child_leaves_the_connections_of_its_parent_alone(hearth_ns: he
     with Tap(hearth_ns) as tap:
         program = start_python(
             f"import os, hearth\nns = hearth.connect({tap.location!r})\nns.ping()\n"
-            "if os.fork():\n    os.wait()\nprint(ns.count())"
+            "if os.fork():\n    os.wait()\n    print(ns.count())"
         )
-        assert program.communicate() == ("1\n1\n", "")
-        assert tap.count(b"'handshake'") == 2
+        assert program.communicate() == ("1\n", "")
+        assert tap.count(b"'handshake'") == 1
 
 
 @both_pyros

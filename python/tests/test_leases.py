@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import shutil
 import signal
+import subprocess
 import threading
 import time
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -115,7 +118,7 @@ def test_holders_take_turns_with_growing_tokens(cluster: hearth.Cluster) -> None
     for thread in [compete(pyro, node) for pyro, node in zip(["Pyro4", "Pyro5", "Pyro5"], cluster.nodes)]:
         thread.result()
     tokens = [term.token for term in terms]
-    assert tokens == sorted(set(tokens)) and len(tokens) == 9 and len({term.run for term in terms}) == 1
+    assert tokens == sorted(set(tokens)) and len(tokens) == 9 and tokens[-1] < 1 << 63
 
 
 def test_a_standby_waits_by_watching(hearth_ns: hearth.Server) -> None:
@@ -165,10 +168,12 @@ def test_a_term_is_lost_with_its_name(hearth_ns: hearth.Server, change: str, mon
 
 
 def test_a_term_is_lost_before_the_next_begins_although_its_renewal_hangs(hearth_ns: hearth.Server) -> None:
-    with Tap(hearth_ns) as tap, hearth.elect("a", URI, 2, tap.location) as first:
-        tap.swallow = b"renew_lease"
-        with hearth.elect("a", OTHER_URI, LONG) as second:
-            assert first.lost.is_set() and second.token > first.token
+    with Tap(hearth_ns) as tap:
+        tap.swallow = [b"get_next_stream_item"]
+        with hearth.elect("a", URI, 2, tap.location) as first:
+            tap.swallow.append(b"renew_lease")
+            with hearth.elect("a", OTHER_URI, LONG) as second:
+                assert first.lost.is_set() and second.token > first.token
 
 
 def test_a_term_counts_from_the_sending_of_a_renewal(hearth_ns: hearth.Server, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -189,10 +194,26 @@ def test_a_term_counts_from_the_sending_of_a_renewal(hearth_ns: hearth.Server, m
         assert term.lost.is_set()
 
 
-def test_a_new_registry_ends_the_term_and_begins_another_run() -> None:
+def test_a_new_registry_ends_the_term_and_has_greater_tokens() -> None:
     with single_node() as node, contextlib.ExitStack() as stack:
         first = stack.enter_context(hearth.elect("a", URI, LONG, node.location))
+        tokens = [first.token]
+        for _ in range(3):
+            with killed(node):
+                standby = Background(lambda: stack.enter_context(hearth.elect("a", OTHER_URI, LONG, node.location)))
+            tokens.append(standby.result().token)
+        assert first.lost.wait(PATIENCE) and tokens == sorted(set(tokens))
+
+
+def test_a_restore_ends_the_term_and_has_greater_tokens(tmp_path: Path) -> None:
+    snapshot, data = str(tmp_path / "names.snap"), tmp_path / "data"
+    with single_node("-s", f"rocksdb:{data}") as node, hearth.elect("a", URI, 2, node.location) as first:
+        save = [hearth.program("nsctl"), "-n", node.host, "-p", str(node.port), "snapshot", "save", snapshot]
+        subprocess.run(save, check=True)
+        with hearth.elect("b", URI, LONG, node.location) as later:
+            pass
         with killed(node):
-            standby = Background(lambda: stack.enter_context(hearth.elect("a", OTHER_URI, LONG, node.location)))
-        assert standby.result().run != first.run
-        assert first.lost.wait(PATIENCE)
+            shutil.rmtree(data)
+            subprocess.run([hearth.program("hearthd"), "restore", snapshot, "-s", f"rocksdb:{data}"], check=True)
+        with hearth.elect("a", OTHER_URI, LONG, node.location) as second:
+            assert first.lost.is_set() and second.token > later.token
