@@ -21,7 +21,7 @@ PATIENCE = 1.0
 #: The factor by which the patience grows at most while no node passes.
 _PATIENCE_GROWTH_MAX = 4
 #: Seconds between two rounds over all nodes.
-_PAUSE_MIN, _PAUSE_MAX = 0.05, 0.5
+_PAUSE_MIN, _PAUSE_MAX = 0.05, 1.0
 #: Seconds after which a search that continues is logged.
 _WARNING_DELAY = 10.0
 

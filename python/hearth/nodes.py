@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import logging
 import math
 import os
 import threading
@@ -43,7 +44,8 @@ class Connection:
         for name, value in {**settings, "_pyroTimeout": patience}.items():
             setattr(self._proxy, name, value)
         try:
-            self._proxy._pyroBind()
+            with _QUIET:
+                self._proxy._pyroBind()
         except pyro.errors.CommunicationError as error:
             kind = refusal(str(error)) if any(part in str(error) for part in _REFUSALS) else NodeFailure
             raise kind(str(error.__cause__ or error)) from error
@@ -246,8 +248,29 @@ class _Located(Rotation):
             yield from self._endpoints
 
     def _locate(self) -> None:
-        with contextlib.suppress(self._pyro.errors.PyroError, OSError), self._pyro.locate(self._hmac_key) as proxy:
-            self._endpoints = parse_endpoints(proxy._pyroUri.location, self._pyro.config.NS_PORT)
+        pyro = self._pyro
+        with contextlib.suppress(pyro.errors.PyroError, OSError), _QUIET, pyro.locate(self._hmac_key) as proxy:
+            self._endpoints = parse_endpoints(proxy._pyroUri.location, pyro.config.NS_PORT)
+
+
+class _Quiet(threading.local):
+    """Drops Pyro's error for each failed connection, in the threads that are inside it. A search logs a summary."""
+
+    is_on = False
+
+    def __enter__(self) -> None:
+        self.is_on = True
+
+    def __exit__(self, *_: object) -> None:
+        self.is_on = False
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        return not self.is_on or record.levelno < logging.ERROR
+
+
+_QUIET = _Quiet()
+logging.getLogger("Pyro4.core").addFilter(_QUIET)
+logging.getLogger("Pyro5.client").addFilter(_QUIET)
 
 
 _connections: weakref.WeakSet[Connection] = weakref.WeakSet()

@@ -157,10 +157,16 @@ def test_a_forked_child_leaves_the_connections_of_its_parent_alone(hearth_ns: he
 
 
 @both_pyros
-def test_the_error_names_each_node(pyro: str) -> None:
+def test_the_error_names_each_node_and_the_log_stays_quiet(pyro: str, caplog: pytest.LogCaptureFixture) -> None:
+    Family(pyro)
+    caplog.set_level("ERROR", pyro)
     nodes = [f"127.0.0.1:{reserved_port()}" for _ in range(2)]
     with pytest.raises(errors(pyro).CommunicationError, match=f"{nodes[0]}: .*refused; {nodes[1]}: .*refused"):
         hearth.connect(nodes, timeout=0.1, pyro=pyro).ping()
+    # Only the program's own proxies are logged.
+    with pytest.raises(errors(pyro).CommunicationError):
+        stock_proxy(pyro, nodes[0])._pyroBind()
+    assert caplog.text.count("cannot connect") == 1
 
 
 def test_an_hmac_key_comes_from_an_argument_or_a_proxy() -> None:
