@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import shutil
 import signal
 import subprocess
@@ -194,15 +195,16 @@ def test_a_term_counts_from_the_sending_of_a_renewal(hearth_ns: hearth.Server, m
         assert term.lost.is_set()
 
 
-def test_a_new_registry_ends_the_term_and_has_greater_tokens() -> None:
+def test_a_new_registry_ends_the_term_and_has_greater_tokens(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hearth.leases._RENEWAL_INTERVAL_MAX", LONG)
     with single_node() as node, contextlib.ExitStack() as stack:
-        first = stack.enter_context(hearth.elect("a", URI, LONG, node.location))
-        tokens = [first.token]
+        terms = [stack.enter_context(hearth.elect("0", URI, LONG, node.location))]
         for _ in range(3):
             with killed(node):
-                standby = Background(lambda: stack.enter_context(hearth.elect("a", OTHER_URI, LONG, node.location)))
-            tokens.append(standby.result().token)
-        assert first.lost.wait(PATIENCE) and tokens == sorted(set(tokens))
+                block = hearth.elect(str(len(terms)), URI, LONG, node.location)
+                standby = Background(functools.partial(stack.enter_context, block))
+            terms.append(standby.result())
+            assert terms[-2].lost.wait(PATIENCE) and terms[-1].token > terms[-2].token
 
 
 def test_a_restore_ends_the_term_and_has_greater_tokens(tmp_path: Path) -> None:
