@@ -197,9 +197,8 @@ impl Service {
                 .is_none_or(|state| view.of(uri).state == state)
                 && (origins.is_none() || origin(name, uri).is_some())
         };
-        // The web page asks for these all the time, and usually there are none.
-        let finds_none = origins.is_some_and(Origins::is_empty);
-        let found = if finds_none {
+        // The web page asks for loopback URIs all the time, and usually there are none.
+        let found = if origins.is_some_and(Origins::is_empty) {
             search::nothing(self.applied_count()?)
         } else {
             let has_sieve = request.health.is_some() || origins.is_some();

@@ -35,8 +35,9 @@ def check(pyro):
     assert [(it["name"], it["uri"], it["registered_from"]) for it in found] == [("loopback.far", LOOPBACK, FAR)], found
 
 
+command = [sys.argv[1], "-n", "0.0.0.0", "-x", "--repair-addresses"]
 for family in (Pyro4, Pyro5.api):
-    with subprocess.Popen([sys.argv[1], "-n", "0.0.0.0", "-x", "--repair-addresses"], stdout=subprocess.PIPE, text=True) as node:
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as node:
         try:
             assert any(line.startswith("URI = ") for line in node.stdout)
             check(family)

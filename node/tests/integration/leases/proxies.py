@@ -10,7 +10,8 @@ import Pyro5.errors
 
 PORTS = [int(port) for port in sys.argv[2:]]
 URI = "PYRO:obj_7@10.0.0.9:4000"
-KEYS = {"name", "uri", "metadata", "revision", "created", "changed_at", "lease", "health", "health_since", "health_reason"}
+KEYS = {"name", "uri", "metadata", "revision", "created", "changed_at"}
+KEYS |= {"lease", "health", "health_since", "health_reason"}
 SERIALIZERS = ["serpent", "json", "marshal", "msgpack"]
 
 
@@ -118,7 +119,8 @@ def single():
     for pyro, serializers in ((Pyro4, [*SERIALIZERS, "pickle"]), (Pyro5.api, SERIALIZERS)):
         for serializer in serializers:
             print(pyro.__name__, serializer)
-            with proxy(pyro, PORTS[0], serializer) as registry, proxy(pyro, PORTS[0], object_id="Pyro.NameServer") as ns:
+            ns = proxy(pyro, PORTS[0], object_id="Pyro.NameServer")
+            with ns, proxy(pyro, PORTS[0], serializer) as registry:
                 leases(pyro, registry, ns, serializer)
                 conditions(registry)
                 # Neither family can write a batch with marshal.
