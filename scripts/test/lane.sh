@@ -21,7 +21,8 @@ classify() {
             node/*/autoclean::nothing_goes_while* | node/*/originals::every_method_answers_from_* | \
             node/*/http::conditions::only_a_change_that_needs_new_rules* | \
             node/*/page::* | node/*/deploy::the_units_* | node/*/deploy::the_manifests_* | node/*/deploy::the_alerts_* | \
-            */project/doctor::servers_* | */project/scripts::the_@(linters|mutants)_* | */project/python_package::*_wheel_*) lane=slow-light ;;
+            */project/doctor::servers_* | */project/scripts::the_@(linters|mutants)_* | \
+            */project/python_package::@(*_wheel_*|its_client_*) | node/*/name_health::daemons_of_every_kind*) lane=slow-light ;;
         */acceptance/names::* | */acceptance/failover::* | */mixture::*_on_three_nodes) lane=loaded ;;
         jepsen-tests/acceptance/* | jepsen-tests/faults/* | node/*/hostile::misbehaving_clients* | \
             node/*/limits::a_pattern_that_explodes* | node/*/limits::many_clients_*) lane=slow-loaded ;;
