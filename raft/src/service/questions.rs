@@ -12,9 +12,12 @@ const QUESTION_LEN_MAX: usize = 1 << 20;
 
 type Handler = dyn Fn(Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send + Sync;
 
-/// The handler of questions, and the runtime on which it runs. Clones share it.
+/// A handler, and the runtime on which it runs.
+type Placed = (Arc<Handler>, Handle);
+
+/// The handler of questions. Clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct Questions(Arc<Mutex<Option<(Arc<Handler>, Handle)>>>);
+pub(crate) struct Questions(Arc<Mutex<Option<Placed>>>);
 
 impl Questions {
     /// Sets the handler, which will run on the caller's runtime.
