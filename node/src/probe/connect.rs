@@ -57,13 +57,16 @@ pub(super) type Connected = Result<(Box<dyn Stream>, Report), Report>;
 /// The addresses of a host, with port 0, or the verdict on all objects there.
 type Places = Result<Vec<SocketAddr>, Verdict>;
 
+/// The begin of a lookup, and its result once there is one.
+type Lookup = (Instant, Arc<OnceCell<Places>>);
+
 /// Connects to addresses within the bounds of this module.
 #[derive(Debug)]
 pub(super) struct Connector {
     /// Slots of lookups. A lookup may outlive the check that began it.
     lookups: Arc<Semaphore>,
-    /// The recent lookups by host name, each with its begin.
-    hosts: Mutex<HashMap<String, (Instant, Arc<OnceCell<Places>>)>>,
+    /// The recent lookups by host name.
+    hosts: Mutex<HashMap<String, Lookup>>,
     /// The earliest time of the next connection to another machine.
     turns: Mutex<HashMap<IpAddr, Instant>>,
 }
