@@ -1,0 +1,61 @@
+"""Health checks on three nodes.
+
+usage: cluster.py HEARTHD leaders|settings PEER_ADDR...
+"""
+
+from lab import ARGUMENTS, CHECKS, Cluster, Node, Worker, until
+
+
+def leaders(*peers):
+    four, five = Worker(4), Worker(5)
+    cluster = Cluster(peers, CHECKS)
+    first = cluster.lead_by(1)
+    first.register("four", four.uri(), "pool")
+    first.register("five", five.uri(), "pool")
+    until("both are checked", lambda: first.state("four") == first.state("five") == "healthy")
+    four.pause()
+    cluster.all_show("pool", ["five"])
+    record, summary = first.record("four"), first.summary()
+    assert cluster.nodes[3].metrics()['hearth_health_checks_total{result="unreachable"}'] > 0, "it was asked"
+
+    second = cluster.lead_by(2)
+    assert second.record("four") == record
+    index = second.metrics()["hearth_raft_last_log_index"]
+    second.let_check(10)
+    assert (second.summary(), second.metrics()["hearth_raft_last_log_index"]) == (summary, index)
+    assert not any(count for series, count in second.metrics().items() if "health_transitions" in series)
+
+    # One other node is enough to confirm a failure.
+    cluster.nodes.pop(2).kill()
+    four.resume()
+    five.kill()
+    cluster.all_show("pool", ["four"])
+
+
+def settings(*peers):
+    worker = Worker(5)
+    cluster = Cluster(peers[:2], CHECKS)
+    first = cluster.lead_by(1)
+    first.register("alive", worker.uri(), "pool")
+    # No program has port 1.
+    first.register("dead", "PYRO:o@127.0.0.1:1", "pool")
+    joining = ("--join", peers[0], "--learner", "--peer-addr", peers[2], "--election-timeout", "600-1200")
+    learner = cluster.nodes[3] = Node(*joining).ready()
+    cluster.all_show("pool", ["alive"])
+    assert learner.summary()["check"] == "pyro" and first.alarms() == ""
+    until("the learner says so", lambda: "uses the leader's results" in learner.log())
+
+    cluster.nodes[2].kill()
+    cluster.spawn(2, ()).ready()
+    differs = "this node has --health-check pyro --health-interval 0.2, but node 2 has --health-check off"
+    cluster.lead_by(1)
+    until("the leader reports the voter", lambda: differs in first.alarms())
+    cluster.all_show("pool", ["alive"])
+    cluster.lead_by(2)
+    cluster.all_show("pool", ["alive", "dead"])
+    until("the follower reports the leader", lambda: differs in first.alarms())
+    assert first.state("alive") == "unknown"
+
+
+globals()[ARGUMENTS[0]](*ARGUMENTS[1:])
+print("all is well")

@@ -1,0 +1,233 @@
+"""Nodes and Pyro daemons for the scenarios. The first argument of each script is the path of hearthd."""
+
+import atexit
+import contextlib
+import ctypes
+import logging
+import multiprocessing
+import os
+import re
+import signal
+import ssl
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import urllib.request
+
+import Pyro4
+import Pyro5.api
+
+HEARTHD, *ARGUMENTS = sys.argv[1:]
+PATIENCE = 60
+CHECKS = ("--health-check", "pyro", "--health-interval", "0.2")
+# Settings of the caller must not reach the servers.
+ENVIRONMENT = {name: text for name, text in os.environ.items() if not name.startswith(("HEARTH_", "PYRO_"))}
+FOLDER = tempfile.TemporaryDirectory()
+PYRO = {4: Pyro4, 5: Pyro5.api}
+OPENER = urllib.request.build_opener(
+    urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=ssl._create_unverified_context())
+)
+CLONE_NEWNET = 0x40000000
+
+
+def until(what, condition):
+    deadline = time.monotonic() + PATIENCE
+    while not condition():
+        assert time.monotonic() < deadline, "not in time: " + what
+        time.sleep(0.1)
+
+
+def enter(network):
+    """Moves this process into the network namespace of the process with this id, if there is one."""
+    if network:
+        with open(f"/proc/{network}/ns/net") as file:
+            assert ctypes.CDLL(None).setns(file.fileno(), CLONE_NEWNET) == 0
+
+
+class Node:
+    """A hearthd with an HTTP server."""
+
+    def __init__(self, *options, host="127.0.0.1", network=None):
+        self.log_file = tempfile.NamedTemporaryFile("r", dir=FOLDER.name, delete=False)  # noqa: SIM115
+        own = ["-n", host, "-p", "0", "-x", "--http", "0", "--exit-with-stdin", "--log-file", self.log_file.name]
+        launcher = ["nsenter", f"--net=/proc/{network}/ns/net"] if network else []
+        self.process = subprocess.Popen(
+            [*launcher, HEARTHD, *own, *options],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            env=ENVIRONMENT,
+        )
+        self.proxies = {}
+        atexit.register(self.kill)
+
+    def ready(self):
+        printed = ""
+        for line in self.process.stdout:
+            printed += line
+            if line.startswith("URI ="):
+                self.location = line.strip().split("@")[1]
+                self.url = re.search(r"https?://[^/\s]+", printed)[0]
+                return self
+        raise AssertionError("hearthd has exited: " + self.log())
+
+    def kill(self):
+        self.proxies.clear()
+        self.process.kill()
+        self.process.wait()
+
+    def log(self):
+        self.log_file.seek(0)
+        return self.log_file.read()
+
+    def call(self, thing, method, *arguments, family=5, **keywords):
+        if (thing, family) not in self.proxies:
+            self.proxies[thing, family] = PYRO[family].Proxy(f"PYRO:{thing}@{self.location}")
+        return getattr(self.proxies[thing, family], method)(*arguments, **keywords)
+
+    def register(self, name, uri, *tags):
+        self.call("Pyro.NameServer", "register", name, uri, metadata=set(tags))
+
+    def record(self, name):
+        return self.call("Hearth.Registry", "get", name)
+
+    def state(self, name):
+        return self.record(name)["health"]
+
+    def tagged(self, tag):
+        return sorted(self.call("Pyro.NameServer", "yplookup", meta_all=[tag]))
+
+    def summary(self):
+        return self.call("Hearth.Cluster", "status")["name_health"]
+
+    def alarms(self):
+        return " ".join(self.call("Hearth.Cluster", "health")["alarms"])
+
+    def metrics(self):
+        with OPENER.open(self.url + "/metrics") as response:
+            lines = [line for line in response.read().decode().splitlines() if not line.startswith("#")]
+        return {series: float(value) for series, value in (line.rsplit(" ", 1) for line in lines)}
+
+    def let_check(self, count, result="alive"):
+        """Waits until the node has run this many more checks with that result."""
+        series = f'hearth_health_checks_total{{result="{result}"}}'
+        goal = self.metrics()[series] + count
+        until("more checks run", lambda: self.metrics()[series] >= goal)
+
+
+class Cluster:
+    """Nodes by their ids, with data directories."""
+
+    def __init__(self, peers, options, networks=(None, None, None)):
+        self.peers, self.networks, self.nodes = peers, networks, {}
+        with open(f"{FOLDER.name}/access.toml", "w") as file:
+            file.write('[[rule]]\nwho = ["loopback", "10.66.0.0/24"]\nmay = ["read", "write", "admin"]\n')
+        for number in range(1, len(peers) + 1):
+            self.spawn(number, options)
+        for node in self.nodes.values():
+            node.ready()
+
+    def spawn(self, number, options):
+        founders = ",".join(f"{index + 1}={peer}" for index, peer in enumerate(self.peers))
+        self.nodes[number] = Node(
+            *("-s", f"rocksdb:{FOLDER.name}/{number}", "--node-id", str(number), "--initial-cluster", founders),
+            *("--insecure-peers", "--election-timeout", "600-1200", "--access", f"{FOLDER.name}/access.toml", *options),
+            host=self.peers[number - 1].split(":")[0],
+            network=self.networks[number - 1],
+        )
+        return self.nodes[number]
+
+    def lead_by(self, number):
+        node = self.nodes[number]
+
+        def leads():
+            with contextlib.suppress(Pyro5.errors.NamingError):
+                node.call("Hearth.Cluster", "transfer_leader", number)
+            return node.call("Hearth.Cluster", "status")["leader"] == number
+
+        until(f"node {number} leads", leads)
+        return node
+
+    def all_show(self, tag, names):
+        until(f"all nodes show {names}", lambda: all(node.tagged(tag) == names for node in self.nodes.values()))
+
+
+class Worker:
+    """A process with a real daemon, which has the objects `o0`, `o1`, …"""
+
+    def __init__(self, family, objects=1, network=None, key=None, validates=False, config=None, **place):
+        self.family = family
+        context = multiprocessing.get_context("fork")
+        self.pipe, other_end = context.Pipe()
+        setup = (other_end, family, objects, network, key, validates, config or {}, place or {"host": "127.0.0.1"})
+        self.process = context.Process(target=serve, args=setup, daemon=True)
+        self.process.start()
+        other_end.close()
+        atexit.register(self.kill)
+        self.location = self.pipe.recv()
+
+    def uri(self, number=0):
+        return f"PYRO:o{number}@{self.location}"
+
+    def ask(self, *command):
+        self.pipe.send(command)
+        return self.pipe.recv()
+
+    def log(self, level=logging.WARNING):
+        return [text for found, text in self.ask("log") if found >= level]
+
+    def connection_count(self):
+        return sum(text.startswith("connected ") for text in self.log(logging.DEBUG))
+
+    def pause(self):
+        os.kill(self.process.pid, signal.SIGSTOP)
+
+    def resume(self):
+        os.kill(self.process.pid, signal.SIGCONT)
+
+    def kill(self):
+        self.process.kill()
+        self.process.join()
+
+
+def serve(pipe, family, objects, network, key, validates, config, place):
+    enter(network)
+    pyro, lines = PYRO[family], []
+    for name, value in config.items():
+        setattr(pyro.config, name, value)
+
+    class Recorder(logging.Handler):
+        def emit(self, record):
+            lines.append((record.levelno, str(record.msg)))
+
+    logger = logging.getLogger(f"Pyro{family}")
+    logger.setLevel(logging.DEBUG)
+    logger.addHandler(Recorder())
+
+    @pyro.expose
+    class Thing:
+        def where(self):
+            return daemon.locationStr
+
+    class Strict(pyro.Daemon):
+        def validateHandshake(self, conn, data):
+            logger.error("a wrong password")
+            raise ValueError("wrong password")
+
+    daemon = (Strict if validates else pyro.Daemon)(**place)
+    if key:
+        daemon._pyroHmacKey = key
+    for number in range(objects):
+        daemon.register(Thing(), f"o{number}")
+    threading.Thread(target=daemon.requestLoop, daemon=True).start()
+    pipe.send(daemon.locationStr)
+    commands = {
+        "log": lambda: list(lines),
+        "register": lambda name: str(daemon.register(Thing(), name)),
+        "unregister": daemon.unregister,
+    }
+    while True:
+        command, *arguments = pipe.recv()
+        pipe.send(commands[command](*arguments))

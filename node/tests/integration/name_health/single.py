@@ -1,0 +1,141 @@
+"""Health checks on a single node.
+
+usage: single.py HEARTHD hiding PORT | marks | sharing
+"""
+
+import time
+
+import Pyro4
+import Pyro5.api
+from lab import ARGUMENTS, CHECKS, FOLDER, Node, Worker, until
+
+# No program has port 1.
+DEAD = [f"PYRO:o@127.0.1.{number}:1" for number in range(1, 30)]
+
+
+def hiding(port):
+    four, five = Worker(4, host="127.0.0.1", port=int(port)), Worker(5, objects=2)
+    node = Node(*CHECKS).ready()
+
+    def shows(*names):
+        until(f"only {names} are shown", lambda: node.tagged("pool") == sorted(names))
+        for query in ("metadata_all", "metadata_any"):
+            assert sorted(node.call("Pyro.NameServer", "list", family=4, **{query: ["pool"]})) == sorted(names)
+        assert sorted(node.call("Pyro.NameServer", "yplookup", meta_any=["pool"])) == sorted(names)
+
+    node.register("four", four.uri(), "pool")
+    node.register("five", five.uri(), "pool")
+    node.register("alias", "PYRONAME:four")
+    until("both are checked", lambda: node.state("four") == node.state("five") == "healthy")
+    before, changed = node.record("four"), node.summary()["changed"]
+    assert before["health_since"] and before["health_reason"] is None, before
+
+    four.kill()
+    shows("five")
+    record = node.record("four")
+    assert (record["health"], record["health_reason"]) == ("unhealthy", "the connection is refused"), record
+    assert record["revision"] == before["revision"]
+    assert node.summary()["changed"] != changed and node.summary()["unhealthy_daemons"] == 1
+    for resolve in (Pyro4.resolve, Pyro5.api.resolve):
+        assert {str(resolve(f"PYROMETA:pool@{node.location}")) for _ in range(10)} == {five.uri()}
+    assert str(node.call("Pyro.NameServer", "lookup", "four")) == four.uri()
+    assert node.call("Pyro.NameServer", "count") == len(node.call("Pyro.NameServer", "list")) == 4
+    assert sorted(node.call("Pyro.NameServer", "list", prefix="f")) == ["five", "four"]
+
+    five.pause()
+    # An object that may not answer is better than none.
+    until("all are unhealthy", lambda: node.state("five") == "unhealthy")
+    shows("four", "five")
+    # Another family takes over the address.
+    successor = Worker(5, host="127.0.0.1", port=int(port))
+    shows("four")
+    five.resume()
+    shows("four", "five")
+    assert five.log() == successor.log() == []
+
+    node.register("second", five.uri(1), "pool")
+    five.ask("unregister", "o1")
+    shows("four", "five")
+    assert node.record("second")["health_reason"] == "the daemon does not have the object"
+    five.ask("register", "o1")
+    shows("four", "five", "second")
+
+    # The guard does not hold back refusals, however many.
+    odd = 'dead "\\\n'
+    for number, uri in enumerate(DEAD):
+        node.register(f"{odd}{number}", uri, "pool")
+    shows("four", "five", "second")
+    counts = {
+        f'hearth_health_names{{state="{state}"}}': count
+        for state, count in (("healthy", 3), ("unhealthy", 29), ("unknown", 1))
+    }
+    counts["hearth_health_unhealthy_daemons"] = 29
+    until("the metrics count them", lambda: counts.items() <= node.metrics().items())
+    assert node.metrics()[r'hearth_health_unhealthy_since_seconds{name="dead \"\\\n0"}'] > 1e9
+    assert node.state("alias") == "unknown" and node.alarms() == ""
+    for line in (f'a daemon is unhealthy now daemon="{four.location}"', "a daemon is healthy now", 'object="o1"'):
+        until(f"the log has {line}", lambda line=line: line in node.log())
+
+
+def marks():
+    worker, storage = Worker(5), ("-s", f"rocksdb:{FOLDER.name}/names")
+    tcp = ("--health-check", "tcp", "--health-interval", "0.2")
+    node = Node(*storage, *tcp).ready()
+    node.register("alive", worker.uri(), "pool")
+    # A connection does not tell that the object is missing.
+    node.register("missing", worker.uri(7), "pool")
+    for number in range(120):
+        node.register(f"dead.{number}", f"PYRO:o@127.0.1.{number + 1}:1", "pool")
+    until("the dead are hidden", lambda: node.tagged("pool") == ["alive", "missing"])
+    until("the metrics count them", lambda: node.metrics()['hearth_health_names{state="unhealthy"}'] == 120)
+    assert sum(series.startswith("hearth_health_unhealthy_since") for series in node.metrics()) == 100
+    assert node.log().count("is unhealthy now") == 100
+    node.call("Pyro.NameServer", "remove", prefix="dead.1")
+    until("marks go with their names", lambda: node.summary()["unhealthy_daemons"] == 89)
+    summary = node.summary()
+
+    node.kill()
+    node = Node(*storage, *tcp).ready()
+    assert node.tagged("pool") == ["alive", "missing"]
+    index = node.metrics()["hearth_raft_last_log_index"]
+    node.let_check(3 * 89, "unreachable")
+    assert (node.summary(), node.metrics()["hearth_raft_last_log_index"]) == (summary, index)
+
+    node.kill()
+    node = Node(*storage, "--health-interval", "3").ready()
+    assert len(node.tagged("pool")) == 91 and node.state("dead.0") == node.state("alive") == "unknown"
+    assert (node.summary()["check"], node.summary()["unhealthy_daemons"]) == ("off", 0)
+    until("the marks are dropped", lambda: node.metrics()['hearth_health_transitions_total{state="unknown"}'] == 90)
+    assert "--health-interval has no effect while health checks are off" in node.log()
+
+
+def sharing():
+    worker, settings = Worker(5, objects=50), f"{FOLDER.name}/hearthd.toml"
+    with open(settings, "w") as file:
+        file.write("autoclean = 3")
+    node = Node(*CHECKS, "--config", settings).ready()
+    for number in range(50):
+        uri = worker.uri(number)
+        node.register(f"n{number}", uri.replace("127.0.0.1", "localhost") if number % 2 else uri)
+    until("both spellings are checked", lambda: node.state("n0") == node.state("n1") == "healthy")
+    node.let_check(3)
+
+    def counts():
+        """Returns the daemon's connections, the health checks and autoclean's findings, at a moment between checks."""
+        while True:
+            connection_count, metrics = worker.connection_count(), node.metrics()
+            if connection_count == worker.connection_count():
+                checks = [metrics[f'hearth_{kind}_checks_total{{result="alive"}}'] for kind in ("health", "autoclean")]
+                return connection_count, *checks
+
+    first, began = counts(), time.monotonic()
+    until("autoclean has had two rounds", lambda: counts()[2] >= first[2] + 4)
+    connection_count, check_count, _ = (after - before for after, before in zip(counts(), first))
+    # One check may be under way at either end.
+    assert abs(connection_count - check_count) <= 1, (connection_count, check_count)
+    # A slow machine only lowers the number of checks.
+    assert check_count <= (time.monotonic() - began) / (0.2 * 0.85) + 2, check_count
+
+
+globals()[ARGUMENTS[0]](*ARGUMENTS[1:])
+print("all is well")
