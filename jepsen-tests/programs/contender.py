@@ -40,7 +40,7 @@ while True:
     with hearth.elect(name, uri, ttl=int(ttl), ns=ns) as term:
         first = time.monotonic_ns()
         hold(term, first, 0)
-        fate = random.choices(["short", "long", "stop", "exit"], [6, 2, 1, 1])[0]
+        fate = random.choices(["short", "long", "stop", "exit"], [5, 1, 3, 1])[0]
         if fate == "stop":
             os.kill(os.getpid(), signal.SIGSTOP)
         hold(term, first, random.uniform(0, 3 * int(ttl) if fate == "long" else 0.5))

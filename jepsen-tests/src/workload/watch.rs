@@ -156,7 +156,6 @@ async fn follow(at: u32, mut since: String, stage: Arc<Stage>) -> Result<()> {
     let number = 200 + at;
     let (mut client, mut random) = (stage.client(number), stage.random(number));
     loop {
-        // The first watcher stays for long, and the last one falls behind between its streams.
         let count = random.random_range(1..=if at == 0 { 1_000 } else { 60 });
         let (call, mut items) = (stage.recorder.now(), Vec::new());
         let answer = match take(&mut client, &since, count, &mut items).await {
@@ -174,8 +173,18 @@ async fn follow(at: u32, mut since: String, stage: Arc<Stage>) -> Result<()> {
             since = item.revision;
         }
         client.move_on();
-        let pauses = if at + 1 == WATCHER_COUNT { 1..5 } else { 1..2 };
-        tokio::time::sleep(PAUSE / 2 * random.random_range(pauses)).await;
+        // The first watcher stays away for long, so that it also resumes from before the snapshot of a node.
+        let pause_count = if at == 0 {
+            random.random_range(1..100)
+        } else {
+            1
+        };
+        for _ in 0..pause_count {
+            tokio::time::sleep(PAUSE).await;
+            if stage.is_over() {
+                break;
+            }
+        }
     }
 }
 
