@@ -8,6 +8,7 @@ It tries the name servers in turn, and prints "registered" when one has its name
 import importlib
 import itertools
 import sys
+import threading
 import time
 
 family, servers, name, tag, host, port = sys.argv[1:]
@@ -22,6 +23,8 @@ class Worker:
 
 daemon = pyro.Daemon(host=host, port=int(port))
 uri = daemon.register(pyro.expose(Worker)(), name)
+# The name may be checked long before a node under faults confirms its registration.
+threading.Thread(target=daemon.requestLoop, daemon=True).start()
 for server in itertools.cycle(servers.split(",")):
     try:
         with pyro.Proxy(f"PYRO:Pyro.NameServer@{server}") as ns:
@@ -31,4 +34,4 @@ for server in itertools.cycle(servers.split(",")):
     except errors.PyroError:
         time.sleep(0.1)
 print("registered")
-daemon.requestLoop()
+threading.Event().wait()
