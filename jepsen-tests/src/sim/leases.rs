@@ -1,6 +1,6 @@
 //! Clients that hold leases, and the checker of their expiry.
 //!
-//! Each lease has one name, and is renewed through any node until it is left to expire. It expires *early* if a disk
+//! Each lease has one name, and is renewed through one node or all until it is left to expire. It expires *early* if a disk
 //! removes its name before the time that the grant or a renewal has promised, counted from the moment of the call. It is
 //! *late* if it outlasts its time by two seconds although one leader has answered reads and writes all the while.
 
@@ -37,6 +37,10 @@ const PATIENCE: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 struct Held {
     duration: Duration,
+    /// The node through which it was granted.
+    home: u64,
+    /// True if it is renewed through the other nodes, too.
+    is_shared: bool,
     /// The clients renew it until then.
     wanted_until: Duration,
     /// It must last until then.
@@ -98,17 +102,12 @@ impl Leases {
         (problems, counts)
     }
 
-    /// Grants and renews leases through one node, and looks for late ones while it leads, until `is_over` is set.
+    /// Grants and renews leases through one node, until `is_over` is set, and looks for late ones while it leads.
     pub(super) async fn work(&self, replica: &Replica, mut random: SmallRng, is_over: &AtomicBool) {
         let holding = async {
             while !is_over.load(Ordering::Relaxed) {
-                sleep(Duration::from_millis(random.random_range(20..300))).await;
-                let wanted = {
-                    let book = self.lock();
-                    let wanted = book.leases.iter().filter(|(_, it)| it.wanted_until > now());
-                    wanted.map(|(&id, _)| id).choose(&mut random)
-                };
-                match wanted.filter(|_| random.random_ratio(7, 8)) {
+                sleep(Duration::from_millis(random.random_range(20..200))).await;
+                match self.choose(replica.node_id(), &mut random) {
                     Some(id) => self.renew(replica, id).await,
                     None => self.grant(replica, &mut random).await,
                 }
@@ -117,9 +116,19 @@ impl Leases {
         tokio::join!(holding, self.look_for_late(replica, is_over));
     }
 
+    /// Returns a lease to renew through `node`; `None` if that node needs a new one of its own.
+    fn choose(&self, node: u64, random: &mut SmallRng) -> Option<LeaseId> {
+        let book = self.lock();
+        let wanted = book.leases.iter().filter(|(_, it)| it.wanted_until > now());
+        let own = wanted.clone().find(|(_, it)| it.home == node);
+        let other = wanted.filter(|(_, it)| it.is_shared).choose(random);
+        let (&id, _) = other.filter(|_| random.random_ratio(1, 4)).or(own)?;
+        Some(id)
+    }
+
     async fn grant(&self, replica: &Replica, random: &mut SmallRng) {
         let (id, sent) = (LeaseId(random.random()), now());
-        let duration = Duration::from_millis(random.random_range(300..2000));
+        let duration = Duration::from_millis(random.random_range(300..1200));
         let grant = Command::Lease(LeaseCommand::Grant {
             id,
             duration,
@@ -132,6 +141,8 @@ impl Leases {
         }
         let held = Held {
             duration,
+            home: replica.node_id(),
+            is_shared: random.random_ratio(1, 3),
             wanted_until: now() + Duration::from_millis(random.random_range(0..5000)),
             promised_until: sent + duration,
             touched: now(),
@@ -173,7 +184,7 @@ impl Leases {
     async fn look_for_late(&self, replica: &Replica, is_over: &AtomicBool) {
         // The term of the last answer, its time, and the time of the first answer in the row.
         let (mut term, mut last, mut since) = (0, now(), now());
-        while !is_over.load(Ordering::Relaxed) {
+        while !is_over.load(Ordering::Relaxed) || replica.lease_count() > 0 {
             sleep(ANSWER_DURATION_MAX / 3).await;
             let leads = || {
                 let status = replica.status();

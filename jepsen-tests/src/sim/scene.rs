@@ -260,6 +260,11 @@ pub(super) fn play(seed: u64) -> Report {
         record.problem(error);
     }
     let healing = scene.sim.elapsed() - disturbed;
+    if record.problems().is_empty()
+        && let Err(error) = outlast_leases(&mut scene)
+    {
+        record.problem(error);
+    }
     let installs = scene.install_count();
     // A disaster loses acknowledged writes, so the checkers judge the history before it.
     let history = record.history();
@@ -295,6 +300,27 @@ pub(super) fn play(seed: u64) -> Report {
         undecided,
         problems: record.problems(),
     }
+}
+
+/// Waits until the leases have expired, which nobody renews any more.
+///
+/// # Errors
+/// A description if this takes longer than [`LIVENESS_DURATION_MAX`].
+fn outlast_leases(scene: &mut Scene<'_>) -> Result<(), String> {
+    let end = scene.sim.elapsed() + LIVENESS_DURATION_MAX;
+    let has_leases = |node: &Rc<Node>| {
+        let replica = node.replica.borrow();
+        replica.as_ref().is_some_and(|it| it.lease_count() > 0)
+    };
+    while scene.expected().iter().any(has_leases) {
+        if scene.sim.elapsed() > end {
+            return Err(format!(
+                "leases are left {LIVENESS_DURATION_MAX:?} after healing"
+            ));
+        }
+        scene.step()?;
+    }
+    Ok(())
 }
 
 /// Lets all hosts die, makes a new cluster of what is left, and checks it.
