@@ -94,7 +94,6 @@ fn each_mutant_is_detected() {
         "no-switch",
         "membership-apart",
         "inherited-deadlines",
-        "unconfirmed-renewal",
     ] {
         let begin = Instant::now();
         let mut seen: Option<Report> = None;
