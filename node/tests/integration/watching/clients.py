@@ -53,7 +53,8 @@ class Node:
         deadline = time.monotonic() + PATIENCE
         while (found := self.gauge(name)) != count:
             assert time.monotonic() < deadline, f"{found} {name}, not {count}"
-            time.sleep(0.01)
+            # Slower than the limit on calls that one case sets.
+            time.sleep(0.08)
 
     def memory(self):
         return 1024 * int(re.search(r"RssAnon:\s+(\d+)", pathlib.Path(f"/proc/{self.pid}/status").read_text())[1])
@@ -236,6 +237,7 @@ def hang_up(node):
 
 
 def streams(node):
+    connect = socket.socket.connect
     for family in FAMILIES:
         registry, daemon = node.proxy(family), node.proxy(family, "Pyro.Daemon")
         stream = registry.watch("s.")
@@ -264,7 +266,7 @@ def streams(node):
         with raises(PYRO, "item stream terminated"):
             next(stream)
 
-        stream, connect = registry.watch("s."), socket.socket.connect
+        stream = registry.watch("s.")
         node.register("s.4")
         with mock.patch("socket.socket.connect", lambda it, to: (it.bind(("127.0.0.2", 0)), connect(it, to))):
             other = family.Proxy(f"PYRO:Pyro.Daemon@127.0.0.1:{node.port}")
@@ -371,12 +373,22 @@ def stop(node):
 
 def cluster(first, second, stale):
     everything = [f"c.{number}" for number in range(40)]
-    start = first.proxy().events()["revision"]
     future = begin(lambda: second.proxy(Pyro5.api).wait("c.0"))
     second.until("waits", 1)
     lagging = stale.proxy()
     lagging._pyroBind()
+    # Behind a change that is in flight, the paused node gets a large removal and a brief registration in one message.
+    first.register("large.1", "large.2", uri="PYRO:" + "o" * 70_000 + "@h:1")
+    lagging.wait("large.2")
+    brief = begin(lambda: stale.proxy().wait("brief"))
+    stale.until("waits", 1)
     os.kill(stale.pid, signal.SIGSTOP)
+    first.register("in flight")
+    time.sleep(0.3)
+    first.ns().remove(prefix="large.")
+    first.register("brief")
+    first.ns().remove("brief")
+    start = first.proxy().events()["revision"]
     first.register(*everything[:20])
     assert future.result()["name"] == "c.0"
     items = take(first.proxy().watch("c.", start), 10)
@@ -385,6 +397,7 @@ def cluster(first, second, stale):
     os.kill(stale.pid, signal.SIGCONT)
     second.register(*everything[20:])
     assert names(items + future.result()) == everything
+    assert brief.result()["name"] == "brief"
     assert second.proxy().history("c.39") == future.result()[-1:]
     assert next(second.proxy().watch(since="7.1"))["event"] == "reset"
 
