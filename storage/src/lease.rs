@@ -269,6 +269,16 @@ impl Registry {
         Ok(self.scan_leases(&key, &key, 1)?.pop().map(|found| found.1))
     }
 
+    /// Returns the client of a lease and the number of its names, without reading those.
+    ///
+    /// # Errors
+    /// [`StoreError`].
+    pub fn lease_head(&self, id: LeaseId) -> Result<Option<(String, u64)>, StoreError> {
+        let value = self.store().extra(&id.key())?;
+        let record = value.as_deref().map(read_lease).transpose()?;
+        Ok(record.map(|record| (record.client, record.name_count)))
+    }
+
     /// Returns up to `count_max` leases in the order of their ids, from the first one above `after`.
     ///
     /// # Errors

@@ -244,7 +244,8 @@ impl Registry {
         }
     }
 
-    /// Returns the lease of an entry that was just read, even if its name has changed since. Reads memory only.
+    /// Returns the lease of an entry that was just read, even if its name has changed since. Reads memory only, except
+    /// at its first use and around an install.
     ///
     /// # Errors
     /// [`StoreError`].

@@ -208,7 +208,7 @@ impl Service {
         let (names, revisions) = (found.entries.into_iter(), Revisions::of(&self.replica));
         let record = |(name, entry): (Name, Entry)| {
             let registered_from = origin(&name, &entry.uri).map(|it| it.to_string());
-            let (lease, health) = (self.replica.lease_of(&name, &entry), view.of(&entry.uri));
+            let (lease, health) = (self.replica.lease_of(&entry), view.of(&entry.uri));
             NameRecord {
                 registered_from,
                 ..self.record_with((name, entry), revisions, lease, health)
@@ -226,7 +226,7 @@ impl Service {
     }
 
     pub(super) fn record(&self, (name, entry): (Name, Entry), revisions: Revisions) -> NameRecord {
-        let lease = self.replica.lease_of(&name, &entry);
+        let lease = self.replica.lease_of(&entry);
         let health = self.health_view().of(&entry.uri);
         self.record_with((name, entry), revisions, lease, health)
     }

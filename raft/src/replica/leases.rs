@@ -14,12 +14,21 @@ use crate::types::Standing;
 const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(200));
 
 impl Replica {
-    /// Returns a lease in this node's own copy. Call [`Self::read_barrier`] first for a linearizable answer.
+    /// Returns a lease in this node's own copy. Call [`Self::read_barrier`] first for a linearizable answer. Reads all
+    /// of its names, and blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`].
     pub fn lease(&self, id: LeaseId) -> Result<Option<Lease>, StoreError> {
         self.shared.storage()?.registry.lease(id)
+    }
+
+    /// Returns the client of a lease in this node's own copy, and the number of its names. Cheap.
+    ///
+    /// # Errors
+    /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`].
+    pub fn lease_head(&self, id: LeaseId) -> Result<Option<(String, u64)>, StoreError> {
+        self.shared.storage()?.registry.lease_head(id)
     }
 
     /// Returns up to `count_max` leases of this node's own copy in the order of their ids, from the first one above
@@ -35,9 +44,9 @@ impl Replica {
         self.shared.storage()?.registry.leases(after, count_max)
     }
 
-    /// Returns the lease of an entry that was just read or written under this name, even if the name has changed
+    /// Returns the lease of an entry that was just read or written, even if its name has changed
     /// since. Cheap. `None` also after the storage was closed or has failed.
-    pub fn lease_of(&self, _name: &str, entry: &Entry) -> Option<LeaseId> {
+    pub fn lease_of(&self, entry: &Entry) -> Option<LeaseId> {
         self.shared.open()?.registry.lease_of(entry).ok()?
     }
 

@@ -5,7 +5,7 @@ mod rights;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use hearth_storage::{Command, Lease, LeaseCommand, LeaseId, Name, Refusal, Reply};
+use hearth_storage::{Command, Lease, LeaseCommand, LeaseId, Name, Refusal, Reply, StoreError};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -18,6 +18,9 @@ const SECONDS: RangeInclusive<f64> = 2.0..=604_800.0;
 
 /// Approximate maximum number of bytes of the names in the description of a lease.
 const NAMES_LEN_MAX: usize = 1 << 20;
+
+/// Maximum number of names of a lease that are read on a reactor thread.
+const INLINE_COUNT_MAX: u64 = 16;
 
 /// A lease.
 #[derive(Debug, Serialize, ToSchema)]
@@ -111,6 +114,17 @@ impl Service {
         }
     }
 
+    /// Returns a lease with its names from this node's own copy.
+    async fn read_lease(&self, caller: &Caller, id: LeaseId) -> Result<Option<Lease>, StoreError> {
+        let head = self.replica.lease_head(id)?;
+        if head.is_none_or(|(_, name_count)| name_count <= INLINE_COUNT_MAX) {
+            return self.replica.lease(id);
+        }
+        let replica = self.replica.clone();
+        let read = move |_: &_| replica.lease(id);
+        self.long_work.run(caller.presence(), read).await
+    }
+
     /// Gives a lease its full time again, and returns that time. Writes neither to the log nor to the audit log.
     ///
     /// # Errors
@@ -157,7 +171,8 @@ impl Reader<'_> {
         let left = service.replica.lease_time_left(id, service.deadline());
         let left = left.await.map_err(reads::refusal)?;
         service.catch_up().await?;
-        let (left, lease) = left.zip(service.replica.lease(id)?).ok_or(unknown(id))?;
+        let lease = service.read_lease(self.caller, id).await?;
+        let (left, lease) = left.zip(lease).ok_or(unknown(id))?;
         let mut len = 0;
         let fits = |name: &Name| {
             len += name.len();

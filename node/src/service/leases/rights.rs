@@ -8,14 +8,14 @@
 //! lease, and add names to that of another unrestricted client, so that it can move between nodes that see it at different
 //! addresses.
 
-use hearth_storage::{Lease, LeaseId};
+use hearth_storage::{LeaseId, Name};
 use hearth_wire::access::Ask;
 
 use super::{parse, unknown};
 use crate::service::permission::Reach;
 use crate::service::{Caller, Service, ServiceError};
 
-/// Precedes the holder in [`Lease::client`] if it was unrestricted.
+/// Precedes the holder in [`Lease::client`](hearth_storage::Lease::client) if it was unrestricted.
 const UNRESTRICTED: &str = "* ";
 
 /// A call about a lease that exists.
@@ -37,7 +37,7 @@ impl Use {
 }
 
 impl Service {
-    /// Checks that `caller` may be granted a lease, and returns it as [`Lease::client`].
+    /// Checks that `caller` may be granted a lease, and returns it as [`Lease::client`](hearth_storage::Lease::client).
     pub(super) fn permit_grant(&self, caller: &Caller) -> Result<String, ServiceError> {
         if self.is_unrestricted(caller) {
             return Ok(format!("{UNRESTRICTED}{}", self.owner(caller).text));
@@ -59,18 +59,17 @@ impl Service {
             return parse(id);
         }
         let id = parse(id)?;
-        let is_allowed = |lease: &Lease| self.may_use(caller, lease, purpose);
         // This node's copy may be behind. That is good enough to allow what removes nothing, but not to refuse it.
-        if purpose != Use::Revoke && self.replica.lease(id)?.is_some_and(|it| is_allowed(&it)) {
+        if purpose != Use::Revoke && self.may_use(caller, id, purpose).await? {
             return Ok(id);
         }
         self.catch_up().await?;
-        let lease = self.replica.lease(id)?.ok_or_else(|| unknown(id))?;
-        if is_allowed(&lease) {
+        if self.may_use(caller, id, purpose).await? {
             return Ok(id);
         }
+        let (client, name_count) = self.replica.lease_head(id)?.ok_or_else(|| unknown(id))?;
         let verdict = match purpose {
-            Use::Renew | Use::Revoke if !lease.names.is_empty() => {
+            Use::Renew | Use::Revoke if name_count > 0 => {
                 "do not let this client change all of its names"
             }
             _ => "leave that to the client that it was granted to",
@@ -78,31 +77,52 @@ impl Service {
         let text = id.to_string();
         let denied = self.gate.deny(caller, purpose.what(), Some(&text), verdict);
         // A client that may not read is not told that the lease of another one exists.
-        let may_know = self.holds(caller, &lease) || self.may_read(caller);
+        let may_know = self.holds(caller, &client) || self.may_read(caller);
         Err(if may_know { denied } else { unknown(id) })
     }
 
-    fn may_use(&self, caller: &Caller, lease: &Lease, purpose: Use) -> bool {
+    /// Returns true if this node's own copy has the lease, and `caller` may use it.
+    async fn may_use(
+        &self,
+        caller: &Caller,
+        id: LeaseId,
+        purpose: Use,
+    ) -> Result<bool, ServiceError> {
         if purpose == Use::Attach {
-            let is_shared = lease.client.starts_with(UNRESTRICTED) && self.is_unrestricted(caller);
-            return is_shared || self.holds(caller, lease);
+            return Ok(self.replica.lease_head(id)?.is_some_and(|(client, _)| {
+                let is_shared = client.starts_with(UNRESTRICTED) && self.is_unrestricted(caller);
+                is_shared || self.holds(caller, &client)
+            }));
         }
+        let Some(lease) = self.read_lease(caller, id).await? else {
+            return Ok(false);
+        };
         if lease.names.is_empty() {
-            return self.holds(caller, lease);
+            return Ok(self.holds(caller, &lease.client));
         }
-        let mut names = lease.names.iter();
-        names.all(|name| match self.reach(caller, Ask::Write(name)) {
+        for name in lease.names {
+            if !self.may_change(caller, name) {
+                return Ok(false);
+            }
+            // A lease may have thousands of names.
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok(true)
+    }
+
+    fn may_change(&self, caller: &Caller, name: Name) -> bool {
+        match self.reach(caller, Ask::Write(&name)) {
             Reach::Nothing => false,
             Reach::All => true,
-            Reach::Own(owner) => match self.applied_entry(name.clone()) {
+            Reach::Own(owner) => match self.applied_entry(name) {
                 Ok((_, entry)) => entry.owner == Some(owner),
                 Err(error) => matches!(error, ServiceError::UnknownName(_)),
             },
-        })
+        }
     }
 
-    fn holds(&self, caller: &Caller, lease: &Lease) -> bool {
-        self.owner(caller).is(holder(&lease.client))
+    fn holds(&self, caller: &Caller, client: &str) -> bool {
+        self.owner(caller).is(holder(client))
     }
 
     fn is_unrestricted(&self, caller: &Caller) -> bool {
@@ -114,7 +134,7 @@ fn holder(client: &str) -> &str {
     client.strip_prefix(UNRESTRICTED).unwrap_or(client)
 }
 
-/// Returns [`Lease::client`] for people: without the facts that recognise the machine of a local client.
+/// Returns [`Lease::client`](hearth_storage::Lease::client) for people: without the facts that recognise the machine of a local client.
 pub(super) fn shown(client: &str) -> &str {
     let holder = holder(client);
     match holder.split_once(' ') {

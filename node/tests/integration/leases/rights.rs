@@ -114,6 +114,15 @@ fn a_lease_needs_the_right_to_its_names_and_stays_its_holders() {
     renew(&mut client(cluster.node(2), 6), lease).unwrap();
     assert_eq!(revoke(owner, lease), Ok(Value::Int(1)));
 
+    // A large lease is read in another thread, by the same rules.
+    let lease = &grant(owner, 600);
+    for number in 0..40 {
+        register(owner, &format!("seat.{number}"), lease).unwrap();
+    }
+    renew(owner, lease).unwrap();
+    raised(renew(rival, lease), DENIED);
+    assert_eq!(revoke(owner, lease), Ok(Value::Int(40)));
+
     // Clients that may change every name share their leases. One name among others gives no right to the lease.
     let lease = &grant(all, 600);
     raised(register(a, "a.1", lease), DENIED);
