@@ -59,6 +59,13 @@ impl Record {
         }
     }
 
+    /// Leaves the questions about the daemon's objects to the other nodes, while only they reach it.
+    pub(super) fn delegate(&mut self, objects: &BTreeSet<String>) {
+        if self.is_out_of_reach && self.miss_count == 0 {
+            self.doubted = first_of(objects.clone());
+        }
+    }
+
     /// Returns the objects to ask the other nodes about with the next check. `None` if they need not be asked.
     pub(super) fn doubts(&self) -> Option<&BTreeSet<String>> {
         (self.is_out_of_reach || !self.doubted.is_empty()).then_some(&self.doubted)
@@ -116,7 +123,11 @@ impl Record {
         }
         if is_reached {
             self.miss_count = 0;
-            return Judgement::Healthy(BTreeSet::new());
+            let is_gone = |object: &String| {
+                reached.clone().all(|missing| missing.contains(object))
+                    && (is_marked(object) || reached.clone().count() > 1)
+            };
+            return Judgement::Healthy(doubted.into_iter().filter(is_gone).collect());
         }
         self.miss_count = self.miss_count.saturating_add(1);
         let failure_of = |outcome: &Outcome| match outcome {
@@ -133,6 +144,7 @@ impl Record {
         self.has_failed = !failures.is_empty();
         match failures.first() {
             _ if self.miss_count < 2 => Judgement::Undecided,
+            None if had_failed => Judgement::Undecided,
             None => Judgement::Unknown,
             Some(_) if !had_failed || state == Health::Unhealthy => Judgement::Undecided,
             Some(failure) if failures.len() > usize::from(are_needed) => {
@@ -177,6 +189,7 @@ mod tests {
         let judge = |check: &str| {
             let mut outcomes: Vec<_> = check.chars().filter(|it| *it != '-').map(outcome).collect();
             let (own, are_needed) = (outcomes.remove(0), check.len() > 1);
+            record.delegate(&["o".to_owned()].into());
             let opinions = record.doubts().map(|_| Opinions {
                 outcomes,
                 are_needed,
@@ -212,7 +225,9 @@ mod tests {
             ("aaa rra rra rra rrr rrr rra", "hhhhhuh"),
             // This node cannot check it; the others can, or cannot either.
             ("aaa ?aa ?aa ?rr ?rr", "hhhhu"),
-            ("a ? ? r r ? ?", "hh??u??"),
+            ("a ? ? r r ? ?", "hh??uu?"),
+            // One check without a result does not bring it back.
+            ("r r ? r r", "?uuuu"),
             ("aaa r?? r??", "hh?"),
             ("f f f a f f", "???hhu"),
         ] {
@@ -226,6 +241,8 @@ mod tests {
             ("a m a m m m a", "hhhhmmh"),
             ("mmm mmm mmm aaa", "hmmh"),
             ("mmm mma m-- mrr mm-", "hhhhm"),
+            // Only the other nodes reach the daemon.
+            ("aaa ?mm ?mm ?mm ?m- ?ma ?m-", "hhhmmhh"),
         ] {
             assert_eq!(states(checks), expected, "{checks}");
         }

@@ -236,6 +236,7 @@ impl<'a> Monitor<'a> {
                 continue;
             }
             let mut position = None;
+            daemon.record.delegate(&daemon.objects);
             if let Some(objects) = daemon.record.doubts() {
                 let len = objects_len + objects.iter().map(String::len).sum::<usize>();
                 if doubts.len() == members::DAEMON_COUNT_MAX || len > members::OBJECTS_LEN_MAX {

@@ -44,6 +44,7 @@ const HEAD_START: Duration = Duration::from_millis(250);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(3);
 
 const SLOW_LOOKUP: &str = "host names are not resolved in time";
+const NO_ROUTE: &str = "the network is unreachable";
 const NO_LOOKUP: &str = "host names cannot be resolved";
 
 /// A connection of any kind.
@@ -119,7 +120,12 @@ impl Connector {
                 Err(report) => best = best.min(report.finding),
             }
         }
-        Err(Report::new(best.verdict, best.is_far))
+        let report = Report::new(best.verdict, best.is_far);
+        // A router reports a lost route in the same way. The other nodes and the guard tell whose fault it is.
+        Err(match best.verdict {
+            Verdict::Hindered(NO_ROUTE) => report.failing(Failure::Silent),
+            _ => report,
+        })
     }
 
     /// Returns the first IPv4 and the first IPv6 address of `host`, in this order.
@@ -217,7 +223,7 @@ fn hindrance(error: &io::Error) -> Option<&'static str> {
         Errno::MFILE | Errno::NFILE => Some("too many open files"),
         Errno::NOBUFS | Errno::NOMEM => Some("no memory for a socket"),
         Errno::ADDRNOTAVAIL | Errno::AGAIN => Some("no free local port"),
-        Errno::NETDOWN | Errno::NETUNREACH => Some("the network is unreachable"),
+        Errno::NETDOWN | Errno::NETUNREACH => Some(NO_ROUTE),
         Errno::ACCESS | Errno::PERM => Some("the system forbids the connection"),
         _ => None,
     }

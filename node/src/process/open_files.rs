@@ -76,7 +76,8 @@ pub(crate) fn make_room_for(config: &NodeConfig) -> usize {
         None => 0,
     };
     let has_http = config.http.bind.is_some();
-    let has_checks = config.autoclean.is_some() || config.health.check.is_some();
+    // A member without checks of its own confirms those of the leader.
+    let has_checks = config.autoclean.is_some() || config.health.check.is_some() || peer_count > 0;
     let parts = [has_http.then_some(HTTP), has_checks.then_some(CHECKS)];
     let room = room_within(limit, parts.into_iter().flatten(), peer_count);
     if room < wanted {

@@ -11,9 +11,9 @@ THERE = inside("read id rest < /proc/self/stat; echo $id")
 
 
 def opinion():
-    # Only the other machine has a way to this address.
+    # Only the other machine has a way to this address. Here it is "network unreachable", as behind a lost route.
     inside("ip address add 10.77.0.1/32 dev lo")
-    run("ip", "route", "add", "unreachable", "10.77.0.1")
+    run("ip", "route", "add", "throw", "10.77.0.1")
     hidden, near = Worker(5, network=THERE, host="10.77.0.1"), Worker(5, host="10.66.0.1")
     cluster = Cluster(("10.66.0.1:9201", "10.66.0.1:9202", "10.66.0.2:9203"), CHECKS, (None, None, THERE))
     leader = cluster.lead_by(1)
