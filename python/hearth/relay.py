@@ -76,6 +76,8 @@ class Relay:
         self._node: Channel | None = None
         #: The memory of the current request and its response.
         self._room = contextlib.ExitStack()
+        #: False during a oneway call, which is passed on even if its client has gone.
+        self._client_waits = True
 
     def run(self) -> None:
         """Returns when the client has gone, or has been disconnected."""
@@ -137,6 +139,7 @@ class Relay:
         """Returns the response of the first node that serves, or else an error."""
         search = Search(self._upstream.rotation, self._upstream.timeout, first=self._endpoint)
         self._refusal: Frame | None = None
+        self._client_waits = not request.is_oneway
         for endpoint in search:
             try:
                 response = attempt(search, endpoint)
@@ -155,7 +158,7 @@ class Relay:
         search.failed(endpoint, failure)
         self._upstream.note(endpoint, failure)
         self._leave_node()
-        if readable([self._client.socket], 0):
+        if self._client_waits and readable([self._client.socket], 0):
             self._expect_client()
 
     def _error(self, request: Frame, text: str) -> Frame | None:
@@ -256,7 +259,7 @@ class Relay:
     def _exchange(self, node: Channel, request: Frame) -> Frame:
         with _as_node_failure():
             node.send(request.data)
-            watched = [node.socket, self._client.socket]
+            watched = [node.socket, self._client.socket] if self._client_waits else [node.socket]
             while True:
                 ready = readable(watched, node.socket.gettimeout() or PATIENCE)
                 if node.socket in ready:

@@ -166,6 +166,15 @@ def test_the_name_server_is_at_the_proxy_and_batches_pass(hearth_ns: hearth.Serv
         assert str(ns.lookup("another")) == another
 
 
+@both_pyros
+def test_a_oneway_write_outlives_the_connection_of_its_client(hearth_ns: hearth.Server, pyro: str) -> None:
+    with proxy_for(hearth_ns.location) as proxy, hearth.connect(hearth_ns.location) as direct:
+        for number in range(10):
+            with stock_proxy(pyro, proxy.location) as ns:
+                ns._pyroInvokeBatch([("register", (f"name{number}", "PYRO:o@127.0.0.1:1"), {})], oneway=True)
+            assert direct.wait(f"name{number}", 20)["uri"] == "PYRO:o@127.0.0.1:1"
+
+
 @pytest.mark.parametrize(
     "text, expected",
     [
