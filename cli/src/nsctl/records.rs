@@ -45,17 +45,28 @@ pub(crate) async fn find(
     }
 }
 
-/// Like [`find`]; `None` for a server that has neither leases nor health checks.
+/// Like [`find`]; `None` for a server that has neither leases nor health checks. Returns no records for a query that only
+/// a list can answer; [`complete`] then fetches them.
 pub(crate) async fn find_if_any(
     server: &mut NameServer,
     query: &RecordQuery,
 ) -> Result<Option<Records>, ClientError> {
     // Older versions have `find`, but not `get`.
     match get(server, NAME_SERVER).await {
-        Ok(_) => find(server, query).await.map(Some),
+        Ok(_) => match find(server, query).await {
+            Err(error) if exceeds_a_page(&error) => Ok(Some(Records::new())),
+            found => found.map(Some),
+        },
         Err(error) if is_unsupported(&error) => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+/// A page allows fewer tags than a list, and fewer steps of a regular expression.
+fn exceeds_a_page(error: &ClientError) -> bool {
+    let exception = error.exception();
+    error.naming_kind() == Some(NamingErrorKind::InvalidRegex)
+        || exception.is_some_and(|it| it.class.name() == "ValueError")
 }
 
 /// Adds to `records` the names that were registered between their pages and the later `listing`. Such a name that is gone

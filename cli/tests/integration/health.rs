@@ -60,6 +60,13 @@ fn an_unhealthy_name_is_shown_and_never_lost() {
         ["w.a", "w.b", "w.dead"]
     );
     assert!(node.done(&["list", "--meta", "w"]).contains("w.dead --> "));
+    // More tags than a page of records allows.
+    let tags: Vec<String> = (0..200).map(|number| format!("tag{number}")).collect();
+    let mut query = vec!["yplookup_any", "w"];
+    query.extend(tags.iter().map(String::as_str));
+    let found = node.json(&query);
+    assert_eq!(names(&found), ["w.a", "w.b"]);
+    assert_eq!(found[0]["health"], "healthy");
     assert_eq!(node.done(&["export"]).lines().count(), 3);
 
     let view = node.done(&["top", "--once", "health:unhealthy"]);
