@@ -48,10 +48,10 @@ pub use client::locate::{
 };
 pub use client::name_server::{Filter, IfTaken, Listing, NameServer, Registration, Removal};
 pub use client::object_ids::{CLUSTER, NAME_SERVER, REGISTRY};
-pub use client::record::{ABSENT, NameHealth, Record, RecordPage, RecordQuery};
-pub use client::registry::{Change, Changes, FoundName, FoundNames, NameQuery, Registry};
+pub use client::record::{ABSENT, NameHealth, NameQuery, Record, RecordPage, RecordQuery};
+pub use client::registry::{Changes, FoundName, FoundNames, Registry};
 pub use client::repr::{list_repr, set_repr};
 pub use client::resolve::{resolve, resolve_at};
 pub use client::tls_fault::TlsFault;
 pub use client::tls_files::TlsFiles;
-pub use client::watch::Watch;
+pub use client::watch::{Change, Watch};

@@ -4,10 +4,23 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::registry::NameQuery;
-
 /// The `if_revision` of a name that must not be registered.
 pub const ABSENT: &str = "0.0";
+
+/// The conditions for a page of names; every one must hold. Empty conditions select all names.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NameQuery {
+    /// The name begins with this text.
+    pub prefix: String,
+    /// The name contains this text.
+    pub contains: String,
+    /// This Python regular expression matches the name at its start.
+    pub regex: Option<String>,
+    /// The name has all of these tags.
+    pub tags_all: Vec<String>,
+    /// The name has at least one of these tags.
+    pub tags_any: Vec<String>,
+}
 
 /// The result of the health checks of a name.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

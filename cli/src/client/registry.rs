@@ -11,23 +11,8 @@ use super::cluster::{ask, typed, without_object};
 use super::connection::Connection;
 use super::error::ClientError;
 use super::object_ids::REGISTRY;
-use super::record::{Record, RecordPage, RecordQuery};
-use super::watch::Watch;
-
-/// The conditions for a page of names; every one must hold. Empty conditions select all names.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NameQuery {
-    /// The name begins with this text.
-    pub prefix: String,
-    /// The name contains this text.
-    pub contains: String,
-    /// This Python regular expression matches the name at its start.
-    pub regex: Option<String>,
-    /// The name has all of these tags.
-    pub tags_all: Vec<String>,
-    /// The name has at least one of these tags.
-    pub tags_any: Vec<String>,
-}
+use super::record::{NameQuery, Record, RecordPage, RecordQuery};
+use super::watch::{Change, Watch};
 
 /// A page of names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,28 +58,6 @@ pub struct Changes {
     pub reset: bool,
     /// The changes.
     pub events: Vec<Change>,
-}
-
-/// A change of one name.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Change {
-    /// The revision, which no other change has.
-    pub revision: String,
-    /// `register`, `remove` or `metadata`; in a [`Watch`] also `reset`.
-    pub event: String,
-    /// The name.
-    pub name: String,
-    /// The URI after the change; of a removal, before it.
-    pub uri: String,
-    /// The tags after the change; of a removal, before it.
-    pub metadata: Vec<String>,
-}
-
-impl Change {
-    /// Returns true for the item by which a [`Watch`] reports that changes are missing. It has only a revision.
-    pub fn is_reset(&self) -> bool {
-        self.event == "reset"
-    }
 }
 
 /// The registry's methods, called over a connection to any node of Hearth.

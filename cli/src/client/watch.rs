@@ -2,13 +2,36 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::cluster::typed;
 use super::connection::Connection;
 use super::error::ClientError;
-use super::registry::Change;
 
 /// Id of the object that delivers the items of streams.
 const DAEMON: &str = "Pyro.Daemon";
+
+/// A change of one name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Change {
+    /// The revision, which no other change has.
+    pub revision: String,
+    /// `register`, `remove` or `metadata`; in a [`Watch`] also `reset`.
+    pub event: String,
+    /// The name.
+    pub name: String,
+    /// The URI after the change; of a removal, before it.
+    pub uri: String,
+    /// The tags after the change; of a removal, before it.
+    pub metadata: Vec<String>,
+}
+
+impl Change {
+    /// Returns true for the item by which a [`Watch`] reports that changes are missing. It has only a revision.
+    pub fn is_reset(&self) -> bool {
+        self.event == "reset"
+    }
+}
 
 /// The changes of names, each once and in order. [`Registry::watch`](crate::Registry::watch) opens it.
 ///

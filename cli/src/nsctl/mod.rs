@@ -13,6 +13,7 @@ mod interrupt;
 pub(crate) mod legacy;
 mod outcome;
 mod output;
+mod patience;
 mod records;
 mod session;
 mod transfer;

@@ -7,7 +7,7 @@ use hearth_cli::{
 };
 use hearth_wire::NamingErrorKind;
 
-use crate::nsctl::transfer::{Patience, in_turn};
+use crate::nsctl::patience::{Patience, in_turn};
 
 /// Number of records in one call.
 const PAGE_LEN: u32 = 1000;

@@ -13,8 +13,8 @@ use crate::nsctl::draft::{Access, Destination, Draft, named};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output::counted;
+use crate::nsctl::patience::in_turn;
 use crate::nsctl::session::Session;
-use crate::nsctl::transfer::in_turn;
 
 /// Number of bytes of a file that are read at once.
 const PIECE_LEN: usize = 1 << 20;

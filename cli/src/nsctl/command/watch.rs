@@ -21,8 +21,8 @@ use crate::nsctl::failure::Failure;
 use crate::nsctl::interrupt::{output_closed, until_interrupted};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output::{harmless, visible};
+use crate::nsctl::patience::in_turn;
 use crate::nsctl::session::{Effect, Session};
-use crate::nsctl::transfer::in_turn;
 
 /// Time without an item after which the node is checked.
 const QUIET_DURATION: Duration = Duration::from_secs(2);

@@ -18,9 +18,9 @@ use hearth_cli::{ClientError, IfTaken, NameServer, Record, Registry};
 use hearth_wire::{Exception, NamingErrorKind, Uri};
 use tokio::sync::{mpsc, watch};
 
-use super::patience::{Patience, may_pass};
 use super::tally::{Counts, Tally};
 use crate::nsctl::formats::entry::Entry;
+use crate::nsctl::patience::{Patience, may_pass};
 use crate::nsctl::records::is_unsupported;
 
 /// Maximum number of entries of one batch.

@@ -3,13 +3,11 @@
 mod batches;
 mod feed;
 mod import;
-mod patience;
 mod same_server;
 mod source;
 mod tally;
 
 pub(crate) use batches::{OnConflict, Rules};
 pub(crate) use import::import;
-pub(crate) use patience::{Patience, in_turn};
 pub(crate) use source::Source;
 pub(crate) use tally::Counts;

@@ -13,14 +13,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::finding::{Finding, excerpt, some_of};
 use super::hosts::{self, OwnName};
-use super::reported::Reported;
+use super::reported::{LIST_TIMEOUT, Reported, SHOWN_COUNT_MAX};
 use crate::nsctl::output::counted;
 
 /// Maximum number of names that are listed. More would take too long, and much memory.
 const NAME_COUNT_MAX: u64 = 200_000;
-
-/// The longest time for the list.
-pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Maximum number of addresses that are connected to, and of those at the same time.
 const DIAL_COUNT_MAX: usize = 256;
@@ -29,9 +26,6 @@ const DIAL_COUNT_AT_ONCE: usize = 64;
 /// The longest time for one address, and for all of them.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(1500);
 const DIAL_TIMEOUT_ALL: Duration = Duration::from_secs(5);
-
-/// Number of names that a finding shows.
-pub(super) const SHOWN_COUNT_MAX: usize = 5;
 
 /// A name server whose registered URIs are examined.
 #[derive(Debug, Clone)]
@@ -80,7 +74,7 @@ impl Objects {
     pub(super) async fn examine(registry: &Registry, own_name: Option<&OwnName>) -> Self {
         let (mut objects, reported) = tokio::join!(
             Self::examine_uris(registry, own_name),
-            Reported::ask(registry)
+            Reported::ask(&registry.address, &registry.options)
         );
         objects.reported = reported;
         objects

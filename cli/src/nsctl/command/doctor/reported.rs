@@ -1,13 +1,20 @@
 //! What only the name server knows about its names: the results of its health checks, and the machines that they were
 //! registered from.
 
-use hearth_cli::{NameHealth, NameServer, Record, RecordQuery};
+use std::time::Duration;
+
+use hearth_cli::{Address, ConnectOptions, NameHealth, NameServer, Record, RecordQuery};
 use tokio::time::timeout;
 
 use super::finding::{Finding, excerpt, some_of};
-use super::objects::{LIST_TIMEOUT, Registry, SHOWN_COUNT_MAX};
 use crate::nsctl::output::counted;
 use crate::nsctl::records::{self, is_unsupported};
+
+/// The longest time for a list of names.
+pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// Number of names that a finding shows.
+pub(super) const SHOWN_COUNT_MAX: usize = 5;
 
 /// The names that a name server reports. Pyro's servers report none.
 #[derive(Debug, Default)]
@@ -20,12 +27,13 @@ pub(super) struct Reported {
 }
 
 impl Reported {
-    pub(super) async fn ask(registry: &Registry) -> Self {
+    pub(super) async fn ask(address: &Address, options: &ConnectOptions) -> Self {
         let (mut unhealthy, mut loopback) = (RecordQuery::default(), RecordQuery::default());
         unhealthy.health = Some(NameHealth::Unhealthy);
         loopback.is_loopback = true;
+        let server = || NameServer::new(address.clone(), options.clone());
         let (unhealthy, loopback) =
-            tokio::join!(names(registry, &unhealthy), names(registry, &loopback));
+            tokio::join!(names(server(), &unhealthy), names(server(), &loopback));
         Self {
             fault: unhealthy.as_ref().and(loopback.as_ref()).err().cloned(),
             unhealthy: unhealthy.unwrap_or_default(),
@@ -73,8 +81,7 @@ fn some(names: &[String]) -> Option<(String, String)> {
 }
 
 /// Returns the names that `query` selects, each with its URI.
-async fn names(registry: &Registry, query: &RecordQuery) -> Result<Vec<String>, String> {
-    let mut server = NameServer::new(registry.address.clone(), registry.options.clone());
+async fn names(mut server: NameServer, query: &RecordQuery) -> Result<Vec<String>, String> {
     match timeout(LIST_TIMEOUT, records::find(&mut server, query)).await {
         Ok(Ok(found)) => Ok(found.values().map(described).collect()),
         Ok(Err(error)) if is_unsupported(&error) => Ok(Vec::new()),

@@ -27,12 +27,12 @@ impl Patience {
     }
 
     /// Records the progress of another connection: the server works, and this one will have its turn.
-    pub(super) fn extend(&mut self) {
+    pub(crate) fn extend(&mut self) {
         self.since = Instant::now();
     }
 
     /// Pauses before the next attempt. Returns false at once if there should be none.
-    pub(super) async fn wait(&mut self) -> bool {
+    pub(crate) async fn wait(&mut self) -> bool {
         if self.since.elapsed() >= WAIT_MAX {
             return false;
         }
@@ -50,7 +50,7 @@ impl Patience {
 }
 
 /// Returns true if an exception is about the state of the server and not about the call, so that it may pass.
-pub(super) fn may_pass(exception: &Exception) -> bool {
+pub(crate) fn may_pass(exception: &Exception) -> bool {
     match NamingErrorKind::of(exception) {
         Some(kind) => kind.is_unserved() || kind == NamingErrorKind::OutcomeUnknown,
         None => exception.is_busy() || exception.class.name() == "TimeoutError",
