@@ -87,7 +87,7 @@ const NODE: &Arrows = &[
     ("service", "credentials logging metrics settings"),
     ("backups", "service settings"),
     ("offline", "service settings"),
-    ("probe", "network process service settings"),
+    ("probe", "credentials network process service settings"),
     ("health", "logging metrics probe service settings"),
     ("autoclean", "logging metrics probe service settings"),
     (

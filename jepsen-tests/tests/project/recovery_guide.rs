@@ -142,13 +142,13 @@ founders() {
         begin $host
     done
     for host in alpha beta gamma; do answers $host; done
-    for number in 1 2 3 4 5; do nsctl -n alpha register name.$number PYRO:object@host:$number > /dev/null; done
+    for number in 1 2 3 4 5; do nsctl -n alpha register name.$number PYRO:object@alpha:$number > /dev/null; done
     nsctl -n alpha setmeta name.1 a b > /dev/null
 }
 
 all_there() {
     for number in 1 2 3 4 5; do nsctl -n "$1" lookup name.$number > /dev/null; done
-    nsctl -n "$1" register --replace later PYRO:object@host:9 > /dev/null
+    nsctl -n "$1" register --replace later PYRO:object@alpha:9 > /dev/null
 }
 "#;
 
@@ -263,10 +263,10 @@ fn a_single_nodes_directory_is_damaged() {
     run_case(
         "printf 'host = \"0.0.0.0\"\\nstorage = \"rocksdb:/var/lib/hearth/names\"\\n' > /mnt/etc-alpha/hearthd.toml
          start alpha
-         for number in 1 2 3; do nsctl -n alpha register name.$number PYRO:object@host:$number; done
+         for number in 1 2 3; do nsctl -n alpha register name.$number PYRO:object@alpha:$number; done
          nsctl -n alpha setmeta name.1 a b
          nsctl -n localhost snapshot save names.snap
-         for number in 4 5; do nsctl -n alpha register name.$number PYRO:object@host:$number; done
+         for number in 4 5; do nsctl -n alpha register name.$number PYRO:object@alpha:$number; done
          crash alpha; rm /mnt/alpha/hearth/names/rocksdb/CURRENT
          fails on alpha \"$SERVICE\"",
         &steps("A single node's directory is damaged"),
@@ -289,8 +289,8 @@ fn a_disk_is_full() {
         "mount -t tmpfs -o size=96m tmpfs /mnt/gamma; mkdir /mnt/gamma/hearth; founders
          dd if=/dev/zero of=/mnt/gamma/filler bs=1M count=96 2>/dev/null || true
          until_true 'nsctl -n alpha cluster health 2>&1 | grep -q \"nearly full\"'
-         nsctl -n alpha register accepted PYRO:object@host:1",
+         nsctl -n alpha register accepted PYRO:object@alpha:1",
         &steps("A disk is full"),
-        "rm /mnt/gamma/filler; until_true 'nsctl -n gamma register --replace taken PYRO:object@host:1'; all_there gamma",
+        "rm /mnt/gamma/filler; until_true 'nsctl -n gamma register --replace taken PYRO:object@alpha:1'; all_there gamma",
     );
 }

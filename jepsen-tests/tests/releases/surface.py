@@ -101,10 +101,13 @@ def http(server: Server) -> Iterator[str]:
                     name = shared.get(parameter.get("$ref", "").rpartition("/")[2], parameter)["name"]
                     yield f"parameter {route} {name}"
         # The description alone proves nothing. An error status raises.
+        url = path.replace("{name}", "by.http") + ("?name=by.http" if path.endswith("/history") else "")
+        if "{id}" in path and "get" in item:
+            url = path.replace("{id}", json.load(server.http("/api/v1/leases", "POST", {"seconds": 600}))["id"])
         for method in ("put", "get", "delete"):
             if method in item:
                 body = {"uri": "PYRO:object@localhost:4001", "metadata": ["tag"]} if method == "put" else None
-                with server.http(path.replace("{name}", "by.http"), method.upper(), body) as answer:
+                with server.http(url, method.upper(), body) as answer:
                     if path.startswith("/api/") and not path.endswith("/events") and method != "delete":
                         yield from (f"result {method.upper()} {path} {key}" for key in keys(json.load(answer)))
     text = server.http("/metrics").read().decode()

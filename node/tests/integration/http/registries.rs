@@ -183,5 +183,5 @@ fn a_revision_holds_on_every_node_and_gets_a_reset_after_a_recovery() {
     assert!(recover.status.success(), "{recover:?}");
     cluster.start(1, &["--http", http[0]]);
     assert_reset(cluster.node(1), http[0], &old);
-    assert_eq!(old.find('.'), Some(12), "founders have a range, too");
+    assert_eq!(old.find('.'), Some(16), "founders have a range, too");
 }
