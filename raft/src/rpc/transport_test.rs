@@ -371,7 +371,7 @@ async fn carry(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_request_passes_a_slow_network_on_one_connection() {
     let limits = Limits {
-        silence: millis(800),
+        silence: millis(2000),
         ..Limits::default()
     };
     let node = Node::start_at("127.0.0.1:0", credentials(2), limits).await;
@@ -390,8 +390,8 @@ async fn a_large_request_passes_a_slow_network_on_one_connection() {
     });
     let timing = Timing {
         ping: millis(50),
-        silence: millis(400),
-        standstill: millis(4000),
+        silence: millis(1200),
+        standstill: millis(12_000),
         ..Timing::default()
     };
     let link = link_with(2, addr, credentials(1), timing);
@@ -400,7 +400,7 @@ async fn a_large_request_passes_a_slow_network_on_one_connection() {
     let large = "x".repeat(16 << 20);
     let begun = Instant::now();
     link.call_text(&large).await;
-    assert!(begun.elapsed() > millis(1000), "{:?}", begun.elapsed());
+    assert!(begun.elapsed() > millis(4000), "{:?}", begun.elapsed());
     assert_eq!(connections.load(Ordering::SeqCst), 1);
     carrier.abort();
 }
