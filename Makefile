@@ -3,6 +3,7 @@
 SHELL := /bin/bash
 
 # Arguments that `make run` passes to hearthd, such as ARGS="-n 0.0.0.0 -s rocksdb:/var/lib/hearth".
+# `make compare` passes them to scripts/measure/compare.py, such as ARGS="--only targets".
 ARGS ?=
 # The port of the first node of `make cluster`.
 PORT := 9090
@@ -11,7 +12,7 @@ ARCH := $(shell uname -m)
 # `make install` copies the programs into PREFIX/bin.
 PREFIX := /usr/local
 
-.PHONY: run cluster build install test test-full lint wheel dist help
+.PHONY: run cluster build install test test-full lint compare wheel dist help
 
 # Both packages also for one program, so that their dependencies are compiled with the same features, once.
 BUILD := scripts/cargo.sh build --release --locked --package hearth-node --package hearth-cli
@@ -45,6 +46,10 @@ test-full: ## What make test leaves out: linters, docs, mutants, long simulation
 lint: ## ruff, mypy, shellcheck, ESLint and actionlint alone
 	scripts/setup.sh full
 	scripts/test/lint.sh
+
+compare: build ## Measure Hearth beside ZooKeeper, etcd and pyro4-ns, and print the tables of docs/performance.md
+	scripts/setup.sh compare
+	@exec scripts/measure/compare.py --programs "$$(scripts/build/target_dir.sh)/release" $(ARGS)
 
 wheel: ## Build the Python wheel for glibc 2.28 into target/wheels; ARCH=aarch64 for Arm
 	scripts/setup.sh dist $(ARCH)

@@ -5,9 +5,9 @@
 # Each prerequisite is tried in the way in which it will be used. If some are missing and cannot be installed from
 # here, one line names them and the command to run, and the exit code is 1.
 #
-# usage: scripts/setup.sh build|test|full|dist [x86_64|aarch64] [--no-sudo]
+# usage: scripts/setup.sh build|test|full|dist|compare [x86_64|aarch64] [--no-sudo]
 #
-# build, test, full and dist are for `make build`, `test`, `test-full` and `dist`. The processor is that of `dist`.
+# The words are for `make build`, `test`, `test-full`, `dist` and `compare`. The processor is that of `dist`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -16,7 +16,7 @@ arch=$(uname -m)
 may_sudo=yes
 for word in "$@"; do
     case $word in
-        build | test | full | dist) what=$word ;;
+        build | test | full | dist | compare) what=$word ;;
         x86_64 | aarch64 | "$(uname -m)") arch=$word ;;
         --no-sudo) may_sudo=no ;;
         *)
@@ -71,7 +71,7 @@ has_make() { make --version; }
 
 # The Python packages of each step, and a file that says which of them are installed.
 case $what in
-    test) requirements=scripts/test/requirements.txt ;;
+    test | compare) requirements=scripts/test/requirements.txt ;;
     full) requirements=scripts/test/requirements-full.txt ;;
     *) requirements=scripts/release/requirements.txt ;;
 esac
@@ -105,6 +105,11 @@ has_systemd_analyze() { systemd-analyze --version; }
 has_git() { git --version; }
 has_shellcheck() { shellcheck --version; }
 has_npm() { npm --version; }
+# For the comparison with other servers, and its gRPC client.
+has_java() { java --version; }
+has_zookeeper() { [ -e /usr/share/java/zookeeper.jar ]; }
+has_protoc() { "${PROTOC:-protoc}" --version; }
+is_recent_etcd() { "$1" --version | grep -E '^etcd Version: (3\.([5-9]|[1-9][0-9])|[4-9])\.'; }
 # For the programs of another processor: to run them, and to strip them.
 has_emulator() { "qemu-$arch" --version && [ -d "/usr/$arch-linux-gnu/lib" ] && "$arch-linux-gnu-strip" --version; }
 [ "$arch" = aarch64 ] && debian_arch=arm64 || debian_arch=amd64
@@ -130,7 +135,12 @@ look() {
     look_for has_libclang libclang-dev "libclang with its headers"
     [ "$what" != build ] || return 0
     look_for has_venv "python3 python3-venv" "Python's venv with pip"
-    if [ "$what" != dist ]; then
+    if [ "$what" = compare ]; then
+        look_for has_java default-jre-headless Java
+        # The jars alone, without a service.
+        look_for has_zookeeper libzookeeper-java ZooKeeper
+        look_for has_protoc protobuf-compiler protoc
+    elif [ "$what" != dist ]; then
         look_for has_dbm python3-gdbm "Python's dbm.gnu"
         look_for has_ip iproute2 ip
         look_for has_nft nftables nft
@@ -235,12 +245,22 @@ cargo_install() { # deny, deb
     fi
 }
 
-fetch_promtool() (
+# Unpacks a package into $scratch/PACKAGE. Installing it would start a service.
+unpack() (
     cd "$scratch"
-    apt-get download -qq prometheus ||
-        { can_be_root && as_root apt-get update -qq && apt-get download -qq prometheus; } || exit
-    dpkg-deb --extract prometheus_*.deb prometheus && install -D prometheus/usr/bin/promtool "$cache/prometheus/promtool"
+    apt-get download -qq "$1" ||
+        { can_be_root && as_root apt-get update -qq && apt-get download -qq "$1"; } || exit
+    dpkg-deb --extract "$1"_*.deb "$1"
 )
+
+fetch_promtool() {
+    unpack prometheus && install -D "$scratch/prometheus/usr/bin/promtool" "$cache/prometheus/promtool"
+}
+
+fetch_etcd() {
+    unpack etcd-server && is_recent_etcd "$scratch/etcd-server/usr/bin/etcd" &&
+        install -D "$scratch/etcd-server/usr/bin/etcd" "$cache/etcd/etcd"
+}
 
 if [ "$what" != build ] && ! has_packages > /dev/null 2>&1; then
     echo "setup: installing $requirements into $venv"
@@ -249,6 +269,9 @@ if [ "$what" != build ] && ! has_packages > /dev/null 2>&1; then
     "$venv/bin/python" -m pip install --quiet -r $requirements > "$scratch/pip.log" 2>&1 ||
         cannot "Python packages" "$scratch/pip.log" "'$venv/bin/python' -m pip install -r $requirements"
     touch "$stamp"
+fi
+if [ "$what" = compare ] && ! { is_recent_etcd "$cache/etcd/etcd" || is_recent_etcd etcd || fetch_etcd; } > /dev/null 2>&1; then
+    echo "setup: cannot get etcd 3.5 or newer from this system's packages; name one with ARGS=\"--etcd PATH\""
 fi
 if [ "$what" = dist ]; then
     cargo_install deb

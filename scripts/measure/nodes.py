@@ -1,4 +1,4 @@
-"""Clusters of real nodes on this machine, of hearthd and of etcd, for the scripts that measure them.
+"""Single nodes and clusters of hearthd on this machine, for the scripts that measure them.
 
 A module of other scripts. Needs the optimised binaries (`make build`; CARGO_TARGET_DIR is honoured).
 """
@@ -22,6 +22,12 @@ NSCTL = os.path.join(TARGET, "nsctl")
 
 # The longest time in seconds that a cluster may take to start, on a busy machine.
 START_TIME_MAX = 60
+
+
+def use_programs(folder):
+    """Takes hearthd and nsctl from this directory."""
+    global HEARTHD, NSCTL
+    HEARTHD, NSCTL = os.path.join(folder, "hearthd"), os.path.join(folder, "nsctl")
 
 
 def end_cleanly():
@@ -92,9 +98,9 @@ def resident_mb(pid):
         return int(statm.read().split()[1]) * os.sysconf("SC_PAGE_SIZE") / (1 << 20)
 
 
-def nsctl(*arguments, prefix=(), timeout=60):
+def nsctl(*arguments, timeout=60):
     """Returns the JSON document that nsctl prints, or `None` if it prints none."""
-    done = subprocess.run(list(prefix) + [NSCTL, "-o", "json"] + list(arguments), capture_output=True, text=True,
+    done = subprocess.run([NSCTL, "-o", "json"] + list(arguments), capture_output=True, text=True,
                           env=environment(), timeout=timeout)
     try:
         return json.loads(done.stdout)
@@ -105,8 +111,8 @@ def nsctl(*arguments, prefix=(), timeout=60):
 class Node:
     """One process, its log and its directory."""
 
-    def __init__(self, number, folder, command, prefix=()):
-        self.number, self.folder, self.command, self.prefix = number, folder, command, list(prefix)
+    def __init__(self, number, folder, command):
+        self.number, self.folder, self.command = number, folder, command
         self.log = os.path.join(folder, "node%d.log" % number)
         self.process = None
         self.ready = threading.Event()
@@ -114,7 +120,7 @@ class Node:
     def start(self):
         self.ready.clear()
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(self.prefix + self.command, stdout=subprocess.PIPE, stderr=log,
+            self.process = subprocess.Popen(self.command, stdout=subprocess.PIPE, stderr=log,
                                             env=environment(), start_new_session=True)
         threading.Thread(target=self._read, args=(self.process, self.ready), daemon=True).start()
 
@@ -154,31 +160,37 @@ class Node:
             self.process.kill()
             self.process.wait()
 
-
-class Single(Node):
-    """A node of hearthd without a cluster, with RocksDB, and with an HTTP port if it is asked for."""
-
-    def __init__(self, folder, *arguments, has_http=False, program=HEARTHD):
-        self.port, self.http = free_ports(2)
-        self.endpoints = ["127.0.0.1:%d" % self.port]
-        command = [program, "-n", "127.0.0.1", "-p", str(self.port), "-x",
-                   "-s", "rocksdb:" + tempfile.mkdtemp(prefix="data", dir=folder)] + list(arguments)
-        if has_http:
-            command += ["--http", "127.0.0.1:%d" % self.http]
-        super().__init__(self.port, folder, command)
+    def wait_ready(self):
+        deadline = time.monotonic() + START_TIME_MAX
+        while not self.ready.wait(0.1):
+            if not self.is_running() or time.monotonic() > deadline:
+                sys.exit("%s did not start:\n%s" % (" ".join(self.command), self.last_words()))
 
     def pids(self):
         return [self.pid]
 
     def __enter__(self):
-        self.start()
-        if not self.ready.wait(START_TIME_MAX):
+        try:
+            self.start()
+            self.wait_ready()
+        except BaseException:
             self.kill()
-            sys.exit("hearthd did not start:\n" + self.last_words())
+            raise
         return self
 
     def __exit__(self, *_):
-        self.stop()
+        self.kill()
+
+
+class Single(Node):
+    """A node of hearthd without a cluster, with RocksDB."""
+
+    def __init__(self, folder, *arguments, program=None):
+        self.port, = free_ports(1)
+        self.endpoints = ["127.0.0.1:%d" % self.port]
+        command = [program or HEARTHD, "-n", "127.0.0.1", "-p", str(self.port), "-x",
+                   "-s", "rocksdb:" + tempfile.mkdtemp(prefix="data", dir=folder)] + list(arguments)
+        super().__init__(self.port, folder, command)
 
 
 class Cluster:
@@ -204,10 +216,7 @@ class Cluster:
 
     def stop(self):
         for node in self.nodes:
-            if node.is_running():
-                node.signal(signal.SIGTERM)
-        for node in self.nodes:
-            node.stop()
+            node.kill()
 
     def pids(self):
         return [node.pid for node in self.nodes]
@@ -229,88 +238,34 @@ class Cluster:
 
 
 class Hearth(Cluster):
-    """Nodes of hearthd with RocksDB, on the loopback interface or each in its own namespace of `network`."""
+    """Nodes of hearthd with RocksDB, on the loopback interface."""
 
-    def __init__(self, folder, count=3, arguments=(), network=None, program=HEARTHD):
-        if network is None:
-            hosts, ports = ["127.0.0.1"] * count, free_ports(2 * count)
-            own, peer = ports[:count], ports[count:]
-        else:
-            hosts, own, peer = network.hosts, [9090] * count, [9092] * count
-        # The command prefix for programs that talk to the nodes.
-        self.client_prefix = network.client_prefix if network else []
-        self.endpoints = ["%s:%d" % pair for pair in zip(hosts, own)]
-        peers = ["%s:%d" % pair for pair in zip(hosts, peer)]
-        founders = ",".join("%d=%s" % (index + 1, address) for index, address in enumerate(peers))
-        options = list(arguments)
-        if network is not None:
-            # These are no loopback addresses, and a cluster that other machines can reach needs a key.
-            key = os.path.join(folder, "cluster.key")
-            with open(key, "w", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
-                file.write("the key of the clusters that are measured\n")
-            options += ["--cluster-key-file", key]
+    def __init__(self, folder, count=3, arguments=(), program=None):
+        ports = free_ports(2 * count)
+        self.endpoints = ["127.0.0.1:%d" % port for port in ports[:count]]
+        self.peers = ["127.0.0.1:%d" % port for port in ports[count:]]
+        founders = ",".join("%d=%s" % (index + 1, address) for index, address in enumerate(self.peers))
         self.nodes = []
         for index in range(count):
             number = index + 1
-            command = [program, "-n", hosts[index], "-p", str(own[index]), "-x",
+            command = [program or HEARTHD, "-n", "127.0.0.1", "-p", str(ports[index]), "-x",
                        "-s", "rocksdb:" + os.path.join(folder, "hearth%d" % number), "--node-id", str(number),
-                       "--peer-addr", peers[index], "--initial-cluster", founders] + options
-            self.nodes.append(Node(number, folder, command, network.prefix(number) if network else []))
+                       "--peer-addr", self.peers[index], "--initial-cluster", founders] + list(arguments)
+            self.nodes.append(Node(number, folder, command))
 
     def wait_ready(self):
         self.wait("hearthd to start", lambda: all(node.ready.is_set() for node in self.nodes))
         self.leader()
 
-    def status(self, exclude=None):
-        """Returns the cluster status from a running node, or `None`."""
-        endpoints = [self.endpoints[node.number - 1] for node in self.nodes
-                     if node.is_running() and node.number != exclude]
-        return nsctl("--endpoints", ",".join(endpoints), "--timeout", "3", "cluster", "status", prefix=self.client_prefix)
+    def status(self):
+        """Returns the cluster status, or `None`."""
+        return nsctl("--endpoints", ",".join(self.endpoints), "--timeout", "3", "cluster", "status")
 
-    def leader(self, exclude=None):
+    def leader(self):
+        """Waits until every member answers and has caught up, and returns the leader."""
         def find():
-            status = self.status(exclude)
-            return status and status["leader"] != exclude and status["leader"]
-        return self.node(self.wait("a leader", find))
-
-    def node(self, number):
-        return self.nodes[number - 1]
-
-    def wait_caught_up(self, lag_max=1000):
-        """Waits until every member answers and is close to the leader, although clients continue to write."""
-        def is_caught_up():
             status = self.status()
-            members = status["members"] if status and status["leader"] else []
-            return len(members) == len(self.nodes) and all(
-                member["reachable"] and member["ready"] and (member["lag"] or 0) <= lag_max for member in members)
-        self.wait("all nodes to catch up", is_caught_up)
-
-
-class Etcd(Cluster):
-    """Nodes of etcd with default settings: synced writes, no TLS, no authentication."""
-
-    def __init__(self, folder, count=3, program="etcd"):
-        ports = free_ports(2 * count)
-        own, peer = ports[:count], ports[count:]
-        self.endpoints = ["127.0.0.1:%d" % port for port in own]
-        founders = ",".join("n%d=http://127.0.0.1:%d" % (index + 1, port) for index, port in enumerate(peer))
-        self.nodes = []
-        for index in range(count):
-            client, peers = "http://127.0.0.1:%d" % own[index], "http://127.0.0.1:%d" % peer[index]
-            command = [program, "--name", "n%d" % (index + 1), "--data-dir", os.path.join(folder, "etcd%d" % (index + 1)),
-                       "--listen-client-urls", client, "--advertise-client-urls", client,
-                       "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers,
-                       "--initial-cluster", founders, "--initial-cluster-state", "new", "--log-level", "error"]
-            self.nodes.append(Node(index + 1, folder, command))
-
-    def wait_ready(self):
-        def is_healthy(endpoint):
-            host, port = endpoint.split(":")
-            try:
-                with socket.create_connection((host, int(port)), timeout=1) as sock:
-                    sock.sendall(b"GET /health HTTP/1.0\r\n\r\n")
-                    answer = b"".join(iter(lambda: sock.recv(4096), b""))
-            except OSError:
-                return False
-            return b'"health":"true"' in answer
-        self.wait("etcd to start", lambda: all(is_healthy(endpoint) for endpoint in self.endpoints))
+            members = status["members"] if status else []
+            return len(members) >= len(self.nodes) and all(
+                member["reachable"] and member["ready"] and not member["lag"] for member in members) and status["leader"]
+        return self.nodes[self.wait("all nodes to follow a leader", find) - 1]

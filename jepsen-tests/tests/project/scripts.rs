@@ -482,3 +482,13 @@ fn packages_of_the_same_programs_have_the_same_checksums() {
     std::thread::sleep(std::time::Duration::from_millis(1100));
     assert_eq!(pack("second"), first);
 }
+
+#[test]
+fn the_comparison_computes_its_medians_and_verdicts() {
+    let output = Command::new("python3")
+        .args(["-B", "-m", "unittest", "comparison.test_tables"])
+        .current_dir(script("measure"))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", errors(&output));
+}

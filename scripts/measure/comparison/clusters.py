@@ -1,0 +1,115 @@
+"""Measurements of three nodes: beside ZooKeeper and etcd, when the leader fails, and with learners."""
+
+# nodes.py has no type annotations.
+# mypy: allow-untyped-calls
+
+from __future__ import annotations
+
+import signal
+import sys
+import time
+from argparse import Namespace
+
+import nodes
+
+from . import tables
+from .bench import Bench, System, memory_mb, progress, settle
+from .tables import Figures
+
+# Registrations per second while learners are measured: few enough that twenty of them fit on two cores.
+LEARNER_RATE = 200
+
+
+def _warm_up(bench: Bench, systems: dict[str, System], operation: str) -> None:
+    progress("warm-up")
+    for name, system in systems.items():
+        # The JVM compiles its code under load.
+        bench.warm_up(system, operation, 64, 1 if name == "ZooKeeper" else 0.1)
+
+
+def registrations(options: Namespace) -> dict[int, dict[str, Figures]]:
+    """Returns the figures for 64 clients and for one."""
+    with Bench(options) as bench:
+        systems = bench.start_clusters()
+        _warm_up(bench, systems, "register")
+
+        def at_leader(system: System) -> Figures:
+            # A follower adds a round trip, so chance must not decide where the one client connects.
+            endpoint = system.servers.endpoints[system.servers.leader().number - 1]
+            return bench.load(system, "register", 1, options.seconds, target=system.target([endpoint]))
+
+        many = bench.compare(systems, "register", 64)
+        return {64: many, 1: bench.in_turns("register, one client at the leader", systems, at_leader)}
+
+
+def lookups(options: Namespace) -> dict[str, dict[str, Figures]]:
+    """Returns the figures for linearizable and for stale lookups."""
+    with Bench(options) as bench:
+        systems = bench.start_clusters()
+        _warm_up(bench, systems, "lookup")
+        linearizable = bench.compare(systems, "lookup", 64)
+        systems["Hearth"].servers.stop()
+        systems["Hearth"] = bench.start("pyro4", nodes.Hearth(bench.folder(), arguments=["--reads", "stale"]))
+        return {"linearizable": linearizable, "stale": bench.compare(systems, "stale-lookup", 64)}
+
+
+def failover(options: Namespace, signal_name: str) -> dict[str, list[float]]:
+    """Returns the pauses in milliseconds after the leader got the signal KILL or STOP."""
+    with Bench(options) as bench:
+        systems = bench.start_clusters()
+        progress(f"failover after SIG{signal_name}")
+        pauses: dict[str, list[float]] = {name: [] for name in systems}
+        for name in tables.turns(list(systems), options.failovers):
+            system, cluster = systems[name], systems[name].servers
+            leader = cluster.leader()
+            others = [endpoint for number, endpoint in enumerate(cluster.endpoints, 1) if number != leader.number]
+            target, names = system.target(others), system.name_count
+            figures = bench.loadgen("failover", target=target, names=names, pid=leader.pid, signal=signal_name)
+            pauses[name].append(figures["pause_ms"])
+            progress(f"  {name}: {figures['pause_ms']:,.0f} ms")
+            if signal_name == "STOP":
+                leader.signal(signal.SIGCONT)
+            else:
+                leader.kill()
+                leader.start()
+            cluster.wait_ready()
+            settle(cluster.pids())
+        return pauses
+
+
+def learners(options: Namespace) -> dict[int, Figures]:
+    """Returns the leader's costs for each number of learners."""
+    with Bench(options) as bench:
+        folder = bench.folder()
+        cluster = nodes.Hearth(folder)
+        system = bench.start("pyro4", cluster)
+        leader = cluster.leader()
+        target = system.target([cluster.endpoints[leader.number - 1]])
+        joined: list[nodes.Node] = []
+        found: dict[int, Figures] = {}
+        for count in [0, *options.learners]:
+            progress(f"{count} learners")
+            while len(joined) < count:
+                port, peer_port = nodes.free_ports(2)
+                command = [nodes.HEARTHD, "-n", "127.0.0.1", "-p", str(port), "-x", "--learner"]
+                command += ["--peer-addr", f"127.0.0.1:{peer_port}", "--join", ",".join(cluster.peers)]
+                joined.append(bench.enter_context(nodes.Node(port, folder, command)))
+            cluster.leader()
+            settle([leader.pid])
+            idle = _idle_share(leader.pid, options.seconds * 2)
+            busy = bench.load(
+                system, "register", 4, options.seconds * 2, target=target, pids=leader.pid, rate=LEARNER_RATE
+            )
+            if cluster.leader() is not leader or len(cluster.status()["members"]) != 3 + count:
+                sys.exit(f"the leader or the members changed while {count} learners were measured")
+            found[count] = {**busy, "idle_share": idle, "resident_mb": memory_mb(leader.pid, "VmRSS")}
+        return found
+
+
+def _idle_share(pid: int, seconds: float) -> float:
+    """Returns the share of a core that a process uses. /proc/PID/stat counts in steps of 10 ms, too coarse for this."""
+    # The clock that clock_getcpuclockid(3) returns on Linux. Python has that function only for threads.
+    clock = ~pid << 3 | 2
+    before = time.clock_gettime(clock)
+    time.sleep(seconds)
+    return (time.clock_gettime(clock) - before) / seconds

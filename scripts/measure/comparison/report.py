@@ -1,0 +1,145 @@
+"""The sections of the report: the measurements that each needs, and its table."""
+
+from __future__ import annotations
+
+import statistics
+from argparse import Namespace
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple, TypeVar, cast
+
+from . import clusters, registries, single
+from .tables import Figures, number, pause_target, rate_target, table
+
+T = TypeVar("T")
+
+LOAD_HEADER = ["load", "server", "calls/s", "p50 ms", "p99 ms", "CPU µs per call: servers", "client", "Hearth's ratio"]
+
+
+def _load_rows(load: str, found: Mapping[str, Figures]) -> list[list[str]]:
+    rows = []
+    for name, figures in found.items():
+        cells = [number(figures[key]) for key in ("rate", "p50_ms", "p99_ms", "server_cpu_us", "client_cpu_us")]
+        ratio = f"{found['Hearth']['rate'] / figures['rate']:.2f}"
+        rows.append([load, name, *cells, ""] if name == "Hearth" else ["", name, *cells, ratio])
+    return rows
+
+
+class Report:
+    """Each public method measures a section and returns its table. Sections share their measurements."""
+
+    def __init__(self, options: Namespace) -> None:
+        self._options = options
+        self._results: dict[tuple[object, ...], Any] = {}
+
+    def _once(self, measure: Callable[..., T], *arguments: object) -> T:
+        key = (measure, *arguments)
+        if key not in self._results:
+            self._results[key] = measure(self._options, *arguments)
+        return cast(T, self._results[key])
+
+    def _first_registries(self) -> dict[int, Figures]:
+        return self._once(registries.measure, tuple(self._options.names[:2]))
+
+    def targets(self) -> str:
+        def beside_peers(work: str, found: Mapping[str, Figures], peers: list[str], ratio_min: float) -> list[str]:
+            return rate_target(work, found["Hearth"]["rate"], {name: found[name]["rate"] for name in peers}, ratio_min)
+
+        writes = self._once(clusters.registrations)
+        lookups = self._once(single.lookups, "lookup", 16)
+        (few, small), (many, large) = self._first_registries().items()
+        pauses = {name: statistics.median(found) for name, found in self._once(clusters.failover, "STOP").items()}
+        rows = [
+            beside_peers("registrations, three nodes, 64 clients", writes[64], ["ZooKeeper", "etcd"], 1.5),
+            beside_peers("the same, one client", writes[1], ["ZooKeeper", "etcd"], 1.2),
+            beside_peers("lookups, one node on `rocksdb:`, 16 clients", lookups, ["TCP echo"], 0.75),
+            rate_target(f"lookups among {many:,} names", large["rate"], {f"among {few:,}": small["rate"]}, 0.85),
+            pause_target("pause when the leader goes silent", pauses.pop("Hearth"), pauses, 500),
+        ]
+        return table(["work", "Hearth", "beside it", "ratio", "target", "met"], rows)
+
+    def single(self) -> str:
+        rows = _load_rows("lookups, 16 clients", self._once(single.lookups, "lookup", 16))
+        rows += _load_rows("lookups, one client", self._once(single.lookups, "lookup", 1))
+        rows += _load_rows("`PYRONAME` lookups, 16 clients", self._once(single.lookups, "connect-lookup", 16))
+        rows += _load_rows("registrations, 64 clients", self._once(single.registrations, 64))
+        rows += _load_rows("registrations, one client", self._once(single.registrations, 1))
+        return table(LOAD_HEADER, rows, text_columns=2)
+
+    def cluster(self) -> str:
+        writes = self._once(clusters.registrations)
+        rows = _load_rows("registrations, 64 clients", writes[64]) + _load_rows("registrations, one client", writes[1])
+        for reads, found in self._once(clusters.lookups).items():
+            rows += _load_rows(f"{reads} lookups, 64 clients", found)
+        return table(LOAD_HEADER, rows, text_columns=2)
+
+    def failover(self) -> str:
+        killed, silent = self._once(clusters.failover, "KILL"), self._once(clusters.failover, "STOP")
+        rows = []
+        for name in killed:
+            pauses = [pick(found[name]) for found in (killed, silent) for pick in (statistics.median, max)]
+            rows.append([name, *(f"{pause:,.0f}" for pause in pauses)])
+        return table(["system", "killed leader, ms: median", "worst", "silent leader, ms: median", "worst"], rows)
+
+    def large(self) -> str:
+        found = dict(self._first_registries())
+        for size in self._options.names[2:]:
+            found.update(self._once(registries.measure, (size,)))
+        columns = {
+            "fill_seconds": "fill, s",
+            "restart_ms": "restart, ms",
+            "rate": "lookups/s",
+            "p99_ms": "p99 ms",
+            "write_rate": "registrations/s",
+            "fill_peak_mb": "peak MB: fill",
+            "peak_mb": "load",
+        }
+        rows = [[f"{size:,}", *(number(figures[key]) for key in columns)] for size, figures in found.items()]
+        return table(["names", *columns.values()], rows, text_columns=0)
+
+    def idle(self) -> str:
+        count, found = self._options.connections, self._once(single.idle_connections)
+        before, after = found["bytes_before"], found["bytes_after"]
+        row = [f"{count:,}", number(before / 1e6), number(after / 1e6), number((after - before) / count / 1e3)]
+        return table(["connections", "resident MB: without", "with", "kB each"], [row], text_columns=0)
+
+    def learners(self) -> str:
+        found = self._once(clusters.learners)
+        costs = {
+            count: [figures["idle_share"] * 100, figures["server_cpu_us"], figures["resident_mb"]]
+            for count, figures in found.items()
+        }
+        rows = [
+            [str(count), *map(number, [*costs[count], figures["rate"], figures["p50_ms"]])]
+            for count, figures in found.items()
+        ]
+        most = max(costs)
+        rows.append(["each", *(number((costs[most][at] - costs[0][at]) / most) for at in range(3)), "", ""])
+        header = ["idle, % of a core", "CPU µs per registration", "resident MB", "registrations/s", "p50 ms"]
+        return table(["learners", *header], rows, text_columns=0)
+
+    def tls(self) -> str:
+        found = self._once(single.tls)
+        rows = []
+        for name, figures in found.items():
+            cells = [number(figures[key]) for key in ("rate", "p50_ms", "p99_ms")]
+            rows.append([name, *cells, f"{figures['rate'] / found['plain']['rate']:.2f}"])
+        return table(["connections", "lookups/s", "p50 ms", "p99 ms", "ratio"], rows)
+
+
+class Section(NamedTuple):
+    heading: str
+    measure: Callable[[Report], str]
+    # The other programs that it needs.
+    peers: tuple[str, ...] = ()
+
+
+SECTIONS = {
+    "targets": Section("Targets", Report.targets, ("ZooKeeper", "etcd", "Pyro4")),
+    "single": Section("Single node", Report.single, ("Pyro4",)),
+    "cluster": Section("Three nodes", Report.cluster, ("ZooKeeper", "etcd")),
+    "failover": Section("Failover", Report.failover, ("ZooKeeper", "etcd")),
+    "large": Section("Large registries", Report.large),
+    "idle": Section("Idle connections", Report.idle),
+    "learners": Section("Learners", Report.learners),
+    "tls": Section("TLS", Report.tls),
+}
