@@ -368,35 +368,37 @@ async fn carry(
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_large_request_passes_a_slow_network_on_one_connection() {
     let limits = Limits {
-        silence: millis(2000),
+        silence: millis(800),
         ..Limits::default()
     };
-    let node = Node::start_at("127.0.0.1:0", credentials(2), limits).await;
-    let slow = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let addr = slow.local_addr().unwrap();
+    let net = Arc::new(net::Net::default());
+    let peers = Peers::new(credentials(2), net.clone());
+    let echo = Arc::new(Echo::default());
+    tokio::spawn(serve_with(net.port("node:1"), peers, echo, limits));
+    let slow = net.port("slow:1");
     let connections = Arc::new(AtomicUsize::new(0));
-    let (count, there) = (Arc::clone(&connections), node.addr);
+    let (count, onward) = (Arc::clone(&connections), Arc::clone(&net));
     let carrier = tokio::spawn(async move {
         while let Ok((near, _)) = slow.accept().await {
             count.fetch_add(1, Ordering::SeqCst);
-            let far = TcpStream::connect(there).await.unwrap();
-            let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
+            let far = onward.connect("node:1").await.unwrap();
+            let ((near_in, near_out), (far_in, far_out)) = (near.into_inner(), far.into_inner());
             tokio::spawn(carry(near_in, far_out, 64 << 10));
             tokio::spawn(carry(far_in, near_out, 64 << 10));
         }
     });
     let timing = Timing {
         ping: millis(50),
-        silence: millis(1200),
-        standstill: millis(12_000),
+        silence: millis(400),
+        standstill: millis(4000),
         ..Timing::default()
     };
-    let link = link_with(2, addr, credentials(1), timing);
+    let link = Link::start(2, "slow:1".to_owned(), net, credentials(1), timing);
     up(&link).await;
-    // More than the system's buffers hold, and several times longer than the allowed silence.
+    // More than the network's buffers hold, and several times longer than the allowed silence.
     let large = "x".repeat(16 << 20);
     let begun = Instant::now();
     link.call_text(&large).await;
