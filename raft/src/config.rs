@@ -13,6 +13,8 @@ use hearth_storage::{RocksOptions, Store};
 
 use crate::error::StartError;
 
+const ELECTION_TIMEOUT: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(2));
+
 /// Settings for tests and large installations.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -32,8 +34,11 @@ pub struct Tuning {
     /// number makes larger entries, but three nodes take about a fifth fewer registrations with one or two than with
     /// the default of four.
     pub entries_in_flight_max: usize,
-    /// The time of silence after which a follower campaigns: minimum and maximum.
+    /// The time of silence after which a follower campaigns: minimum and maximum. With the default, a leader that
+    /// gives no sign of life at all is replaced sooner, after a time that follows the measured delays.
     pub election_timeout: (Duration, Duration),
+    /// True to wait for the whole `election_timeout` even if it has its default value.
+    pub has_fixed_timeout: bool,
     /// Interval of the leader's heartbeats.
     pub heartbeat_interval: Duration,
     /// Allows nodes that keep their state in memory to vote in a cluster of several. For tests only: when such
@@ -61,7 +66,8 @@ impl Default for Tuning {
             purge_entry_count: 4096,
             log_len_max: 64 << 20,
             entries_in_flight_max: 4,
-            election_timeout: (Duration::from_millis(1000), Duration::from_millis(2000)),
+            election_timeout: ELECTION_TIMEOUT,
+            has_fixed_timeout: false,
             heartbeat_interval: Duration::from_millis(100),
             memory_may_vote: false,
             majority_wait: None,
@@ -74,6 +80,11 @@ impl Default for Tuning {
 }
 
 impl Tuning {
+    /// Returns true if nobody has chosen an election timeout, so that the node may derive a shorter one.
+    pub(crate) fn measures_timeout(&self) -> bool {
+        !self.has_fixed_timeout && self.election_timeout == ELECTION_TIMEOUT
+    }
+
     /// Returns the settings as an openraft configuration.
     pub(crate) fn to_openraft(&self, cluster_name: &str) -> Result<Arc<Config>, StartError> {
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);

@@ -39,9 +39,14 @@ impl Node {
         Some(self.peers.link_state(id)?.borrow().clone())
     }
 
+    /// Returns true if this node has a vote.
+    pub(crate) fn is_voter(&self) -> bool {
+        self.raft.voter_ids().any(|id| id == self.id())
+    }
+
     /// Returns true if this node has no vote and no disk, and so nothing to lose.
     pub(crate) fn is_learner_in_memory(&self) -> bool {
-        is_in_memory(self.me.incarnation) && self.raft.voter_ids().all(|id| id != self.id())
+        is_in_memory(self.me.incarnation) && !self.is_voter()
     }
 
     /// Returns true if this node leads, as far as it knows.

@@ -25,7 +25,11 @@ mod node;
 mod record;
 mod report;
 mod scene;
+#[cfg(test)]
+mod timing_test;
 mod trace;
+#[cfg(test)]
+mod wires;
 
 use std::backtrace::Backtrace;
 use std::io::Read;

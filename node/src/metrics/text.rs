@@ -28,6 +28,7 @@ pub(super) fn render(metrics: &Metrics, replica: &hearth_raft::Replica) -> Strin
         replica: replica.metrics(),
         lease_count: replica.lease_count(),
         expired_lease_count: replica.expired_lease_count(),
+        leader_timeout: replica.leader_timeout().map(|time| time.as_secs_f64()),
         syncs: replica.sync_durations(),
         sent_snapshots: replica.sent_snapshot_durations(),
         process: ProcessNumbers::read(),
@@ -77,6 +78,8 @@ struct Scrape {
     replica: ReplicaMetrics,
     lease_count: u64,
     expired_lease_count: u64,
+    /// In seconds.
+    leader_timeout: Option<f64>,
     syncs: Histogram,
     sent_snapshots: Histogram,
     process: Option<ProcessNumbers>,
@@ -247,6 +250,11 @@ impl Scrape {
             "hearth_raft_leader_changes",
             "Times that this node learned of a leader",
             replica.leader_change_count,
+        )?;
+        out.gauge(
+            "hearth_raft_leader_timeout_seconds",
+            "Time without a sign of life from the leader after which this node asks for another one",
+            self.leader_timeout,
         )?;
         out.gauge(
             "hearth_raft_term",

@@ -582,6 +582,7 @@ async fn start_replica(
     let peer_addr = peer_addr.filter(|addr| !addr.is_empty());
     let mut tuning = Tuning::default();
     tuning.election_timeout = cluster.election_timeout;
+    tuning.has_fixed_timeout = cluster.has_fixed_timeout;
     tuning.heartbeat_interval = cluster.heartbeat_interval;
     tuning.rocks.sync_record = storage.sync_record.clone();
     tuning.log_len_max = storage.log_len_max;

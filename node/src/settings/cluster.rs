@@ -271,7 +271,8 @@ fn read_keys(sources: &mut Sources) -> ClusterKeys {
 impl Sources {
     /// Returns the election timeout, and checks that enough heartbeats fit into it.
     pub(super) fn election_timeout(&mut self) -> (Duration, Duration) {
-        let election_timeout = self.get(&ELECTION_TIMEOUT);
+        let given = self.get(&ELECTION_TIMEOUT);
+        let election_timeout = given.unwrap_or(hearth_raft::Tuning::default().election_timeout);
         let interval = self.get(&HEARTBEAT_INTERVAL);
         let needed = interval * HEARTBEATS_PER_TIMEOUT;
         let are_valid = self.is_valid(&ELECTION_TIMEOUT) && self.is_valid(&HEARTBEAT_INTERVAL);
@@ -387,11 +388,14 @@ fn millis(text: &str) -> Result<Duration, String> {
         .map_err(|_| format!("invalid duration '{text}': expected milliseconds"))
 }
 
-/// Parses `MIN-MAX`, in milliseconds.
-pub(super) fn election_timeout(text: &str) -> Result<(Duration, Duration), String> {
+/// Parses `MIN-MAX`, in milliseconds, or `auto`, which is `None`.
+pub(super) fn election_timeout(text: &str) -> Result<Option<(Duration, Duration)>, String> {
+    if text == "auto" {
+        return Ok(None);
+    }
     let Some((min, max)) = text.split_once('-') else {
         return Err(format!(
-            "invalid range '{text}': expected MIN-MAX in milliseconds, as in 1000-2000"
+            "invalid range '{text}': expected auto, or MIN-MAX in milliseconds, as in 1000-2000"
         ));
     };
     let (min, max) = (millis(min)?, millis(max)?);
@@ -407,7 +411,7 @@ pub(super) fn election_timeout(text: &str) -> Result<(Duration, Duration), Strin
             ELECTION_TIMEOUT_MAX.as_millis()
         ));
     }
-    Ok((min, max))
+    Ok(Some((min, max)))
 }
 
 /// Parses a number of milliseconds. The election timeout bounds it from above.

@@ -359,6 +359,20 @@ fn risks_are_reported() {
 }
 
 #[test]
+fn a_given_election_timeout_is_fixed_even_if_it_equals_the_default() {
+    for (arguments, is_fixed) in [
+        (&[][..], false),
+        (&["--election-timeout", "auto"], false),
+        (&["--election-timeout", "1000-2000"], true),
+    ] {
+        let cluster = accepted(arguments).cluster;
+        let seconds = Duration::from_secs;
+        assert_eq!(cluster.election_timeout, (seconds(1), seconds(2)));
+        assert_eq!(cluster.has_fixed_timeout, is_fixed, "{arguments:?}");
+    }
+}
+
+#[test]
 fn timing_is_checked() {
     let election = "--election-timeout";
     let heartbeat = "--heartbeat-interval";

@@ -286,8 +286,11 @@ groups! { sources:
         pub name: String = sources.get(&CLUSTER_NAME),
         /// The connection to the other nodes. `None` for a single-node cluster, which has no peer port.
         pub peers: Option<PeerConfig> = super::cluster::peers(sources),
-        /// The time of silence after which a follower campaigns: minimum and maximum.
+        /// The time of silence after which a follower campaigns: minimum and maximum. With the default, a leader that
+        /// gives no sign of life at all is replaced sooner.
         pub election_timeout: (Duration, Duration) = sources.election_timeout(),
+        /// True to wait for the whole `election_timeout` even if it has its default value.
+        pub has_fixed_timeout: bool = sources.get(&ELECTION_TIMEOUT).is_some(),
         /// Interval of the leader's heartbeats.
         pub heartbeat_interval: Duration = sources.get(&HEARTBEAT_INTERVAL),
     }

@@ -273,11 +273,11 @@ table! {
     CALL_TIMEOUT: Duration = Setting::new("call-timeout", &["HEARTH_CALL_TIMEOUT"], positive_seconds,
         "Seconds that a call waits for the cluster before it fails; keep it longer than an election")
         .option(Text("SECONDS")).default("10");
-    ELECTION_TIMEOUT: (Duration, Duration) = Setting::new(
+    ELECTION_TIMEOUT: Option<(Duration, Duration)> = Setting::new(
         "election-timeout", &["HEARTH_ELECTION_TIMEOUT"], election_timeout,
         "Milliseconds without a leader before a node starts an election, chosen at random from this range; use the \
-         same on all nodes")
-        .option(Text("MIN-MAX")).default("1000-2000");
+         same on all nodes. auto is 1000-2000, but as little as 350 for a leader that gives no sign of life")
+        .option(Text("MIN-MAX")).default("auto");
     HEARTBEAT_INTERVAL: Duration = Setting::new(
         "heartbeat-interval", &["HEARTH_HEARTBEAT_INTERVAL"], heartbeat_interval,
         "Milliseconds between the leader's heartbeats; use the same on all nodes")

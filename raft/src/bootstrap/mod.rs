@@ -357,7 +357,7 @@ impl Core {
             own_addr.unwrap_or_default(),
             reversions.clone(),
         ));
-        let leadership = leader::start(&node, tuning.election_timeout, tasks);
+        let leadership = leader::start(&node, tuning, config.cluster.is_some(), tasks);
         let (data_dir, roster) = (Arc::clone(&settled.data_dir), Arc::clone(&settled.roster));
         Ok(Self {
             farewell: removal::start(data_dir, roster, node.clone(), leadership.clone(), tasks),

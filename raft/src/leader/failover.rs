@@ -1,11 +1,11 @@
-//! Replacement of lost leaders: at once when the leader's process has ended, and after the election timeout
-//! when the leader is silent.
+//! Replacement of lost leaders: at once when the leader's process has ended, after a measured timeout when
+//! it gives no sign of life ([`Probe`]), and after the election timeout when it sends no heartbeats.
 //!
 //! When a process ends, for whatever reason, its operating system closes its connections and refuses new ones.
 //! Silence looks different. If the link to the leader is closed and refused ([`LinkState::Down`]), this node
 //! forgets the leader's lease and asks for pre-votes repeatedly until there is a leader.
 //!
-//! A leader that is only silent keeps its lease for the minimum election timeout. This node asks for pre-votes
+//! Any other leader keeps its lease for the minimum election timeout. This node asks for pre-votes
 //! after a time between the minimum and the maximum, chosen at random so that nodes do not all ask at once.
 //! openraft alone would first wait for the maximum, which is its lease, and then for a random time.
 //!
@@ -21,9 +21,11 @@ use openraft::raft::TransferLeaderRequest;
 use rand::Rng;
 use tokio::time::Instant;
 
+use crate::leader::probe::Probe;
 use crate::leader::tracker::Leadership;
 use crate::node::Node;
 use crate::rpc::LinkState;
+use crate::time::Moment;
 use crate::types::TypeConfig;
 
 /// Range of the random pause between two rounds of pre-votes. Other nodes may notice the loss of the leader a
@@ -46,6 +48,8 @@ pub(super) struct Watch {
     pub(super) leadership: Leadership,
     /// The minimum and the maximum.
     pub(super) election_timeout: (Duration, Duration),
+    /// `None` if only the election timeout counts.
+    pub(super) probe: Option<Probe>,
 }
 
 type Stopped = Fatal<TypeConfig>;
@@ -58,6 +62,7 @@ impl Watch {
 
     async fn watch(&self) -> Result<(), Stopped> {
         loop {
+            self.leadership.set_timeout(self.election_timeout.0);
             match self.leader() {
                 Some(leader) if leader != self.node.id() => {
                     if let Some(reason) = self.loss(leader).await? {
@@ -90,7 +95,14 @@ impl Watch {
 
     /// Resolves with the reason when `leader` should be replaced, or with `None` when the leader has changed.
     async fn loss(&self, leader: u64) -> Result<Option<&'static str>, Stopped> {
+        let probed = async {
+            match &self.probe {
+                Some(probe) => probe.loss_of(leader).await,
+                None => std::future::pending().await,
+            }
+        };
         tokio::select! {
+            () = probed => Ok(Some("it gives no sign of life")),
             ended = self.end_of(leader) => Ok(ended.then_some("its process has ended")),
             () = self.silence_of(leader) => Ok(Some("it is silent")),
             changed = self.leader_changes() => changed.map(|()| None),
@@ -150,14 +162,7 @@ impl Watch {
         let began = Instant::now();
         let mut voted_since: Option<Instant> = None;
         loop {
-            let (now, is_voter) = {
-                let metrics = self.node.raft.metrics();
-                let metrics = metrics.borrow_watched();
-                let mut voters = metrics.membership_config.membership().voter_ids();
-                let is_voter = voters.any(|id| id == self.node.id());
-                (metrics.current_leader, is_voter)
-            };
-            match now {
+            match self.node.leader() {
                 Some(id) if id != leader => {
                     let took = began.elapsed();
                     tracing::info!(leader = id, ?took, "another leader was elected");
@@ -167,7 +172,7 @@ impl Watch {
                     let since = *voted_since.get_or_insert_with(Instant::now);
                     if since.elapsed() > CANDIDATE_DURATION_MAX {
                         voted_since = None;
-                        self.ask(is_voter).await?;
+                        self.ask().await?;
                     }
                 }
                 Some(_) => {
@@ -177,7 +182,7 @@ impl Watch {
                         return Ok(());
                     }
                     self.forget_lease(leader).await;
-                    self.ask(is_voter).await?;
+                    self.ask().await?;
                 }
             }
             let (min, max) = ROUND_INTERVAL;
@@ -191,8 +196,15 @@ impl Watch {
         }
     }
 
-    async fn ask(&self, is_voter: bool) -> Result<(), Stopped> {
-        if is_voter {
+    async fn ask(&self) -> Result<(), Stopped> {
+        // A second candidate may depose the first without winning. Raft's metrics show a vote too late to prevent that:
+        // only once it is on disk.
+        let rivals = self.leadership.rivals();
+        let is_over = |moment: &Moment, limit| moment.age().is_none_or(|age| age > limit);
+        if self.node.is_voter()
+            && is_over(&rivals.pre_vote, ROUND_INTERVAL.0)
+            && is_over(&rivals.vote, CANDIDATE_DURATION_MAX)
+        {
             self.node.raft.trigger().elect(true).await?;
         }
         Ok(())

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::node::Node;
@@ -30,8 +31,11 @@ struct Shared {
     change_count: AtomicU64,
     /// The longest silence after which this node does not count as cut off yet.
     silence_max: Duration,
+    /// The time without a sign of life after which this node asks for another leader, at present.
+    timeout: Mutex<Duration>,
     /// The last message from a leader.
     contact: Moment,
+    rivals: Rivals,
     /// The commands that this node must have applied to count as up to date.
     target: Target,
     /// The time of the first failure since a read round last succeeded.
@@ -39,6 +43,15 @@ struct Shared {
     /// Returns the time since a majority last acknowledged this node as its leader. `None` if there was no such
     /// moment.
     quorum_age: Box<dyn Fn() -> Option<Duration> + Send + Sync>,
+}
+
+/// The signs that other nodes campaign.
+#[derive(Debug, Default)]
+pub(crate) struct Rivals {
+    /// The last pre-vote that this node granted.
+    pub(crate) pre_vote: Moment,
+    /// The last request for this node's vote.
+    pub(crate) vote: Moment,
 }
 
 /// An index that was committed when it was set, and must be applied before it is replaced. A follower under load
@@ -73,7 +86,9 @@ impl Leadership {
                 leader: watch::Sender::new(None),
                 change_count: AtomicU64::new(0),
                 silence_max,
+                timeout: Mutex::default(),
                 contact: Moment::default(),
+                rivals: Rivals::default(),
                 target: Target::default(),
                 failing: Moment::default(),
                 quorum_age: Box::new(quorum_age),
@@ -134,6 +149,16 @@ impl Leadership {
         self.shared.change_count.load(Ordering::Relaxed)
     }
 
+    /// Returns the time without a sign of life after which this node asks for another leader.
+    pub(crate) fn timeout(&self) -> Duration {
+        *self.shared.timeout.lock()
+    }
+
+    /// Publishes the value of [`Self::timeout`].
+    pub(super) fn set_timeout(&self, timeout: Duration) {
+        *self.shared.timeout.lock() = timeout;
+    }
+
     /// Returns the id of this node.
     pub(crate) fn node_id(&self) -> u64 {
         self.shared.node_id
@@ -165,6 +190,11 @@ impl Leadership {
     /// Records that a message from a leader has arrived just now.
     pub(crate) fn heard(&self) {
         self.shared.contact.set();
+    }
+
+    /// Returns the signs that other nodes campaign.
+    pub(crate) fn rivals(&self) -> &Rivals {
+        &self.shared.rivals
     }
 
     /// Records an append of the leader: `committed` is the index up to which the leader has committed, `applied`

@@ -1,6 +1,7 @@
 //! The numbers of a replica for metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 
@@ -96,6 +97,12 @@ impl FailedWrites {
 }
 
 impl Replica {
+    /// Returns the time without a sign of life from its leader after which this node asks for another one, at present.
+    /// `None` after [`Self::shutdown`].
+    pub fn leader_timeout(&self) -> Option<Duration> {
+        Some(self.shared.open()?.reporter.leadership.timeout())
+    }
+
     /// Returns [`ReplicaMetrics::syncs`] with all buckets.
     pub fn sync_durations(&self) -> Histogram {
         self.shared.services.syncs.histogram()

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::refusal::RefusalCode;
+use crate::time::Moment;
 
 /// The time for which a connection must have been in use to be a link, and not one request or the rest of a link that
 /// was given up.
@@ -33,6 +34,8 @@ struct Seen {
     /// The open connections, by the member's id and a number of their own.
     visits: BTreeMap<(u64, u64), Visit>,
     visit_count: u64,
+    /// The last sign of life of each member that is connected or watched.
+    signs: BTreeMap<u64, Weak<Moment>>,
     /// The last call from each address with a node of another cluster of the same name.
     namesakes: BTreeMap<IpAddr, Instant>,
     /// The last call from the leader of such a cluster.
@@ -57,6 +60,8 @@ impl Seen {
 impl Callers {
     /// Counts a connection that member `id` has opened, until the returned guest is dropped.
     pub(crate) fn receive(&self, id: u64, from: IpAddr) -> Guest {
+        let sign = self.last_sign(id);
+        sign.set();
         let mut seen = self.0.lock();
         seen.visit_count += 1;
         let (key, now) = ((id, seen.visit_count), Instant::now());
@@ -67,7 +72,19 @@ impl Callers {
         };
         seen.visits.insert(key, visit);
         let callers = self.clone();
-        Guest { callers, key }
+        Guest { callers, key, sign }
+    }
+
+    /// Returns the moment at which member `id` last opened a connection to this node, or sent bytes on one. It is kept
+    /// up to date while it is held.
+    pub(crate) fn last_sign(&self, id: u64) -> Arc<Moment> {
+        let signs = &mut self.0.lock().signs;
+        signs.get(&id).and_then(Weak::upgrade).unwrap_or_else(|| {
+            signs.retain(|_, sign| sign.strong_count() > 0);
+            let sign = Arc::default();
+            signs.insert(id, Arc::downgrade(&sign));
+            sign
+        })
     }
 
     /// Records that a caller has proved the key and was refused.
@@ -134,6 +151,8 @@ impl Callers {
 pub(crate) struct Guest {
     callers: Callers,
     key: (u64, u64),
+    /// See [`Callers::last_sign`].
+    pub(super) sign: Arc<Moment>,
 }
 
 impl Guest {
@@ -174,6 +193,19 @@ mod tests {
         assert_eq!(callers.twins(), [(3, vec![ip(1), ip(2)])].into());
         drop(old);
         assert!(callers.twins().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_is_a_sign_of_life_that_outlasts_it() {
+        let callers = Callers::default();
+        let sign = callers.last_sign(3);
+        for id in 4..100 {
+            drop(callers.receive(id, ip(1)));
+        }
+        assert_eq!(sign.age(), None);
+        assert_eq!(callers.0.lock().signs.len(), 2);
+        drop(callers.receive(3, ip(1)));
+        assert_eq!(sign.age(), Some(Duration::ZERO));
     }
 
     #[tokio::test(start_paused = true)]

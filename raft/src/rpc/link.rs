@@ -101,7 +101,8 @@ struct Outgoing {
     reply: Reply,
 }
 
-type Reply = oneshot::Sender<Result<Response, CallError>>;
+/// Takes the response, or `None` for the answer to a ping.
+type Reply = oneshot::Sender<Result<Option<Response>, CallError>>;
 
 impl Drop for Link {
     fn drop(&mut self) {
@@ -182,15 +183,33 @@ impl Link {
         request: &Request,
         timeout: Duration,
     ) -> Result<Response, CallError> {
+        let encode = |id| {
+            Message::new(Kind::Request, id, request.len_hint(), |out| {
+                codec::encode_message(request, out);
+            })
+        };
+        let response = self.exchange(encode, timeout).await?;
+        response.ok_or_else(|| CallError::Lost("it answered a ping instead".to_owned()))
+    }
+
+    /// Sends a ping. See [`super::Peers::ping`].
+    pub(crate) async fn ping(&self, timeout: Duration) -> bool {
+        let encode = |id| Ok(Message::empty(Kind::Ping, id));
+        self.exchange(encode, timeout).await.is_ok()
+    }
+
+    /// Sends the message that `encode` makes for an id, and waits for the answer with that id.
+    async fn exchange(
+        &self,
+        encode: impl FnOnce(u64) -> io::Result<Message>,
+        timeout: Duration,
+    ) -> Result<Option<Response>, CallError> {
         match &*self.state.borrow() {
             LinkState::Up => {}
             state => return Err(CallError::Unreachable(state.to_string())),
         }
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let message = Message::new(Kind::Request, id, request.len_hint(), |out| {
-            codec::encode_message(request, out);
-        })
-        .map_err(|error| CallError::Unreachable(error.to_string()))?;
+        let message = encode(id).map_err(|error| CallError::Unreachable(error.to_string()))?;
         let (reply, answer) = oneshot::channel();
         let outgoing = Outgoing { id, message, reply };
         let deadline = Instant::now() + timeout;
@@ -544,7 +563,11 @@ async fn read_responses(
         };
         pending.lock().hear(0);
         match frame.kind {
-            Kind::Pong => {}
+            Kind::Pong => {
+                if let Some(reply) = pending.lock().replies.remove(&frame.id) {
+                    let _ = reply.send(Ok(None));
+                }
+            }
             Kind::Response => {
                 let Some(reply) = pending.lock().replies.remove(&frame.id) else {
                     continue;
@@ -553,7 +576,7 @@ async fn read_responses(
                     Ok(response) => response,
                     Err(error) => return error.into(),
                 };
-                let _ = reply.send(Ok(response));
+                let _ = reply.send(Ok(Some(response)));
             }
             other => {
                 let text = format!("received {other:?}, expected a response");

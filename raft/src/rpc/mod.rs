@@ -225,6 +225,14 @@ impl Peers {
         answer::<R>(link.call(&request.into_request(), timeout).await?)
     }
 
+    /// Returns true if member `to` answers a ping within `timeout`, for which it needs neither Raft nor its disk.
+    pub(crate) async fn ping(&self, to: u64, timeout: Duration) -> bool {
+        match self.link(to) {
+            Some(link) => link.ping(timeout).await,
+            None => false,
+        }
+    }
+
     /// Returns the protocol version that member `to` spoke on its last connection; 0 if there was none. A
     /// message that a peer's version does not have must not be sent: the peer would end the connection.
     pub(crate) fn protocol(&self, to: u64) -> u32 {

@@ -2,11 +2,14 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
+
+use crate::time::Moment;
 
 /// A stream that fails if it makes no progress for too long.
 #[derive(Debug)]
@@ -16,6 +19,7 @@ pub(crate) struct ReadTimeout<S> {
     /// Set while `waits`.
     alarm: Pin<Box<Sleep>>,
     waits: bool,
+    arrival: Option<Arc<Moment>>,
 }
 
 impl<S> ReadTimeout<S> {
@@ -26,7 +30,13 @@ impl<S> ReadTimeout<S> {
             silence_max,
             alarm: Box::pin(sleep(silence_max)),
             waits: false,
+            arrival: None,
         }
+    }
+
+    /// Sets `arrival` whenever bytes are read.
+    pub(crate) fn noting(self, arrival: Option<Arc<Moment>>) -> Self {
+        Self { arrival, ..self }
     }
 
     fn watch<T>(
@@ -60,7 +70,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadTimeout<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        let room = buffer.remaining();
         let poll = Pin::new(&mut this.stream).poll_read(context, buffer);
+        if let Some(arrival) = &this.arrival
+            && buffer.remaining() < room
+        {
+            arrival.set();
+        }
         this.watch(context, poll)
     }
 }

@@ -230,7 +230,9 @@ impl<A: Answer> Connection<'_, A> {
         let mut tasks = JoinSet::new();
         let writing = write_responses(ReadTimeout::new(writer, silence), seals.sealer, waiting);
         tasks.spawn(writing);
-        let reader = BufReader::with_capacity(64 << 10, ReadTimeout::new(reader, silence));
+        let sign = self.guest.as_ref().map(|guest| Arc::clone(&guest.sign));
+        let reader = ReadTimeout::new(reader, silence).noting(sign);
+        let reader = BufReader::with_capacity(64 << 10, reader);
         self.read_requests(reader, seals.opener, &responses, &mut tasks)
             .await
     }

@@ -131,11 +131,15 @@ impl Services {
         Ok(match request {
             Request::Append(ask) => Response::Append(self.append(ask).await?),
             Request::Vote(ask) => {
+                self.leadership.rivals().vote.set();
                 let response = raft.vote(vote_request(ask)).await.map_err(text)?;
                 Response::Vote(vote_answer(&response))
             }
             Request::PreVote(ask) => {
                 let response = raft.pre_vote(vote_request(ask)).await.map_err(text)?;
+                if response.vote_granted {
+                    self.leadership.rivals().pre_vote.set();
+                }
                 Response::PreVote(vote_answer(&response))
             }
             Request::TransferLeader(ask) => {

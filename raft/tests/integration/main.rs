@@ -7,7 +7,6 @@ mod cluster;
 mod cluster_writes;
 mod conditions;
 mod crash;
-mod distance;
 mod full_disk;
 mod learners;
 mod leases;
