@@ -364,7 +364,7 @@ impl Scrape {
         )?;
         out.gauge(
             "hearth_storage_cache_bytes",
-            "Bytes in use in the block cache",
+            "Bytes in use in the caches of entries and blocks",
             engine.map(|engine| engine.cache_len),
         )?;
         out.gauge(

@@ -3,6 +3,7 @@
 #[path = "../leftovers/mod.rs"]
 mod leftovers;
 
+mod cache;
 mod compat;
 mod conformance;
 mod cost;

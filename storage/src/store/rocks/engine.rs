@@ -21,7 +21,7 @@ impl Shared {
         // All column families share one cache and one brake.
         let any = &fixed.log;
         let mut stats = EngineStats {
-            cache_len: self.number(any, properties::BLOCK_CACHE_USAGE)?,
+            cache_len: self.number(any, properties::BLOCK_CACHE_USAGE)? + self.cache.len() as u64,
             slows_writers: self.number(any, properties::IS_WRITE_STOPPED)? > 0
                 || self.number(any, properties::ACTUAL_DELAYED_WRITE_RATE)? > 0,
             ..EngineStats::default()

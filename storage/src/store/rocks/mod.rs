@@ -20,6 +20,7 @@
 //!
 //! [`Location::Memory`] is the same code over RocksDB's in-memory environment. Only syncing is left out.
 
+mod cache;
 mod data_dir;
 mod data_files;
 mod database;
@@ -57,6 +58,7 @@ pub use self::folder_copy::FolderCopy;
 pub use self::options::{Location, RocksOptions};
 pub use self::verify::{EntryJudge, Findings};
 
+use self::cache::EntryCache;
 use self::data_dir::DataDir;
 use self::database::{Database, EVENTS, Fixed, FixedFamilies, LOG, LOG_META, STATE_META};
 use self::erase::{Context, Current, Eraser, Removals};
@@ -81,7 +83,9 @@ pub struct RocksStore {
 /// Data shared by the clones of a store and its log.
 struct Shared {
     fixed: Arc<Fixed>,
-    /// Read-locked by every lookup; write-locked while a snapshot takes over, or a large removal begins or
+    /// Visible entries of the present generation; none that a large removal hides.
+    cache: EntryCache,
+    /// Read-locked by every lookup in the database; write-locked while a snapshot takes over, or a large removal begins or
     /// ends.
     current: Arc<RwLock<Current>>,
     /// Number of the next generation that an install may use.
@@ -157,6 +161,7 @@ impl RocksStore {
         Ok(Self {
             shared: Arc::new(Shared {
                 fixed,
+                cache: EntryCache::new(options.entry_cache_len()),
                 current,
                 next_generation,
                 state_writer,

@@ -26,7 +26,7 @@ impl Location {
 /// Options for opening a database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RocksOptions {
-    /// Bytes of the cache for blocks, indexes and filters.
+    /// Bytes of the caches: five sixths for entries, and the rest for blocks, indexes and filters.
     pub block_cache_len: usize,
     /// Bytes that are kept in memory before they are written to a table, over all column families.
     pub write_buffer_len: usize,
@@ -55,17 +55,24 @@ pub struct RocksOptions {
     pub salvages: bool,
 }
 
+impl RocksOptions {
+    /// Returns the part of [`Self::block_cache_len`] that is for entries.
+    pub(super) fn entry_cache_len(&self) -> usize {
+        self.block_cache_len / 6 * 5
+    }
+}
+
 impl Default for RocksOptions {
     /// Settings for a registry of up to a few million names on a small machine.
     ///
-    /// The cache fills as it is used and then holds the blocks of about a million names; other blocks come from
+    /// The cache fills as it is used and then holds about a million names; the others come from
     /// the system's page cache, at the price of decompressing 4 kB. 16 MiB of write buffer hold about ten
     /// seconds of registrations at full speed. Most log entries are then purged before they reach a table, and
     /// the buffer is still small enough for a small node. 32 MiB of WAL are read back in a fraction of a
     /// second.
     fn default() -> Self {
         Self {
-            block_cache_len: 128 << 20,
+            block_cache_len: 156 << 20,
             write_buffer_len: 16 << 20,
             wal_len_max: 32 << 20,
             erase_pause: Duration::from_millis(2),

@@ -1,5 +1,6 @@
 //! The registry's data in RocksDB: lookups, batches and views.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -8,6 +9,7 @@ use rocksdb::{
 };
 use self_cell::self_cell;
 
+use super::cache::{AHEAD_COUNT, RECORD_LEN_MAX};
 use super::database::{Database, Db, Family, Fixed, record_name};
 use super::erase::{self, Current, Removals, WAITING_COUNT_MAX, erase_traces};
 use super::generation::{
@@ -37,19 +39,12 @@ const BRIEF_SKIP_COUNT: u64 = 64;
 
 impl Store for RocksStore {
     fn entry(&self, name: &str) -> Result<Option<Entry>, StoreError> {
-        let database = self.shared.database();
-        let current = self.shared.current();
-        let state = &current.generation.families().state;
-        let found = database
-            .db
-            .get_pinned_cf_opt(state, name, &database.read_options);
-        match database.read(found)? {
-            Some(record) => {
-                let entry = database.decoded(format::unseal_entry(name, &record))?;
-                Ok((!current.removals.take(name, entry.created)).then_some(entry))
-            }
-            None => Ok(None),
-        }
+        let cache = &self.shared.cache;
+        cache.get_or_read(
+            name,
+            || self.stored_entry(name),
+            |from| self.entries_ahead(from),
+        )
     }
 
     fn extra(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
@@ -124,8 +119,14 @@ impl Store for RocksStore {
         writes.put_cf(meta, SUMMARY, batch.summary.to_record());
         let ends = self.shared.write_events(&mut writes, &batch)?;
         let Some(removal) = batch.removal else {
+            let entries = batch.entries.iter().map(|(name, change)| {
+                let is_visible = |entry: &&Entry| !removals.take(name, entry.created);
+                (name.as_str(), change.after.as_ref().filter(is_visible))
+            });
             crash_point("apply");
-            database.write(writes)?;
+            self.shared
+                .cache
+                .write(entries, || database.write(writes))?;
             crash_point("apply-written");
             self.shared.set_history_ends(ends);
             return Ok(());
@@ -136,7 +137,7 @@ impl Store for RocksStore {
             // Readers wait here, so they see all of the batch or nothing.
             let mut current = self.shared.current.write();
             crash_point("removal");
-            database.write(writes)?;
+            self.shared.cache.write_any(|| database.write(writes))?;
             current.removals.push(Arc::new(removal));
         }
         crash_point("removal-written");
@@ -159,6 +160,41 @@ impl Store for RocksStore {
 }
 
 impl RocksStore {
+    /// Reads an entry from the database.
+    fn stored_entry(&self, name: &str) -> Result<Option<Entry>, StoreError> {
+        let database = self.shared.database();
+        let current = self.shared.current();
+        let state = &current.generation.families().state;
+        let found = database
+            .db
+            .get_pinned_cf_opt(state, name, &database.read_options);
+        match database.read(found)? {
+            Some(record) => {
+                let entry = database.decoded(format::unseal_entry(name, &record))?;
+                Ok((!current.removals.take(name, entry.created)).then_some(entry))
+            }
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the entries from a name on that the cache reads ahead. An error, a large entry or many removed ones end
+    /// them early: the lookup that waits has its result already.
+    fn entries_ahead(&self, from: &str) -> Vec<(Name, Entry)> {
+        let mut entries = Vec::with_capacity(AHEAD_COUNT);
+        let view = self.view_within(Some(BRIEF_STEP_COUNT));
+        let _ = view.entries("", from, &mut |name, entry| {
+            if entry.len() > RECORD_LEN_MAX {
+                return Ok(ControlFlow::Break(()));
+            }
+            entries.push((name.to_owned(), entry.read()?));
+            Ok(match entries.len() {
+                AHEAD_COUNT => ControlFlow::Break(()),
+                _ => ControlFlow::Continue(()),
+            })
+        });
+        entries
+    }
+
     /// Returns a view whose scans may take `step_count` steps together, or any number.
     fn view_within(&self, step_count: Option<u32>) -> RocksView {
         // The lock keeps an install from switching, and a removal from beginning, between these steps.
@@ -230,7 +266,7 @@ impl Shared {
         self.delete_events(&mut writes);
         let mut current = self.current.write();
         crash_point("switch");
-        database.write(writes)?;
+        self.cache.write_any(|| database.write(writes))?;
         crash_point("switch-written");
         // This does not go through the sync thread, which may be running a callback that waits for this lock.
         database.sync()?;

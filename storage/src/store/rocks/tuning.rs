@@ -31,7 +31,10 @@ impl Tuning {
         Ok(Self {
             env: in_memory.then(Env::mem_env).transpose()?,
             // Lookups take no lock in it, unlike in the LRU cache.
-            cache: Cache::new_hyper_clock_cache(options.block_cache_len, 0),
+            cache: Cache::new_hyper_clock_cache(
+                options.block_cache_len - options.entry_cache_len(),
+                0,
+            ),
             options,
         })
     }
@@ -96,6 +99,9 @@ impl Tuning {
             table.set_bloom_filter(10.0, false);
             table.set_optimize_filters_for_memory(true);
             table.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
+            // Nor is a memtable searched for a name that is new.
+            o.set_memtable_prefix_bloom_ratio(0.02);
+            o.set_memtable_whole_key_filtering(true);
             // The newest data is read most and is not compressed, so that reads need not decompress it.
             o.set_compression_per_level(&[
                 DBCompressionType::None,

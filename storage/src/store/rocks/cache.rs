@@ -1,0 +1,308 @@
+//! The entries that were read or written lately, so that a lookup or a change need not search RocksDB.
+//!
+//! The cache is exact: whatever it holds is what the database has at that moment. Three rules keep it so.
+//!
+//! 1. The one writer takes the names of a batch out before it writes, and puts their new entries in afterwards.
+//! 2. A reader puts in what it has read only if no write was under way at any time since it began to read.
+//! 3. A write that changes more than the names in its batch empties the cache first.
+//!
+//! Until the cache is full, each miss also reads the next few entries of the registry. After a restart, a few thousand
+//! lookups thus fill it, and a store that nobody asks takes no memory.
+//!
+//! An entry takes one allocation: whether it was used lately, its layout, the length of its name (u16), the name, and
+//! the payload of its record.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+use hashbrown::HashTable;
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::format::{self, EntryRef, Reader};
+use crate::model::{Entry, Name};
+
+/// Number of parts with a lock each. Making room or growing takes time in proportion to one part. With this number, the
+/// tables for a million entries are three quarters full.
+const SHARD_COUNT: usize = 320;
+
+/// Bytes of the largest record that is kept.
+pub(super) const RECORD_LEN_MAX: usize = 8 << 10;
+
+/// Number of entries that a miss reads ahead.
+pub(super) const AHEAD_COUNT: usize = 64;
+
+/// Bytes before the name in a record.
+const HEAD_LEN: usize = 4;
+
+/// Of so many entries that were not used since the last sweep, a sweep drops one.
+const SWEEP_DIVISOR: usize = 8;
+
+pub(super) struct EntryCache {
+    shards: Box<[Mutex<Shard>]>,
+    shard_len_max: usize,
+    hasher: RandomState,
+    /// Counts the beginnings and the ends of writes, so it is odd during one.
+    writes: AtomicU64,
+    /// Counts how often the cache was emptied. A shard follows at its next use, so that no caller frees all entries.
+    era: AtomicU64,
+    /// An era, and the name from which to read ahead in it; `None` once all were read, or the cache was full.
+    ahead: Mutex<(u64, Option<Name>)>,
+}
+
+#[derive(Default)]
+struct Shard {
+    records: HashTable<Record>,
+    /// Bytes that the records take.
+    records_len: usize,
+    era: u64,
+}
+
+struct Record(Box<[u8]>);
+
+impl Record {
+    /// Returns `None` for an entry that is too large.
+    fn new(name: &str, entry: &Entry) -> Option<Self> {
+        let len = HEAD_LEN + name.len() + format::entry_len(entry);
+        let name_len = u16::try_from(name.len()).ok()?;
+        (len <= RECORD_LEN_MAX).then(|| {
+            let mut bytes = Vec::with_capacity(len);
+            bytes.extend_from_slice(&[0, format::entry_version(entry)]);
+            bytes.extend_from_slice(&name_len.to_ne_bytes());
+            bytes.extend_from_slice(name.as_bytes());
+            format::write_entry(&mut bytes, entry);
+            Self(bytes.into())
+        })
+    }
+
+    /// Returns the name and the payload.
+    fn parts(&self) -> (&[u8], &[u8]) {
+        let name_len = u16::from_ne_bytes([self.0[2], self.0[3]]);
+        self.0[HEAD_LEN..].split_at(name_len.into())
+    }
+
+    fn name(&self) -> &[u8] {
+        self.parts().0
+    }
+
+    fn entry(&self) -> Option<Entry> {
+        let entry = EntryRef::read(self.0[1], &mut Reader(self.parts().1));
+        entry.ok().map(EntryRef::into_owned)
+    }
+
+    /// Notes whether the record is in use, and returns what was noted before.
+    fn set_used(&mut self, is_used: bool) -> bool {
+        std::mem::replace(&mut self.0[0], is_used.into()) != 0
+    }
+
+    /// Returns the bytes that an allocator gives for it: four sizes for each doubling.
+    fn len(&self) -> usize {
+        let len = self.0.len();
+        len.next_multiple_of((len.next_power_of_two() / 8).max(16))
+    }
+}
+
+impl Shard {
+    fn len(&self) -> usize {
+        self.records_len + self.records.allocation_size()
+    }
+
+    fn remove(&mut self, hash: u64, name: &[u8]) {
+        if let Ok(found) = self.records.find_entry(hash, |kept| kept.name() == name) {
+            self.records_len -= found.remove().0.len();
+        }
+    }
+
+    /// Drops some of the records that were not used since the last sweep, evenly over the table.
+    fn sweep(&mut self) {
+        let mut unused_count = 0;
+        self.records.retain(|record| {
+            if record.set_used(false) {
+                return true;
+            }
+            let stays = unused_count % SWEEP_DIVISOR != 0;
+            unused_count += 1;
+            if !stays {
+                self.records_len -= record.len();
+            }
+            stays
+        });
+    }
+}
+
+impl EntryCache {
+    /// Creates a cache that takes at most `len_max` bytes.
+    pub(super) fn new(len_max: usize) -> Self {
+        Self {
+            shards: (0..SHARD_COUNT).map(|_| Mutex::default()).collect(),
+            shard_len_max: len_max / SHARD_COUNT,
+            hasher: RandomState::new(),
+            writes: AtomicU64::new(0),
+            era: AtomicU64::new(0),
+            ahead: Mutex::new((0, Some(Name::new()))),
+        }
+    }
+
+    /// Returns the entry of `name`, from the cache or else from `read`. `scan` returns the first [`AHEAD_COUNT`] entries
+    /// from a name on; fewer end the reading ahead.
+    pub(super) fn get_or_read<E>(
+        &self,
+        name: &str,
+        read: impl FnOnce() -> Result<Option<Entry>, E>,
+        scan: impl FnOnce(&str) -> Vec<(Name, Entry)>,
+    ) -> Result<Option<Entry>, E> {
+        let hash = self.hash(name.as_bytes());
+        let is_named = |kept: &Record| kept.name() == name.as_bytes();
+        if let Some(record) = self.shard(hash).records.find_mut(hash, is_named)
+            && let Some(entry) = record.entry()
+        {
+            record.set_used(true);
+            return Ok(Some(entry));
+        }
+        let writes = self.writes.load(SeqCst);
+        let entry = read()?;
+        if let Some(entry) = &entry
+            && writes.is_multiple_of(2)
+            && self.keep(writes, name, entry) == Kept::WithRoom
+        {
+            self.read_ahead(writes, scan);
+        }
+        Ok(entry)
+    }
+
+    fn read_ahead(&self, writes: u64, scan: impl FnOnce(&str) -> Vec<(Name, Entry)>) {
+        // No reader waits for another.
+        let Some(mut ahead) = self.ahead.try_lock() else {
+            return;
+        };
+        let era = self.era.load(SeqCst);
+        if ahead.0 != era {
+            *ahead = (era, Some(Name::new()));
+        }
+        let Some(from) = ahead.1.take() else {
+            return;
+        };
+        let entries = scan(&from);
+        let is_end = entries.len() < AHEAD_COUNT;
+        for (index, (name, entry)) in entries.into_iter().enumerate() {
+            match self.keep(writes, &name, &entry) {
+                Kept::AfterSweep => return,
+                Kept::WithRoom if is_end || index + 1 < AHEAD_COUNT => {}
+                Kept::WithRoom | Kept::Overtaken => return ahead.1 = Some(name),
+            }
+        }
+    }
+
+    /// Keeps an entry that was read after [`Self::writes`] had this value.
+    fn keep(&self, writes: u64, name: &str, entry: &Entry) -> Kept {
+        let hash = self.hash(name.as_bytes());
+        let Some(record) = Record::new(name, entry) else {
+            return Kept::WithRoom;
+        };
+        // A write that begins after this check waits for the lock before it takes the name out.
+        let mut shard = self.shard(hash);
+        if self.writes.load(SeqCst) != writes {
+            return Kept::Overtaken;
+        }
+        self.insert(&mut shard, hash, record)
+    }
+
+    /// Runs `write`, which gives these names these entries and changes no others. There must be one writer at a time.
+    pub(super) fn write<'a, E>(
+        &self,
+        entries: impl Iterator<Item = (&'a str, Option<&'a Entry>)>,
+        write: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
+        let _writing = Writing::begin(&self.writes);
+        let mut new = Vec::with_capacity(entries.size_hint().0);
+        for (name, entry) in entries {
+            let hash = self.hash(name.as_bytes());
+            self.shard(hash).remove(hash, name.as_bytes());
+            new.extend(entry.map(|entry| (hash, name, entry)));
+        }
+        write()?;
+        for (hash, name, entry) in new {
+            if let Some(record) = Record::new(name, entry) {
+                self.insert(&mut self.shard(hash), hash, record);
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs `write`, which may change any entry. There must be one writer at a time.
+    pub(super) fn write_any<T>(&self, write: impl FnOnce() -> T) -> T {
+        let _writing = Writing::begin(&self.writes);
+        self.era.fetch_add(1, SeqCst);
+        write()
+    }
+
+    /// Returns the bytes in use.
+    pub(super) fn len(&self) -> usize {
+        self.shards.iter().map(|shard| shard.lock().len()).sum()
+    }
+
+    fn hash(&self, name: &[u8]) -> u64 {
+        self.hasher.hash_one(name)
+    }
+
+    fn shard(&self, hash: u64) -> MutexGuard<'_, Shard> {
+        // The table uses the lowest and the highest bits.
+        let mut shard = self.shards[(hash >> 24) as usize % SHARD_COUNT].lock();
+        let era = self.era.load(SeqCst);
+        if shard.era != era {
+            *shard = Shard {
+                era,
+                ..Shard::default()
+            };
+        }
+        shard
+    }
+
+    fn insert(&self, shard: &mut Shard, hash: u64, record: Record) -> Kept {
+        shard.remove(hash, record.name());
+        shard.records_len += record.len();
+        let rehash = |kept: &Record| self.hash(kept.name());
+        shard.records.insert_unique(hash, record, rehash);
+        if shard.len() <= self.shard_len_max {
+            return Kept::WithRoom;
+        }
+        // Enough room that the next sweep is far away.
+        let len_max = self.shard_len_max - self.shard_len_max / (2 * SWEEP_DIVISOR);
+        while shard.len() > len_max {
+            shard.sweep();
+            if shard.records.len() <= shard.records.capacity() / 4 {
+                shard.records.shrink_to_fit(rehash);
+            }
+        }
+        Kept::AfterSweep
+    }
+}
+
+/// The outcome of putting an entry in.
+#[derive(PartialEq, Eq)]
+enum Kept {
+    /// No other entry had to go.
+    WithRoom,
+    AfterSweep,
+    /// It was left out, because a write may have changed it.
+    Overtaken,
+}
+
+/// A write that is under way.
+struct Writing<'a>(&'a AtomicU64);
+
+impl<'a> Writing<'a> {
+    fn begin(writes: &'a AtomicU64) -> Self {
+        writes.fetch_add(1, SeqCst);
+        Self(writes)
+    }
+}
+
+impl Drop for Writing<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_add(1, SeqCst);
+    }
+}
+
+#[cfg(test)]
+#[path = "cache_test.rs"]
+mod tests;
