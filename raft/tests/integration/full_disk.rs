@@ -174,8 +174,12 @@ async fn leases_are_renewed_and_expire_while_no_disk_takes_writes() {
                 .concat()
                 .contains(" is full: ")
         };
+        // A leader that has not noticed yet would append the removal, which no follower takes any more.
+        if !(1..=3).all(is_full) {
+            return Err("a node has not noticed that its disk is full".to_owned());
+        }
         match write(&cluster, 1, remove("nobody")).await {
-            Err(WriteError::DiskFull(_)) if (1..=3).all(is_full) => Ok(()),
+            Err(WriteError::DiskFull(_)) => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });
