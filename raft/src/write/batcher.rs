@@ -241,7 +241,6 @@ impl Batcher {
             && room > 0
             && !exhausted;
         let wake_at = [self.retry.at, *drain_until].into_iter().flatten().min();
-        let mut taken = Vec::new();
         let awaited = self.answering.iter().map(|&(index, _)| index).min();
         tokio::select! {
             biased;
@@ -265,8 +264,9 @@ impl Batcher {
                     self.retry.now();
                 }
             }
-            _ = self.queue.recv_many(&mut taken, room), if takes => {
-                self.gathered.extend(taken);
+            () = queued(&self.queue, &self.progress), if takes => {
+                let taken = std::iter::from_fn(|| self.queue.try_recv().ok());
+                self.gathered.extend(taken.take(room));
                 if let Some(crowd) = &self.crowd {
                     crowd.gather(&mut self.queue, &mut self.gathered, room);
                 }
@@ -591,6 +591,15 @@ fn obstacle(answer: ProposeAnswer) -> String {
             "the leader answered another question".to_owned()
         }
     }
+}
+
+/// Waits until groups are in the queue.
+async fn queued(queue: &mpsc::Receiver<Group>, progress: &Progress) {
+    while queue.is_empty() {
+        progress.queued.notified().await;
+    }
+    // A queue that is never empty must not keep Raft's other tasks from running.
+    tokio::task::coop::consume_budget().await;
 }
 
 /// Waits until `stop` is requested or all writers are gone.

@@ -83,10 +83,16 @@ impl Crowd {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::LazyLock;
+
+    use tokio::runtime::{Builder, Runtime};
     use tokio::sync::oneshot;
 
     use super::super::outcome::{Caller, Tracker};
     use super::*;
+
+    static RUNTIME: LazyLock<Runtime> =
+        LazyLock::new(|| Builder::new_current_thread().build().expect("a runtime"));
 
     fn group() -> Group {
         Group {
@@ -94,6 +100,7 @@ mod tests {
             caller: Caller {
                 tracker: Tracker::default(),
                 reply: oneshot::channel().0,
+                runtime: RUNTIME.handle().clone(),
                 _room: None,
                 receipt: None,
                 filed: None,

@@ -27,7 +27,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -81,7 +82,7 @@ pub(crate) struct Writer {
     room: Arc<Semaphore>,
 }
 
-/// The state of the batcher from which timeout errors are explained, and its counts.
+/// What the batcher shares with its writers: the state from which timeout errors are explained, and its counts.
 #[derive(Debug, Default)]
 struct Progress {
     /// Number of lists that have had their final replies.
@@ -91,6 +92,8 @@ struct Progress {
     forwarded_count: AtomicU64,
     /// The reason why the last proposal was refused. Cleared when one succeeds.
     obstacle: Mutex<Option<Obstacle>>,
+    /// Notified when groups were queued.
+    queued: Notify,
 }
 
 #[derive(Debug, Clone, thiserror::Error)]
@@ -102,6 +105,20 @@ enum Obstacle {
 }
 
 impl Progress {
+    /// Wakes the batcher after the other tasks of this thread have queued their groups. Woken at once, its thread would
+    /// often take this one's processor, and make a log entry of each command.
+    async fn wake_batcher(&self) {
+        /// Also wakes it if the caller gives up meanwhile.
+        struct Wake<'a>(&'a Notify);
+        impl Drop for Wake<'_> {
+            fn drop(&mut self) {
+                self.0.notify_one();
+            }
+        }
+        let _wake = Wake(&self.queued);
+        tokio::task::yield_now().await;
+    }
+
     fn set_obstacle(&self, obstacle: Obstacle) {
         *self.obstacle.lock() = Some(obstacle);
     }
@@ -218,13 +235,14 @@ impl Writer {
         let caller = Caller {
             tracker: tracker.clone(),
             reply,
+            runtime: Handle::current(),
             _room: room,
             receipt,
             filed: None,
         };
         let waiting = Group { commands, caller };
         match tokio::time::timeout_at(deadline, self.queue.send(waiting)).await {
-            Ok(Ok(())) => {}
+            Ok(Ok(())) => self.progress.wake_batcher().await,
             Ok(Err(_)) => return Err(stopping()),
             Err(_) => return Err(self.not_proposed(began)),
         }

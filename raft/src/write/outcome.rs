@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use hearth_storage::{Command, Reply, Revision};
@@ -24,6 +25,8 @@ pub(super) struct Group {
 pub(super) struct Caller {
     pub(super) tracker: Tracker,
     pub(super) reply: oneshot::Sender<Result<Vec<Reply>, WriteError>>,
+    /// The runtime on which the caller waits.
+    pub(super) runtime: Handle,
     /// The permits of the group, released when the caller has its replies.
     pub(super) _room: Option<OwnedSemaphorePermit>,
     /// The receipt for the first command, if the caller wants one.
@@ -152,8 +155,19 @@ pub(super) struct Replied {
 }
 
 impl Replied {
-    /// Gives each caller its share of the replies.
+    /// Gives each caller its share of the replies. Callers on one runtime get them from a task there: woken one by one,
+    /// their thread would often take this one's processor for each reply.
     pub(super) fn answer(self) {
+        let mut runtimes = self.callers.iter().map(|(caller, _)| &caller.runtime);
+        match runtimes.next() {
+            Some(first) if runtimes.len() > 0 && runtimes.all(|other| other.id() == first.id()) => {
+                first.clone().spawn(async move { self.answer_here() });
+            }
+            _ => self.answer_here(),
+        }
+    }
+
+    fn answer_here(self) {
         let mut replies = self.replies.into_iter();
         for (caller, count) in self.callers {
             caller.answer(group_answer(replies.by_ref().take(count)));

@@ -436,6 +436,38 @@ async fn without_sessions_something_would_be_executed_twice() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn callers_that_give_up_at_once_do_not_leave_the_queue_full() {
+    let (fake, writer) = ready().await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    for _ in 0..QUEUE_LEN {
+        let write = writer.write(register("given up"), within(500));
+        let write = tokio::task::coop::unconstrained(write);
+        assert_eq!(futures::FutureExt::now_or_never(write), None);
+    }
+    let written = writer.write(register("a"), within(500)).await;
+    assert_eq!((written, fake.executed("given up")), (Ok(Reply::Done), 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_is_answered_while_the_runtime_of_another_stands_still() {
+    let (fake, writer) = ready().await;
+    let other = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build()
+        .unwrap();
+    let mut waiting = Box::pin(writer.write(register("other"), within(60_000)));
+    {
+        let _entered = other.enter();
+        assert_eq!(futures::FutureExt::now_or_never(&mut waiting), None);
+    }
+    let written = writer.write(register("a"), within(500)).await;
+    assert_eq!(fake.shared.log.lock().proposals.last(), Some(&2));
+    drop(waiting);
+    other.shutdown_background();
+    assert_eq!(written, Ok(Reply::Done));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_gets_at_once_what_the_last_one_did_not_answer() {
     let (fake, writer) = ready().await;
     fake.script(&[Fate::Silent]);
