@@ -72,7 +72,7 @@ impl Default for RocksOptions {
     /// second.
     fn default() -> Self {
         Self {
-            block_cache_len: 156 << 20,
+            block_cache_len: 144 << 20,
             write_buffer_len: 16 << 20,
             wal_len_max: 32 << 20,
             erase_pause: Duration::from_millis(2),
