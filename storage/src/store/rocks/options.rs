@@ -65,8 +65,8 @@ impl RocksOptions {
 impl Default for RocksOptions {
     /// Settings for a registry of up to a few million names on a small machine.
     ///
-    /// The cache fills as it is used and then holds about a million names; the others come from
-    /// the system's page cache, at the price of decompressing 4 kB. 16 MiB of write buffer hold about ten
+    /// The cache fills as it is used and then holds a million short entries; the others come from the
+    /// system's page cache, at the price of decompressing 4 kB. 16 MiB of write buffer hold about ten
     /// seconds of registrations at full speed. Most log entries are then purged before they reach a table, and
     /// the buffer is still small enough for a small node. 32 MiB of WAL are read back in a fraction of a
     /// second.
