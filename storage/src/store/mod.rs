@@ -38,7 +38,7 @@ pub type CreatedVisitor<'a> = dyn FnMut(Revision, &str) -> Result<ControlFlow<()
 
 /// A store of the registry's data. Many threads may read it, one at a time may write.
 pub trait Store: Send + Sync {
-    /// Returns the entry of `name`. This is the hot path: one point read.
+    /// Returns the entry of `name`. This is the hot path.
     ///
     /// # Errors
     /// [`StoreError`].

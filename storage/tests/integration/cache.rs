@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use crate::leftovers::wait_until_erased;
 use hearth_storage::{
@@ -79,21 +79,47 @@ fn a_lookup_is_never_older_than_a_view_before_it() {
     for cache_len in [100 << 10, 8 << 20] {
         let (store, registry) = open(cache_len);
         register(&registry, 2, 200);
-        let is_done = AtomicBool::new(false);
         let read = || {
-            let names = (0..200).cycle().map(|number| format!("name.{number}"));
-            for name in names.take_while(|_| !is_done.load(Ordering::Relaxed)) {
+            for name in (0..2000).map(|number| format!("name.{}", number % 200)) {
                 let before = store.view().unwrap().entry(&name).unwrap().unwrap();
                 let entry = store.entry(&name).unwrap().unwrap();
                 assert!(entry.revision >= before.revision, "{name}");
             }
         };
         std::thread::scope(|scope| {
-            scope.spawn(read);
-            scope.spawn(read);
-            (3..60).for_each(|index| register(&registry, index, 200));
-            is_done.store(true, Ordering::Relaxed);
+            let readers = [scope.spawn(read), scope.spawn(read)];
+            for index in (3..).take_while(|_| !readers.iter().all(|reader| reader.is_finished())) {
+                register(&registry, index, 200);
+            }
         });
         assert_eq!(found_count(&store), 200);
     }
+}
+
+#[test]
+fn lookups_after_a_restart_fill_the_cache_with_what_is_visible() {
+    let folder = tempfile::tempdir().unwrap();
+    let location = Location::Directory(folder.path().to_owned());
+    let options = RocksOptions {
+        erase_pause: Duration::from_secs(3600),
+        ..RocksOptions::default()
+    };
+    let store = RocksStore::open(&location, &options).unwrap();
+    let registry = Registry::new(Arc::new(store.clone()));
+    apply(&registry, 1, [Command::UseRules { rules: RULES }]);
+    register(&registry, 2, 5000);
+    // These 1,111 names come before most others, and stay on the disk.
+    let prefixes = vec!["name.1".to_owned()];
+    apply(&registry, 3, [Command::RemovePrefix { prefixes }]);
+    store.close().unwrap();
+    drop((registry, store));
+
+    let store = RocksStore::open(&location, &options).unwrap();
+    let cache_len = || store.log().engine_stats().unwrap().cache_len;
+    let before = cache_len();
+    for number in 900..1000 {
+        assert!(store.entry(&format!("name.{number}")).unwrap().is_some());
+    }
+    assert!(cache_len() - before > 3500 * 64, "{}", cache_len() - before);
+    assert_eq!(found_count(&store), 889);
 }

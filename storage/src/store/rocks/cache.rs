@@ -6,8 +6,8 @@
 //! 2. A reader puts in what it has read only if no write was under way at any time since it began to read.
 //! 3. A write that changes more than the names in its batch empties the cache first.
 //!
-//! Until the cache is full, each miss also reads the next few entries of the registry. After a restart, a few thousand
-//! lookups thus fill it, and a store that nobody asks takes no memory.
+//! Until the cache is full, each miss also reads the next few entries of the registry. After a restart it thus
+//! fills long before each name was asked for, and a store that nobody asks takes no memory.
 //!
 //! An entry takes one allocation: whether it was used lately, its layout, the length of its name (u16), the name, and
 //! the payload of its record.
@@ -26,10 +26,7 @@ use crate::model::{Entry, Name};
 const SHARD_COUNT: usize = 320;
 
 /// Bytes of the largest record that is kept.
-pub(super) const RECORD_LEN_MAX: usize = 8 << 10;
-
-/// Number of entries that a miss reads ahead.
-pub(super) const AHEAD_COUNT: usize = 64;
+const RECORD_LEN_MAX: usize = 8 << 10;
 
 /// Bytes before the name in a record.
 const HEAD_LEN: usize = 4;
@@ -43,10 +40,18 @@ pub(super) struct EntryCache {
     hasher: RandomState,
     /// Counts the beginnings and the ends of writes, so it is odd during one.
     writes: AtomicU64,
-    /// Counts how often the cache was emptied. A shard follows at its next use, so that no caller frees all entries.
+    /// Counts how often the cache was emptied. A shard follows at its next use, which spreads the work over many calls.
     era: AtomicU64,
     /// An era, and the name from which to read ahead in it; `None` once all were read, or the cache was full.
     ahead: Mutex<(u64, Option<Name>)>,
+}
+
+/// Consecutive entries of the database.
+#[derive(Default)]
+pub(super) struct Ahead {
+    pub(super) entries: Vec<(Name, Entry)>,
+    /// The name at which to go on; `None` at the end.
+    pub(super) next: Option<Name>,
 }
 
 #[derive(Default)]
@@ -142,13 +147,12 @@ impl EntryCache {
         }
     }
 
-    /// Returns the entry of `name`, from the cache or else from `read`. `scan` returns the first [`AHEAD_COUNT`] entries
-    /// from a name on; fewer end the reading ahead.
+    /// Returns the entry of `name`, from the cache or else from `read`. `scan` returns a few entries from a name on.
     pub(super) fn get_or_read<E>(
         &self,
         name: &str,
         read: impl FnOnce() -> Result<Option<Entry>, E>,
-        scan: impl FnOnce(&str) -> Vec<(Name, Entry)>,
+        scan: impl FnOnce(&str) -> Ahead,
     ) -> Result<Option<Entry>, E> {
         let hash = self.hash(name.as_bytes());
         let is_named = |kept: &Record| kept.name() == name.as_bytes();
@@ -169,7 +173,7 @@ impl EntryCache {
         Ok(entry)
     }
 
-    fn read_ahead(&self, writes: u64, scan: impl FnOnce(&str) -> Vec<(Name, Entry)>) {
+    fn read_ahead(&self, writes: u64, scan: impl FnOnce(&str) -> Ahead) {
         // No reader waits for another.
         let Some(mut ahead) = self.ahead.try_lock() else {
             return;
@@ -181,15 +185,15 @@ impl EntryCache {
         let Some(from) = ahead.1.take() else {
             return;
         };
-        let entries = scan(&from);
-        let is_end = entries.len() < AHEAD_COUNT;
-        for (index, (name, entry)) in entries.into_iter().enumerate() {
+        let Ahead { entries, next } = scan(&from);
+        for (name, entry) in entries {
             match self.keep(writes, &name, &entry) {
+                Kept::WithRoom => {}
                 Kept::AfterSweep => return,
-                Kept::WithRoom if is_end || index + 1 < AHEAD_COUNT => {}
-                Kept::WithRoom | Kept::Overtaken => return ahead.1 = Some(name),
+                Kept::Overtaken => return ahead.1 = Some(name),
             }
         }
+        ahead.1 = next;
     }
 
     /// Keeps an entry that was read after [`Self::writes`] had this value.

@@ -16,13 +16,17 @@ fn entry(index: u64) -> Entry {
 /// Returns what the cache holds for `name`.
 fn held(cache: &EntryCache, name: &str) -> Option<Entry> {
     cache
-        .get_or_read(name, || Ok::<_, ()>(None), |_| Vec::new())
+        .get_or_read(name, || Ok::<_, ()>(None), |_| Ahead::default())
         .unwrap()
 }
 
 /// Looks `name` up in a database that has `entry`.
 fn read(cache: &EntryCache, name: &str, entry: &Entry) {
-    let found = cache.get_or_read(name, || Ok::<_, ()>(Some(entry.clone())), |_| Vec::new());
+    let found = cache.get_or_read(
+        name,
+        || Ok::<_, ()>(Some(entry.clone())),
+        |_| Ahead::default(),
+    );
     assert_eq!(found, Ok(Some(entry.clone())));
 }
 
@@ -62,7 +66,7 @@ fn a_read_that_a_write_overtook_is_not_kept() {
                 write();
                 Ok::<_, ()>(Some(entry(1)))
             },
-            |_| Vec::new(),
+            |_| Ahead::default(),
         );
         assert_eq!(found, Ok(Some(entry(1))));
         held(&cache, "name")
@@ -115,8 +119,11 @@ fn miss(cache: &EntryCache, count: u64, meanwhile: impl FnOnce()) -> bool {
         has_scanned = true;
         meanwhile();
         let indexes = from.parse().unwrap_or(0)..count;
-        let entries = indexes.map(|index| (format!("{index:06}"), entry(index)));
-        entries.take(AHEAD_COUNT).collect()
+        let mut entries = indexes.map(|index| (format!("{index:06}"), entry(index)));
+        Ahead {
+            entries: entries.by_ref().take(64).collect(),
+            next: entries.next().map(|(name, _)| name),
+        }
     };
     write(cache, "missed", None);
     let found = cache.get_or_read("missed", || Ok::<_, ()>(Some(entry(1))), scan);

@@ -1,6 +1,5 @@
 //! The registry's data in RocksDB: lookups, batches and views.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -9,7 +8,7 @@ use rocksdb::{
 };
 use self_cell::self_cell;
 
-use super::cache::{AHEAD_COUNT, RECORD_LEN_MAX};
+use super::cache::Ahead;
 use super::database::{Database, Db, Family, Fixed, record_name};
 use super::erase::{self, Current, Removals, WAITING_COUNT_MAX, erase_traces};
 use super::generation::{
@@ -36,6 +35,11 @@ const BRIEF_STEP_COUNT: u32 = 256;
 
 /// Number of tombstones and outdated records that one such step may pass.
 const BRIEF_SKIP_COUNT: u64 = 64;
+
+/// Number and bytes of the entries after which one miss stops reading ahead, and the tombstones that a step may pass.
+const AHEAD_COUNT: usize = 64;
+const AHEAD_LEN: usize = 64 << 10;
+const AHEAD_SKIP_COUNT: u64 = 1024;
 
 impl Store for RocksStore {
     fn entry(&self, name: &str) -> Result<Option<Entry>, StoreError> {
@@ -177,22 +181,35 @@ impl RocksStore {
         }
     }
 
-    /// Returns the entries from a name on that the cache reads ahead. An error, a large entry or many removed ones end
-    /// them early: the lookup that waits has its result already.
-    fn entries_ahead(&self, from: &str) -> Vec<(Name, Entry)> {
-        let mut entries = Vec::with_capacity(AHEAD_COUNT);
-        let view = self.view_within(Some(BRIEF_STEP_COUNT));
-        let _ = view.entries("", from, &mut |name, entry| {
-            if entry.len() > RECORD_LEN_MAX {
-                return Ok(ControlFlow::Break(()));
+    /// Returns the entries from a name on that the cache reads ahead. Damage or very many tombstones end them, and
+    /// stop nothing: the lookup that waits has its result already.
+    fn entries_ahead(&self, from: &str) -> Ahead {
+        let mut options = ReadOptions::default();
+        options.fill_cache(false);
+        options.set_max_skippable_internal_keys(AHEAD_SKIP_COUNT);
+        let current = self.shared.current();
+        let state = &current.generation.families().state;
+        let db = &self.shared.database().db;
+        let mut iterator = db.raw_iterator_cf_opt(state, options);
+        iterator.seek(from);
+        let mut ahead = Ahead::default();
+        let (mut count, mut len) = (0, 0);
+        while let Some((key, record)) = iterator.item()
+            && let Ok(name) = name_in(key)
+        {
+            if count == AHEAD_COUNT || len > AHEAD_LEN {
+                ahead.next = Some(name.to_owned());
+                break;
             }
-            entries.push((name.to_owned(), entry.read()?));
-            Ok(match entries.len() {
-                AHEAD_COUNT => ControlFlow::Break(()),
-                _ => ControlFlow::Continue(()),
-            })
-        });
-        entries
+            (count, len) = (count + 1, len + key.len() + record.len());
+            if let Ok(entry) = format::unseal_entry(name, record)
+                && !current.removals.take(name, entry.created)
+            {
+                ahead.entries.push((name.to_owned(), entry));
+            }
+            iterator.next();
+        }
+        ahead
     }
 
     /// Returns a view whose scans may take `step_count` steps together, or any number.
