@@ -269,7 +269,7 @@ async fn delays_lengthen_the_timeout_for_a_while() {
 
     cluster.wires.lock().round_trip = MILLIS(200);
     sleep(MILLIS(1000)).await;
-    assert!((MILLIS(800)..MILLIS(820)).contains(&timeout()));
+    assert!((MILLIS(975)..MILLIS(995)).contains(&timeout()));
 }
 
 async fn check_distance(mut cluster: Cluster) {

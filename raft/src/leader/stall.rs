@@ -4,11 +4,13 @@
 //! followers this would look like a power failure. So a second thread of the leader opens connections to them
 //! meanwhile, and the leader keeps the whole election timeout.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use tokio::runtime::Builder;
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::probe::PING_INTERVAL;
@@ -68,14 +70,18 @@ async fn watch(
     followers: impl Fn() -> Vec<String>,
     stall_max: Duration,
 ) {
+    // One attempt for each follower at a time: one that is gone must not use up the node's files.
+    let mut attempts: BTreeMap<String, JoinHandle<_>> = BTreeMap::new();
     while let Some(stall) = turn.upgrade().and_then(|turn| turn.age()) {
         if (STALL_MIN..stall_max).contains(&stall) {
+            attempts.retain(|_, attempt| !attempt.is_finished());
             for addr in followers() {
-                let strangers = strangers.clone();
-                tokio::spawn(timeout(
-                    stall_max,
-                    async move { strangers.meet(&addr).await },
-                ));
+                attempts.entry(addr).or_insert_with_key(|addr| {
+                    let (strangers, addr) = (strangers.clone(), addr.clone());
+                    tokio::spawn(timeout(stall_max, async move {
+                        drop(strangers.meet(&addr).await)
+                    }))
+                });
             }
         }
         sleep(STALL_MIN.saturating_sub(stall).max(PING_INTERVAL)).await;
@@ -105,6 +111,7 @@ mod tests {
         for _ in 0..3 {
             for port in &ports {
                 let accepted = timeout(patience, port.accept()).await;
+                // Closing the connection ends the attempt, so that another follows.
                 assert!(matches!(accepted, Ok(Ok(_))));
             }
         }

@@ -8,7 +8,9 @@ use tokio::time::Instant;
 /// election fits into the rest of half a second.
 const TIMEOUT_MIN: Duration = Duration::from_millis(350);
 
-/// The ratio of the timeout to the longest recent delay.
+/// The timeout is at least `BASE` plus `MARGIN` times the longest recent delay. A stalled leader needs that long for
+/// its first sign of life: it must notice the stall, and then takes up to four round trips to open a connection.
+const BASE: Duration = Duration::from_millis(175);
 const MARGIN: u32 = 4;
 
 /// A delay counts for at least this long, and for less than twice as long.
@@ -47,7 +49,7 @@ impl Timeout {
     pub(super) fn get(&self, now: Instant) -> Duration {
         let period = self.period(now);
         let recent = self.peaks.iter().filter(|(of, _)| of + 1 >= period);
-        let timeouts = recent.map(|&(_, delay)| delay * MARGIN);
+        let timeouts = recent.map(|&(_, delay)| BASE + delay * MARGIN);
         timeouts.fold(TIMEOUT_MIN, Duration::max).min(self.max)
     }
 
@@ -67,10 +69,10 @@ mod tests {
         let now = Instant::now();
         for (delays, expected) in [
             (&[][..], 350),
-            (&[1, 80, 2], 350),
-            (&[1, 200, 2], 800),
+            (&[1, 40, 2], 350),
+            (&[1, 200, 2], 975),
             (&[300], 1000),
-            (&[100, 5000], 400),
+            (&[100, 5000], 575),
         ] {
             let mut timeout = Timeout::new(MILLIS(1000), now);
             for &delay in delays {
@@ -87,10 +89,10 @@ mod tests {
         let mut timeout = Timeout::new(MILLIS(1000), origin);
         timeout.record(MILLIS(200), at(4999));
         timeout.record(MILLIS(100), at(5000));
-        assert_eq!(timeout.get(at(9999)), MILLIS(800));
-        assert_eq!(timeout.get(at(10_000)), MILLIS(400));
+        assert_eq!(timeout.get(at(9999)), MILLIS(975));
+        assert_eq!(timeout.get(at(10_000)), MILLIS(575));
         timeout.record(MILLIS(1), at(10_000));
-        assert_eq!(timeout.get(at(14_999)), MILLIS(400));
+        assert_eq!(timeout.get(at(14_999)), MILLIS(575));
         assert_eq!(timeout.get(at(15_000)), MILLIS(350));
     }
 }

@@ -1,6 +1,6 @@
 //! A link: this node's connection for requests to one member, which is established, watched and re-established.
 //!
-//! A member that does not answer is given up after a while: a ping is sent twice a second, and a message must
+//! A member that does not answer is given up after a while: a ping is sent at least twice a second, and a message must
 //! arrive within two seconds, or longer if much was sent or is arriving. Only complete messages count, and the
 //! verified head of a long message, which tells its length. Bytes that never become a message are not a sign of
 //! life. If the member's operating system closes the connection, another attempt follows at once. If that
