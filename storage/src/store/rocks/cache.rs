@@ -31,7 +31,7 @@ const RECORD_LEN_MAX: usize = 8 << 10;
 /// Bytes before the name in a record.
 const HEAD_LEN: usize = 4;
 
-/// Of so many entries that were not used since the last sweep, a sweep drops one.
+/// Of so many entries that were not used since the last sweep, a sweep drops one, or more if that is not enough.
 const SWEEP_DIVISOR: usize = 8;
 
 pub(super) struct EntryCache {
@@ -94,9 +94,12 @@ impl Record {
         entry.ok().map(EntryRef::into_owned)
     }
 
-    /// Notes whether the record is in use, and returns what was noted before.
-    fn set_used(&mut self, is_used: bool) -> bool {
-        std::mem::replace(&mut self.0[0], is_used.into()) != 0
+    fn is_used(&self) -> bool {
+        self.0[0] != 0
+    }
+
+    fn set_used(&mut self, is_used: bool) {
+        self.0[0] = is_used.into();
     }
 
     /// Returns the bytes that an allocator gives for it: four sizes for each doubling.
@@ -117,14 +120,20 @@ impl Shard {
         }
     }
 
-    /// Drops some of the records that were not used since the last sweep, evenly over the table.
-    fn sweep(&mut self) {
+    fn forget_uses(&mut self) {
+        self.records
+            .iter_mut()
+            .for_each(|record| record.set_used(false));
+    }
+
+    /// Drops one in `divisor` of the records that were not used lately, evenly over the table.
+    fn sweep(&mut self, divisor: usize) {
         let mut unused_count = 0;
         self.records.retain(|record| {
-            if record.set_used(false) {
+            if record.is_used() {
                 return true;
             }
-            let stays = unused_count % SWEEP_DIVISOR != 0;
+            let stays = unused_count % divisor != 0;
             unused_count += 1;
             if !stays {
                 self.records_len -= record.len();
@@ -271,12 +280,20 @@ impl EntryCache {
         }
         // Enough room that the next sweep is far away.
         let len_max = self.shard_len_max - self.shard_len_max / (2 * SWEEP_DIVISOR);
+        let mut divisor = SWEEP_DIVISOR;
         while shard.len() > len_max {
-            shard.sweep();
+            if divisor == 0 {
+                // Only records in use are left.
+                shard.forget_uses();
+                divisor = SWEEP_DIVISOR;
+            }
+            shard.sweep(divisor);
+            divisor /= 2;
             if shard.records.len() <= shard.records.capacity() / 4 {
                 shard.records.shrink_to_fit(rehash);
             }
         }
+        shard.forget_uses();
         Kept::AfterSweep
     }
 }
