@@ -357,7 +357,8 @@ impl Core {
             own_addr.unwrap_or_default(),
             reversions.clone(),
         ));
-        let leadership = leader::start(&node, tuning, config.cluster.is_some(), tasks);
+        let probes = config.cluster.is_some() && tuning.measures_timeout();
+        let leadership = leader::start(&node, tuning.election_timeout, probes, tasks);
         let (data_dir, roster) = (Arc::clone(&settled.data_dir), Arc::clone(&settled.roster));
         Ok(Self {
             farewell: removal::start(data_dir, roster, node.clone(), leadership.clone(), tasks),

@@ -9,29 +9,30 @@ mod probe;
 mod stall;
 mod timeout;
 
+use std::time::Duration;
+
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinSet;
 
-use crate::config::Tuning;
 use crate::node::Node;
 use failover::Watch;
 use probe::Probe;
 use tracker::Leadership;
 
-/// Starts to track the leader of `node`, and to replace lost ones. `has_peers` is false for a node that runs alone.
+/// Starts to track the leader of `node`, and to replace lost ones. `election_timeout` is the minimum and the maximum.
+/// With `probes`, a leader without a sign of life is given up sooner.
 pub(crate) fn start(
     node: &Node,
-    tuning: &Tuning,
-    has_peers: bool,
+    election_timeout: (Duration, Duration),
+    probes: bool,
     tasks: &mut JoinSet<()>,
 ) -> Leadership {
-    let (min, max) = tuning.election_timeout;
+    let (min, max) = election_timeout;
     // A member that is slow to answer must get the next heartbeat before it suspects the leader.
     node.peers.set_round_trip_max(min / 2);
     let leadership = Leadership::of(node, max);
     leadership.set_timeout(min);
     tasks.spawn(leadership.clone().follow(node.raft.clone()));
-    let probes = has_peers && tuning.measures_timeout();
     // A simulation has one thread only.
     if probes && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread {
         let (node, leadership) = (node.clone(), leadership.clone());
@@ -40,7 +41,7 @@ pub(crate) fn start(
     let watch = Watch {
         node: node.clone(),
         leadership: leadership.clone(),
-        election_timeout: (min, max),
+        election_timeout,
         probe: probes.then(|| Probe::new(node.clone(), leadership.clone(), min)),
     };
     tasks.spawn(watch.run());
