@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hearth_cli::{Change, ClientError, Registry};
+use hearth_storage::EventId;
 use rand::Rng;
 use rand::rngs::SmallRng;
 
@@ -92,7 +93,7 @@ async fn events(
     since: Option<&str>,
 ) -> std::result::Result<hearth_cli::Changes, ClientError> {
     let mut registry = Registry::on(client.connection().await?);
-    registry.events(since, 1).await
+    registry.events(since, 100).await
 }
 
 async fn write(number: u32, stage: Arc<Stage>) -> Result<()> {
@@ -168,7 +169,7 @@ async fn follow(at: u32, mut since: String, stage: Arc<Stage>) -> Result<()> {
                 return Ok(());
             }
             if item.is_reset() {
-                question_reset(&mut client, &since, &stage).await;
+                question_reset(&mut client, &since, &item.revision, &stage).await;
             }
             since = item.revision;
         }
@@ -206,11 +207,19 @@ async fn take(
     Ok(())
 }
 
-/// Records it if the client's node, which has sent a reset after `since`, has the changes that follow.
-async fn question_reset(client: &mut Client, since: &str, stage: &Stage) {
+/// Records it if the client's node, which has sent a reset from `since` to `upto`, has all changes between them. Changes
+/// of other names may come before the gap.
+async fn question_reset(client: &mut Client, since: &str, upto: &str, stage: &Stage) {
     let (node, call) = (client.node(), stage.recorder.now());
-    let changes = events(client, Some(since)).await;
-    if client.node() == node && changes.is_ok_and(|it| !it.reset && !it.events.is_empty()) {
-        client.record(call, Action::other(NEEDLESS_RESET, since), Ok(Answer::Done));
+    let id = |revision: &str| revision.parse::<EventId>().ok();
+    let mut position = since.to_owned();
+    while id(&position) < id(upto) {
+        match events(client, Some(&position)).await {
+            Ok(page) if client.node() == node && !page.reset && !page.events.is_empty() => {
+                position = page.revision;
+            }
+            _ => return,
+        }
     }
+    client.record(call, Action::other(NEEDLESS_RESET, since), Ok(Answer::Done));
 }
