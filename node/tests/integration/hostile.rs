@@ -249,11 +249,11 @@ fn misbehaving_clients_harm_nobody_and_memory_stays_bounded() {
         })
         .collect();
 
-    // A busy host may need longer than the planned duration.
-    let patience = end + support::PATIENCE;
     let mut good = Client::connect(port).unwrap();
     let mut round = 0;
-    while Instant::now() < end || (round <= GOOD_ROUND_COUNT_MIN && Instant::now() < patience) {
+    // A busy host may need longer than the planned duration, so the deadline is that of each round.
+    while Instant::now() < end || round <= GOOD_ROUND_COUNT_MIN {
+        let began = Instant::now();
         let entry = Entry {
             uri: format!("PYRO:o{round}@h:1"),
             tags: ["t".to_owned()].into(),
@@ -263,6 +263,11 @@ fn misbehaving_clients_harm_nobody_and_memory_stays_bounded() {
         assert!(
             matches!(&found, Value::Uri(uri) if uri.to_string() == entry.uri),
             "{found:?}"
+        );
+        let took = began.elapsed();
+        assert!(
+            took < support::PATIENCE,
+            "a good client waited {took:?} in round {round}"
         );
         round += 1;
     }
@@ -277,10 +282,6 @@ fn misbehaving_clients_harm_nobody_and_memory_stays_bounded() {
     println!(
         "{} misdeeds, {round} good rounds, {with_idle_kib} KiB with {IDLE_CLIENT_COUNT} idle clients, peak {peak_kib} KiB",
         misdeed_count.load(Ordering::Relaxed)
-    );
-    assert!(
-        round > GOOD_ROUND_COUNT_MIN,
-        "a good client was hardly served: {round} rounds"
     );
     assert!(
         peak_kib < RESIDENT_MAX_KIB,
