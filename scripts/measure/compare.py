@@ -52,7 +52,7 @@ def parse_options() -> argparse.Namespace:
     add("--only", "SECTION", list(SECTIONS), "the sections to measure", nargs="+", choices=SECTIONS)
     add("--rounds", "N", 5, "runs of each load on each server", type=count)
     add("--seconds", "S", 1.5, "duration of a run", type=at_least(float, 0.5))
-    add("--warm-up", "S", 20, "duration of ZooKeeper's warm-up; the others get a share", type=at_least(float, 0))
+    add("--warm-up", "S", 60, "duration of ZooKeeper's warm-up; the others get a share", type=at_least(float, 0))
     add("--failovers", "N", 3, "failures of each kind for each system", type=count)
     add("--names", "N", [100_000, 1_000_000, 10_000_000], "sizes of the large registries", nargs="+", type=count)
     add("--connections", "N", 10_000, "number of idle connections", type=count)

@@ -28,7 +28,7 @@ def measure(options: Namespace, sizes: Sequence[int]) -> dict[int, Figures]:
             found[name] = {"fill_seconds": bench.fill(system), "fill_peak_mb": memory_mb(node.pid, "VmHWM")}
             found[name]["restart_ms"] = _restart(node) * 1000
             settle([node.pid])
-            bench.warm_up(system, "lookup", 16, 0.25)
+            bench.warm_up(system, "lookup", 16, 0.1)
         lookups = bench.compare(systems, "lookup", 16)
         for name, system in systems.items():
             writes = bench.load(system, "register", 64, options.seconds * 2)
