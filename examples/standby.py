@@ -28,7 +28,7 @@ def serve(label: str) -> None:
     daemon, scheduler = Pyro5.api.Daemon(), Scheduler(label)
     uri = daemon.register(scheduler)
     while True:
-        with hearth.elect(NAME, uri, ttl=3) as term:
+        with hearth.elect(NAME, uri) as term:
             # A database or a device that remembers the greatest token can refuse the writes of an earlier holder.
             scheduler.token = term.token
             daemon.requestLoop(lambda: not term.lost.is_set())

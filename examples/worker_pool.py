@@ -23,7 +23,7 @@ class Squarer:
 
 def work() -> None:
     daemon = Pyro5.api.Daemon()
-    with hearth.publish(f"squarer.{os.getpid()}", daemon.register(Squarer()), metadata={"squarer"}, ttl=3):
+    with hearth.publish(f"squarer.{os.getpid()}", daemon.register(Squarer()), metadata={"squarer"}):
         daemon.requestLoop()
 
 

@@ -18,6 +18,13 @@ pytest_plugins = ["pytester", "hearth.pytest_plugin"]
 
 #: The folder of the package, for the programs that the tests start.
 PACKAGE = Path(__file__).resolve().parent.parent
+#: The times after which a client takes a silent node for a failed one.
+SILENCE_LIMITS = [
+    "hearth.nodes.PATIENCE",
+    "hearth.leases.PATIENCE",
+    "hearth.leases._REVOKE_TIMEOUT",
+    "hearth.changes._CHECK_INTERVAL",
+]
 
 
 @pytest.fixture(autouse=True)
@@ -36,6 +43,13 @@ def _no_collection() -> Iterator[None]:
     gc.disable()
     yield
     gc.enable()
+
+
+@pytest.fixture
+def patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    """For tests in which no node hangs: a node on a busy machine does not count as failed."""
+    for name in SILENCE_LIMITS:
+        monkeypatch.setattr(name, 60.0)
 
 
 def reserved_port() -> int:

@@ -5,15 +5,18 @@ from __future__ import annotations
 import contextlib
 import importlib
 import os
+import re
 import signal
 import socket
 import subprocess
 import sys
 import threading
+import time
 from types import SimpleNamespace
 from typing import Any, Callable, Iterator
 
 import pytest
+from conftest import SILENCE_LIMITS, reserved_port
 
 import hearth
 from hearth.channel import readable
@@ -23,6 +26,8 @@ PATIENCE = 60.0
 URI = "PYRO:object@localhost:4001"
 OTHER_URI = "PYRO:other@localhost:4002"
 both_pyros = pytest.mark.parametrize("pyro", ["Pyro4", "Pyro5"])
+#: Does for another program what the fixture `patient` does.
+PATIENT = "".join(f"{name} = {PATIENCE}\n" for name in SILENCE_LIMITS)
 
 
 def errors(pyro: str) -> Any:
@@ -37,9 +42,23 @@ def endpoints(*nodes: Any) -> str:
     return ",".join(node.location for node in nodes)
 
 
+def patiently(call: Callable[[], Any]) -> Any:
+    """Repeats a call that has a short timeout, but only while a node that runs is too slow for it."""
+    deadline = time.monotonic() + PATIENCE
+    while True:
+        try:
+            return call()
+        except Exception as error:
+            is_silence = re.search("no response|: timeout|: timed out", str(error))
+            if not is_silence or "outcome unknown" in str(error) or time.monotonic() > deadline:
+                raise
+
+
 @contextlib.contextmanager
 def single_node(*options: str, **environment: str) -> Iterator[hearth.Server]:
-    server = hearth.Server(["-n", "127.0.0.1", "-p", "0", "-x", *options], {"HEARTH_SOCK_REUSE": "true", **environment})
+    # The port stays free for a restart.
+    arguments = ["-n", "127.0.0.1", "-p", str(reserved_port()), "-x", *options]
+    server = hearth.Server(arguments, {"HEARTH_SOCK_REUSE": "true", **environment})
     server.start()
     try:
         yield server

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from faults import (
+    PATIENCE,
     URI,
     Background,
     Tap,
@@ -23,12 +24,12 @@ import hearth
 
 def test_a_watch_and_a_wait_continue_at_other_nodes(cluster: hearth.Cluster) -> None:
     first, second = followers(cluster)
-    leader = cluster.leader()
-    writer = hearth.connect(leader.location, timeout=60)
+    (leader,) = (node for node in cluster.nodes if node not in (first, second))
+    writer = hearth.connect(leader.location, timeout=PATIENCE)
     writer.register("seen.earlier", URI)
-    with Tap(second) as tap:
+    with Tap(second) as tap, Tap(leader) as spare:
         nodes = endpoints(first, tap, leader)
-        watches = [hearth.connect(nodes, pyro=pyro).watch("seen.") for pyro in ("Pyro4", "Pyro5")]
+        watches = [hearth.connect(nodes, pyro=pyro, timeout=PATIENCE).watch("seen.") for pyro in ("Pyro4", "Pyro5")]
         names = [f"seen.{number}" for number in range(4)]
         for name in ["other", *names]:
             writer.register(name, URI)
@@ -42,10 +43,13 @@ def test_a_watch_and_a_wait_continue_at_other_nodes(cluster: hearth.Cluster) -> 
         assert {change["event"] for change in rests[0]} == {"remove"}
 
         readers = [Background(watch.__next__) for watch in watches]
-        readers.append(Background(lambda: hearth.wait_for("seen.last", ns=[tap.location, leader.location])))
+        # The wait must not leave a slow node before that node hangs.
+        spare.swallow = [b"PYRO"]
+        readers.append(Background(lambda: hearth.wait_for("seen.last", ns=[tap.location, spare.location])))
         wait_until(lambda: tap.count(b"'wait'") > 0)
         with hung(second):
-            hearth.connect(leader.location, timeout=60).register("seen.last", URI)
+            spare.swallow = []
+            writer.register("seen.last", URI)
             assert [reader.result()["name"] for reader in readers] == ["seen.last"] * 3
 
 
@@ -73,6 +77,7 @@ def test_a_lost_item_comes_again_and_a_new_registry_is_a_reset(pyro: str) -> Non
 
 
 @both_pyros
+@pytest.mark.usefixtures("patient")
 def test_a_wait_includes_the_name_server(pyro: str) -> None:
     with single_node() as node:
         ns = hearth.connect(node.location, timeout=0, pyro=pyro)

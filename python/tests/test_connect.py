@@ -9,6 +9,8 @@ import pytest
 from conftest import reserved_port, start_python
 from faults import (
     OTHER_URI,
+    PATIENCE,
+    PATIENT,
     URI,
     Background,
     Tap,
@@ -19,6 +21,7 @@ from faults import (
     followers,
     hung,
     killed,
+    patiently,
     single_node,
     stock_proxy,
 )
@@ -90,7 +93,10 @@ def test_it_moves_on_from_a_node_without_a_quorum(cluster: hearth.Cluster, heart
     ns.ping()
     with hung(*others):
         writer, reader = (hearth.connect(alone.location, timeout=0, pyro="Pyro4") for _ in range(2))
-        calls = [Background(lambda: writer.register("quorum", URI)), Background(reader.list)]
+        calls = [
+            Background(lambda: patiently(lambda: writer.register("quorum", URI))),
+            Background(lambda: patiently(reader.list)),
+        ]
         ns.register("quorum", URI)
         for call in calls:
             with pytest.raises(errors("Pyro4").NamingError, match="^no quorum: "):
@@ -100,6 +106,7 @@ def test_it_moves_on_from_a_node_without_a_quorum(cluster: hearth.Cluster, heart
 
 
 @both_pyros
+@pytest.mark.usefixtures("patient")
 def test_a_read_is_repeated_and_a_write_is_not(
     hearth_ns: hearth.Server, pyro: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -127,10 +134,15 @@ def test_a_stale_connection_does_not_fail_a_write(pyro: str) -> None:
         assert ns.remove("a") == 1
 
 
-def test_a_slow_call_stays_at_its_node() -> None:
+def test_a_slow_call_stays_at_its_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    # The checks begin after the usual silence, but may take as long as a busy machine needs.
+    check = hearth.nodes.Nodes.check
+    monkeypatch.setattr(hearth.nodes.Nodes, "check", lambda nodes, endpoint, _: check(nodes, endpoint, PATIENCE))
     with single_node("--lookup-wait", "2.5") as node, Tap(node) as tap:
+        ns = hearth.connect(tap.location, timeout=1, pyro="Pyro5")
+        patiently(ns.ping)
         with pytest.raises(errors("Pyro5").NamingError, match="^unknown name: "):
-            hearth.connect(tap.location, timeout=1, pyro="Pyro5").lookup("absent")
+            ns.lookup("absent")
         assert tap.count(b"'lookup'") == 1
 
 
@@ -149,7 +161,7 @@ def test_threads_share_a_client(hearth_ns: hearth.Server, pyro: str) -> None:
 def test_a_forked_child_leaves_the_connections_of_its_parent_alone(hearth_ns: hearth.Server) -> None:
     with Tap(hearth_ns) as tap:
         program = start_python(
-            f"import os, hearth\nns = hearth.connect({tap.location!r})\nns.ping()\n"
+            f"import os, hearth\n{PATIENT}ns = hearth.connect({tap.location!r})\nns.ping()\n"
             "if os.fork():\n    os.wait()\n    print(ns.count())"
         )
         assert program.communicate() == ("1\n", "")
@@ -186,10 +198,10 @@ def test_either_pyro_alone_suffices_also_with_tls(tmp_path: Path) -> None:
     with single_node(*certificates(tmp_path)) as node:
         for pyro, absent in (("Pyro4", "Pyro5"), ("Pyro5", "Pyro4")):
             program = start_python(
-                f"import sys; sys.modules[{absent!r}] = None\nimport hearth, {pyro}\n"
+                f"import sys; sys.modules[{absent!r}] = None\nimport hearth, {pyro}\n{PATIENT}"
                 f"{pyro}.config.SSL, {pyro}.config.SSL_CACERTS = True, {str(tmp_path / 'ca.pem')!r}\n"
                 f"ns = hearth.connect({node.location!r})\nchanges = ns.watch()\n"
-                f"with hearth.publish('a', {URI!r}, ns=ns):\n"
+                f"with hearth.publish('a', {URI!r}, ttl=600, ns=ns):\n"
                 "    print(type(ns.lookup('a')).__module__, next(changes)['event'])"
             )
             assert program.communicate() == (f"{pyro}.core register\n", "")

@@ -17,6 +17,7 @@ from conftest import start_python
 from faults import (
     OTHER_URI,
     PATIENCE,
+    PATIENT,
     URI,
     Background,
     Tap,
@@ -43,6 +44,7 @@ def lease_of(ns: hearth.Client, name: str) -> Any:
 
 
 @both_pyros
+@pytest.mark.usefixtures("patient")
 def test_a_name_is_there_while_the_block_runs(hearth_ns: hearth.Server, pyro: str) -> None:
     ns = hearth.connect(hearth_ns.location)
     ns.register("a", OTHER_URI)
@@ -56,10 +58,12 @@ def test_a_name_is_there_while_the_block_runs(hearth_ns: hearth.Server, pyro: st
         hearth.publish("a", "nonsense", ns=hearth.connect(pyro=pyro)).__enter__()
 
 
-def test_a_published_name_returns_but_yields_to_a_successor() -> None:
+@pytest.mark.usefixtures("patient")
+def test_a_published_name_returns_but_yields_to_a_successor(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hearth.leases._RENEWAL_INTERVAL_MAX", 0.2)
     with single_node() as node, Tap(node) as tap:
         ns = hearth.connect(node.location)
-        with hearth.publish("a", URI, {"x"}, ttl=2, ns=tap.location):
+        with hearth.publish("a", URI, {"x"}, ttl=LONG, ns=tap.location):
             ns.remove("a")
             assert ns.wait("a")["metadata"] == ["x"]
             # To the program, this is an expiry.
@@ -76,22 +80,22 @@ def test_a_published_name_returns_but_yields_to_a_successor() -> None:
 
 def test_names_outlive_their_ttl_while_a_node_hangs(cluster: hearth.Cluster) -> None:
     first, second = followers(cluster)
-    ns = hearth.connect(second.location)
+    ns = hearth.connect(second.location, timeout=PATIENCE)
     with Tap(second) as tap:
         nodes = endpoints(first, tap)
-        with hearth.publish("kept.a", URI, ttl=6, ns=nodes), hearth.elect("kept.b", URI, ttl=6, ns=nodes) as term:
+        with hearth.publish("kept.a", URI, ttl=15, ns=nodes), hearth.elect("kept.b", URI, ttl=15, ns=nodes) as term:
             before = ns.history("kept.a"), ns.history("kept.b")
             with hung(first):
-                assert not term.lost.wait(6.5)
+                assert not term.lost.wait(15.5)
                 assert (ns.history("kept.a"), ns.history("kept.b")) == before and tap.count(b"renew_lease") > 0
 
 
 def test_ctrl_c_revokes_and_a_forked_child_does_not(hearth_ns: hearth.Server) -> None:
     program = start_python(
-        f"import os, signal, sys, time, hearth\nsignal.signal(signal.SIGINT, signal.default_int_handler)\n"
+        f"import os, signal, sys, time, hearth\nsignal.signal(signal.SIGINT, signal.default_int_handler)\n{PATIENT}"
         f"with hearth.publish('a', {URI!r}, ttl={LONG}), hearth.elect('b', {URI!r}, ttl={LONG}) as term:\n"
         "    if not os.fork():\n        sys.exit(not term.lost.is_set())\n"
-        f"    print(os.wait()[1], term.lost.is_set(), flush=True)\n    time.sleep({LONG})"
+        "    print(os.wait()[1], term.lost.is_set(), flush=True)\n    while True:\n        time.sleep(0.05)"
     )
     try:
         assert program.stdout is not None and program.stdout.readline() == "0 False\n"
@@ -103,13 +107,15 @@ def test_ctrl_c_revokes_and_a_forked_child_does_not(hearth_ns: hearth.Server) ->
     assert ns.count() == 1
 
 
+@pytest.mark.usefixtures("patient")
 def test_holders_take_turns_with_growing_tokens(cluster: hearth.Cluster) -> None:
     terms: list[hearth.Term] = []
 
     def compete(pyro: str, node: hearth.Server) -> Background:
         def run() -> None:
+            ns = hearth.connect(node.location, pyro=pyro, timeout=PATIENCE)
             for _ in range(3):
-                with hearth.elect("turns", URI, LONG, hearth.connect(node.location, pyro=pyro)) as term:
+                with hearth.elect("turns", URI, LONG, ns) as term:
                     assert all(earlier.lost.is_set() for earlier in terms)
                     terms.append(term)
                     assert not term.lost.wait(0.02)
@@ -122,6 +128,7 @@ def test_holders_take_turns_with_growing_tokens(cluster: hearth.Cluster) -> None
     assert tokens == sorted(set(tokens)) and len(tokens) == 9 and tokens[-1] < 1 << 63
 
 
+@pytest.mark.usefixtures("patient")
 def test_a_standby_waits_by_watching(hearth_ns: hearth.Server) -> None:
     ns = hearth.connect()
     ns.register("a", OTHER_URI)
@@ -142,6 +149,7 @@ def test_a_standby_waits_by_watching(hearth_ns: hearth.Server) -> None:
 
 
 @pytest.mark.parametrize("fault, count", [("response", 1), ("request", 2)])
+@pytest.mark.usefixtures("patient")
 def test_an_unknown_outcome_is_resolved(hearth_ns: hearth.Server, fault: str, count: int) -> None:
     ns = hearth.connect()
     with Tap(hearth_ns) as tap:
@@ -177,6 +185,7 @@ def test_a_term_is_lost_before_the_next_begins_although_its_renewal_hangs(hearth
                 assert first.lost.is_set() and second.token > first.token
 
 
+@pytest.mark.usefixtures("patient")
 def test_a_term_counts_from_the_sending_of_a_renewal(hearth_ns: hearth.Server, monkeypatch: pytest.MonkeyPatch) -> None:
     """A clock that jumps stands for a response that takes long."""
     real, ahead = time.monotonic, [0.0]

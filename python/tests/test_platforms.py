@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from conftest import start_python
-from faults import URI, proxy_for
+from faults import PATIENT, URI, proxy_for
 
 import hearth
 
@@ -32,9 +32,9 @@ def test_nothing_needs_more_than_windows_has(hearth_ns: hearth.Server) -> None:
     with proxy_for(hearth_ns.location, command=command) as proxy:
         for pyro in ("Pyro4", "Pyro5"):
             program = start_python(
-                f"{LIKE_WINDOWS}import hearth\n"
+                f"{LIKE_WINDOWS}import hearth\n{PATIENT}"
                 f"ns = hearth.connect({proxy.location!r}, pyro={pyro!r})\nchanges = hearth.watch(ns=ns)\n"
-                f"with hearth.publish('a', {URI!r}, ns=ns), hearth.elect('b', {URI!r}, ns=ns):\n"
+                f"with hearth.publish('a', {URI!r}, ttl=600, ns=ns), hearth.elect('b', {URI!r}, ttl=600, ns=ns):\n"
                 "    print(hearth.wait_for('b', ns=ns)['name'], next(changes)['name'])"
             )
             assert program.communicate() == ("b a\n", "")

@@ -26,6 +26,7 @@ from faults import (
     followers,
     hung,
     killed,
+    patiently,
     proxy_for,
     single_node,
     stock_proxy,
@@ -45,7 +46,7 @@ def resolve(pyro: str, uri: str) -> str:
 
 
 def test_programs_see_no_error_while_each_node_is_killed_in_turn(cluster: hearth.Cluster) -> None:
-    hearth.connect(endpoints(*cluster.nodes)).register("proxied", URI)
+    hearth.connect(endpoints(*cluster.nodes), timeout=PATIENCE).register("proxied", URI)
     is_over, counts = threading.Event(), [0] * 4
 
     def loop(number: int, pyro: str, holds_a_proxy: bool) -> Background:
@@ -82,14 +83,18 @@ def test_programs_see_no_error_while_each_node_is_killed_in_turn(cluster: hearth
 
 
 def test_it_leaves_a_hung_node_also_during_a_wait_or_a_watch(cluster: hearth.Cluster) -> None:
-    first = followers(cluster)[0]
-    with Tap(first) as tap, proxy_for(endpoints(tap, *cluster.nodes)) as proxy:
-        writer, changes = stock_proxy("Pyro4", proxy.location), hearth.watch("hung", ns=proxy.location)
+    first, second = followers(cluster)
+    with Tap(first) as tap, Tap(second) as spare, proxy_for(endpoints(tap, spare), "--timeout", str(PATIENCE)) as proxy:
+        # The proxy must not leave a slow node before that node hangs.
+        spare.swallow = [b"PYRO"]
+        writer = stock_proxy("Pyro4", proxy.location)
+        changes = hearth.connect(proxy.location, timeout=PATIENCE).watch("hung")
         writer.ping()
         waiter = Background(lambda: stock_proxy("Pyro5", proxy.location, "Hearth.Registry").wait("hung", PATIENCE))
         watcher = Background(lambda: next(changes))
-        wait_until(lambda: tap.count(b"'wait'") + tap.count(b"get_next_stream_item") >= 2)
+        wait_until(lambda: tap.count(b"'wait'") > 0 and tap.count(b"get_next_stream_item") > 0)
         with hung(first), changes:
+            spare.swallow = []
             writer.register("hung", URI, safe=True)
             assert waiter.result()["uri"] == watcher.result()["uri"] == URI
 
@@ -133,24 +138,28 @@ def test_signed_messages_move_to_another_node() -> None:
         proxy = stack.enter_context(proxy_for(endpoints(first, second)))
         ns = stock_proxy("Pyro4", proxy.location)
         ns._pyroHmacKey = "secret"
-        ns.register("first", URI)
+        with hung(second):
+            ns.register("first", URI)
         with hung(first):
             ns.register("second", URI)
-        assert set(ns.list()) == {"Pyro.NameServer", "second"}
+            assert set(ns.list()) == {"Pyro.NameServer", "second"}
         with pytest.raises(errors("Pyro5").CommunicationError, match="which Pyro5 cannot do"):
             stock_proxy("Pyro5", proxy.location).ping()
 
 
 def test_tls_passes_through_to_a_node_that_responds(tmp_path: Path) -> None:
-    dead = f"127.0.0.1:{reserved_port()}"
-    with single_node(*certificates(tmp_path)) as node, proxy_for(f"{dead},{node.location}", "--timeout", "0") as proxy:
-        program = start_python(
-            f"import Pyro5.api as P\nP.config.SSL, P.config.SSL_CACERTS = True, {str(tmp_path / 'ca.pem')!r}\n"
-            f"print(P.locate_ns('localhost', {proxy.port}).count())"
-        )
-        assert program.communicate() == ("1\n", "")
-        with pytest.raises(errors("Pyro5").CommunicationError, match="requires TLS"):
-            stock_proxy("Pyro5", proxy.location).ping()
+    with single_node(*certificates(tmp_path)) as node:
+        nodes = f"127.0.0.1:{reserved_port()},{node.location}"
+        with proxy_for(nodes, "--timeout", str(PATIENCE)) as proxy:
+            program = start_python(
+                f"import Pyro5.api as P\nP.config.SSL, P.config.SSL_CACERTS = True, {str(tmp_path / 'ca.pem')!r}\n"
+                f"print(P.locate_ns('localhost', {proxy.port}).count())"
+            )
+            assert program.communicate() == ("1\n", "")
+        # A client without TLS gets its error only after the timeout.
+        with proxy_for(nodes, "--timeout", "0") as proxy:
+            with pytest.raises(errors("Pyro5").CommunicationError, match="requires TLS"):
+                patiently(lambda: stock_proxy("Pyro5", proxy.location).ping())
 
 
 @both_pyros
@@ -162,6 +171,7 @@ def test_the_name_server_is_at_the_proxy_and_batches_pass(hearth_ns: hearth.Serv
         assert str(ns.lookup("Pyro.NameServer")) == own
         another = "PYRO:Pyro.NameServer@elsewhere:1"
         ns._pyroInvokeBatch([("register", ("another", another), {})], oneway=True)
+        hearth.wait_for("another", PATIENCE, hearth_ns.location)
         assert ns._pyroInvokeBatch([("count", (), {})]) == [2]
         assert str(ns.lookup("another")) == another
 
@@ -194,13 +204,13 @@ def test_only_the_first_prefix_of_an_error_lets_a_write_move_on(text: str, expec
 def test_a_client_learns_that_no_node_serves() -> None:
     with single_node() as node, proxy_for(node.location, "--timeout", "0.2") as proxy:
         ns = stock_proxy("Pyro4", proxy.location)
-        ns.ping()
+        patiently(ns.ping)
         with killed(node):
             with pytest.raises(errors("Pyro4").NamingError, match=f"^cannot answer: .*{node.location}: .*refused"):
                 ns.count()
             with pytest.raises(errors("Pyro5").CommunicationError, match="no node that serves"):
                 stock_proxy("Pyro5", proxy.location).ping()
-        assert ns.count() == 1
+        assert patiently(ns.count) == 1
 
 
 def is_closed_after(port: int, data: bytes) -> bool:
@@ -227,6 +237,7 @@ def test_clients_and_messages_have_limits(hearth_ns: hearth.Server) -> None:
         # A client that hangs up during a wait frees its place.
         held[0]._pyroTimeout = 0.1
         assert not succeeds(lambda: held[0].wait("absent", 600))
+        held[0]._pyroTimeout = PATIENCE
         wait_until(lambda: succeeds(held[0]._pyroBind))
     assert "2 are connected, which is the limit" in proxy.log
     with proxy_for(hearth_ns.location) as proxy:
