@@ -6,6 +6,7 @@ pub(crate) mod tracker;
 
 mod failover;
 mod probe;
+mod progress;
 mod stall;
 mod timeout;
 

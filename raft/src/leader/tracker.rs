@@ -14,6 +14,7 @@ use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::progress::Progress;
 use crate::node::Node;
 use crate::store::Raft;
 use crate::time::Moment;
@@ -36,8 +37,7 @@ struct Shared {
     /// The last message from a leader.
     contact: Moment,
     rivals: Rivals,
-    /// The commands that this node must have applied to count as up to date.
-    target: Target,
+    progress: Mutex<Progress>,
     /// The time of the first failure since a read round last succeeded.
     failing: Moment,
     /// Returns the time since a majority last acknowledged this node as its leader. `None` if there was no such
@@ -52,17 +52,6 @@ pub(crate) struct Rivals {
     pub(crate) pre_vote: Moment,
     /// The last request for this node's vote.
     pub(crate) vote: Moment,
-}
-
-/// An index that was committed when it was set, and must be applied before it is replaced. A follower under load
-/// is always a little behind the newest committed index, but reaches each target soon.
-#[derive(Debug, Default)]
-struct Target {
-    index: AtomicU64,
-    /// The last moment at which a target was known to be reached.
-    reached: Moment,
-    /// The last append, by which `index` is kept up to date.
-    heard: Moment,
 }
 
 impl fmt::Debug for Leadership {
@@ -89,7 +78,7 @@ impl Leadership {
                 timeout: Mutex::default(),
                 contact: Moment::default(),
                 rivals: Rivals::default(),
-                target: Target::default(),
+                progress: Mutex::new(Progress::new(silence_max)),
                 failing: Moment::default(),
                 quorum_age: Box::new(quorum_age),
             }),
@@ -200,41 +189,14 @@ impl Leadership {
     /// Records an append of the leader: `committed` is the index up to which the leader has committed, `applied`
     /// the one up to which this node has applied.
     pub(crate) fn heard_append(&self, committed: u64, applied: u64) {
-        let target = &self.shared.target;
-        // After a silence, the target is an old one, and says nothing about what was committed meanwhile.
-        let is_old = target
-            .heard
-            .age()
-            .is_none_or(|age| age > self.shared.silence_max);
-        target.heard.set();
-        if is_old {
-            target.index.store(committed, Ordering::Release);
-        } else if self.reaches_target(applied) {
-            target.index.fetch_max(committed, Ordering::AcqRel);
-        }
+        self.shared.progress.lock().heard(committed, applied);
         self.heard();
-    }
-
-    fn reaches_target(&self, applied: u64) -> bool {
-        let target = &self.shared.target;
-        let reached = applied >= target.index.load(Ordering::Acquire);
-        if reached {
-            target.reached.set();
-        }
-        reached
     }
 
     /// Returns true if this node lacks commands that were committed a while ago, so that a linearizable read would
     /// have to wait for them: log entries, or a snapshot. `applied` is the index up to which it has applied.
     pub(crate) fn is_behind(&self, applied: u64) -> bool {
-        let shared = &self.shared;
-        self.leader() != Some(shared.node_id)
-            && !self.reaches_target(applied)
-            && shared
-                .target
-                .reached
-                .age()
-                .is_none_or(|age| age > shared.silence_max)
+        self.leader() != Some(self.shared.node_id) && self.shared.progress.lock().is_behind(applied)
     }
 
     /// Returns the time since the last message from a leader. `None` if there was none.
@@ -334,6 +296,29 @@ mod tests {
         leadership.heard_append(900, 500);
         leadership.set_leader(Some(1));
         assert!(!leadership.is_behind(500));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_that_needs_one_snapshot_after_another_stays_behind() {
+        let (leadership, _) = leadership();
+        leadership.set_leader(Some(2));
+        let (mut committed, mut applied) = (100, 0);
+        leadership.heard_append(committed, applied);
+        for _ in 0..3 {
+            let snapshot = committed + 10;
+            for _ in 0..8 {
+                tokio::time::advance(SILENCE / 4).await;
+                committed += 10;
+                leadership.heard_append(committed, applied);
+                assert!(leadership.is_behind(applied));
+            }
+            applied = snapshot;
+            assert!(leadership.is_behind(applied));
+        }
+        // Once it has everything, the next write does not put it behind again.
+        assert!(!leadership.is_behind(committed));
+        leadership.heard_append(committed + 10, committed);
+        assert!(!leadership.is_behind(committed));
     }
 
     #[tokio::test(start_paused = true)]
