@@ -226,6 +226,12 @@ impl Disk {
         Err(self.alarm())
     }
 
+    /// Returns true if [`Self::takes_entries`] refuses entries.
+    pub(crate) fn is_full(&self) -> bool {
+        self.count(0);
+        self.level() >= Level::Full
+    }
+
     /// Returns true if this node lacks log entries because its disk is full.
     pub(crate) fn is_stalled(&self) -> bool {
         self.is_stalled.load(Ordering::Acquire)

@@ -33,7 +33,7 @@ use crate::service::leader::{Acknowledgement, Lead};
 use crate::service::leases::LeaseKeeper;
 use crate::service::questions::Questions;
 use crate::store::Raft;
-use crate::types::{LogEntry, LogId, TypeConfig};
+use crate::types::{LogEntry, LogId, Payload, TypeConfig};
 
 /// Answers another founder's question. May block on the disk.
 type AnswerFounder = dyn Fn(FoundAsk) -> FoundAnswer + Send + Sync;
@@ -184,13 +184,35 @@ impl Services {
         })
     }
 
+    /// Returns true if the disk is full, and takes these entries nevertheless: expiries, and what a new leader needs
+    /// before it serves reads and leases. That is its blank entry, and before it the entries that this node has
+    /// already, by which the leader finds the end of its log.
+    async fn pass_a_full_disk(&self, entries: &[LogEntry]) -> bool {
+        if !self.disk.is_full() || !self.disk.has_room_for_expiry() {
+            return false;
+        }
+        let is_vital =
+            |entry: &&LogEntry| matches!(entry.payload, Payload::Blank) || leases::is_expiry(entry);
+        let Some(id) = entries
+            .iter()
+            .rfind(|entry| !is_vital(entry))
+            .map(|entry| entry.log_id)
+        else {
+            return true;
+        };
+        // A log with this entry has all before it.
+        let has_it = self.raft.with_raft_state(move |raft| {
+            let log = &raft.log_ids;
+            log.get(id.index) == Some(id) || log.purged().is_some_and(|last| id.index <= last.index)
+        });
+        has_it.await.unwrap_or(false)
+    }
+
     async fn append(&self, ask: AppendAsk) -> Result<AppendAnswer, String> {
         let len = ask.entries.iter().map(|entry| entry.len() as u64).sum();
         let entries = decode_entries(ask.prev_log_id, &ask.entries).map_err(text)?;
         // Heartbeats pass: they write nothing, and both leader and follower depend on them.
-        let passes = entries.is_empty()
-            || entries.iter().all(leases::is_expiry) && self.disk.has_room_for_expiry();
-        if !passes {
+        if !entries.is_empty() && !self.pass_a_full_disk(&entries).await {
             self.disk.takes_entries(len)?;
         }
         let request = AppendEntriesRequest {

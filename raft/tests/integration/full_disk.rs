@@ -12,7 +12,7 @@ mod small_disk;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::leases::{expires, lease};
+use crate::leases::{expires, hand_over, lease};
 use crate::support::{TestCluster, register, soon, until};
 use hearth_raft::{StorageLocation, WriteError};
 use hearth_storage::{Command, LeaseId, Reply};
@@ -158,7 +158,7 @@ async fn leases_are_renewed_and_expire_while_no_disk_takes_writes() {
         return;
     };
     let (node, id) = (cluster.node(1), LeaseId(1));
-    lease(node, "leased", id, Duration::from_secs(3)).await;
+    lease(node, "leased", id, Duration::from_secs(8)).await;
     let renewing = async {
         while node.renew_lease(id, soon()).await.unwrap().is_some() {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -185,7 +185,8 @@ async fn leases_are_renewed_and_expire_while_no_disk_takes_writes() {
     });
     tokio::select! {
         () = renewing => panic!("the lease has expired although it was renewed"),
-        () = filling => {}
+        // A new leader goes on with them.
+        () = async { filling.await; hand_over(&cluster).await } => {}
     }
     assert!(node.renew_lease(id, soon()).await.unwrap().is_some());
     expires(node, "leased").await;

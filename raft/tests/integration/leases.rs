@@ -59,6 +59,15 @@ pub(crate) async fn lease(replica: &Replica, name: &str, id: LeaseId, duration: 
     assert_eq!(written, (vec![Reply::Done; 2], None));
 }
 
+/// Lets another node lead. On a busy machine, that may take several attempts.
+pub(crate) async fn hand_over(cluster: &TestCluster) {
+    until("another node leads", || async {
+        let changed = cluster.change(1, ClusterChange::TransferLeader { to: None });
+        changed.await.map(drop).map_err(|error| error.to_string())
+    })
+    .await;
+}
+
 pub(crate) async fn expires(replica: &Replica, name: &str) {
     until("the lease expires", || async {
         (!has(replica, name)).then_some(()).ok_or(name.to_owned())
@@ -100,9 +109,8 @@ async fn every_node_renews_without_the_log_and_a_new_leader_gives_full_time() {
     assert_eq!(node.renew_lease(SHORT, soon()).await, Ok(None));
     assert_eq!((node.lease_count(), node.expired_lease_count()), (1, 1));
 
-    let (to, handed_over) = (Some(cluster.follower().await), Instant::now());
-    let changed = cluster.change(1, ClusterChange::TransferLeader { to });
-    changed.await.unwrap();
+    let handed_over = Instant::now();
+    hand_over(&cluster).await;
     let left = node.lease_time_left(LONG, soon()).await.unwrap().unwrap();
     assert!(left + handed_over.elapsed() >= HOUR, "{left:?}");
 
@@ -118,8 +126,8 @@ async fn every_node_renews_without_the_log_and_a_new_leader_gives_full_time() {
     for id in [1, 2, 3].into_iter().filter(|&id| id != leader) {
         cluster.stop(id).await;
     }
-    let briefly = (Instant::now() + Duration::from_millis(300)).into_std();
     for id in [leader, learner] {
+        let briefly = (Instant::now() + Duration::from_millis(300)).into_std();
         assert!(cluster.node(id).renew_lease(LONG, briefly).await.is_err());
     }
 }
