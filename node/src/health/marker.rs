@@ -74,7 +74,7 @@ impl<'a> Marker<'a> {
                 }
             }
             // By then each daemon was checked again, and nothing is left to write.
-            let lifetime = 2 * (self.context.config.interval + self.context.patience());
+            let lifetime = 2 * (self.context.config.interval + self.context.config.patience());
             failed.take_if(|(time, _)| time.elapsed() > lifetime);
             let alarm = failed.as_ref().map(|(_, text)| text.clone());
             self.context.alarms.set(Topic::Writes, alarm);

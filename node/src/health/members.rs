@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::alarms::Topic;
-use super::{Context, PATIENCE_MAX, ROLE_INTERVAL};
-use crate::config::HealthCheck;
+use super::{Context, ROLE_INTERVAL};
+use crate::config::{HealthCheck, HealthConfig};
 use crate::probe::{CHECK_COUNT_MAX, Outcome, Plan, patiently};
 use crate::service::addresses;
 use crate::service::health::Address;
@@ -49,6 +49,7 @@ enum Question {
 struct Settings {
     check: Option<HealthCheck>,
     interval: Duration,
+    timeout: Option<Duration>,
 }
 
 impl Settings {
@@ -56,6 +57,7 @@ impl Settings {
         Self {
             check: context.config.check,
             interval: context.config.interval,
+            timeout: context.config.timeout,
         }
     }
 }
@@ -63,8 +65,12 @@ impl Settings {
 impl fmt::Display for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "--health-check {}", HealthCheck::word(self.check))?;
-        match self.check {
-            Some(_) => write!(f, " --health-interval {}", self.interval.as_secs_f64()),
+        if self.check.is_none() {
+            return Ok(());
+        }
+        write!(f, " --health-interval {}", self.interval.as_secs_f64())?;
+        match self.timeout {
+            Some(timeout) => write!(f, " --health-timeout {}", timeout.as_secs_f64()),
             None => Ok(()),
         }
     }
@@ -116,7 +122,7 @@ fn follow(context: &Context, leaders: Option<HealthCheck>) {
 }
 
 async fn check(context: &Context, mut plan: Plan, mut doubts: Doubts) -> Vec<Outcome> {
-    plan.patience = plan.patience.min(PATIENCE_MAX);
+    plan.patience = plan.patience.min(HealthConfig::TIMEOUT_MAX);
     doubts.truncate(DAEMON_COUNT_MAX);
     let check = |(address, objects): (Address, BTreeSet<String>)| async move {
         // One slow check must not keep the others from the leader, which waits for twice the patience.

@@ -33,10 +33,6 @@ use crate::service::Service;
 /// Time between two looks at who leads.
 const ROLE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Bounds of the timeout of a check, which is half of the interval between them.
-const PATIENCE_MIN: Duration = Duration::from_secs(1);
-const PATIENCE_MAX: Duration = Duration::from_secs(5);
-
 /// The state that the parts of this module share.
 #[derive(Debug)]
 struct Context {
@@ -78,11 +74,6 @@ impl Context {
 
     fn marks(&self) -> Arc<HealthMarks> {
         Arc::clone(&self.replica().health_marks().borrow())
-    }
-
-    /// Returns the timeout of a check.
-    fn patience(&self) -> Duration {
-        (self.config.interval / 2).clamp(PATIENCE_MIN, PATIENCE_MAX)
     }
 
     /// Returns the term if this node leads.

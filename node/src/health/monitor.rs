@@ -58,7 +58,7 @@ pub(super) async fn run(context: &Context, marker: &Marker<'_>) -> Infallible {
     let look = || {
         context
             .prober
-            .is_spread(context.replica(), context.patience())
+            .is_spread(context.replica(), context.config.patience())
     };
     let is_spread = AtomicBool::new(look().await);
     let keep_looking = async {
@@ -91,7 +91,7 @@ struct Daemon {
     due: Option<Instant>,
     /// The begin of the last check.
     began: Instant,
-    /// The begin of the first check in a row that has not reached the daemon.
+    /// The begin of the first check in a row that has not reached the daemon; its end if it could still connect.
     missed_since: Instant,
     finding: Option<Finding>,
     /// Where the last check found it with all objects. Addresses with the same place share their checks.
@@ -145,7 +145,7 @@ impl<'a> Monitor<'a> {
                 _ = ticks.tick() => {
                     let plan = Plan {
                         shakes_hands: config.check == Some(HealthCheck::Pyro),
-                        patience: self.context.patience(),
+                        patience: self.context.config.patience(),
                         is_spread: is_spread.load(Ordering::Relaxed),
                     };
                     self.guard();
@@ -335,13 +335,18 @@ impl<'a> Monitor<'a> {
         let pause = daemon.record.pause(self.context.config.interval);
         daemon.due = Some(done.began + pause.mul_f64(rand::random_range(JITTER_MIN..=1.0)));
         if daemon.record.miss_count() == 1 {
-            daemon.missed_since = done.began;
+            // The network may have failed between the connection and the response.
+            daemon.missed_since = if has_answer {
+                Instant::now()
+            } else {
+                done.began
+            };
         }
         let is_guarded = self.context.config.has_guard
             && report.finding.is_far
             && !has_answer
             && self.far_count > FEW
-            && done.far_answer < Some(daemon.missed_since)
+            && done.far_answer <= Some(daemon.missed_since)
             && !done
                 .answers
                 .as_ref()
@@ -361,6 +366,7 @@ impl<'a> Monitor<'a> {
                     marked.map_while(|(it, mark)| Some((it.strip_prefix(&prefix)?, mark)))
                 {
                     if !mark.is_healthy
+                        && !report.is_cut_short
                         && !missing.contains(object)
                         && daemon.objects.contains(object)
                     {

@@ -149,6 +149,7 @@ impl Prober {
             manner = match patiently(plan.patience, &mut greeting).await {
                 Some(Greeting::Accepted(session)) => {
                     let missing = patiently(plan.patience, session.missing(objects)).await;
+                    report.is_cut_short = missing.is_none();
                     report.outcome = Outcome::Alive(missing.flatten().unwrap_or_default());
                     return report;
                 }

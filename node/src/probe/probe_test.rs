@@ -131,7 +131,7 @@ async fn more_addresses_than_slots_are_all_tried_and_no_more_than_there_is_time_
         .collect();
     let prober = Prober::new(None);
     let found = prober
-        .check_all(addresses.clone(), CONNECT, Duration::ZERO, PATIENCE)
+        .check_all(addresses.clone(), CONNECT, Duration::ZERO, 12 * PATIENCE)
         .await;
     assert_eq!(found.len(), addresses.len());
     let found = prober

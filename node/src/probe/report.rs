@@ -12,6 +12,8 @@ pub(crate) struct Report {
     pub(crate) outcome: Outcome,
     /// The IP address and port that took the connection.
     pub(crate) place: Option<SocketAddr>,
+    /// True if the daemon shook hands, but did not tell in time which objects it has.
+    pub(crate) is_cut_short: bool,
 }
 
 impl Report {
@@ -26,6 +28,7 @@ impl Report {
                 Verdict::Hindered(_) | Verdict::Unclear => Outcome::Unknown,
             },
             place: None,
+            is_cut_short: false,
         }
     }
 

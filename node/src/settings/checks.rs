@@ -219,8 +219,17 @@ impl Sources {
 
     pub(super) fn health_check(&mut self) -> Option<HealthCheck> {
         let check = self.get(&HEALTH_CHECK);
-        if check.is_none() && self.is_given(&HEALTH_INTERVAL) {
-            let origin = self.origin(&HEALTH_INTERVAL);
+        let interval = self
+            .is_given(&HEALTH_INTERVAL)
+            .then(|| self.origin(&HEALTH_INTERVAL));
+        let timeout = self
+            .is_given(&HEALTH_TIMEOUT)
+            .then(|| self.origin(&HEALTH_TIMEOUT));
+        for origin in interval
+            .into_iter()
+            .chain(timeout)
+            .filter(|_| check.is_none())
+        {
             self.notice(format!(
                 "{origin} has no effect while health checks are off; add --health-check tcp or --health-check pyro"
             ));

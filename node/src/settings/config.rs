@@ -245,6 +245,8 @@ groups! { sources:
         pub check: Option<HealthCheck> = sources.health_check(),
         /// Time between two checks of a daemon.
         pub interval: Duration = sources.get(&HEALTH_INTERVAL),
+        /// Time that a daemon has for each step of a check. `None`: it follows from the interval.
+        pub timeout: Option<Duration> = sources.get(&HEALTH_TIMEOUT),
         /// True if no names turn unhealthy while this node may be the one that is cut off.
         pub has_guard: bool = sources.get(&AUTOCLEAN_GUARD),
     }
@@ -491,6 +493,18 @@ pub struct AutocleanConfig {
     /// The same time while most objects are unreachable, which may be a fault of this node. `None`: no difference is
     /// made.
     pub guard: Option<Duration>,
+}
+
+impl HealthConfig {
+    /// Bounds of the timeout of a check.
+    pub(crate) const TIMEOUT_MIN: Duration = Duration::from_secs(1);
+    pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(5);
+
+    /// Returns the timeout of a check.
+    pub(crate) fn patience(&self) -> Duration {
+        let derived = (self.interval / 2).clamp(Self::TIMEOUT_MIN, Self::TIMEOUT_MAX);
+        self.timeout.unwrap_or(derived)
+    }
 }
 
 /// The kind of a health check.

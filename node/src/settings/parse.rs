@@ -16,7 +16,8 @@ pub(super) use super::cluster::{
     cluster_name, election_timeout, heartbeat_interval, peer_addr, peer_addrs,
 };
 use super::config::{
-    HealthCheck, HttpAddress, IpPreference, LogFormat, ReadMode, SerializerSet, ServerType, TlsMode,
+    HealthCheck, HealthConfig, HttpAddress, IpPreference, LogFormat, ReadMode, SerializerSet,
+    ServerType, TlsMode,
 };
 
 /// Maximum length of a unix socket's path in bytes: kernels take 107 and a terminator.
@@ -219,6 +220,20 @@ pub(super) fn health_interval(text: &str) -> Result<Duration, String> {
             "invalid interval '{text}': expected {} to {} seconds",
             HEALTH_INTERVAL_MIN.as_secs_f64(),
             HEALTH_INTERVAL_MAX.as_secs()
+        )),
+    }
+}
+
+/// Parses seconds, or `auto`, which is `None`.
+pub(super) fn health_timeout(text: &str) -> Result<Option<Duration>, String> {
+    let (min, max) = (HealthConfig::TIMEOUT_MIN, HealthConfig::TIMEOUT_MAX);
+    match seconds(text) {
+        _ if text == "auto" => Ok(None),
+        Ok(timeout) if (min..=max).contains(&timeout) => Ok(Some(timeout)),
+        _ => Err(format!(
+            "invalid timeout '{text}': expected auto, or {} to {} seconds",
+            min.as_secs(),
+            max.as_secs()
         )),
     }
 }

@@ -539,6 +539,32 @@ fn autoclean_waits_as_long_as_communication_does() {
 }
 
 #[test]
+fn a_health_check_has_half_an_interval_unless_it_is_given_a_timeout() {
+    for (words, millis) in [
+        (&[][..], 2500),
+        (&["--health-interval", "0.2"], 1000),
+        (
+            &["--health-interval", "60", "--health-timeout", "auto"],
+            5000,
+        ),
+        (
+            &["--health-interval", "0.2", "--health-timeout", "4.5"],
+            4500,
+        ),
+    ] {
+        let health = config(words, &[("HEARTH_HEALTH_CHECK", "pyro")]).health;
+        assert_eq!(health.patience().as_millis(), millis, "{words:?}");
+    }
+    for wrong in ["0", "0.9", "5.1", "soon"] {
+        let mistakes = run(&["--health-timeout", wrong], &[]).unwrap_err().concat();
+        let expected = format!("'{wrong}': expected auto, or 1 to 5 seconds");
+        assert!(mistakes.contains(&expected), "{mistakes}");
+    }
+    let told = notices(&["--health-timeout", "2"], &[]).concat();
+    assert!(told.contains("--health-timeout has no effect"), "{told}");
+}
+
+#[test]
 fn the_guard_of_autoclean_can_be_switched_off() {
     let guard = |args: &[_], value| {
         let environment = [

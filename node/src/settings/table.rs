@@ -101,6 +101,10 @@ table! {
     HEALTH_INTERVAL: Duration = Setting::new("health-interval", &["HEARTH_HEALTH_INTERVAL"], health_interval,
         "Seconds between two health checks of a daemon; use the same on all nodes")
         .option(Text("SECONDS")).default("5");
+    HEALTH_TIMEOUT: Option<Duration> = Setting::new("health-timeout", &["HEARTH_HEALTH_TIMEOUT"], health_timeout,
+        "Seconds, from 1 to 5, that a daemon has to respond to a health check; use the same on all nodes. auto is half \
+         of the interval, within those bounds")
+        .option(Text("SECONDS")).default("auto");
     LOOKUP_WAIT: Duration = Setting::new("lookup-wait", &["HEARTH_LOOKUP_WAIT"], seconds,
         "Seconds that Pyro's lookup waits for an unknown name to be registered, so that programs may start in any order")
         .option(Text("SECONDS")).default("0");

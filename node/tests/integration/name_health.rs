@@ -38,6 +38,11 @@ fn marks_outlast_a_restart_but_not_their_names_or_the_checks() {
 }
 
 #[test]
+fn a_missing_object_stays_hidden_while_its_daemon_is_too_slow_to_tell() {
+    run("single.py", &["hesitation".to_owned()]);
+}
+
+#[test]
 fn a_daemon_is_checked_once_for_all_its_names_and_for_autoclean() {
     run("single.py", &["sharing".to_owned()]);
 }

@@ -3,7 +3,7 @@
 usage: cluster.py HEARTHD leaders|settings PEER_ADDR...
 """
 
-from lab import ARGUMENTS, CHECKS, Cluster, Node, Worker, until
+from lab import ARGUMENTS, CHECKS, TIMING, Cluster, Node, Worker, until
 
 
 def leaders(*peers):
@@ -16,10 +16,11 @@ def leaders(*peers):
     four.pause()
     cluster.all_show("pool", ["five"])
     record, summary = first.record("four"), first.summary()
-    assert cluster.nodes[3].metrics()['hearth_health_checks_total{result="unreachable"}'] > 0, "it was asked"
+    until("it was asked", lambda: cluster.nodes[3].metrics()['hearth_health_checks_total{result="unreachable"}'] > 0)
 
     second = cluster.lead_by(2)
-    assert second.record("four") == record
+    # Each node notes the time of a change by its own clock.
+    assert {**second.record("four"), "changed_at": None} == {**record, "changed_at": None}
     index = second.metrics()["hearth_raft_last_log_index"]
     second.let_check(10)
     assert (second.summary(), second.metrics()["hearth_raft_last_log_index"]) == (summary, index)
@@ -39,15 +40,22 @@ def settings(*peers):
     first.register("alive", worker.uri(), "pool")
     # No program has port 1.
     first.register("dead", "PYRO:o@127.0.0.1:1", "pool")
-    joining = ("--join", peers[0], "--learner", "--peer-addr", peers[2], "--election-timeout", "600-1200")
+    joining = ("--join", peers[0], "--learner", "--peer-addr", peers[2], *TIMING)
     learner = cluster.nodes[3] = Node(*joining).ready()
     cluster.all_show("pool", ["alive"])
-    assert learner.summary()["check"] == "pyro" and first.alarms() == ""
+    assert learner.summary()["check"] == "pyro"
+
+    def is_calm():
+        alarms = first.alarms()
+        assert "--health-check off" not in alarms, alarms
+        return alarms == ""
+
+    until("the alarms of the learner's start end", is_calm)
     until("the learner says so", lambda: "uses the leader's results" in learner.log())
 
     cluster.nodes[2].kill()
     cluster.spawn(2, ()).ready()
-    differs = "this node has --health-check pyro --health-interval 0.2, but node 2 has --health-check off"
+    differs = f"this node has {' '.join(CHECKS)}, but node 2 has --health-check off"
     cluster.lead_by(1)
     until("the leader reports the voter", lambda: differs in first.alarms())
     cluster.all_show("pool", ["alive"])

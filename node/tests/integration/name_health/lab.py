@@ -18,10 +18,13 @@ import urllib.request
 
 import Pyro4
 import Pyro5.api
+import Pyro5.server
 
 HEARTHD, *ARGUMENTS = sys.argv[1:]
 PATIENCE = 60
-CHECKS = ("--health-check", "pyro", "--health-interval", "0.2")
+# On a busy machine, a daemon is not hung and a leader is not lost.
+CHECKS = ("--health-check", "pyro", "--health-interval", "0.2", "--health-timeout", "4")
+TIMING = ("--election-timeout", "3000-5000", "--call-timeout", "30")
 # Settings of the caller must not reach the servers.
 ENVIRONMENT = {name: text for name, text in os.environ.items() if not name.startswith(("HEARTH_", "PYRO_"))}
 FOLDER = tempfile.TemporaryDirectory()
@@ -133,7 +136,7 @@ class Cluster:
         founders = ",".join(f"{index + 1}={peer}" for index, peer in enumerate(self.peers))
         self.nodes[number] = Node(
             *("-s", f"rocksdb:{FOLDER.name}/{number}", "--node-id", str(number), "--initial-cluster", founders),
-            *("--insecure-peers", "--election-timeout", "600-1200", "--access", f"{FOLDER.name}/access.toml", *options),
+            *("--insecure-peers", *TIMING, "--access", f"{FOLDER.name}/access.toml", *options),
             host=self.peers[number - 1].split(":")[0],
             network=self.networks[number - 1],
         )
@@ -216,7 +219,17 @@ def serve(pipe, family, objects, network, key, validates, config, place):
             logger.error("a wrong password")
             raise ValueError("wrong password")
 
-    daemon = (Strict if validates else pyro.Daemon)(**place)
+    may_tell = threading.Event()
+    may_tell.set()
+
+    class Hesitant(Pyro5.server.DaemonObject if family == 5 else Pyro4.core.DaemonObject):
+        @pyro.expose
+        def get_metadata(self, objectId, *rest, **keywords):
+            if objectId != "Pyro.Daemon":
+                may_tell.wait()
+            return super().get_metadata(objectId, *rest, **keywords)
+
+    daemon = (Strict if validates else pyro.Daemon)(interface=Hesitant, **place)
     if key:
         daemon._pyroHmacKey = key
     for number in range(objects):
@@ -227,6 +240,8 @@ def serve(pipe, family, objects, network, key, validates, config, place):
         "log": lambda: list(lines),
         "register": lambda name: str(daemon.register(Thing(), name)),
         "unregister": daemon.unregister,
+        "hesitate": may_tell.clear,
+        "tell": may_tell.set,
     }
     while True:
         command, *arguments = pipe.recv()

@@ -3,6 +3,8 @@
 usage: network.py HEARTHD opinion|guard
 """
 
+import time
+
 from lab import ARGUMENTS, CHECKS, Cluster, Node, Worker, until
 from machines import inside, run
 
@@ -42,8 +44,11 @@ def guard():
         node.register(name, worker.uri(), "pool")
     until("all are checked", lambda: all(node.state(name) == "healthy" for name in workers))
 
-    # The cable is pulled at the other end: nothing answers.
+    # The cable is pulled at the other end: nothing answers. One check has connected by then, and awaits its response.
+    workers[hosts[0]].pause()
+    time.sleep(0.5)
     inside("ip link set there down")
+    workers[hosts[0]].resume()
     until("the guard tells of it", lambda: "reach none of the 3 daemons on other machines" in node.alarms())
     inside("ip link set there up")
     until("the alarm ends", lambda: node.alarms() == "")

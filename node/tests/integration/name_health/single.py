@@ -1,6 +1,6 @@
 """Health checks on a single node.
 
-usage: single.py HEARTHD hiding PORT | marks | sharing
+usage: single.py HEARTHD hiding PORT | marks | hesitation | sharing
 """
 
 import time
@@ -72,7 +72,8 @@ def hiding(port):
     counts["hearth_health_unhealthy_daemons"] = 29
     until("the metrics count them", lambda: counts.items() <= node.metrics().items())
     assert node.metrics()[r'hearth_health_unhealthy_since_seconds{name="dead \"\\\n0"}'] > 1e9
-    assert node.state("alias") == "unknown" and node.alarms() == ""
+    assert node.state("alias") == "unknown"
+    until("there is no alarm", lambda: node.alarms() == "")
     for line in (f'a daemon is unhealthy now daemon="{four.location}"', "a daemon is healthy now", 'object="o1"'):
         until(f"the log has {line}", lambda line=line: line in node.log())
 
@@ -89,9 +90,10 @@ def marks():
     until("the dead are hidden", lambda: node.tagged("pool") == ["alive", "missing"])
     until("the metrics count them", lambda: node.metrics()['hearth_health_names{state="unhealthy"}'] == 120)
     assert sum(series.startswith("hearth_health_unhealthy_since") for series in node.metrics()) == 100
-    assert node.log().count("is unhealthy now") == 100
+    until("the log has them", lambda: node.log().count("is unhealthy now") >= 100)
     node.call("Pyro.NameServer", "remove", prefix="dead.1")
     until("marks go with their names", lambda: node.summary()["unhealthy_daemons"] == 89)
+    assert node.log().count("is unhealthy now") == 100
     summary = node.summary()
 
     node.kill()
@@ -106,7 +108,22 @@ def marks():
     assert len(node.tagged("pool")) == 91 and node.state("dead.0") == node.state("alive") == "unknown"
     assert (node.summary()["check"], node.summary()["unhealthy_daemons"]) == ("off", 0)
     until("the marks are dropped", lambda: node.metrics()['hearth_health_transitions_total{state="unknown"}'] == 90)
-    assert "--health-interval has no effect while health checks are off" in node.log()
+    until("it warns", lambda: "--health-interval has no effect while health checks are off" in node.log())
+
+
+def hesitation():
+    worker = Worker(5)
+    node = Node(*CHECKS).ready()
+    node.register("there", worker.uri())
+    node.register("gone", worker.uri(7))
+    until("the object is missed", lambda: node.state("gone") == "unhealthy")
+    # The daemon shakes hands, but the question about its objects times out. One check may be past that already.
+    worker.ask("hesitate")
+    node.let_check(2)
+    worker.ask("tell")
+    node.let_check(5)
+    assert (node.state("there"), node.state("gone")) == ("healthy", "unhealthy")
+    assert node.metrics()['hearth_health_transitions_total{state="unhealthy"}'] == 1
 
 
 def sharing():
@@ -128,13 +145,17 @@ def sharing():
                 checks = [metrics[f'hearth_{kind}_checks_total{{result="alive"}}'] for kind in ("health", "autoclean")]
                 return connection_count, *checks
 
-    first, began = counts(), time.monotonic()
-    until("autoclean has had two rounds", lambda: counts()[2] >= first[2] + 4)
-    connection_count, check_count, _ = (after - before for after, before in zip(counts(), first))
-    # One check may be under way at either end.
-    assert abs(connection_count - check_count) <= 1, (connection_count, check_count)
-    # A slow machine only lowers the number of checks.
-    assert check_count <= (time.monotonic() - began) / (0.2 * 0.85) + 2, check_count
+    def shares():
+        began, first = time.monotonic(), counts()
+        until("autoclean has had two rounds", lambda: counts()[2] >= first[2] + 4)
+        connection_count, check_count, _ = (after - before for after, before in zip(counts(), first))
+        # A slow machine only lowers the number of checks.
+        assert check_count <= (time.monotonic() - began) / (0.2 * 0.85) + 2, check_count
+        # One check may be under way at either end.
+        return abs(connection_count - check_count) <= 1
+
+    # After a stall, the last check is too old for autoclean, which rightly connects by itself.
+    until("two rounds of autoclean make no connection", shares)
 
 
 globals()[ARGUMENTS[0]](*ARGUMENTS[1:])
