@@ -29,13 +29,19 @@ const PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(4);
 /// The longest wait for a healthy cluster before a fault.
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Number of faults that a run gets even on a slow machine, if their pauses and holds fit into its time.
+const OWED_COUNT: u32 = 2;
+
+/// Number of attempts after which no fault is owed any more: the nemeses may all be skipped.
+const OWED_ATTEMPTS_MAX: u64 = 10;
+
 /// Injects and heals faults, one after the other.
 pub struct Schedule<'a> {
     /// The selected nemeses.
     pub nemeses: &'a mut [Box<dyn Nemesis>],
     /// Decides the order of the nemeses, their pauses and their choices.
     pub random: SmallRng,
-    /// No fault stays in place longer than this.
+    /// The end of the time. Only a fault that the run is owed stays in place longer.
     pub until: Instant,
     /// The clock of the run.
     pub clock: Arc<Recorder>,
@@ -56,13 +62,19 @@ impl Schedule<'_> {
         interrupted: &mut watch::Receiver<bool>,
     ) -> Result<()> {
         let mut round: Vec<usize> = Vec::new();
+        let has_room = self.until > Instant::now() + (PAUSE.end + HOLD.end) * OWED_COUNT;
         for number in 1.. {
             let pause = self.random.random_range(PAUSE);
             sleep_until(Instant::now() + pause, interrupted).await;
             if self.random.random_ratio(3, 4) {
                 self.wait_until_healthy(cluster, interrupted).await;
             }
-            let left = self.until.saturating_duration_since(Instant::now());
+            let mut left = self.until.saturating_duration_since(Instant::now());
+            let counts = count_faults(&self.faults);
+            let installed: u64 = counts.values().map(|counts| counts.installed).sum();
+            if has_room && installed < OWED_COUNT.into() && number <= OWED_ATTEMPTS_MAX {
+                left = left.max(HOLD.start);
+            }
             let hold = hold_within(left, &mut self.random);
             if round.is_empty() {
                 round = (0..self.nemeses.len()).collect();

@@ -109,7 +109,9 @@ async fn contend(number: u32, stage: Arc<Stage>) -> Result<()> {
 
 /// Records the terms in the output of a contender. A later line about a term replaces an earlier one.
 fn record(printed: &str, number: u32, family: &str, stage: &Stage) -> Result<()> {
-    let begin = script::monotonic() - stage.recorder.now();
+    // A pause between the two readings makes the difference too small.
+    let begins = (0..5).map(|_| script::monotonic() - stage.recorder.now());
+    let begin = begins.max().unwrap_or_default();
     let mut terms = BTreeMap::new();
     for line in script::lines(printed) {
         let term = serde_json::from_str::<(Nanos, Nanos, u128)>(line);

@@ -162,7 +162,10 @@ async fn leases_elections_watches_and_health_checks_hold_under_faults() {
         rate: Some(100),
         workloads: names(workload::LIVE_NAMES.into_iter()),
         nemeses: names(nemeses.into_iter()),
-        node_options: vec!["--health-interval=2".to_owned()],
+        node_options: vec![
+            "--health-interval=2".to_owned(),
+            "--health-timeout=3".to_owned(),
+        ],
         ..options(&scratch.0)
     })
     .await;
