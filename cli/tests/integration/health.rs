@@ -21,6 +21,10 @@ fn an_unhealthy_name_is_shown_and_never_lost() {
     let ports = listeners
         .each_ref()
         .map(|it| it.local_addr().expect("an address").port());
+    // A queue that is full of checks would make them unhealthy.
+    for listener in listeners {
+        std::thread::spawn(move || listener.incoming().for_each(drop));
+    }
     for (name, port) in [
         ("w.a", ports[0]),
         ("w.b", ports[1]),

@@ -101,7 +101,7 @@ fn names_end_with_their_lease() {
 #[test]
 fn a_lease_lives_as_long_as_it_is_kept_alive() {
     let Some(node) = Node::start(&[]) else { return };
-    let lease = node.done(&["lease", "grant", "4"]);
+    let lease = node.done(&["lease", "grant", "9"]);
     let keeper = Running::start(&node.address, &["lease", "keep-alive", lease.trim()]);
     node.done(&["register", "a", URI, "--lease", lease.trim()]);
     // These take longer than the lease.

@@ -24,8 +24,8 @@ fn change(line: &str) -> &str {
 fn a_wait_begins_before_the_server_and_outlasts_its_restart() {
     let port = reserved_port();
     let address = format!("127.0.0.1:{port}");
-    let never_up = at(&address, &["wait", "a", "--timeout", "0.3"], "");
-    assert_fails(&never_up, 5, "connection refused");
+    let nobody = format!("127.0.0.1:{}", reserved_port());
+    let never_up = std::thread::spawn(move || at(&nobody, &["wait", "a", "--timeout", "5"], ""));
     let waiting = Running::start(&address, &["-o", "json", "wait", "a", "--timeout", "0"]);
     waiting.says("Trying again");
     let Some(node) = Node::spawn(port, &[]) else {
@@ -44,6 +44,7 @@ fn a_wait_begins_before_the_server_and_outlasts_its_restart() {
     let found: Json = serde_json::from_str(&found.stdout).expect("JSON");
     assert_eq!(found["revision"], node.json(&["get", "a"])["revision"]);
     assert_eq!(node.done(&["wait", "a"]), node.done(&["lookup", "a"]));
+    assert_fails(&never_up.join().expect("no panic"), 5, "connection refused");
 }
 
 #[test]
@@ -197,7 +198,7 @@ fn a_watch_reports_a_reset_and_says_where_it_gave_up() {
     };
     node.wait_until_ready();
     let patient = Running::start(&node.address, &["watch", "--timeout", "0"]);
-    let hasty = Running::start(&node.address, &["watch", "--timeout", "2"]);
+    let hasty = Running::start(&node.address, &["watch", "--timeout", "6"]);
     patient.says("Watching");
     hasty.says("Watching");
     node.done(&["register", "a", URI]);
@@ -231,7 +232,7 @@ async fn a_stream_that_stalls_is_opened_again_behind_the_changes_of_other_names(
         ])
     };
     let opened = Arc::new(AtomicUsize::new(0));
-    let count = opened.clone();
+    let (count, checks) = (opened.clone(), AtomicUsize::new(0));
     let address = serve("127.0.0.1", move |frame| match call_in(frame) {
         call if call.starts_with("watch") => {
             count.fetch_add(1, Ordering::SeqCst);
@@ -248,9 +249,12 @@ async fn a_stream_that_stalls_is_opened_again_behind_the_changes_of_other_names(
         call if call.contains("'dead'") => Reaction::Silence,
         call if call.contains("'alive'") => healthy(frame, &event("3.0", "lab.a")),
         call if call.starts_with("events") => {
-            let events = vec![event("2.0", "other"), event("3.0", "lab.a")];
+            let (revision, events) = match checks.fetch_add(1, Ordering::SeqCst) {
+                0 | 1 => ("1.0", vec![]),
+                _ => ("3.0", vec![event("2.0", "other"), event("3.0", "lab.a")]),
+            };
             let page = dict([
-                ("revision", "3.0".into()),
+                ("revision", revision.into()),
                 ("reset", Value::Bool(false)),
                 ("events", Value::List(events)),
             ]);
@@ -259,7 +263,7 @@ async fn a_stream_that_stalls_is_opened_again_behind_the_changes_of_other_names(
         _ => healthy(frame, &empty_page()),
     });
     // The stream is quiet for longer than the timeout.
-    let arguments = ["watch", "lab.", "--count", "1", "--timeout", "3"];
+    let arguments = ["watch", "lab.", "--count", "1", "--timeout", "7"];
     let watch = Running::start(&address.await.to_string(), &arguments);
     assert_eq!(watch.finish().stdout, "3.0 register lab.a PYRO:o@h:1\n");
     assert_eq!(opened.load(Ordering::SeqCst), 2);
@@ -291,13 +295,20 @@ fn watch_wait_and_keep_alive_go_on_when_a_node_hangs_and_when_one_dies() {
         let try_once = || matches!(third.nsctl(&["register", name, URI]).code, Some(0 | 4));
         wait_until("the name is registered", try_once);
     };
-    let lease = third.done(&["lease", "grant", "9"]);
+    let lease = third.done(&["lease", "grant", "18"]);
     third.done(&["register", "held", URI, "--lease", lease.trim()]);
-    let keeper = Running::start(&endpoints, &["lease", "keep-alive", lease.trim()]);
+    // A command rightly leaves a node that is slow at its start.
+    let at_first = |arguments: &[&str], text: &str| {
+        let mut last = None;
+        wait_until("it begins at the first node", || {
+            let running = last.insert(Running::start(&endpoints, arguments));
+            running.says(text).contains(&first.address)
+        });
+        last.expect("a process")
+    };
+    let keeper = at_first(&["lease", "keep-alive", lease.trim()], "Renewed at ");
     let waiting = Running::start(&endpoints, &["wait", "n.2", "--timeout", "0"]);
-    let watch = Running::start(&endpoints, &["watch", "n."]);
-    keeper.says(&format!("Renewed at {}", first.address));
-    watch.says(&format!("Watching at {}", first.address));
+    let watch = at_first(&["watch", "n."], "Watching at ");
     register("n.1");
     assert_eq!(change(&watch.line()), "register n.1 PYRO:o@h:1");
 

@@ -11,6 +11,13 @@ use hearth_jepsen_tests::node::Settings;
 
 use crate::support::{alone, assert_linearizable, figure, found, insist, lookup, register};
 
+/// Returns settings with which a busy machine causes no election: these tests say who leads, and try each change once.
+fn steady() -> Settings {
+    let mut settings = Settings::new().unwrap();
+    settings.options.push("--election-timeout=1000-2000".into());
+    settings
+}
+
 /// Waits until the status at node `asked` shows the member at `place` as `is_so` demands. Returns that member.
 async fn wait_for(
     cluster: &Cluster,
@@ -59,9 +66,7 @@ async fn administer(cluster: &Cluster, node: u64, args: &[&str]) -> Ran {
 #[tokio::test(flavor = "multi_thread")]
 async fn members_are_added_promoted_and_removed_under_load() {
     let _alone = alone().await;
-    let mut cluster = Cluster::found("members", 3, Settings::new().unwrap())
-        .await
-        .unwrap();
+    let mut cluster = Cluster::found("members", 3, steady()).await.unwrap();
     let recorder = Arc::new(Recorder::default());
     let clients = (1..=3).map(|node| cluster.endpoints_from(node)).collect();
     let pattern = Pattern {
@@ -146,9 +151,7 @@ async fn removed_node_stays_out(cluster: &mut Cluster, id: u64) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wiped_node_is_refused_under_its_old_number() {
     let _alone = alone().await;
-    let mut cluster = Cluster::found("wiped", 3, Settings::new().unwrap())
-        .await
-        .unwrap();
+    let mut cluster = Cluster::found("wiped", 3, steady()).await.unwrap();
     cluster
         .wait_until_healthy(1, RECOVERY_TIMEOUT)
         .await
@@ -172,9 +175,7 @@ async fn a_wiped_node_is_refused_under_its_old_number() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removal_that_would_cost_the_majority_is_refused() {
     let _alone = alone().await;
-    let mut cluster = Cluster::found("unsafe removal", 3, Settings::new().unwrap())
-        .await
-        .unwrap();
+    let mut cluster = Cluster::found("unsafe removal", 3, steady()).await.unwrap();
     cluster
         .wait_until_healthy(1, RECOVERY_TIMEOUT)
         .await

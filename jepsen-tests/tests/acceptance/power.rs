@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_jepsen_tests::client::{Client, Recorder};
-use hearth_jepsen_tests::cluster::{Cluster, RECOVERY_TIMEOUT};
+use hearth_jepsen_tests::cluster::{Cluster, RECOVERY_TIMEOUT, until};
 use hearth_jepsen_tests::disk::Lost;
 use hearth_jepsen_tests::history::{Action, Answer, Entry, Operation, Outcome};
 use hearth_jepsen_tests::load::{Load, Pattern};
@@ -46,7 +46,6 @@ impl Seen {
                 Outcome::Unknown(_) => self.unknown += 1,
             }
         }
-        let has_written = |one: &Operation| is_ok(one) && one.action.is_write();
         assert!(
             history.iter().any(has_written),
             "round {round}: no write was acknowledged"
@@ -87,6 +86,18 @@ async fn clear(reader: &mut Client) {
     insist(reader, remove).await;
 }
 
+fn has_written(operation: &Operation) -> bool {
+    is_ok(operation) && operation.action.is_write()
+}
+
+async fn a_write_is_acknowledged(recorder: &Recorder) {
+    let acknowledged = until("a write is acknowledged", RECOVERY_TIMEOUT, || async {
+        let is_so = recorder.operations().iter().any(has_written);
+        is_so.then_some(()).ok_or_else(|| "none yet".to_owned())
+    });
+    acknowledged.await.unwrap();
+}
+
 fn pattern() -> Pattern {
     Pattern {
         names_per_client: 1_000_000,
@@ -109,6 +120,7 @@ async fn nothing_acknowledged_is_lost_when_all_lose_power() {
         let load = Load::start(&recorder, clients.collect(), pattern());
         let time = random.random_range(200..1500);
         tokio::time::sleep(Duration::from_millis(time)).await;
+        a_write_is_acknowledged(&recorder).await;
         for node in cluster.nodes() {
             node.kill();
         }
@@ -158,9 +170,7 @@ async fn a_node_alone_starts_whichever_pages_a_power_failure_took() {
         let load = Load::start(&recorder, clients, pattern());
         let time = random.random_range(20..400);
         tokio::time::sleep(Duration::from_millis(time)).await;
-        while !recorder.operations().iter().any(is_ok) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        a_write_is_acknowledged(&recorder).await;
         let node = cluster.node(1);
         node.kill();
         load.stop().await;

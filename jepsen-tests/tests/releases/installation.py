@@ -122,10 +122,10 @@ class Installation:
                     if time.monotonic() > deadline:
                         raise
                     time.sleep(0.1)
+            # The leader stays on a busy machine, too.
+            options = ("--initial-cluster", founders, "--election-timeout", "1000-2000")
             servers = [
-                stack.enter_context(
-                    self.spawn("-s", f"rocksdb:{folder}/{node}", "--node-id", str(node), "--initial-cluster", founders)
-                )
+                stack.enter_context(self.spawn("-s", f"rocksdb:{folder}/{node}", "--node-id", str(node), *options))
                 for node in PEERS
             ]
             yield [server.wait() for server in servers]

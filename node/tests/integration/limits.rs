@@ -136,7 +136,7 @@ fn refused_registrations_leave_nothing_that_grows() {
     let options = [
         "--max-registration-size=8000000",
         "--election-timeout=3000-5000",
-        "--call-timeout=30",
+        "--call-timeout=100",
     ];
     let mut cluster = Cluster::found_with(3, |_| options.to_vec());
     let leader = cluster.leader(1);

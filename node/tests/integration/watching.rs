@@ -119,8 +119,8 @@ fn a_slow_watcher_loses_nothing_and_gets_a_reset_for_what_is_gone() {
 
 #[test]
 fn timeouts_and_the_limit_on_calls_do_not_cut_waits_and_streams() {
-    let options = ["--call-timeout", "1", "--limit-calls", "20"];
-    Node::start(&options, &[("PYRO_COMMTIMEOUT", "1")]).run("timeouts");
+    let options = ["--call-timeout", "5", "--limit-calls", "20"];
+    Node::start(&options, &[("PYRO_COMMTIMEOUT", "5")]).run("timeouts");
 }
 
 #[test]

@@ -129,6 +129,8 @@ def test_a_lease_is_shown_survives_the_shown_command_and_ends_in_the_history(vis
 
     page.goto(plain.url + "#name=heater")
     expect(details).to_contain_text(lease)
+    # The page may be asking for the lease just now.
+    visit.expected = ["status of 404"]
     plain.request("DELETE", f"leases/{lease}")
     expect(history).to_have_text(["removed", "registered"])
     expect(page.locator("dialog")).to_contain_text("This name is not registered.")

@@ -34,7 +34,7 @@ for number in range(PROGRAMS):
 
 folder = tempfile.TemporaryDirectory()
 founders = ",".join("%d=127.0.0.1:%d" % (number, 9200 + number) for number in (1, 2, 3))
-environment = dict(ENVIRONMENT, HEARTH_AUTOCLEAN="3", PYRO_COMMTIMEOUT="2")
+environment = dict(ENVIRONMENT, HEARTH_AUTOCLEAN="3", PYRO_COMMTIMEOUT="2", HEARTH_ELECTION_TIMEOUT="1000-2000")
 nodes = []
 for number in (1, 2, 3):
     storage = "rocksdb:" + os.path.join(folder.name, str(number))

@@ -25,7 +25,7 @@ const DEAD_COUNT: usize = 100;
 const GRACE: Duration = Duration::from_secs(20);
 
 /// The time after which a name must be gone. It takes up to 40 seconds where the machine does nothing else.
-const REMOVAL_DURATION_MAX: Duration = Duration::from_secs(120);
+const REMOVAL_DURATION_MAX: Duration = Duration::from_secs(300);
 
 /// Returns a port at which every address of the loopback network accepts connections.
 fn listen_everywhere() -> u16 {

@@ -64,11 +64,15 @@ fn every_node_reports_a_loopback_uri_from_another_machine_also_after_a_restart()
     client
         .set_metadata("far", &["x".to_owned()].into())
         .unwrap();
-    for http in https {
-        assert_eq!(listed(http, "loopback=true"), ["far"]);
-    }
-    let page = get(second, "/api/v1/names?loopback=true").json();
+    assert_eq!(listed(first, "loopback=true"), ["far"]);
+    // A node does not wait long for the notes of another.
+    let mut page = Value::Null;
+    until("the other node has the notes", || {
+        page = get(second, "/api/v1/names?loopback=true").json();
+        page["total"] != 0
+    });
     assert_eq!(page["total"], 1);
+    assert_eq!(page["names"][0]["name"], "far");
     assert_eq!(page["names"][0]["registered_from"], "192.0.2.7");
 
     for number in 0..100 {

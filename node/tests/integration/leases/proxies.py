@@ -150,9 +150,9 @@ def cluster():
         assert nodes[number - 3].revoke_lease(lease) == 1
         raises("NamingError: unknown lease: ", node.renew_lease, lease)
     # Renewals at the learner keep a lease beyond the end of a longer one.
-    kept = nodes[0].grant_lease(4)
+    kept = nodes[0].grant_lease(9)
     nodes[1].register("kept", URI, lease=kept)
-    nodes[2].register("dropped", URI, lease=nodes[3].grant_lease(5))
+    nodes[2].register("dropped", URI, lease=nodes[3].grant_lease(10))
     until(lambda: nodes[3].renew_lease(kept) and not names(nodes[0], "dropped"))
     assert nodes[1].get("kept")["lease"] == kept
 

@@ -246,6 +246,7 @@ def streams(node):
             next(stream)
         registry._pyroTimeout = PATIENCE
         node.register("s.1")
+        node.until("watchers", 0)
         registry._pyroReconnect()
         with raises(PYRO, "item stream terminated"):
             next(stream)
@@ -323,13 +324,13 @@ def resets(node):
 
 
 def timeouts(node):
-    """The node closes idle connections after a second, gives calls a second, and allows 20 calls a second."""
+    """The node closes idle connections after 5 s, gives calls 5 s, and allows 20 calls a second."""
     future = begin(lambda: node.proxy().wait("t.0"))
     waiting = begin(lambda: next(node.proxy().watch("t.")))
     stream = node.proxy().watch("t.")
     node.until("waits", 1)
     node.until("watchers", 2)
-    time.sleep(2.2)
+    time.sleep(6.2)
     everything = [f"t.{number}" for number in range(200)]
     node.register(*everything)
     assert names(take(stream, 200)) == everything
