@@ -157,9 +157,9 @@ def test_tls_passes_through_to_a_node_that_responds(tmp_path: Path) -> None:
             )
             assert program.communicate() == ("1\n", "")
         # A client without TLS gets its error only after the timeout.
-        with proxy_for(nodes, "--timeout", "0") as proxy:
-            with pytest.raises(errors("Pyro5").CommunicationError, match="requires TLS"):
-                patiently(lambda: stock_proxy("Pyro5", proxy.location).ping())
+        refused = pytest.raises(errors("Pyro5").CommunicationError, match="requires TLS")
+        with proxy_for(nodes, "--timeout", "0") as proxy, refused:
+            patiently(lambda: stock_proxy("Pyro5", proxy.location).ping())
 
 
 @both_pyros
