@@ -271,10 +271,7 @@ fn a_disk_that_is_taken_away_at_once_loses_nothing_acknowledged() {
         for round in ["r0", "r1", "r2", "r3"] {
             let mut server = start(disk);
             let load = Load::start(server.port(), round);
-            wait_until("the load has begun", || {
-                disk.path().join("data/rocksdb").exists()
-            });
-            std::thread::sleep(Duration::from_millis(200));
+            wait_until("the load has begun", || load.acknowledged_count() > 100);
             // The test keeps filling, so that space which the server frees is taken at once.
             let until = Instant::now() + Duration::from_millis(600);
             while Instant::now() < until {

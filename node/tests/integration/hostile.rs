@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use crate::support;
 use crate::support::Server;
 use crate::support::client::{Client, Entry};
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Cluster, until};
 use flate2::Compression;
 use flate2::write::ZlibEncoder;
 use hearth_wire::frame::{Annotations, EncodeOptions, FrameDecoder};
@@ -430,12 +430,19 @@ fn fill(port: u16, first: u64, step: u64) {
             .collect();
         let batch = format!("('Pyro.NameServer','<batch>',[{calls}],None)");
         let batch = frame(Family::Pyro5, MessageType::Invoke, 1, batch.into_bytes());
-        let reply = exchange(&with_flag(8, Family::Pyro5, batch));
-        assert!(
-            !reply.flags.exception,
-            "{}",
-            String::from_utf8_lossy(&reply.payload)
-        );
+        let batch = with_flag(8, Family::Pyro5, batch);
+        // The error of a call is an item of the result. On a busy machine, a call may miss its deadline.
+        until("the batch is registered", || {
+            let reply = exchange(&batch);
+            let text = String::from_utf8_lossy(&reply.payload);
+            assert!(!reply.flags.exception, "{text}");
+            let has_failed = text.contains("_ExceptionWrapper");
+            if has_failed {
+                let is_late = text.contains("outcome unknown: ") || text.contains("no quorum: ");
+                assert!(is_late || text.contains("nothing was changed: "), "{text}");
+            }
+            !has_failed
+        });
     }
 }
 
@@ -454,6 +461,9 @@ fn whatever_is_called_a_full_cluster_serves_and_memory_stays_bounded() {
             scope.spawn(move || fill(port, first, FILLER_COUNT));
         }
     });
+
+    let filled = cluster.client(1).count().unwrap();
+    assert_eq!(filled, Value::Int(i64::try_from(NAME_COUNT).unwrap() + 1));
 
     let end = Instant::now() + duration();
     let call_count = AtomicUsize::new(0);

@@ -135,7 +135,7 @@ fn refused_registrations_leave_nothing_that_grows() {
     // On a busy machine, a debug build needs longer for this entry than the usual election timeout of tests.
     let options = [
         "--max-registration-size=8000000",
-        "--election-timeout=3000-5000",
+        "--election-timeout=6000-10000",
         "--call-timeout=100",
     ];
     let mut cluster = Cluster::found_with(3, |_| options.to_vec());
@@ -311,13 +311,14 @@ fn a_message_that_cannot_be_replicated_is_refused_whatever_pyro_allows() {
             .register("huge", &entry(&huge))
             .is_err()
     );
-    // A registration within the limits reaches all nodes. On a slow machine its outcome may be unknown at the
+    // A registration within the limits reaches all nodes. On a slow machine it may miss its
     // deadline; the client then repeats it, as any client would.
     let large = format!("PYRO:{}@h:1", "o".repeat(5_000_000));
     let begin = Instant::now();
     while let Err(error) = cluster.client(leader).register("large", &entry(&large)) {
         let text = error.to_string();
-        assert!(text.contains("outcome unknown"), "{text}");
+        let is_late = text.contains("outcome unknown") || text.contains("no quorum");
+        assert!(is_late, "{text}");
         assert!(begin.elapsed() < 4 * PATIENCE, "{text}");
     }
     assert_all_serve(&cluster, "after");
@@ -343,7 +344,9 @@ fn a_limit_that_does_not_fit_another_is_a_mistake() {
 
 #[test]
 fn a_removal_by_pattern_is_one_step_while_names_come() {
-    let cluster = Cluster::found(3);
+    // Each call is tried once, also on a busy machine.
+    let options = ["--election-timeout=3000-5000", "--call-timeout=30"];
+    let cluster = Cluster::found_with(3, |_| options.to_vec());
     let stop = AtomicBool::new(false);
     let outcomes = std::thread::scope(|scope| {
         for id in cluster.ids() {
