@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::leftovers::files;
 use hearth_storage::{
@@ -77,6 +77,12 @@ fn steady_overwriting_ends_at_a_steady_size() {
         for _ in 0..15 {
             write(&store, next);
             next += 500;
+            // Tables pile up while the thread of compaction gets no processor, until RocksDB slows the writer down.
+            let deadline = Instant::now() + Duration::from_secs(60);
+            while store.log().engine_stats().unwrap().compaction_len > 0 {
+                assert!(Instant::now() < deadline, "compaction does not end");
+                thread::sleep(Duration::from_millis(1));
+            }
             let now = size(folder.path());
             most = (most.0.max(now.0), most.1.max(now.1));
         }
@@ -129,20 +135,43 @@ fn memory_tables_are_written_out_where_there_is_room() {
     let old = files(folder.path(), "log");
     assert!(!store.free_logs(1000).unwrap());
     assert_eq!(files(folder.path(), "log"), old);
+    assert_frees_all_logs(&store, folder.path());
+    store.close().unwrap();
+    let closed = store.free_logs(u64::MAX);
+    assert!(matches!(closed, Err(StoreError::Stopped { .. })));
+}
+
+#[test]
+fn logs_are_freed_although_a_memory_table_is_being_written_out() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = open(folder.path());
+    let registry = Registry::new(Arc::new(store.clone()));
+    for index in 1..=5 {
+        // The entry fills the log's memory table, and the next write has RocksDB begin to write that out.
+        let entry = (index, vec![index as u8; 200 << 10]);
+        store.log().append([entry], Box::new(|_| ())).unwrap();
+        let mut change = registry.begin().unwrap();
+        let command = Command::Register {
+            name: format!("name {index}"),
+            uri: "PYRO:o@host:1".to_owned(),
+            tags: Tags::new(),
+            if_taken: IfTaken::Replace,
+        };
+        change.apply(Revision::new(index, 0), &command).unwrap();
+        registry.commit(change).unwrap();
+        assert_frees_all_logs(&store, folder.path());
+    }
+}
+
+fn assert_frees_all_logs(store: &RocksStore, folder: &Path) {
+    let old = files(folder, "log");
     assert!(store.free_logs(u64::MAX).unwrap());
     // RocksDB deletes them on a thread of its own, a moment later.
-    let is_there = || {
-        files(folder.path(), "log")
-            .iter()
-            .any(|log| old.contains(log))
-    };
+    let is_there = || files(folder, "log").iter().any(|log| old.contains(log));
     for _ in 0..6000 {
         if is_there() {
             thread::sleep(Duration::from_millis(10));
         }
     }
-    assert!(!is_there(), "{:?}", files(folder.path(), "log"));
-    store.close().unwrap();
-    let closed = store.free_logs(u64::MAX);
-    assert!(matches!(closed, Err(StoreError::Stopped { .. })));
+    assert!(!is_there(), "{:?}", files(folder, "log"));
 }

@@ -51,7 +51,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
-use rocksdb::ErrorKind;
+use rocksdb::{ErrorKind, WriteBatch};
 
 pub use self::data_files::DataFiles;
 pub use self::folder_copy::FolderCopy;
@@ -73,6 +73,9 @@ use crate::store::{Home, LogHome};
 /// The path of a database in memory. The `rocksdb` crate creates this directory on the disk although nothing is
 /// written there. It must therefore exist on every system, because most users may not create one.
 const MEMORY_PATH: &str = "/dev";
+
+/// A key of `raft_meta` that has no record, so that deleting it changes nothing.
+const NO_RECORD: &[u8] = b"none";
 
 /// A registry's data and a log in one RocksDB database. Clones are cheap and share the database.
 #[derive(Clone)]
@@ -232,14 +235,23 @@ impl RocksStore {
         if len > len_max {
             return Ok(false);
         }
-        for family in generation.families().all() {
-            match database.db.flush_cf(family) {
-                // An install has just replaced this generation, so there is nothing to write.
-                Err(error) if error.kind() == ErrorKind::ColumnFamilyDropped => {}
-                flushed => database.written(flushed)?,
+        let flush_all = || {
+            for family in generation.families().all() {
+                match database.db.flush_cf(family) {
+                    // An install has just replaced this generation, so there is nothing to write.
+                    Err(error) if error.kind() == ErrorKind::ColumnFamilyDropped => {}
+                    flushed => database.written(flushed)?,
+                }
             }
-        }
-        database.flush(&fixed.all())?;
+            database.flush(&fixed.all())
+        };
+        flush_all()?;
+        // A column family that RocksDB was already flushing holds on to the log of that moment, although it needs
+        // nothing from it. It lets go when the next log begins, which takes a write and its flush.
+        let mut batch = WriteBatch::default();
+        batch.delete_cf(&fixed.log_meta, NO_RECORD);
+        database.write(batch)?;
+        flush_all()?;
         Ok(true)
     }
 
