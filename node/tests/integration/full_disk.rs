@@ -310,10 +310,6 @@ fn a_full_disk_under_a_sqlite_file_ends_no_lookup() {
         let mut client = Client::connect(server.port()).unwrap();
         register(&mut client, "before").unwrap();
         disk.fill(0);
-        // For some milliseconds the server trusts the look at the disk that the last write caused.
-        wait_until("the alarm is raised", || {
-            server.log_so_far().contains("is full")
-        });
         let refused = register(&mut client, "refused").unwrap_err();
         assert!(refused.contains("free some space"), "{refused}");
         assert_eq!(client.lookup("before").unwrap(), entry("before").uri);
@@ -349,15 +345,18 @@ fn a_removal_that_has_no_room_in_a_file_is_refused_and_the_server_goes_on() {
         }
         let remove_all =
             |client: &mut Client| client.call("remove", vec![], vec![("prefix", "name.".into())]);
+        // The server sees a disk with room, and gets the removal a moment after the room is gone.
+        disk.fill(1_000_000);
+        client.remove("absent").unwrap();
         disk.fill(300_000);
-        wait_until("the alarm is raised", || {
-            server.log_so_far().contains("free some space")
-        });
         let refused = remove_all(&mut client).unwrap_err().to_string();
         for part in ["nothing was changed", "free some space"] {
             assert!(refused.contains(part), "{name}: {refused}");
         }
         assert_eq!(client.lookup(&long(0)).unwrap(), plain.uri);
+        wait_until("the alarm is raised", || {
+            server.log_so_far().contains("free some space")
+        });
         // A journal has room for one name. A copy of the file has none.
         let has_journal = option == "sql" || name == "python313.dbm";
         assert_eq!(client.remove(&long(0)).is_ok(), has_journal, "{name}");

@@ -40,6 +40,11 @@ impl Claims {
 }
 
 impl Claim<'_> {
+    /// Returns true if no command that changes a name was added.
+    pub(super) fn is_empty(&self) -> bool {
+        self.name_count == 0
+    }
+
     /// Adds a command, if it fits into `free` bytes with all other writes in progress.
     ///
     /// # Errors

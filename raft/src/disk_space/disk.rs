@@ -158,10 +158,14 @@ impl Disk {
         command: &Command,
         claim: &mut Claim<'_>,
     ) -> Result<(), String> {
-        self.admits(command)?;
         if self.file_store.is_none() {
-            return Ok(());
+            return self.admits(command);
         }
+        // Such a store has no reserve, so even a look of a moment ago would admit a write that then stops this node.
+        if claim.is_empty() {
+            self.look();
+        }
+        self.admits(command)?;
         let local = self.local.lock();
         let (Some(cost), Some(space)) = (&local.cost, local.space) else {
             return Ok(());
