@@ -78,6 +78,9 @@ class Relay:
         self._room = contextlib.ExitStack()
         #: False during a oneway call, which is passed on even if its client has gone.
         self._client_waits = True
+        #: True from a oneway call until the node responds behind it. The next call waits for the node as a write does,
+        #: because on another connection it could overtake that call.
+        self._follows_oneway = False
 
     def run(self) -> None:
         """Returns when the client has gone, or has been disconnected."""
@@ -197,14 +200,18 @@ class Relay:
         return self._node
 
     def _read(self, request: Frame, search: Search, endpoint: Endpoint) -> Frame:
-        response = self._call(self._joined(search, endpoint), request, search, endpoint, 0)
+        node = self._joined(search, endpoint)
+        response = self._call(node, request, search, endpoint, search.grace if self._follows_oneway else 0)
         assert response is not None
         return response.redirected(request, self._port)
 
     def _send_once(self, request: Frame, search: Search, endpoint: Endpoint) -> Frame | None:
         """Sends a request that goes to a further node only if this one has not got it, or has declined it."""
         node, reads_stream = self._joined(search, endpoint), request.reads_stream
-        if not reads_stream:
+        if self._follows_oneway:
+            with self._checking(node, search, endpoint, search.grace):
+                self._check_on(node)
+        elif not reads_stream:
             # A node that passes just before the write rarely leaves its outcome unknown.
             self._check_on(node)
         try:
@@ -217,7 +224,24 @@ class Relay:
             return self._error(request, f"{start}{endpoint} failed during the call ({failure})")
 
     def _call(self, node: Channel, request: Frame, search: Search, endpoint: Endpoint, grace: float) -> Frame | None:
-        """Exchanges a request, and waits for as long as the node passes checks on a second connection."""
+        """Exchanges a request, and waits for as long as the node passes checks."""
+        with self._checking(node, search, endpoint, grace):
+            if request.is_oneway:
+                with _as_node_failure():
+                    node.send(request.data)
+                self._follows_oneway = True
+                return None
+            response = self._exchange(node, request)
+        self._follows_oneway = False
+        declining = response.declining()
+        if declining is not None:
+            self._refusal = response
+            raise Declined(declining.rstrip(": "))
+        return response
+
+    @contextlib.contextmanager
+    def _checking(self, node: Channel, search: Search, endpoint: Endpoint, grace: float) -> Iterator[None]:
+        """Checks the node on a second connection whenever it is silent within the block."""
         second: list[Channel] = []
 
         def check() -> None:
@@ -236,20 +260,11 @@ class Relay:
 
         before, node.on_silence = node.on_silence, search.checking(check, grace)
         try:
-            if request.is_oneway:
-                with _as_node_failure():
-                    node.send(request.data)
-                return None
-            response = self._exchange(node, request)
+            yield
         finally:
             node.on_silence = before
             if second:
                 second.pop().socket.close()
-        declining = response.declining()
-        if declining is not None:
-            self._refusal = response
-            raise Declined(declining.rstrip(": "))
-        return response
 
     def _check_on(self, node: Channel) -> None:
         declining = self._exchange(node, self._handshake.check()).declining()
@@ -281,6 +296,7 @@ class Relay:
         if self._node is not None:
             self._node.socket.close()
         self._node = self._endpoint = None
+        self._follows_oneway = False
 
     def _pass_tls(self, start: bytes) -> None:
         """Copies an encrypted connection to and from the first node that responds to the client's first record."""

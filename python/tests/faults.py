@@ -129,6 +129,9 @@ class Tap:
         self.lose_response: bytes | None = None
         #: Requests with any of these vanish, and their connections stay open.
         self.swallow: list[bytes] = []
+        #: Requests with these bytes wait for `released`, and so does all that follows on their connections.
+        self.hold: bytes | None = None
+        self.released = threading.Event()
         self._node = (node.host, node.port)
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.location = f"127.0.0.1:{self._listener.getsockname()[1]}"
@@ -158,6 +161,8 @@ class Tap:
         if self.lose_request and self.lose_request in request:
             self.lose_request = None
             return False
+        if self.hold and self.hold in request:
+            self.released.wait(PATIENCE)
         if not any(part in request for part in self.swallow):
             node.sendall(request)
         if self.lose_response and self.lose_response in request:

@@ -171,9 +171,27 @@ def test_the_name_server_is_at_the_proxy_and_batches_pass(hearth_ns: hearth.Serv
         assert str(ns.lookup("Pyro.NameServer")) == own
         another = "PYRO:Pyro.NameServer@elsewhere:1"
         ns._pyroInvokeBatch([("register", ("another", another), {})], oneway=True)
-        hearth.wait_for("another", PATIENCE, hearth_ns.location)
         assert ns._pyroInvokeBatch([("count", (), {})]) == [2]
         assert str(ns.lookup("another")) == another
+
+
+@pytest.mark.parametrize("is_batch", [False, True])
+def test_no_call_overtakes_a_slow_oneway_batch(hearth_ns: hearth.Server, is_batch: bool) -> None:
+    with Tap(hearth_ns) as tap, proxy_for(tap.location) as proxy:
+
+        def count_behind_a_write() -> int:
+            with stock_proxy("Pyro4", proxy.location) as ns:
+                ns._pyroInvokeBatch([("register", ("slow.write", URI), {})], oneway=True)
+                return ns._pyroInvokeBatch([("count", (), {})])[0] if is_batch else ns.count()
+
+        tap.hold = b"slow.write"
+        caller = Background(count_behind_a_write)
+        wait_until(lambda: tap.count(b"slow.write") > 0)
+        # Only a further connection gets through: the proxy has noticed the silence, and has asked the node twice.
+        before = len(tap.requests)
+        wait_until(lambda: len(tap.requests) >= before + 3)
+        tap.released.set()
+        assert caller.result() == 2
 
 
 @both_pyros
