@@ -12,7 +12,7 @@ ARCH := $(shell uname -m)
 # `make install` copies the programs into PREFIX/bin.
 PREFIX := /usr/local
 
-.PHONY: run cluster build install test test-full lint compare wheel dist help
+.PHONY: run cluster build install test test-full test-repeat lint compare wheel dist help
 
 # Both packages also for one program, so that their dependencies are compiled with the same features, once.
 BUILD := scripts/cargo.sh build --release --locked --package hearth-node --package hearth-cli
@@ -34,16 +34,20 @@ install: build ## Build, and copy both programs into /usr/local/bin or PREFIX/bi
 	@command=(install -D -t "$(DESTDIR)$(PREFIX)/bin" "$$(scripts/build/target_dir.sh)"/release/{hearthd,nsctl}); \
 	echo "$${command[*]}"; "$${command[@]}" 2> /dev/null || sudo "$${command[@]}"
 
-test: ## Format, clippy, unit and integration tests with the real Pyro4 and Pyro5, a short fault run
+test: ## Unit and integration tests with the real Pyro4 and Pyro5, a short fault run
 	scripts/setup.sh test
 	scripts/test/run.sh quick
 
-test-full: ## What make test leaves out: linters, docs, mutants, long simulations, browser, upgrades, packages
+test-full: ## What make test leaves out: docs, mutants, long simulations, browser, upgrades, packages
 	scripts/setup.sh full
 	scripts/setup.sh dist
 	scripts/test/run.sh full
 
-lint: ## ruff, mypy, shellcheck, ESLint and actionlint alone
+test-repeat: ## Look for flaky tests: run those under a second TIMES=100 times; TESTS=PATTERN picks others, BUSY=2 adds load
+	scripts/setup.sh test
+	scripts/test/run.sh repeat
+
+lint: ## rustfmt, clippy, ruff, mypy, shellcheck, ESLint and actionlint
 	scripts/setup.sh full
 	scripts/test/lint.sh
 

@@ -10,6 +10,9 @@
 set -euo pipefail
 shopt -s extglob
 
+# Tests that take more than about 3 seconds of processor time, and whose feature has another test in `make test`.
+costly=$(grep -v '^#\|^$' "$(dirname "$0")/costly.txt" | paste -s -d '|')
+
 # Sets the lane of CRATE/PROGRAM/TEST. The first pattern that fits decides, so each test has one lane.
 classify() {
     case $1 in
@@ -22,7 +25,8 @@ classify() {
             node/*/http::conditions::only_a_change_that_needs_new_rules* | \
             node/*/page::* | node/*/deploy::the_units_* | node/*/deploy::the_manifests_* | node/*/deploy::the_alerts_* | \
             */project/doctor::servers_* | */project/scripts::the_@(linters|mutants)_* | \
-            */project/python_package::@(*_wheel_*|its_client_*) | node/*/name_health::daemons_of_every_kind*) lane=slow-light ;;
+            */project/python_package::@(*_wheel_*|its_client_*) | \
+            node/*/name_health::@(daemons_of_every_kind|busy_daemons|a_hung_daemon)*) lane=slow-light ;;
         */acceptance/names::* | */acceptance/failover::* | */mixture::*_on_three_nodes) lane=loaded ;;
         jepsen-tests/acceptance/* | jepsen-tests/faults/* | node/*/hostile::misbehaving_clients* | \
             node/*/limits::a_pattern_that_explodes* | node/*/limits::many_clients_*) lane=slow-loaded ;;
@@ -31,6 +35,7 @@ classify() {
         wire/* | storage/*) lane=untimed ;;
         *) lane=light ;;
     esac
+    [[ $lane = slow-* || $1 != @($costly) ]] || printf -v lane slow-%s "$lane"
 }
 
 wanted=$1
@@ -39,10 +44,24 @@ listed=$("$2" --list --format terse)
 tests=()
 while IFS= read -r line; do
     [[ $line = *": test" ]] || continue
-    classify "${PWD##*/}/${program%-*}/${line%: test}"
-    [ "$lane" != "$wanted" ] || tests+=("${line%: test}")
+    name=${PWD##*/}/${program%-*}/${line%: test}
+    classify "$name"
+    # shellcheck disable=SC2053 # a pattern
+    [[ $lane != "$wanted" || $name != ${HEARTH_REPEAT_TESTS:-*} ]] || tests+=("${line%: test}")
 done <<< "$listed"
 [ ${#tests[@]} -gt 0 ] || exit 0
-# Light tests wait for timeouts, so more of them run at once than there are cores.
-[[ $wanted != *light ]] || export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) + 2))}
-exec "${@:2}" --exact "${tests[@]}"
+# Tests of servers mostly wait, so more of them run at once than there are cores.
+[[ $wanted != @(loaded|*light) ]] || export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) + 2))}
+[ -n "${HEARTH_REPEAT_TIMES:-}" ] || exec "${@:2}" --exact "${tests[@]}"
+
+status=0
+if [ -z "${HEARTH_REPEAT_TESTS:-}" ]; then
+    # A first run finds the quick ones. Test programs report times only to a nightly compiler, or with this variable.
+    timed=$(RUSTC_BOOTSTRAP=1 "${@:2}" -Z unstable-options --report-time --exact "${tests[@]}" 2>&1) || status=$?
+    grep -v ' \.\.\. ok' <<< "$timed" || true
+    mapfile -t tests < <(sed -En 's/^test ([^ ]+) .*\.\.\. ok <0\.[0-9]+s>$/\1/p' <<< "$timed")
+fi
+for ((round = 0; ${#tests[@]} > 0 && round < HEARTH_REPEAT_TIMES; round++)); do
+    "${@:2}" --exact "${tests[@]}" 2>&1 | grep -Ev ' \.\.\. ok$|^running |^$' || status=$?
+done
+exit "$status"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs ruff, mypy, shellcheck and ESLint on all files that lint-exempt.txt does not list, and actionlint on the
-# workflows. Tests need no type annotations. Needs `scripts/setup.sh full`.
+# workflows; without FILEs, also rustfmt and clippy. Tests need no type annotations. Needs `scripts/setup.sh full`.
 #
 # usage: scripts/test/lint.sh [FILE...]
 set -euo pipefail
@@ -35,6 +35,11 @@ check() { # the name of a list of files, a command
     echo "$2: ${#list[@]} files"
     [ ${#list[@]} = 0 ] || "${@:2}" "${list[@]}" || status=1
 }
+if [ $# = 0 ]; then
+    echo "rustfmt, clippy: the workspace"
+    cargo fmt --all --check || status=1
+    scripts/test/cargo.sh clippy --quiet --locked --workspace --all-targets -- -D warnings || status=1
+fi
 check python ruff check --quiet --no-cache
 check typed mypy --cache-dir=/dev/null --follow-imports=silent --no-error-summary
 check shell shellcheck

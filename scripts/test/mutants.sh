@@ -53,5 +53,5 @@ done
 
 cd "$source"
 # The two trees share the target directory, and with it all dependencies. The feature keeps their artifacts apart.
-CARGO_TARGET_DIR=$target scripts/cargo.sh build --quiet --locked --workspace --bins --test acceptance --features hearth-raft/mutants
-cp "$target/debug/hearthd" "$target/debug/hearth-jepsen-tests" "$programs/"
+CARGO_TARGET_DIR=$target scripts/test/cargo.sh build --quiet --locked --workspace --bins --test acceptance --features hearth-raft/mutants
+cp "$target/test/release/hearthd" "$target/test/release/hearth-jepsen-tests" "$programs/"

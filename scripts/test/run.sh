@@ -1,17 +1,33 @@
 #!/usr/bin/env bash
-# Runs the checks and tests of `make test` (quick) or of `make test-full` (full); the last line counts the tests. The two
-# have no test in common, and together they have all. Changes no source file.
+# Runs the tests of `make test` (quick), or the checks and tests of `make test-full` (full); the last line counts the tests.
+# The two have no test in common, and together they have all. Changes no source file.
+#
+# `repeat` looks for flaky tests. It runs those of `make test` that take less than a second TIMES times, beside BUSY busy
+# loops. With TESTS, a pattern of scripts/test/lane.sh, it repeats the tests that match, however long they take.
 #
 # usage: scripts/test/run.sh quick|full
+#        [TIMES=100] [BUSY=0] [TESTS='storage/*/plateau::*'] scripts/test/run.sh repeat
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 what=${1:-}
+busy_count=0
+unset HEARTH_REPEAT_TIMES HEARTH_REPEAT_TESTS
 case $what in
     quick) lanes=(loaded light untimed) ;;
     full) lanes=(slow-loaded slow-light slow-untimed) ;;
+    repeat)
+        lanes=(loaded light untimed)
+        [ -z "${TESTS:-}" ] || lanes+=(slow-loaded slow-light slow-untimed)
+        export HEARTH_REPEAT_TIMES=${TIMES:-100} HEARTH_REPEAT_TESTS=${TESTS:-}
+        busy_count=${BUSY:-0}
+        if ! [[ $HEARTH_REPEAT_TIMES =~ ^[1-9][0-9]*$ && $busy_count =~ ^(0|[1-9][0-9]?)$ ]]; then
+            echo "invalid TIMES '$HEARTH_REPEAT_TIMES' or BUSY '$busy_count': expected 1 or more, and 0 to 99" >&2
+            exit 2
+        fi
+        ;;
     *)
-        echo "usage: scripts/test/run.sh quick|full" >&2
+        echo "usage: scripts/test/run.sh quick|full|repeat" >&2
         exit 2
         ;;
 esac
@@ -37,22 +53,11 @@ with_times() {
 # Without a terminal, where nobody can stop a test that hangs, this limit ends the run and reports it.
 test_seconds_max=2700
 limit=()
-[ -t 0 ] || limit=(timeout --kill-after=30 "$test_seconds_max")
-
-quick_checks() {
-    step "format"
-    cargo fmt --all --check
-
-    step "clippy"
-    scripts/cargo.sh clippy --quiet --locked --workspace --all-targets -- -D warnings
-}
+[ -t 0 ] || [ "$what" = repeat ] || limit=(timeout --kill-after=30 "$test_seconds_max")
 
 full_checks() {
-    step "linters"
-    scripts/test/lint.sh
-
     step "documentation"
-    RUSTDOCFLAGS="-D warnings" scripts/cargo.sh doc --quiet --locked --workspace --no-deps
+    RUSTDOCFLAGS="-D warnings" scripts/test/cargo.sh doc --quiet --locked --workspace --no-deps
 
     step "dependencies: licences, sources, bans"
     cargo deny --log-level error check licenses sources bans
@@ -79,13 +84,13 @@ full_checks() {
     scripts/test/mutants.sh "$HEARTH_MUTANT_BIN_DIR"
 }
 
-if [ "$what" = quick ]; then quick_checks; else full_checks; fi
+[ "$what" != full ] || full_checks
 
 # Built together with the tests, so that all dependencies get the features that they have in `cargo test`, and are
 # compiled only once. For the same reason, each lane runs the whole workspace.
 step "programs"
-scripts/cargo.sh build --quiet --locked --workspace --bins --tests
-export HEARTH_BIN_DIR=$target/debug
+scripts/test/cargo.sh build --quiet --locked --workspace --bins --tests
+export HEARTH_BIN_DIR=$target/test/release
 
 step "tests"
 scratch=$(mktemp -d)
@@ -95,19 +100,24 @@ log=$scratch/log
 export HEARTH_SKIP_LOG=$scratch/skipped
 : > "$HEARTH_SKIP_LOG"
 run() { # a lane of scripts/test/lane.sh
-    local self=$BASHPID status=0 test=("${limit[@]}" scripts/cargo.sh test --locked --workspace --no-fail-fast)
-    [[ $1 != *untimed ]] || chrt --idle --pid 0 "$self" 2> /dev/null || renice -n 19 -p "$self" > /dev/null
+    local self=$BASHPID status=0 test=("${limit[@]}" scripts/test/cargo.sh test --locked --workspace --no-fail-fast)
+    [ "$1" != slow-untimed ] || chrt --idle --pid 0 "$self" 2> /dev/null || renice -n 19 -p "$self" > /dev/null
     "${test[@]}" --tests --config "target.'cfg(all())'.runner = ['$PWD/scripts/test/lane.sh', '$1']" 2>&1 | with_times ||
         status=$?
-    [ "$1" != untimed ] || "${test[@]}" --doc 2>&1 | with_times || status=$?
+    [ "$1" != untimed ] || [ "$what" = repeat ] || "${test[@]}" --doc 2>&1 | with_times || status=$?
     return "$status"
 }
 
-# Tests of real programs wait for half of their time, but two clusters under load on two cores answer too late. So one
-# lane has those, light tests run beside it, and work without deadlines gets the time that is left.
+# Tests of real programs wait for half of their time, so the lanes run side by side. The long computations of
+# `make test-full` get the time that is left.
 status=0
 beside=()
-trap 'kill "${beside[@]}" 2> /dev/null || true; rm -rf "$scratch"' EXIT
+loops=()
+trap 'kill "${beside[@]}" "${loops[@]}" 2> /dev/null || true; rm -rf "$scratch"' EXIT
+while [ ${#loops[@]} -lt "$busy_count" ]; do
+    while kill -0 $$ 2> /dev/null; do :; done &
+    loops+=($!)
+done
 for lane in "${lanes[@]:1}"; do
     run "$lane" > "$scratch/beside.$lane" &
     beside+=($!)
@@ -123,7 +133,8 @@ if [ "$status" = 124 ]; then
 fi
 
 step "result"
-sed -n 's/^test \(.*\) \.\.\. FAILED/failed: \1/p' "$log"
+sed -n 's/^test \(.*\) \.\.\. FAILED.*/\1/p' "$log" | sort | uniq -c |
+    awk '{ count = $1; $1 = ""; print "failed:" $0 (count > 1 ? ", " count " times" : "") }'
 sed -n 's/^test \(.*\) \.\.\. ignored/skipped: \1/p' "$log"
 sort -u "$HEARTH_SKIP_LOG" | sed 's/^/skipped: /; s/\t/: /'
 # Skipped tests that cargo counted as passed.
@@ -131,6 +142,10 @@ unnoticed=$(cut -f 1 "$HEARTH_SKIP_LOG" | sort -u | wc -l)
 awk -v unnoticed="$unnoticed" '/^test result:/ { passed += $4; failed += $6; skipped += $8 }
      END { printf "%d passed, %d failed, %d skipped\n", passed - unnoticed, failed, skipped + unnoticed }' "$log"
 
+if [ "$what" = repeat ] && [ "$status" = 0 ] && ! grep -q '^test result:' "$log"; then
+    echo "no test matches TESTS='${TESTS:-}': expected a pattern for CRATE/PROGRAM/TEST, such as 'storage/*/plateau::*'" >&2
+    status=2
+fi
 # CI has everything that the tests need.
 if [ "${CI:-}" = true ] && [ "$status" = 0 ] && [ "$unnoticed" -gt 0 ]; then
     echo "skipped in CI: $unnoticed tests that it can run" >&2

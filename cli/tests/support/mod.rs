@@ -202,7 +202,7 @@ pub fn run(
 
 /// Path of the `nsctl` program.
 pub fn nsctl() -> PathBuf {
-    assert_cmd::cargo::cargo_bin("nsctl")
+    env!("CARGO_BIN_EXE_nsctl").into()
 }
 
 /// Removes all variables that have an effect on `nsctl` and on Pyro, and fixes those that change their output.

@@ -27,8 +27,8 @@ fn write_program(path: &Path, text: &str) {
 
 /// Returns a command for a script, with a shell script in place of cargo and with a RocksDB that is compiled.
 fn over_a_cargo(folder: &Path, text: &str, name: &str) -> Command {
-    let metadata =
-        r#"[ "$1" != metadata ] || exec echo "\"target_directory\":\"$CARGO_TARGET_DIR\"""#;
+    let metadata = r#"[ "$1" != metadata ] ||
+        exec printf '"%s_directory":"%s"\n' target "$CARGO_TARGET_DIR" build "$CARGO_TARGET_DIR""#;
     write_program(&folder.join("cargo"), &format!("{metadata}\n{text}"));
     fs::write(folder.join("librocksdb.a"), "").unwrap();
     let path = std::env::var("PATH").unwrap();
@@ -262,7 +262,7 @@ fn a_unit_that_fails_is_split_and_a_build_that_failed_goes_on() {
 /// Returns a directory with the files that a build leaves for the test command.
 fn built() -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
-    let programs = folder.path().join("target/debug");
+    let programs = folder.path().join("target/test/release");
     fs::create_dir_all(&programs).unwrap();
     for program in ["hearthd", "hearth-jepsen-tests"] {
         fs::write(programs.join(program), "").unwrap();
@@ -274,8 +274,7 @@ fn built() -> tempfile::TempDir {
 fn a_failure_in_any_lane_fails_the_test_command() {
     let folder = built();
     for part in [
-        "fmt",
-        "clippy",
+        "--bins",
         "lane.sh*loaded",
         "lane.sh*light",
         "lane.sh*untimed",
@@ -285,6 +284,56 @@ fn a_failure_in_any_lane_fails_the_test_command() {
         let output = quick_tests(folder.path(), &text).output();
         assert_eq!(output.unwrap().status.code(), Some(101), "{part}");
     }
+}
+
+#[test]
+fn a_finding_of_rustfmt_or_clippy_fails_the_lint_command() {
+    let folder = built();
+    for linter in ["ruff", "mypy", "shellcheck", "eslint", "actionlint", "git"] {
+        write_program(&folder.path().join(linter), "echo README.md\n");
+    }
+    for (failing, code) in [("none", 0), ("fmt", 1), ("clippy", 1)] {
+        let text = format!("[ $1 != {failing} ]\n");
+        let output = over_a_cargo(folder.path(), &text, "test/lint.sh").output();
+        assert_eq!(output.unwrap().status.code(), Some(code), "{failing}");
+    }
+}
+
+#[test]
+fn repetition_finds_a_test_that_fails_now_and_then() {
+    let folder = built();
+    let program = folder.path().join("wire/integration-1");
+    fs::create_dir(program.parent().unwrap()).unwrap();
+    // `flaky` fails in every third run.
+    let text = r#"[ $1 != --list ] || exec printf '%s: test\n' flaky slow
+        echo "$*" >> runs
+        case $* in
+            *--report-time*) echo 'test flaky ... ok <0.5s>'; echo 'test slow ... ok <1.5s>'; exit ;;
+            *flaky*) [ $(($(wc -l < runs) % 3)) != 0 ] || { echo 'test flaky ... FAILED'; exit 101; } ;;
+        esac
+        echo 'test result: ok. 1 passed; 0 failed; 0 ignored; 0 measured'"#;
+    write_program(&program, text);
+    let cargo = format!(
+        "case $* in *\"'untimed'\"*) cd {}/wire && exec {} untimed ./integration-1 ;; esac\n",
+        folder.path().display(),
+        script("test/lane.sh").display()
+    );
+    let repeat = |tests: &str| {
+        let runs = program.with_file_name("runs");
+        fs::write(&runs, "").unwrap();
+        let mut command = over_a_cargo(folder.path(), &cargo, "test/run.sh");
+        command.arg("repeat").env("TIMES", "6").env("TESTS", tests);
+        let output = command.env("BUSY", "0").output().unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        let runs = fs::read_to_string(runs).unwrap();
+        (output.status.code(), text, runs.matches("slow").count())
+    };
+    let (code, text, slow_count) = repeat("");
+    assert_eq!((code, slow_count), (Some(101), 1), "{text}");
+    assert!(text.contains("failed: flaky, 2 times\n"), "{text}");
+    let (code, text, slow_count) = repeat("wire/*/slow");
+    assert_eq!((code, slow_count), (Some(0), 6), "{text}");
+    assert_eq!(repeat("mistyped").0, Some(2));
 }
 
 #[test]
@@ -361,7 +410,7 @@ fn each_test_runs_in_one_lane_of_the_two_commands() {
     let folder = tempfile::tempdir().unwrap();
     let runner = fs::read_to_string(script("test/run.sh")).unwrap();
     let lists = runner.split(" lanes=(").skip(1);
-    let lanes: Vec<&str> = lists
+    let lanes: BTreeSet<&str> = lists
         .flat_map(|rest| rest.split_once(')').unwrap().0.split(' '))
         .collect();
     // No test can be given to a lane that neither command runs.
@@ -370,10 +419,7 @@ fn each_test_runs_in_one_lane_of_the_two_commands() {
         .split(" lane=")
         .skip(1)
         .map(|rest| rest.split_once(' ').unwrap().0);
-    assert_eq!(
-        BTreeSet::from_iter(given),
-        BTreeSet::from_iter(lanes.clone())
-    );
+    assert_eq!(BTreeSet::from_iter(given), lanes);
     for (package, name, test, lane) in [
         ("wire", "integration-1", "frames::one", "untimed"),
         (
@@ -392,6 +438,12 @@ fn each_test_runs_in_one_lane_of_the_two_commands() {
         ("node", "integration-1", "page::one", "slow-light"),
         ("node", "integration-1", "http::one", "light"),
         ("node", "integration-1", "new::one", "loaded"),
+        (
+            "node",
+            "integration-1",
+            "hostile::whatever_is_called",
+            "slow-loaded",
+        ),
     ] {
         let package = folder.path().join(package);
         fs::create_dir_all(&package).unwrap();
@@ -402,6 +454,8 @@ fn each_test_runs_in_one_lane_of_the_two_commands() {
             let mut command = Command::new(script("test/lane.sh"));
             let output = command
                 .current_dir(&package)
+                .env_remove("HEARTH_REPEAT_TIMES")
+                .env_remove("HEARTH_REPEAT_TESTS")
                 .arg(asked)
                 .arg(&program)
                 .output()
