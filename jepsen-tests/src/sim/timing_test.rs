@@ -220,6 +220,42 @@ async fn the_leader_stays_through_sudden_trouble() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_follower_that_hears_its_leader_again_defends_it_again() {
+    let cluster = Cluster::of(3, LAN).await;
+    let ids: Vec<_> = cluster.followers().iter().map(Replica::node_id).collect();
+    let hiccups = async {
+        cluster.silence(ids[0], MILLIS(600));
+        sleep(MILLIS(3000)).await;
+        // The other follower still reaches the first one.
+        let link = [addr(ids[1]), addr(cluster.leader())].into();
+        let end = Instant::now() + MILLIS(3000);
+        cluster.wires.lock().cut_until.insert(link, end);
+        sleep(MILLIS(4000)).await;
+    };
+    cluster.check_leader_stays("hiccups", hiccups).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_is_replaced_within_three_seconds_when_syncs_take_600_ms() {
+    let cluster = Cluster::of(3, LAN).await;
+    for disk in &cluster.disks {
+        disk.set_sync_duration(MILLIS(600), MILLIS(600));
+    }
+    for round in 0..4 {
+        let (term, others, began) = (cluster.leaders()[0].1, cluster.followers(), Instant::now());
+        cluster.silence(cluster.leader(), MILLIS(6000));
+        let leads = |node: &Replica| node.status().leader == Some(node.node_id());
+        while !others.iter().any(leads) {
+            assert!(began.elapsed() < MILLIS(3000), "in round {round}");
+            sleep(MILLIS(10)).await;
+        }
+        sleep(MILLIS(8000 + 17 * round)).await;
+        cluster.check_service(&format!("round {round}")).await;
+        assert_eq!(cluster.leaders()[0].1, term + 1, "one election is enough");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_leader_stays_when_all_syncs_turn_slow() {
     let cluster = Cluster::of(3, LAN).await;
     let slow = async {

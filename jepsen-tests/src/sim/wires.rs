@@ -1,6 +1,6 @@
 //! A network in memory for tests of timing, on tokio's virtual clock. Unlike turmoil's it has a bandwidth.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,6 +20,8 @@ pub(super) struct Wires {
     pub(super) byte_time: Duration,
     /// The moments before which nothing arrives from or at a host.
     pub(super) silent_until: BTreeMap<String, Instant>,
+    /// The same for the links between two hosts.
+    pub(super) cut_until: BTreeMap<BTreeSet<String>, Instant>,
     busy_until: BTreeMap<[String; 2], Instant>,
     ports: BTreeMap<String, mpsc::UnboundedSender<Connection>>,
 }
@@ -44,6 +46,7 @@ impl Wires {
 
     fn silence_end(&self, ends: &[String; 2]) -> Option<Instant> {
         let moments = ends.iter().filter_map(|end| self.silent_until.get(end));
+        let moments = moments.chain(self.cut_until.get(&BTreeSet::from(ends.clone())));
         moments.copied().max().filter(|&end| end > Instant::now())
     }
 }

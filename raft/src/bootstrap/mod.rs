@@ -358,7 +358,7 @@ impl Core {
             reversions.clone(),
         ));
         let probes = config.cluster.is_some() && tuning.measures_timeout();
-        let leadership = leader::start(&node, tuning.election_timeout, probes, tasks);
+        let leadership = leader::start(&node, &log_store, tuning.election_timeout, probes, tasks);
         let (data_dir, roster) = (Arc::clone(&settled.data_dir), Arc::clone(&settled.roster));
         Ok(Self {
             farewell: removal::start(data_dir, roster, node.clone(), leadership.clone(), tasks),
@@ -477,6 +477,7 @@ fn start_services(
         leases: leases.clone(),
         questions: questions.clone(),
         leadership: leadership.clone(),
+        log_store: core.log_store.clone(),
     });
     let services = Services {
         fast_path: Arc::clone(&core.fast_path),

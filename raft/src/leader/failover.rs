@@ -12,6 +12,9 @@
 //! A wrong suspicion is harmless. A node that still hears the leader refuses the pre-vote, and no term changes
 //! (Ongaro's dissertation, section 9.6). Reads do not rely on leases, so forgetting one costs nothing. By
 //! Raft's own rules a node still votes for one candidate per term only.
+//!
+//! An election takes two syncs in a row, the candidate's and a voter's. On slow disks that is longer than the timers here
+//! and in openraft, so a node refuses pre-votes while it [awaits an election](LogStore::awaits_election).
 
 use std::time::Duration;
 
@@ -25,6 +28,7 @@ use crate::leader::probe::Probe;
 use crate::leader::tracker::Leadership;
 use crate::node::Node;
 use crate::rpc::LinkState;
+use crate::store::log_store::LogStore;
 use crate::time::Moment;
 use crate::types::TypeConfig;
 
@@ -46,6 +50,7 @@ const NOBODY: u64 = 0;
 pub(super) struct Watch {
     pub(super) node: Node,
     pub(super) leadership: Leadership,
+    pub(super) log_store: LogStore,
     /// The minimum and the maximum.
     pub(super) election_timeout: (Duration, Duration),
     /// `None` if only the election timeout counts.
@@ -152,6 +157,7 @@ impl Watch {
             (metrics.current_leader == Some(leader)).then_some(metrics.vote)
         };
         if let Some(vote) = vote {
+            self.leadership.suspect();
             let forget = TransferLeaderRequest::new(vote, NOBODY, None);
             // A refusal means that the vote has changed meanwhile, which has the same effect.
             let _ = self.node.raft.handle_transfer_leader(forget).await;
@@ -201,8 +207,14 @@ impl Watch {
         // only once it is on disk.
         let rivals = self.leadership.rivals();
         let is_over = |moment: &Moment, limit| moment.age().is_none_or(|age| age > limit);
+        // A rival asks for votes only after it has synced its own.
+        let rivals_sync = self.log_store.vote_sync_duration() * 3 / 2;
         if self.node.is_voter()
-            && is_over(&rivals.pre_vote, ROUND_INTERVAL.0)
+            && !self.log_store.awaits_election()
+            && is_over(
+                &rivals.pre_vote,
+                ROUND_INTERVAL.0 + rivals_sync.min(self.election_timeout.1),
+            )
             && is_over(&rivals.vote, CANDIDATE_DURATION_MAX)
         {
             self.node.raft.trigger().elect(true).await?;

@@ -16,6 +16,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinSet;
 
 use crate::node::Node;
+use crate::store::log_store::LogStore;
 use failover::Watch;
 use probe::Probe;
 use tracker::Leadership;
@@ -24,6 +25,7 @@ use tracker::Leadership;
 /// With `probes`, a leader without a sign of life is given up sooner.
 pub(crate) fn start(
     node: &Node,
+    log_store: &LogStore,
     election_timeout: (Duration, Duration),
     probes: bool,
     tasks: &mut JoinSet<()>,
@@ -42,6 +44,7 @@ pub(crate) fn start(
     let watch = Watch {
         node: node.clone(),
         leadership: leadership.clone(),
+        log_store: log_store.clone(),
         election_timeout,
         probe: probes.then(|| Probe::new(node.clone(), leadership.clone(), min)),
     };

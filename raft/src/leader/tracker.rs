@@ -36,6 +36,8 @@ struct Shared {
     timeout: Mutex<Duration>,
     /// The last message from a leader.
     contact: Moment,
+    /// The last time at which this node has given up the lease of a leader.
+    suspicion: Moment,
     rivals: Rivals,
     progress: Mutex<Progress>,
     /// The time of the first failure since a read round last succeeded.
@@ -77,6 +79,7 @@ impl Leadership {
                 silence_max,
                 timeout: Mutex::default(),
                 contact: Moment::default(),
+                suspicion: Moment::default(),
                 rivals: Rivals::default(),
                 progress: Mutex::new(Progress::new(silence_max)),
                 failing: Moment::default(),
@@ -179,6 +182,20 @@ impl Leadership {
     /// Records that a message from a leader has arrived just now.
     pub(crate) fn heard(&self) {
         self.shared.contact.set();
+    }
+
+    /// Records that this node gives up the lease of its leader.
+    pub(super) fn suspect(&self) {
+        self.shared.suspicion.set();
+    }
+
+    /// Returns true if this node hears its leader again, after it has given up the lease. openraft keeps a lease off
+    /// for the rest of the term.
+    pub(crate) fn has_heard_suspect(&self) -> bool {
+        let shared = &self.shared;
+        let follows = self.leader().is_some_and(|id| id != shared.node_id);
+        let ages = self.silence().zip(shared.suspicion.age());
+        follows && ages.is_some_and(|(silence, age)| silence < age.min(shared.silence_max))
     }
 
     /// Returns the signs that other nodes campaign.

@@ -33,6 +33,7 @@ use crate::service::leader::{Acknowledgement, Lead};
 use crate::service::leases::LeaseKeeper;
 use crate::service::questions::Questions;
 use crate::store::Raft;
+use crate::store::log_store::LogStore;
 use crate::types::{LogEntry, LogId, Payload, TypeConfig};
 
 /// Answers another founder's question. May block on the disk.
@@ -58,6 +59,7 @@ pub(crate) struct Services {
     pub(crate) leases: LeaseKeeper,
     pub(crate) questions: Questions,
     pub(crate) leadership: Leadership,
+    pub(crate) log_store: LogStore,
 }
 
 impl std::fmt::Debug for Incoming {
@@ -136,7 +138,12 @@ impl Services {
                 Response::Vote(vote_answer(&response))
             }
             Request::PreVote(ask) => {
-                let response = raft.pre_vote(vote_request(ask)).await.map_err(text)?;
+                // A pre-vote changes nothing in Raft, so this node may refuse more than openraft does.
+                let was_voting = self.log_store.awaits_election();
+                let mut response = raft.pre_vote(vote_request(ask)).await.map_err(text)?;
+                response.vote_granted &= !was_voting
+                    && !self.log_store.awaits_election()
+                    && !self.leadership.has_heard_suspect();
                 if response.vote_granted {
                     self.leadership.rivals().pre_vote.set();
                 }

@@ -18,6 +18,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{Stream, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
@@ -59,6 +60,8 @@ struct Cache {
     /// The vote that this node has given or is about to give. It is set before it is written, and so before any
     /// other node can learn of it.
     promised: Option<Vote>,
+    /// The time at which the last vote became durable, and how long that took.
+    vote_synced: Option<(Instant, Duration)>,
     /// Consecutive entries up to the last one of the log, each with its length in bytes.
     tail: VecDeque<(LogEntry, usize)>,
     /// The sum of those lengths.
@@ -158,6 +161,21 @@ impl LogStore {
     /// (Raft's metrics may be late.)
     pub(crate) fn promised_vote(&self) -> Option<Vote> {
         self.cache.lock().promised
+    }
+
+    /// Returns the time that the last vote took to become durable.
+    pub(crate) fn vote_sync_duration(&self) -> Duration {
+        let synced = self.cache.lock().vote_synced;
+        synced.map_or(Duration::ZERO, |(_, duration)| duration)
+    }
+
+    /// Returns true while the election in which this node has voted, also for itself, may only be waiting for disks: this
+    /// node's, and then another as slow.
+    pub(crate) fn awaits_election(&self) -> bool {
+        let cache = self.cache.lock();
+        let is_recent = |(at, duration): (Instant, Duration)| at.elapsed() < 2 * duration;
+        let is_undecided = cache.vote.is_some_and(|vote| !vote.committed);
+        cache.promised != cache.vote || is_undecided && cache.vote_synced.is_some_and(is_recent)
     }
 
     /// Returns the times from an append until it was durable.
@@ -278,6 +296,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         self.fast_path.saving_vote(vote);
         self.cache.lock().promised = Some(*vote);
+        let began = Instant::now();
         let (done, durable) = oneshot::channel();
         let done = Box::new(move |result| {
             // The receiver is gone if Raft was stopped meanwhile.
@@ -287,7 +306,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             .save_vote_then(&codec::encode_vote(vote), done)
             .map_err(io_error)?;
         durable.await.map_err(io::Error::other)?.map_err(io_error)?;
-        self.cache.lock().vote = Some(*vote);
+        let mut cache = self.cache.lock();
+        cache.vote = Some(*vote);
+        cache.vote_synced = Some((Instant::now(), began.elapsed()));
         Ok(())
     }
 
