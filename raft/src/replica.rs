@@ -240,9 +240,8 @@ impl Replica {
     ) -> Result<Reply, WriteError> {
         let services = &self.shared.services;
         let mut claim = services.disk.claim();
-        if let Some(reason) = &*services.fence.borrow() {
-            return Err(not_proposed(reason));
-        }
+        // The writer would try until the deadline.
+        services.fence.check().map_err(not_proposed)?;
         services
             .disk
             .admits_within(&command, &mut claim)
@@ -281,7 +280,7 @@ impl Replica {
         deadline: Instant,
     ) -> (Vec<Reply>, Option<WriteError>) {
         let services = &self.shared.services;
-        if let Some(reason) = &*services.fence.borrow() {
+        if let Err(reason) = services.fence.check() {
             return (Vec::new(), Some(not_proposed(reason)));
         }
         let features = commands.iter().filter_map(Feature::of);

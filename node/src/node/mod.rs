@@ -440,6 +440,7 @@ impl RunningNs {
             if !self.has_failed {
                 self.replica.hand_over(HAND_OVER_TIMEOUT).await;
             }
+            self.replica.stop_expiry();
             let _ = self.stop.send(true);
             if !self.is_lost {
                 self.tasks.stop(patience).await;

@@ -139,6 +139,28 @@ fn leases_survive_a_restart_and_over_sql_their_names_do_not() {
 }
 
 #[test]
+fn no_lease_expires_while_its_only_node_waits_for_a_slow_reader_to_stop() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = format!("rocksdb:{}", folder.path().join("data").display());
+    let (server, _) = server(&["-s", &storage]);
+    let [client, reader] = &mut [(); 2].map(|()| Client::connect(server.port()).unwrap());
+    let large = format!("PYRO:{}@h:1", "o".repeat(900_000));
+    call(client, "register", &["large".into(), large.as_str().into()]).unwrap();
+    reader
+        .send_batch("lookup", vec!["large".into()], 15)
+        .unwrap();
+    reader.wait_for_bytes().unwrap();
+    let lease = grant(client, 4);
+    register(client, "leased", &lease).unwrap();
+    renew(client, &lease).unwrap();
+    let stopping = std::time::Instant::now();
+    server.stop();
+    assert!(stopping.elapsed().as_secs() >= 4, "it has not waited");
+    let dump = hearthd(&["dump", "-s", &storage]).output().unwrap();
+    assert!(String::from_utf8_lossy(&dump.stdout).contains("\"leased\""));
+}
+
+#[test]
 fn leases_are_limited_for_each_client_and_in_total() {
     let (server, _) = server(&["--max-leases", "3", "--max-leases-per-client", "2"]);
     let [one, other] = &mut [2, 3].map(|host| rights::client(&server, host));

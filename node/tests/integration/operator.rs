@@ -249,6 +249,44 @@ fn two_registries_whose_settings_name_each_other_are_not_healthy_and_take_no_wri
 }
 
 #[test]
+fn a_fenced_node_renews_no_lease_and_takes_no_write_from_its_learner() {
+    let (cluster, gamma) = (Founders::new(2), Machine::new());
+    let [alpha, beta] = &cluster.machines[..] else {
+        unreachable!()
+    };
+    cluster.start().into_iter().for_each(Server::kill);
+    alpha.recover();
+    beta.recover();
+    let mut first = cluster.node(0);
+    first.wait_for_uri();
+    let mut learner = gamma.command(&["--learner", "--join", &alpha.peer]);
+    learner.args(["--peer-addr", &gamma.peer, "--call-timeout", "2"]);
+    let _learner = Server::run(learner);
+    let call = |machine: &Machine, method, argument: &Value| {
+        let mut client = Client::connect(machine.port)?;
+        client.call_object("Hearth.Registry", method, vec![argument.clone()], vec![])
+    };
+    let lease = call(alpha, "grant_lease", &Value::Int(600)).unwrap();
+    until("it renews", || call(&gamma, "renew_lease", &lease).is_ok());
+
+    let _second = cluster.node(1);
+    let is_fenced = |error: std::io::Error| error.to_string().contains("another registry");
+    until("it refuses writes", || {
+        alpha.register("probe").is_err_and(is_fenced)
+    });
+    std::thread::scope(|scope| {
+        for machine in [alpha, &gamma] {
+            let (call, lease) = (&call, &lease);
+            scope.spawn(move || assert!(is_fenced(machine.register("dome").unwrap_err())));
+            scope.spawn(move || {
+                assert!(is_fenced(call(machine, "renew_lease", lease).unwrap_err()))
+            });
+        }
+    });
+    assert!(!alpha.has("dome"));
+}
+
+#[test]
 fn a_node_that_was_left_behind_is_an_alarm_and_does_not_stop_the_recovered_one() {
     let cluster = Founders::new(2);
     let alpha = &cluster.machines[0];

@@ -38,6 +38,7 @@ use crate::disk_space::{self, Disk};
 use crate::environment::Environment;
 use crate::error::{ReadError, StartError};
 use crate::leader;
+use crate::leader::fence::Fence;
 use crate::leader::proposals::Proposals;
 use crate::leader::router::{ReadRoute, Route};
 use crate::leader::tracker::Leadership;
@@ -94,7 +95,7 @@ pub(crate) struct Services {
     /// The times from an append to the log until it was durable.
     pub(crate) syncs: Arc<Durations>,
     /// Set while this node accepts no writes because there is a second registry, with the reason.
-    pub(crate) fence: watch::Receiver<Option<String>>,
+    pub(crate) fence: Fence,
     /// Set when the storage or Raft has failed, with the reason.
     pub(crate) failure: watch::Receiver<Option<String>>,
     /// Set when the cluster has removed this node, with the reason.
@@ -392,7 +393,9 @@ fn start_services(
         ..
     } = core;
     let cluster = config.cluster.as_ref();
-    let proposals = Proposals::new(node.raft.clone());
+    let (fence_sender, fence) = watch::channel(None);
+    let fence = Fence(fence);
+    let proposals = Proposals::new(node.raft.clone(), fence.clone());
     let route = Route {
         leadership: leadership.clone(),
         proposals: proposals.clone(),
@@ -434,7 +437,7 @@ fn start_services(
         disk: Arc::clone(&disk),
         found: divergence::Found::default(),
         reversions: core.reversions.clone(),
-        fence: watch::Sender::default(),
+        fence: fence_sender,
         has_started: AtomicBool::new(false),
         raised: Mutex::default(),
         fast_path: Arc::clone(&core.fast_path),
@@ -452,6 +455,7 @@ fn start_services(
     );
     let leases = LeaseKeeper {
         lead: lead.clone(),
+        fence: fence.clone(),
         fast_path: Arc::clone(&core.fast_path),
         counters: Arc::clone(counters),
     };
@@ -459,7 +463,7 @@ fn start_services(
     tasks.spawn(
         leases
             .clone()
-            .run(writer.clone(), Arc::clone(&disk), timeout),
+            .run(writer.clone(), registry.clone(), Arc::clone(&disk), timeout),
     );
     let questions = Questions::default();
     settled.incoming.runs(service::Services {
@@ -487,7 +491,7 @@ fn start_services(
         counters: Arc::clone(counters),
         outgoing: core.outgoing.clone(),
         syncs: core.log_store.syncs(),
-        fence: reporter.fence.subscribe(),
+        fence,
         failure: core.failure.subscribe(),
         removed: core.farewell.reason.subscribe(),
         may_rejoin: Arc::clone(&core.farewell.may_rejoin),

@@ -1,5 +1,6 @@
 //! Tracks the leader, replaces lost ones, and routes proposals and reads to it.
 
+pub(crate) mod fence;
 pub(crate) mod proposals;
 pub(crate) mod router;
 pub(crate) mod tracker;

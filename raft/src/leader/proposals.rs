@@ -13,6 +13,9 @@ use std::sync::Arc;
 use futures::FutureExt;
 use openraft::raft::ClientWriteResult;
 
+use crate::leader::fence::Fence;
+use crate::leader::router::propose_answer;
+use crate::rpc::message::ProposeAnswer;
 use crate::store::Raft;
 use crate::types::{Callback, Proposal, TypeConfig};
 
@@ -24,7 +27,10 @@ type Submit = dyn Fn(Proposal, Callback<ClientWriteResult<TypeConfig>>) + Send +
 
 /// The handle through which this node proposes to its Raft. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Proposals(Arc<Submit>);
+pub(crate) struct Proposals {
+    submit: Arc<Submit>,
+    fence: Fence,
+}
 
 impl fmt::Debug for Proposals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -33,8 +39,8 @@ impl fmt::Debug for Proposals {
 }
 
 impl Proposals {
-    pub(crate) fn new(raft: Raft) -> Self {
-        Self::through(move |proposal, done| {
+    pub(crate) fn new(raft: Raft, fence: Fence) -> Self {
+        Self::through(fence, move |proposal, done| {
             let raft = raft.clone();
             let mut submitting = Box::pin(async move {
                 // If Raft has stopped, it drops the callback, which calls it with `None`.
@@ -49,14 +55,24 @@ impl Proposals {
 
     /// Creates a handle that proposes by `submit`.
     pub(crate) fn through(
+        fence: Fence,
         submit: impl Fn(Proposal, Callback<ClientWriteResult<TypeConfig>>) + Send + Sync + 'static,
     ) -> Self {
-        Self(Arc::new(submit))
+        let submit = Arc::new(submit);
+        Self { submit, fence }
     }
 
-    /// Proposes. `done` is called exactly once, on the task that learns the outcome, and must not block. Must be
-    /// called on the Raft runtime.
-    pub(crate) fn submit(&self, proposal: Proposal, done: impl FnOnce(Proposed) + Send + 'static) {
-        (self.0)(proposal, Callback::new(done));
+    /// Proposes, unless the fence stands. `done` is called exactly once, on the task that learns the outcome, and must
+    /// not block; with `None` if Raft has stopped. Must be called on the Raft runtime.
+    pub(crate) fn submit(
+        &self,
+        proposal: Proposal,
+        done: impl FnOnce(Option<ProposeAnswer>) + Send + 'static,
+    ) {
+        if let Err(reason) = self.fence.admits(&proposal) {
+            return done(Some(ProposeAnswer::NotProposed(reason)));
+        }
+        let done = Callback::new(move |proposed| done(propose_answer(proposed)));
+        (self.submit)(proposal, done);
     }
 }

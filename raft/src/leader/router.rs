@@ -40,8 +40,7 @@ impl Route {
         proposal: Proposal,
         done: impl FnOnce(Option<ProposeAnswer>) + Send + 'static,
     ) {
-        self.proposals
-            .submit(proposal, move |proposed| done(propose_answer(proposed)));
+        self.proposals.submit(proposal, done);
     }
 
     /// Proposes through the leader `to`, and returns the outcome.

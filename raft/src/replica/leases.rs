@@ -71,7 +71,15 @@ impl Replica {
         id: LeaseId,
         deadline: Instant,
     ) -> Result<Option<Duration>, ReadError> {
+        let fence = &self.shared.services.fence;
+        fence.check().map_err(ReadError::NoQuorum)?;
         self.ask_leader(id, true, deadline).await
+    }
+
+    /// Lets no further lease expire by this node's decision. For a node that is stopping, and takes no more renewals.
+    pub fn stop_expiry(&self) {
+        let counters = &self.shared.services.counters;
+        counters.is_expiry_stopped.store(true, Ordering::Release);
     }
 
     /// Returns the time that a lease has left on the leader's clock; `None` if there is no such lease.

@@ -6,7 +6,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::disk_space::Disk;
 use crate::leader::proposals::Proposals;
-use crate::leader::router::{PROPOSAL_DURATION_MAX, propose_answer};
+use crate::leader::router::PROPOSAL_DURATION_MAX;
 use crate::leader::tracker::Leadership;
 use crate::read::Reads;
 use crate::rpc::message::{ProposalRecord, ProposeAnswer, ReadIndexAnswer};
@@ -69,8 +69,8 @@ impl Lead {
         });
         let unknown = |reason: &str| ProposeAnswer::Unknown(reason.to_owned());
         match tokio::time::timeout(PROPOSAL_DURATION_MAX, result).await {
-            Ok(Ok(proposed)) => propose_answer(proposed).unwrap_or_else(|| unknown("Raft stopped")),
-            Ok(Err(_)) => unknown("Raft stopped"),
+            Ok(Ok(Some(answer))) => answer,
+            Ok(_) => unknown("Raft stopped"),
             // The entry is still in the log, and its sender has stopped waiting by now.
             Err(_) => unknown("no majority has confirmed it yet"),
         }

@@ -9,13 +9,15 @@
 //! a long gap between two successes: it was paused, had no majority, or could not apply entries.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use hearth_storage::{Command, LeaseCommand, LeaseId};
+use hearth_storage::{Command, LeaseCommand, LeaseId, Registry};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::disk_space::Disk;
+use crate::leader::fence::Fence;
 use crate::service::leader::{Acknowledgement, Lead};
 use crate::store::sole_voter::FastPath;
 use crate::store::state_machine::Counters;
@@ -34,12 +36,17 @@ const ATTEMPT_DURATION_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of leases in one command that expires them.
 const EXPIRY_COUNT_MAX: usize = 2048;
 
+/// Maximum number of names that one such command removes, unless a single lease has more. Renewals and reads wait while
+/// it is applied.
+const EXPIRY_NAME_COUNT_MAX: u64 = 10_000;
+
 const NOT_LEADING: &str = "the leader has changed";
 
 /// Renews and expires leases while this node leads. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct LeaseKeeper {
     pub(crate) lead: Lead,
+    pub(crate) fence: Fence,
     pub(crate) fast_path: Arc<FastPath>,
     pub(crate) counters: Arc<Counters>,
 }
@@ -51,13 +58,16 @@ impl LeaseKeeper {
     /// Returns the standing of each lease, after it has renewed those that come with true.
     ///
     /// # Errors
-    /// The reason why this node cannot confirm that it leads.
+    /// The reason why this node cannot confirm that it leads, or renews nothing.
     pub(crate) async fn answer(
         &self,
         asks: &[(LeaseId, bool)],
         acknowledgement: Option<Acknowledgement>,
     ) -> Result<Vec<Standing>, String> {
         let leader = self.confirm(acknowledgement).await?;
+        if asks.iter().any(|&(_, renews)| renews) {
+            self.fence.check()?;
+        }
         let mut deadlines = self.counters.deadlines.lock();
         let now = Instant::now();
         if !deadlines.lead(leader, now) {
@@ -87,12 +97,18 @@ impl LeaseKeeper {
     }
 
     /// Expires leases until the future is dropped. `election_timeout` is the minimum.
-    pub(crate) async fn run(self, writer: Writer, disk: Arc<Disk>, election_timeout: Duration) {
+    pub(crate) async fn run(
+        self,
+        writer: Writer,
+        registry: Registry,
+        disk: Arc<Disk>,
+        election_timeout: Duration,
+    ) {
         let (ticks, confirmed) = watch::channel(None);
         // A slow expiry is no outage, so it must not hold up the ticks.
         tokio::join!(
             self.tick(GAP_MAX.max(election_timeout), ticks),
-            self.expire(&writer, &disk, confirmed)
+            self.expire(&writer, &registry, &disk, confirmed)
         );
     }
 
@@ -125,6 +141,7 @@ impl LeaseKeeper {
     async fn expire(
         &self,
         writer: &Writer,
+        registry: &Registry,
         disk: &Disk,
         mut ticks: watch::Receiver<Option<Confirmed>>,
     ) {
@@ -132,8 +149,11 @@ impl LeaseKeeper {
             let Some((leader, upto)) = *ticks.borrow_and_update() else {
                 continue;
             };
-            while self.fast_path.leadership() == Some(leader) && disk.has_room_for_expiry() {
-                let ids = {
+            while self.fast_path.leadership() == Some(leader)
+                && !self.counters.is_expiry_stopped.load(Ordering::Acquire)
+                && disk.has_room_for_expiry()
+            {
+                let mut ids = {
                     let mut deadlines = self.counters.deadlines.lock();
                     match deadlines.lead(leader, Instant::now()) {
                         true => deadlines.expire(upto, EXPIRY_COUNT_MAX),
@@ -143,6 +163,7 @@ impl LeaseKeeper {
                 if ids.is_empty() {
                     break;
                 }
+                ids.truncate(count_within_name_limit(&ids, registry));
                 let decided_by = (leader.term, leader.node_id);
                 let command = Command::Lease(LeaseCommand::Expire { ids, decided_by });
                 let deadline = Instant::now() + ATTEMPT_DURATION_MAX;
@@ -153,6 +174,18 @@ impl LeaseKeeper {
             }
         }
     }
+}
+
+/// Returns how many of the first leases have at most [`EXPIRY_NAME_COUNT_MAX`] names together, at least 1.
+fn count_within_name_limit(ids: &[LeaseId], registry: &Registry) -> usize {
+    let mut total = 0;
+    let fits = |id: &&LeaseId| {
+        // A store that fails stops this node anyway.
+        let head = registry.lease_head(**id).ok().flatten();
+        total += head.map_or(0, |(_, name_count)| name_count);
+        total <= EXPIRY_NAME_COUNT_MAX
+    };
+    ids.iter().take_while(fits).count().max(1)
 }
 
 /// Returns true if a log entry does nothing but expire leases.

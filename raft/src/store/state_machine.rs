@@ -8,7 +8,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::{FutureExt, Stream, StreamExt};
@@ -56,6 +56,8 @@ pub(crate) struct Counters {
     pub(crate) deadlines: Mutex<Deadlines>,
     /// Notified when leases have come or gone.
     pub(crate) leases_changed: Notify,
+    /// True once this node decides no more expiries.
+    pub(crate) is_expiry_stopped: AtomicBool,
     /// Leases that have expired since the start.
     pub(crate) expired_count: AtomicU64,
     /// The health marks of the applied state.

@@ -102,28 +102,31 @@ impl Fake {
         let fake = self.clone();
         let route = Route {
             leadership: self.leadership.clone(),
-            proposals: Proposals::through(move |proposal, done| {
-                let (fake, fate) = (fake.clone(), fake.fate());
-                tokio::spawn(async move {
-                    // Raft gives a proposal up when it follows another leader.
-                    let answer = tokio::select! {
-                        answer = fake.meet(fate, record(proposal)) => answer,
-                        _ = fake.leadership.passes_from(ME) => ProposeAnswer::Unknown(String::new()),
-                    };
-                    done.on_complete(match answer {
-                        ProposeAnswer::Session { index, id } => {
-                            Ok(applied(index, Outcome::Session(id)))
-                        }
-                        ProposeAnswer::Replies { index, replies } => {
-                            Ok(applied(index, Outcome::Replies(replies)))
-                        }
-                        ProposeAnswer::Unknown(_) => {
-                            Err(ClientWriteError::LogEntryDiscarded(ForwardToLeader::empty()))
-                        }
-                        _ => Err(ForwardToLeader::empty().into()),
+            proposals: Proposals::through(
+                crate::leader::fence::Fence(tokio::sync::watch::channel(None).1),
+                move |proposal, done| {
+                    let (fake, fate) = (fake.clone(), fake.fate());
+                    tokio::spawn(async move {
+                        // Raft gives a proposal up when it follows another leader.
+                        let answer = tokio::select! {
+                            answer = fake.meet(fate, record(proposal)) => answer,
+                            _ = fake.leadership.passes_from(ME) => ProposeAnswer::Unknown(String::new()),
+                        };
+                        done.on_complete(match answer {
+                            ProposeAnswer::Session { index, id } => {
+                                Ok(applied(index, Outcome::Session(id)))
+                            }
+                            ProposeAnswer::Replies { index, replies } => {
+                                Ok(applied(index, Outcome::Replies(replies)))
+                            }
+                            ProposeAnswer::Unknown(_) => {
+                                Err(ClientWriteError::LogEntryDiscarded(ForwardToLeader::empty()))
+                            }
+                            _ => Err(ForwardToLeader::empty().into()),
+                        });
                     });
-                });
-            }),
+                },
+            ),
             peers: net.connected(&[2, 3]).await,
         };
         let counters = Arc::clone(&self.shared.counters);

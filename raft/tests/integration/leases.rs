@@ -276,3 +276,38 @@ async fn a_member_answers_questions_once_it_has_a_handler() {
     }
     cluster.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leases_that_end_together_expire_in_steps_of_ten_thousand_names() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = ReplicaConfig {
+        node_id: None,
+        cluster_name: "hearth".to_owned(),
+        storage: StorageLocation::Rocks(folder.path().join("data")),
+        cluster: None,
+    };
+    let replica = Replica::start(config.clone()).await.unwrap();
+    replica.stop_expiry();
+    for id in [1, 2, 3].map(LeaseId) {
+        let names = (0..3400).map(|number| attach(&format!("{id}.{number}"), id));
+        let commands = [grant(id, Duration::from_millis(1))].into_iter();
+        let (replies, _) = replica
+            .write_all(commands.chain(names).collect(), soon())
+            .await;
+        assert!(replies == vec![Reply::Done; 3401]);
+    }
+    replica.shutdown().await;
+
+    let replica = Replica::start(config).await.unwrap();
+    until("all have expired, by two commands", || async {
+        let counts = (
+            replica.expired_lease_count(),
+            replica.status().command_count,
+        );
+        (counts == (3, 2))
+            .then_some(())
+            .ok_or(format!("{counts:?}"))
+    })
+    .await;
+    replica.shutdown().await;
+}
