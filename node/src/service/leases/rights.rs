@@ -1,8 +1,11 @@
 //! The rights that leases need.
 //!
 //! The id of a lease is no secret: every record shows it. A lease belongs to its holder, the client that it was granted to,
-//! which is recognised as the owner of names is. Whoever may change all of its names may renew and revoke it. So only the
-//! holder may add names: another client could otherwise add one that the holder may not change, or the only one.
+//! which is recognised as the owner of names is. The holder renews it by that identity alone, so that nothing that others
+//! do can delay or deny a renewal. Another client may renew it if it may change all of its names.
+//!
+//! Only the holder adds names, and only the holder revokes, if it may still change them all. Another client's right to
+//! the names could end between the check and the revocation, because the holder has added one.
 //!
 //! A client is unrestricted if it may change every name, as all are without access rules. It may renew and revoke every
 //! lease, and add names to that of another unrestricted client, so that it can move between nodes that see it at different
@@ -69,7 +72,8 @@ impl Service {
         }
         let (client, name_count) = self.replica.lease_head(id)?.ok_or_else(|| unknown(id))?;
         let verdict = match purpose {
-            Use::Renew | Use::Revoke if name_count > 0 => {
+            Use::Renew if name_count > 0 => "do not let this client change all of its names",
+            Use::Revoke if self.holds(caller, &client) => {
                 "do not let this client change all of its names"
             }
             _ => "leave that to the client that it was granted to",
@@ -88,18 +92,21 @@ impl Service {
         id: LeaseId,
         purpose: Use,
     ) -> Result<bool, ServiceError> {
-        if purpose == Use::Attach {
-            return Ok(self.replica.lease_head(id)?.is_some_and(|(client, _)| {
-                let is_shared = client.starts_with(UNRESTRICTED) && self.is_unrestricted(caller);
-                is_shared || self.holds(caller, &client)
-            }));
+        let Some((client, name_count)) = self.replica.lease_head(id)? else {
+            return Ok(false);
+        };
+        match (purpose, self.holds(caller, &client)) {
+            (Use::Attach | Use::Renew, true) => return Ok(true),
+            (Use::Attach, false) => {
+                return Ok(client.starts_with(UNRESTRICTED) && self.is_unrestricted(caller));
+            }
+            (Use::Renew, false) if name_count > 0 => {}
+            (Use::Revoke, true) => {}
+            (Use::Renew | Use::Revoke, false) => return Ok(false),
         }
         let Some(lease) = self.read_lease(caller, id).await? else {
             return Ok(false);
         };
-        if lease.names.is_empty() {
-            return Ok(self.holds(caller, &lease.client));
-        }
         for name in lease.names {
             if !self.may_change(caller, name) {
                 return Ok(false);

@@ -92,7 +92,9 @@ fn a_lease_needs_the_right_to_its_names_and_stays_its_holders() {
     for allowed in [&mut *a, also_a, all] {
         renew(allowed, lease).unwrap();
     }
-    assert_eq!(revoke(also_a, lease), Ok(Value::Int(1)));
+    // The holder may add a name that this client may not change, at any moment.
+    raised(revoke(also_a, lease), DENIED);
+    assert_eq!(revoke(a, lease), Ok(Value::Int(1)));
 
     let lease = &grant(blind, 600);
     register(blind, "b.1", lease).unwrap();
@@ -132,6 +134,27 @@ fn a_lease_needs_the_right_to_its_names_and_stays_its_holders() {
     raised(renew(a, lease), DENIED);
     raised(revoke(b, lease), DENIED);
     assert_eq!(revoke(all, lease), Ok(Value::Int(2)));
+}
+
+#[test]
+fn a_neighbour_at_the_holders_address_can_neither_lock_it_out_nor_revoke() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("rules.toml");
+    let rule = |via, prefix| {
+        format!("[[rule]]\nwho = 'loopback'\nvia = '{via}'\nmay = ['read', 'write:{prefix}']\n")
+    };
+    std::fs::write(&file, rule("pyro", "lab.") + &rule("http", "guest.")).unwrap();
+    let (server, http) = server(&["--access", file.to_str().unwrap()]);
+    let holder = &mut client(&server, 1);
+    let lease = &grant(holder, 600);
+    register(holder, "lab.dome", lease).unwrap();
+    let id = lease.as_str().unwrap();
+    let body = json!({"uri": URI, "lease": id});
+    let added = Request::new(&http, "PUT", "/api/v1/names/guest.x").json(&body);
+    assert_eq!(added.send().status, 201);
+    renew(holder, lease).unwrap();
+    let revoked = Request::new(&http, "DELETE", &format!("/api/v1/leases/{id}")).send();
+    assert_eq!(revoked.status, 403);
 }
 
 #[test]
