@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use hearth_wire::Exception;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -113,6 +114,11 @@ impl Drop for Share {
     fn drop(&mut self) {
         self.clear();
     }
+}
+
+/// The exception for an answer that found no room in the memory for answers.
+pub(super) fn unread_answers() -> Exception {
+    Exception::naming("too many large answers are waiting to be read")
 }
 
 #[cfg(test)]

@@ -433,6 +433,35 @@ fn many_clients_that_ask_for_everything_take_the_memory_of_few() {
     );
 }
 
+#[test]
+fn many_clients_that_list_in_batches_take_the_memory_of_few() {
+    const ENTRY_LEN: usize = 900_000;
+    const COUNT: usize = 10;
+    const CLIENT_COUNT: usize = 100;
+    let server = Server::start(&["-n", "127.0.0.1", "-p", "0", "--call-timeout", "2"]);
+    let mut client = Client::connect(server.port()).unwrap();
+    let uri = format!("PYRO:{}@h:1", "o".repeat(ENTRY_LEN));
+    for number in 0..COUNT {
+        let name = format!("large.{number}");
+        until("it is registered", || {
+            client.register(&name, &entry(&uri)).is_ok()
+        });
+    }
+    let before = support::memory_kib(server.id(), "VmHWM:");
+    let mut waiting: Vec<Client> = (0..CLIENT_COUNT)
+        .map(|_| Client::connect(server.port()).unwrap())
+        .collect();
+    for client in &mut waiting {
+        client.send_batch("list", vec![], 1).unwrap();
+    }
+    // Each gets its list or a refusal, or gives way because it reads nothing.
+    for client in &mut waiting {
+        let _ = client.wait_for_bytes();
+    }
+    let grown = (support::memory_kib(server.id(), "VmHWM:") - before) >> 10;
+    assert!(grown < 300, "{grown} MiB more, for {CLIENT_COUNT} clients");
+}
+
 /// Regression test: clients that look up large entries and read nothing must not each hold an answer in memory.
 #[test]
 fn many_clients_that_look_up_much_take_the_memory_of_few() {

@@ -39,7 +39,7 @@ use self::socket::{Socket, attended};
 use crate::logging::drops::Cause;
 use crate::metrics::{CallResult, Dropped, Refused};
 use crate::pyro::Front;
-use crate::pyro::budget::Share;
+use crate::pyro::budget::{Share, unread_answers};
 use crate::pyro::objects::dispatch;
 use crate::pyro::objects::listing::{Items, Later, Made};
 use crate::pyro::objects::outcome::Outcome;
@@ -759,11 +759,6 @@ fn blob_call(front: &Front, frame: &Frame) -> Result<Call, Exception> {
         args: Value::Tuple(vec![blob]),
         kwargs: Value::Dict(Vec::new()),
     })
-}
-
-/// The exception for an answer that found no room in the memory for answers.
-fn unread_answers() -> Exception {
-    Exception::naming("too many large answers are waiting to be read")
 }
 
 fn reply_to(frame: &Frame, dialect: Dialect, is_signed: bool) -> Reply {

@@ -1,5 +1,6 @@
 //! A batch: a sequence of calls to one object that stops at the first exception.
 
+use std::time::Duration;
 use std::vec;
 
 use hearth_wire::{Exception, Family, Value};
@@ -13,7 +14,7 @@ use super::outcome::{INLINE_RESULT_LEN_MAX, Outcome, memory_len};
 use super::waiting::Waiting;
 use super::{python, results};
 use crate::pyro::Front;
-use crate::pyro::budget::Share;
+use crate::pyro::budget::{FREE_LEN, Share, unread_answers};
 use crate::service::{Caller, Change, Presence};
 
 /// Number of calls of a batch after which other connections get a turn.
@@ -99,7 +100,7 @@ impl Batch {
                         let (method, args, kwargs) = call?;
                         match self.run(front, caller, method, args, kwargs).await {
                             Ok(Outcome::Waiting(waiting)) => return Ok(self.pause(waiting)),
-                            outcome => self.push(value_of(outcome, caller).await),
+                            outcome => self.complete(front, caller, outcome).await,
                         }
                     }
                 }
@@ -132,7 +133,7 @@ impl Batch {
         caller: &mut Caller,
         outcome: Result<Outcome, Exception>,
     ) -> Result<Outcome, Exception> {
-        match self.push(value_of(outcome, caller).await) {
+        match self.complete(front, caller, outcome).await {
             true => self.go_on(front, caller).await,
             false => Ok(self.answer()),
         }
@@ -191,6 +192,42 @@ impl Batch {
         .await
     }
 
+    /// Completes the result of a call, and appends it. Returns false if it ends the batch.
+    async fn complete(
+        &mut self,
+        front: &Front,
+        caller: &Caller,
+        outcome: Result<Outcome, Exception>,
+    ) -> bool {
+        let later = match outcome {
+            Ok(Outcome::Now(value) | Outcome::Large(value, _)) => return self.push(Ok(value)),
+            Ok(Outcome::Later(later)) => later,
+            Ok(Outcome::Waiting(_) | Outcome::Stream(_)) => {
+                return self.push(Err(Exception::value_error(
+                    "the result of watch() is a stream, which Pyro cannot return from a batch; call it outside of the batch",
+                )));
+            }
+            Err(exception) => return self.push(Err(exception)),
+        };
+        // As outside of a batch, the place is held from the check for room until the list is counted.
+        let turns = later.listing.turns();
+        let _place = turns.answer_place().await;
+        // A batch that holds memory would wait for others that hold some too.
+        let patience = match self.results_len > FREE_LEN {
+            true => Duration::ZERO,
+            false => front.config.clients.call_timeout,
+        };
+        if !Box::pin(front.answers.has_room(patience)).await {
+            return self.push(Err(unread_answers()));
+        }
+        // A longer list ends the batch anyway.
+        let len_max = later.listing.len_max().min(BATCH_RESULT_LEN_MAX);
+        let make =
+            move |presence: &Presence| later.make_within(len_max, presence).map(Made::into_value);
+        let made = turns.run(caller.presence(), make).await;
+        self.push(made.map_err(Exception::from))
+    }
+
     /// Appends the result of the next call. Returns false if it ends the batch.
     fn push(&mut self, result: Result<Value, Exception>) -> bool {
         match result {
@@ -217,27 +254,5 @@ impl Batch {
         } else {
             Outcome::Now(results)
         }
-    }
-}
-
-/// Completes the result of a call in a batch.
-async fn value_of(
-    outcome: Result<Outcome, Exception>,
-    caller: &Caller,
-) -> Result<Value, Exception> {
-    match outcome? {
-        Outcome::Now(value) | Outcome::Large(value, _) => Ok(value),
-        Outcome::Later(later) => {
-            // A longer list ends the batch anyway.
-            let len_max = later.listing.len_max().min(BATCH_RESULT_LEN_MAX);
-            let turns = later.listing.turns();
-            let make = move |presence: &Presence| {
-                later.make_within(len_max, presence).map(Made::into_value)
-            };
-            Ok(turns.run(caller.presence(), make).await?)
-        }
-        Outcome::Waiting(_) | Outcome::Stream(_) => Err(Exception::value_error(
-            "the result of watch() is a stream, which Pyro cannot return from a batch; call it outside of the batch",
-        )),
     }
 }
