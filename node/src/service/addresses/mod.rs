@@ -78,15 +78,20 @@ impl Service {
         if is_loopback(host) {
             self.note_loopback(caller.peer(), name, &text);
         } else if self.config.clients.repairs_addresses && is_unspecified(host) {
-            if let Some(host) = self.host_of(caller.peer(), host.contains(':')) {
-                return Uri::object(id, Location::tcp(host, *port)).to_string();
-            }
+            let is_ipv4 = host.parse::<Ipv4Addr>().is_ok();
+            let reason = match self.host_of(caller.peer(), host.contains(':')) {
+                Some(found) if is_ipv4 && found.contains(':') => {
+                    "its daemon listens on IPv4, and only an IPv6 address of its machine is known"
+                }
+                Some(found) => return Uri::object(id, Location::tcp(found, *port)).to_string(),
+                None => "its client is local, and this machine has several addresses, or none",
+            };
             if self.addresses.lines.check().is_ok() {
                 tracing::warn!(
                     name = &*excerpt(name),
                     uri = &*excerpt(&text),
                     fix = "register at the address of this machine that others use, or give the daemon that host",
-                    "cannot repair the URI of a local client: this machine has several addresses, or none"
+                    "cannot repair the URI: {reason}"
                 );
             }
         }

@@ -28,6 +28,7 @@ fn only_an_address_that_is_known_and_only_with_the_option_repairs_a_uri() {
         ("192.0.2.7", "PYRO:o@0.0.0.0:1", "PYRO:o@192.0.2.7:1"),
         ("::ffff:192.0.2.7", "PYRO:o@[::]:1", "PYRO:o@192.0.2.7:1"),
         ("2001:db8::7", "PYRO:o@:1", "PYRO:o@[2001:db8::7]:1"),
+        ("2001:db8::7", "PYRO:o@0.0.0.0:1", "PYRO:o@0.0.0.0:1"),
         ("::1", "PYRO:o@0.0.0.0:1", "PYRO:o@127.0.0.1:1"),
         ("192.0.2.7", "PYRO:o@localhost:1", "PYRO:o@localhost:1"),
         ("192.0.2.7", "PYRONAME:o@0.0.0.0", "PYRONAME:o@0.0.0.0"),
