@@ -15,7 +15,7 @@ use x509_parser::time::ASN1Time;
 
 use crate::TlsError;
 use crate::identity::read_certificates;
-use crate::verify::Link;
+use crate::verify::{Link, attribute_text};
 
 /// A description of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,8 +70,7 @@ impl Certificate {
         let mut names: Vec<String> = parsed
             .subject()
             .iter_common_name()
-            .filter_map(|name| name.as_str().ok())
-            .map(str::to_owned)
+            .filter_map(attribute_text)
             .collect();
         let mut host_names = Vec::new();
         let mut usage = None;

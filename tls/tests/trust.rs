@@ -465,3 +465,18 @@ fn a_password_file_is_read_however_it_was_saved() {
     }
     assert!(matches!(read(b"\xfc"), Err(TlsError::Undecryptable { .. })));
 }
+
+#[test]
+fn common_names_in_old_string_types_are_read() {
+    use rcgen::DnValue;
+    for name in [
+        DnValue::TeletexString("dome_pc".try_into().unwrap()),
+        DnValue::BmpString("dome_pc".try_into().unwrap()),
+    ] {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        let names = hearth_tls::Certificate::names_of(certificate.der());
+        assert_eq!(names, ["dome_pc"]);
+    }
+}

@@ -24,6 +24,7 @@ use self::chain::Search;
 pub(crate) use self::chain::{check_uses, date, issuers};
 pub(crate) use self::link::Link;
 pub use self::link::Purpose;
+pub(crate) use self::names::text as attribute_text;
 pub use self::refusal::Refusal;
 pub(crate) use self::signature::SUPPORTED_KEYS;
 use crate::config::provider;

@@ -42,7 +42,7 @@ impl Distinguished {
 }
 
 /// Returns the text of a part of a distinguished name, also in the string types of old programs.
-pub(super) fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+pub(crate) fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let bytes = attribute.as_slice();
     match attribute.attr_value().tag() {
         Tag::T61String => Some(bytes.iter().copied().map(char::from).collect()),
