@@ -250,7 +250,7 @@ fn an_added_node_takes_the_choices_and_the_current_files_of_the_cluster() {
             .contains("install -m 600 -o hearth l/* /etc/hearth/")
     );
     let file = out.toml("l/hearthd.toml");
-    assert_eq!(file["health-check"], "pyro");
+    assert_eq!(file["health-check"], "off");
     assert_eq!(file["storage"], "rocksdb:/var/lib/hearth/names");
     assert_eq!(file["learner"], true);
 
@@ -270,4 +270,28 @@ fn an_added_node_takes_the_choices_and_the_current_files_of_the_cluster() {
     plain.assert_refused(&["--add", "b", "--client-tls"], 2, "set up without it");
     fs::remove_dir_all(plain.path("a")).unwrap();
     plain.assert_refused(&["--add", "a"], 2, "no other voter");
+}
+
+#[test]
+fn health_checks_are_off_unless_asked_for_and_an_added_node_has_those_of_its_cluster() {
+    let out = Out::new();
+    let printed = out.init(&["a"]).done();
+    for part in ["Health checks: off", "own event loop", "clientDisconnect"] {
+        assert!(printed.contains(part), "{printed}");
+    }
+    assert_eq!(out.toml("a/hearthd.toml")["health-check"], "off");
+    out.assert_refused(&["--add", "b", "--health-check", "tcp"], 2, "has off");
+
+    let out = Out::new();
+    out.json(&["a", "--health-check", "tcp"]);
+    out.json(&["--add", "b"]);
+    for file in ["a/hearthd.toml", "b/hearthd.toml"] {
+        assert_eq!(out.toml(file)["health-check"], "tcp");
+    }
+    // c15e71a wrote no such line, and gave each node `pyro`.
+    let plan = out.path("admin/cluster.toml");
+    let text = fs::read_to_string(&plan).unwrap();
+    fs::write(plan, text.replace("health-check = \"tcp\"\n", "")).unwrap();
+    out.json(&["--add", "c"]);
+    assert_eq!(out.toml("c/hearthd.toml")["health-check"], "pyro");
 }

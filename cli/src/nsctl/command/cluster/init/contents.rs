@@ -142,8 +142,9 @@ pub(super) fn settings(plan: &Plan, node: &Node, members: Option<&[Node]>) -> St
         line("access", ACCESS.into()),
         line_if(plan.client_tls, "tls-cert", CERTIFICATE.into()),
         line_if(plan.client_tls, "tls-key", PRIVATE_KEY.into()),
-        "\n# Tag queries leave out names whose daemons do not answer.\n".to_owned(),
-        line("health-check", "pyro".into()),
+        "\n# With tcp or pyro, tag queries leave out names whose daemons do not answer.\n"
+            .to_owned(),
+        line("health-check", plan.health_check.as_str().into()),
         "\n# Data, and a daily snapshot.\n".to_owned(),
         line(
             "storage",

@@ -14,7 +14,7 @@ use hearth_text::TextFile;
 
 use self::contents::{ACCESS, CA, CLUSTER_KEY, Shared};
 use self::node::{ADMIN, Host, Node, invalid};
-use self::plan::Plan;
+use self::plan::{HealthCheck, PLAN, Plan};
 use self::steps::Steps;
 use crate::nsctl::command::certs::{Authority, Pair};
 use crate::nsctl::exit_code::{EXIT_CONFLICT, EXIT_FAILED};
@@ -64,6 +64,13 @@ pub(crate) struct Init {
     #[arg(long)]
     client_tls: bool,
 
+    /// Hide the names of dead daemons from tag queries [default: off]
+    ///
+    /// tcp connects to each daemon, which ends one with TLS that runs its own event loop. pyro also shakes hands, which
+    /// runs the daemon's validateHandshake and clientDisconnect, and hides a daemon while it is too busy to respond
+    #[arg(long, value_name = "CHECK")]
+    health_check: Option<HealthCheck>,
+
     /// Directory for data and snapshots on each host [default: the node's own directory]
     #[arg(long, value_name = "PATH", value_parser = data_dir)]
     data_dir: Option<String>,
@@ -97,6 +104,7 @@ impl Init {
         let plan = Plan {
             client_tls: self.client_tls,
             data_dir: self.data_dir.clone(),
+            health_check: self.health_check.unwrap_or(HealthCheck::Off),
             founders: Node::founders(&self.hosts)?,
         };
         let nodes = &plan.founders;
@@ -125,6 +133,18 @@ impl Init {
             return Err(invalid(
                 "--client-tls: this cluster was set up without it, and its clients could not use the new node",
                 "leave out --client-tls; docs/tls.md describes how to move a cluster to TLS",
+            ));
+        }
+        if let Some(check) = self.health_check.filter(|it| *it != plan.health_check) {
+            let (check, planned) = (check.as_str(), plan.health_check.as_str());
+            return Err(invalid(
+                format!(
+                    "--health-check {check}: this cluster has {planned}, and all nodes need the same"
+                ),
+                &format!(
+                    "leave out --health-check, or set health-check = \"{check}\" in {} and on every node",
+                    admin.join(PLAN).display()
+                ),
             ));
         }
         plan.data_dir = self.data_dir.clone().or(plan.data_dir);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use clap::ValueEnum;
 use hearth_cli::Address;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
@@ -30,8 +31,34 @@ pub(super) struct Plan {
     pub(super) client_tls: bool,
     /// `None` stands for each node's own directory.
     pub(super) data_dir: Option<String>,
+    #[serde(default = "HealthCheck::of_earlier_releases")]
+    pub(super) health_check: HealthCheck,
     #[serde(rename = "founder", default)]
     pub(super) founders: Vec<Node>,
+}
+
+/// The values of `hearthd --health-check`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum HealthCheck {
+    Off,
+    Tcp,
+    Pyro,
+}
+
+impl HealthCheck {
+    /// Returns the check of a plan that names none: the release that wrote it gave every node this one.
+    const fn of_earlier_releases() -> Self {
+        Self::Pyro
+    }
+
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Off => "off",
+            Self::Tcp => "tcp",
+            Self::Pyro => "pyro",
+        }
+    }
 }
 
 impl Plan {

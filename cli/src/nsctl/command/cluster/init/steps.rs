@@ -68,6 +68,7 @@ impl<'a> Steps<'a> {
         if count > 1 && self.nodes.iter().any(Node::has_neighbours) {
             self.say("Nodes on one machine fail together.");
         }
+        self.health_checks();
         self.copy_and_start();
         self.step("Check the cluster. It forms when all nodes have started:");
         self.nsctl("cluster status");
@@ -101,6 +102,16 @@ impl<'a> Steps<'a> {
             ));
         }
         self.outcome(None)
+    }
+
+    /// Says what health checks do to daemons.
+    fn health_checks(&mut self) {
+        let check = self.plan.health_check.as_str();
+        self.say(format!(
+            "Health checks: {check} (--health-check). They hide the names of dead daemons from tag queries."
+        ));
+        self.say("  tcp connects to each daemon. That ends a daemon with TLS that runs its own event loop.");
+        self.say("  pyro runs each daemon's validateHandshake and clientDisconnect, and also hides a busy one.");
     }
 
     fn copy_and_start(&mut self) {
