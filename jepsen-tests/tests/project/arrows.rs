@@ -74,7 +74,7 @@ const CLI: &Arrows = &[
     ("main", "nsctl/command nsctl/legacy"),
 ];
 
-/// The front ends `autoclean`, `http` and `pyro` stand side by side on `service`, and only `node` knows them all.
+/// The front ends `health`, `http` and `pyro` stand side by side on `service`, and only `node` knows them all.
 const NODE: &Arrows = &[
     ("error", ""),
     ("metrics", ""),
@@ -88,8 +88,8 @@ const NODE: &Arrows = &[
     ("backups", "service settings"),
     ("offline", "service settings"),
     ("probe", "credentials network process service settings"),
-    ("health", "logging metrics probe service settings"),
     ("autoclean", "logging metrics probe service settings"),
+    ("health", "autoclean logging metrics probe service settings"),
     (
         "http",
         "credentials error logging metrics network process service settings",

@@ -1,29 +1,32 @@
-//! `NS_AUTOCLEAN`: removes entries whose objects are gone.
+//! `NS_AUTOCLEAN`: the policy of the health monitor that removes entries whose objects are gone.
 //!
-//! In each period the leader checks the address of every entry ([`crate::probe`]). An entry is removed if its address has
-//! failed for [`AutocleanConfig::grace`] or longer, fails once more right before, and the name was not registered
-//! again meanwhile, even with the same URI. When most checks fail, the [`guard`] keeps the entries. Entries without
-//! an address stay, and so do those whose check failed for a reason on this node, such as too many open files. In a
-//! cluster with members on several machines, entries with a loopback address or a unix socket stay as well: only the
-//! program's own machine could check them.
+//! The monitor finds the daemons, checks them, and reports to [`Autoclean`]. In each period, this module removes the
+//! entries whose daemon has taken no connection from any node for [`AutocleanConfig::grace`] or longer, and fails once
+//! more right before, unless the name was registered again meanwhile, even with the same URI. When most checks fail, the
+//! [`guard`] keeps the entries.
+//!
+//! A leased entry stays: its holder relies on the name until the lease's time is over. So do entries without an address,
+//! and those whose check failed for a reason on this node, such as too many open files. In a cluster with members on
+//! several machines, entries with a loopback address or a unix socket stay as well: only the program's own machine could
+//! check them.
 //!
 //! A new leader knows nothing of its predecessor's checks. Failures are also forgotten when the leader loses its
 //! majority, because its network may be the cause.
 
 mod guard;
-mod suspects;
+mod rounds;
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hearth_raft::Replica;
-use tokio::sync::watch;
+use hearth_storage::Revision;
+use parking_lot::Mutex;
 use tokio::time::MissedTickBehavior;
 
 use self::guard::{Tallies, Trust, Trusted};
-use self::suspects::Suspects;
+use self::rounds::Rounds;
 use crate::config::AutocleanConfig;
 use crate::logging::excerpt;
 use crate::metrics::Check;
@@ -31,7 +34,7 @@ use crate::probe::{Finding, Plan, Prober, Verdict};
 use crate::service::health::Address;
 use crate::service::{NAME_SERVER, Registered, Service, ServiceError};
 
-/// Maximum number of entries of one round. The next round continues behind them.
+/// Maximum number of entries that one round reads for those of daemons that are gone. The next one continues behind them.
 const ENTRY_COUNT_MAX: usize = 20_000;
 
 /// Maximum number of bytes of these entries, approximately.
@@ -53,234 +56,213 @@ const REMOVAL_COUNT_MAX: usize = 1000;
 /// Minimum interval between two log lines about the guard.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Names that are never checked: they belong to the name server itself.
+/// Names that are never removed: they belong to the name server itself.
 const EXEMPT: [&str; 2] = [NAME_SERVER, "Pyro.Daemon"];
 
-/// Runs a round in each period until `shutdown` turns true. `shakes_hands` is true if health checks do: a daemon with SSL
-/// logs a warning for a check that only connects.
-pub(crate) async fn run(
-    config: AutocleanConfig,
-    (prober, shakes_hands): (Arc<Prober>, bool),
-    service: Arc<Service>,
-    mut shutdown: watch::Receiver<bool>,
-) {
-    let mut autoclean = Autoclean {
-        config,
-        replica: service.replica().clone(),
-        service,
-        prober,
-        shakes_hands,
-        term: 0,
-        memory: Memory::default(),
-        alarm: None,
-        warned: None,
-    };
-    tokio::select! {
-        _ = shutdown.wait_for(|stop| *stop) => {}
-        never = autoclean.run() => match never {},
-    }
+/// Returns true if autoclean may remove this entry.
+pub(crate) fn covers(entry: &Registered) -> bool {
+    !entry.is_leased && !EXEMPT.contains(&entry.name.as_str())
 }
 
-struct Autoclean {
+/// Autoclean in one term of a leader.
+pub(crate) struct Autoclean<'a> {
     config: AutocleanConfig,
-    service: Arc<Service>,
-    /// For leadership and the other members.
-    replica: Replica,
-    prober: Arc<Prober>,
+    service: &'a Service,
+    prober: &'a Prober,
+    /// True if health checks do: a daemon with SSL logs a warning for a check that only connects.
     shakes_hands: bool,
-    /// The term in which `memory` was gathered.
     term: u64,
-    memory: Memory,
-    /// The reason for which the guard keeps entries.
-    alarm: Option<String>,
-    /// The time of the last warning with such a reason.
-    warned: Option<Instant>,
+    /// The daemons of the entries that it [`covers`].
+    daemons: Mutex<HashMap<Address, Daemon>>,
+}
+
+/// The monitor's news of a daemon.
+#[derive(Debug, Default)]
+struct Daemon {
+    name_count: usize,
+    /// The begin of the last check, and its finding.
+    last: Option<(Instant, Finding)>,
+    /// The begin of the first check in a row that has failed.
+    failed_since: Option<Instant>,
 }
 
 /// The results of earlier rounds.
 #[derive(Debug, Default)]
 struct Memory {
-    suspects: Suspects,
+    rounds: Rounds,
     /// Trust in the failures of addresses on this machine.
     near: Trusted,
     /// Trust in the failures of addresses on other machines.
     far: Trusted,
-    /// The begin of the last round.
-    last_round: Option<Instant>,
-    /// The begin of the round that had the first entries of the registry.
-    sweep_began: Option<Instant>,
-    /// The name at which the next round begins.
+    /// The name at which the next round begins to read.
     next: String,
 }
 
-impl Memory {
-    /// Takes the findings of the round that began at `now`. Returns the entries whose objects have been unreachable
-    /// for long enough.
-    fn judge(
-        &mut self,
-        mut entries: Vec<(Registered, Address)>,
-        findings: &HashMap<Address, Finding>,
-        now: Instant,
-        config: &AutocleanConfig,
-    ) -> Vec<(Registered, Address)> {
-        let patience = config.guard.unwrap_or(config.grace);
-        entries.retain(|(entry, address)| {
-            let finding = findings.get(address);
-            let verdict = finding.map(|finding| finding.verdict);
-            let is_far = finding.is_some_and(|finding| finding.is_far);
-            let trusted = if is_far { self.far } else { self.near };
-            let failed_since = self.suspects.note(entry, verdict, now);
-            failed_since.is_some_and(|since| trusted.gives_up(since, now, config.grace, patience))
-        });
-        entries
-    }
-
-    /// Ends the round that began at `began`. The next one begins at the name `next`, or at the first name.
-    fn turn_to(&mut self, next: Option<String>, began: Instant) {
-        let sweep_began = *self.sweep_began.get_or_insert(began);
-        if next.is_none() {
-            self.suspects.forget_unseen_since(sweep_began);
-            self.sweep_began = None;
-        }
-        self.next = next.unwrap_or_default();
-    }
+/// The report of the guard. Dropping it ends the alarm.
+struct Alarm<'a> {
+    service: &'a Service,
+    /// The reason for which the guard keeps entries.
+    text: Option<String>,
+    /// The time of the last warning with such a reason.
+    warned: Option<Instant>,
 }
 
-impl Autoclean {
-    async fn run(&mut self) -> Infallible {
+impl<'a> Autoclean<'a> {
+    pub(crate) fn new(
+        config: AutocleanConfig,
+        service: &'a Service,
+        prober: &'a Prober,
+        shakes_hands: bool,
+        term: u64,
+    ) -> Self {
+        Self {
+            config,
+            service,
+            prober,
+            shakes_hands,
+            term,
+            daemons: Mutex::default(),
+        }
+    }
+
+    /// Takes all daemons, each with the number of its entries that autoclean [`covers`].
+    pub(crate) fn replace(&self, name_counts: HashMap<Address, usize>) {
+        let mut daemons = self.daemons.lock();
+        daemons.retain(|address, _| name_counts.contains_key(address));
+        for (address, name_count) in name_counts {
+            daemons.entry(address).or_default().name_count = name_count;
+        }
+    }
+
+    /// Takes the daemon of a new entry. Its entries are counted by the next [`Self::replace`].
+    pub(crate) fn add(&self, address: Address) {
+        let mut daemons = self.daemons.lock();
+        let daemon = daemons.entry(address).or_default();
+        daemon.name_count = daemon.name_count.max(1);
+    }
+
+    /// Takes the finding of a check that began at `began`.
+    pub(crate) fn observe(&self, address: &Address, finding: Finding, began: Instant) {
+        if let Some(daemon) = self.daemons.lock().get_mut(address) {
+            daemon.last = Some((began, finding));
+            // A check that failed on this node proves nothing, neither now nor together with earlier ones.
+            let since = daemon.failed_since.unwrap_or(began);
+            daemon.failed_since = finding.verdict.is_failure().then_some(since);
+            self.count_check(finding);
+        }
+    }
+
+    /// Runs a round in each period.
+    pub(crate) async fn run(&self) -> Infallible {
         let period = self.config.period;
         let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + period, period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut memory = Memory::default();
+        let mut alarm = Alarm {
+            service: self.service,
+            text: None,
+            warned: None,
+        };
         loop {
             ticks.tick().await;
-            let status = self.replica.status();
-            let leads = status.leader == Some(status.node_id);
-            if !leads || status.term != self.term {
-                self.forget();
-                self.term = status.term;
-            }
-            if leads {
-                self.round().await;
-            }
-        }
-    }
-
-    /// Forgets all failures.
-    fn forget(&mut self) {
-        self.memory = Memory::default();
-        self.report(None);
-    }
-
-    /// Checks the next entries, and removes those whose objects are gone.
-    async fn round(&mut self) {
-        let began = Instant::now();
-        let gap_max = self.config.period + GAP_MAX;
-        let last = self.memory.last_round;
-        if last.is_some_and(|last| began.duration_since(last) > gap_max) {
-            self.forget();
-        }
-        self.memory.last_round = Some(began);
-        let (entries, next) = match self.next_entries().await {
-            Ok(part) => part,
-            Err(reason) => {
+            if let Err(reason) = self.round(&mut memory, &mut alarm).await {
                 tracing::warn!(%reason, "autoclean cannot read the names");
-                return;
             }
-        };
-        let mut name_counts: HashMap<Address, usize> = HashMap::new();
-        for (_, address) in &entries {
-            *name_counts.entry(address.clone()).or_default() += 1;
         }
-        let addresses = name_counts.keys().cloned().collect();
-        let findings = self.check_all(addresses, self.config.period).await;
-        tracing::debug!(
-            names = entries.len(),
-            addresses = name_counts.len(),
-            checked = findings.len(),
-            milliseconds = began.elapsed().as_millis(),
-            "autoclean has checked the names"
-        );
+    }
+
+    fn replica(&self) -> &Replica {
+        self.service.replica()
+    }
+
+    /// Judges the latest checks, and removes the next entries whose objects are gone.
+    async fn round(&self, memory: &mut Memory, alarm: &mut Alarm<'_>) -> Result<(), ServiceError> {
+        let AutocleanConfig { period, grace, .. } = self.config;
+        let patience = self.config.guard.unwrap_or(grace);
         if !self.still_leads().await {
-            self.forget();
-            return;
+            *memory = Memory::default();
+            alarm.set(None);
+            return Ok(());
         }
-        let mut tallies = Tallies::default();
-        for (address, finding) in &findings {
-            let name_count = name_counts.get(address).copied().unwrap_or_default();
-            tallies.add(*finding, name_count);
+        let latest = Revision::end_of(self.replica().status().last_applied);
+        let now = Instant::now();
+        if memory.rounds.gap(now) > period + GAP_MAX {
+            *memory = Memory::default();
         }
-        self.trust(&tallies, began).await;
-        let gone = self.memory.judge(entries, &findings, began, &self.config);
-        self.memory.turn_to(next, began);
-        self.remove(gone).await;
-    }
+        memory.rounds.add(now, latest, grace.max(patience));
 
-    /// Returns the next entries that have an address, and the name at which the round after this one begins. `None`:
-    /// at the first one.
-    async fn next_entries(
-        &self,
-    ) -> Result<(Vec<(Registered, Address)>, Option<String>), ServiceError> {
-        let with_address = |entry: Registered| {
-            let (address, _) = Address::of(&entry.uri)?;
-            (!EXEMPT.contains(&entry.name.as_str())).then_some((entry, address))
+        let (tallies, mut failures) = survey(&self.daemons.lock());
+        let (near, far) = self.trust(&tallies, alarm).await;
+        memory.near.follow(near, now);
+        memory.far.follow(far, now);
+        let (near, far) = (memory.near, memory.far);
+        let gives_up = |since, is_far| {
+            let trusted = if is_far { far } else { near };
+            trusted.gives_up(since, now, grace, patience)
         };
-        let (from, bounds) = (self.memory.next.clone(), (ENTRY_COUNT_MAX, ENTRIES_LEN_MAX));
-        self.service.sweep(from, bounds, with_address).await
-    }
-
-    /// Checks the addresses for which no health check is younger than `age_max`.
-    async fn check_all(
-        &self,
-        addresses: Vec<Address>,
-        age_max: Duration,
-    ) -> HashMap<Address, Finding> {
-        let patience = self.config.probe_timeout;
-        let plan = Plan {
-            shakes_hands: self.shakes_hands,
-            patience,
-            is_spread: self.prober.is_spread(&self.replica, patience).await,
-        };
-        let findings = self
-            .prober
-            .check_all(addresses, plan, age_max, ROUND_DURATION_MAX)
-            .await;
-        for finding in findings.values() {
-            self.service.metrics().checks.add(match finding.verdict {
-                Verdict::Alive => Check::Alive,
-                Verdict::Refused | Verdict::Silent => Check::Unreachable,
-                Verdict::Hindered(_) | Verdict::Unclear => Check::Unclear,
-            });
+        let failed_count = failures.len();
+        failures.retain(|_, (since, is_far)| gives_up(*since, *is_far));
+        tracing::debug!(
+            failed = failed_count,
+            given_up = failures.len(),
+            milliseconds = now.elapsed().as_millis(),
+            "autoclean has judged the daemons"
+        );
+        if failures.is_empty() {
+            return Ok(());
         }
-        findings
+
+        let is_lost = move |entry: Registered| {
+            let (address, _) = Address::of(&entry.uri).filter(|_| covers(&entry))?;
+            let is_far = failures.get(&address)?.1;
+            Some((entry, address, is_far))
+        };
+        let (from, bounds) = (memory.next.clone(), (ENTRY_COUNT_MAX, ENTRIES_LEN_MAX));
+        let (mut gone, next) = self.service.sweep(from, bounds, is_lost).await?;
+        memory.next = next.unwrap_or_default();
+        gone.retain(|(entry, _, is_far)| {
+            let since = memory.rounds.first_with(entry.revision);
+            since.is_some_and(|since| gives_up(since, *is_far))
+        });
+        let gone = gone.into_iter().map(|(entry, address, _)| (entry, address));
+        self.remove(gone.collect()).await;
+        Ok(())
     }
 
-    /// Returns true if a majority confirms that this node leads in the term in which the round began.
+    fn count_check(&self, finding: Finding) {
+        self.service.metrics().checks.add(match finding.verdict {
+            Verdict::Alive => Check::Alive,
+            Verdict::Refused | Verdict::Silent => Check::Unreachable,
+            Verdict::Hindered(_) | Verdict::Unclear => Check::Unclear,
+        });
+    }
+
+    /// Returns true if a majority confirms that this node leads in its term.
     async fn still_leads(&self) -> bool {
-        let confirmed = self.replica.read_barrier(CONFIRMATION_DURATION_MAX).await;
-        let status = self.replica.status();
+        let confirmed = self.replica().read_barrier(CONFIRMATION_DURATION_MAX).await;
+        let status = self.replica().status();
         confirmed.is_ok() && status.leader == Some(status.node_id) && status.term == self.term
     }
 
-    /// Decides how far the failures of the round that began at `now` are trusted, and reports if most checks failed.
-    async fn trust(&mut self, tallies: &Tallies, now: Instant) {
-        let (near, far) = match self.config.guard {
-            None => (Trust::Full, Trust::Full),
-            Some(patience) => {
-                let mut trust = tallies.trust(false);
-                if trust.0.min(trust.1) == Trust::None && self.others_answer().await {
-                    trust = tallies.trust(true);
-                }
-                self.report(tallies.alarm(trust, patience));
-                trust
-            }
+    /// Returns the trust in the failures on this machine and on others, and reports if most checks have failed.
+    async fn trust(&self, tallies: &Tallies, alarm: &mut Alarm<'_>) -> (Trust, Trust) {
+        let Some(patience) = self.config.guard else {
+            return (Trust::Full, Trust::Full);
         };
-        self.memory.near.follow(near, now);
-        self.memory.far.follow(far, now);
+        let mut trust = tallies.trust(false);
+        if trust.0.min(trust.1) == Trust::None && self.others_answer().await {
+            trust = tallies.trust(true);
+        }
+        alarm.set(tallies.alarm(trust, patience));
+        trust
     }
 
     /// Returns true if another node on another machine answers.
     async fn others_answer(&self) -> bool {
-        let status = self.replica.cluster_status(CONFIRMATION_DURATION_MAX).await;
+        let status = self
+            .replica()
+            .cluster_status(CONFIRMATION_DURATION_MAX)
+            .await;
         let Ok(status) = status else {
             return false;
         };
@@ -296,28 +278,6 @@ impl Autoclean {
         false
     }
 
-    /// Reports the reason for which the guard keeps entries, or that it keeps none.
-    fn report(&mut self, alarm: Option<String>) {
-        if alarm == self.alarm {
-            return;
-        }
-        match &alarm {
-            Some(text) if self.alarm.is_none() => {
-                let is_due = |warned: Instant| warned.elapsed() >= WARN_INTERVAL;
-                if self.warned.is_none_or(is_due) {
-                    tracing::warn!("{text}");
-                    self.warned = Some(Instant::now());
-                }
-            }
-            Some(_) => {}
-            None => tracing::info!("the guard of autoclean keeps no entries any more"),
-        }
-        self.service.metrics().set_guarded(alarm.is_some());
-        self.replica
-            .set_alarms("autoclean", alarm.iter().cloned().collect());
-        self.alarm = alarm;
-    }
-
     /// Removes the entries whose address fails once more.
     async fn remove(&self, mut gone: Vec<(Registered, Address)>) {
         if gone.is_empty() {
@@ -325,7 +285,19 @@ impl Autoclean {
         }
         let addresses: HashSet<Address> = gone.iter().map(|(_, address)| address.clone()).collect();
         let addresses = addresses.into_iter().collect();
-        let findings = self.check_all(addresses, Duration::ZERO).await;
+        let patience = self.config.probe_timeout;
+        let plan = Plan {
+            shakes_hands: self.shakes_hands,
+            patience,
+            is_spread: self.prober.is_spread(self.replica(), patience).await,
+        };
+        let findings = self
+            .prober
+            .check_all(addresses, plan, ROUND_DURATION_MAX)
+            .await;
+        for finding in findings.values() {
+            self.count_check(*finding);
+        }
         gone.retain(|(_, address)| {
             let finding = findings.get(address);
             finding.is_some_and(|finding| finding.verdict.is_failure())
@@ -341,6 +313,85 @@ impl Autoclean {
                 tracing::warn!(%reason, "autoclean cannot remove entries");
                 return;
             }
+        }
+    }
+}
+
+/// Counts the last checks. Also returns the daemons whose failure these numbers can judge, each with its begin and whether
+/// it is on another machine: those that failed before all others were last checked. A check from before a network was
+/// cut says nothing about the failures since.
+fn survey(daemons: &HashMap<Address, Daemon>) -> (Tallies, HashMap<Address, (Instant, bool)>) {
+    let checks = daemons.values().filter_map(|daemon| daemon.last);
+    let oldest = checks.map(|(began, _)| began).min();
+    let (mut tallies, mut failures) = (Tallies::default(), HashMap::new());
+    for (address, daemon) in daemons {
+        let Some((_, finding)) = daemon.last else {
+            continue;
+        };
+        tallies.add(finding, daemon.name_count);
+        if let Some(since) = daemon.failed_since.filter(|since| Some(*since) <= oldest) {
+            failures.insert(address.clone(), (since, finding.is_far));
+        }
+    }
+    (tallies, failures)
+}
+
+impl Alarm<'_> {
+    /// Reports the reason for which the guard keeps entries, or that it keeps none.
+    fn set(&mut self, text: Option<String>) {
+        if text == self.text {
+            return;
+        }
+        match &text {
+            Some(text) if self.text.is_none() => {
+                let is_due = |warned: Instant| warned.elapsed() >= WARN_INTERVAL;
+                if self.warned.is_none_or(is_due) {
+                    tracing::warn!("{text}");
+                    self.warned = Some(Instant::now());
+                }
+            }
+            Some(_) => {}
+            None => tracing::info!("the guard of autoclean keeps no entries any more"),
+        }
+        self.service.metrics().set_guarded(text.is_some());
+        let alarms = text.iter().cloned().collect();
+        self.service.replica().set_alarms("autoclean", alarms);
+        self.text = text;
+    }
+}
+
+impl Drop for Alarm<'_> {
+    fn drop(&mut self) {
+        self.set(None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_counts_once_all_other_daemons_were_checked_after_it() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let daemon = |port, checked, verdict: Verdict| {
+            let finding = Finding {
+                verdict,
+                is_far: true,
+            };
+            let daemon = Daemon {
+                name_count: 1,
+                last: Some((at(checked), finding)),
+                failed_since: verdict.is_failure().then(|| at(10)),
+            };
+            (Address::Tcp("host".to_owned(), port), daemon)
+        };
+        for (other_checked, failure_count) in [(9, 0), (11, 1)] {
+            let daemons = [
+                daemon(1, 40, Verdict::Silent),
+                daemon(2, other_checked, Verdict::Alive),
+            ];
+            assert_eq!(survey(&daemons.into()).1.len(), failure_count);
         }
     }
 }

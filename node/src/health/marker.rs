@@ -32,6 +32,8 @@ pub(super) struct Marker<'a> {
     context: &'a Context,
     term: u64,
     wanted: Mutex<BTreeMap<String, Option<HealthMark>>>,
+    /// The changes that were proposed, and not seen applied yet. A write that has timed out may still be applied.
+    proposed: Mutex<BTreeMap<String, Change>>,
 }
 
 impl<'a> Marker<'a> {
@@ -40,11 +42,15 @@ impl<'a> Marker<'a> {
             context,
             term,
             wanted: Mutex::default(),
+            proposed: Mutex::default(),
         }
     }
 
-    /// Gives `target` this state, unless it has it already.
+    /// Gives `target` this state, unless it has it already, or health checks are off.
     pub(super) fn want(&self, target: String, state: Health, reason: &str) {
+        if self.context.config.check.is_none() {
+            return;
+        }
         let since = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
@@ -56,11 +62,20 @@ impl<'a> Marker<'a> {
         self.wanted.lock().insert(target, mark);
     }
 
+    /// Writes the marks that are wanted. Without health checks, drops those of earlier ones.
     pub(super) async fn run(&self) -> Infallible {
+        let mut marks = self.context.replica().health_marks();
+        while self.context.config.check.is_none() {
+            if marks.wait_for(|it| !it.is_empty()).await.is_ok() {
+                self.drop_all().await;
+            }
+            sleep(GATHER_DURATION).await;
+        }
         let (mut log, mut failed) = (TransitionLog::new(), None);
         loop {
             sleep(GATHER_DURATION).await;
             log.end_period_if_due();
+            self.report_applied(&mut log);
             match self.write(&mut log).await {
                 Ok(false) => {}
                 Ok(true) => failed = None,
@@ -112,22 +127,36 @@ impl<'a> Marker<'a> {
             .iter()
             .map(|it| (it.target.clone(), it.mark.clone()))
             .collect();
-        let service = &self.context.service;
-        service
-            .mark_health(marks, Instant::now() + WRITE_DURATION_MAX)
-            .await?;
-        for change in &changes {
-            log.add(change);
-            service
-                .metrics()
-                .transitions
-                .add(match Health::of(change.mark.as_ref()) {
-                    Health::Healthy => Transition::Healthy,
-                    Health::Unhealthy => Transition::Unhealthy,
-                    Health::Unknown => Transition::Unknown,
-                });
+        let deadline = Instant::now() + WRITE_DURATION_MAX;
+        let written = self.context.service.mark_health(marks, deadline).await;
+        if matches!(written, Ok(()) | Err(WriteError::Unknown(_))) {
+            let changes = changes.into_iter().map(|it| (it.target.clone(), it));
+            self.proposed.lock().extend(changes);
         }
-        Ok(true)
+        self.report_applied(log);
+        if written.is_ok() {
+            // All earlier writes of this node are decided by now.
+            self.proposed.lock().clear();
+        }
+        written.map(|()| true)
+    }
+
+    /// Logs and counts the proposed changes that have been applied.
+    fn report_applied(&self, log: &mut TransitionLog) {
+        let (marks, metrics) = (self.context.marks(), self.context.service.metrics());
+        self.proposed.lock().retain(|target, change| {
+            let state = Health::of(change.mark.as_ref());
+            if Health::of(marks.get(target)) != state {
+                return true;
+            }
+            log.add(change);
+            metrics.transitions.add(match state {
+                Health::Healthy => Transition::Healthy,
+                Health::Unhealthy => Transition::Unhealthy,
+                Health::Unknown => Transition::Unknown,
+            });
+            false
+        });
     }
 
     fn take_changes(&self) -> Vec<Change> {

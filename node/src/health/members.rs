@@ -21,7 +21,7 @@ use super::{Context, ROLE_INTERVAL};
 use crate::config::{HealthCheck, HealthConfig};
 use crate::probe::{CHECK_COUNT_MAX, Outcome, Plan, patiently};
 use crate::service::addresses;
-use crate::service::health::Address;
+use crate::service::health::{Address, Health, object_target};
 
 /// Time between two comparisons of the settings, and the longest time that one waits for an answer.
 const SETTINGS_INTERVAL: Duration = Duration::from_secs(2);
@@ -131,11 +131,28 @@ async fn check(context: &Context, mut plan: Plan, mut doubts: Doubts) -> Vec<Out
             context.prober.check(&address, &objects, plan),
         )
         .await;
-        let outcome = report.map_or(Outcome::Unknown, |report| report.outcome);
+        let outcome = match report {
+            Some(report) if report.is_cut_short => {
+                Outcome::Alive(still_missing(context, &address, objects))
+            }
+            Some(report) => report.outcome,
+            None => Outcome::Unknown,
+        };
         context.count_check(&outcome);
         outcome
     };
     join_all(doubts.into_iter().map(check)).await
+}
+
+/// Returns those of `objects` that are marked as missing: a daemon that has not told in time has not brought them back.
+fn still_missing(
+    context: &Context,
+    address: &Address,
+    mut objects: BTreeSet<String>,
+) -> BTreeSet<String> {
+    let (marks, location) = (context.marks(), address.to_string());
+    objects.retain(|it| Health::of(marks.get(&object_target(&location, it))) == Health::Unhealthy);
+    objects
 }
 
 /// Lets the other nodes check daemons.

@@ -4,6 +4,8 @@
 //! with those of other nodes (`members`), and `marker` writes what differs from the replicated marks. The marks are the
 //! only state that outlasts a leader, so a new one writes nothing unless it finds something else.
 //!
+//! The same checks serve [`crate::autoclean`]. With autoclean alone, they only connect, and no mark is written.
+//!
 //! The settings of the leader decide. Every node answers its questions, and a leader without checks drops all marks.
 
 mod alarms;
@@ -25,7 +27,8 @@ use tokio::time::sleep;
 
 use self::alarms::Alarms;
 use self::marker::Marker;
-use crate::config::HealthConfig;
+use crate::autoclean::Autoclean;
+use crate::config::{AutocleanConfig, HealthCheck, HealthConfig};
 use crate::metrics::{Census, Check};
 use crate::probe::{Outcome, Prober};
 use crate::service::Service;
@@ -37,7 +40,8 @@ const ROLE_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 struct Context {
     config: HealthConfig,
-    prober: Arc<Prober>,
+    autoclean: Option<AutocleanConfig>,
+    prober: Prober,
     service: Arc<Service>,
     alarms: Alarms,
 }
@@ -46,13 +50,15 @@ struct Context {
 /// `shutdown` turns true.
 pub(crate) fn run(
     config: HealthConfig,
-    prober: Arc<Prober>,
+    autoclean: Option<AutocleanConfig>,
+    prober: Prober,
     service: Arc<Service>,
     mut shutdown: watch::Receiver<bool>,
 ) -> impl Future<Output = ()> {
     let context = Arc::new(Context {
         alarms: Alarms::new(service.replica().clone()),
         config,
+        autoclean,
         prober,
         service,
     });
@@ -76,6 +82,32 @@ impl Context {
         Arc::clone(&self.replica().health_marks().borrow())
     }
 
+    /// Returns true if this node checks daemons while it leads.
+    fn has_checks(&self) -> bool {
+        self.config.check.is_some() || self.autoclean.is_some()
+    }
+
+    fn shakes_hands(&self) -> bool {
+        self.config.check == Some(HealthCheck::Pyro)
+    }
+
+    /// Returns the time between two checks of a daemon.
+    fn interval(&self) -> Duration {
+        match (self.config.check, self.autoclean) {
+            (None, Some(autoclean)) => autoclean.period,
+            (Some(_), Some(autoclean)) => autoclean.period.min(self.config.interval),
+            (_, None) => self.config.interval,
+        }
+    }
+
+    /// Returns the timeout of a check.
+    fn patience(&self) -> Duration {
+        match (self.config.check, self.autoclean) {
+            (None, Some(autoclean)) => autoclean.probe_timeout,
+            _ => self.config.patience(),
+        }
+    }
+
     /// Returns the term if this node leads.
     fn led_term(&self) -> Option<u64> {
         let status = self.replica().status();
@@ -94,7 +126,7 @@ impl Context {
     async fn take_turns(&self) -> Infallible {
         let mut marks = self.replica().health_marks();
         loop {
-            if self.config.check.is_none() && marks.wait_for(|it| !it.is_empty()).await.is_err() {
+            if !self.has_checks() && marks.wait_for(|it| !it.is_empty()).await.is_err() {
                 return pending().await;
             }
             if let Some(term) = self.led_term() {
@@ -117,12 +149,28 @@ impl Context {
     /// Runs the checks. Without checks, drops the marks of earlier ones and returns.
     async fn lead(&self, term: u64) {
         let marker = Marker::new(self, term);
-        if self.config.check.is_none() {
+        if !self.has_checks() {
             return marker.drop_all().await;
         }
+        let autoclean = self.autoclean.map(|config| {
+            Autoclean::new(
+                config,
+                &self.service,
+                &self.prober,
+                self.shakes_hands(),
+                term,
+            )
+        });
+        let cleaning = async {
+            match &autoclean {
+                Some(autoclean) => autoclean.run().await,
+                None => pending().await,
+            }
+        };
         tokio::select! {
             never = marker.run() => match never {},
-            never = monitor::run(self, &marker) => match never {},
+            never = cleaning => match never {},
+            never = monitor::run(self, &marker, autoclean.as_ref()) => match never {},
         }
     }
 

@@ -26,8 +26,8 @@ use super::daemon::{DOUBTED_LEN_MAX, Judgement, Opinions, Record};
 use super::marker::Marker;
 use super::members::{self, Answers, Doubts};
 use super::targets::{self, Daemons, Update};
-use crate::config::HealthCheck;
-use crate::probe::{CHECK_COUNT_MAX, FEW, Finding, Outcome, Plan, Report, Verdict};
+use crate::autoclean::Autoclean;
+use crate::probe::{CHECK_COUNT_MAX, FEW, Failure, Finding, Outcome, Plan, Report, Verdict};
 use crate::service::health::{Address, Health, object_target, split_target};
 
 /// Maximum number of checks that have begun. Some of them wait only for other nodes.
@@ -53,12 +53,16 @@ const MISSING_OBJECT: &str = "the daemon does not have the object";
 
 const _: () = assert!(DOUBTED_LEN_MAX <= members::OBJECTS_LEN_MAX);
 
-/// Checks all daemons, and tells `marker` the results.
-pub(super) async fn run(context: &Context, marker: &Marker<'_>) -> Infallible {
+/// Checks all daemons, and tells `marker` and `autoclean` the results.
+pub(super) async fn run(
+    context: &Context,
+    marker: &Marker<'_>,
+    autoclean: Option<&Autoclean<'_>>,
+) -> Infallible {
     let look = || {
         context
             .prober
-            .is_spread(context.replica(), context.config.patience())
+            .is_spread(context.replica(), context.patience())
     };
     let is_spread = AtomicBool::new(look().await);
     let keep_looking = async {
@@ -71,13 +75,14 @@ pub(super) async fn run(context: &Context, marker: &Marker<'_>) -> Infallible {
     let monitor = Monitor {
         context,
         marker,
+        autoclean,
         daemons: HashMap::new(),
         far_answer: None,
         far_count: 0,
     };
     tokio::select! {
         never = keep_looking => never,
-        never = targets::follow(context, sender) => never,
+        never = targets::follow(context, autoclean, sender) => never,
         never = monitor.run(updates, &is_spread) => never,
     }
 }
@@ -118,6 +123,7 @@ struct Done {
 struct Monitor<'a> {
     context: &'a Context,
     marker: &'a Marker<'a>,
+    autoclean: Option<&'a Autoclean<'a>>,
     daemons: HashMap<Address, Daemon>,
     /// The begin of the latest check that another machine has answered.
     far_answer: Option<Instant>,
@@ -131,8 +137,8 @@ impl<'a> Monitor<'a> {
         mut updates: mpsc::Receiver<Update>,
         is_spread: &AtomicBool,
     ) -> Infallible {
-        let config = self.context.config;
-        let mut ticks = tokio::time::interval((config.interval / 20).clamp(TICK_MIN, TICK_MAX));
+        let mut ticks =
+            tokio::time::interval((self.context.interval() / 20).clamp(TICK_MIN, TICK_MAX));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut running = FuturesUnordered::new();
         loop {
@@ -144,8 +150,8 @@ impl<'a> Monitor<'a> {
                 },
                 _ = ticks.tick() => {
                     let plan = Plan {
-                        shakes_hands: config.check == Some(HealthCheck::Pyro),
-                        patience: self.context.config.patience(),
+                        shakes_hands: self.context.shakes_hands(),
+                        patience: self.context.patience(),
                         is_spread: is_spread.load(Ordering::Relaxed),
                     };
                     self.guard();
@@ -173,7 +179,7 @@ impl<'a> Monitor<'a> {
         }
         self.daemons.retain(|address, _| all.contains_key(address));
         let count = u32::try_from(all.len()).unwrap_or(u32::MAX);
-        let spread = (START_PACE * count).min(self.context.config.interval);
+        let spread = (START_PACE * count).min(self.context.interval());
         for (address, objects) in all {
             self.daemon(address, spread).objects = Arc::new(objects);
         }
@@ -310,7 +316,6 @@ impl<'a> Monitor<'a> {
             return;
         };
         let (marks, location) = (self.context.marks(), address.to_string());
-        self.context.prober.share(address, report.finding);
         let has_answer = report.place.is_some() || report.finding.verdict == Verdict::Refused;
         if report.finding.is_far && has_answer {
             self.far_answer = self.far_answer.max(Some(done.began));
@@ -325,6 +330,13 @@ impl<'a> Monitor<'a> {
                 .collect(),
             are_needed: answers.has_second_voter,
         });
+        if let Some(autoclean) = self.autoclean {
+            let was_hung = marks
+                .get(&location)
+                .is_some_and(|mark| mark.reason == Failure::Hung.as_str());
+            let finding = for_autoclean(report.finding, opinions.as_ref(), was_hung);
+            autoclean.observe(address, finding, done.began);
+        }
         let is_marked = |object: &str| {
             Health::of(marks.get(&object_target(&location, object))) == Health::Unhealthy
         };
@@ -332,7 +344,7 @@ impl<'a> Monitor<'a> {
         let judgement = daemon
             .record
             .judge(report.outcome, opinions, state, is_marked);
-        let pause = daemon.record.pause(self.context.config.interval);
+        let pause = daemon.record.pause(self.context.interval());
         daemon.due = Some(done.began + pause.mul_f64(rand::random_range(JITTER_MIN..=1.0)));
         if daemon.record.miss_count() == 1 {
             // The network may have failed between the connection and the response.
@@ -358,6 +370,8 @@ impl<'a> Monitor<'a> {
                 self.marker
                     .want(location, Health::Unhealthy, failure.as_str())
             }
+            // A fault of this node says nothing about the daemon.
+            Judgement::Unknown if matches!(report.finding.verdict, Verdict::Hindered(_)) => {}
             Judgement::Unknown => self.marker.want(location, Health::Unknown, ""),
             Judgement::Healthy(missing) => {
                 let prefix = object_target(&location, "");
@@ -397,7 +411,7 @@ impl<'a> Monitor<'a> {
             miss_count > 2 && !matches!(verdict, Verdict::Alive | Verdict::Refused)
         };
         let mut alarm = None;
-        if self.far_count > FEW && far.clone().all(is_lost) {
+        if self.context.config.check.is_some() && self.far_count > FEW && far.clone().all(is_lost) {
             let marks = self.context.marks();
             let mut kept =
                 far.filter(|(at, ..)| Health::of(marks.get(&at.to_string())) != Health::Unhealthy);
@@ -446,7 +460,9 @@ async fn check(
             None => own.await,
         }
     };
-    context.count_check(&report.outcome);
+    if context.config.check.is_some() {
+        context.count_check(&report.outcome);
+    }
     let answers = match question.filter(|_| !is_sound(&report)) {
         Some((answers, position)) => Some((answers.await, position)),
         None => None,
@@ -461,6 +477,23 @@ async fn check(
     }
     reports.push((address, Some(report)));
     (reports, answers)
+}
+
+/// Returns this node's finding, unless something else shows that the daemon's process exists. `was_hung` is true if its
+/// mark says so, which outlasts the node that had a connection to it: a full queue is silent, and an exit is a refusal.
+fn for_autoclean(own: Finding, opinions: Option<&Opinions>, was_hung: bool) -> Finding {
+    let has_connected = |outcome: &Outcome| {
+        matches!(
+            outcome,
+            Outcome::Alive(_) | Outcome::Failed(Failure::Hung | Failure::Closed)
+        )
+    };
+    let verdict = match own.verdict {
+        _ if opinions.is_some_and(|it| it.outcomes.iter().any(has_connected)) => Verdict::Alive,
+        Verdict::Silent if was_hung => Verdict::Unclear,
+        verdict => verdict,
+    };
+    Finding { verdict, ..own }
 }
 
 /// Returns true if the daemon has answered, and misses no object.

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::Context;
 use super::alarms::Topic;
-use crate::config::HealthCheck;
+use crate::autoclean::{Autoclean, covers};
 use crate::logging::excerpt;
 use crate::metrics::Census;
 use crate::service::health::{Address, Health};
@@ -90,9 +90,13 @@ impl Targets {
 }
 
 /// Sends all targets, and then the news about them.
-pub(super) async fn follow(context: &Context, updates: mpsc::Sender<Update>) -> Infallible {
+pub(super) async fn follow(
+    context: &Context,
+    autoclean: Option<&Autoclean<'_>>,
+    updates: mpsc::Sender<Update>,
+) -> Infallible {
     loop {
-        if let Err(reason) = scan_and_follow(context, &updates).await {
+        if let Err(reason) = scan_and_follow(context, autoclean, &updates).await {
             tracing::warn!(%reason, "health checks cannot read the names");
             sleep(CONFIRMATION_DURATION_MAX).await;
         }
@@ -102,6 +106,7 @@ pub(super) async fn follow(context: &Context, updates: mpsc::Sender<Update>) -> 
 /// Scans the registry, and follows the history until the next scan is due.
 async fn scan_and_follow(
     context: &Context,
+    autoclean: Option<&Autoclean<'_>>,
     updates: &mpsc::Sender<Update>,
 ) -> Result<(), ServiceError> {
     let replica = context.replica();
@@ -119,11 +124,14 @@ async fn scan_and_follow(
         replica.health_marks(),
         replica.latest_event()?,
     );
-    let mut targets = scan(context).await?;
+    let (mut targets, name_counts) = scan(context).await?;
+    if let Some(autoclean) = autoclean {
+        autoclean.replace(name_counts);
+    }
     let pause = (began.elapsed() * SCAN_PAUSE_FACTOR).clamp(SCAN_PAUSE_MIN, SCAN_PAUSE_MAX);
     let alarm = targets.is_cut.then(|| {
         format!(
-            "health checks cover only {DAEMON_COUNT_MAX} daemons and {OBJECT_COUNT_MAX} objects, and the names point to \
+            "health checks and autoclean cover only {DAEMON_COUNT_MAX} daemons and {OBJECT_COUNT_MAX} objects, and the names point to \
              more: remove those that are no longer used"
         )
     });
@@ -131,10 +139,11 @@ async fn scan_and_follow(
     let _ = updates.send(Update::All(targets.daemons.clone())).await;
     let mut seen = scanned;
     loop {
-        sleep(POLL_INTERVAL).await;
+        sleep(POLL_INTERVAL.min(context.interval())).await;
         let latest = replica.latest_event()?;
         if seen < latest {
-            let registered = read_history(context, &mut seen, latest, &mut targets).await?;
+            let registered =
+                read_history(context, autoclean, &mut seen, latest, &mut targets).await?;
             let _ = updates.send(Update::Registered(registered)).await;
         }
         let has_changed = scanned != latest || marks.has_changed().unwrap_or(true);
@@ -147,36 +156,58 @@ async fn scan_and_follow(
 /// Returns the targets of the next registrations after `seen`, and adds them to `targets`.
 async fn read_history(
     context: &Context,
+    autoclean: Option<&Autoclean<'_>>,
     seen: &mut EventId,
     latest: EventId,
     targets: &mut Targets,
 ) -> Result<Daemons, ServiceError> {
     // The next scan finds what the history has lost.
     let read = context.service.registered_after(*seen, READ_BOUNDS).await?;
-    let (uris, upto) = read.unwrap_or((Vec::new(), latest));
+    let (entries, upto) = read.unwrap_or((Vec::new(), latest));
     *seen = if upto == *seen { latest } else { upto };
     let mut registered = Daemons::new();
-    for (address, object) in uris.iter().filter_map(|uri| Address::of(uri)) {
+    for entry in entries
+        .iter()
+        .filter(|it| context.config.check.is_some() || covers(it))
+    {
+        let Some((address, object)) = Address::of(&entry.uri) else {
+            continue;
+        };
         let object = asked_for(context, object);
         if targets.add(&address, object.as_deref()) {
+            if let Some(autoclean) = autoclean.filter(|_| covers(entry)) {
+                autoclean.add(address.clone());
+            }
             registered.entry(address).or_default().extend(object);
         }
     }
     Ok(registered)
 }
 
-/// Returns the targets of all names, and counts the names for the metrics.
-async fn scan(context: &Context) -> Result<Targets, ServiceError> {
+/// Returns the targets of all names, and for each daemon the number of names that autoclean covers. Counts the names for
+/// the metrics.
+async fn scan(context: &Context) -> Result<(Targets, HashMap<Address, usize>), ServiceError> {
+    let (has_health, mut name_counts) = (context.config.check.is_some(), HashMap::new());
     let (mut targets, mut census) = (Targets::default(), Census::default());
     census.counts = Health::ALL.map(|state| (state.as_str(), 0)).into();
     let mut next = Some(String::new());
     while let Some(from) = next {
         let view = context.service.health_view();
-        let examine = move |it: Registered| Some((Address::of(&it.uri), view.of(&it.uri), it.name));
+        let examine = move |it: Registered| {
+            let is_covered = covers(&it);
+            (has_health || is_covered)
+                .then(|| (Address::of(&it.uri), view.of(&it.uri), it.name, is_covered))
+        };
         let (part, behind) = context.service.sweep(from, READ_BOUNDS, examine).await?;
-        for (target, health, name) in part {
+        for (target, health, name, is_covered) in part {
             if let Some((address, object)) = target {
                 targets.add(&address, asked_for(context, object).as_deref());
+                if is_covered
+                    && context.autoclean.is_some()
+                    && targets.daemons.contains_key(&address)
+                {
+                    *name_counts.entry(address).or_default() += 1;
+                }
             }
             *census.counts.entry(health.state.as_str()).or_default() += 1;
             if health.state == Health::Unhealthy && census.unhealthy.len() < SERIES_COUNT_MAX {
@@ -191,14 +222,15 @@ async fn scan(context: &Context) -> Result<Targets, ServiceError> {
         }
         next = behind;
     }
-    *context.service.metrics().census.lock() = census;
-    Ok(targets)
+    if has_health {
+        *context.service.metrics().census.lock() = census;
+    }
+    Ok((targets, name_counts))
 }
 
 /// Returns `object` if checks ask for it.
 fn asked_for(context: &Context, object: String) -> Option<String> {
-    (context.config.check == Some(HealthCheck::Pyro) && object.len() <= OBJECT_LEN_MAX)
-        .then_some(object)
+    (context.shakes_hands() && object.len() <= OBJECT_LEN_MAX).then_some(object)
 }
 
 #[cfg(test)]

@@ -22,9 +22,8 @@ use tokio::task::{Id, JoinSet};
 use self::announce::{Announcement, Discovery, SHUT_DOWN, uri_at};
 use self::reload::Reload;
 use self::service_manager::ServiceManager;
-use crate::autoclean;
 use crate::backups;
-use crate::config::{Bind, HealthCheck, Nat, NodeConfig, ReadMode, StorageLocation};
+use crate::config::{Bind, Nat, NodeConfig, ReadMode, StorageLocation};
 use crate::credentials::tls;
 use crate::discovery::{Reply, Responder};
 use crate::error::NodeError;
@@ -543,19 +542,10 @@ fn spawn_helpers(
         let task = audit.attend(replica.clone(), withdrawn.clone());
         tasks.spawn("audit log", task);
     }
-    let prober = Arc::new(Prober::new(config.clients.tls.clone()));
-    let task = health::run(
-        config.health,
-        Arc::clone(&prober),
-        Arc::clone(service),
-        withdrawn.clone(),
-    );
+    let prober = Prober::new(config.clients.tls.clone());
+    let service = Arc::clone(service);
+    let task = health::run(config.health, config.autoclean, prober, service, withdrawn);
     tasks.spawn("health checks", task);
-    if let Some(autoclean) = config.autoclean {
-        let checks = (prober, config.health.check == Some(HealthCheck::Pyro));
-        let task = autoclean::run(autoclean, checks, Arc::clone(service), withdrawn);
-        tasks.spawn("autoclean", task);
-    }
 }
 
 /// Starts the replica. Returns when it has joined its cluster and recovered, with the addresses that it depends on,

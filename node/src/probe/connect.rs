@@ -1,7 +1,10 @@
 //! Connections to the addresses of registered objects.
 //!
-//! Anybody may register any address, so there is one connection every [`PACE`] to the same machine, and
-//! [`LOOKUP_COUNT_MAX`] host names are resolved at the same time.
+//! Anybody may register any address, so there is one connection every [`PACE`] to the same machine.
+//!
+//! A busy daemon leaves connections in its queue, where even a closed one keeps its place, and real clients find no room
+//! after about 100 of them. So no check connects while a connection of an earlier one is open. That connection also
+//! proves that the process exists, whatever a full queue would answer: the end of the process would close it.
 //!
 //! A loopback address and the path of a unix socket mean another place on each machine. Where the cluster has members
 //! on several machines, the program may have registered through any of them, so such addresses are not checked.
@@ -9,20 +12,19 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dns_lookup::{AddrInfoHints, LookupErrorKind, SockType};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
-use tokio::sync::{OnceCell, Semaphore};
-use tokio::time::{sleep, timeout};
+use tokio::sync::watch;
+use tokio::time::sleep;
 
-use super::report::{Failure, Finding, Report, Verdict};
+use super::hosts::Hosts;
+use super::report::{Failure, Report, Verdict};
 use super::{Plan, patiently};
 use crate::network::listen::{is_local, local_address_towards};
 use crate::service::health::Address;
@@ -30,62 +32,56 @@ use crate::service::health::Address;
 /// Time between two connections to the same other machine. A stranger may register thousands of its ports.
 const PACE: Duration = Duration::from_millis(2);
 
-/// Maximum number of host names that are resolved at the same time. A lookup occupies a thread until the system's
-/// resolver gives up, which can take longer than the timeout of a check.
-const LOOKUP_COUNT_MAX: usize = 16;
-
-/// Time for which the result of a lookup is used, from its begin.
-const LOOKUP_LIFETIME: Duration = Duration::from_secs(3);
-
 /// The head start of a host's IPv4 address over its IPv6 address.
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// Idle time after which the system asks whether the other end of a connection still exists, and between its questions.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(3);
 
-const SLOW_LOOKUP: &str = "host names are not resolved in time";
 const NO_ROUTE: &str = "the network is unreachable";
-const NO_LOOKUP: &str = "host names cannot be resolved";
 
 /// A connection of any kind.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
-/// A connection with the report that the daemon is alive, or the report of the failure.
-pub(super) type Connected = Result<(Box<dyn Stream>, Report), Report>;
+/// A connection to a daemon.
+pub(super) struct Connection {
+    pub(super) stream: Box<dyn Stream>,
+    /// Keeps other checks from connecting. It must live as long as the daemon has not taken the connection.
+    pub(super) claim: Claim,
+}
 
-/// The addresses of a host, with port 0, or the verdict on all objects there.
-type Places = Result<Vec<SocketAddr>, Verdict>;
+/// See [`Connection::claim`].
+pub(super) type Claim = watch::Receiver<()>;
 
-/// The begin of a lookup, and its result once there is one.
-type Lookup = (Instant, Arc<OnceCell<Places>>);
+/// A connection with the report that the daemon is alive, or the report of a check that has no connection.
+pub(super) type Connected = Result<(Connection, Report), Report>;
 
 /// Connects to addresses within the bounds of this module.
 #[derive(Debug)]
 pub(super) struct Connector {
-    /// Slots of lookups. A lookup may outlive the check that began it.
-    lookups: Arc<Semaphore>,
-    /// The recent lookups by host name.
-    hosts: Mutex<HashMap<String, Lookup>>,
+    pub(super) hosts: Hosts,
     /// The earliest time of the next connection to another machine.
     turns: Mutex<HashMap<IpAddr, Instant>>,
+    /// The source of the claims of each daemon, by its IP address and port, or its path.
+    claims: Mutex<HashMap<String, watch::Sender<()>>>,
 }
 
 impl Connector {
     pub(super) fn new() -> Self {
         Self {
-            lookups: Arc::new(Semaphore::new(LOOKUP_COUNT_MAX)),
-            hosts: Mutex::default(),
+            hosts: Hosts::new(),
             turns: Mutex::default(),
+            claims: Mutex::default(),
         }
     }
 
-    /// Forgets the lookups and turns that have expired.
+    /// Forgets the lookups, turns and claims that have expired.
     pub(super) fn tidy(&self, now: Instant) {
-        let is_recent = |began: Instant| now < began + LOOKUP_LIFETIME;
-        self.hosts.lock().retain(|_, (began, _)| is_recent(*began));
+        self.hosts.tidy(now);
         self.turns.lock().retain(|_, turn| now < *turn);
+        self.claims.lock().retain(|_, claims| !claims.is_closed());
     }
 
     pub(super) async fn connect(&self, address: &Address, plan: Plan) -> Connected {
@@ -93,9 +89,9 @@ impl Connector {
         let (host, port) = match address {
             Address::Tcp(host, port) => (host, *port),
             Address::Unix(_) if plan.is_spread => return Err(unclear),
-            Address::Unix(path) => return connect_unix(path, plan.patience).await,
+            Address::Unix(path) => return self.connect_unix(path, plan).await,
         };
-        let places = match self.places(host, plan.patience).await {
+        let places = match self.hosts.places(host, plan.patience).await {
             Ok(places) => places,
             Err(Verdict::Silent) => {
                 return Err(Report::new(Verdict::Silent, true).failing(Failure::NoHost));
@@ -110,43 +106,69 @@ impl Connector {
             place.set_port(port);
             attempts.push(self.connect_tcp(place, delay, plan));
         }
-        let mut best = Finding {
-            verdict: Verdict::Unclear,
-            is_far: true,
-        };
+        let mut best = Report::new(Verdict::Unclear, true);
         while let Some(attempt) = attempts.next().await {
             match attempt {
                 Ok(connected) => return Ok(connected),
-                Err(report) => best = best.min(report.finding),
+                Err(report) if report.finding < best.finding => best = report,
+                Err(_) => {}
             }
         }
-        let report = Report::new(best.verdict, best.is_far);
         // A router reports a lost route in the same way. The other nodes and the guard tell whose fault it is.
-        Err(match best.verdict {
-            Verdict::Hindered(NO_ROUTE) => report.failing(Failure::Silent),
-            _ => report,
+        Err(match best.finding.verdict {
+            Verdict::Hindered(NO_ROUTE) => best.failing(Failure::Silent),
+            _ => best,
         })
     }
 
-    /// Returns the first IPv4 and the first IPv6 address of `host`, in this order.
-    pub(super) async fn places(&self, host: &str, patience: Duration) -> Places {
-        if let Ok(address) = host.parse::<IpAddr>() {
-            return Ok(vec![(address, 0).into()]);
-        }
-        let known = {
-            let (mut hosts, fresh) = (self.hosts.lock(), || (Instant::now(), Arc::default()));
-            let known = hosts.entry(host.to_owned()).or_insert_with(fresh);
-            if known.0.elapsed() >= LOOKUP_LIFETIME {
-                *known = fresh();
-            }
-            Arc::clone(&known.1)
+    /// Waits until no earlier connection to `daemon` is open.
+    ///
+    /// # Errors
+    /// The report on a daemon that does not take that connection.
+    async fn wait_for_earlier(&self, daemon: &str, is_far: bool, plan: Plan) -> Result<(), Report> {
+        let claims = self.claims.lock().get(daemon).cloned();
+        let Some(claims) = claims.filter(|claims| !claims.is_closed()) else {
+            return Ok(());
         };
-        let places = known.get_or_init(|| look_up(host, patience, &self.lookups));
-        places.await.clone()
+        let alive = Report::new(Verdict::Alive, is_far);
+        if !plan.shakes_hands {
+            return Err(alive);
+        }
+        let closed = patiently(plan.patience, claims.closed()).await;
+        closed.ok_or_else(|| alive.failing(Failure::Hung))
+    }
+
+    fn claim(&self, daemon: String, stream: impl Stream + 'static) -> Connection {
+        Connection {
+            stream: Box::new(stream),
+            claim: self.claims.lock().entry(daemon).or_default().subscribe(),
+        }
+    }
+
+    async fn connect_unix(&self, path: &str, plan: Plan) -> Connected {
+        self.wait_for_earlier(path, false, plan).await?;
+        let near = |verdict| Report::new(verdict, false);
+        let error = match patiently(plan.patience, UnixStream::connect(path)).await {
+            Some(Ok(stream)) => {
+                return Ok((self.claim(path.to_owned(), stream), near(Verdict::Alive)));
+            }
+            Some(Err(error)) => error,
+            None => return Err(near(Verdict::Unclear)),
+        };
+        Err(match error.kind() {
+            // The file was left behind by a process on this machine that died.
+            io::ErrorKind::ConnectionRefused => near(Verdict::Refused),
+            // A process listens, and its queue of connections is full.
+            io::ErrorKind::WouldBlock => near(Verdict::Alive).failing(Failure::Hung),
+            // A missing file may belong to an object on another machine.
+            io::ErrorKind::NotFound => near(Verdict::Unclear).failing(Failure::NoFile),
+            _ => near(Verdict::Unclear),
+        })
     }
 
     async fn connect_tcp(&self, to: SocketAddr, mut delay: Duration, plan: Plan) -> Connected {
-        let is_far = !is_here(to);
+        let (daemon, is_far) = (to.to_string(), !is_here(to));
+        self.wait_for_earlier(&daemon, is_far, plan).await?;
         if is_far {
             delay += self.take_turn(to.ip());
         }
@@ -156,12 +178,10 @@ impl Connector {
         let verdict = match patiently(plan.patience, TcpStream::connect(to)).await {
             Some(Ok(stream)) if is_its_own_peer(&stream) => Verdict::Refused,
             Some(Ok(stream)) => {
-                if plan.shakes_hands {
-                    prepare(&stream);
-                }
+                prepare(&stream);
                 let mut report = Report::new(Verdict::Alive, is_far);
                 report.place = Some(to);
-                return Ok((Box::new(stream), report));
+                return Ok((self.claim(daemon, stream), report));
             }
             Some(Err(error)) => verdict_of(&error),
             None => Verdict::Silent,
@@ -186,24 +206,6 @@ fn prepare(stream: &TcpStream) {
     let _ = socket.set_tcp_keepalive(&keepalive.with_interval(KEEPALIVE_INTERVAL));
     let _ = socket.set_tcp_user_timeout(Some(KEEPALIVE_INTERVAL * 4));
     let _ = stream.set_nodelay(true);
-}
-
-async fn connect_unix(path: &str, patience: Duration) -> Connected {
-    let near = |verdict| Report::new(verdict, false);
-    let error = match patiently(patience, UnixStream::connect(path)).await {
-        Some(Ok(stream)) => return Ok((Box::new(stream), near(Verdict::Alive))),
-        Some(Err(error)) => error,
-        None => return Err(near(Verdict::Unclear)),
-    };
-    Err(match error.kind() {
-        // The file was left behind by a process on this machine that died.
-        io::ErrorKind::ConnectionRefused => near(Verdict::Refused),
-        // A process listens, and its queue of connections is full.
-        io::ErrorKind::WouldBlock => near(Verdict::Alive).failing(Failure::Hung),
-        // A missing file may belong to an object on another machine.
-        io::ErrorKind::NotFound => near(Verdict::Unclear).failing(Failure::NoFile),
-        _ => near(Verdict::Unclear),
-    })
 }
 
 fn verdict_of(error: &io::Error) -> Verdict {
@@ -244,45 +246,6 @@ fn is_relative(address: IpAddr) -> bool {
 pub(super) fn is_here(place: SocketAddr) -> bool {
     let address = place.ip();
     is_relative(address) || local_address_towards(place).is_ok_and(|own| own == address)
-}
-
-/// Returns the first IPv4 and the first IPv6 address of `host`, where Pyro's clients look.
-async fn look_up(host: &str, patience: Duration, slots: &Arc<Semaphore>) -> Places {
-    let Ok(Ok(slot)) = timeout(patience, Arc::clone(slots).acquire_owned()).await else {
-        return Err(Verdict::Hindered(SLOW_LOOKUP));
-    };
-    let host = host.to_owned();
-    let lookup = tokio::task::spawn_blocking(move || {
-        let _slot = slot;
-        let hints = AddrInfoHints {
-            socktype: SockType::Stream.into(),
-            ..AddrInfoHints::default()
-        };
-        let found = match dns_lookup::getaddrinfo(Some(&host), None, Some(hints)) {
-            Ok(found) => found,
-            Err(error) => {
-                return Err(match error.kind() {
-                    LookupErrorKind::NoName | LookupErrorKind::NoData => Verdict::Silent,
-                    _ => Verdict::Hindered(NO_LOOKUP),
-                });
-            }
-        };
-        let mut places: Vec<SocketAddr> = Vec::new();
-        for place in found.flatten().map(|info| info.sockaddr) {
-            if !places
-                .iter()
-                .any(|known| known.is_ipv4() == place.is_ipv4())
-            {
-                places.push(place);
-            }
-        }
-        places.sort_by_key(SocketAddr::is_ipv6);
-        Ok(places)
-    });
-    match timeout(patience, lookup).await {
-        Ok(Ok(places)) => places,
-        _ => Err(Verdict::Hindered(SLOW_LOOKUP)),
-    }
 }
 
 #[cfg(test)]

@@ -3,9 +3,13 @@
 //! A check connects (`connect`), and may shake hands and ask for objects (`handshake`). The prober bounds the checks that
 //! run at once, and remembers each daemon's protocol (`memory`). It decides neither when a daemon is checked, nor what
 //! follows from a [`Report`].
+//!
+//! A connection that a daemon has not answered outlives its check, also one that is cancelled. A daemon with SSL makes its
+//! handshake in `accept`, and one that runs its own event loop exits if that fails.
 
 mod connect;
 mod handshake;
+mod hosts;
 mod memory;
 mod report;
 
@@ -19,15 +23,16 @@ use hearth_raft::Replica;
 use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
 
-use self::connect::{Connector, is_here};
+use self::connect::{Claim, Connection, Connector, is_here};
 use self::handshake::{Greeting, Manner, SERIALIZERS, greet};
 use self::memory::Memory;
 pub(crate) use self::report::{Failure, Finding, Outcome, Report, Verdict};
 use crate::config::Tls;
-use crate::process::open_files::spare_sockets;
+use crate::process::open_files::{UNANSWERED, spare_sockets};
 use crate::service::health::Address;
 
 /// Maximum number of checks at the same time. Each has one socket. Fewer where few files may be open.
@@ -60,22 +65,24 @@ pub(crate) struct Prober {
     connector: Connector,
     /// The certificate for daemons that demand one.
     tls: Option<Tls>,
-    /// One permit for each socket.
-    slots: Arc<Semaphore>,
-    /// One permit for each connection that stays open to a hung daemon. It keeps its slot, too.
-    witnesses: Arc<Semaphore>,
+    /// One permit for each check that runs.
+    slots: Semaphore,
+    /// The tasks of connections that daemons have not answered yet. Dropping them closes the connections.
+    unanswered: Mutex<JoinSet<()>>,
+    /// One permit for each of these tasks that outlives its check.
+    keepers: Arc<Semaphore>,
     memory: Mutex<Memory>,
     tidied: Mutex<Instant>,
 }
 
 impl Prober {
     pub(crate) fn new(tls: Option<Tls>) -> Self {
-        let slot_count = spare_sockets(CHECK_COUNT_MAX);
         Self {
             connector: Connector::new(),
             tls,
-            slots: Arc::new(Semaphore::new(slot_count)),
-            witnesses: Arc::new(Semaphore::new(slot_count / 4)),
+            slots: Semaphore::new(spare_sockets(CHECK_COUNT_MAX)),
+            unanswered: Mutex::default(),
+            keepers: Arc::new(Semaphore::new(UNANSWERED.count())),
             memory: Mutex::default(),
             tidied: Mutex::new(Instant::now()),
         }
@@ -89,30 +96,31 @@ impl Prober {
         plan: Plan,
     ) -> Report {
         self.tidy();
-        let slot = Arc::clone(&self.slots).acquire_owned().await;
-        let slot = slot.expect("the semaphore is never closed");
+        // The semaphore is never closed.
+        let _slot = self.slots.acquire().await;
         if !plan.shakes_hands {
-            let connected = self.connector.connect(address, plan).await;
-            return connected.map_or_else(|report| report, |(_, report)| report);
+            return self.knock(address, plan).await;
         }
-        let report = self.shake_hands(address, objects, plan, slot).await;
-        self.memory
-            .lock()
-            .with(address, |known| match report.outcome {
-                Outcome::Failed(Failure::Silent) if known.has_witness() => {
-                    Report::new(Verdict::Alive, report.finding.is_far).failing(Failure::Hung)
-                }
-                Outcome::Failed(Failure::Hung) | Outcome::Unknown => report,
-                Outcome::Failed(_) => {
-                    // The next process at this address may speak another protocol.
-                    (known.manner, known.witness) = (Manner::FIRST, JoinSet::new());
-                    report
-                }
-                Outcome::Alive(_) => {
-                    known.witness.abort_all();
-                    report
-                }
-            })
+        let report = self.shake_hands(address, objects, plan).await;
+        if matches!(report.outcome, Outcome::Failed(failure) if failure != Failure::Hung) {
+            // The next process at this address may speak another protocol.
+            self.memory.lock().remember(address, Manner::FIRST);
+        }
+        report
+    }
+
+    /// Connects, and ends this half of the connection. The daemon closes the other half when it gets to it.
+    async fn knock(&self, address: &Address, plan: Plan) -> Report {
+        let (Connection { mut stream, claim }, report) =
+            match self.connector.connect(address, plan).await {
+                Ok(connected) => connected,
+                Err(report) => return report,
+            };
+        drop(self.keep_open(claim, async move {
+            let _ = stream.shutdown().await;
+            let _ = stream.read(&mut [0]).await;
+        }));
+        report
     }
 
     /// Makes one connection if the daemon's manner is known, and otherwise as many as it takes to find it.
@@ -121,14 +129,9 @@ impl Prober {
         address: &Address,
         objects: &BTreeSet<String>,
         plan: Plan,
-        slot: OwnedSemaphorePermit,
     ) -> Report {
-        let mut manner = self.memory.lock().with(address, |known| known.manner);
-        let remember = |manner| {
-            self.memory
-                .lock()
-                .with(address, |known| known.manner = manner)
-        };
+        let mut manner = self.memory.lock().manner(address);
+        let remember = |manner| self.memory.lock().remember(address, manner);
         let host = match address {
             Address::Tcp(host, _) => host.as_str(),
             Address::Unix(_) => "",
@@ -136,17 +139,19 @@ impl Prober {
         let (mut connection_count, mut was_closed) = (0, false);
         loop {
             connection_count += 1;
-            let (stream, mut report) = match self.connector.connect(address, plan).await {
-                Ok(connected) => connected,
-                Err(report) => return report,
-            };
+            let (Connection { stream, claim }, mut report) =
+                match self.connector.connect(address, plan).await {
+                    Ok(connected) => connected,
+                    Err(report) => return report,
+                };
             let identity = self
                 .tls
                 .as_ref()
                 .filter(|_| manner.offers_tls)
                 .map(Tls::identity);
-            let mut greeting = Box::pin(greet(stream, host.to_owned(), manner, identity));
-            manner = match patiently(plan.patience, &mut greeting).await {
+            let greeting = self.keep_open(claim, greet(stream, host.to_owned(), manner, identity));
+            let greeting = patiently(plan.patience, greeting).await;
+            manner = match greeting.and_then(Result::ok) {
                 Some(Greeting::Accepted(session)) => {
                     let missing = patiently(plan.patience, session.missing(objects)).await;
                     report.is_cut_short = missing.is_none();
@@ -163,10 +168,7 @@ impl Prober {
                     was_closed = true;
                     Manner::first(!manner.offers_tls)
                 }
-                None => {
-                    self.keep_as_witness(address, greeting, slot);
-                    return report.failing(Failure::Hung);
-                }
+                None => return report.failing(Failure::Hung),
             };
             remember(manner);
             if connection_count == CONNECTION_COUNT_MAX {
@@ -175,53 +177,47 @@ impl Prober {
         }
     }
 
-    /// Lets the first unanswered greeting of a daemon go on. It must go on, and not only stay open: a daemon with SSL
-    /// that wakes up would wait for the rest of the handshake, and accept nobody else.
-    fn keep_as_witness(
+    /// Runs the exchange on a connection to its end, even if the receiver of its result is dropped. It must go on, and
+    /// not only stay open: a daemon with SSL that wakes up would wait for the rest of the handshake, and accept nobody else.
+    fn keep_open<T: Send + 'static>(
         &self,
-        address: &Address,
-        greeting: impl Future<Output = Greeting> + Send + 'static,
-        slot: OwnedSemaphorePermit,
-    ) {
-        let Ok(permit) = Arc::clone(&self.witnesses).try_acquire_owned() else {
-            return;
-        };
-        self.memory.lock().with(address, |known| {
-            if !known.has_witness() {
-                known.witness.spawn(async move {
-                    let _permits = (slot, permit);
-                    greeting.await;
-                });
-            }
+        claim: Claim,
+        exchange: impl Future<Output = T> + Send + 'static,
+    ) -> oneshot::Receiver<T> {
+        let (mut sender, receiver) = oneshot::channel();
+        let keepers = Arc::clone(&self.keepers);
+        let mut unanswered = self.unanswered.lock();
+        while unanswered.try_join_next().is_some() {}
+        unanswered.spawn(async move {
+            let mut exchange = std::pin::pin!(exchange);
+            let result = tokio::select! {
+                biased;
+                result = &mut exchange => result,
+                () = sender.closed() => {
+                    let Ok(_keeper) = keepers.try_acquire() else { return };
+                    exchange.await
+                }
+            };
+            // The check may connect again at once.
+            drop(claim);
+            let _ = sender.send(result);
         });
+        receiver
     }
 
-    /// Offers the finding of a health check to [`Self::check_all`].
-    pub(crate) fn share(&self, address: &Address, finding: Finding) {
-        let shared = Some((Instant::now(), finding));
-        self.memory
-            .lock()
-            .with(address, |known| known.shared = shared);
-    }
-
-    /// Checks `addresses`, each once, in a random order. A shared finding that is younger than `age_max` replaces a check.
-    /// After `duration_max` no more checks begin, and the addresses that are left have no finding.
+    /// Checks `addresses`, each once, in a random order. After `duration_max` no more checks begin, and the addresses that
+    /// are left have no finding.
     pub(crate) async fn check_all(
         &self,
         mut addresses: Vec<Address>,
         plan: Plan,
-        age_max: Duration,
         duration_max: Duration,
     ) -> HashMap<Address, Finding> {
         // So that each address is checked in some round, even if there is never time for all of them.
         addresses.shuffle(&mut rand::rng());
         let end = Instant::now() + duration_max;
         let check = |address: Address| async move {
-            let shared = self.memory.lock().shared(&address, age_max);
-            let finding = match shared {
-                Some(finding) => finding,
-                None => self.check(&address, &BTreeSet::new(), plan).await.finding,
-            };
+            let finding = self.check(&address, &BTreeSet::new(), plan).await.finding;
             (address, finding)
         };
         stream::iter(addresses)
@@ -237,7 +233,7 @@ impl Prober {
         let Address::Tcp(host, port) = address else {
             return false;
         };
-        let places = self.connector.places(host, plan.patience).await;
+        let places = self.connector.hosts.places(host, plan.patience).await;
         *port == place.port()
             && places.is_ok_and(|places| places.iter().any(|it| it.ip() == place.ip()))
     }
@@ -246,7 +242,7 @@ impl Prober {
     pub(crate) async fn is_far(&self, location: &str, patience: Duration) -> Option<bool> {
         let host = location.rsplit_once(':').map_or(location, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        let places = self.connector.places(host, patience).await.ok()?;
+        let places = self.connector.hosts.places(host, patience).await.ok()?;
         Some(places.iter().all(|place| !is_here(*place)))
     }
 

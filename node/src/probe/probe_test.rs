@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use hearth_wire::frame::EncodeOptions;
 use hearth_wire::{Family, Frame, MessageType};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener};
+use tokio::net::{TcpListener, TcpStream, UnixListener};
 
 use super::*;
 
@@ -72,9 +72,7 @@ async fn checks_tell_listeners_from_the_dead() {
                 ..CONNECT
             },
         );
-        let found = Prober::new(None)
-            .check_all(addresses, plan, Duration::ZERO, PATIENCE)
-            .await;
+        let found = Prober::new(None).check_all(addresses, plan, PATIENCE).await;
         for (address, verdict) in &expected {
             // With members on other machines, nothing says that the program is on this one.
             let verdict = if is_spread {
@@ -113,7 +111,7 @@ async fn a_host_without_an_address_is_never_alive() {
     let address = Address::Tcp("no-such-host.invalid".into(), 1);
     let prober = Prober::new(None);
     let found = prober
-        .check_all(vec![address.clone()], CONNECT, Duration::ZERO, PATIENCE)
+        .check_all(vec![address.clone()], CONNECT, PATIENCE)
         .await;
     let verdict = found[&address].verdict;
     assert!(
@@ -131,28 +129,11 @@ async fn more_addresses_than_slots_are_all_tried_and_no_more_than_there_is_time_
         .collect();
     let prober = Prober::new(None);
     let found = prober
-        .check_all(addresses.clone(), CONNECT, Duration::ZERO, 12 * PATIENCE)
+        .check_all(addresses.clone(), CONNECT, 12 * PATIENCE)
         .await;
     assert_eq!(found.len(), addresses.len());
-    let found = prober
-        .check_all(addresses, CONNECT, Duration::ZERO, Duration::ZERO)
-        .await;
+    let found = prober.check_all(addresses, CONNECT, Duration::ZERO).await;
     assert!(found.is_empty());
-}
-
-#[tokio::test]
-async fn a_recent_health_check_replaces_that_of_autoclean() {
-    let (prober, address) = (Prober::new(None), local(1));
-    prober.share(&address, Report::new(Verdict::Alive, false).finding);
-    for (age_max, verdict) in [
-        (Duration::MAX, Verdict::Alive),
-        (Duration::ZERO, Verdict::Refused),
-    ] {
-        let found = prober
-            .check_all(vec![address.clone()], CONNECT, age_max, PATIENCE)
-            .await;
-        assert_eq!(found[&address].verdict, verdict);
-    }
 }
 
 #[tokio::test]
@@ -197,45 +178,68 @@ async fn any_answer_is_alive_and_a_connection_that_only_closes_is_not() {
 }
 
 #[tokio::test]
-async fn a_hung_daemon_takes_connections_for_autoclean_even_when_its_queue_is_full() {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let listener = socket.listen(1).unwrap();
-    let (prober, address) = (
-        Prober::new(None),
-        local(listener.local_addr().unwrap().port()),
-    );
-    let (patience, objects) = (Duration::from_millis(100), BTreeSet::new());
-    for _ in 0..5 {
-        let report = prober
-            .check(
-                &address,
-                &objects,
-                Plan {
-                    patience,
-                    ..SHAKE_HANDS
-                },
-            )
-            .await;
-        assert_eq!(
-            (report.finding.verdict, report.outcome),
-            (Verdict::Alive, Outcome::Failed(Failure::Hung))
-        );
+async fn a_busy_daemon_gets_one_connection_under_all_its_names_and_stays_alive() {
+    let (patience, objects) = (Duration::from_millis(20), BTreeSet::new());
+    for (plan, outcome) in [
+        (SHAKE_HANDS, Outcome::Failed(Failure::Hung)),
+        (CONNECT, Outcome::Alive(BTreeSet::new())),
+    ] {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let (prober, port) = (Prober::new(None), listener.local_addr().unwrap().port());
+        for host in ["127.0.0.1", "127.0.0.1", "localhost", "127.0.0.1"] {
+            let address = Address::Tcp(host.into(), port);
+            // So that the short time need not suffice for the lookup.
+            prober.is_far(&address.to_string(), PATIENCE).await;
+            let report = prober
+                .check(&address, &objects, Plan { patience, ..plan })
+                .await;
+            assert_eq!(
+                (report.finding.verdict, &report.outcome),
+                (Verdict::Alive, &outcome)
+            );
+        }
+        listener.set_nonblocking(true).unwrap();
+        let (waiting, _) = listener.accept().unwrap();
+        assert!(listener.accept().is_err(), "a second connection waits");
+
+        // On Windows, a full queue refuses.
+        drop(listener);
+        let address = local(port);
+        let report = prober.check(&address, &objects, Plan { patience, ..plan });
+        assert_eq!(report.await.finding.verdict, Verdict::Alive);
+        drop(waiting);
+        let is_gone = async {
+            while prober.check(&address, &objects, plan).await.finding.verdict == Verdict::Alive {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(PATIENCE * 6, is_gone).await.unwrap();
     }
-    let report = prober
-        .check(
-            &address,
-            &objects,
-            Plan {
-                patience,
-                ..CONNECT
-            },
-        )
-        .await;
-    assert_eq!(report.finding.verdict, Verdict::Silent, "the queue is full");
-    drop(listener);
-    let report = prober.check(&address, &objects, SHAKE_HANDS).await;
-    assert_eq!(report.finding.verdict, Verdict::Refused);
+}
+
+#[tokio::test]
+async fn a_cancelled_check_leaves_its_tls_handshake_open() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (prober, objects) = (Prober::new(None), BTreeSet::new());
+    let address = local(listener.local_addr().unwrap().port());
+    let hello = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        assert_eq!(stream.read_u8().await.unwrap(), 0x16);
+        stream
+    };
+    let plan = Plan {
+        patience: PATIENCE * 6,
+        ..SHAKE_HANDS
+    };
+    let mut stream = tokio::select! {
+        report = prober.check(&address, &objects, plan) => panic!("{report:?}"),
+        stream = hello => stream,
+    };
+    let mut rest = Vec::new();
+    let end = tokio::time::timeout(Duration::from_millis(100), stream.read_to_end(&mut rest));
+    assert!(end.await.is_err(), "the connection was closed");
+    drop(prober);
+    stream.read_to_end(&mut rest).await.unwrap();
 }
 
 #[tokio::test]

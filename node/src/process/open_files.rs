@@ -31,6 +31,11 @@ const CHECKS: Part = Part {
     count_max: 256,
     one_in: 16,
 };
+/// Connections of checks that stay open until a busy daemon takes them.
+pub(crate) const UNANSWERED: Part = Part {
+    count_max: 1024,
+    one_in: 32,
+};
 /// Pyro clients beyond their limit that are being told so. Further clients are closed without a reply.
 pub(crate) const REFUSALS: Part = Part {
     count_max: 64,
@@ -78,7 +83,11 @@ pub(crate) fn make_room_for(config: &NodeConfig) -> usize {
     let has_http = config.http.bind.is_some();
     // A member without checks of its own confirms those of the leader.
     let has_checks = config.autoclean.is_some() || config.health.check.is_some() || peer_count > 0;
-    let parts = [has_http.then_some(HTTP), has_checks.then_some(CHECKS)];
+    let parts = [
+        has_http.then_some(HTTP),
+        has_checks.then_some(CHECKS),
+        has_checks.then_some(UNANSWERED),
+    ];
     let room = room_within(limit, parts.into_iter().flatten(), peer_count);
     if room < wanted {
         tracing::warn!(

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use hearth_raft::WriteError;
+use hearth_raft::{Replica, WriteError};
 use hearth_storage::health::MARKS_LEN_MAX;
-use hearth_storage::{Command, EventId, EventKind, Events, HealthMark, Reply, Revision};
+use hearth_storage::{Command, Entry, EventId, EventKind, Events, HealthMark, Reply, Revision};
 
 use super::{Presence, Service, ServiceError};
 
@@ -17,6 +17,18 @@ pub(crate) struct Registered {
     pub(crate) name: String,
     pub(crate) uri: String,
     pub(crate) revision: Revision,
+    pub(crate) is_leased: bool,
+}
+
+impl Registered {
+    fn new(name: String, entry: Entry, replica: &Replica) -> Self {
+        Self {
+            name,
+            is_leased: replica.lease_of(&entry).is_some(),
+            uri: entry.uri,
+            revision: entry.revision,
+        }
+    }
 }
 
 impl Service {
@@ -31,26 +43,21 @@ impl Service {
         let replica = self.replica.clone();
         let read = move |_: &Presence| {
             let (entries, next) = replica.page(&from, count_max, len_max)?;
-            let kept = entries.into_iter().filter_map(|(name, entry)| {
-                let (uri, revision) = (entry.uri, entry.revision);
-                examine(Registered {
-                    name,
-                    uri,
-                    revision,
-                })
-            });
+            let kept = entries
+                .into_iter()
+                .filter_map(|(name, entry)| examine(Registered::new(name, entry, &replica)));
             Ok((kept.collect(), next))
         };
         self.long_work.run(&Presence::default(), read).await
     }
 
-    /// Returns the URIs of the next registrations after `after`, and the id at which to continue. `None` if the history
+    /// Returns the next registrations after `after`, and the id at which to continue. `None` if the history
     /// no longer has them.
     pub(crate) async fn registered_after(
         &self,
         after: EventId,
         (count_max, len_max): (usize, usize),
-    ) -> Result<Option<(Vec<String>, EventId)>, ServiceError> {
+    ) -> Result<Option<(Vec<Registered>, EventId)>, ServiceError> {
         let replica = self.replica.clone();
         let read = move |_: &Presence| {
             let Events::Next { mut events, upto } = replica.events(after, count_max, len_max)?
@@ -58,10 +65,17 @@ impl Service {
                 return Ok(None);
             };
             events.retain(|event| event.kind == EventKind::Register);
-            Ok(Some((
-                events.into_iter().map(|event| event.uri).collect(),
-                upto,
-            )))
+            let registered = events.into_iter().map(|event| {
+                let entry = Entry {
+                    uri: event.uri,
+                    tags: event.tags,
+                    revision: event.id.revision,
+                    created: event.id.revision,
+                    owner: None,
+                };
+                Registered::new(event.name, entry, &replica)
+            });
+            Ok(Some((registered.collect(), upto)))
         };
         self.long_work.run(&Presence::default(), read).await
     }

@@ -106,6 +106,11 @@ async fn autoclean_takes_out_what_is_gone_and_nothing_else() {
         let alive_port = alive.local_addr().unwrap().port();
         let dead_port = reserved_port();
         let mut client = Client::connect(port).unwrap();
+        let mut call = |method, args| client.call_object("Hearth.Registry", method, args, vec![]);
+        let lease = call("grant_lease", vec![Value::Int(600)]).unwrap();
+        let uri = format!("PYRO:o@127.0.0.1:{dead_port}");
+        let leased = vec!["leased".into(), uri.as_str().into(), Value::None, lease];
+        call("register", leased).unwrap();
         let began = Instant::now();
         for (name, uri) in [
             ("alive", format!("PYRO:o@127.0.0.1:{alive_port}")),
@@ -122,7 +127,7 @@ async fn autoclean_takes_out_what_is_gone_and_nothing_else() {
         }
         assert!(began.elapsed() >= grace);
         let left: Vec<String> = client.list().unwrap().into_keys().collect();
-        assert_eq!(left, ["alive", "elsewhere", "odd"]);
+        assert_eq!(left, ["alive", "elsewhere", "leased", "odd"]);
     })
     .await
     .unwrap();
@@ -141,14 +146,17 @@ async fn autoclean_waits_and_tells_why_while_most_objects_are_gone() {
         let port = port_of(ns.uri());
         tokio::task::spawn_blocking(move || {
             let mut client = Client::connect(port).unwrap();
+            // They exit together, however long their registrations take.
+            let listeners = reserved_addrs(5).into_iter().map(|address| {
+                let listener = std::net::TcpListener::bind(&address).unwrap();
+                let (uri, tags) = (format!("PYRO:o@{address}"), BTreeSet::new());
+                client.register(&address, &Entry { uri, tags }).unwrap();
+                drop(listener.accept().unwrap());
+                listener
+            });
+            let listeners: Vec<_> = listeners.collect();
             let began = Instant::now();
-            // No program has port 1.
-            for host in 1..=5 {
-                let uri = format!("PYRO:o@127.0.0.{host}:1");
-                let tags = BTreeSet::new();
-                let name = format!("dead.{host}");
-                client.register(&name, &Entry { uri, tags }).unwrap();
-            }
+            drop(listeners);
             let mut told = String::new();
             while !client.list().unwrap().is_empty() {
                 assert!(began.elapsed() < PATIENCE, "they stay");

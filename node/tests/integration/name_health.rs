@@ -48,6 +48,21 @@ fn a_daemon_is_checked_once_for_all_its_names_and_for_autoclean() {
 }
 
 #[test]
+fn busy_daemons_stay_alive_and_registered_and_take_a_client_afterwards() {
+    let folder = tempfile::tempdir().unwrap();
+    let authority = Authority::new(folder.path(), "lab");
+    let files = authority.issue("daemon", Duration::from_secs(100 * 86_400));
+    let seconds = std::env::var("HEARTH_TEST_BUSY_SECONDS").unwrap_or_else(|_| "30".to_owned());
+    let arguments = [seconds, files.certificate, files.key];
+    run("busy.py", &[&arguments, &*reserved_addrs(3)].concat());
+}
+
+#[test]
+fn a_hung_daemon_with_a_full_queue_outlasts_a_restart_of_the_node() {
+    run("single.py", &["restart".to_owned()]);
+}
+
+#[test]
 fn all_nodes_hide_the_same_and_a_new_leader_writes_nothing() {
     run(
         "cluster.py",

@@ -66,7 +66,7 @@ assert len(ALL) == PROGRAMS and health()["healthy"], health()
 
 # The cable is pulled at the other end: nothing answers.
 inside("ip link set there down")
-until("the guard tells of it", lambda: not health()["healthy"])
+until("the guard tells of all", lambda: "5 of 5 addresses" in (health()["reason"] or ""))
 reason = health()["reason"]
 print(reason)
 assert "autoclean removes nothing" in reason and "5 of 5 addresses" in reason, reason

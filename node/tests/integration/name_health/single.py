@@ -1,8 +1,10 @@
 """Health checks on a single node.
 
-usage: single.py HEARTHD hiding PORT | marks | hesitation | sharing
+usage: single.py HEARTHD hiding PORT | marks | hesitation | sharing | restart
 """
 
+import contextlib
+import socket
 import time
 
 import Pyro4
@@ -129,7 +131,7 @@ def hesitation():
 def sharing():
     worker, settings = Worker(5, objects=50), f"{FOLDER.name}/hearthd.toml"
     with open(settings, "w") as file:
-        file.write("autoclean = 3")
+        file.write('autoclean = 3\nlog-level = "info,hearth_node::autoclean=debug"')
     node = Node(*CHECKS, "--config", settings).ready()
     for number in range(50):
         uri = worker.uri(number)
@@ -145,17 +147,38 @@ def sharing():
                 checks = [metrics[f'hearth_{kind}_checks_total{{result="alive"}}'] for kind in ("health", "autoclean")]
                 return connection_count, *checks
 
-    def shares():
-        began, first = time.monotonic(), counts()
-        until("autoclean has had two rounds", lambda: counts()[2] >= first[2] + 4)
-        connection_count, check_count, _ = (after - before for after, before in zip(counts(), first))
-        # A slow machine only lowers the number of checks.
-        assert check_count <= (time.monotonic() - began) / (0.2 * 0.85) + 2, check_count
-        # One check may be under way at either end.
-        return abs(connection_count - check_count) <= 1
+    until("autoclean knows the daemon", lambda: counts()[2] > 0)
+    began, first, round_count = time.monotonic(), counts(), node.log().count("autoclean has judged")
+    until("autoclean has had two rounds", lambda: node.log().count("autoclean has judged") >= round_count + 2)
+    connection_count, check_count, finding_count = (after - before for after, before in zip(counts(), first))
+    # One check may be under way at either end.
+    assert abs(connection_count - check_count) <= 1, (connection_count, check_count)
+    assert finding_count >= check_count - 1, (finding_count, check_count)
+    # A slow machine only lowers the number of checks.
+    assert check_count <= (time.monotonic() - began) / (0.2 * 0.85) + 2, check_count
 
-    # After a stall, the last check is too old for autoclean, which rightly connects by itself.
-    until("two rounds of autoclean make no connection", shares)
+
+def restart():
+    settings = f"{FOLDER.name}/hearthd.toml"
+    with open(settings, "w") as file:
+        file.write("autoclean = 3")
+    options = (*CHECKS[:-1], "1", "--config", settings, "-s", f"rocksdb:{FOLDER.name}/names")
+    hung, node = Worker(5), Node(*options).ready()
+    hung.pause()
+    node.register("hung", hung.uri())
+    until("it is marked", lambda: "hung" in (node.record("hung")["health_reason"] or ""))
+    node.kill()
+    # Clients fill its queue, so that the next node gets no connection.
+    host, port = hung.location.split(":")
+    with contextlib.suppress(TimeoutError):
+        while True:
+            socket.create_connection((host, port), 2).close()
+    node = Node(*options).ready()
+    node.let_check(1, "unreachable")
+    # This name is younger than the failures of the other, so it does not go before that.
+    node.register("dead", DEAD[0])
+    until("the dead one is removed", lambda: "dead" not in node.call("Pyro.NameServer", "list"))
+    assert node.state("hung") == "unhealthy"
 
 
 globals()[ARGUMENTS[0]](*ARGUMENTS[1:])
