@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::leftovers::files;
 use hearth_storage::{
@@ -78,9 +78,9 @@ fn steady_overwriting_ends_at_a_steady_size() {
             write(&store, next);
             next += 500;
             // Tables pile up while the thread of compaction gets no processor, until RocksDB slows the writer down.
-            let deadline = Instant::now() + Duration::from_secs(60);
+            let mut pauses = 0..60_000;
             while store.log().engine_stats().unwrap().compaction_len > 0 {
-                assert!(Instant::now() < deadline, "compaction does not end");
+                assert!(pauses.next().is_some(), "compaction does not end");
                 thread::sleep(Duration::from_millis(1));
             }
             let now = size(folder.path());
