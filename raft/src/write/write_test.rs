@@ -506,7 +506,17 @@ async fn refusals_are_tried_again_and_less_and_less_often() {
     );
     let before = fake.proposal_count();
     fake.script(&[Fate::Refused; 1000]);
-    let refused = writer.write(register("b"), within(4000)).await;
+    let mut write = std::pin::pin!(writer.write(register("b"), within(4000)));
+    let early = tokio::time::timeout(Duration::from_millis(3999), &mut write);
+    assert!(early.await.is_err());
+    // The caller notices its deadline between two tries. During one, the outcome is rightly unknown.
+    let count = fake.proposal_count();
+    while fake.proposal_count() == count {
+        assert!(began.elapsed() < Duration::from_secs(5), "no further try");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    tokio::time::sleep(Duration::from_millis(10)).await;
+    let refused = write.await;
     let Err(WriteError::NoQuorum(reason)) = refused else {
         panic!("{refused:?}");
     };
