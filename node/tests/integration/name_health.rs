@@ -88,6 +88,16 @@ fn a_cut_off_daemon_is_hidden_but_a_cut_off_node_hides_nothing() {
     run_on_two_machines("guard");
 }
 
+#[test]
+fn a_missing_object_stays_hidden_while_a_follower_gets_no_answer_about_it() {
+    run_on_two_machines("hesitation");
+}
+
+#[test]
+fn a_check_that_fails_on_the_node_brings_no_dead_daemon_back() {
+    run_on_two_machines("hindrance");
+}
+
 fn run(script: &str, arguments: &[String]) {
     run_by(&[], script, arguments);
 }

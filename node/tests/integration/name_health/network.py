@@ -1,6 +1,6 @@
 """Health checks on two machines: 10.66.0.1 is this one, and 10.66.0.2 the other.
 
-usage: network.py HEARTHD opinion|guard
+usage: network.py HEARTHD opinion|guard|hesitation|hindrance
 """
 
 import time
@@ -57,6 +57,31 @@ def guard():
     for host in hosts[1:]:
         inside(f"ip address del {host}/32 dev there")
     until("those that are cut off are hidden", lambda: node.tagged("pool") == [hosts[0], "near"])
+
+
+def hesitation():
+    inside("ip address add 10.77.0.1/32 dev lo")
+    run("ip", "route", "add", "10.77.0.1", "via", "10.66.0.2")
+    worker = Worker(5, network=THERE, host="10.77.0.1")
+    cluster = Cluster(("10.66.0.1:9201", "10.66.0.1:9202", "10.66.0.2:9203"), CHECKS, (None, None, THERE))
+    leader = cluster.lead_by(1)
+    leader.register("gone", worker.uri(7))
+    until("the object is missed", lambda: leader.state("gone") == "unhealthy")
+    # Only the third node reaches the daemon now, and gets no answer about its objects.
+    run("ip", "route", "replace", "throw", "10.77.0.1")
+    cluster.nodes[3].let_check(3)
+    worker.ask("hesitate")
+    cluster.nodes[3].let_check(3)
+    assert leader.state("gone") == "unhealthy"
+
+
+def hindrance():
+    node = Node(*CHECKS).ready()
+    node.register("dead", "PYRO:o@10.66.0.2:1")
+    until("it is hidden", lambda: node.state("dead") == "unhealthy")
+    run("ip", "route", "add", "prohibit", "10.66.0.2")
+    node.let_check(6, "unclear")
+    assert node.state("dead") == "unhealthy"
 
 
 globals()[ARGUMENTS[0]](*ARGUMENTS[1:])
