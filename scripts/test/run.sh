@@ -52,8 +52,10 @@ with_times() {
 
 # Without a terminal, where nobody can stop a test that hangs, this limit ends the run and reports it.
 test_seconds_max=2700
+# Repetition has no limit, but `timeout` also restores the signals that nohup ignores.
+[ "$what" != repeat ] || test_seconds_max=0
 limit=()
-[ -t 0 ] || [ "$what" = repeat ] || limit=(timeout --kill-after=30 "$test_seconds_max")
+[ -t 0 ] || limit=(timeout --kill-after=30 "$test_seconds_max")
 
 full_checks() {
     step "documentation"

@@ -4,6 +4,7 @@
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::Instant;
 
 use crate::support::{PATIENCE, Server, hearthd};
 use rustix::process::Signal;
@@ -11,7 +12,10 @@ use rustix::process::Signal;
 /// Receives messages until one contains `text`, and returns it.
 fn wait_for(socket: &UnixDatagram, text: &str) -> String {
     let mut buffer = [0; 4096];
+    let began = Instant::now();
     loop {
+        // The messages of the watchdog keep the socket from timing out.
+        assert!(began.elapsed() < PATIENCE, "no message with {text}");
         let len = socket.recv(&mut buffer);
         let len = len.unwrap_or_else(|error| panic!("no message with {text}: {error}"));
         let message = String::from_utf8_lossy(&buffer[..len]).into_owned();
