@@ -5,17 +5,19 @@
 //! while a server that sets the same option can listen there, stop and listen again. `hearthd` and Pyro set it.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use socket2::{Domain, Socket, Type};
 
-/// Returns a port of 127.0.0.1 on which nothing listens. On Linux it is reserved until this process ends, at the price
+/// Returns a port that is free at every address of this machine. On Linux it is reserved until this process ends, at the price
 /// of one open file.
 ///
 /// # Panics
 /// If no port or no file descriptor is left.
 pub fn reserved_port() -> u16 {
-    reserve().expect("a port of 127.0.0.1 is free")
+    let reserved = reserve((Ipv6Addr::UNSPECIFIED, 0).into());
+    let reserved = reserved.or_else(|_| reserve((Ipv4Addr::UNSPECIFIED, 0).into()));
+    reserved.expect("a port is free")
 }
 
 /// Returns `127.0.0.1:PORT` with a [`reserved_port`].
@@ -28,10 +30,13 @@ pub fn reserved_addrs(count: usize) -> Vec<String> {
     (0..count).map(|_| reserved_addr()).collect()
 }
 
-fn reserve() -> io::Result<u16> {
-    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+fn reserve(any: SocketAddr) -> io::Result<u16> {
+    let socket = Socket::new(Domain::for_address(any), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
-    socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
+    if any.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
+    socket.bind(&any.into())?;
     let address = socket.local_addr()?.as_socket();
     // Other systems do not let a server share the address.
     if cfg!(target_os = "linux") {
@@ -50,8 +55,8 @@ mod tests {
     #[test]
     fn the_system_assigns_a_reserved_port_to_no_other_socket() {
         let reserved: BTreeSet<u16> = (0..200).map(|_| reserved_port()).collect();
-        for _ in 0..2000 {
-            let other = TcpListener::bind("127.0.0.1:0").unwrap();
+        for address in ["127.0.0.1:0", "127.0.0.5:0"].repeat(1000) {
+            let other = TcpListener::bind(address).unwrap();
             let port = other.local_addr().unwrap().port();
             assert!(!reserved.contains(&port), "{port}");
         }
