@@ -609,16 +609,21 @@ fn a_limit_that_is_too_low_is_named() {
         let mut command = Command::new("bash");
         command.args(["-c", &format!("ulimit {limit}; exec \"$@\""), "bash"]);
         command.args([env!("CARGO_BIN_EXE_hearthd"), "-n", "127.0.0.1", "-p", "0"]);
-        // The limit on processes does not hold for root.
-        if limit.starts_with("-u") && rustix::process::geteuid().is_root() {
-            command.uid(65_534).current_dir("/");
+        // The limit on processes does not hold for root. It counts all of a user, so no other test has this one.
+        let is_root = rustix::process::geteuid().is_root();
+        if limit.starts_with("-u") && is_root {
+            command.uid(65_533).current_dir("/");
         }
         let (status, _, log) = Server::spawn(command).wait();
         if status.code() == Some(126) {
             return hearth_skipped::skipped(format_args!("as another user: {log}"));
         }
         assert_eq!(status.code(), Some(1), "{limit}: {log}");
-        assert_eq!(log.lines().count(), 1, "{limit}: {log}");
+        // An ordinary user's other processes leave no room even for the allocator's thread.
+        let lines = log
+            .lines()
+            .filter(|line| is_root || !line.starts_with("<jemalloc>"));
+        assert_eq!(lines.count(), 1, "{limit}: {log}");
         assert!(log.contains(&format!("(ulimit {}", &limit[..2])), "{log}");
     }
     let server = Server::run(hearthd_by("ulimit -v 500000; exec \"$@\"", &["-p", "0"]));
