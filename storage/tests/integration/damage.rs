@@ -238,6 +238,58 @@ fn a_wal_that_lacks_what_was_synced_is_refused() {
 }
 
 #[test]
+fn an_old_wal_that_a_crash_has_kept_from_being_deleted_is_no_damage() {
+    let folder = tempfile::tempdir().unwrap();
+    written(folder.path(), 3);
+    let store = open(folder.path()).unwrap();
+    let registry = Registry::new(Arc::new(store.clone()));
+    commit(&registry, 4);
+    store.log().sync().unwrap();
+    let old = files(folder.path(), "log").pop().unwrap();
+    let bytes = fs::read(&old).unwrap();
+    for index in 5..=7 {
+        assert!(store.free_logs(u64::MAX).unwrap());
+        commit(&registry, index);
+    }
+    store.log().sync().unwrap();
+    drop((registry, store));
+    assert_eq!(files(folder.path(), "log").len(), 1);
+    fs::write(old, bytes).unwrap();
+    assert_eq!(count(&open(folder.path()).unwrap()), 7);
+}
+
+#[test]
+fn a_missing_wal_that_is_needed_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let options = hearth_storage::RocksOptions {
+        write_buffer_len: 4 << 20,
+        ..Default::default()
+    };
+    let location = hearth_storage::Location::Directory(folder.path().to_owned());
+    let store = RocksStore::open(&location, &options).unwrap();
+    // The vote is in no table, and keeps all logs.
+    store.log().save_vote(b"vote").unwrap();
+    for index in [1, 3] {
+        // The first entry fills a memory table, and the second begins a log.
+        for entry in [(index, vec![1; 2200 << 10]), (index + 1, vec![1])] {
+            store.log().append([entry], Box::new(|_| ())).unwrap();
+        }
+        let mut pauses = 0..60_000;
+        while store.log().engine_stats().unwrap().memtable_len > 2 << 20 {
+            assert!(pauses.next().is_some(), "the table is not written");
+            std::thread::sleep(std::time::Duration::from_millis(1));
+        }
+    }
+    store.log().sync().unwrap();
+    drop(store);
+    let logs = files(folder.path(), "log");
+    assert!(logs.len() >= 3, "{logs:?}");
+    fs::remove_file(&logs[1]).unwrap();
+    let error = open(folder.path()).unwrap_err();
+    assert!(matches!(error, StoreError::Damaged { .. }), "{error}");
+}
+
+#[test]
 fn a_folder_that_does_not_say_what_was_synced_is_opened_as_before() {
     let original = memory_folder();
     written(original.path(), 4);

@@ -79,6 +79,22 @@ impl Tail {
         })
     }
 
+    /// Leaves out the logs before a durable one that is missing. RocksDB deletes old logs in any order, so a crash may
+    /// leave an older one behind. Only its manifest tells whether the missing one is needed, and then it refuses to open.
+    pub(super) fn without_deleted(mut self, known: Synced) -> Self {
+        let has_gap = |pair: &[Wal]| match pair {
+            [before, wal] => wal.intact.predecessor.is_some_and(|named| {
+                (before.number + 1..wal.number).contains(&named.number) && before.number < known.wal
+            }),
+            _ => false,
+        };
+        if let Some(last) = self.wals.windows(2).rposition(has_gap) {
+            self.wals.drain(..=last);
+            self.damage = first_damage(&self.wals);
+        }
+        self
+    }
+
     /// Refuses damage in the part that is known to be durable, by `known` or by a note in a record behind the
     /// damage.
     ///
