@@ -179,7 +179,7 @@ def test_the_name_server_is_at_the_proxy_and_batches_pass(hearth_ns: hearth.Serv
 def test_no_call_overtakes_a_slow_oneway_batch(hearth_ns: hearth.Server, is_batch: bool) -> None:
     with Tap(hearth_ns) as tap, proxy_for(tap.location) as proxy:
 
-        def count_behind_a_write() -> int:
+        def count_behind_a_write() -> object:
             with stock_proxy("Pyro4", proxy.location) as ns:
                 ns._pyroInvokeBatch([("register", ("slow.write", URI), {})], oneway=True)
                 return ns._pyroInvokeBatch([("count", (), {})])[0] if is_batch else ns.count()

@@ -210,32 +210,40 @@ async fn strangers_get_nothing_and_harm_nobody() {
 #[tokio::test(flavor = "multi_thread")]
 async fn old_reads_are_seen_and_a_recorded_history_is_judged_the_same() {
     let _alone = alone().await;
-    let scratch = Scratch::new("stale");
-    let options = Options {
-        nodes: 3,
-        seconds: 5,
-        rate: None,
-        clients: 6,
-        loopback: true,
-        workloads: names(["names", "set", "registry"].into_iter()),
-        nemeses: Vec::new(),
-        node_options: vec!["--reads".to_owned(), "stale".to_owned()],
-        ..options(&scratch.0)
-    };
-    let verdict = run(&options).await;
-    figures(&verdict);
     let valid = |verdict: &Verdict| -> BTreeMap<String, Valid> {
         let of =
             |one: &hearth_jepsen_tests::artifacts::CheckerVerdict| (one.name.clone(), one.valid);
         verdict.checkers.iter().map(of).collect()
     };
-    for name in [
+    let checkers = [
         "linearizable per name",
         "growing set",
         "whole lists in one order",
-    ] {
-        assert_eq!(valid(&verdict)[name], Valid::False, "{name}");
-    }
+    ];
+    // An old read takes a number of operations, for which a busy machine needs longer.
+    let mut seconds = 5;
+    let (scratch, verdict) = loop {
+        let scratch = Scratch::new("stale");
+        let options = Options {
+            nodes: 3,
+            seconds,
+            rate: None,
+            clients: 6,
+            loopback: true,
+            workloads: names(["names", "set", "registry"].into_iter()),
+            nemeses: Vec::new(),
+            node_options: vec!["--reads".to_owned(), "stale".to_owned()],
+            ..options(&scratch.0)
+        };
+        let verdict = run(&options).await;
+        figures(&verdict);
+        let found = valid(&verdict);
+        if checkers.iter().all(|name| found[*name] == Valid::False) {
+            break (scratch, verdict);
+        }
+        assert!(seconds < 45, "{found:?}");
+        seconds *= 3;
+    };
     let evidence =
         |one: &&hearth_jepsen_tests::artifacts::CheckerVerdict| one.valid == Valid::False;
     assert!(

@@ -189,6 +189,7 @@ fn a_node_that_waits_for_the_others_serves_nobody_and_stops_when_told() {
     until("it listens for peers", || {
         TcpStream::connect(&addrs[1]).is_ok()
     });
+    until("it says so", || server.log_so_far().contains("waiting for"));
     let refused = TcpStream::connect(("127.0.0.1", client_port.parse().unwrap()));
     assert_eq!(
         refused.unwrap_err().kind(),
