@@ -134,7 +134,8 @@ fn memory_tables_are_written_out_where_there_is_room() {
     write(&store, 1);
     let old = files(folder.path(), "log");
     assert!(!store.free_logs(1000).unwrap());
-    assert_eq!(files(folder.path(), "log"), old);
+    // A flush would begin a log. The older ones may go at any time, after RocksDB's own flushes.
+    assert_eq!(files(folder.path(), "log").last(), old.last());
     assert_frees_all_logs(&store, folder.path());
     store.close().unwrap();
     let closed = store.free_logs(u64::MAX);
