@@ -29,10 +29,24 @@ pub(super) struct Opinions {
 pub(super) enum Judgement {
     /// The marks stay as they are.
     Undecided,
-    /// The daemon is healthy, and so are its objects except these.
-    Healthy(BTreeSet<String>),
+    /// The daemon is healthy.
+    Healthy(Objects),
     Unhealthy(Failure),
     Unknown,
+}
+
+/// What a check has shown about the objects of a daemon.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Objects {
+    pub(super) gone: BTreeSet<String>,
+    /// The objects that the daemon was asked for; `None` for all. The others keep their marks.
+    asked: Option<BTreeSet<String>>,
+}
+
+impl Objects {
+    pub(super) fn has(&self, object: &str) -> bool {
+        !self.gone.contains(object) && self.asked.as_ref().is_none_or(|it| it.contains(object))
+    }
 }
 
 /// The recent checks of one daemon.
@@ -119,7 +133,7 @@ impl Record {
             self.miss_count = 0;
             self.doubted = first_of(unproven);
             self.has_new_doubts = self.doubted.is_disjoint(&doubted) && !self.doubted.is_empty();
-            return Judgement::Healthy(gone);
+            return Judgement::Healthy(Objects { gone, asked: None });
         }
         if is_reached {
             self.miss_count = 0;
@@ -127,7 +141,10 @@ impl Record {
                 reached.clone().all(|missing| missing.contains(object))
                     && (is_marked(object) || reached.clone().count() > 1)
             };
-            return Judgement::Healthy(doubted.into_iter().filter(is_gone).collect());
+            return Judgement::Healthy(Objects {
+                gone: doubted.iter().filter(|it| is_gone(it)).cloned().collect(),
+                asked: Some(doubted),
+            });
         }
         self.miss_count = self.miss_count.saturating_add(1);
         let failure_of = |outcome: &Outcome| match outcome {
@@ -196,8 +213,9 @@ mod tests {
             });
             match record.judge(own, opinions, state, |_| is_marked) {
                 Judgement::Undecided => {}
-                Judgement::Healthy(gone) => {
-                    (state, is_marked) = (Health::Healthy, !gone.is_empty())
+                Judgement::Healthy(objects) => {
+                    state = Health::Healthy;
+                    is_marked = objects.gone.contains("o") || is_marked && !objects.has("o");
                 }
                 Judgement::Unhealthy(_) => state = Health::Unhealthy,
                 Judgement::Unknown => state = Health::Unknown,
@@ -243,6 +261,8 @@ mod tests {
             ("mmm mma m-- mrr mm-", "hhhhm"),
             // Only the other nodes reach the daemon.
             ("aaa ?mm ?mm ?mm ?m- ?ma ?m-", "hhhmmhh"),
+            // This node loses its way to the daemon. The first question to the others names no object.
+            ("mmm mmm rrm rrm rrm rra", "hmmmmh"),
         ] {
             assert_eq!(states(checks), expected, "{checks}");
         }

@@ -373,7 +373,7 @@ impl<'a> Monitor<'a> {
             // A fault of this node says nothing about the daemon.
             Judgement::Unknown if matches!(report.finding.verdict, Verdict::Hindered(_)) => {}
             Judgement::Unknown => self.marker.want(location, Health::Unknown, ""),
-            Judgement::Healthy(missing) => {
+            Judgement::Healthy(objects) => {
                 let prefix = object_target(&location, "");
                 let marked = marks.range(prefix.clone()..);
                 for (object, mark) in
@@ -381,14 +381,14 @@ impl<'a> Monitor<'a> {
                 {
                     if !mark.is_healthy
                         && !report.is_cut_short
-                        && !missing.contains(object)
+                        && objects.has(object)
                         && daemon.objects.contains(object)
                     {
                         self.marker
                             .want(object_target(&location, object), Health::Healthy, "");
                     }
                 }
-                for object in missing.intersection(&daemon.objects) {
+                for object in objects.gone.intersection(&daemon.objects) {
                     self.marker.want(
                         object_target(&location, object),
                         Health::Unhealthy,

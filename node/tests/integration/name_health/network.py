@@ -67,12 +67,13 @@ def hesitation():
     leader = cluster.lead_by(1)
     leader.register("gone", worker.uri(7))
     until("the object is missed", lambda: leader.state("gone") == "unhealthy")
+    since = leader.record("gone")["health_since"]
     # Only the third node reaches the daemon now, and gets no answer about its objects.
     run("ip", "route", "replace", "throw", "10.77.0.1")
     cluster.nodes[3].let_check(3)
     worker.ask("hesitate")
     cluster.nodes[3].let_check(3)
-    assert leader.state("gone") == "unhealthy"
+    assert (leader.state("gone"), leader.record("gone")["health_since"]) == ("unhealthy", since)
 
 
 def hindrance():
