@@ -13,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{Accept, TlsAcceptor, TlsConnector, client, server};
 
+use crate::verify::with_client_names;
 use crate::{Certificate, Refusal};
 
 /// The first byte of a TLS connection: the type of a handshake record. No message of Pyro or of Hearth begins with it.
@@ -31,6 +32,8 @@ pub enum Mode {
 /// client that is slow in it delays nobody else.
 pub struct ServerStream {
     state: State,
+    /// The names that give rights, once the verifier of this crate has seen the client's certificate.
+    names: Option<Vec<String>>,
 }
 
 enum State {
@@ -53,6 +56,7 @@ impl ServerStream {
     pub fn new(stream: TcpStream, config: Arc<ServerConfig>, mode: Mode) -> Self {
         Self {
             state: State::Silent(stream, config, mode),
+            names: None,
         }
     }
 
@@ -67,11 +71,14 @@ impl ServerStream {
     }
 
     /// Returns the names in the client's certificate; see [`Certificate::names`]. Empty before the end of the handshake,
-    /// and for a client without a certificate.
+    /// and for a client without a certificate. If its chain has name constraints, only the names that those cover and allow.
     pub fn client_names(&self) -> Vec<String> {
         let State::Secure(stream) = &self.state else {
             return Vec::new();
         };
+        if let Some(names) = &self.names {
+            return names.clone();
+        }
         let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
         certificates
             .first()
@@ -129,13 +136,17 @@ impl ServerStream {
                         }
                     }
                 }
-                State::Handshake(accept) => match ready!(Pin::new(accept).poll(cx)) {
-                    Ok(stream) => State::Secure(stream),
-                    Err(error) => {
-                        self.state = State::Failed;
-                        return Poll::Ready(Err(Refusal::unwrapped(error)));
+                State::Handshake(accept) => {
+                    let (polled, names) = with_client_names(|| Pin::new(accept).poll(cx));
+                    self.names = names.or(self.names.take());
+                    match ready!(polled) {
+                        Ok(stream) => State::Secure(stream),
+                        Err(error) => {
+                            self.state = State::Failed;
+                            return Poll::Ready(Err(Refusal::unwrapped(error)));
+                        }
                     }
-                },
+                }
             };
         }
     }

@@ -480,3 +480,42 @@ fn common_names_in_old_string_types_are_read() {
         assert_eq!(names, ["dome_pc"]);
     }
 }
+
+#[tokio::test]
+async fn a_constrained_authority_gives_out_only_the_names_that_it_may() {
+    use rcgen::{GeneralSubtree, NameConstraints, SanType};
+    let below = |domain: &str| vec![GeneralSubtree::DnsName(domain.to_owned())];
+    for (permitted_subtrees, excluded_subtrees, expected) in [
+        (below(".guests.example"), vec![], &["pc.guests.example"][..]),
+        (
+            vec![],
+            below(".lab.example"),
+            &["pc.guests.example", "10.0.0.1", "boss@example"],
+        ),
+    ] {
+        let guests = Authority::with(|params| {
+            params.name_constraints = Some(NameConstraints {
+                permitted_subtrees,
+                excluded_subtrees,
+            });
+        });
+        let client = guests.sign(&["pc.guests.example", "10.0.0.1"], |params| {
+            params
+                .distinguished_name
+                .push(DnType::CommonName, "telescope.lab.example");
+            params.subject_alt_names.extend([
+                SanType::URI("dome.lab.example".try_into().unwrap()),
+                SanType::Rfc822Name("lamp.lab.example".try_into().unwrap()),
+                SanType::Rfc822Name("boss@example".try_into().unwrap()),
+            ]);
+        });
+        let meeting = Meeting {
+            server: &client,
+            clients: Some(&guests.roots()),
+            client: Some(&client),
+            servers: &guests.roots(),
+            host: "pc.guests.example",
+        };
+        assert_eq!(meeting.hold().await.1.unwrap(), expected);
+    }
+}

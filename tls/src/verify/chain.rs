@@ -34,14 +34,15 @@ pub(super) struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// Verifies that `leaf` is trusted for `purpose` at the time `now`. Its host is not looked at.
+    /// Verifies that `leaf` is trusted for `purpose` at the time `now`. Its host is not looked at. Returns those of its
+    /// names that give rights.
     pub(super) fn verify(
         leaf: &'a Link,
         sent: &'a [Link],
         roots: &'a Roots,
         purpose: Purpose,
         now: UnixTime,
-    ) -> Result<(), Error> {
+    ) -> Result<Vec<String>, Error> {
         let pinned = roots.links().find(|trusted| trusted.der == leaf.der);
         let mut search = Self {
             roots,
@@ -54,11 +55,25 @@ impl<'a> Search<'a> {
             chain: vec![(pinned.unwrap_or(leaf), pinned.is_some())],
         };
         match search.extend() {
-            true => Ok(()),
+            true if pinned.is_some() => Ok(leaf.description.names.clone()),
+            true => Ok(search.vouched_names(leaf)),
             false => Err(search
                 .error
                 .unwrap_or(CertificateError::UnknownIssuer.into())),
         }
+    }
+
+    /// Returns the names of `leaf` that the constraints of each CA in the chain allow.
+    fn vouched_names(&self, leaf: &Link) -> Vec<String> {
+        let all = self.chain.iter().skip(1);
+        let all = all.map(|(link, _)| &link.extensions.constraints);
+        let cost: usize = all.clone().map(|it| it.count()).sum();
+        let names = leaf.description.names.iter();
+        names
+            .take(COMPARISON_COUNT_MAX / cost.max(1))
+            .filter(|name| all.clone().all(|it| it.vouch_for(name)))
+            .cloned()
+            .collect()
     }
 
     /// Returns true if the chain can be continued to one that is valid.

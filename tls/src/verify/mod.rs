@@ -1,8 +1,15 @@
 //! The verification of certificates, by the rules of OpenSSL, which Pyro's programs use.
 //!
-//! rustls's own verifier is made for the public web. It refuses what labs make with `openssl` (version 1, a server
-//! with `CA:TRUE`, a host in the common name), and it takes each trusted certificate for an authority that never
-//! expires. So only the cryptography is rustls's here: `link` decodes a certificate, `chain` finds and checks the way to
+//! The certificates that work with `pyro5-ns` must work here, and rustls-webpki 0.103 is made for the public web:
+//!
+//! - It refuses what labs make with `openssl`: version 1, a self-signed peer or one with `CA:TRUE`, a host in the common
+//!   name.
+//! - It checks neither the dates nor `CA:TRUE` of a trusted certificate, and ignores `keyUsage`.
+//! - It refuses all constraints on directory names and URIs.
+//!
+//! Using it for modern chains alone would leave all of this code as a second path.
+//!
+//! So only the cryptography is rustls's here: `link` decodes a certificate, `chain` finds and checks the way to
 //! a trusted one, and `names` compares names. `tls/tests/openssl` compares the verdicts with those of Python.
 
 mod chain;
@@ -10,6 +17,8 @@ mod link;
 mod names;
 mod refusal;
 mod signature;
+
+use std::cell::Cell;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
@@ -30,6 +39,17 @@ pub(crate) use self::signature::SUPPORTED_KEYS;
 use crate::config::provider;
 use crate::roots::Rules;
 use crate::{Roots, TlsError};
+
+thread_local! {
+    /// The names of the client that this thread has just verified. rustls takes no result from a verifier.
+    static CLIENT_NAMES: Cell<Option<Vec<String>>> = const { Cell::new(None) };
+}
+
+/// Runs a step of a server's handshake. If that verifies the client, it also returns the names that give rights.
+pub(crate) fn with_client_names<T>(step: impl FnOnce() -> T) -> (T, Option<Vec<String>>) {
+    CLIENT_NAMES.set(None);
+    (step(), CLIENT_NAMES.take())
+}
 
 /// The verification of the other side of connections.
 #[derive(Debug)]
@@ -60,11 +80,11 @@ impl Verifier {
         sent: &[CertificateDer<'_>],
         purpose: Purpose,
         now: UnixTime,
-    ) -> Result<Link, Error> {
+    ) -> Result<(Link, Vec<String>), Error> {
         let leaf = decode(leaf)?;
         let sent: Vec<Link> = sent.iter().filter_map(|der| decode(der).ok()).collect();
-        Search::verify(&leaf, &sent, &self.roots, purpose, now)?;
-        Ok(leaf)
+        let names = Search::verify(&leaf, &sent, &self.roots, purpose, now)?;
+        Ok((leaf, names))
     }
 
     /// Verifies that the owner of a certificate has signed the handshake of TLS 1.2.
@@ -113,7 +133,8 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verify(end_entity, intermediates, Purpose::Client, now)?;
+        let (_, names) = self.verify(end_entity, intermediates, Purpose::Client, now)?;
+        CLIENT_NAMES.set(Some(names));
         Ok(ClientCertVerified::assertion())
     }
 
@@ -149,7 +170,7 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let leaf = self.verify(end_entity, intermediates, Purpose::Server, now)?;
+        let (leaf, _) = self.verify(end_entity, intermediates, Purpose::Server, now)?;
         if leaf.names_host(server_name, self.roots.rules == Rules::Python) {
             return Ok(ServerCertVerified::assertion());
         }

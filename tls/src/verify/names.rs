@@ -152,6 +152,22 @@ impl Constraints {
         self.permitted.len() + self.excluded.len()
     }
 
+    /// Returns true if the CA may give out the rights of a name.
+    ///
+    /// Constraints apply to a name only in their own form (RFC 5280, 4.2.1.10), but access rules compare strings. So the
+    /// string decides the form, wherever the certificate has it. A CA that is confined to some names vouches for no name
+    /// of a form that its constraints do not cover.
+    pub(super) fn vouch_for(&self, text: &str) -> bool {
+        let name = match text.parse() {
+            Ok(ip) => Name::of_ip(ip),
+            Err(_) if text.contains(':') => Name::Uri(text.to_owned()),
+            Err(_) if text.contains('@') => Name::Mail(text.to_owned()),
+            Err(_) => Name::Dns(text.to_owned()),
+        };
+        let is_covered = self.permitted.iter().any(|base| base.tag() == name.tag());
+        (is_covered || self.permitted.is_empty()) && self.check(&name).is_ok()
+    }
+
     /// Checks a name. The error has OpenSSL's words.
     pub(super) fn check(&self, name: &Name) -> Result<(), &'static str> {
         let is_same_kind = |base: &&Name| base.tag() == name.tag();
