@@ -42,7 +42,10 @@ impl Identity {
             let reason = match Refusal::of(&error) {
                 Some(refusal) if refusal.is_unsupported => return None,
                 Some(refusal) => refusal.explanation.clone(),
-                None => "its extendedKeyUsage does not allow that; replace the file".to_owned(),
+                None => format!(
+                    "its extendedKeyUsage lacks {}Auth; replace the file",
+                    purpose.name()
+                ),
             };
             let purpose = purpose.name();
             Some(format!(

@@ -260,8 +260,20 @@ impl Tls {
         Ok(has_changed)
     }
 
+    /// Returns true if no node with the same CAs would accept this node as a peer.
+    pub(crate) fn is_unfit_for_peers(&self, now: SystemTime) -> bool {
+        let Loaded {
+            identity, roots, ..
+        } = self.loaded.read().clone();
+        let (file, roots) = (&self.files.certificate, roots.unwrap_or_default());
+        let concerns = |purposes| identity.concerns(file, purposes, now);
+        concerns(&[Purpose::Server, Purpose::Client]) != concerns(&[])
+            && !identity.is_pinned_in(&roots)
+            && !roots.above(&identity, now).is_empty()
+    }
+
     /// Returns an alarm for each certificate that is not valid at `now`, expires within 30 days, or is unfit for its use.
-    fn alarms(&self, now: SystemTime) -> Vec<String> {
+    pub(crate) fn alarms(&self, now: SystemTime) -> Vec<String> {
         let Loaded {
             identity,
             roots,

@@ -173,6 +173,7 @@ fn read(
     if only_check {
         check_tokens(&config, &mut sources);
     }
+    tls::check_certificates(&config, only_check, &mut sources);
     let mut sources = sources.finish()?;
     sources.notices.extend(config.protection().warnings());
     Ok((config, sources))

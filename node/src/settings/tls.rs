@@ -2,11 +2,12 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::time::SystemTime;
 
 use hearth_text::{TextFile, decode};
 use hearth_tls::TlsError;
 
-use super::config::{Bind, Tls, TlsFiles, TlsMode};
+use super::config::{Bind, NodeConfig, Tls, TlsFiles, TlsMode};
 use super::parse::truth;
 use super::sources::{Given, Sources};
 use super::table::*;
@@ -120,6 +121,22 @@ pub(super) fn peers(sources: &mut Sources) -> Option<Tls> {
         sources.mistakes.push(format!("{unusable}{hint}"));
     })
     .ok()
+}
+
+/// Reports the certificates that need attention. A node raises their alarms only once it serves, which they may prevent.
+/// It starts even if its peers will refuse it, since it may be the only voter; `--check-config` fails then.
+pub(super) fn check_certificates(config: &NodeConfig, only_check: bool, sources: &mut Sources) {
+    let now = SystemTime::now();
+    if let Some(tls) = config.cluster.peers.as_ref().and_then(|it| it.tls.as_ref()) {
+        let alarms = tls.for_peers().alarms(now);
+        match only_check && tls.mode() == TlsMode::Required && tls.is_unfit_for_peers(now) {
+            true => sources.mistakes.extend(alarms),
+            false => sources.notices.extend(alarms),
+        }
+    }
+    if let Some(tls) = config.clients.tls.as_ref().filter(|_| only_check) {
+        sources.notices.extend(tls.alarms(now));
+    }
 }
 
 /// Warns of settings of TLS between nodes on a server that has no peers.

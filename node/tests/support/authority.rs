@@ -10,7 +10,7 @@ const HOSTS: [&str; 2] = ["localhost", "127.0.0.1"];
 
 pub(crate) struct Authority {
     folder: PathBuf,
-    issuer: Issuer<'static, KeyPair>,
+    pub(crate) issuer: Issuer<'static, KeyPair>,
     /// The file of its certificate.
     pub(crate) file: String,
 }

@@ -118,7 +118,16 @@ impl From<u16> for RefusalCode {
 
 /// Returns the beginning of a peer's text, on one line and without control characters.
 pub(crate) fn escaped(said: &str) -> String {
-    let start = &said[..said.floor_char_boundary(SAID_LEN_MAX)];
+    escaped_within(said, SAID_LEN_MAX)
+}
+
+/// As [`escaped`], for an error of this node that may quote a peer's certificate. Its reason comes last.
+pub(crate) fn escaped_error(error: &std::io::Error) -> String {
+    escaped_within(&error.to_string(), 8 * SAID_LEN_MAX)
+}
+
+fn escaped_within(said: &str, len_max: usize) -> String {
+    let start = &said[..said.floor_char_boundary(len_max)];
     let more = if start.len() < said.len() { "…" } else { "" };
     format!("{}{more}", start.escape_debug())
 }

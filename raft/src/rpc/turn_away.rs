@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::handshake::HandshakeError;
-use super::refusal::escaped;
+use super::refusal::{escaped, escaped_error};
 
 /// Interval between two lines for the same cause. Refused connections in between are counted, and the next line
 /// has their number.
@@ -60,7 +60,7 @@ impl Cause {
             // The text is this node's own, about a peer that has proved the key.
             Self::Handshake(HandshakeError::Refused(refusal)) => Some(refusal.text.clone()),
             Self::Handshake(HandshakeError::RefusedByPeer(refusal)) => Some(escaped(&refusal.text)),
-            Self::Handshake(HandshakeError::Io(error)) => Some(escaped(&error.to_string())),
+            Self::Handshake(HandshakeError::Io(error)) => Some(escaped_error(error)),
         }
     }
 }

@@ -164,3 +164,42 @@ fn the_authority_of_a_server_has_its_alarm_where_clients_need_no_certificate() {
     until("an alarm", || alarms(&server).contains("ends in 2 days"));
     assert!(!alarms(&server).contains("CN=old"));
 }
+
+#[test]
+fn a_node_names_what_its_certificate_lacks_before_it_has_a_cluster() {
+    let folder = tempfile::tempdir().unwrap();
+    let short = Authority::lasting(folder.path(), "short", DAY * 7 / 2);
+    let (mut params, key) = (named("node"), KeyPair::generate().unwrap());
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    let certificate = params.signed_by(&key, &short.issuer).unwrap();
+    let files = save(&folder.path().join("node"), &certificate, &key);
+    let founders = crate::support::cluster::founders(&hearth_ports::reserved_addrs(2));
+    let node = |id: &str| {
+        let mut command = hearthd(&["-p", "0", "--node-id", id, "--initial-cluster", &founders]);
+        command.args(["-s", &format!("rocksdb:{}/{id}", folder.path().display())]);
+        command.args([
+            "--peer-tls-cert",
+            &files.certificate,
+            "--peer-tls-key",
+            &files.key,
+        ]);
+        command.args(["--peer-tls-ca", &short.file]);
+        command
+    };
+    let checked = node("1").arg("--check-config").output().unwrap();
+    assert_eq!(checked.status.code(), Some(2));
+    let servers = ["1", "2"].map(|id| Server::spawn(node(id)));
+    for part in [
+        "node.crt is refused",
+        "lacks clientAuth",
+        "short.pem ends in 2 days",
+    ] {
+        assert!(
+            String::from_utf8_lossy(&checked.stderr).contains(part),
+            "{checked:?}"
+        );
+        until(part, || servers[0].log_so_far().contains(part));
+    }
+    let reason = "extended key usage for client authentication";
+    until(reason, || servers[0].log_so_far().contains(reason));
+}
