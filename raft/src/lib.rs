@@ -43,9 +43,10 @@ pub use membership::VOTER_COUNT_MAX;
 pub use replica::{FailedWriteCounts, Replica, ReplicaMetrics, Status};
 #[cfg(fuzzing)]
 pub use rpc::handshake::fuzz::handshake_with;
-pub use rpc::names::resolve;
 pub use rpc::server::peer_connection_count_max;
-pub use rpc::socket::{Connection, Listener, Pending, Reader, Sockets, Writer, connect, listen};
+pub use rpc::socket::{
+    Connection, Listener, Pending, Reader, Sockets, Writer, connect, listen, resolve,
+};
 pub use status::{
     ClusterChange, ClusterError, ClusterReply, ClusterStatus, MemberInfo, MemberStatus, NodeReport,
     Role,

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use hearth_wire::Uri;
 use hearth_wire::uri::UriError;
-use tokio::net::{UdpSocket, lookup_host};
+use tokio::net::UdpSocket;
 
 use super::address::Address;
 use super::config::{Config, IpVersion};
@@ -117,6 +117,7 @@ async fn try_ns_host(
     try_host(own_name_address().await?, port, config, attempts).await
 }
 
+/// Pyro's own test, which decides where it looks.
 fn is_this_machine(host: &str) -> bool {
     host == "localhost" || host == "::1" || host.starts_with("127.")
 }
@@ -245,8 +246,9 @@ async fn send_request(socket: &UdpSocket, host: &str, port: u16) -> io::Result<(
     let address = match host {
         "<broadcast>" => (Ipv4Addr::BROADCAST, port).into(),
         "" => (Ipv4Addr::UNSPECIFIED, port).into(),
-        host => lookup_host((host, port))
+        host => super::hosts::resolve_host(host, port)
             .await?
+            .into_iter()
             .find(|address| address.is_ipv4())
             .ok_or_else(|| io::Error::from(io::ErrorKind::AddrNotAvailable))?,
     };

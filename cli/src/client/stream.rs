@@ -9,15 +9,11 @@ use hearth_tls::ClientStream;
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
-use tokio::task::JoinSet;
 
 use super::address::Address;
 use super::config::{ConnectOptions, IpVersion};
 use super::hosts::{Unresolved, resolve_host};
 use super::tls_fault::TlsFault;
-
-/// The time after which the next address of a host is tried beside one that has not answered (RFC 8305).
-const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) enum Stream {
@@ -37,7 +33,7 @@ impl Stream {
             Address::Unix(path) => return Ok(Self::Unix(UnixStream::connect(path).await?)),
             Address::Tcp { host, .. } => host.as_str(),
         };
-        let stream = connect_tcp(found).await?;
+        let stream = hearth_net::connect(found, Duration::MAX).await?;
         let Some(config) = &options.tls else {
             return Ok(Self::Tcp(stream));
         };
@@ -78,30 +74,6 @@ impl Stream {
                 stream.flush().await
             }
             Self::Unix(stream) => stream.write_all(bytes).await,
-        }
-    }
-}
-
-/// Returns the first connection to one of `addresses`, or the last error.
-async fn connect_tcp(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let mut error = io::Error::new(io::ErrorKind::NotFound, "the host name has no address");
-    let mut addresses = addresses.into_iter();
-    let mut attempts = JoinSet::new();
-    loop {
-        if let Some(address) = addresses.next() {
-            attempts.spawn(TcpStream::connect(address));
-        }
-        tokio::select! {
-            ended = attempts.join_next() => match ended.transpose()? {
-                Some(Ok(stream)) => {
-                    // A call is one write and then a wait, which Nagle's algorithm can only delay.
-                    stream.set_nodelay(true)?;
-                    return Ok(stream);
-                }
-                Some(Err(failure)) => error = failure,
-                None => return Err(error),
-            },
-            () = tokio::time::sleep(NEXT_ADDRESS_DELAY), if addresses.len() > 0 => {}
         }
     }
 }

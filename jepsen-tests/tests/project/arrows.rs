@@ -269,7 +269,8 @@ fn the_arrows_between_the_rooms_hold() {
         ("tls", &["hearth-text"]),
         ("records", &[]),
         ("storage", &["hearth-wire", "hearth-records"]),
-        ("raft", &["hearth-storage"]),
+        ("libs/net", &[]),
+        ("raft", &["hearth-net", "hearth-storage"]),
         (
             "node",
             &[
@@ -280,6 +281,7 @@ fn the_arrows_between_the_rooms_hold() {
                 "hearth-storage",
                 "hearth-raft",
                 "hearth-allocator",
+                "hearth-net",
             ],
         ),
         (
@@ -288,6 +290,7 @@ fn the_arrows_between_the_rooms_hold() {
                 "hearth-wire",
                 "hearth-originals",
                 "hearth-records",
+                "hearth-net",
                 "hearth-text",
                 "hearth-tls",
             ],

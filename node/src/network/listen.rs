@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dns_lookup::{AddrFamily, AddrInfoHints, SockType};
+use hearth_net::is_loopback_host;
 use hearth_wire::Family;
 use hearth_wire::uri::Location;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -226,7 +227,10 @@ fn is_own_name_at_loopback(host: &str, ip: IpAddr, peers: &PeerConfig) -> bool {
     let addr = peers.addr.as_deref();
     let is_own_name =
         ip == OWN_NAME_ADDRESS || addr.is_some_and(|addr| is_same_machine(host_of(addr), host));
-    is_local(ip) && is_own_name && !is_local_name(host) && !is_on_one_host(addr, &peers.bootstrap)
+    is_local(ip)
+        && is_own_name
+        && !is_loopback_host(host)
+        && !is_on_one_host(addr, &peers.bootstrap)
 }
 
 /// Binds the socket that `config` describes, for a node that has these `peers`.
@@ -253,7 +257,7 @@ pub(crate) async fn bind(
                 addresses = resolve("", *port, config.prefer_ip_version).await?;
             }
             let (sockets, address) = bind_resolved(addresses, config, TCP_OPTION)?;
-            if is_local(address.ip()) && !is_local_name(host) {
+            if is_local(address.ip()) && !is_loopback_host(host) {
                 tracing::warn!(
                     host,
                     address = %address.ip(),
@@ -566,14 +570,6 @@ pub(crate) fn is_local(address: IpAddr) -> bool {
     }
 }
 
-/// Returns true if the host as given means this host only.
-pub(crate) fn is_local_name(host: &str) -> bool {
-    let name = host.trim_end_matches('.').to_ascii_lowercase();
-    matches!(name.as_str(), "localhost" | "ip6-localhost")
-        || name.ends_with(".localhost")
-        || host.parse().is_ok_and(is_local)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -696,10 +692,10 @@ mod tests {
     #[test]
     fn local_names_are_told_from_others() {
         for host in ["localhost", "LocalHost", "127.0.0.1", "127.9.9.9", "::1"] {
-            assert!(is_local_name(host), "{host}");
+            assert!(is_loopback_host(host), "{host}");
         }
         for host in ["neptune", "0.0.0.0", "192.0.2.1", "::", "localhost.example"] {
-            assert!(!is_local_name(host), "{host}");
+            assert!(!is_loopback_host(host), "{host}");
         }
     }
 

@@ -11,9 +11,7 @@ use tokio::time::Instant;
 use crate::config::PeerConfig;
 use crate::credentials::tls::Tls;
 use crate::error::NodeError;
-use crate::network::listen::{
-    Bound, is_local, is_local_name, local_address_towards, location_text,
-};
+use crate::network::listen::{Bound, is_local, local_address_towards, location_text};
 use crate::network::whereabouts::{Origin, Whereabouts, is_own, own_address_of};
 use crate::settings::cluster::{PEER_PORT, check_certificate};
 
@@ -90,7 +88,9 @@ async fn covered_host(tls: &Tls, ip: IpAddr, bound: &Bound) -> Option<String> {
         return None;
     }
     // Every certificate may name localhost, which serves only a cluster on one machine.
-    let is_usable = |host: &String| identity.covers(host) && (is_local(ip) || !is_local_name(host));
+    let is_usable = |host: &String| {
+        identity.covers(host) && (is_local(ip) || !hearth_net::is_loopback_host(host))
+    };
     let given = bound.name().map(str::to_owned);
     if let Some(host) = given.filter(is_usable) {
         return Some(host);

@@ -7,11 +7,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use hearth_net::{Listeners, host_of};
 use hearth_raft::{Connection, Listener, Pending, Reader, Sockets, Writer, connect};
 use hearth_tls::{ClientStream, Mode, Refusal};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, join, split};
-use tokio::net::TcpListener;
 
 use crate::credentials::tls::Tls;
 
@@ -36,7 +36,7 @@ impl TlsSockets {
 
     /// Connects to `addr`. Each address of its host has `timeout`, and so has the handshake of TLS.
     async fn open(&self, addr: &str, timeout: Duration) -> io::Result<Connection> {
-        let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
+        let host = host_of(addr);
         let config = self.tls.client().ok_or(io::ErrorKind::Unsupported)?;
         let secured = ClientStream::connect(connect(addr, timeout).await?, host, config);
         let Ok(secured) = tokio::time::timeout(timeout, secured).await else {
@@ -65,7 +65,8 @@ impl TlsSockets {
 impl Sockets for TlsSockets {
     fn listen<'a>(&'a self, addr: &'a str) -> Pending<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
-            let (listener, tls) = (hearth_raft::listen(addr).await?, self.tls.clone());
+            let found = hearth_raft::resolve(addr).await.unwrap_or_default();
+            let (listener, tls) = (Listeners::bind(addr, &found)?, self.tls.clone());
             Ok(Box::new(TlsListener { listener, tls }) as Box<dyn Listener>)
         })
     }
@@ -84,24 +85,20 @@ impl Sockets for TlsSockets {
 }
 
 struct TlsListener {
-    listener: TcpListener,
+    listener: Listeners,
     tls: Tls,
 }
 
 impl Listener for TlsListener {
     fn accept(&self) -> Pending<'_, io::Result<(Connection, SocketAddr)>> {
         Box::pin(async move {
-            let (stream, mut from) = self.listener.accept().await?;
-            // A socket for both IP versions has IPv4 addresses in the form of IPv6.
-            from.set_ip(from.ip().to_canonical());
-            // A connection that has already ended may return an error here; its reader will notice that.
-            let _ = stream.set_nodelay(true);
+            let (stream, from) = self.listener.accept().await?;
             Ok((halves(self.tls.accept(stream)), from))
         })
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.listener.local_addr()
+        self.listener.first.local_addr()
     }
 }
 
@@ -118,7 +115,7 @@ mod tests {
     use hearth_tls::Mode;
     use rcgen::{CertificateParams, KeyPair};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpStream;
+    use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
     use crate::credentials::tls::TlsFiles;

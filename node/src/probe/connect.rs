@@ -14,26 +14,34 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
+use hearth_net::{Policy, Resolver, first_success};
 use parking_lot::Mutex;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use super::hosts::Hosts;
 use super::report::{Failure, Report, Verdict};
 use super::{Plan, patiently};
 use crate::network::listen::{is_local, local_address_towards};
+use crate::process::open_files::spare_sockets;
 use crate::service::health::Address;
 
 /// Time between two connections to the same other machine. A stranger may register thousands of its ports.
 const PACE: Duration = Duration::from_millis(2);
 
-/// The head start of a host's IPv4 address over its IPv6 address.
-const HEAD_START: Duration = Duration::from_millis(250);
+/// Maximum number of a host's addresses that are tried.
+const PLACE_COUNT_MAX: usize = 8;
+
+/// The shortest time between two lookups of a host.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The age up to which the addresses of a host stand in for a slow lookup.
+const STAND_IN_AGE_MAX: Duration = Duration::from_secs(60);
+
+/// Maximum number of lookups at once, each for new, quick and slow names.
+const LOOKUP_COUNT_MAX: usize = 32;
 
 /// Idle time after which the system asks whether the other end of a connection still exists, and between its questions.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(3);
@@ -61,7 +69,7 @@ pub(super) type Connected = Result<(Connection, Report), Report>;
 /// Connects to addresses within the bounds of this module.
 #[derive(Debug)]
 pub(super) struct Connector {
-    pub(super) hosts: Hosts,
+    resolver: Resolver,
     /// The earliest time of the next connection to another machine.
     turns: Mutex<HashMap<IpAddr, Instant>>,
     /// The source of the claims of each daemon, by its IP address and port, or its path.
@@ -71,17 +79,46 @@ pub(super) struct Connector {
 impl Connector {
     pub(super) fn new() -> Self {
         Self {
-            hosts: Hosts::new(),
+            resolver: Resolver::new(Policy {
+                reuse: LOOKUP_INTERVAL,
+                reuse_slow: LOOKUP_INTERVAL,
+                stand_in_age_max: STAND_IN_AGE_MAX,
+                thread_count_max: spare_sockets(3 * LOOKUP_COUNT_MAX) / 3,
+                logs_slow_names: false,
+            }),
             turns: Mutex::default(),
             claims: Mutex::default(),
         }
     }
 
-    /// Forgets the lookups, turns and claims that have expired.
+    /// Forgets the turns and claims that have expired.
     pub(super) fn tidy(&self, now: Instant) {
-        self.hosts.tidy(now);
         self.turns.lock().retain(|_, turn| now < *turn);
         self.claims.lock().retain(|_, claims| !claims.is_closed());
+    }
+
+    /// Returns the addresses of a host, or the verdict on all objects there. The first IPv4 and the first IPv6 address come
+    /// first, because Pyro's clients look there.
+    pub(super) async fn places(
+        &self,
+        host: &str,
+        port: u16,
+        patience: Duration,
+    ) -> Result<Vec<SocketAddr>, Verdict> {
+        let mut places = match timeout(patience, self.resolver.resolve(host, port)).await {
+            Ok(Ok(places)) => places,
+            Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => {
+                return Err(Verdict::Silent);
+            }
+            Ok(Err(_)) => return Err(Verdict::Hindered("host names cannot be resolved")),
+            Err(_) => return Err(Verdict::Hindered("host names are not resolved in time")),
+        };
+        places.sort_by_key(SocketAddr::is_ipv6);
+        if let Some(first @ 2..) = places.iter().position(SocketAddr::is_ipv6) {
+            places.swap(1, first);
+        }
+        places.truncate(PLACE_COUNT_MAX);
+        Ok(places)
     }
 
     pub(super) async fn connect(&self, address: &Address, plan: Plan) -> Connected {
@@ -91,7 +128,7 @@ impl Connector {
             Address::Unix(_) if plan.is_spread => return Err(unclear),
             Address::Unix(path) => return self.connect_unix(path, plan).await,
         };
-        let places = match self.hosts.places(host, plan.patience).await {
+        let places = match self.places(host, port, plan.patience).await {
             Ok(places) => places,
             Err(Verdict::Silent) => {
                 return Err(Report::new(Verdict::Silent, true).failing(Failure::NoHost));
@@ -101,19 +138,18 @@ impl Connector {
         if plan.is_spread && places.iter().any(|place| is_relative(place.ip())) {
             return Err(unclear);
         }
-        let mut attempts = FuturesUnordered::new();
-        for (mut place, delay) in places.into_iter().zip([Duration::ZERO, HEAD_START]) {
-            place.set_port(port);
-            attempts.push(self.connect_tcp(place, delay, plan));
+        // One daemon may listen at all of them.
+        for place in &places {
+            self.wait_for_earlier(&place.to_string(), !is_here(*place), plan)
+                .await?;
         }
-        let mut best = Report::new(Verdict::Unclear, true);
-        while let Some(attempt) = attempts.next().await {
-            match attempt {
-                Ok(connected) => return Ok(connected),
-                Err(report) if report.finding < best.finding => best = report,
-                Err(_) => {}
-            }
-        }
+        let best = match first_success(places, |place| self.connect_tcp(place, plan)).await {
+            Ok(connected) => return Ok(connected),
+            Err(reports) => reports
+                .into_iter()
+                .min_by_key(|it| it.finding)
+                .unwrap_or(unclear),
+        };
         // A router reports a lost route in the same way. The other nodes and the guard tell whose fault it is.
         Err(match best.finding.verdict {
             Verdict::Hindered(NO_ROUTE) => best.failing(Failure::Silent),
@@ -166,14 +202,10 @@ impl Connector {
         })
     }
 
-    async fn connect_tcp(&self, to: SocketAddr, mut delay: Duration, plan: Plan) -> Connected {
+    async fn connect_tcp(&self, to: SocketAddr, plan: Plan) -> Connected {
         let (daemon, is_far) = (to.to_string(), !is_here(to));
-        self.wait_for_earlier(&daemon, is_far, plan).await?;
         if is_far {
-            delay += self.take_turn(to.ip());
-        }
-        if !delay.is_zero() {
-            sleep(delay).await;
+            sleep(self.take_turn(to.ip())).await;
         }
         let verdict = match patiently(plan.patience, TcpStream::connect(to)).await {
             Some(Ok(stream)) if is_its_own_peer(&stream) => Verdict::Refused,

@@ -9,7 +9,6 @@
 
 mod connect;
 mod handshake;
-mod hosts;
 mod memory;
 mod report;
 
@@ -233,16 +232,15 @@ impl Prober {
         let Address::Tcp(host, port) = address else {
             return false;
         };
-        let places = self.connector.hosts.places(host, plan.patience).await;
+        let places = self.connector.places(host, 0, plan.patience).await;
         *port == place.port()
             && places.is_ok_and(|places| places.iter().any(|it| it.ip() == place.ip()))
     }
 
     /// Returns true if the host of `HOST:PORT` is another machine. `None` if its name cannot be resolved.
     pub(crate) async fn is_far(&self, location: &str, patience: Duration) -> Option<bool> {
-        let host = location.rsplit_once(':').map_or(location, |(host, _)| host);
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        let places = self.connector.hosts.places(host, patience).await.ok()?;
+        let host = hearth_net::host_of(location);
+        let places = self.connector.places(host, 0, patience).await.ok()?;
         Some(places.iter().all(|place| !is_here(*place)))
     }
 

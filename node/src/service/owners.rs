@@ -15,6 +15,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use getifaddrs::getifaddrs;
+use hearth_net::host_of;
 use hearth_raft::Replica;
 use hearth_wire::access::Identity;
 use sha2::{Digest, Sha256};
@@ -190,11 +191,6 @@ impl Machine {
                 (_, own) => host == host_of(own) || self.cards.iter().any(|own| own == card),
             }
     }
-}
-
-fn host_of(addr: &str) -> &str {
-    let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
-    host.trim_matches(['[', ']'])
 }
 
 /// Returns a short text that stands for `bytes`. A machine id is not meant to leave its machine.

@@ -90,7 +90,8 @@ pub(super) fn peers(sources: &mut Sources) -> Option<PeerConfig> {
             check_openness(sources);
         }
         let learns = matches!(bootstrap, Bootstrap::Join { learner: true, .. });
-        if !learns && matches!(&bind, Bind::Tcp { host, .. } if is_local_host(host)) {
+        if !learns && matches!(&bind, Bind::Tcp { host, .. } if hearth_net::is_loopback_host(host))
+        {
             sources.notice(
                 "clients on other machines cannot reach this node, which serves localhost only; set -n/--host",
             );
@@ -190,15 +191,15 @@ fn other_seeds(sources: &mut Sources, own_addr: Option<&str>) -> Option<Vec<Stri
 
 /// Checks that peers and clients have ports of their own.
 fn check_ports(sources: &mut Sources, bind: &Bind, peer_addr: &str) {
-    let (Bind::Tcp { host, port }, Some((peer_host, peer_port))) =
-        (bind, peer_addr.rsplit_once(':'))
+    let (Bind::Tcp { host, port }, Ok((peer_host, peer_port))) =
+        (bind, hearth_net::split(peer_addr))
     else {
         return;
     };
     let is_same_host = host.is_empty()
-        || host == peer_host.trim_matches(['[', ']'])
+        || host == peer_host
         || host.parse().is_ok_and(|host: IpAddr| host.is_unspecified());
-    if is_same_host && peer_port.parse() == Ok(*port) {
+    if is_same_host && peer_port == *port {
         let reason =
             format!("port {port} cannot serve both peers (--peer-addr) and clients (-p/--port)");
         if sources.is_given(&PEER_ADDR) {
@@ -458,11 +459,7 @@ pub(crate) fn is_on_one_host(addr: Option<&str>, bootstrap: &Bootstrap) -> bool 
 
 /// Returns true if only this host can reach a peer address.
 fn is_local_addr(addr: &str) -> bool {
-    is_local_host(host_of(addr))
-}
-
-fn is_local_host(host: &str) -> bool {
-    host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    hearth_net::is_loopback_host(host_of(addr))
 }
 
 #[cfg(test)]

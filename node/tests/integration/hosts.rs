@@ -325,3 +325,8 @@ fn a_page_on_all_interfaces_opens_under_the_name_of_the_machine() {
 fn founders_find_their_entries_and_restart_while_no_name_resolves() {
     run_scene("founders_by_name");
 }
+
+#[test]
+fn a_cluster_forms_where_ipv6_is_dropped_in_silence() {
+    run_scene("silent_ipv6");
+}

@@ -797,9 +797,8 @@ fn check_voter_count(count: usize) -> Result<(), String> {
 
 /// Checks that `addr` has the form `HOST:PORT`, so that other nodes could connect to it.
 fn check_addr(addr: &str) -> Result<(), String> {
-    let port = addr.rsplit_once(':').filter(|(host, _)| !host.is_empty());
-    match port.and_then(|(_, port)| port.parse::<u16>().ok()) {
-        Some(1..) if addr.len() <= PEER_ADDR_LEN_MAX => Ok(()),
+    match hearth_net::split(addr) {
+        Ok((host, 1..)) if !host.is_empty() && addr.len() <= PEER_ADDR_LEN_MAX => Ok(()),
         _ => Err(format!("invalid peer address {addr:?}: expected HOST:PORT")),
     }
 }

@@ -16,7 +16,6 @@ pub(crate) mod frame;
 pub(crate) mod handshake;
 pub(crate) mod link;
 pub(crate) mod message;
-pub(crate) mod names;
 pub(crate) mod refusal;
 pub(crate) mod server;
 pub(crate) mod socket;

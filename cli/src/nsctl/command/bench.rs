@@ -177,7 +177,7 @@ async fn resolve(address: &Address, tls: Option<&Arc<ClientConfig>>) -> Result<E
         Address::Tcp { host, port } => {
             let host = if host.is_empty() { "localhost" } else { host };
             // Name servers bind an IPv4 address by default.
-            let mut found: Vec<_> = tokio::net::lookup_host((host, *port)).await?.collect();
+            let mut found = hearth_cli::resolve_host(host, *port).await?;
             found.sort_by_key(|address| !address.is_ipv4());
             let first = found.into_iter().next();
             let none = || io::Error::other(format!("{host} has no address"));

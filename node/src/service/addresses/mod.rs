@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use governor::{DefaultDirectRateLimiter, Quota};
+use hearth_net::is_loopback_host as is_loopback;
 use hearth_wire::Uri;
 use hearth_wire::uri::{Location, Target};
 
@@ -179,15 +180,6 @@ fn ip(host: &str) -> Option<IpAddr> {
 
 fn is_unspecified(host: &str) -> bool {
     host.is_empty() || ip(host).is_some_and(|address| address.is_unspecified())
-}
-
-fn is_loopback(host: &str) -> bool {
-    let name = host.trim_end_matches('.');
-    let last_label = name.rsplit('.').next().unwrap_or(name);
-    last_label.eq_ignore_ascii_case("localhost")
-        || name.eq_ignore_ascii_case("ip6-localhost")
-        || name.eq_ignore_ascii_case("localhost.localdomain")
-        || ip(host).is_some_and(|address| address.is_loopback())
 }
 
 /// Returns the address of this family that other machines can use, if there is just one.

@@ -116,6 +116,22 @@ def slow_names() -> None:
     assert finds("localhost:7004", "a")
 
 
+def silent_ipv6() -> None:
+    run("ip", "address", "add", "fd66::1/64", "dev", "here", "nodad")
+    inside("ip address add fd66::2/64 dev there nodad")
+    # Packets for IPv6 go to a network card that does not exist.
+    run("ip", "neighbour", "replace", "fd66::2", "lladdr", "02:00:00:00:00:09", "dev", "here")
+    inside("ip neighbour replace fd66::1 lladdr 02:00:00:00:00:09 dev there")
+    set_hosts(HOSTS + "fd66::1 alpha\nfd66::2 beta\n")
+    start("alpha", "-x -n alpha " + founder(1, "1=alpha:9092,2=beta:9092"))
+    start_beta("-x -n beta " + founder(2, "1=alpha:9092,2=beta:9092"))
+    wait_for("alpha")
+    wait_for("beta")
+    register("10.66.0.1:9090", "a")
+    assert finds("10.66.0.2:9090", "a")
+    assert accepts("fd66::1", 9092) and accepts("10.66.0.1", 9092)
+
+
 def both_versions() -> None:
     # The nodes' names appear after their start, with IPv6 addresses only.
     for number in (1, 2):

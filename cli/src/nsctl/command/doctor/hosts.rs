@@ -6,6 +6,7 @@ use std::io::Read;
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
+pub(super) use hearth_net::is_loopback_host as is_local;
 use tokio::time::timeout;
 
 const HOSTS_FILE: &str = "/etc/hosts";
@@ -103,16 +104,6 @@ pub(super) fn own_ips() -> Vec<IpAddr> {
 /// Returns true if `ip` is an address of this machine: only those can be bound.
 pub(super) fn is_own(ip: IpAddr) -> bool {
     ip.is_loopback() || UdpSocket::bind((ip, 0)).is_ok()
-}
-
-/// Returns true if `host` means the own machine on every machine.
-pub(super) fn is_local(host: &str) -> bool {
-    let name = host.trim_end_matches('.').to_ascii_lowercase();
-    let is_name = ["localhost", "localhost.localdomain", "ip6-localhost"].contains(&name.as_str());
-    is_name
-        || host
-            .parse::<IpAddr>()
-            .is_ok_and(|ip| ip.to_canonical().is_loopback())
 }
 
 /// Returns true if `host` is the address by which a server listens on all interfaces. It is no address to connect to.

@@ -7,7 +7,7 @@ use hearth_cli::{Address, ConnectOptions, Filter, NAME_SERVER, NameServer};
 use hearth_wire::Uri;
 use hearth_wire::uri::Target;
 use serde::Serialize;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -270,15 +270,10 @@ impl Objects {
 async fn answers(address: &Address) -> bool {
     match address {
         Address::Tcp { host, port } => {
-            for found in hearth_cli::resolve_host(host, *port)
+            let found = hearth_cli::resolve_host(host, *port).await;
+            hearth_net::connect(found.unwrap_or_default(), DIAL_TIMEOUT)
                 .await
-                .unwrap_or_default()
-            {
-                if let Ok(Ok(_)) = timeout(DIAL_TIMEOUT, TcpStream::connect(found)).await {
-                    return true;
-                }
-            }
-            false
+                .is_ok()
         }
         Address::Unix(path) => matches!(
             timeout(DIAL_TIMEOUT, UnixStream::connect(path)).await,

@@ -12,7 +12,6 @@ use hearth_wire::frame::Foreign;
 use hearth_wire::uri::Location;
 use hearth_wire::{DecodeError, Exception, Family, NamingErrorKind, Serializer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::finding::{excerpt, system_text};
@@ -257,7 +256,7 @@ async fn worst(
 async fn listen_for_tls(ips: &[IpAddr], port: u16, vague: Trouble) -> Trouble {
     let greet = async {
         let ips: Vec<_> = ips.iter().map(|ip| (*ip, port).into()).collect();
-        let mut stream = TcpStream::connect(ips.as_slice()).await?;
+        let mut stream = hearth_net::connect(ips, Duration::MAX).await?;
         stream.write_all(&CLIENT_HELLO).await?;
         let mut start = [0; 16];
         let answer = timeout(TLS_TIMEOUT / 2, stream.read(&mut start)).await;

@@ -203,7 +203,7 @@ impl Node {
 
     /// Returns true if only its own machine reaches the node.
     pub(super) fn is_local(&self) -> bool {
-        self.host.eq_ignore_ascii_case("localhost") || self.ip().is_some_and(|ip| ip.is_loopback())
+        hearth_net::is_loopback_host(&self.host)
     }
 
     /// Returns true if the node may be on one machine with another node.

@@ -1,0 +1,14 @@
+//! Host names and TCP connections, for nodes, health checks and clients.
+//!
+//! A name may have several addresses, any of which may be dead, and the system's resolver may take a minute. A
+//! [`Resolver`] keeps slow names from delaying others, [`connect`] tries each address, and [`Listeners`] listen at each.
+
+mod address;
+mod connect;
+mod listen;
+mod resolver;
+
+pub use address::{host_of, is_loopback_host, split};
+pub use connect::{connect, first_success, within};
+pub use listen::Listeners;
+pub use resolver::{Policy, Resolved, Resolver, resolve_blocking};
