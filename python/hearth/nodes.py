@@ -23,7 +23,7 @@ REGISTRY = "Hearth.Registry"
 _IDLE_COUNT_MAX = 8
 #: Seconds to wait for Pyro's search for a name server, which takes 2.1 s if nobody responds to its broadcasts.
 _LOCATE_TIMEOUT = 3.0
-_THROTTLED = ("too many calls from ", "too many large ")
+_THROTTLED = ("too many calls from ", "too many large ", "too many watches and waits ")
 #: Parts of Pyro's errors about a handshake that one side has refused.
 _REFUSALS = (" rejected: ", "hmac", "CERTIFICATE", "WRONG_VERSION_NUMBER", "cert file not found")
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::Extension;
-use axum::http::{HeaderMap, HeaderValue, Response, Uri, header};
+use axum::http::{HeaderMap, HeaderValue, Method, Response, Uri, header};
 use futures::{StreamExt, future, stream};
 use serde_json::json;
 
@@ -36,6 +36,7 @@ use crate::service::watch::News;
 pub(super) async fn get_events(
     Call(server, caller): Call,
     Extension(client): Extension<Arc<Client>>,
+    method: Method,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response<Body>, Problem> {
@@ -46,6 +47,11 @@ pub(super) async fn get_events(
     let (since, recent_count) = start(parameters.one("since")?, recent, &headers)?;
     let prefix = parameters.one("prefix")?.unwrap_or_default();
     let reader = server.service.reader(&caller)?;
+    if method == Method::HEAD {
+        reader.check_follow(since.as_deref(), recent_count).await?;
+        let nothing = stream::empty::<Result<String, Infallible>>();
+        return Ok(response(Body::from_stream(nothing)));
+    }
     let feed = reader
         .follow(since.as_deref(), recent_count, &prefix)
         .await?;
@@ -62,6 +68,10 @@ pub(super) async fn get_events(
     let pages =
         pages.take_while(move |_| future::ready(client.port.guard.token(&headers) != Token::Wrong));
     let body = Body::from_stream(hello.chain(pages).map(Ok::<_, Infallible>));
+    Ok(response(body))
+}
+
+fn response(body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     let headers = response.headers_mut();
     headers.insert(
@@ -70,7 +80,7 @@ pub(super) async fn get_events(
     );
     // nginx would collect events until its buffer is full.
     headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
-    Ok(response)
+    response
 }
 
 /// Returns the id of the last event that the client has seen, and the number of earlier ones that it wants. A browser that

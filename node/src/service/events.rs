@@ -165,6 +165,19 @@ impl Reader<'_> {
         Ok(service.event_records(events))
     }
 
+    /// Checks the arguments of [`Self::follow`] without taking the place of a stream. Returns the position of `since`.
+    pub(crate) async fn check_follow(
+        self,
+        since: Option<&str>,
+        recent_count: usize,
+    ) -> Result<EventId, ServiceError> {
+        if recent_count > RECENT_COUNT_MAX {
+            let text = format!("invalid recent {recent_count}: expected 0 to {RECENT_COUNT_MAX}");
+            return Err(ServiceError::Invalid(text));
+        }
+        self.start_of_stream(since).await
+    }
+
     /// Opens a stream of the changes after `since`, or from now on, of the names that start with `prefix`. It begins
     /// up to `recent_count` changes earlier.
     ///
@@ -176,12 +189,8 @@ impl Reader<'_> {
         recent_count: usize,
         prefix: &str,
     ) -> Result<Feed, ServiceError> {
-        if recent_count > RECENT_COUNT_MAX {
-            let text = format!("invalid recent {recent_count}: expected 0 to {RECENT_COUNT_MAX}");
-            return Err(ServiceError::Invalid(text));
-        }
         let service = self.service;
-        let mut start = self.start_of_stream(since).await?;
+        let mut start = self.check_follow(since, recent_count).await?;
         let place = service.streams.take(self.caller.peer()).ok_or_else(|| {
             let text = "too many event streams; close another one, or ask another node";
             ServiceError::TooMany(text.to_owned())

@@ -25,11 +25,17 @@ use super::{Service, ServiceError, Shares};
 const SUBSCRIPTION_COUNT_MAX: usize = 20_000;
 const SUBSCRIPTION_SHARE_MAX: usize = 5_000;
 
+/// Maximum number of whole KiB in the names and prefixes of those subscriptions.
+const TOPIC_KIB_MAX: usize = 10_000;
+const TOPIC_KIB_SHARE_MAX: usize = 5_000;
+
 /// The subscribers of this node.
 #[derive(Debug)]
 pub(crate) struct Hub {
     state: Mutex<State>,
     places: Shares,
+    /// Apart from `places`, so that a few long prefixes do not keep all other clients from watching.
+    long_topics: Shares,
     /// Tells the feeder that a subscriber is behind, or that none is left.
     work: Notify,
 }
@@ -47,6 +53,7 @@ impl Default for Hub {
         Self {
             state: Mutex::default(),
             places: Shares::new(SUBSCRIPTION_COUNT_MAX, SUBSCRIPTION_SHARE_MAX),
+            long_topics: Shares::new(TOPIC_KIB_MAX, TOPIC_KIB_SHARE_MAX),
             work: Notify::new(),
         }
     }

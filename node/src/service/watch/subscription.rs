@@ -8,13 +8,13 @@ use prometheus_client::metrics::gauge::Gauge;
 
 use super::index::Topic;
 use super::table::{Item, Signal};
-use super::{SUBSCRIPTION_COUNT_MAX, SUBSCRIPTION_SHARE_MAX, feeder, stopping};
+use super::{
+    SUBSCRIPTION_COUNT_MAX, SUBSCRIPTION_SHARE_MAX, TOPIC_KIB_MAX, TOPIC_KIB_SHARE_MAX, feeder,
+    stopping,
+};
 use crate::config::ReadMode;
 use crate::service::revisions::is_of_other_registry;
 use crate::service::{Caller, EventRecord, Place, Reader, Revisions, Service, ServiceError};
-
-/// A subscription counts once more for each so many bytes of its name or prefix.
-const PLACE_LEN: usize = 1024;
 
 /// The changes of some names after a revision, each once and in order. Dropping it frees all that it holds.
 ///
@@ -27,7 +27,7 @@ pub(crate) struct Subscription {
     id: u64,
     signal: Arc<Signal>,
     gauge: Gauge,
-    _place: Place,
+    _places: (Place, Place),
 }
 
 impl Reader<'_> {
@@ -77,12 +77,12 @@ impl Reader<'_> {
             Topic::Name(name) => (name.len(), metrics.waits()),
         };
         let peer = self.caller.peer();
-        let place = hub.places.take_many(peer, 1 + len / PLACE_LEN);
-        let place = place.ok_or_else(|| {
+        let room = hub.long_topics.take_many(peer, len / 1024);
+        let places = hub.places.take(peer).zip(room).ok_or_else(|| {
             ServiceError::TooMany(format!(
                 "too many watches and waits (max={SUBSCRIPTION_COUNT_MAX}, from one remote address \
-                 {SUBSCRIPTION_SHARE_MAX}; each {PLACE_LEN} bytes of a name or prefix count as one more); close some, or \
-                 ask another node"
+                 {SUBSCRIPTION_SHARE_MAX}; names and prefixes of 1 KiB or more may have {TOPIC_KIB_MAX} KiB \
+                 together, from one remote address {TOPIC_KIB_SHARE_MAX}); close some, or ask another node"
             ))
         })?;
         let (signal, latest) = (Arc::default(), service.replica.latest_event()?);
@@ -106,7 +106,7 @@ impl Reader<'_> {
             id,
             signal,
             gauge: gauge.clone(),
-            _place: place,
+            _places: places,
         })
     }
 }

@@ -576,6 +576,10 @@ fn streams_are_limited_and_end_with_the_node() {
     let refused = stream.send();
     assert_eq!(refused.status, 429, "{refused:?}");
     assert!(refused.header("retry-after").is_some());
+    assert_eq!(
+        Request::new(&http, "HEAD", "/api/v1/events").send().status,
+        200
+    );
     assert_eq!(put(&http, "news", &json!({"uri": URI})).status, 201);
     for events in &mut streams {
         assert_eq!(events.next().data["name"], "news");

@@ -9,7 +9,7 @@ import sys
 import time
 import urllib.request
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from threading import Thread
 from unittest import mock
 
@@ -288,10 +288,14 @@ def many(node):
         registries[0].watch()
     node.register("m.19.255.x", "m.0.1.x")
     assert names([next(opened[1]), next(opened[-1])]) == ["m.0.1.x", "m.19.255.x"]
-    # Long prefixes count for more.
+    # Long prefixes have a limit of their own, and leave room for short ones.
     registries.append(node.proxy(serializer="marshal"))
     with raises(NAMING, "too many watches and waits (max=20000"):
         opened.extend(registries[-1].watch("p" * 4_000_000) for _ in range(4))
+    for power in reversed(range(10, 22)):
+        with suppress(NAMING):
+            opened.extend(registries[-1].watch("p" * 2**power) for _ in range(3))
+    opened.extend(registries[-1].watch("short") for _ in range(9))
     for registry in registries:
         registry._pyroRelease()
     node.until("watchers", 0)
