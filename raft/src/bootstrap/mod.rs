@@ -154,14 +154,12 @@ async fn assemble_all(
     let started = async {
         let strangers = settled.peers.strangers();
         found_cluster(&settled.data_dir, &core.node.raft, &strangers).await?;
-        let asked = config.cluster.as_ref().map(|cluster| {
-            let asked = watch_members(&core, &open, cluster, &tuning, &mut tasks);
-            tokio::time::timeout(PATIENCE, asked)
-        });
+        let began = tokio::time::Instant::now();
+        let cluster = config.cluster.as_ref();
+        let asked = cluster.map(|it| watch_members(&core, &open, it, &tuning, &mut tasks));
         take_part(&core, &services, majority_wait, &mut tasks).await?;
         if let Some(asked) = asked {
-            // A node beside another registry does not call itself healthy even for a moment, unless that answers late.
-            let _ = asked.await;
+            named::await_first_look(&core.node, asked, began, core.is_new).await;
         }
         Ok::<_, StartError>(())
     };
@@ -308,6 +306,8 @@ struct Core {
     farewell: Farewell,
     /// True if the state was not empty at the start.
     has_state: bool,
+    /// True if it had applied no log entry to an empty or restored state.
+    is_new: bool,
 }
 
 impl Core {
@@ -330,6 +330,7 @@ impl Core {
         )?;
         let position = state_machine.position();
         let has_state = position.last_applied.is_some();
+        let is_new = position.last_applied == position.installed;
         check_log(&log_store, position, &config.storage)?;
         let membership = last_membership(&store.log(), position)?;
         match &config.cluster {
@@ -373,6 +374,7 @@ impl Core {
             outgoing,
             failure,
             has_state,
+            is_new,
         })
     }
 }

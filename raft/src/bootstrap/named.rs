@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::bootstrap::removal::Farewell;
 use crate::config::{Bootstrap, ClusterConfig};
@@ -33,6 +33,34 @@ const FENCE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The time without a leader after which a learner in memory leaves its cluster for the one that the nodes belong to now.
 const ORPHAN_DELAY: Duration = Duration::from_secs(4);
+
+/// The longest time that a start waits for the first answers: on a node that may have to refuse writes, and on any other.
+const SOLE_VOTER_WAIT_MAX: Duration = Duration::from_secs(10);
+const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The time in which each running member of an earlier cluster calls, and the fence follows. A link tries once a second.
+const CALL_WAIT: Duration = Duration::from_secs(2);
+
+/// Waits until a node that `began` to ask knows of a second registry, so that it neither calls itself healthy nor
+/// acknowledges a write before that.
+pub(super) async fn await_first_look(
+    node: &Node,
+    asked: oneshot::Receiver<()>,
+    began: Instant,
+    is_new: bool,
+) {
+    let is_sole_voter = node.raft.voter_ids().eq([node.id()]);
+    let wait = if is_sole_voter {
+        SOLE_VOTER_WAIT_MAX
+    } else {
+        WAIT_MAX
+    };
+    let _ = timeout_at(began + wait, asked).await;
+    // The settings of a sole founder or a restored node may name nobody.
+    if is_sole_voter && is_new {
+        sleep_until(began + CALL_WAIT).await;
+    }
+}
 
 /// Returns the option that stands for `bootstrap`.
 pub(super) fn option(bootstrap: &Bootstrap) -> &'static str {
