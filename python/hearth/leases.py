@@ -66,15 +66,20 @@ def elect(name: str, uri: Any, ttl: float = 10, ns: Any = None) -> Iterator[Term
     """
     with contextlib.closing(_Claim(nodes_of(ns, uri), name, uri, None, ttl)) as claim:
         record = _win(claim)
-        index, position = record["revision"].split(".")
         lost = _Lost(claim.valid_until)
         with Watch(claim.nodes, name, record["revision"]) as changes:
             try:
                 claim.start(lambda: _keep_elected(claim, record, lost))
                 claim.start(lambda: _watch_elected(claim, record, changes, lost))
-                yield Term(int(index) * _POSITION_COUNT + int(position), lost)
+                yield Term(_token(record), lost)
             finally:
                 lost.set()
+
+
+def _token(record: Record) -> int:
+    """Returns the fencing token of a registration. With a server that sends none, it follows from the revision."""
+    index, position = record["revision"].split(".")
+    return int(record.get("token") or int(index) * _POSITION_COUNT + int(position))
 
 
 class _Claim:

@@ -4,7 +4,7 @@
 //! 52 random bits, the start of the range in steps of 1000 (44 bits), TIMED_MARK (32 bits)
 //! ```
 //! The range starts at the time of the founding, in microseconds since 1970. No log grows that fast, so the revisions of a
-//! registry are above those of its predecessors, and can serve as fencing tokens.
+//! registry are above those of its predecessors.
 //!
 //! Older ids keep their range, or their nodes would disagree during an upgrade: 96 random bits and [`RANDOM_MARK`] have a
 //! random one, and the 128 random bits of releases up to f65d5bb start at 0.
@@ -57,7 +57,7 @@ fn base_after(predecessor: u128, last_index: u64, now: u64) -> u64 {
 }
 
 /// Returns the microseconds since 1970.
-fn clock() -> u64 {
+pub(crate) fn clock() -> u64 {
     if IS_CLOCK_STOPPED.load(Ordering::Relaxed) {
         return 0;
     }

@@ -417,6 +417,9 @@ pub(crate) fn command_len(command: &Command) -> usize {
             LEASE_ID_LEN_MAX + text_len(client) + 4 * INTEGER_LEN_MAX
         }
         Command::Lease(LeaseCommand::Revoke { .. }) => LEASE_ID_LEN_MAX,
+        Command::Lease(LeaseCommand::RevokeIfUnchanged { .. }) => {
+            LEASE_ID_LEN_MAX + REVISION_LEN_MAX
+        }
         Command::Lease(LeaseCommand::Expire { ids, .. }) => {
             ids.len() * LEASE_ID_LEN_MAX + 3 * INTEGER_LEN_MAX
         }
@@ -438,6 +441,7 @@ fn edit_len(edit: &Edit) -> usize {
         Term::Owner(owner) => 1 + text_len(owner),
         Term::Absent | Term::Present => 1,
         Term::Lease(_) => 1 + LEASE_ID_LEN_MAX,
+        Term::Token { .. } => 1 + 2 * INTEGER_LEN_MAX,
         Term::RevisionIn(revisions) | Term::RevisionNotIn(revisions) => {
             1 + INTEGER_LEN_MAX + revisions.len() * REVISION_LEN_MAX
         }

@@ -234,7 +234,7 @@ impl Replica {
 
     async fn write_one(
         &self,
-        command: Command,
+        mut command: Command,
         receipt: Option<Arc<Receipt>>,
         deadline: Instant,
     ) -> Result<Reply, WriteError> {
@@ -250,6 +250,9 @@ impl Replica {
             && let Some(reply) = Box::pin(self.allow(feature, Some(&command), deadline)).await?
         {
             return Ok(reply);
+        }
+        if leases::depends_on_rules(&command) {
+            Box::pin(self.fit_to_rules(&mut command, deadline)).await?;
         }
         services
             .writer
@@ -288,6 +291,13 @@ impl Replica {
             && let Err(error) = Box::pin(self.allow(feature, None, deadline)).await
         {
             return (Vec::new(), Some(error));
+        }
+        for command in &mut commands {
+            if leases::depends_on_rules(command)
+                && let Err(error) = Box::pin(self.fit_to_rules(command, deadline)).await
+            {
+                return (Vec::new(), Some(error));
+            }
         }
         let mut claim = services.disk.claim();
         let refused = commands.iter().enumerate().find_map(|(index, command)| {

@@ -3,15 +3,18 @@
 //! | key | value |
 //! |---|---|
 //! | `lease/id/`, id u128 | duration in milliseconds u64, name_count u64, client_len u32, client UTF-8 |
-//! | `lease/link/`, name UTF-8 | id u128, the revision of the name's entry (index u64, position u32) |
+//! | `lease/link/`, name UTF-8 | id u128, the revision of the name's entry (index u64, position u32), from rules 6 maybe a fencing token u64 |
 //! | `lease/name/`, id u128, name UTF-8 | empty |
-//! | `lease/client/`, client UTF-8 | number of the client's leases, u64 |
+//! | `lease/client/`, client UTF-8 | number of the client's leases, u64; from rules 6 by [`share`] |
+//! | `lease/share/`, share UTF-8 | from rules 6: bytes that the links of a [`share`] count for, u64 |
 //! | `lease/count` | number of all leases, u64 |
 //! | `lease/len` | bytes that all links count for, u64 |
+//! | `registry/token` | from rules 6: the latest fencing token, u64 |
 //!
-//! All integers are big-endian. A number that is 0 has no record, so a registry without leases has none of these.
+//! All integers are big-endian. A number that is 0 has no record, so a registry without leases has only the last of these.
 
 use std::fmt;
+use std::net::Ipv6Addr;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -31,6 +34,9 @@ pub const COUNT_KEY: &[u8] = b"lease/count";
 
 /// The key of the bytes that all links count for.
 pub const LEN_KEY: &[u8] = b"lease/len";
+
+/// The key of the latest fencing token.
+pub const TOKEN_KEY: &[u8] = b"registry/token";
 
 /// The id of a lease: 128 random bits, written as 32 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -122,16 +128,17 @@ pub struct Link {
     pub lease: LeaseId,
     /// The revision of the name's entry, so the link changes whenever the entry does.
     pub revision: Revision,
+    /// The fencing token of the registration; `None` if it follows from the revision.
+    pub token: Option<u64>,
 }
 
 impl Link {
     /// Returns the value of the record.
     pub fn encode(self) -> Vec<u8> {
-        [
-            &self.lease.0.to_be_bytes()[..],
-            &self.revision.to_be_bytes(),
-        ]
-        .concat()
+        let mut value = self.lease.0.to_be_bytes().to_vec();
+        value.extend(self.revision.to_be_bytes());
+        value.extend(self.token.into_iter().flat_map(u64::to_be_bytes));
+        value
     }
 
     /// Returns the link in a value, or the problem with it.
@@ -140,6 +147,7 @@ impl Link {
         let link = Self {
             lease: LeaseId(reader.u128()?),
             revision: reader.revision()?,
+            token: (!reader.0.is_empty()).then(|| reader.u64()).transpose()?,
         };
         reader.end().map(|()| link)
     }
@@ -158,6 +166,21 @@ pub fn leased_name(key: &[u8]) -> Option<&str> {
 /// Returns the key of the number of a client's leases.
 pub fn client_key(client: &str) -> Vec<u8> {
     [b"lease/client/", client.as_bytes()].concat()
+}
+
+/// Returns the key of the bytes that the links of a [`share`] count for.
+pub fn share_key(share: &str) -> Vec<u8> {
+    [b"lease/share/", share.as_bytes()].concat()
+}
+
+/// Returns the share of the quotas for which a client counts. A client may be marked with a leading `* `, which makes no
+/// difference here. An IPv6 address counts for its /64, because one host can take any number of addresses there.
+pub fn share(client: &str) -> String {
+    let client = client.strip_prefix("* ").unwrap_or(client);
+    match client.parse::<Ipv6Addr>() {
+        Ok(address) => format!("{:016x}/64", address.to_bits() >> 64),
+        Err(_) => client.to_owned(),
+    }
 }
 
 #[cfg(test)]

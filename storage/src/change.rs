@@ -193,7 +193,7 @@ impl Change {
                 let reply =
                     self.register(revision, name, uri, tags, IfTaken::Replace, edit.owner())?;
                 if let Some(id) = lease {
-                    self.link(name, id, self.in_force.stamp(revision, None).0)?;
+                    self.attach(edit, id, self.in_force.stamp(revision, None).0)?;
                 }
                 Ok(reply)
             }
@@ -342,8 +342,9 @@ impl Change {
             created,
             owner: entry.owner.clone(),
         }));
-        if let Some(id) = self.unlink(name)? {
-            self.link(name, id, revision)?;
+        if let Some(mut link) = self.unlink(name)? {
+            link.revision = revision;
+            self.link(name, link)?;
         }
         Ok(Reply::Done)
     }
@@ -356,7 +357,11 @@ impl Change {
                 since,
                 ..self.in_force
             };
+            let had_shares = self.in_force.rules >= rules::TOKEN_RULES;
             self.put_in_force(in_force.check()?);
+            if !had_shares && rules >= rules::TOKEN_RULES {
+                self.count_by_share()?;
+            }
         }
         Ok(Reply::Done)
     }

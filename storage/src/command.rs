@@ -146,7 +146,11 @@ impl Command {
             | Self::RemoveIfUnchanged { .. }
             | Self::RemoveListed { .. }
             | Self::RemoveOwn { .. }
-            | Self::Lease(LeaseCommand::Revoke { .. } | LeaseCommand::Expire { .. }) => true,
+            | Self::Lease(
+                LeaseCommand::Revoke { .. }
+                | LeaseCommand::RevokeIfUnchanged { .. }
+                | LeaseCommand::Expire { .. },
+            ) => true,
             Self::Edit(edit) => edit.action == Action::Remove,
         }
     }

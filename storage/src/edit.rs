@@ -51,6 +51,14 @@ pub enum Term {
     /// the name to it, or is refused with [`Refusal::LeaseLimit`]. Any other registration detaches the name. Proposed only
     /// under [`LEASE_RULES`](crate::LEASE_RULES).
     Lease(LeaseId),
+    /// Lower bounds for the fencing token of a registration with a lease. Always met. Proposed only under
+    /// [`TOKEN_RULES`](crate::TOKEN_RULES).
+    Token {
+        /// The proposer's time, in nanoseconds since 1970.
+        clock: u64,
+        /// The number that clients see added to the index of each revision.
+        revision_base: u64,
+    },
 }
 
 impl Edit {
@@ -93,7 +101,7 @@ impl Term {
             Self::Present => entry.is_none().then_some(Refusal::Unmet),
             Self::RevisionIn(revisions) => (!is_among(revisions)).then_some(Refusal::Unmet),
             Self::RevisionNotIn(revisions) => is_among(revisions).then_some(Refusal::Unmet),
-            Self::Lease(_) => None,
+            Self::Lease(_) | Self::Token { .. } => None,
         }
     }
 }

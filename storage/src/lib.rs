@@ -46,7 +46,7 @@ pub use pattern::{Pattern, PatternError, Steps};
 pub use query::{Answer, Filter, ListRefusal, Query};
 pub use registry::Registry;
 pub use removal::Removal;
-pub use rules::{EDIT_RULES, LEASE_RULES, OWNER_RULES, RULES};
+pub use rules::{EDIT_RULES, LEASE_RULES, OWNER_RULES, RULES, TOKEN_RULES};
 pub use snapshot::{ChunkCursor, Installation, SnapshotHeader, StateSnapshot};
 pub use space::{DiskSpace, Reserve};
 pub use store::file::{

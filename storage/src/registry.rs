@@ -15,7 +15,7 @@ use crate::entries::Entries;
 use crate::error::StoreError;
 use crate::find::{self, FoundPage, Selection};
 use crate::history::History;
-use crate::lease::{self, LeaseId, LeasedEntries};
+use crate::lease::{self, LeaseId, Leased, LeasedEntries};
 use crate::list::{self, Bounds};
 use crate::model::{Entry, Extras, Name, Revision};
 use crate::pattern::Pattern;
@@ -250,6 +250,10 @@ impl Registry {
     /// # Errors
     /// [`StoreError`].
     pub fn lease_of(&self, entry: &Entry) -> Result<Option<LeaseId>, StoreError> {
+        Ok(self.leased(entry)?.map(|(lease, _)| lease))
+    }
+
+    pub(crate) fn leased(&self, entry: &Entry) -> Result<Option<Leased>, StoreError> {
         let get = || Some(self.shared.leased.read().as_ref()?.get(entry.revision));
         if let Some(lease) = get() {
             return Ok(lease);

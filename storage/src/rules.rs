@@ -13,6 +13,7 @@
 //! | 3 | an entry can have an owner |
 //! | 4 | a change can have [terms](crate::edit), such as the revision that its name must have |
 //! | 5 | names can have [leases](crate::lease), and the state has [health marks](crate::health) |
+//! | 6 | a leased name has a fencing token; each client has a share of the leased names; a revocation can have a condition |
 //!
 //! Raft's own records of node ids use the same number.
 
@@ -21,7 +22,7 @@ use crate::format::Reader;
 use crate::model::{Entry, Revision};
 
 /// The latest rules that this version knows.
-pub const RULES: u32 = 5;
+pub const RULES: u32 = 6;
 
 /// The rules under which entries can have owners.
 pub const OWNER_RULES: u32 = 3;
@@ -31,6 +32,10 @@ pub const EDIT_RULES: u32 = 4;
 
 /// The rules under which commands about leases and health marks may be proposed.
 pub const LEASE_RULES: u32 = 5;
+
+/// The rules under which [`Term::Token`](crate::Term::Token) and
+/// [`LeaseCommand::RevokeIfUnchanged`](crate::LeaseCommand::RevokeIfUnchanged) may be proposed.
+pub const TOKEN_RULES: u32 = 6;
 
 /// The key of the extra record of the rules in force. (It is sealed like every extra record, and the seal holds
 /// the version of the layout.)
@@ -135,7 +140,7 @@ mod tests {
         let error = InForce::from_record(Some(&record)).unwrap_err();
         assert!(matches!(
             error,
-            StoreError::NewerRules { found: 6, known: 5 }
+            StoreError::NewerRules { found: 7, known: 6 }
         ));
     }
 }

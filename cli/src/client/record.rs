@@ -71,6 +71,9 @@ pub struct Record {
     pub changed_at: Option<String>,
     /// The id of the lease with which the name ends.
     pub lease: Option<String>,
+    /// The fencing token as the server sends it; see [`Self::fencing_token`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token: Option<String>,
     /// The result of the health checks.
     #[serde(default)]
     pub health: NameHealth,
@@ -78,6 +81,23 @@ pub struct Record {
     pub health_since: Option<String>,
     /// The reason why the name is unhealthy.
     pub health_reason: Option<String>,
+}
+
+impl Record {
+    /// Returns a number that is greater than that of each earlier registration with a lease. `None` without a lease.
+    pub fn fencing_token(&self) -> Option<u64> {
+        self.lease.as_ref()?;
+        if let Some(token) = &self.token {
+            return token.parse().ok();
+        }
+        // With a server that sends none, it follows from the revision.
+        let (index, position) = self.revision.split_once('.')?;
+        index
+            .parse::<u64>()
+            .ok()?
+            .checked_mul(1000)?
+            .checked_add(position.parse().ok()?)
+    }
 }
 
 /// The conditions for a page of records; every one must hold.

@@ -109,7 +109,7 @@ impl Audited {
         self.end(result);
     }
 
-    /// Writes no line, because the change was not tried.
+    /// Writes no line, because the change was not tried, or another line stands for it.
     pub(super) fn forget(mut self) {
         if let Self(Some(asked)) = &mut self {
             asked.audit = Audit::default();

@@ -142,6 +142,26 @@ impl Service {
         result
     }
 
+    /// Removes a name for a call that goes on if there is no such name. Then the audit log gets no line from here.
+    pub(crate) async fn remove_first(
+        &self,
+        caller: &Caller,
+        name: Name,
+    ) -> Result<Changed, ServiceError> {
+        let change = Change::Remove(name, Vec::new());
+        let audited = self.audited(caller, || change.deed());
+        let result = async {
+            self.carry_out(caller, self.plan(caller, change).await?)
+                .await
+        }
+        .await;
+        match result {
+            Ok(Changed::Removed(0)) => audited.forget(),
+            _ => audited.end_change(&result),
+        }
+        result
+    }
+
     /// Makes a registration as [`Self::change`] does, and returns the record that it wrote. The name server's own name has
     /// none, and so counts as taken.
     pub(crate) async fn register(
@@ -161,7 +181,13 @@ impl Service {
             };
             let written = self.replica.register(command, self.deadline()).await?;
             let entry = written.map_err(|refusal| self.refused(caller, then, refusal))?;
-            Ok(self.written_record(caller, (name, entry), lease))
+            let record = self.written_record(caller, (name, entry), lease);
+            if lease.is_some() && record.token.is_none() {
+                let reason =
+                    "the name was registered, but this node no longer has its fencing token";
+                return Err(ServiceError::OutcomeUnknown(reason.to_owned()));
+            }
+            Ok(record)
         };
         let result = registering.await;
         audited.end(&result);

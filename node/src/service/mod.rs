@@ -118,6 +118,8 @@ pub(crate) struct Service {
     page_patterns: Turns,
     event_reads: Turns,
     streams: Shares,
+    /// Held while a lease with many names is revoked, so that renewals pass between such entries of the log.
+    large_revocation: tokio::sync::Mutex<()>,
     gate: Gate,
     snapshots: Arc<Snapshots>,
     /// The last status of the cluster, and the time when the nodes gave it.
@@ -153,6 +155,7 @@ impl Service {
             page_patterns: Turns::new(pages::TURN_COUNT - 1),
             event_reads: Turns::new(events::TURN_COUNT),
             streams: Shares::new(events::STREAM_COUNT_MAX, events::STREAM_SHARE_MAX),
+            large_revocation: tokio::sync::Mutex::default(),
             gate: Gate::new(clients.clone(), metrics.clone()),
             snapshots: Arc::default(),
             report: tokio::sync::Mutex::default(),

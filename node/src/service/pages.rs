@@ -112,6 +112,10 @@ pub(crate) struct NameRecord {
     changed_at: Option<String>,
     /// The id of the lease with which the name ends. `null` without one.
     lease: Option<String>,
+    /// The fencing token, only with a lease: a decimal number below 2^63 that grows from registration to registration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(super) token: Option<String>,
     /// The result of the health checks of its object.
     pub(crate) health: Health,
     /// The time since which it has that state. `null` while the state is unknown.
@@ -252,8 +256,10 @@ impl Service {
         lease: Option<LeaseId>,
         health: NameHealth,
     ) -> NameRecord {
+        let token = lease.and_then(|_| self.replica.token_of(&entry));
         NameRecord {
             name,
+            token: token.map(|token| token.to_string()),
             uri: entry.uri,
             metadata: entry.tags,
             revision: revisions.revision(entry.revision),

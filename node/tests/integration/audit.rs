@@ -75,8 +75,13 @@ fn every_change_that_is_asked_for_has_a_line() {
     new.lookup("lab.1").unwrap();
     new.call("remove", vec![], vec![("prefix", "lab.".into())])
         .unwrap();
-    new.call("remove", vec![], vec![("regex", "lab\\.[0-9]".into())])
-        .unwrap();
+    // Pyro4 goes on to the pattern if there is no such name.
+    old.call(
+        "remove",
+        vec!["lab.0".into()],
+        vec![("regex", "lab\\.[0-9]".into())],
+    )
+    .unwrap();
     let node = vec![Value::Int(3)];
     new.call_object("Hearth.Cluster", "remove", node, vec![])
         .unwrap_err();
@@ -93,7 +98,7 @@ fn every_change_that_is_asked_for_has_a_line() {
         "pyro4 register else - - - - denied: ",
         "pyro4 set_metadata lab.1 - - [\"c\"] - ok",
         "pyro5 remove - lab. - - 1 ok",
-        "pyro5 remove - - lab\\.[0-9] - 0 ok",
+        "pyro4 remove - - lab\\.[0-9] - 0 ok",
         "pyro5 remove_node 3 - - - - denied: ",
         "pyro5 register lab.2 - - - - ok",
         "pyro5 register lab.2 - - - - ok",

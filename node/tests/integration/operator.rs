@@ -334,10 +334,31 @@ fn a_founder_whose_directory_was_emptied_notices_the_members_that_call_it() {
     alpha.empty();
     let mut emptied = cluster.node(0);
     emptied.wait_for_uri();
-    until("it is not healthy", || {
-        alpha.ailment().contains("a node at 127.0.0.1 calls")
+    alpha.register("lamp").unwrap_err();
+    assert!(alpha.ailment().contains("a node at 127.0.0.1 calls"));
+}
+
+#[test]
+fn fencing_tokens_grow_when_the_operator_returns_to_an_older_registry() {
+    let (old, empty) = (Machine::new(), Machine::new());
+    let tokens = [&old, &empty, &old].map(|machine| {
+        let _server = machine.alone();
+        let mut client = Client::connect(machine.port).unwrap();
+        let mut call = |method, args| {
+            client
+                .call_object("Hearth.Registry", method, args, vec![])
+                .unwrap()
+        };
+        let lease = call("grant_lease", vec![Value::Int(600)]);
+        let record = call(
+            "register",
+            vec!["dome".into(), "PYRO:o@h:1".into(), Value::None, lease],
+        );
+        let token = item(&record, "token");
+        assert_eq!(item(&call("get", vec!["dome".into()]), "token"), token);
+        token.as_str().unwrap().parse::<i64>().unwrap()
     });
-    until("it refuses writes", || alpha.register("lamp").is_err());
+    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }
 
 #[test]

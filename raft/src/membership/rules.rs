@@ -9,10 +9,15 @@
 //! The rules of a [`Feature`] are left to the first command that needs them, on whichever node: few
 //! clusters do, and all others can still go back to an earlier version. A client waits for that command, so it needs
 //! only a majority of the voters, and no running member that is older.
+//!
+//! Leases work without [`TOKEN_RULES`], so no command waits for those. The first one that finds no member to be older
+//! brings them in.
 
 use std::time::Duration;
 
-use hearth_storage::{Command, EDIT_RULES, LEASE_RULES, OWNER_RULES, RULES, Registry, StoreError};
+use hearth_storage::{
+    Command, EDIT_RULES, LEASE_RULES, OWNER_RULES, RULES, Registry, StoreError, TOKEN_RULES,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::error::WriteError;
@@ -58,7 +63,10 @@ const MARKS: Feature = Feature {
     ..LEASES
 };
 
-const _: () = assert!(RULES == LEASES.rules && PROTOCOL >= LEASES.protocol);
+/// The first protocol version whose programs support [`TOKEN_RULES`].
+const TOKEN_PROTOCOL: u32 = 7;
+
+const _: () = assert!(RULES == TOKEN_RULES && PROTOCOL >= TOKEN_PROTOCOL);
 
 impl Feature {
     /// Returns the feature that a command needs, if any.
@@ -181,6 +189,43 @@ pub(crate) async fn allow(
     Ok(())
 }
 
+/// Puts [`TOKEN_RULES`] in force if the members are ready for them.
+///
+/// # Errors
+/// [`WriteError`].
+pub(crate) async fn offer_tokens(
+    node: &Node,
+    writer: &Writer,
+    deadline: Instant,
+) -> Result<(), WriteError> {
+    let timeout = deadline.min(Instant::now() + CONNECT_DURATION_MAX);
+    loop {
+        match are_ready(&peers_of(node), TOKEN_PROTOCOL) {
+            Some(true) => break,
+            None if Instant::now() + INTERVAL < timeout => sleep(INTERVAL).await,
+            _ => return Ok(()),
+        }
+    }
+    writer
+        .write(Command::UseRules { rules: TOKEN_RULES }, deadline)
+        .await?;
+    tracing::info!(rules = TOKEN_RULES, "newer registry rules are in force");
+    Ok(())
+}
+
+/// Returns true if a majority speaks this protocol version, and no member was older when it was last connected. `None`
+/// while the first connections may still decide that.
+fn are_ready(peers: &[Peer], protocol_min: u32) -> Option<bool> {
+    if peers
+        .iter()
+        .any(|it| (1..protocol_min).contains(&it.protocol))
+    {
+        return Some(false);
+    }
+    let is_settled = peers.iter().all(|peer| peer.runs.is_some());
+    is_settled.then(|| has_majority(peers, protocol_min))
+}
+
 /// What this node knows of the program of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Peer {
@@ -252,6 +297,20 @@ mod tests {
         assert!(waits(peer(2, false, Some(true), 2)));
         assert!(waits(peer(2, false, None, 0)));
         assert!(!waits(peer(2, false, Some(false), 2)));
+    }
+
+    #[test]
+    fn tokens_wait_for_an_older_member_even_while_it_restarts() {
+        let new = |id| peer(id, true, Some(true), 7);
+        let with = |runs, protocol| are_ready(&[new(1), new(2), peer(3, true, runs, protocol)], 7);
+        assert_eq!(with(Some(true), 6), Some(false));
+        assert_eq!(with(Some(false), 6), Some(false));
+        assert_eq!(with(None, 0), None);
+        assert_eq!(with(Some(false), 0), Some(true));
+        assert_eq!(
+            are_ready(&[new(1), peer(2, true, Some(false), 0)], 7),
+            Some(false)
+        );
     }
 
     #[test]

@@ -101,7 +101,9 @@ impl Replica {
             Command::Edit(edit) => {
                 edit.reply_without_effect(self.entry(edit.name.clone())?.as_ref())
             }
-            Command::Lease(LeaseCommand::Revoke { .. }) => refused(Refusal::UnknownLease),
+            Command::Lease(
+                LeaseCommand::Revoke { .. } | LeaseCommand::RevokeIfUnchanged { .. },
+            ) => refused(Refusal::UnknownLease),
             Command::Lease(LeaseCommand::Grant { count_max: 0, .. }) => {
                 refused(Refusal::LeaseLimit(LeaseLimit::Count(0)))
             }

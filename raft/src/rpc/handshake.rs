@@ -56,7 +56,8 @@ use crate::config::Key;
 /// | 4 | rules 3 of the registry |
 /// | 5 | rules 4 of the registry |
 /// | 6 | rules 5 of the registry; `Request::Leases`, `Request::Question` |
-pub(crate) const PROTOCOL: u32 = 6;
+/// | 7 | rules 6 of the registry |
+pub(crate) const PROTOCOL: u32 = 7;
 
 /// The first protocol version with leases, health marks and questions.
 pub(crate) const PROTOCOL_LEASES: u32 = 6;

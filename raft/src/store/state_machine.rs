@@ -456,7 +456,11 @@ fn may_take_long(command: &Command) -> bool {
         Command::RemovePrefix { .. }
         | Command::RemoveRegex { .. }
         | Command::RemoveListed { .. }
-        | Command::Lease(LeaseCommand::Revoke { .. } | LeaseCommand::Expire { .. }) => true,
+        | Command::Lease(
+            LeaseCommand::Revoke { .. }
+            | LeaseCommand::RevokeIfUnchanged { .. }
+            | LeaseCommand::Expire { .. },
+        ) => true,
         Command::RemoveOwn { names, .. } => names.len() > 1,
         _ => false,
     }

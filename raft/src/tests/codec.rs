@@ -430,3 +430,30 @@ fn the_bytes_of_leases_and_marks_stay_as_they_are() {
         assert_eq!(encode_record(Reply::Refused(refusal)), bytes);
     }
 }
+
+/// The commands and the replies of rules 6, as logs, sessions and peer protocol 7 have them.
+#[test]
+fn the_bytes_of_tokens_and_shares_stay_as_they_are() {
+    let edit = Edit {
+        name: "n".to_owned(),
+        action: Action::Remove,
+        terms: vec![Term::Token {
+            clock: 9,
+            revision_base: 8,
+        }],
+    };
+    let revoke = LeaseCommand::RevokeIfUnchanged {
+        id: hearth_storage::LeaseId(7),
+        as_of: Revision::new(5, 4),
+    };
+    for (command, bytes) in [
+        (Command::Edit(edit), &[2, 12, 1, b'n', 1, 1, 6, 9, 8][..]),
+        (Command::Lease(revoke), &[2, 13, 3, 7, 5, 4]),
+    ] {
+        assert_eq!(encode_record(&command), bytes);
+        assert!(command_len(&command) >= bytes.len() - 1);
+        assert_eq!(decode_record("a command", bytes), Ok(command));
+    }
+    let refusal = Refusal::LeaseLimit(hearth_storage::LeaseLimit::ClientNamesLen(9));
+    assert_eq!(encode_record(Reply::Refused(refusal)), [2, 2, 7, 4, 9]);
+}

@@ -12,8 +12,9 @@ use hearth_storage::lease::{LINKS_LEN_MAX, NAME_COUNT_MAX};
 use hearth_storage::store::memory::MemoryStore;
 use hearth_storage::{
     Action, Answer, Command, Edit, Entry, EntryFile, EventKind, Events, FileStore, Filter,
-    HealthMark, IfTaken, LeaseCommand, LeaseId, LeaseLimit, Location, Name, Query, RULES, Refusal,
-    Registry, Reply, Revision, RocksOptions, RocksStore, SqliteFile, Store, Tags, Term, open_dbm,
+    HealthMark, IfTaken, LEASE_RULES, LeaseCommand, LeaseId, LeaseLimit, Location, Name, Query,
+    RULES, Refusal, Registry, Reply, Revision, RocksOptions, RocksStore, SqliteFile, Store, Tags,
+    Term, open_dbm,
 };
 use proptest::prelude::*;
 
@@ -34,6 +35,12 @@ impl Bench {
 
     fn of_maps() -> Self {
         Self::on(Arc::new(MemoryStore::default()))
+    }
+
+    fn under_rules_5() -> Self {
+        let mut bench = Self(Registry::new(Arc::new(MemoryStore::default())), 0);
+        bench.apply([Command::UseRules { rules: LEASE_RULES }]);
+        bench
     }
 
     /// Applies the commands in one change.
@@ -95,6 +102,18 @@ fn put(name: &str, uri: &str, lease: Option<u128>) -> Command {
             if_taken: IfTaken::Replace,
         },
     }
+}
+
+/// Returns a registration at this time, in a registry whose revisions begin at 10.
+fn put_at(name: &str, lease: u128, clock: u64) -> Command {
+    let Command::Edit(mut edit) = put(name, URI, Some(lease)) else {
+        unreachable!()
+    };
+    edit.terms.push(Term::Token {
+        clock,
+        revision_base: 10,
+    });
+    Command::Edit(edit)
 }
 
 fn mark(target: &str, reason: &str) -> Command {
@@ -308,7 +327,7 @@ fn a_full_lease_takes_no_further_name_and_ends_with_an_event_for_each() {
 
 #[test]
 fn the_bytes_of_leased_names_and_of_marks_are_limited() {
-    let mut bench = Bench::of_maps();
+    let mut bench = Bench::under_rules_5();
     bench.apply([grant(1), grant(2), put("a", URI, Some(1)), mark("t", "")]);
     // As if the others had taken all but 128 bytes.
     let mut change = bench.0.begin().unwrap();
@@ -330,10 +349,10 @@ fn the_bytes_of_leased_names_and_of_marks_are_limited() {
     assert!(error.contains("lease/len"), "{error}");
 }
 
-/// The extra records of rules 5, as data directories and snapshots have them.
+/// The extra records of rules 5 and 6, as data directories and snapshots have them.
 #[test]
 fn the_bytes_of_the_records_stay_as_they_are() {
-    let mut bench = Bench::of_maps();
+    let mut bench = Bench::under_rules_5();
     bench.apply([grant(7), put("n", URI, Some(7)), mark("t", "ok")]);
     let id = 7_u128.to_be_bytes();
     let number = |number: u64| number.to_be_bytes().to_vec();
@@ -359,4 +378,88 @@ fn the_bytes_of_the_records_stay_as_they_are() {
     let mut found = bench.0.extras(b"").unwrap();
     found.remove(&b"registry/rules"[..]);
     assert_eq!(found, records.into());
+
+    bench.apply([Command::UseRules { rules: 6 }, put_at("n", 7, 99_000)]);
+    found.extend([
+        (
+            b"lease/link/n".to_vec(),
+            [&id[..], &number(6), &[0; 4], &number(99_000)].concat(),
+        ),
+        (b"lease/share/me".to_vec(), number(129)),
+        (b"registry/token".to_vec(), number(99_000)),
+    ]);
+    let mut later = bench.0.extras(b"").unwrap();
+    later.remove(&b"registry/rules"[..]);
+    assert_eq!(later, found);
+}
+
+#[test]
+fn a_token_is_above_the_clock_the_revision_and_each_earlier_token() {
+    let mut bench = Bench::under_rules_5();
+    bench.apply([grant(1), grant(2)]);
+    let (name, tags) = ("a".to_owned(), Tags::new());
+    for (commands, token) in [
+        (vec![put("a", URI, Some(1))], Some(14_000)),
+        (vec![Command::UseRules { rules: 6 }], Some(14_000)),
+        (vec![put_at("a", 1, 0)], Some(16_000)),
+        (vec![put_at("a", 2, 500_000)], Some(500_000)),
+        (vec![Command::SetMetadata { name, tags }], Some(500_000)),
+        (vec![revoke(2), put_at("a", 1, 400_000)], Some(500_001)),
+        (vec![put("a", URI, Some(1))], Some(500_002)),
+        (vec![put("a", URI, None)], None),
+    ] {
+        bench.apply(commands);
+        assert_eq!(bench.0.token_of(&bench.entries()["a"], 10).unwrap(), token);
+        bench.0.verify_leases().unwrap();
+    }
+}
+
+#[test]
+fn a_host_gets_half_of_what_the_others_leave_also_with_leases_of_earlier_rules() {
+    let mut bench = Bench::under_rules_5();
+    let clients = [("fd00::1", 1), ("* fd00::2", 2), ("fd00:0:0:1::1", 3)];
+    bench.apply(clients.map(|(client, id)| grant_to(client, id, 9, 1)));
+    bench.apply([put("a", URI, Some(1)), Command::UseRules { rules: 6 }]);
+    assert_eq!(bench.0.verify_leases().unwrap(), (3, 1));
+    // As if others had taken all but the room for three more names.
+    let mut change = bench.0.begin().unwrap();
+    change.put_extra(b"lease/len", (LINKS_LEN_MAX - 3 * 129).to_be_bytes().into());
+    bench.0.commit(change).unwrap();
+    let full = over(LeaseLimit::ClientNamesLen(2 * 129));
+    for (command, reply) in [
+        (
+            grant_to("fd00::3", 4, 9, 2),
+            over(LeaseLimit::ClientCount(2)),
+        ),
+        (put("b", URI, Some(2)), Reply::Done),
+        (put("c", URI, Some(2)), full.clone()),
+        (put("c", URI, Some(3)), Reply::Done),
+        (put("c", URI, Some(1)), full),
+        (put("a", URI, Some(2)), Reply::Done),
+        (revoke(2), Reply::Removed(2)),
+        (put("c", URI, Some(1)), Reply::Done),
+    ] {
+        assert_eq!(bench.apply([command.clone()]), [reply], "{command:?}");
+    }
+}
+
+#[test]
+fn a_revocation_can_spare_a_name_that_its_proposer_has_not_seen() {
+    let mut bench = Bench::of_maps();
+    bench.apply([grant(1), put("a", URI, Some(1)), put("b", URI, Some(1))]);
+    let revoke = |index| {
+        Command::Lease(LeaseCommand::RevokeIfUnchanged {
+            id: LeaseId(1),
+            as_of: Revision::end_of(index),
+        })
+    };
+    let (changed, unknown) = (Refusal::Changed, Refusal::UnknownLease);
+    assert_eq!(
+        bench.apply([3, 4, 4].map(revoke)),
+        [
+            Reply::Refused(changed),
+            Reply::Removed(2),
+            Reply::Refused(unknown)
+        ]
+    );
 }

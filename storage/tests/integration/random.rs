@@ -175,7 +175,7 @@ impl Rules {
                     true
                 }
                 Term::Absent if found.is_some() => return Reply::Refused(Refusal::name_taken()),
-                Term::Absent | Term::Lease(_) => true,
+                Term::Absent | Term::Lease(_) | Term::Token { .. } => true,
                 Term::Present => found.is_some(),
                 Term::RevisionIn(some) => some.iter().any(|&one| Some(one) == found),
                 Term::RevisionNotIn(some) => some.iter().all(|&one| Some(one) != found),

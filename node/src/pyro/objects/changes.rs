@@ -63,8 +63,7 @@ impl NameServer<'_> {
             Request::Change(change) => change,
             Request::Removal(name, otherwise) => {
                 if let Some(name) = name {
-                    let removed =
-                        Box::pin(service.change(caller, Change::Remove(name, Vec::new()))).await;
+                    let removed = Box::pin(service.remove_first(caller, name)).await;
                     if removed != Ok(Changed::Removed(0)) {
                         return results::changed(removed, self.family);
                     }

@@ -5,8 +5,11 @@ mod rights;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use hearth_storage::{Command, Lease, LeaseCommand, LeaseId, Name, Refusal, Reply, StoreError};
+use hearth_storage::{
+    Command, Lease, LeaseCommand, LeaseId, Name, Refusal, Reply, Revision, StoreError,
+};
 use serde::Serialize;
+use tokio::time::timeout_at;
 use utoipa::ToSchema;
 
 pub(super) use self::rights::Use;
@@ -19,8 +22,11 @@ const SECONDS: RangeInclusive<f64> = 2.0..=604_800.0;
 /// Approximate maximum number of bytes of the names in the description of a lease.
 const NAMES_LEN_MAX: usize = 1 << 20;
 
-/// Maximum number of names of a lease that are read on a reactor thread.
+/// Maximum number of names of a lease that are read on a reactor thread, or revoked without waiting for a turn.
 const INLINE_COUNT_MAX: u64 = 16;
+
+/// Number of times that the right to revoke is checked, if the names of the lease change after each check.
+const REVOKE_ATTEMPT_COUNT: usize = 8;
 
 /// A lease.
 #[derive(Debug, Serialize, ToSchema)]
@@ -149,18 +155,40 @@ impl Service {
         id: &str,
     ) -> Result<u64, ServiceError> {
         let audited = self.audited(caller, || Deed::new("revoke_lease").lease(id));
-        let revoking = async {
-            let id = self.permit_lease(caller, id, Use::Revoke).await?;
-            let revoke = Command::Lease(LeaseCommand::Revoke { id });
-            match self.replica.write(revoke, self.deadline()).await? {
-                Reply::Refused(refusal) => Err(refused(refusal, id)),
-                Reply::Removed(count) => Ok(count),
-                Reply::Done => Ok(0),
-            }
-        };
-        let result = revoking.await;
+        let result = self.revoke(caller, id).await;
         audited.end_change(&result.clone().map(Changed::Removed));
         result
+    }
+
+    async fn revoke(&self, caller: &Caller, text: &str) -> Result<u64, ServiceError> {
+        let (deadline, mut turn) = (self.deadline(), None);
+        for _ in 0..REVOKE_ATTEMPT_COUNT {
+            let as_of = Revision::end_of(*self.replica.applied_index().borrow());
+            // Before the check, so that a change of the access rules cannot skip both the check and the condition.
+            let is_unrestricted = self.is_unrestricted(caller);
+            let id = self.permit_lease(caller, text, Use::Revoke).await?;
+            let head = self.replica.lease_head(id)?;
+            if turn.is_none() && head.is_some_and(|(_, count)| count > INLINE_COUNT_MAX) {
+                let waited = timeout_at(deadline.into(), self.large_revocation.lock()).await;
+                turn = Some(waited.map_err(|_| {
+                    let text = "too many large leases are being revoked; try again, or let this one expire";
+                    ServiceError::TooMany(text.to_owned())
+                })?);
+            }
+            let revoke = match is_unrestricted {
+                true => LeaseCommand::Revoke { id },
+                false => LeaseCommand::RevokeIfUnchanged { id, as_of },
+            };
+            match self.replica.write(Command::Lease(revoke), deadline).await? {
+                Reply::Refused(Refusal::Changed) => {}
+                Reply::Refused(refusal) => return Err(refused(refusal, id)),
+                Reply::Removed(count) => return Ok(count),
+                Reply::Done => return Ok(0),
+            }
+        }
+        Err(ServiceError::refused(
+            "the names of the lease keep changing; stop changing them, or let the lease expire",
+        ))
     }
 }
 

@@ -4,8 +4,8 @@
 //! which is recognised as the owner of names is. The holder renews it by that identity alone, so that nothing that others
 //! do can delay or deny a renewal. Another client may renew it if it may change all of its names.
 //!
-//! Only the holder adds names, and only the holder revokes, if it may still change them all. Another client's right to
-//! the names could end between the check and the revocation, because the holder has added one.
+//! Only the holder adds names, and only the holder revokes, if it may still change them all. Clients at one address
+//! are one holder with different rights, so the revocation is refused if a name was added after that check.
 //!
 //! A client is unrestricted if it may change every name, as all are without access rules. It may renew and revoke every
 //! lease, and add names to that of another unrestricted client, so that it can move between nodes that see it at different
@@ -132,7 +132,7 @@ impl Service {
         self.owner(caller).is(holder(client))
     }
 
-    fn is_unrestricted(&self, caller: &Caller) -> bool {
+    pub(super) fn is_unrestricted(&self, caller: &Caller) -> bool {
         self.reach(caller, Ask::WriteAll("")) == Reach::All
     }
 }

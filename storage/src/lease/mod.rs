@@ -3,35 +3,38 @@
 //! Leases and their links are extra records, which [`hearth_records::lease`] draws. They have a duration and no
 //! deadline: this crate has no clock, and a lease ends only by a command.
 
-use std::collections::{BTreeMap, VecDeque};
+mod entries;
+mod token;
+
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use hearth_records::lease::{
-    COUNT_KEY, LEASE_PREFIX, LEN_KEY, LINK_PREFIX, LeaseRecord, Link, client_key, leased_name,
-    link_key,
+    COUNT_KEY, LEASE_PREFIX, LEN_KEY, LINK_PREFIX, LeaseRecord, Link, client_key, link_key, share,
+    share_key,
 };
 pub use hearth_records::lease::{LeaseId, LeaseIdError};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::entries::{Leased, LeasedEntries};
 use crate::change::Change;
 use crate::command::{Refusal, Reply};
 use crate::error::StoreError;
 use crate::model::{Extras, Name, Revision};
 use crate::registry::Registry;
+use crate::rules::TOKEN_RULES;
 use crate::store::{Batch, View};
 
 /// Maximum number of names of one lease. All nodes must agree on this value and the next two.
 pub const NAME_COUNT_MAX: u64 = 10_000;
 
-/// Maximum number of bytes that the links of all leases count for. They are in memory.
+/// Maximum number of bytes that the links of all leases count for. They are in memory. From [`TOKEN_RULES`] on, a client
+/// may have half of what the others leave.
 pub const LINKS_LEN_MAX: u64 = 64 << 20;
 
 /// Bytes that a link counts for besides its name.
 const LINK_LEN: u64 = 128;
-
-/// Number of replaced and removed entries whose lease [`Registry::lease_of`] still knows.
-const PAST_COUNT_MAX: usize = 32_768;
 
 /// The content of [`Command::Lease`](crate::Command::Lease). Variants keep their position: logs identify them by number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +45,7 @@ pub enum LeaseCommand {
         id: LeaseId,
         /// The time for which the grant and each renewal hold.
         duration: Duration,
-        /// The client for whose share the lease counts. The text means nothing here.
+        /// The client for whose share the lease counts. From [`TOKEN_RULES`] on, the IPv6 addresses of a /64 have one.
         client: String,
         /// Maximum number of all leases, with this one.
         count_max: u64,
@@ -61,6 +64,14 @@ pub enum LeaseCommand {
         /// The clock by which their time is over. It means nothing here: the replication layer compares it with the
         /// author of the log entry.
         decided_by: (u64, u64),
+    },
+    /// As [`Self::Revoke`], for a proposer that has examined the names. Refused with [`Refusal::Changed`] if one of them
+    /// was written since. Proposed only under [`TOKEN_RULES`].
+    RevokeIfUnchanged {
+        /// The lease.
+        id: LeaseId,
+        /// Revision of the state that was examined.
+        as_of: Revision,
     },
 }
 
@@ -85,6 +96,12 @@ pub enum LeaseLimit {
          some leases, or use shorter names"
     )]
     NamesLen(u64),
+    /// The bytes of one client's leased names.
+    #[error(
+        "too many leased names of this client, limit {0} bytes (half of what other clients leave), of which each name \
+         takes its length and {LINK_LEN}; revoke some leases, or use shorter names"
+    )]
+    ClientNamesLen(u64),
 }
 
 /// A lease and its names.
@@ -127,7 +144,7 @@ impl Change {
                 count_max,
                 client_count_max,
             } => {
-                let client_key = client_key(client);
+                let client_key = count_key(self.rules(), client);
                 let (count, client_count) = (self.number(COUNT_KEY)?, self.number(&client_key)?);
                 let refusal = if self.has_lease(*id) {
                     Refusal::Unmet
@@ -148,10 +165,20 @@ impl Change {
                 };
                 Ok(Reply::Refused(refusal))
             }
-            LeaseCommand::Revoke { id } if !self.has_lease(*id) => {
+            LeaseCommand::Revoke { id } | LeaseCommand::RevokeIfUnchanged { id, .. }
+                if !self.has_lease(*id) =>
+            {
                 Ok(Reply::Refused(Refusal::UnknownLease))
             }
             LeaseCommand::Revoke { id } => self.end_leases(revision, &[*id]),
+            LeaseCommand::RevokeIfUnchanged { id, as_of } => {
+                for name in self.names_of(*id)? {
+                    if self.link_of(&name)?.is_some_and(|it| it.revision > *as_of) {
+                        return Ok(Reply::Refused(Refusal::Changed));
+                    }
+                }
+                self.end_leases(revision, &[*id])
+            }
             LeaseCommand::Expire { ids, .. } => self.end_leases(revision, ids),
         }
     }
@@ -159,20 +186,38 @@ impl Change {
     fn end_leases(&mut self, revision: Revision, ids: &[LeaseId]) -> Result<Reply, StoreError> {
         let mut names = Vec::new();
         for id in ids {
-            let prefix = id.name_key("");
-            for key in self.extras(&prefix).keys() {
-                names.push(read_name(key, &prefix)?);
-            }
+            names.extend(self.names_of(*id)?);
         }
         let reply = self.remove_leased(revision, &names)?;
         for id in ids {
             if let Some(lease) = self.extra(&id.key()).map(read_lease).transpose()? {
                 self.remove_extra(&id.key());
                 self.subtract(COUNT_KEY, 1)?;
-                self.subtract(&client_key(&lease.client), 1)?;
+                self.subtract(&count_key(self.rules(), &lease.client), 1)?;
             }
         }
         Ok(reply)
+    }
+
+    fn names_of(&self, id: LeaseId) -> Result<Vec<Name>, StoreError> {
+        let prefix = id.name_key("");
+        let keys = self.extras(&prefix).into_keys();
+        keys.map(|key| read_name(&key, &prefix)).collect()
+    }
+
+    /// Counts the leases of earlier rules as [`TOKEN_RULES`] do.
+    pub(crate) fn count_by_share(&mut self) -> Result<(), StoreError> {
+        for (key, value) in self.extras(LEASE_PREFIX) {
+            let (client, names) = (read_lease(&value)?.client, self.names_of(read_id(&key)?)?);
+            self.subtract(&client_key(&client), 1)?;
+            let share = share(&client);
+            self.add(&client_key(&share), 1)?;
+            self.add(
+                &share_key(&share),
+                names.iter().map(|it| link_len(it)).sum(),
+            )?;
+        }
+        Ok(())
     }
 
     /// Returns true if the lease exists after the change so far.
@@ -186,49 +231,53 @@ impl Change {
         name: &str,
         id: LeaseId,
     ) -> Result<Option<LeaseLimit>, StoreError> {
-        let present = self.lease_of(name)?;
-        let is_too_long = self.number(LEN_KEY)? + link_len(name) > LINKS_LEN_MAX;
-        Ok(if present == Some(id) {
-            None
-        } else if self.linked_lease(id)?.name_count >= NAME_COUNT_MAX {
-            Some(LeaseLimit::NameCount(NAME_COUNT_MAX))
-        } else {
-            (present.is_none() && is_too_long).then_some(LeaseLimit::NamesLen(LINKS_LEN_MAX))
-        })
+        let (present, lease) = (self.link_of(name)?, self.linked_lease(id)?);
+        if present.is_some_and(|link| link.lease == id) {
+            return Ok(None);
+        }
+        if lease.name_count >= NAME_COUNT_MAX {
+            return Ok(Some(LeaseLimit::NameCount(NAME_COUNT_MAX)));
+        }
+        let total = self.number(LEN_KEY)? + present.map_or(link_len(name), |_| 0);
+        if total > LINKS_LEN_MAX {
+            return Ok(Some(LeaseLimit::NamesLen(LINKS_LEN_MAX)));
+        }
+        let own = share(&lease.client);
+        let earlier = present
+            .map(|link| self.linked_lease(link.lease))
+            .transpose()?;
+        if self.rules() < TOKEN_RULES || earlier.is_some_and(|it| share(&it.client) == own) {
+            return Ok(None);
+        }
+        let len = self.number(&share_key(&own))? + link_len(name);
+        let len_max = (LINKS_LEN_MAX - total + len) / 2;
+        Ok((len > len_max).then_some(LeaseLimit::ClientNamesLen(len_max)))
     }
 
-    /// Links `name`, whose entry was just written at `revision` and which has no link, to an existing lease.
-    pub(crate) fn link(
-        &mut self,
-        name: &str,
-        id: LeaseId,
-        revision: Revision,
-    ) -> Result<(), StoreError> {
-        let mut lease = self.linked_lease(id)?;
+    /// Links `name`, whose entry was just written and which has no link, to an existing lease.
+    pub(crate) fn link(&mut self, name: &str, link: Link) -> Result<(), StoreError> {
+        let mut lease = self.linked_lease(link.lease)?;
         lease.name_count += 1;
-        self.put_extra(&id.key(), lease.encode());
-        self.put_extra(&id.name_key(name), Vec::new());
-        let link = Link {
-            lease: id,
-            revision,
-        };
+        self.put_extra(&link.lease.key(), lease.encode());
+        self.put_extra(&link.lease.name_key(name), Vec::new());
         self.put_extra(&link_key(name), link.encode());
-        self.put_number(LEN_KEY, self.number(LEN_KEY)? + link_len(name));
-        Ok(())
+        len_keys(self.rules(), &lease.client).try_for_each(|key| self.add(&key, link_len(name)))
     }
 
-    /// Drops the link of `name`, and returns the lease that it had.
-    pub(crate) fn unlink(&mut self, name: &str) -> Result<Option<LeaseId>, StoreError> {
-        let Some(id) = self.lease_of(name)? else {
+    /// Drops the link of `name`, and returns it.
+    pub(crate) fn unlink(&mut self, name: &str) -> Result<Option<Link>, StoreError> {
+        let Some(link) = self.link_of(name)? else {
             return Ok(None);
         };
-        let mut lease = self.linked_lease(id)?;
+        let mut lease = self.linked_lease(link.lease)?;
         lease.name_count = lease.name_count.saturating_sub(1);
-        self.put_extra(&id.key(), lease.encode());
-        self.remove_extra(&id.name_key(name));
+        self.put_extra(&link.lease.key(), lease.encode());
+        self.remove_extra(&link.lease.name_key(name));
         self.remove_extra(&link_key(name));
-        self.subtract(LEN_KEY, link_len(name))?;
-        Ok(Some(id))
+        for key in len_keys(self.rules(), &lease.client) {
+            self.subtract(&key, link_len(name))?;
+        }
+        Ok(Some(link))
     }
 
     /// Drops the links of all names with this prefix.
@@ -239,18 +288,22 @@ impl Change {
         Ok(())
     }
 
-    fn lease_of(&self, name: &str) -> Result<Option<LeaseId>, StoreError> {
+    fn link_of(&self, name: &str) -> Result<Option<Link>, StoreError> {
         // Every change of a name comes here, and allocates nothing while no name is leased.
         if self.extra(LEN_KEY).is_none() {
             return Ok(None);
         }
-        let link = self.extra(&link_key(name)).map(read_link).transpose()?;
-        Ok(link.map(|link| link.lease))
+        self.extra(&link_key(name)).map(read_link).transpose()
     }
 
     fn linked_lease(&self, id: LeaseId) -> Result<LeaseRecord, StoreError> {
         let missing = || StoreError::corrupt(format!("the lease {id}"), "it is missing");
         read_lease(self.extra(&id.key()).ok_or_else(missing)?)
+    }
+
+    fn add(&mut self, key: &[u8], amount: u64) -> Result<(), StoreError> {
+        self.put_number(key, self.number(key)? + amount);
+        Ok(())
     }
 
     fn subtract(&mut self, key: &[u8], amount: u64) -> Result<(), StoreError> {
@@ -333,6 +386,7 @@ impl Registry {
     /// # Errors
     /// [`StoreError::Corrupt`] with the first disagreement, and errors of the store.
     pub fn verify_leases(&self) -> Result<(u64, u64), StoreError> {
+        let (rules, found) = (self.rules()?, self.extras(b"lease/")?);
         let mut expected = Extras::new();
         let mut numbers = BTreeMap::<Vec<u8>, u64>::new();
         let (leases, mut name_count) = (self.leases(None, usize::MAX)?, 0);
@@ -342,13 +396,17 @@ impl Registry {
                     let reason = format!("its name {name:?} is not registered");
                     return Err(StoreError::corrupt(format!("the lease {id}"), reason));
                 };
+                let stored = found.get(&link_key(name)).map(|value| read_link(value));
                 let link = Link {
                     lease: *id,
                     revision: entry.revision,
+                    token: stored.transpose()?.and_then(|link| link.token),
                 };
                 expected.insert(link_key(name), link.encode());
                 expected.insert(id.name_key(name), Vec::new());
-                *numbers.entry(LEN_KEY.to_vec()).or_default() += link_len(name);
+                for key in len_keys(rules, &lease.client) {
+                    *numbers.entry(key).or_default() += link_len(name);
+                }
             }
             let record = LeaseRecord {
                 duration: lease.duration,
@@ -357,13 +415,12 @@ impl Registry {
             };
             name_count += record.name_count;
             expected.insert(id.key(), record.encode());
-            for key in [COUNT_KEY.to_vec(), client_key(&lease.client)] {
+            for key in [COUNT_KEY.to_vec(), count_key(rules, &lease.client)] {
                 *numbers.entry(key).or_default() += 1;
             }
         }
         let numbers = numbers.into_iter();
         expected.extend(numbers.map(|(key, number)| (key, number.to_be_bytes().to_vec())));
-        let found = self.extras(b"lease/")?;
         let mut keys = found.keys().chain(expected.keys());
         match keys.find(|key| found.get(*key) != expected.get(*key)) {
             Some(key) => Err(StoreError::corrupt(
@@ -384,52 +441,24 @@ fn names_of(view: &dyn View, id: LeaseId) -> Result<Vec<Name>, StoreError> {
     Ok(names)
 }
 
-/// The leases of entries, by the entries' revisions. A reader has its entry before it asks, so a link is added before
-/// its entry is written, and stays for a while after the entry is gone.
-#[derive(Debug, Default)]
-pub(crate) struct LeasedEntries {
-    leases: BTreeMap<Revision, LeaseId>,
-    /// The revisions in `leases` whose entries are gone, oldest first.
-    past: VecDeque<Revision>,
-}
-
-impl LeasedEntries {
-    /// Reads the links among `extras`.
-    pub(crate) fn load(extras: &Extras) -> Result<Self, StoreError> {
-        let mut leased = Self::default();
-        for (_, value) in extras.iter().filter(|(key, _)| leased_name(key).is_some()) {
-            let link = read_link(value)?;
-            leased.leases.insert(link.revision, link.lease);
-        }
-        Ok(leased)
-    }
-
-    pub(crate) fn get(&self, revision: Revision) -> Option<LeaseId> {
-        self.leases.get(&revision).copied()
-    }
-
-    /// Takes the links of a batch that is about to be written over the extra records `before`.
-    pub(crate) fn update(&mut self, before: &Extras, batch: &Batch) -> Result<(), StoreError> {
-        for (key, after) in changed_links(batch) {
-            if let Some(before) = before.get(key) {
-                self.past.push_back(read_link(before)?.revision);
-            }
-            if let Some(link) = after.map(read_link).transpose()? {
-                self.leases.insert(link.revision, link.lease);
-            }
-        }
-        let excess = self.past.len().saturating_sub(PAST_COUNT_MAX);
-        for revision in self.past.drain(..excess) {
-            self.leases.remove(&revision);
-        }
-        Ok(())
-    }
-}
-
 /// Returns the key and the new value of each link that a batch changes.
 pub(crate) fn changed_links(batch: &Batch) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
     crate::change::with_prefix(&batch.extras, LINK_PREFIX)
         .map(|(key, after)| (key, after.as_deref()))
+}
+
+/// Returns the key of the number of leases that count against the limit of `client`.
+fn count_key(rules: u32, client: &str) -> Vec<u8> {
+    match rules {
+        TOKEN_RULES.. => client_key(&share(client)),
+        _ => client_key(client),
+    }
+}
+
+/// Returns the keys of the sums to which a link of `client` adds.
+fn len_keys(rules: u32, client: &str) -> impl Iterator<Item = Vec<u8>> + use<> {
+    let own = (rules >= TOKEN_RULES).then(|| share_key(&share(client)));
+    own.into_iter().chain([LEN_KEY.to_vec()])
 }
 
 fn link_len(name: &str) -> u64 {
