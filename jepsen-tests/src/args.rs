@@ -80,7 +80,10 @@ pub(crate) struct RunArgs {
     /// Number of clients per workload
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub(crate) clients: u32,
-    /// List of workloads, or `all`
+    /// Draw no settings of the nodes from the seed
+    #[arg(long)]
+    pub(crate) no_swarm: bool,
+    /// List of workloads, `all`, or `holders` for those under which all settings are drawn
     #[arg(long, default_value = "all", value_delimiter = ',')]
     workloads: Vec<String>,
     /// List of nemeses, `all` or `none`
@@ -135,6 +138,9 @@ impl RunArgs {
             }
             here
         };
+        if self.workloads == ["holders"] {
+            return workload::LEASE_HOLDERS.map(str::to_owned).into();
+        }
         chosen(&self.workloads, all)
     }
 
@@ -195,6 +201,7 @@ impl NightlyArgs {
             nemeses: vec!["all".into()],
             folder: self.folder.clone(),
             loopback: false,
+            no_swarm: false,
             hearthd: self.hearthd.clone(),
             log_size_max: LOG_SIZE_MAX,
             node_options: Vec::new(),
@@ -263,6 +270,7 @@ impl StrangerArgs {
             nemeses: self.nemeses.clone(),
             folder: self.folder.clone(),
             loopback: false,
+            no_swarm: false,
             hearthd: self.hearthd.clone(),
             // With many names, each snapshot takes long.
             log_size_max: 0,

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use hearth_cli::wire::NamingErrorKind;
 use hearth_cli::{
     Address, BatchCall, ClientError, ConnectOptions, Connection, Filter, IfTaken, Listing,
-    NAME_SERVER, NameServer, Removal,
+    NAME_SERVER, NameServer, Registry, Removal,
 };
 
 use parking_lot::Mutex;
@@ -103,6 +103,25 @@ impl Recorder {
     }
 }
 
+/// Waits until a node has all acknowledged writes, in any read mode: only then can it say that a lease does not exist.
+pub(crate) async fn barrier(connection: &mut Connection) -> std::result::Result<(), ClientError> {
+    match Registry::on(connection).renew_lease(&"0".repeat(32)).await {
+        Err(error) if error.naming_kind() != Some(NamingErrorKind::UnknownLease) => Err(error),
+        _ => Ok(()),
+    }
+}
+
+async fn ask_after(
+    needs_barrier: bool,
+    server: &mut NameServer,
+    action: &Action,
+) -> std::result::Result<Answer, ClientError> {
+    if needs_barrier {
+        barrier(server.connection().await?).await?;
+    }
+    ask(server, action).await
+}
+
 /// A client with a list of nodes. It stays with one node as long as that node answers.
 #[derive(Debug)]
 pub struct Client {
@@ -112,6 +131,8 @@ pub struct Client {
     at: usize,
     options: ConnectOptions,
     connection: Option<NameServer>,
+    /// True if each read follows a [`barrier`].
+    needs_barrier: bool,
     recorder: Arc<Recorder>,
 }
 
@@ -129,6 +150,7 @@ impl Client {
             at: 0,
             options,
             connection: None,
+            needs_barrier: false,
             recorder: Arc::clone(recorder),
         }
     }
@@ -137,6 +159,13 @@ impl Client {
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.options.timeout = Some(timeout);
+        self
+    }
+
+    /// Makes its reads linearizable at nodes whose own reads are not.
+    #[must_use]
+    pub fn with_barrier(mut self, needs_barrier: bool) -> Self {
+        self.needs_barrier = needs_barrier;
         self
     }
 
@@ -198,8 +227,9 @@ impl Client {
     /// Performs an operation and records it.
     pub async fn perform(&mut self, action: Action) -> Operation {
         let call = self.recorder.now();
+        let needs_barrier = self.needs_barrier && !action.is_write();
         let outcome = match self.connected().await {
-            Ok(connection) => match ask(connection, &action).await {
+            Ok(connection) => match ask_after(needs_barrier, connection, &action).await {
                 Ok(answer) => Outcome::Ok(answer),
                 Err(error) => {
                     let lost = error.is_communication();

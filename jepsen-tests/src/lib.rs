@@ -31,6 +31,7 @@ pub mod shaper;
 pub mod shim;
 pub mod sim;
 pub mod stranger;
+pub mod swarm;
 pub mod volume;
 mod worker;
 pub mod workload;

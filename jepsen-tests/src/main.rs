@@ -172,6 +172,7 @@ fn options(args: &RunArgs, nodes: u64, least: u64) -> Options {
         nodes,
         seconds: args.seconds,
         seed,
+        swarm: !args.no_swarm,
         rate: (args.rate > 0).then_some(args.rate),
         clients: args.clients,
         workloads: args.workloads(),

@@ -219,6 +219,11 @@ impl Net {
         Ipv4Addr::new(198, 18, self.run.number(), 254)
     }
 
+    /// Returns the place at which the client programs of a campaign run.
+    pub fn place_of_programs(&self) -> u64 {
+        self.size
+    }
+
     /// Returns the broadcast address.
     pub fn broadcast_address(&self) -> Ipv4Addr {
         Ipv4Addr::new(198, 18, self.run.number(), 255)

@@ -31,6 +31,18 @@ impl Script {
         name: &str,
         args: &[&str],
     ) -> Result<Process> {
+        self.start_with(run, place, name, args, Vec::new())
+    }
+
+    /// As [`Self::start`], with further environment variables.
+    pub(crate) fn start_with(
+        &self,
+        run: &Arc<Run>,
+        place: Option<(&Net, u64)>,
+        name: &str,
+        args: &[&str],
+        environment: Vec<(String, String)>,
+    ) -> Result<Process> {
         let python = programs::python().map_err(|reason| RigError::Refused {
             what: "a Python with Pyro4 and Pyro5".into(),
             reason,
@@ -40,7 +52,7 @@ impl Script {
             None => Command::new(python),
         };
         programs::clear_environment(&mut command);
-        command.env("PYTHONPATH", PACKAGE);
+        command.env("PYTHONPATH", PACKAGE).envs(environment);
         command.args(["-B", "-u", "-c", self.0]).args(args);
         let file = |kind| run.folder().join(format!("{name}-{kind}"));
         Process::spawn(run, name, command, &file("printed"), &file("log"))

@@ -12,6 +12,7 @@ use crate::artifacts::{JsonLines, Network};
 use crate::client::Recorder;
 use crate::cluster::Cluster;
 use crate::error::Result;
+use crate::node::Node;
 use crate::workload::{Stage, Workload, seed_of};
 
 /// The number of client ids that each workload may use.
@@ -31,6 +32,7 @@ impl Clients {
         selected: &[Arc<dyn Workload>],
         network: Network,
         cluster: &mut Cluster,
+        learner: Option<&Node>,
         (begin, history): (Instant, &Arc<JsonLines>),
         problems: &mut Problems,
     ) -> Self {
@@ -38,6 +40,7 @@ impl Clients {
         let stale = options.stale_node();
         let endpoints = |is_stale: bool| {
             let mut endpoints = cluster.endpoints();
+            endpoints.extend(learner.map(|it| (it.number(), it.address())));
             endpoints.retain(|&(node, _)| (Some(node) == stale) == is_stale);
             endpoints
         };
@@ -61,6 +64,7 @@ impl Clients {
                 run: Arc::clone(cluster.run()),
                 net: cluster.shared_net(),
                 settings: cluster.settings().clone(),
+                swarm: options.drawn(),
                 peer_addrs: (1..=options.nodes)
                     .map(|node| cluster.peer_addr_of(node))
                     .collect(),

@@ -38,7 +38,7 @@ use crate::history::Nanos;
 use crate::nemesis::schedule::{self, Schedule};
 use crate::nemesis::{self, Nemesis};
 use crate::net::Net;
-use crate::node::{self, Settings};
+use crate::node::{self, Node, Settings};
 use crate::preload;
 use crate::run::Run;
 use crate::workload::seed_of;
@@ -49,6 +49,9 @@ pub use options::{AMONG_STRANGERS, BESIDE_STRANGERS, Options};
 
 /// The number of places in the network for nodes that join during the campaign.
 const SPARE_PLACES: u64 = 4;
+
+/// The number of places after those: one for a drawn learner, and one for the machine of client programs.
+const EXTRA_PLACES: u64 = 2;
 
 /// The first client id of the operations that check liveness.
 const LIVENESS_PROCESS: u32 = u32::MAX - 100;
@@ -94,6 +97,8 @@ struct Campaign<'a> {
     options: &'a Options,
     dir: RunDir,
     info: RunInfo,
+    /// No nemesis stops it.
+    learner: Option<Node>,
     cluster: Cluster,
     begin: Instant,
     history: Arc<JsonLines>,
@@ -112,12 +117,15 @@ impl<'a> Campaign<'a> {
         let network = options.network()?;
         let dir = RunDir::create(&options.folder)?;
         let mut settings = options.settings(network)?;
-        let info = run_info(options, &settings, network);
+        let mut info = run_info(options, &settings, network);
         dir.write_run_info(&info)?;
 
         let run = Run::begin("campaign")?;
         nemesis::prepare(&mut settings, nemeses, &run, network);
         let mut cluster = bootstrap(options, settings, &run, network).await?;
+        let learner = start_learner(options, &mut cluster).await?;
+        info.node_options = cluster.settings().all_options();
+        eprintln!("settings: {}", options.drawn());
         eprintln!(
             "{} nodes serve on {}; seed {}, {} s, {} workloads, {} nemeses",
             options.nodes,
@@ -146,6 +154,7 @@ impl<'a> Campaign<'a> {
             &workloads,
             network,
             &mut cluster,
+            learner.as_ref(),
             (begin, &history),
             &mut problems,
         );
@@ -153,6 +162,7 @@ impl<'a> Campaign<'a> {
             options,
             dir,
             info,
+            learner,
             cluster,
             begin,
             history,
@@ -237,7 +247,7 @@ impl<'a> Campaign<'a> {
             let to = self.dir.log_path(place);
             fs::copy(&log, &to).map_err(RigError::system(to.display().to_string()))?;
         }
-        drop(self.cluster);
+        drop((self.learner, self.cluster));
         self.info.ended_unix_ms = Some(unix_ms());
         self.dir.write_run_info(&self.info)?;
 
@@ -265,14 +275,17 @@ impl<'a> Campaign<'a> {
 /// Starts the nodes, and waits until all of them serve.
 async fn bootstrap(
     options: &Options,
-    settings: Settings,
+    mut settings: Settings,
     run: &Arc<Run>,
     network: Network,
 ) -> Result<Cluster> {
+    let size = options.nodes + SPARE_PLACES + EXTRA_PLACES;
     let net = match network {
-        Network::Namespaces => Some(Net::build(run, options.nodes + SPARE_PLACES)?),
+        Network::Namespaces => Some(Net::build(run, size)?),
         Network::Loopback => None,
     };
+    let hosts = (1..=size).map(|place| node::place(run, net.as_ref(), place).0);
+    options.drawn().apply(&mut settings, run, hosts)?;
     let mut cluster = Cluster::new(Arc::clone(run), net, settings);
     let stale = options.stale_node();
     cluster
@@ -282,6 +295,28 @@ async fn bootstrap(
         .await?;
     cluster.wait_until_healthy(1, RECOVERY_TIMEOUT).await?;
     Ok(cluster)
+}
+
+/// Starts a learner in memory, if the run has drawn one.
+async fn start_learner(options: &Options, cluster: &mut Cluster) -> Result<Option<Node>> {
+    if !options.drawn().learner {
+        return Ok(None);
+    }
+    let place = options.nodes + SPARE_PLACES + 1;
+    let (own, seed) = (cluster.peer_addr_of(place), cluster.peer_addr_of(1));
+    let words = [
+        "--learner",
+        "-s",
+        "memory",
+        "--peer-addr",
+        &own,
+        "--join",
+        &seed,
+    ];
+    let node = cluster.add(place, words.map(str::to_owned).into())?;
+    node.start()?;
+    node.wait_until_it_serves(RECOVERY_TIMEOUT).await?;
+    Ok(cluster.take(place))
 }
 
 /// Registers `count` names, and waits until all nodes have them.

@@ -8,7 +8,10 @@ use crate::artifacts::Network;
 use crate::error::{Result, RigError};
 use crate::net::Net;
 use crate::node::Settings;
-use crate::workload::{self, LIVE_NAMES, Workload, discovery, health, stale};
+use crate::swarm::Swarm;
+use crate::workload::{
+    self, LEASE_HOLDERS, LIVE_NAMES, Workload, discovery, health, stale, stranger,
+};
 
 /// The workloads beside the strangers in a campaign of strangers.
 pub const BESIDE_STRANGERS: [&str; 7] = [
@@ -46,6 +49,8 @@ pub struct Options {
     pub seconds: u64,
     /// The seed of all random choices.
     pub seed: u64,
+    /// True if the settings of the nodes are drawn from the seed.
+    pub swarm: bool,
     /// The target rate of all workloads together, in operations per second; `None` for no limit.
     pub rate: Option<u64>,
     /// The number of clients per workload.
@@ -105,6 +110,30 @@ impl Options {
             })
         });
         selected.collect()
+    }
+
+    /// Returns the drawn settings, without those under which a selected workload cannot be judged.
+    pub(super) fn drawn(&self) -> Swarm {
+        // Untrusted clients and impostors test the plain ports.
+        if !self.swarm
+            || self.has_workload(stranger::NAME)
+            || self.nemeses.iter().any(|it| it == "impostor")
+        {
+            return Swarm::default();
+        }
+        let has_only = |some: &[&str]| {
+            self.names == 0 && self.workloads.iter().all(|it| some.contains(&it.as_str()))
+        };
+        let drawn = Swarm::draw(self.seed);
+        if has_only(&LEASE_HOLDERS) {
+            return drawn;
+        }
+        // The others register invented addresses, test the reads themselves, or remove names by patterns.
+        Swarm {
+            tls: drawn.tls,
+            access: drawn.access && has_only(&LIVE_NAMES),
+            ..Swarm::default()
+        }
     }
 
     /// Returns the network of the nodes.

@@ -12,8 +12,10 @@ use hearth_cli::{
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
+use super::holders::Promise;
 use crate::check::health::{Look, Millis, Said};
 use crate::check::kept::{Listed, Write};
+use crate::client::{NO_ADDRESS, barrier};
 use crate::cluster::RECOVERY_TIMEOUT;
 
 /// All places are looked at in the same moments, so that their applied indexes are often equal.
@@ -23,10 +25,10 @@ const LOOK_INTERVAL_MS: Millis = 600;
 const WRITE_PAUSE: Duration = Duration::from_millis(300);
 
 /// Limit on a call. A node waits 2 s for the report of a member that does not answer.
-const CALL_TIMEOUT: Duration = Duration::from_secs(4);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 
 const PREFIX: &str = "operator.";
-pub(super) const URI: &str = "PYRO:object@machine.example:4000";
+pub(super) const URI: &str = NO_ADDRESS;
 
 /// The process that the operator has last started at a place.
 #[derive(Debug, Clone, Default)]
@@ -36,6 +38,8 @@ pub(super) struct Post {
     pub(super) named: Vec<String>,
     /// True if clients write there.
     pub(super) is_open: bool,
+    /// True unless it runs alone.
+    pub(super) is_member: bool,
 }
 
 /// What the clients have seen, and what they share with the operator.
@@ -47,18 +51,21 @@ pub(super) struct Clients {
     pub(super) posts: Mutex<BTreeMap<u64, Post>>,
     pub(super) looks: Mutex<Vec<Look>>,
     pub(super) writes: Mutex<Vec<Write>>,
+    pub(super) promises: Mutex<Vec<Promise>>,
+    /// True if the nodes answer reads without a majority.
+    needs_barrier: bool,
 }
 
 /// A connection, which never leads to another process than its first answer came from.
 pub(super) struct Visit {
-    server: NameServer,
+    pub(super) server: NameServer,
     status: ClusterStatus,
     cluster: String,
-    post: Post,
+    pub(super) post: Post,
 }
 
 impl Clients {
-    pub(super) fn new() -> Arc<Self> {
+    pub(super) fn new(needs_barrier: bool) -> Arc<Self> {
         Arc::new(Self {
             begin: Instant::now(),
             write_count: AtomicU64::new(0),
@@ -66,6 +73,8 @@ impl Clients {
             posts: Mutex::default(),
             looks: Mutex::default(),
             writes: Mutex::default(),
+            promises: Mutex::default(),
+            needs_barrier,
         })
     }
 
@@ -158,6 +167,9 @@ impl Clients {
     pub(super) async fn list(&self, place: u64, address: &Address) -> Result<Listed, ClientError> {
         let mut visit = self.visit(place, address, RECOVERY_TIMEOUT).await?;
         let at = self.now();
+        if self.needs_barrier {
+            barrier(visit.server.connection().await?).await?;
+        }
         let names = visit.server.list_uris(Filter::Prefix(PREFIX)).await?;
         let number = |name: &String| name.strip_prefix(PREFIX)?.parse().ok();
         Ok(Listed {
@@ -181,6 +193,9 @@ impl Clients {
             healthy: health.healthy,
             reason: health.reason.unwrap_or_default(),
         });
+        if self.needs_barrier {
+            barrier(server.connection().await?).await?;
+        }
         if let Err(error) = server.lookup("absent").await
             && NamingErrorKind::of_text(&error.to_string()) != Some(NamingErrorKind::UnknownName)
         {

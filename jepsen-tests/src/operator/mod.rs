@@ -2,11 +2,12 @@
 //! write, and who mends each mistake as `docs/recovery.md` says.
 //!
 //! The nemeses of a [`campaign`](crate::campaign) never take acknowledged writes away, and these steps do, so this
-//! run has checkers of its own: [`health`] and [`kept`]. It leaves `operator.log` (what the operator did),
-//! `looks.jsonl`, `writes.jsonl`, `verdict.txt` and the log of each place. All times are milliseconds since the
+//! run has checkers of its own: [`health`], [`kept`] and `holders`. It leaves `operator.log` (what the operator did),
+//! `looks.jsonl`, `writes.jsonl`, `promises.jsonl`, `verdict.txt` and the log of each place. All times are milliseconds since the
 //! run began.
 
 mod clients;
+mod holders;
 mod site;
 mod step;
 
@@ -32,6 +33,8 @@ use crate::cluster::RECOVERY_TIMEOUT;
 use crate::error::{Result, RigError};
 use crate::net::Net;
 use crate::node::{self, Settings};
+use crate::swarm::Swarm;
+use holders::Holder;
 use site::Site;
 
 pub use step::Step;
@@ -43,7 +46,7 @@ pub struct Options {
     pub voters: u64,
     /// No step begins after this time, once each has had a turn.
     pub time: Duration,
-    /// The seed of the order of the steps, and of the nodes that they hit.
+    /// The seed of the nodes' settings, of the order of the steps, and of the nodes that they hit.
     pub seed: u64,
     /// The steps.
     pub steps: Vec<Step>,
@@ -100,9 +103,24 @@ pub async fn run(options: &Options, interrupted: watch::Receiver<bool>) -> Resul
         return Err(RigError::Refused { what, reason });
     }
     let dir = RunDir::create(&options.folder)?;
-    let mut site = Site::build(options.voters, Settings::new()?)?;
+    let swarm = Swarm {
+        learner: true,
+        ..Swarm::draw(options.seed)
+    };
+    eprintln!("settings: {swarm}");
+    let mut site = Site::build(options.voters, Settings::new()?, swarm)?;
     let mut clients = JoinSet::new();
     for (place, address) in site.cluster.endpoints() {
+        for step in 0..3 {
+            let holder = Holder {
+                clients: Arc::clone(&site.clients),
+                home: (place + step - 1) % (options.voters + 2) + 1,
+                place,
+                address: address.clone(),
+                uri: format!("PYRO:dead@{}:1", site.net.address(1)),
+            };
+            clients.spawn(holder.run());
+        }
         clients.spawn(Arc::clone(&site.clients).keep_looking(place, address.clone()));
         clients.spawn(Arc::clone(&site.clients).keep_writing(place, address));
     }
@@ -188,6 +206,7 @@ fn save(site: &mut Site, dir: &RunDir) -> Result<()> {
     let journal: Vec<_> = journal.map(|(at, it)| format!("{at:>8} {it}\n")).collect();
     write(dir, "operator.log", journal.concat())?;
     write_lines(dir, "looks.jsonl", &site.clients.looks.lock())?;
+    write_lines(dir, "promises.jsonl", &site.clients.promises.lock())?;
     write_lines(dir, "writes.jsonl", &site.clients.writes.lock())
 }
 
@@ -233,7 +252,13 @@ fn judge(site: &Site, turns: Turns) -> Report {
         health::healthy_answers(&looks),
         health::equal_states(&looks),
     );
+    let ends = turns.begun.iter().skip(1).map(|it| it.0 + holders::TTL_MS);
+    let steps = turns.begun.iter().zip(ends.chain([Millis::MAX]));
+    let losses = steps.filter(|((_, step), _)| matches!(step, Step::RestoreAll | Step::Recover));
+    let losses: Vec<_> = losses.map(|((begin, _), end)| *begin..end).collect();
+    let held = holders::check(&site.clients.promises.lock(), &losses);
     let checkers = vec![
+        verdict("one holder, growing tokens", held, "grants and renewals"),
         verdict("healthy only when it is", healthy, "healthy answers"),
         verdict("equal states", equal, "pairs of states"),
         verdict("no needless loss", kept.checked, &excused),

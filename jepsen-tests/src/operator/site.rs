@@ -22,6 +22,7 @@ use crate::node::{self, Settings};
 use crate::programs;
 use crate::run::Run;
 use crate::shim::Surroundings;
+use crate::swarm::Swarm;
 
 /// The interval at which the operator looks at what the clients have seen.
 pub(super) const POLL: Duration = Duration::from_millis(100);
@@ -46,7 +47,7 @@ pub(super) struct Site {
     pub(super) cluster: Cluster,
     pub(super) clients: Arc<Clients>,
     pub(super) surroundings: Surroundings,
-    net: Arc<Net>,
+    pub(super) net: Arc<Net>,
     /// The places of the voters.
     pub(super) voters: Vec<u64>,
     pub(super) spare: u64,
@@ -66,24 +67,26 @@ pub(super) struct Site {
 
 impl Site {
     /// Builds the machines. No node runs yet.
-    pub(super) fn build(voter_count: u64, mut settings: Settings) -> Result<Self> {
+    pub(super) fn build(voter_count: u64, mut settings: Settings, swarm: Swarm) -> Result<Self> {
         let run = Run::begin("operator")?;
         let (spare, learner) = (voter_count + 1, voter_count + 2);
         let net = Net::build(&run, learner)?;
         let surroundings = Surroundings::compile(run.folder())?;
         settings.environment.extend(surroundings.environment());
+        let host = |place| format!("host-{place}.test");
+        swarm.apply(&mut settings, &run, (1..=learner).map(host))?;
         let mut cluster = Cluster::new(run, Some(net), settings);
         let net = cluster.shared_net().expect("it was given a network");
         let mut names = BTreeMap::new();
         for place in 1..=learner {
             cluster.add(place, Vec::new())?;
-            let name = format!("host-{place}.test");
+            let name = host(place);
             surroundings.publish(&name, net.address(place))?;
             names.insert(place, name);
         }
         Ok(Self {
             cluster,
-            clients: Clients::new(),
+            clients: Clients::new(swarm.reads.is_some()),
             surroundings,
             net,
             voters: (1..=voter_count).collect(),
@@ -187,6 +190,7 @@ impl Site {
             named,
             // The learner may change its cluster under a connection, so its writes could not be attributed.
             is_open: place != self.learner && !matches!(line, Line::Alone),
+            is_member: !matches!(line, Line::Alone),
         };
         let text = words.join(" ");
         self.note(format!("place {place}: process {}: {text}", post.process));

@@ -237,7 +237,15 @@ async fn a_follower_that_hears_its_leader_again_defends_it_again() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_is_replaced_within_three_seconds_when_syncs_take_600_ms() {
-    let cluster = Cluster::of(3, LAN).await;
+    replace_leaders_with_slow_disks(Cluster::of(3, LAN).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_of_five_is_replaced_as_soon() {
+    replace_leaders_with_slow_disks(Cluster::of(5, LAN).await).await;
+}
+
+async fn replace_leaders_with_slow_disks(cluster: Cluster) {
     for disk in &cluster.disks {
         disk.set_sync_duration(MILLIS(600), MILLIS(600));
     }

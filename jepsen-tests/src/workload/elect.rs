@@ -83,7 +83,8 @@ async fn contend(number: u32, stage: Arc<Stage>) -> Result<()> {
         );
         let args = [family, &nodes.join(","), NAME, NO_ADDRESS, &ttl, &seed];
         let name = format!("contender-{number}");
-        let mut process = CONTENDER.start(&stage.run, None, &name, &args)?;
+        let environment = stage.swarm.client_environment(&stage.run);
+        let mut process = CONTENDER.start_with(&stage.run, None, &name, &args, environment)?;
         let (mut woken, mut overtime) = (stage.recorder.now(), Duration::ZERO);
         while process.ended().is_none() {
             if stage.is_over() {

@@ -15,6 +15,7 @@ pub mod names;
 mod observers;
 pub mod once;
 pub mod program;
+pub mod publish;
 pub mod pyro;
 pub mod registry;
 pub mod set;
@@ -43,6 +44,7 @@ use crate::history::{Action, Operation, Outcome};
 use crate::net::Net;
 use crate::node::Settings;
 use crate::run::Run;
+use crate::swarm::Swarm;
 
 /// The future that a workload runs.
 pub type Work = Pin<Box<dyn Future<Output = Result<()>> + Send>>;
@@ -95,6 +97,9 @@ pub trait Workload: Send + Sync {
 /// they may run on nodes that check the health of names.
 pub const LIVE_NAMES: [&str; 4] = [leases::NAME, elect::NAME, watch::NAME, health::NAME];
 
+/// The workloads that can be judged under all settings of a [`Swarm`].
+pub const LEASE_HOLDERS: [&str; 3] = [leases::NAME, elect::NAME, publish::NAME];
+
 /// Returns all workloads, in the order in which they are listed.
 pub fn all() -> Vec<Arc<dyn Workload>> {
     vec![
@@ -111,6 +116,7 @@ pub fn all() -> Vec<Arc<dyn Workload>> {
         Arc::new(discovery::Discovery),
         Arc::new(leases::Leases),
         Arc::new(elect::Elect),
+        Arc::new(publish::Publish),
         Arc::new(watch::Watch),
         Arc::new(health::Health),
         Arc::new(stranger::StrangersAtWork),
@@ -161,6 +167,8 @@ pub struct Stage {
     pub net: Option<Arc<Net>>,
     /// The settings with which the nodes of this run are started.
     pub settings: Settings,
+    /// The settings that were drawn.
+    pub swarm: Swarm,
     /// The peer addresses of the nodes.
     pub peer_addrs: Vec<String>,
     /// A place of the network that no node has, for a workload that starts a node.
@@ -198,6 +206,7 @@ impl Stage {
         endpoints.rotate_left(usize::try_from(number).unwrap_or(0) % count);
         Client::new(self.first_process + number, endpoints, &self.recorder)
             .with_timeout(CALL_TIMEOUT)
+            .with_barrier(self.swarm.reads.is_some())
     }
 
     /// Rests until the next operation is due: half to one and a half times the interval. After a refused

@@ -52,6 +52,7 @@ fn options(folder: &Path) -> Options {
         nodes: 5,
         seconds: 30,
         seed,
+        swarm: true,
         rate: Some(200),
         clients: 3,
         workloads: all_workloads(),
@@ -75,6 +76,7 @@ fn options(folder: &Path) -> Options {
 fn all_workloads() -> Vec<String> {
     let (mut here, not) = workload::all_here(Network::Namespaces);
     here.retain(|name| !workload::LIVE_NAMES.contains(&name.as_str()));
+    here.retain(|name| !workload::LEASE_HOLDERS.contains(&name.as_str()));
     for (name, reason) in not {
         hearth_skipped::skipped(format_args!("workload {name}: {reason}"));
     }
@@ -166,6 +168,27 @@ async fn leases_elections_watches_and_health_checks_hold_under_faults() {
             "--health-interval=2".to_owned(),
             "--health-timeout=3".to_owned(),
         ],
+        ..options(&scratch.0)
+    })
+    .await;
+    figures(&verdict);
+    assert_eq!(verdict.valid, Valid::True, "{verdict:#?}");
+    assert!(installed(&verdict) >= 2, "{:?}", verdict.faults);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn holders_keep_their_names_under_drawn_settings() {
+    if let Some(reason) = Net::why_not().or_else(|| programs::python().err()) {
+        return hearth_skipped::skipped(reason);
+    }
+    let _alone = alone().await;
+    let scratch = Scratch::new("holders");
+    let nemeses = ["kill-one", "pause-one", "halves", "isolate-leader"];
+    let verdict = run(&Options {
+        nodes: 3,
+        seconds: 45,
+        workloads: names(workload::LEASE_HOLDERS.into_iter()),
+        nemeses: names(nemeses.into_iter()),
         ..options(&scratch.0)
     })
     .await;

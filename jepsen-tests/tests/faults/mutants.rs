@@ -69,6 +69,7 @@ async fn assert_seen(hearthd: &Path, mutant: &str, sizes: &[u64], nemeses: &[&st
             nodes,
             seconds: 10,
             seed: rand::random(),
+            swarm: false,
             rate: load.rate,
             clients: load.clients,
             workloads: load.workloads.iter().map(ToString::to_string).collect(),
