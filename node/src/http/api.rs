@@ -70,6 +70,10 @@ pub(super) struct Registration {
     #[schema(read_only)]
     _health_reason: Option<String>,
     /// Ignored.
+    #[serde(default, rename = "token")]
+    #[schema(read_only)]
+    _token: Option<String>,
+    /// Ignored.
     #[serde(default, rename = "registered_from")]
     #[schema(read_only)]
     _registered_from: Option<String>,

@@ -116,6 +116,8 @@ pub(super) fn entry<K: AsRef<str>>(
                 _ => unknown.push(shown(key.as_ref())),
             },
             Role::Assigned => {}
+            Role::Unknown
+                if key.as_ref() == "token" && (is_leased || matches!(item, Item::Null)) => {}
             Role::Unknown => unknown.push(shown(key.as_ref())),
         }
     }

@@ -11,7 +11,7 @@ import Pyro5.errors
 PORTS = [int(port) for port in sys.argv[2:]]
 URI = "PYRO:obj_7@10.0.0.9:4000"
 KEYS = {"name", "uri", "metadata", "revision", "created", "changed_at"}
-KEYS |= {"lease", "health", "health_since", "health_reason"}
+KEYS |= {"lease", "token", "health", "health_since", "health_reason"}
 SERIALIZERS = ["serpent", "json", "marshal", "msgpack"]
 
 
