@@ -266,6 +266,7 @@ def move(options: str, location: str) -> None:
     start_beta("-n beta -x " + founder(1, "1=beta:9092"))
     learner = start("alpha", f"--insecure-peers --learner --join beta {options}")
     wait_for("alpha")
+    wait_for("beta")
     run("ip", "address", "del", "10.66.0.1/24", "dev", "here")
     wait_for("alpha", "has lost its address")
     run("ip", "address", "add", "10.66.0.19/24", "dev", "here")
