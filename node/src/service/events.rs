@@ -82,6 +82,14 @@ impl EventRecord {
         }
     }
 
+    /// Returns the item that tells a watcher that it has all of its changes up to `id`.
+    pub(super) fn progress(id: String) -> Self {
+        Self {
+            event: "progress",
+            ..Self::reset(id)
+        }
+    }
+
     pub(crate) fn is_reset(&self) -> bool {
         self.event == RESET
     }

@@ -32,6 +32,7 @@ pub(super) async fn call(
         Method::ClusterStatus => return plain(&service.reader(caller)?.status().await?),
         Method::ClusterMembers => return plain(&service.reader(caller)?.members()?),
         Method::ClusterHealth => return plain(&service.reader(caller)?.health().await?),
+        Method::ClusterPing => return Ok(service.confirm().await.map(|()| Value::None)?),
         Method::ClusterChallenge => return Ok(service.challenge(caller)?.into()),
         Method::ClusterAuthorize => {
             let proof = text("authorize() argument proof", arguments.required(0))?;

@@ -48,6 +48,7 @@ pub(crate) enum Method {
     ClusterChallenge,
     ClusterHealth,
     ClusterMembers,
+    ClusterPing,
     ClusterPromote,
     ClusterRemove,
     ClusterSnapshotBegin,
@@ -61,6 +62,7 @@ pub(crate) enum Method {
     RegistryGrantLease,
     RegistryHistory,
     RegistryKeepAddresses,
+    RegistryLeases,
     RegistryRegister,
     RegistryRegisterUnique,
     RegistryRemove,
@@ -138,6 +140,7 @@ impl Object {
                 M::ClusterChallenge,
                 M::ClusterHealth,
                 M::ClusterMembers,
+                M::ClusterPing,
                 M::ClusterPromote,
                 M::ClusterRemove,
                 M::ClusterSnapshotBegin,
@@ -153,6 +156,7 @@ impl Object {
                 M::RegistryGrantLease,
                 M::RegistryHistory,
                 M::RegistryKeepAddresses,
+                M::RegistryLeases,
                 M::RegistryRegister,
                 M::RegistryRegisterUnique,
                 M::RegistryRemove,
@@ -322,6 +326,7 @@ impl Method {
             (Self::ClusterChallenge, _) => signature!("challenge", 0,),
             (Self::ClusterHealth, _) => signature!("health", 0,),
             (Self::ClusterMembers, _) => signature!("members", 0,),
+            (Self::ClusterPing, _) => signature!("ping", 0,),
             (Self::ClusterPromote, _) => signature!("promote", 1, "node_id"),
             (Self::ClusterRemove, _) => signature!("remove", 1, "node_id", "force"),
             (Self::ClusterSnapshotBegin, _) => signature!("snapshot_begin", 0,),
@@ -337,6 +342,7 @@ impl Method {
             (Self::RegistryGrantLease, _) => signature!("grant_lease", 1, "seconds"),
             (Self::RegistryHistory, _) => signature!("history", 1, "name", "count"),
             (Self::RegistryKeepAddresses, _) => signature!("keep_addresses", 0,),
+            (Self::RegistryLeases, _) => signature!("leases", 0, "after", "limit"),
             (Self::RegistryRegister, _) => signature!(
                 "register",
                 2,
@@ -353,7 +359,7 @@ impl Method {
             (Self::RegistryRenewLease, _) => signature!("renew_lease", 1, "id"),
             (Self::RegistryRevokeLease, _) => signature!("revoke_lease", 1, "id"),
             (Self::RegistryWait, _) => signature!("wait", 1, "name", "timeout"),
-            (Self::RegistryWatch, _) => signature!("watch", 0, "prefix", "since"),
+            (Self::RegistryWatch, _) => signature!("watch", 0, "prefix", "since", "progress"),
         }
     }
 }

@@ -93,6 +93,11 @@ async fn read(
         let name = text("get() argument name", arguments.required(0))?;
         return plain(&reader.get(name).await?);
     }
+    if method == Method::RegistryLeases {
+        let after = text_or_none("leases() argument after", arguments.or_none(0))?;
+        let limit = int_or_none("leases() argument limit", arguments.or_none(1))?;
+        return plain(&reader.leases(after.as_deref(), limit).await?);
+    }
     if method == Method::RegistryFind {
         let conditions = conditions(arguments.or_none(0))?;
         let request = PageRequest {

@@ -63,7 +63,12 @@ pub(super) async fn call(
             let prefix = python::text_or_none("watch() argument prefix", arguments.or_none(0))?;
             let since = python::text_or_none("watch() argument since", arguments.or_none(1))?;
             let prefix = prefix.unwrap_or_default();
-            let subscription = reader.watch(&prefix, since.as_deref()).await?;
+            let mut subscription = reader.watch(&prefix, since.as_deref()).await?;
+            let progress = arguments.or_none(2);
+            if progress != Value::None {
+                subscription
+                    .report_progress(python::seconds("watch() argument progress", progress)?)?;
+            }
             Ok(Outcome::Stream(Box::new(subscription)))
         }
         Method::RegistryHistory => {
@@ -171,7 +176,7 @@ impl Awaited {
                     true => error.into(),
                     false => streams::terminated(),
                 };
-                stream.subscription.ready().await.map_err(end)
+                stream.subscription.ready_or_quiet().await.map_err(end)
             }
         }
     }
@@ -180,7 +185,10 @@ impl Awaited {
         let value = match self {
             Self::Record(wait) => wait.take_record()?.map(|record| plain(&record)),
             Self::Lookup(wait, form) => wait.take()?.map(|entry| Ok(form.looked_up(entry)?)),
-            Self::Item(stream) => stream.subscription.take().map(|event| plain(&event)),
+            Self::Item(stream) => stream
+                .subscription
+                .take_or_progress()
+                .map(|event| plain(&event)),
         };
         value.transpose()
     }

@@ -145,6 +145,13 @@ impl Service {
         left.map_err(reads::refusal)?.ok_or_else(|| unknown(id))
     }
 
+    /// Returns once this node could renew a lease, whatever its read mode: it has a majority, all acknowledged writes,
+    /// and no second registry beside it. Needs no right, because it tells no more than `/readyz`.
+    pub(crate) async fn confirm(&self) -> Result<(), ServiceError> {
+        let renewal = self.replica.renew_lease(LeaseId(0), self.deadline());
+        renewal.await.map(drop).map_err(reads::refusal)
+    }
+
     /// Ends a lease and removes its names in one step. Returns their number.
     ///
     /// # Errors

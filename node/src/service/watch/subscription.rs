@@ -1,6 +1,8 @@
 //! One client's subscription to changes.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use hearth_storage::{Event, EventId};
 use hearth_wire::access::Ask;
@@ -16,6 +18,9 @@ use crate::config::ReadMode;
 use crate::service::revisions::is_of_other_registry;
 use crate::service::{Caller, EventRecord, Place, Reader, Revisions, Service, ServiceError};
 
+/// The intervals at which a client may ask for progress, in seconds.
+const PROGRESS_SECONDS: RangeInclusive<f64> = 0.1..=3600.0;
+
 /// The changes of some names after a revision, each once and in order. Dropping it frees all that it holds.
 ///
 /// [`Self::ready`] and [`Self::take`] are apart, so that a front end can wait for memory before it takes a large item.
@@ -27,6 +32,8 @@ pub(crate) struct Subscription {
     id: u64,
     signal: Arc<Signal>,
     gauge: Gauge,
+    /// The time without a change after which the client is told its position.
+    progress: Option<Duration>,
     _places: (Place, Place),
 }
 
@@ -106,6 +113,7 @@ impl Reader<'_> {
             id,
             signal,
             gauge: gauge.clone(),
+            progress: None,
             _places: places,
         })
     }
@@ -144,6 +152,47 @@ impl Subscription {
                 },
             }
         }
+    }
+
+    /// Lets the stream have a `progress` item after each such time without a change.
+    pub(crate) fn report_progress(&mut self, seconds: f64) -> Result<(), ServiceError> {
+        if !PROGRESS_SECONDS.contains(&seconds) {
+            let (min, max) = PROGRESS_SECONDS.into_inner();
+            return Err(ServiceError::Invalid(format!(
+                "invalid progress {seconds:?}: expected {min} to {max} seconds"
+            )));
+        }
+        self.progress = Some(Duration::from_secs_f64(seconds));
+        Ok(())
+    }
+
+    /// As [`Self::ready`], but also returns when progress is due, and a majority has confirmed that nothing is missing.
+    pub(crate) async fn ready_or_quiet(&self) -> Result<usize, ServiceError> {
+        let Some(interval) = self.progress else {
+            return self.ready().await;
+        };
+        let quiet = Box::pin(async {
+            tokio::time::sleep(interval).await;
+            self.service.confirm().await?;
+            // Progress must not cut short the look of `ready` at a position that this node lacks.
+            let position = self.service.hub.state.lock().table.position(self.id);
+            let index = position.unwrap_or_default().revision.index;
+            let mut applied = self.service.replica.applied_index();
+            let _ = applied.wait_for(|applied| *applied >= index).await;
+            Ok(0)
+        });
+        tokio::select! {
+            biased;
+            ready = self.ready() => ready,
+            quiet = quiet => quiet,
+        }
+    }
+
+    /// Returns the item after [`Self::ready_or_quiet`].
+    pub(crate) fn take_or_progress(&self) -> Option<EventRecord> {
+        let position = || self.progress.and_then(|_| self.position());
+        self.take()
+            .or_else(|| position().map(EventRecord::progress))
     }
 
     /// Removes the next item. There may be none even after [`Self::ready`], if the node has run short of memory.
