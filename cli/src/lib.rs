@@ -3,8 +3,8 @@
 //!
 //! It works with every Pyro4 and Pyro5 server. It has typed methods for a name server ([`NameServer`]), and for
 //! the cluster and the registry of Hearth ([`Cluster`], [`Registry`]). Calls return the server's exceptions as values
-//! and distinguish them from errors of the connection ([`ClientError`]). Nothing in this library reconnects or repeats a
-//! call by itself.
+//! and distinguish them from errors of the connection ([`ClientError`]). Nothing in this library repeats a call by
+//! itself. A program that must outlast a node uses [`Nodes`].
 //!
 //! ```no_run
 //! use hearth_cli::{Config, Connection, locate_ns, resolve};
@@ -47,9 +47,10 @@ pub use client::locate::{
     BroadcastAnswer, broadcast_answers, locate_ns, locate_ns_at_port, own_name_address,
 };
 pub use client::name_server::{Filter, IfTaken, Listing, NameServer, Registration, Removal};
+pub use client::nodes::Nodes;
 pub use client::object_ids::{CLUSTER, NAME_SERVER, REGISTRY};
 pub use client::record::{ABSENT, NameHealth, NameQuery, Record, RecordPage, RecordQuery};
-pub use client::registry::{Changes, FoundName, FoundNames, Registry};
+pub use client::registry::{Changes, FoundName, FoundNames, Lease, Registry};
 pub use client::repr::{list_repr, set_repr};
 pub use client::resolve::{resolve, resolve_at};
 pub use client::tls_fault::TlsFault;

@@ -12,11 +12,14 @@ use anyhow::Context;
 use clap::{CommandFactory, FromArgMatches};
 use hearth_originals::ProgramName;
 
-use crate::nsctl::command::Cli;
+use crate::nsctl::command::{Cli, lock};
 use crate::nsctl::legacy;
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = env::args_os().collect();
+    if let Some(code) = lock::run_helper(&arguments) {
+        return code;
+    }
     let original = arguments
         .first()
         .and_then(|word| ProgramName::of(word, "nsc"));

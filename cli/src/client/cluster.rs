@@ -234,6 +234,28 @@ impl<'c> Cluster<'c> {
         self.ask("members", vec![]).await
     }
 
+    /// Returns once the node has a majority and all acknowledged writes, whatever its read mode. A server that cannot
+    /// tell passes, such as Pyro's own.
+    pub async fn ping(&mut self) -> Result<(), ClientError> {
+        let cannot_tell = |error: &ClientError| !error.may_pass() && !error.is_communication();
+        let mut result = self.call("ping", vec![]).await;
+        if result.as_ref().is_err_and(cannot_tell) {
+            // An earlier release needs a majority to say that a lease does not exist.
+            let id = vec![("id", "0".repeat(32).into())];
+            result = call(
+                self.connection,
+                super::object_ids::REGISTRY,
+                "renew_lease",
+                id,
+            )
+            .await;
+        }
+        result
+            .err()
+            .filter(|it| !cannot_tell(it))
+            .map_or(Ok(()), Err)
+    }
+
     /// Returns the node's health.
     pub async fn health(&mut self) -> Result<Health, ClientError> {
         self.ask("health", vec![]).await

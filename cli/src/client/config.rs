@@ -77,6 +77,8 @@ pub struct ConnectOptions {
     pub limits: Limits,
     /// The order in which the addresses of a host name are tried.
     pub ip_version: IpVersion,
+    /// The address to connect to instead of those of the host. The host still counts for TLS.
+    pub socket_addr: Option<std::net::SocketAddr>,
     /// TLS with these settings, which [`hearth_tls::client_config`] makes; `None` means none. Unix sockets never have TLS, because
     /// no certificate names a path.
     pub tls: Option<Arc<ClientConfig>>,
@@ -98,6 +100,7 @@ impl Default for ConnectOptions {
                 ..Limits::default()
             },
             ip_version: IpVersion::System,
+            socket_addr: None,
             tls: None,
         }
     }

@@ -274,6 +274,29 @@ impl ClientError {
         )
     }
 
+    /// Returns true if the error is about the state of a node or of the network, so that a later try may succeed. Wrong
+    /// keys and arguments do not pass.
+    pub fn may_pass(&self) -> bool {
+        // A node that stops ends handshakes, too.
+        let is_lasting = |fault: &TlsFault| !matches!(fault, TlsFault::Ended(_));
+        if self.is_denied()
+            || self.is_serializer_refused()
+            || self.tls_fault().is_some_and(is_lasting)
+        {
+            return false;
+        }
+        let is_full = |it: &Exception| {
+            let starts = [
+                "too many watches and waits ",
+                "too many large leases ",
+                "refused: too many lease",
+            ];
+            it.is_busy() || starts.iter().any(|start| it.text().starts_with(start))
+        };
+        // This includes all errors of the connection.
+        self.is_outcome_unknown() || self.is_unserved() || self.exception().is_some_and(is_full)
+    }
+
     /// Returns true if the server answered that it cannot serve now and changed nothing: it has no quorum, or
     /// it is stopping. The caller may then ask another node of the cluster.
     pub fn is_unserved(&self) -> bool {

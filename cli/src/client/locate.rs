@@ -62,6 +62,9 @@ pub async fn locate_ns(
             None => Err(ClientError::NotLocated { attempts }),
         };
     }
+    if let Some(endpoints) = config.endpoints(port) {
+        return first_of(endpoints?, config).await;
+    }
     if is_this_machine(&config.ns_host) {
         let port = port.unwrap_or(config.ns_port);
         if let Some(found) = try_ns_host(port, config, &mut attempts).await {
@@ -91,6 +94,9 @@ pub async fn locate_ns(
 /// # Errors
 /// [`ClientError::NotLocated`] with all places that were tried.
 pub async fn locate_ns_at_port(port: u16, config: &Config) -> Result<NameServer, ClientError> {
+    if let Some(endpoints) = config.endpoints(Some(port)) {
+        return first_of(endpoints?, config).await;
+    }
     let mut attempts = Vec::new();
     match try_ns_host(port, config, &mut attempts).await {
         Some(name_server) => Ok(name_server),
@@ -115,6 +121,49 @@ async fn try_ns_host(
         return None;
     }
     try_host(own_name_address().await?, port, config, attempts).await
+}
+
+impl Config {
+    /// Returns the endpoints in `ns_host`, if that is a list with commas. `port` replaces `ns_port`.
+    pub fn endpoints(
+        &self,
+        port: Option<u16>,
+    ) -> Option<Result<Vec<Address>, super::address::AddressError>> {
+        let hosts = self
+            .ns_host
+            .split(',')
+            .map(str::trim)
+            .filter(|it| !it.is_empty());
+        let port = port.filter(|it| *it > 0).unwrap_or(self.ns_port);
+        self.ns_host
+            .contains(',')
+            .then(|| hosts.map(|it| Address::parse(it, port)).collect())
+    }
+}
+
+/// Connects to the first of `endpoints` that answers within 3 seconds.
+async fn first_of(endpoints: Vec<Address>, config: &Config) -> Result<NameServer, ClientError> {
+    let (mut attempts, waited) = (Vec::new(), Duration::from_secs(3));
+    for address in endpoints {
+        let error = match tokio::time::timeout(
+            waited,
+            NameServer::connect(&address, &config.connect),
+        )
+        .await
+        {
+            Ok(Ok(server)) => return Ok(server),
+            Ok(Err(error)) => error,
+            Err(_) => ClientError::TimedOut {
+                address: address.clone(),
+                waited,
+            },
+        };
+        attempts.push(Attempt::Connect {
+            address,
+            error: Box::new(error),
+        });
+    }
+    Err(ClientError::NotLocated { attempts })
 }
 
 /// Pyro's own test, which decides where it looks.

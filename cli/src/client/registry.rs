@@ -60,6 +60,20 @@ pub struct Changes {
     pub events: Vec<Change>,
 }
 
+/// A lease.
+#[derive(Debug, Clone, PartialEq, serde::Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Lease {
+    /// Its id.
+    pub id: String,
+    /// Its duration, which each renewal starts again.
+    pub seconds: f64,
+    /// The client that it was granted to.
+    pub client: String,
+    /// The number of its names.
+    pub name_count: u64,
+}
+
 /// The registry's methods, called over a connection to any node of Hearth.
 ///
 /// Besides the errors that every call can have, each method fails with [`ClientError::NotHearth`] if the server is
@@ -223,6 +237,30 @@ impl<'c> Registry<'c> {
     /// `ValueError` for an invalid revision.
     pub async fn watch(self, prefix: &str, since: Option<&str>) -> Result<Watch<'c>, ClientError> {
         let args = vec![text(prefix), since.map_or(Value::None, text)];
+        self.open_watch(args).await
+    }
+
+    /// As [`Self::watch`]. After each `interval` without a change, a node that has a majority sends the event `progress`,
+    /// which has only a revision. A longer silence thus means that another node should be asked.
+    ///
+    /// # Errors
+    /// Also a `TypeError` from an earlier release.
+    pub async fn watch_with_progress(
+        self,
+        prefix: &str,
+        since: Option<&str>,
+        interval: Duration,
+    ) -> Result<Watch<'c>, ClientError> {
+        let interval = Value::Float(interval.as_secs_f64());
+        self.open_watch(vec![
+            text(prefix),
+            since.map_or(Value::None, text),
+            interval,
+        ])
+        .await
+    }
+
+    async fn open_watch(self, args: Vec<Value>) -> Result<Watch<'c>, ClientError> {
         let id = self.connection.open_stream(REGISTRY, "watch", args).await;
         let id = id.map_err(|error| without_method("watch", error))?;
         Ok(Watch::new(self.connection, id))
@@ -319,6 +357,19 @@ impl<'c> Registry<'c> {
     /// `UnknownLease` if the lease has ended already.
     pub async fn revoke_lease(&mut self, id: &str) -> Result<u64, ClientError> {
         self.ask("revoke_lease", vec![("id", text(id))]).await
+    }
+
+    /// Returns a page of the leases whose ids come after `after`. It is empty after the last one.
+    pub async fn leases(&mut self, after: Option<&str>) -> Result<Vec<Lease>, ClientError> {
+        #[derive(Deserialize)]
+        struct Page {
+            leases: Vec<Lease>,
+        }
+        let arguments = vec![
+            ("after", after.map_or(Value::None, text)),
+            ("limit", Value::Int(1000)),
+        ];
+        Ok(self.ask::<Page>("leases", arguments).await?.leases)
     }
 
     /// Makes a node with `--repair-addresses` take the URIs of this connection as they are. A client calls it before it

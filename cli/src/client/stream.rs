@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use hearth_tls::ClientStream;
-use socket2::SockRef;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
@@ -34,6 +34,7 @@ impl Stream {
             Address::Tcp { host, .. } => host.as_str(),
         };
         let stream = hearth_net::connect(found, Duration::MAX).await?;
+        notice_death(&stream, options.timeout);
         let Some(config) = &options.tls else {
             return Ok(Self::Tcp(stream));
         };
@@ -78,6 +79,21 @@ impl Stream {
     }
 }
 
+/// Lets the system close a connection whose packets vanish, also during a call that has no time limit.
+fn notice_death(stream: &TcpStream, timeout: Option<Duration>) {
+    let (second, socket) = (Duration::from_secs(1), SockRef::from(stream));
+    let timeout = timeout
+        .unwrap_or(30 * second)
+        .clamp(2 * second, 3600 * second);
+    // The connection works without them, too.
+    let _ = socket.set_tcp_keepalive(
+        &TcpKeepalive::new()
+            .with_time(timeout / 2)
+            .with_interval(second),
+    );
+    let _ = socket.set_tcp_user_timeout(Some(timeout));
+}
+
 /// Returns the IP addresses of `address`, those of the preferred IP version first; none for a unix socket. An empty host
 /// means this machine, as in Python's `connect(('', port))`.
 ///
@@ -90,6 +106,9 @@ pub(crate) async fn addresses(
     let Address::Tcp { host, port } = address else {
         return Ok(Vec::new());
     };
+    if let Some(address) = options.socket_addr {
+        return Ok(vec![address]);
+    }
     if host.is_empty() {
         return Ok(vec![(Ipv4Addr::UNSPECIFIED, *port).into()]);
     }

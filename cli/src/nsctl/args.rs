@@ -37,6 +37,10 @@ pub(crate) struct Global {
     )]
     pub(crate) endpoints: Vec<Address>,
 
+    /// Let wait, watch, lock and keep-alive use only the given nodes, as behind a tunnel or NAT
+    #[arg(long, global = true)]
+    pub(crate) no_learn: bool,
+
     /// TOML file with endpoints, keys and certificates; "" for none [default: ~/.config/hearth/nsctl.toml]
     #[arg(
         long,

@@ -91,6 +91,8 @@ pub(crate) enum Outcome {
     },
     /// The command has printed its results while it ran.
     Printed,
+    /// Another program had the output, and has exited with this code.
+    Exited(u8),
 }
 
 impl Outcome {
@@ -116,7 +118,9 @@ impl Outcome {
     /// The exit code of `nsctl`.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
-            Self::Message { exit_code, .. } | Self::Report { exit_code, .. } => *exit_code,
+            Self::Message { exit_code, .. }
+            | Self::Report { exit_code, .. }
+            | Self::Exited(exit_code) => *exit_code,
             Self::Table { .. }
             | Self::Entry { .. }
             | Self::Lines(_)

@@ -84,7 +84,7 @@ pub(crate) fn counted(count: u64, noun: &str) -> String {
 
 fn print_text(outcome: &Outcome, field: Field, out: &mut impl Write) -> io::Result<()> {
     match outcome {
-        Outcome::Message { text: None, .. } | Outcome::Printed => Ok(()),
+        Outcome::Message { text: None, .. } | Outcome::Printed | Outcome::Exited(_) => Ok(()),
         Outcome::Message {
             text: Some(text), ..
         } => writeln!(out, "{text}"),
@@ -163,7 +163,7 @@ fn tags_repr(tags: &BTreeSet<String>, style: TagStyle) -> String {
 
 fn print_table(outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
     match outcome {
-        Outcome::Message { text: None, .. } | Outcome::Printed => Ok(()),
+        Outcome::Message { text: None, .. } | Outcome::Printed | Outcome::Exited(_) => Ok(()),
         Outcome::Message {
             text: Some(text), ..
         } => writeln!(out, "{}", visible(text)),
@@ -273,7 +273,7 @@ fn print_json(outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
             ..
         } => json!({"name": name, "uri": uri, "metadata": metadata}),
         Outcome::Lines(listing) => return write_lines(listing, out),
-        Outcome::Printed => return Ok(()),
+        Outcome::Printed | Outcome::Exited(_) => return Ok(()),
         Outcome::Listing {
             listing, records, ..
         } => rows(listing)

@@ -84,6 +84,10 @@ pub(crate) struct Session {
     pub(crate) config_file: Option<PathBuf>,
     /// The longest time for `wait`, and for `watch` to reconnect; `None` means no limit. Pyro's timeout is for calls only.
     pub(crate) wait_limit: Option<Duration>,
+    /// True if `--timeout` is on the command line.
+    pub(crate) is_timeout_typed: bool,
+    /// True if long commands also use the other members of the cluster.
+    pub(crate) learns: bool,
     /// The output format.
     pub(crate) format: Format,
     /// True if standard output gets the data of the command. All else goes to standard error then.
@@ -218,10 +222,21 @@ impl Session {
         if is_one_place && endpoints_are_typed {
             mistakes.push("--endpoints cannot be used with -n, -p or -u".into());
         }
-        let endpoints = match is_one_place {
+        let mut endpoints = match is_one_place {
             true => Vec::new(),
             false => endpoints(global, &file),
         };
+        if endpoints.is_empty()
+            && global.host.is_none()
+            && global.unixsocket.is_none()
+            && !is_offline
+        {
+            match config.endpoints(global.port) {
+                Some(Ok(listed)) => endpoints = listed,
+                Some(Err(error)) => mistakes.push(format!("PYRO_NS_HOST: {error}")),
+                None => {}
+            }
+        }
         let place = if endpoints.is_empty() {
             let socket = global.unixsocket.as_ref();
             let socket = socket.map(|path| format!("{UNIX_PREFIX}{path}"));
@@ -270,6 +285,8 @@ impl Session {
             config_file: file.path.clone(),
             wait_limit: Some(global.timeout.unwrap_or(DEFAULT_TIMEOUT))
                 .filter(|time| !time.is_zero()),
+            is_timeout_typed: is_typed("timeout"),
+            learns: !global.no_learn,
             format: global.output,
             is_output_taken: false,
             tls_mistake,
@@ -282,9 +299,9 @@ impl Session {
 
     /// Prints the result of a command and returns the exit code.
     pub(crate) fn print(&self, outcome: &Outcome) -> Result<u8, Failure> {
-        if matches!(outcome, Outcome::Printed) {
+        if matches!(outcome, Outcome::Printed | Outcome::Exited(_)) {
             // Another thread may still be writing to standard output.
-            return Ok(0);
+            return Ok(outcome.exit_code());
         }
         if self.is_output_taken && !matches!(outcome, Outcome::Lines(_)) {
             output::show_on(io::stderr().lock(), outcome, self.format)?;

@@ -234,6 +234,11 @@ async fn a_stream_that_stalls_is_opened_again_behind_the_changes_of_other_names(
     let opened = Arc::new(AtomicUsize::new(0));
     let (count, checks) = (opened.clone(), AtomicUsize::new(0));
     let address = serve("127.0.0.1", move |frame| match call_in(frame) {
+        // As a release that has no `progress`.
+        call if call.starts_with("watch") && call.contains(", 2.0") => Reaction::Send(raise(
+            frame,
+            Exception::type_error("an unexpected argument"),
+        )),
         call if call.starts_with("watch") => {
             count.fetch_add(1, Ordering::SeqCst);
             let mut stream = raise(frame, Exception::value_error("an iterator"));

@@ -1,22 +1,19 @@
 //! The `lease` commands.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use hearth_cli::{ClientError, Registry};
+use hearth_cli::Registry;
 use serde_json::json;
 
 use crate::nsctl::args::seconds;
-use crate::nsctl::failover::{Failover, may_pass, registry_of};
+use crate::nsctl::failover;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::interrupt::until_interrupted;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output::{counted, error_line};
+use crate::nsctl::patience::in_turn;
 use crate::nsctl::session::{ENDPOINT_TIMEOUT, Effect, Session};
-
-/// The time that a node gets for the renewal of the shortest lease, and of one whose duration is not known yet.
-const PATIENCE_MIN: Duration = Duration::from_millis(500);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -27,14 +24,15 @@ Examples:
 
 The exit code is 3 if the lease has expired or was revoked.
 
-JSON: {\"lease\": \"ID\", \"seconds\": 10.0}; for revoke {\"lease\": \"ID\", \"removed\": 1}";
+JSON: {\"lease\": \"ID\", \"seconds\": 10.0}; for revoke {\"lease\": \"ID\", \"removed\": 1}; for list \
+[{\"id\": \"ID\", \"seconds\": 10.0, \"client\": \"10.1.0.7\", \"name_count\": 1}]";
 
 const KEEP_ALIVE_HELP: &str = "\
 It prints nothing, and continues at another endpoint if a node fails. While no node serves, it warns once and keeps \
 trying. After SIGINT or SIGTERM the exit code is 0, and the lease runs out unless somebody renews it. The exit code is 3 \
 once the lease has expired or was revoked.";
 
-/// Grant, renew and revoke leases, whose names are removed when they end
+/// Grant, list, renew and revoke leases, whose names are removed when they end
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct LeaseCommand {
@@ -50,6 +48,8 @@ enum Action {
         #[arg(value_name = "SECONDS", value_parser = seconds)]
         duration: Duration,
     },
+    /// List the leases with their holders
+    List,
     /// Give a lease its full time again
     Renew(Lease),
     /// Renew a lease again and again, until interrupted
@@ -85,6 +85,7 @@ impl LeaseCommand {
                 let json = json!({"lease": id, "seconds": left});
                 Ok(Outcome::done(format!("Renewed for {left} s"), json))
             }
+            Action::List => list(session).await,
             Action::KeepAlive(Lease { id }) => until_interrupted(keep_alive(id, session)).await,
             Action::Revoke(Lease { id }) => {
                 let revoke = async |registry: &mut Registry<'_>| registry.revoke_lease(id).await;
@@ -96,67 +97,66 @@ impl LeaseCommand {
     }
 }
 
-/// The renewals of one lease.
-struct Keeper<'a> {
-    id: &'a str,
-    session: &'a Session,
-    failover: Failover<'a>,
-    has_renewed: bool,
-    has_warned: bool,
+async fn list(session: &Session) -> Result<Outcome, Failure> {
+    let fetch = async |registry: &mut Registry<'_>| {
+        let mut all: Vec<hearth_cli::Lease> = Vec::new();
+        loop {
+            let after = all.last().map(|lease| lease.id.as_str());
+            let page = in_turn(async || registry.leases(after).await).await?;
+            if page.is_empty() {
+                return Ok(all);
+            }
+            all.extend(page);
+        }
+    };
+    let leases = session.on_registry(Effect::Reads, fetch).await?;
+    let row = |it: hearth_cli::Lease| {
+        vec![
+            it.id,
+            it.seconds.to_string(),
+            it.name_count.to_string(),
+            it.client,
+        ]
+    };
+    Ok(Outcome::Table {
+        heading: None,
+        columns: vec!["ID", "SECONDS", "NAMES", "CLIENT"],
+        notes: Vec::new(),
+        json: json!(leases),
+        rows: leases.into_iter().map(row).collect(),
+    })
 }
 
 /// Renews a lease until it has ended. A failure of all nodes is no reason to stop: a new leader gives each lease its
 /// full time again.
 async fn keep_alive(id: &str, session: &Session) -> Result<(), Failure> {
-    let mut keeper = Keeper {
-        id,
-        session,
-        failover: Failover::new(session),
-        has_renewed: false,
-        has_warned: false,
-    };
-    keeper.failover.patience = PATIENCE_MIN;
+    let mut nodes = failover::nodes(session)?;
+    let (mut has_renewed, mut has_warned) = (false, false);
     loop {
-        let Err(error) = keeper.renew_at_one_node().await;
-        let failover = &mut keeper.failover;
-        let has_tried_all = failover.outage().is_some();
-        // The address may be wrong. A timeout may be due to the short patience.
-        let is_in_vain = has_tried_all
-            && !keeper.has_renewed
-            && (!error.is_timeout() || failover.patience == ENDPOINT_TIMEOUT);
-        if !may_pass(&error) || is_in_vain {
+        let error = match nodes.renew_lease(id).await {
+            Ok(left) => {
+                let address = nodes.address();
+                session.note(&format!(
+                    "Renewed at {address} for {} s",
+                    left.as_secs_f64()
+                ));
+                (has_renewed, has_warned) = (true, false);
+                tokio::time::sleep(left / 3).await;
+                continue;
+            }
+            Err(error) => error,
+        };
+        // The address may be wrong. The first timeouts are short, because the lease may be.
+        let is_in_vain =
+            |outage| !has_renewed && (!error.is_timeout() || outage > 2 * ENDPOINT_TIMEOUT);
+        if !error.may_pass() || nodes.outage().is_some_and(is_in_vain) {
             return Err(Failure::located(error));
         }
-        if has_tried_all {
-            failover.patience = (failover.patience * 2).min(ENDPOINT_TIMEOUT);
-            if !std::mem::replace(&mut keeper.has_warned, true) {
-                error_line(&format!(
-                    "warning: cannot renew the lease; still trying: {error}"
-                ));
-            }
+        if nodes.outage().is_some() && !std::mem::replace(&mut has_warned, true) {
+            error_line(&format!(
+                "warning: cannot renew the lease; still trying: {error}"
+            ));
         }
-        failover.leave(&error).await;
-    }
-}
-
-impl Keeper<'_> {
-    async fn renew_at_one_node(&mut self) -> Result<Infallible, ClientError> {
-        let mut server = self.failover.connect().await?;
-        let address = server.address().clone();
-        loop {
-            let renewal = async { registry_of(&mut server).await?.renew_lease(self.id).await };
-            let left = self
-                .failover
-                .within(&address, Duration::ZERO, renewal)
-                .await?;
-            let seconds = left.as_secs_f64();
-            self.session
-                .note(&format!("Renewed at {address} for {seconds} s"));
-            (self.has_renewed, self.has_warned) = (true, false);
-            self.failover.served();
-            // A silent node must leave time for another one.
-            self.failover.patience = (left / 4).clamp(PATIENCE_MIN, ENDPOINT_TIMEOUT);
-            tokio::time::sleep(left / 3).await;
-        }
+        failover::leave(&mut nodes, session, &error).await;
     }
 }

@@ -14,6 +14,7 @@ mod history;
 mod import;
 mod lease;
 mod list;
+pub(crate) mod lock;
 mod lookup;
 mod man;
 mod ping;
@@ -113,6 +114,7 @@ pub(crate) enum Command {
     Watch(watch::Watch),
     History(history::History),
     Lease(lease::LeaseCommand),
+    Lock(lock::Lock),
     Doctor(doctor::Doctor),
     Cluster(cluster::ClusterCommand),
     Top(top::Top),
@@ -210,6 +212,7 @@ impl Command {
             Self::Wait(command) => command.run(session).await,
             Self::Watch(command) => command.run(session).await,
             Self::History(command) => on_name_server!(Reads, command),
+            Self::Lock(command) => command.run(session).await,
             Self::Lease(command) => command.run(session).await,
             Self::Doctor(command) => Ok(command.run(session).await),
             Self::Cluster(command) => command.run(session).await,

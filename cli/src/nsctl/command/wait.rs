@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use hearth_cli::{ClientError, NAME_SERVER, NameServer, Registry};
+use hearth_cli::{ClientError, Cluster, NAME_SERVER, NameServer, Nodes, Registry};
 use hearth_wire::NamingErrorKind;
 use hearth_wire::repr::str_repr;
 use serde_json::json;
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::nsctl::args::Format;
 use crate::nsctl::exit_code::EXIT_TIMED_OUT;
-use crate::nsctl::failover::{Failover, may_pass};
+use crate::nsctl::failover;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::{Outcome, TagStyle};
 use crate::nsctl::records::is_unsupported;
@@ -50,8 +50,8 @@ pub(crate) struct Wait {
 /// A wait in progress.
 struct Waiting<'a> {
     name: &'a str,
-    format: Format,
-    failover: Failover<'a>,
+    session: &'a Session,
+    nodes: Nodes,
     deadline: Option<Instant>,
     /// The reason why the last attempt did not tell whether the name is registered.
     error: Option<ClientError>,
@@ -64,8 +64,8 @@ impl Wait {
         let end = limit.and_then(|limit| Instant::now().checked_add(limit.saturating_add(GRACE)));
         let mut waiting = Waiting {
             name: &self.name,
-            format: session.format,
-            failover: Failover::new(session),
+            session,
+            nodes: failover::nodes(session)?,
             deadline: end.map(|end| end - GRACE),
             error: None,
             has_answer: false,
@@ -96,8 +96,8 @@ impl Waiting<'_> {
     async fn run(&mut self) -> Result<Option<Outcome>, ClientError> {
         loop {
             match self.ask_one_node().await {
-                Err(error) if may_pass(&error) => {
-                    self.failover.leave(self.error.insert(error)).await;
+                Err(error) if error.may_pass() => {
+                    failover::leave(&mut self.nodes, self.session, self.error.insert(error)).await;
                     if self.time_left().is_zero() {
                         return Ok(None);
                     }
@@ -108,14 +108,13 @@ impl Waiting<'_> {
     }
 
     async fn ask_one_node(&mut self) -> Result<Option<Outcome>, ClientError> {
-        let mut server = self.failover.connect().await?;
-        let address = server.address().clone();
+        let mut server = self.nodes.connect().await?;
         // The name server's own entry has no record.
         let mut can_wait = self.name != NAME_SERVER;
         loop {
             let wait = self.time_left().min(CALL_DURATION_MAX);
             let call = self.ask(&mut server, can_wait.then_some(wait));
-            let reply = self.failover.within(&address, wait, call).await;
+            let reply = self.nodes.within(wait, call).await;
             let error = match reply {
                 Ok(outcome) => return Ok(Some(outcome)),
                 Err(error) => error,
@@ -128,14 +127,23 @@ impl Waiting<'_> {
                 }
                 _ => return Err(error),
             }
-            (self.error, self.has_answer) = (None, true);
-            self.failover.served();
+            let was_waiting = std::mem::replace(&mut self.has_answer, true);
+            self.error = None;
             if self.time_left().is_zero() {
                 return Ok(None);
             }
-            if !can_wait {
+            if !was_waiting {
+                self.session
+                    .note(&format!("Waiting for {}", str_repr(self.name)));
+            }
+            if can_wait {
+                // A node without a majority would never learn of the name.
+                let mut cluster = Cluster::on(server.connection().await?);
+                self.nodes.within(Duration::ZERO, cluster.ping()).await?;
+            } else {
                 sleep(self.time_left().min(POLL_INTERVAL)).await;
             }
+            self.nodes.served();
         }
     }
 
@@ -149,7 +157,7 @@ impl Waiting<'_> {
             Some(wait) => {
                 let mut registry = Registry::on(server.connection().await?);
                 let record = registry.wait(self.name, wait).await?;
-                if self.format == Format::Json {
+                if self.session.format == Format::Json {
                     return Ok(Outcome::done("", json!(record)));
                 }
                 (record.uri, record.metadata.into_iter().collect())

@@ -1,22 +1,22 @@
 //! The `watch` command.
 //!
 //! A stream says nothing while nothing changes, just like a node that hangs or a connection that a firewall has dropped.
-//! So a quiet stream is checked with `events` on a second connection. That also moves the position past the changes of
-//! other names, which a node would not keep forever.
+//! So it asks for `progress` items. With an earlier release, a quiet stream is checked with `events` on a second connection.
+//! Both also move the position past the changes of other names, which a node would not keep forever.
 
 use std::pin::pin;
 use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use hearth_cli::{Change, ClientError, NameQuery, NameServer, Registry};
+use hearth_cli::{Change, ClientError, NameQuery, NameServer, Nodes, Registry};
 use hearth_wire::Exception;
 use serde_json::json;
 use tokio::io::{AsyncWriteExt, Stdout};
 use tokio::time::timeout;
 
 use crate::nsctl::args::Format;
-use crate::nsctl::failover::{Failover, may_pass, registry_of};
+use crate::nsctl::failover;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::interrupt::{output_closed, until_interrupted};
 use crate::nsctl::outcome::Outcome;
@@ -63,7 +63,7 @@ pub(crate) struct Watch {
 /// A watch in progress.
 struct Follower<'a> {
     session: &'a Session,
-    failover: Failover<'a>,
+    nodes: Nodes,
     prefix: &'a str,
     /// The revision up to which all changes with the prefix are printed.
     position: String,
@@ -94,17 +94,15 @@ impl Watch {
             let mut registry = Registry::on(server.connection().await?);
             Ok(in_turn(async || registry.find(&query, None, 1).await).await?)
         };
-        let (server, now) = session.on_name_server(Effect::Reads, now).await?;
+        let (_, now) = session.on_name_server(Effect::Reads, now).await?;
         let mut follower = Follower {
             session,
-            failover: Failover::new(session),
+            nodes: failover::nodes(session)?,
             prefix: &query.prefix,
             position: self.since.clone().unwrap_or(now.revision),
             left_count: self.count.unwrap_or(u64::MAX),
             out: tokio::io::stdout(),
         };
-        follower.failover.stay_at(server.address());
-        drop(server);
         if session.format == Format::Table {
             let titles = ["REVISION", "EVENT", "NAME", "URI", "METADATA"];
             follower.write(row(titles)).await?;
@@ -117,10 +115,10 @@ impl Follower<'_> {
     async fn run(&mut self) -> Result<(), Failure> {
         loop {
             let error = match self.follow_one_node().await {
-                Err(Failure::Call(error)) if may_pass(&error) => error,
+                Err(Failure::Call(error)) if error.may_pass() => error,
                 done => return done,
             };
-            let times = self.failover.outage().zip(self.session.wait_limit);
+            let times = self.nodes.outage().zip(self.session.wait_limit);
             if times.is_some_and(|(outage, limit)| outage >= limit) {
                 let failure = Failure::located(error);
                 let hint = format!(
@@ -130,21 +128,28 @@ impl Follower<'_> {
                 );
                 return Err(failure.with_hint(hint));
             }
-            self.failover.leave(&error).await;
+            failover::leave(&mut self.nodes, self.session, &error).await;
         }
     }
 
     /// Prints the changes that one node sends, until there are enough.
     async fn follow_one_node(&mut self) -> Result<(), Failure> {
-        let mut server = self.failover.connect().await?;
+        let mut server = self.nodes.connect().await?;
         let address = server.address().clone();
-        let mut checked = NameServer::new(address.clone(), self.session.config.connect.clone());
+        let since = Some(self.position.as_str());
         let registry = Registry::on(server.connection().await?);
-        let opening = registry.watch(self.prefix, Some(&self.position));
-        let mut stream = self
-            .failover
-            .within(&address, Duration::ZERO, opening)
-            .await?;
+        let opening = registry.watch_with_progress(self.prefix, since, QUIET_DURATION);
+        let (mut stream, has_progress) = match self.nodes.within(Duration::ZERO, opening).await {
+            Err(error)
+                if error
+                    .exception()
+                    .is_some_and(|it| it.class.name() == "TypeError") =>
+            {
+                let opening = Registry::on(server.connection().await?).watch(self.prefix, since);
+                (self.nodes.within(Duration::ZERO, opening).await?, false)
+            }
+            opened => (opened?, true),
+        };
         let position = &self.position;
         self.session
             .note(&format!("Watching at {address} since {position}"));
@@ -159,27 +164,25 @@ impl Follower<'_> {
                     let waited = QUIET_DURATION;
                     return Err(ClientError::TimedOut { address, waited }.into());
                 }
-                was_due = self.is_change_due(&mut checked).await?;
-                self.failover.served();
+                was_due = has_progress || self.is_change_due().await?;
             };
-            self.failover.served();
-            self.print(&change).await?;
+            self.nodes.served();
+            if change.event != "progress" {
+                self.print(&change).await?;
+                self.left_count -= 1;
+            }
             self.position = change.revision;
-            self.left_count -= 1;
         }
         Ok(())
     }
 
     /// Moves the position past the changes of other names. Returns true if the next one has the prefix, so that the
     /// stream must deliver it.
-    async fn is_change_due(&mut self, server: &mut NameServer) -> Result<bool, ClientError> {
-        let address = server.address().clone();
+    async fn is_change_due(&mut self) -> Result<bool, ClientError> {
         for _ in 0..PAGE_COUNT_MAX {
-            let call = async {
-                let mut registry = registry_of(server).await?;
-                registry.events(Some(&self.position), PAGE_LEN).await
-            };
-            let changes = match self.failover.within(&address, Duration::ZERO, call).await {
+            let call =
+                async |it: &mut Registry<'_>| it.events(Some(&self.position), PAGE_LEN).await;
+            let changes = match self.nodes.call_with_majority(call).await {
                 Err(error) if error.exception().is_some_and(Exception::is_busy) => break,
                 page => page?.events,
             };

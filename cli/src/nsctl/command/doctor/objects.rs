@@ -214,8 +214,8 @@ impl Objects {
             findings.push(Finding::problem(
                 "local_uri",
                 local.join(". "),
-                "Create the daemon with the name or address of its machine, Daemon(host=...), or set PYRO_HOST to it; \
-                 then register the objects again.",
+                "Create the daemon with the IP address of its machine, Daemon(host=...), or set PYRO_HOST to it; \
+                 then register the objects again. Its host name does not work if /etc/hosts maps that to 127.0.1.1.",
             ));
         }
         if !self.wildcard.is_empty() {

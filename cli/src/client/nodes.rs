@@ -1,0 +1,394 @@
+//! The nodes of one name server, for clients that outlast a node.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::address::Address;
+use super::cluster::Cluster;
+use super::config::{Config, ConnectOptions};
+use super::error::{Attempt, ClientError};
+use super::locate::{locate_ns, locate_ns_at_port};
+use super::members::{Learned, learn, run_of};
+use super::name_server::NameServer;
+use super::registry::Registry;
+use super::stream;
+
+/// The time for connecting and for a reply: at first, and at most while no node serves.
+const TIMEOUT: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(15));
+
+/// The first and the longest pause after a failure.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(25), Duration::from_millis(400));
+
+/// The longest time that a slow host name delays the other nodes.
+const LOOKUP_WAIT: Duration = Duration::from_millis(250);
+
+/// The time that Pyro's search for a name server takes if nobody responds.
+const LOCATE_DURATION: Duration = Duration::from_secs(3);
+
+/// The time for which a node that has failed comes after the others.
+const FAILURE_AGE_MAX: Duration = Duration::from_secs(30);
+
+/// Interval at which the members are learned again.
+const LEARN_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The nodes of one name server: each address of the given endpoints, and then the other members of their cluster.
+///
+/// It decides which node is next and how long a node may be silent. The caller decides what may be repeated, and ends
+/// a wait by dropping it.
+///
+/// ```no_run
+/// use hearth_cli::{Address, Config, Nodes};
+///
+/// # async fn example(lease: &str) -> Result<(), hearth_cli::ClientError> {
+/// let mut nodes = Nodes::new(vec![Address::tcp("alpha", 9090)], &Config::default());
+/// loop {
+///     match nodes.renew_lease(lease).await {
+///         Ok(left) => tokio::time::sleep(left / 3).await,
+///         Err(error) if error.may_pass() => nodes.leave().await,
+///         Err(error) => return Err(error),
+///     }
+/// }
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct Nodes {
+    config: Config,
+    given: Vec<Address>,
+    /// Present if the name server is located as Pyro does it, with the port if one is given.
+    locate: Option<Option<u16>>,
+    /// The node in use comes first.
+    nodes: Vec<Node>,
+    /// The connection of [`Self::call`].
+    server: Option<NameServer>,
+    learned: Arc<Mutex<Learned>>,
+    /// The time from which the members are learned again; `None` for never.
+    learning_due: Option<Instant>,
+    learning: JoinSet<()>,
+    timeout: (Duration, Duration),
+    /// The time of the first failure since a node has served, and the number of failures.
+    outage: Option<(Instant, u32)>,
+    has_left: bool,
+}
+
+#[derive(Debug, Clone)]
+struct Node {
+    address: Address,
+    /// `None` for a Unix socket, and for a name that has not resolved yet.
+    socket_addr: Option<SocketAddr>,
+    failed: Option<Instant>,
+}
+
+impl Nodes {
+    /// Creates the nodes at these endpoints. The first call connects.
+    pub fn new(endpoints: Vec<Address>, config: &Config) -> Self {
+        Self {
+            config: config.clone(),
+            given: endpoints,
+            locate: None,
+            nodes: Vec::new(),
+            server: None,
+            learned: Arc::default(),
+            learning_due: Some(Instant::now()),
+            learning: JoinSet::new(),
+            timeout: TIMEOUT,
+            outage: None,
+            has_left: false,
+        }
+    }
+
+    /// Creates the nodes of the name server that [`locate_ns`] finds, or with a `port` [`locate_ns_at_port`].
+    pub fn located(port: Option<u16>, config: &Config) -> Self {
+        let port = port.filter(|it| *it > 0);
+        match config.endpoints(port) {
+            Some(Ok(endpoints)) => Self::new(endpoints, config),
+            _ => Self {
+                locate: Some(port),
+                ..Self::new(Vec::new(), config)
+            },
+        }
+    }
+
+    /// With false, no other members are learned, for tunnels and NAT.
+    #[must_use]
+    pub fn learn(mut self, learns: bool) -> Self {
+        self.learning_due = learns.then(Instant::now);
+        self
+    }
+
+    /// Connects to the node in use, or else to the next one that answers.
+    ///
+    /// # Errors
+    /// [`ClientError::NotLocated`] once each node was tried.
+    pub async fn connect(&mut self) -> Result<NameServer, ClientError> {
+        // A node without a majority takes connections, but answers no broadcast.
+        let is_lost = self.given.is_empty()
+            || self.outage().is_some() && self.learned.lock().addresses.len() < 2;
+        if is_lost {
+            match self.relocate().await {
+                Err(error) if self.given.is_empty() => return Err(error),
+                _ => {}
+            }
+        }
+        self.resolve().await;
+        let mut attempts = Vec::new();
+        for _ in 0..self.nodes.len() {
+            let address = self.nodes[0].address.clone();
+            match self.within(Duration::ZERO, self.open()).await {
+                Ok(server) => {
+                    self.begin_learning();
+                    return Ok(server);
+                }
+                // A learned node that refuses this client must not end its wait for the given ones.
+                Err(error) if self.given.contains(&address) => {
+                    attempts.retain(|it| !matches!(it, Attempt::Connect { address: other, error } if *other == address && error.may_pass()));
+                    attempts.push(Attempt::Connect {
+                        address,
+                        error: Box::new(error),
+                    });
+                }
+                Err(_) => {}
+            }
+            self.fail();
+        }
+        if !is_lost {
+            // For the next try. The attempts above tell what is wrong.
+            let _ = self.relocate().await;
+        }
+        Err(ClientError::NotLocated { attempts })
+    }
+
+    /// Makes a call at the node in use, on a connection that is kept until a call fails in a way that
+    /// [may pass](ClientError::may_pass). Then call [`Self::leave`].
+    ///
+    /// # Errors
+    /// Those of [`Self::connect`], [`Self::within`] and `work`.
+    pub async fn call<T>(
+        &mut self,
+        work: impl AsyncFnOnce(&mut NameServer) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let mut server = match self.server.take() {
+            Some(server) => server,
+            None => self.connect().await?,
+        };
+        // A node may close a connection for being idle.
+        if server.connection().await?.has_ended() {
+            server = self.connect().await?;
+        }
+        let result = self.within(Duration::ZERO, work(&mut server)).await;
+        if !result.as_ref().is_err_and(ClientError::may_pass) {
+            self.served();
+            self.server = Some(server);
+        }
+        result
+    }
+
+    /// As [`Self::call`], once the node has shown that it has a majority. Reads are then linearizable in any read mode,
+    /// and a write seldom has an unknown outcome.
+    ///
+    /// # Errors
+    /// Those of [`Self::call`].
+    pub async fn call_with_majority<T>(
+        &mut self,
+        work: impl AsyncFnOnce(&mut Registry<'_>) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        self.call(async |server| {
+            Cluster::on(server.connection().await?).ping().await?;
+            work(&mut Registry::on(server.connection().await?)).await
+        })
+        .await
+    }
+
+    /// Renews a lease by [`Self::call`], and returns its time. From now on, a silent node leaves time for at least two
+    /// more tries after a third of that time.
+    ///
+    /// # Errors
+    /// Those of [`Self::call`].
+    pub async fn renew_lease(&mut self, id: &str) -> Result<Duration, ClientError> {
+        const SHORTEST: Duration = Duration::from_millis(400);
+        if self.timeout == TIMEOUT {
+            self.timeout = (SHORTEST, TIMEOUT.0);
+        }
+        let left = self
+            .call(async |server| {
+                Registry::on(server.connection().await?)
+                    .renew_lease(id)
+                    .await
+            })
+            .await?;
+        self.timeout = (
+            (left / 8).clamp(SHORTEST, TIMEOUT.0 / 2),
+            (left / 6).clamp(SHORTEST, TIMEOUT.1),
+        );
+        Ok(left)
+    }
+
+    /// Awaits a call that the node in use may hold for the time `wait`.
+    ///
+    /// # Errors
+    /// Its error, or [`ClientError::TimedOut`] if the node is silent.
+    pub async fn within<T>(
+        &self,
+        wait: Duration,
+        call: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, ClientError> {
+        // The network may be slow, so the time grows with each round of failures.
+        let rounds = self.outage.map_or(0, |it| it.1) / self.nodes.len().max(1) as u32;
+        let waited = wait.saturating_add(
+            self.timeout
+                .0
+                .saturating_mul(2_u32.saturating_pow(rounds))
+                .min(self.timeout.1),
+        );
+        timeout(waited, call).await.unwrap_or_else(|_| {
+            let address = self.address();
+            Err(ClientError::TimedOut { address, waited })
+        })
+    }
+
+    /// Returns the address of the node in use; before the first connection, Pyro's `NS_HOST`.
+    pub fn address(&self) -> Address {
+        let address = self.nodes.first().map(|node| node.address.clone());
+        address.unwrap_or_else(|| Address::tcp(&self.config.ns_host, self.config.ns_port))
+    }
+
+    /// Records that the node in use serves.
+    pub fn served(&mut self) {
+        (self.outage, self.has_left) = (None, false);
+        if let Some(node) = self.nodes.first_mut() {
+            node.failed = None;
+        }
+        self.begin_learning();
+    }
+
+    /// Returns the time for which no node has served, once each has had its turn.
+    pub fn outage(&self) -> Option<Duration> {
+        let (since, count) = self.outage?;
+        (count as usize >= self.nodes.len()).then(|| since.elapsed())
+    }
+
+    /// Returns true from [`Self::leave`] until a node serves, so that a caller can report an outage once.
+    pub fn has_left(&self) -> bool {
+        self.has_left
+    }
+
+    /// Goes to the next node after a failure, and pauses.
+    pub async fn leave(&mut self) {
+        self.has_left = true;
+        let count = self.outage.map_or(0, |it| it.1);
+        self.fail();
+        let pause = PAUSE.0.saturating_mul(2_u32.saturating_pow(count));
+        // Clients that lost a node together do not come back together.
+        tokio::time::sleep(pause.min(PAUSE.1).mul_f64(rand::random_range(0.5..1.0))).await;
+    }
+
+    fn fail(&mut self) {
+        self.server = None;
+        let (_, count) = self.outage.get_or_insert((Instant::now(), 0));
+        *count = count.saturating_add(1);
+        if let Some(node) = self.nodes.first_mut() {
+            node.failed = Some(Instant::now());
+            self.nodes.rotate_left(1);
+        }
+    }
+
+    async fn relocate(&mut self) -> Result<(), ClientError> {
+        let found = match self.locate {
+            None => return Ok(()),
+            Some(None) => {
+                self.within(LOCATE_DURATION, locate_ns(None, None, &self.config))
+                    .await
+            }
+            Some(Some(port)) => {
+                self.within(LOCATE_DURATION, locate_ns_at_port(port, &self.config))
+                    .await
+            }
+        };
+        self.given = vec![found?.address().clone()];
+        Ok(())
+    }
+
+    /// Lists the nodes in the order in which they are tried. A name that does not resolve now keeps its addresses.
+    async fn resolve(&mut self) {
+        let learned = self.learned.lock().addresses.clone();
+        let all = self
+            .given
+            .iter()
+            .cloned()
+            .chain(learned.into_iter().map(|it| it.1));
+        let lookups = all.enumerate().map(|(rank, address)| {
+            let options = self.config.connect.clone();
+            async move {
+                let found = timeout(LOOKUP_WAIT, stream::addresses(&address, &options)).await;
+                (rank, found.ok().and_then(Result::ok), address)
+            }
+        });
+        let mut lookups = lookups.collect::<JoinSet<_>>().join_all().await;
+        lookups.sort_by_key(|(rank, found, _)| (found.is_none(), *rank));
+        let before = std::mem::take(&mut self.nodes);
+        for (_, found, address) in lookups {
+            let known = || before.iter().filter(|it| it.address == address);
+            let found = found.unwrap_or_else(|| known().filter_map(|it| it.socket_addr).collect());
+            let none = found.is_empty().then_some(None);
+            for socket_addr in found.into_iter().map(Some).chain(none) {
+                let is_listed = |it: &Node| {
+                    it.socket_addr == socket_addr
+                        && (socket_addr.is_some() || it.address == address)
+                };
+                if !self.nodes.iter().any(is_listed) {
+                    let failed = known()
+                        .find(|it| it.socket_addr == socket_addr)
+                        .and_then(|it| it.failed);
+                    self.nodes.push(Node {
+                        address: address.clone(),
+                        socket_addr,
+                        failed,
+                    });
+                }
+            }
+        }
+        self.nodes
+            .sort_by_cached_key(|node| node.failed.filter(|at| at.elapsed() < FAILURE_AGE_MAX));
+    }
+
+    fn server_of(&self, node: &Node) -> NameServer {
+        let options = ConnectOptions {
+            socket_addr: node.socket_addr,
+            ..self.config.connect.clone()
+        };
+        NameServer::new(node.address.clone(), options)
+    }
+
+    async fn open(&self) -> Result<NameServer, ClientError> {
+        let (mut server, run) = (
+            self.server_of(&self.nodes[0]),
+            self.learned.lock().run.clone(),
+        );
+        server.connection().await?;
+        if !self.given.contains(server.address()) && run_of(&mut server).await? != run {
+            let source = std::io::Error::other("it belongs to another cluster");
+            return Err(ClientError::Connect {
+                address: server.address().clone(),
+                source,
+            });
+        }
+        Ok(server)
+    }
+
+    fn begin_learning(&mut self) {
+        let is_due = self.learning_due.is_some_and(|due| due <= Instant::now());
+        let Some(node) = self.nodes.first().filter(|_| is_due) else {
+            return;
+        };
+        let (server, is_given) = (self.server_of(node), self.given.contains(&node.address));
+        let learned = Arc::clone(&self.learned);
+        self.learning_due = Some(Instant::now() + LEARN_INTERVAL);
+        // The server may be Pyro's own, or deny it. This also ends an earlier try that hangs.
+        self.learning =
+            JoinSet::from_iter([async move { drop(learn(server, is_given, &learned).await) }]);
+    }
+}
