@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import math
 import threading
-from typing import Any, Dict, Iterator
+import time
+from typing import Any, Iterator, cast
 
 from .endpoints import Endpoint
-from .failover import NodeFailure, Search
+from .failover import NodeFailure, Search, log
 from .nodes import REGISTRY, Connection, Nodes
+from .records import Change
 
-#: Seconds without a change after which the node of a stream is checked.
+#: Seconds without a change after which a node must show that it has a majority, and that it has to do so.
 _CHECK_INTERVAL = 2.0
 #: Seconds between a stream that has ended and the next one.
 _PAUSE = 0.1
@@ -20,54 +22,90 @@ def current_revision(nodes: Nodes, search: Search) -> str:
     """Returns the revision of the latest change."""
 
     def attempt(endpoint: Endpoint) -> str:
-        # A node reports its revision even if it lags, but has caught up once it passes a check.
-        nodes.check(endpoint, search.patience)
+        # A node reports its revision even if it lags. If none has a majority, its read mode decides.
+        check = nodes.check if endpoint in search.failures else nodes.confirm
+        check(endpoint, search.patience)
         return str(nodes.call(search, endpoint, REGISTRY, "events")["revision"])
 
     return nodes.run(search, attempt)
 
 
-class Watch(Iterator[Dict[str, Any]]):
+class _TimeIsUp(Exception):
+    """The caller's timeout has passed, which is no failure of the node."""
+
+
+class Watch(Iterator[Change]):
     """The changes of the names with a prefix, each once and in order. :func:`hearth.watch` returns it.
 
-    It waits for the name server without a limit. One thread iterates; any thread may :meth:`close` it.
+    It waits for the name server, too. One thread iterates; any thread may :meth:`close` it.
     """
 
-    def __init__(self, nodes: Nodes, prefix: str, since: str) -> None:
-        #: The revision of the latest item. As ``since`` of another watch, it resumes this one.
+    def __init__(self, nodes: Nodes, prefix: str, since: str, timeout: float | None = None) -> None:
+        #: The revision up to which all changes were returned. As ``since`` of another watch, it resumes this one.
         self.revision = since
+        #: Seconds without a change after which ``next`` raises ``timed out: ``. The watch can go on afterwards.
+        self.timeout = timeout
         self._nodes = nodes
         self._prefix = prefix
         self._is_closed = threading.Event()
         self._connection: Connection | None = None
         self._stream_id = ""
+        #: False at a node of an earlier release, which sends no ``progress`` items.
+        self._has_progress = True
+        log.debug("watching the names that start with %r", prefix)
 
-    def __next__(self) -> dict[str, Any]:
+    def __next__(self) -> Change:
+        deadline = math.inf if self.timeout is None else time.monotonic() + self.timeout
         try:
             while not self._is_closed.is_set():
-                change = self._receive()
-                if change is not None:
+                change = self._receive(deadline)
+                if change is None:
+                    self._drop()
+                    self._is_closed.wait(_PAUSE)
+                else:
                     self.revision = change["revision"]
-                    return change
-                self._drop()
-                self._is_closed.wait(_PAUSE)
+                    if change["event"] != "progress":
+                        return cast(Change, change)
+                if time.monotonic() >= deadline:
+                    raise _TimeIsUp
         except BaseException as error:
             self._drop()
-            if not (self._is_closed.is_set() and isinstance(error, Exception)):
-                raise
+            if self._is_closed.is_set() and isinstance(error, Exception):
+                raise StopIteration from None
+            if isinstance(error, _TimeIsUp):
+                text = f"timed out: waited {self.timeout:g} s for a change of {self._prefix}*"
+                raise self._nodes.pyro.errors.NamingError(text) from error.__cause__
+            raise
         raise StopIteration
 
-    def _receive(self) -> dict[str, Any] | None:
-        """Returns the next change, or ``None`` if the stream has ended."""
+    def _receive(self, deadline: float) -> dict[str, Any] | None:
+        """Returns the next item, or ``None`` if the stream has ended."""
         nodes, errors = self._nodes, self._nodes.pyro.errors
-        search = nodes.search(math.inf, stop=self._is_closed)
-        connection = self._connection or nodes.run(search, lambda endpoint: self._open(search, endpoint))
-        on_silence = search.checking(lambda: nodes.check(connection.endpoint, _CHECK_INTERVAL))
+        search = nodes.search(math.inf, deadline, self._is_closed).hurried()
+        try:
+            connection = self._connection or nodes.run(search, lambda endpoint: self._open(search, endpoint))
+        except errors.PyroError as error:
+            if search.has_timed_out and search.failures:
+                raise _TimeIsUp from error
+            raise
         if self._is_closed.is_set():
             return None
-        call = ("Pyro.Daemon", "get_next_stream_item", [self._stream_id])
+
+        def patience() -> float:
+            return min(2 * _CHECK_INTERVAL, max(deadline - time.monotonic(), _PAUSE))
+
+        def on_silence() -> None:
+            if time.monotonic() >= deadline:
+                raise _TimeIsUp
+            if self._has_progress:
+                raise NodeFailure("no response")
+            nodes.confirm(connection.endpoint, _CHECK_INTERVAL)
+            connection.channel.socket.settimeout(patience())
+
         try:
-            return dict(connection.call(*call, {}, _CHECK_INTERVAL, on_silence))
+            item = connection.call("Pyro.Daemon", "get_next_stream_item", [self._stream_id], {}, patience(), on_silence)
+            nodes.rotation.learn_from(connection.endpoint)
+            return dict(item)
         except NodeFailure as failure:
             if not self._is_closed.is_set():
                 search.failed(connection.endpoint, failure)
@@ -79,9 +117,18 @@ class Watch(Iterator[Dict[str, Any]]):
         return None
 
     def _open(self, search: Search, endpoint: Endpoint) -> Connection:
-        connection = self._nodes.take(endpoint, search.patience)
-        on_silence = search.checking(lambda: self._nodes.check(endpoint, search.patience))
-        stream = connection.call(REGISTRY, "watch", [self._prefix, self.revision], {}, search.patience, on_silence)
+        def open_with(*progress: float) -> tuple[Connection, Any]:
+            connection, args = self._nodes.take(endpoint, search.patience), [self._prefix, self.revision, *progress]
+            self._has_progress = bool(progress)
+            return connection, connection.call(REGISTRY, "watch", args, {}, search.patience)
+
+        # A node without a majority may open a stream, which then stays silent.
+        if endpoint not in search.failures:
+            self._nodes.confirm(endpoint, search.patience)
+        try:
+            connection, stream = open_with(_CHECK_INTERVAL)
+        except TypeError:
+            connection, stream = open_with()
         # Pyro's iterator would make a call when it is dropped, to a node that may hang.
         stream.proxy = None
         self._connection, self._stream_id = connection, stream.streamId

@@ -5,21 +5,55 @@ from __future__ import annotations
 import contextlib
 import selectors
 import socket
+import sys
 from typing import Callable
 
+from .endpoints import Endpoint
+
 _CHUNK_LEN_MAX = 1 << 18
-#: TCP keep-alive that notices a connection which a firewall has forgotten: seconds, seconds, and a count.
-_KEEP_ALIVE = {"TCP_KEEPIDLE": 10, "TCP_KEEPALIVE": 10, "TCP_KEEPINTVL": 2, "TCP_KEEPCNT": 5}
-# `select` fails above 1,024 open files, and the default selector needs a file of its own.
-_Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
+#: The most seconds for which the packets of a connection may vanish.
+_LOSS_MAX = 10
+#: The option that limits retransmissions, and its units per second: TCP_MAXRT and TCP_RXT_CONNDROPTIME lack a name.
+_RETRANSMISSION_LIMIT = {"linux": (18, 1000), "win32": (5, 1), "darwin": (0x80, 1)}.get(sys.platform)
 
 
 def readable(sockets: list[socket.socket], timeout: float) -> list[socket.socket]:
     """Returns the sockets that have data or are closed, after waiting up to ``timeout`` seconds for the first."""
-    with _Selector() as selector:
+    # `select` fails above 1,024 open files, and the default selector needs a file of its own. eventlet removes `poll`.
+    with getattr(selectors, "PollSelector", selectors.SelectSelector)() as selector:
         for sock in sockets:
             selector.register(sock, selectors.EVENT_READ, sock)
         return [key.data for key, _ in selector.select(timeout)]
+
+
+def open_socket(endpoint: Endpoint, patience: float, timeout: float) -> socket.socket:
+    """Connects within ``patience`` seconds. The connection closes within ``timeout`` if its packets vanish."""
+    if endpoint.port is None:
+        with contextlib.ExitStack() as stack:
+            sock = stack.enter_context(socket.socket(socket.AF_UNIX))
+            sock.settimeout(patience)
+            sock.connect(endpoint.host)
+            stack.pop_all()
+        return sock
+    if not endpoint.address:
+        raise OSError("the host name does not resolve")
+    sock = socket.create_connection((endpoint.address, endpoint.port), patience)
+    half = max(int(min(0.7 * timeout, _LOSS_MAX) / 2), 1)
+    named = {"TCP_NODELAY": 1, "TCP_KEEPIDLE": half, "TCP_KEEPALIVE": half, "TCP_KEEPINTVL": 1, "TCP_KEEPCNT": half}
+    options = [(getattr(socket, name), value) for name, value in named.items() if hasattr(socket, name)]
+    if _RETRANSMISSION_LIMIT:
+        options.append((_RETRANSMISSION_LIMIT[0], 2 * half * _RETRANSMISSION_LIMIT[1]))
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for option, value in options:
+        with contextlib.suppress(OSError):
+            sock.setsockopt(socket.IPPROTO_TCP, option, value)
+    return sock
+
+
+def shut_down(sock: socket.socket, how: int = socket.SHUT_RDWR) -> None:
+    """Ends the wait of another thread at a socket. The method of a TLS socket would take its state from that thread."""
+    with contextlib.suppress(OSError), socket.fromfd(sock.fileno(), sock.family, socket.SOCK_STREAM) as copy:
+        copy.shutdown(how)
 
 
 def give_up() -> None:
@@ -34,12 +68,6 @@ class Channel:
         self.socket = sock
         #: Called whenever the timeout of the socket passes without progress. The wait continues if it returns.
         self.on_silence: Callable[[], None] = give_up
-        options = [(socket.SOL_SOCKET, "SO_KEEPALIVE", 1), (socket.IPPROTO_TCP, "TCP_NODELAY", 1)]
-        options += [(socket.IPPROTO_TCP, name, value) for name, value in _KEEP_ALIVE.items()]
-        for level, name, value in options:
-            # Systems differ in their options, and a Unix socket has none of them.
-            with contextlib.suppress(AttributeError, OSError):
-                sock.setsockopt(level, getattr(socket, name), value)
 
     def send(self, data: bytes) -> None:
         """Sends all of ``data``."""
@@ -73,5 +101,4 @@ class Channel:
 
     def interrupt(self) -> None:
         """Ends the wait of another thread."""
-        with contextlib.suppress(OSError):
-            socket.socket.shutdown(self.socket, socket.SHUT_RDWR)
+        shut_down(self.socket)

@@ -4,21 +4,29 @@ from __future__ import annotations
 
 import math
 import time
-from typing import Any, Dict, Iterable, List, cast
+from typing import Any, Iterable, List, Tuple, Union, cast, overload
 
 from .changes import Watch, current_revision
+from .cluster import Cluster
 from .endpoints import Endpoint, parse_endpoints
+from .failover import log
 from .nodes import NAME_SERVER, REGISTRY, Nodes
 from .pyro import Family, family, family_name_of
+from .records import URI, Change, ChangePage, PyroProxy, PyroURI, Record, RecordPage, Tags
+from .server import Server
 
-Record = Dict[str, Any]
+_Node = Union[str, Tuple[str, int], PyroURI, Server]
+Endpoints = Union[str, PyroURI, Server, Cluster, Iterable[_Node]]
 
 #: The value of ``if_revision`` for a name that must be absent.
 ABSENT = "0.0"
 
 _TIMEOUT = 10.0
-#: Seconds that one call of ``wait`` lasts at most. A longer wait is a series of calls.
-_WAIT_CALL_MAX = 30.0
+#: Seconds that one call of ``wait`` lasts at most. A longer wait is a series of calls, between which the node must
+#: show that it has a majority.
+_WAIT_CALL_MAX = 2.0
+#: Seconds between two looks for a name with some tags.
+_POLL_INTERVAL = 0.25
 #: The attributes of a stock proxy that apply to the connections which replace it.
 _PROXY_SETTINGS = ("_pyroSerializer", "_pyroHandshake", "_pyroHmacKey")
 
@@ -44,12 +52,22 @@ class Client:
         """Returns the URI of a name, or the URI and the tags."""
         return self._read(NAME_SERVER, "lookup", name, return_metadata)
 
-    def list(self, *args: Any, **kwargs: Any) -> dict[str, Any]:
-        """Returns names with their URIs. The parameters are those of the Pyro in use."""
-        return dict(self._read(NAME_SERVER, "list", *args, **kwargs))
+    def list(
+        self,
+        prefix: str | None = None,
+        regex: str | None = None,
+        *more: Tags | bool | None,
+        metadata_all: Tags | None = None,
+        metadata_any: Tags | None = None,
+        return_metadata: bool = False,
+    ) -> dict[str, Any]:
+        """Returns names with their URIs. The order of ``more`` is that of the Pyro in use; only Pyro4 takes tags."""
+        tags = {"metadata_all": tag_list(metadata_all), "metadata_any": tag_list(metadata_any)}
+        given = {name: value for name, value in {**tags, "return_metadata": return_metadata}.items() if value}
+        return dict(self._read(NAME_SERVER, "list", prefix, regex, *more, **given))
 
     def yplookup(
-        self, meta_all: Iterable[str] | None = None, meta_any: Iterable[str] | None = None, return_metadata: bool = True
+        self, meta_all: Tags | None = None, meta_any: Tags | None = None, return_metadata: bool = True
     ) -> dict[str, Any]:
         """Returns the names that have all or any of some tags, also with Pyro4."""
         arguments = (tag_list(meta_all), tag_list(meta_any), return_metadata)
@@ -65,12 +83,48 @@ class Client:
         """Returns if a node responds."""
         self._read(NAME_SERVER, "ping")
 
+    @overload
     def register(
         self,
         name: str,
-        uri: Any,
+        uri: URI,
+        safe: bool = ...,
+        metadata: Tags | None = ...,
+        *,
+        lease: str,
+        if_revision: str | None = ...,
+    ) -> Record: ...
+
+    @overload
+    def register(
+        self,
+        name: str,
+        uri: URI,
+        safe: bool = ...,
+        metadata: Tags | None = ...,
+        *,
+        lease: str | None = ...,
+        if_revision: str,
+    ) -> Record: ...
+
+    @overload
+    def register(
+        self,
+        name: str,
+        uri: URI,
+        safe: bool = ...,
+        metadata: Tags | None = ...,
+        *,
+        lease: str | None = ...,
+        if_revision: str | None = ...,
+    ) -> Record | None: ...
+
+    def register(
+        self,
+        name: str,
+        uri: URI,
         safe: bool = False,
-        metadata: Iterable[str] | None = None,
+        metadata: Tags | None = None,
         *,
         lease: str | None = None,
         if_revision: str | None = None,
@@ -84,15 +138,16 @@ class Client:
         if safe and if_revision not in (None, ABSENT):
             raise ValueError(f"safe=True needs an absent name, and if_revision={if_revision!r} a registered one")
         condition = ABSENT if safe else if_revision
-        return dict(self._write(REGISTRY, "register", name, uri_text(uri), tag_list(metadata), lease, condition))
+        args = (name, uri_text(uri), tag_list(metadata), lease, condition)
+        return cast(Record, self._write(REGISTRY, "register", *args))
 
     def register_unique(
-        self, prefix: str, uri: Any, metadata: Iterable[str] | None = None, lease: str | None = None
+        self, prefix: str, uri: URI, metadata: Tags | None = None, lease: str | None = None
     ) -> Record:
         """Registers a new name that starts with ``prefix``, and returns its record."""
-        return dict(self._write(REGISTRY, "register_unique", prefix, uri_text(uri), tag_list(metadata), lease))
+        return cast(Record, self._write(REGISTRY, "register_unique", prefix, uri_text(uri), tag_list(metadata), lease))
 
-    def set_metadata(self, name: str, metadata: Iterable[str] | None) -> None:
+    def set_metadata(self, name: str, metadata: Tags | None) -> None:
         """Replaces the tags of a name."""
         self._write(NAME_SERVER, "set_metadata", name, tag_list(metadata))
 
@@ -113,32 +168,48 @@ class Client:
 
     def get(self, name: str) -> Record:
         """Returns the record of a name."""
-        return dict(self._read(REGISTRY, "get", name))
+        return cast(Record, self._read(REGISTRY, "get", name))
 
-    def find(self, query: dict[str, Any] | None = None, after: str | None = None, limit: int | None = None) -> Record:
+    def find(
+        self, query: dict[str, Any] | None = None, after: str | None = None, limit: int | None = None
+    ) -> RecordPage:
         """Returns one page of records."""
-        return dict(self._read(REGISTRY, "find", query, after, limit))
+        return cast(RecordPage, self._read(REGISTRY, "find", query, after, limit))
 
-    def events(self, since: str | None = None, limit: int | None = None) -> Record:
+    def events(self, since: str | None = None, limit: int | None = None) -> ChangePage:
         """Returns one page of changes, without waiting for new ones."""
-        return dict(self._read(REGISTRY, "events", since, limit))
+        return cast(ChangePage, self._read(REGISTRY, "events", since, limit))
 
-    def history(self, name: str, count: int = 20) -> List[Record]:  # noqa: UP006 (`list` is a method here)
+    def history(self, name: str, count: int = 20) -> List[Change]:  # noqa: UP006 (`list` is a method here)
         """Returns the latest changes of a name, newest first."""
-        return cast(List[Record], self._read(REGISTRY, "history", name, count))
+        return cast(List[Change], self._read(REGISTRY, "history", name, count))
 
     def wait(self, name: str, timeout: float | None = 30) -> Record:
         """Returns the record of a name as soon as it is registered. Also waits for the name server.
 
+        ``name`` may also be a URI: ``PYRONAME:name``, or ``PYROMETA:a,b`` for any name that has these tags.
         Raises a ``NamingError`` that starts with ``timed out: `` after ``timeout`` seconds; ``None`` is no limit.
         """
         nodes, errors = self._nodes, self._nodes.pyro.errors
         deadline = math.inf if timeout is None else time.monotonic() + seconds("timeout", timeout, 0)
 
         def attempt(endpoint: Endpoint) -> Record:
-            left = min(max(deadline - time.monotonic(), 0), _WAIT_CALL_MAX)
-            return dict(nodes.call(search, endpoint, REGISTRY, "wait", [name, left]))
+            if is_waiting and endpoint not in search.failures:
+                nodes.confirm(endpoint, search.patience)
+            # The first call only looks, so that the members are learned before the wait.
+            left = min(max(deadline - time.monotonic(), 0), _WAIT_CALL_MAX) if is_waiting else 0
+            if not isinstance(wanted, dict):
+                return cast(Record, nodes.call(search, endpoint, REGISTRY, "wait", [wanted, left], wait=left))
+            time.sleep(min(left, _POLL_INTERVAL))
+            page = {"next": ""}
+            while page["next"] is not None:
+                page = nodes.call(search, endpoint, REGISTRY, "find", [wanted, page["next"] or None])
+                for record in cast(RecordPage, page)["names"]:
+                    if record["health"] != "unhealthy":
+                        return record
+            raise errors.NamingError("timed out: ")
 
+        wanted, is_waiting = _wanted(name), False
         while True:
             search = nodes.search(math.inf, deadline)
             try:
@@ -151,12 +222,16 @@ class Client:
                 if time.monotonic() >= deadline:
                     reason = "it is not registered" if is_absent else error
                     raise errors.NamingError(f"timed out: waited {timeout:g} s for {name}: {reason}") from None
+            if not is_waiting:
+                is_waiting = True
+                log.info("waiting for %s to be registered", name)
 
-    def watch(self, prefix: str = "", since: str | None = None) -> Watch:
+    def watch(self, prefix: str = "", since: str | None = None, timeout: float | None = None) -> Watch:
         """Returns an iterator of the changes after the revision ``since``, or after this call."""
+        timeout = None if timeout is None else seconds("timeout", timeout, 0)
         if since is None:
             since = current_revision(self._nodes, self._nodes.search())
-        return Watch(self._nodes, prefix, since)
+        return Watch(self._nodes, prefix, since, timeout)
 
     def grant_lease(self, seconds: float) -> str:
         """Returns the id of a new lease."""
@@ -164,7 +239,7 @@ class Client:
 
     def renew_lease(self, id: str) -> float:
         """Gives a lease its full time again, and returns the seconds left."""
-        return float(self._read(REGISTRY, "renew_lease", id))
+        return float(self._nodes.read(self._nodes.search().hurried(), REGISTRY, "renew_lease", id))
 
     def revoke_lease(self, id: str) -> int:
         """Ends a lease, and returns the number of names that were removed with it."""
@@ -181,17 +256,23 @@ class Client:
         self.close()
 
 
+#: The name server as the functions take it.
+NameServer = Union[Client, Endpoints, PyroProxy, None]
+
+
 def connect(
-    endpoints: str | Iterable[object] | None = None,
+    endpoints: Endpoints | None = None,
     *,
     timeout: float = _TIMEOUT,
     pyro: str | None = None,
     hmac_key: str | bytes | None = None,
+    learn: bool = True,
 ) -> Client:
     """Returns a client of the nodes at ``endpoints``, such as ``"alpha,beta,gamma"``. Its first call connects.
 
     Without ``endpoints``, Pyro locates a node. A call fails when no node has served it for ``timeout`` seconds.
     ``pyro`` is ``"Pyro4"`` or ``"Pyro5"``, by default the one that the program has imported. ``hmac_key`` needs Pyro4.
+    The client also uses the other members of the cluster, unless ``learn`` is false, as behind a tunnel or NAT.
     """
     if pyro not in (None, "Pyro4", "Pyro5"):
         raise ValueError(f"invalid pyro {pyro!r}: expected 'Pyro4' or 'Pyro5'")
@@ -201,14 +282,29 @@ def connect(
     chosen = Family(name) if name else family("Pyro5")
     if chosen is None:
         raise ImportError("a client of the name server needs Pyro5 or Pyro4: pip install Pyro5")
-    if family_name_of(endpoints):
-        endpoints = [endpoints]
-    parsed = None if endpoints is None else parse_endpoints(endpoints, chosen.config.NS_PORT)
+    parsed = None if endpoints is None else parse_endpoints(_listed(endpoints), chosen.config.NS_PORT)
     settings = {"_pyroHmacKey": hmac_key} if hmac_key else {}
-    return Client(Nodes(chosen, parsed, settings, seconds("timeout", timeout, 0)))
+    return Client(Nodes(chosen, parsed, settings, seconds("timeout", timeout, 0), learn))
 
 
-def wait_for(name: str, timeout: float | None = None, ns: Any = None) -> Record:
+def _listed(endpoints: Any) -> list[object]:
+    if isinstance(endpoints, (str, Server)) or family_name_of(endpoints):
+        endpoints = [endpoints]
+    items = endpoints.nodes if isinstance(endpoints, Cluster) else endpoints
+    return [item.location if isinstance(item, Server) else item for item in items]
+
+
+def _wanted(name: str) -> str | dict[str, list[str]]:
+    """Returns the name that a wait is for, or the query for its tags."""
+    protocol, _, rest = str(name).partition(":")
+    if protocol not in ("PYRONAME", "PYROMETA") or not rest:
+        return name
+    if "@" in rest:
+        raise ValueError(f"invalid name {name!r}: leave out the location, and pass the name server as ns")
+    return rest if protocol == "PYRONAME" else {"metadata_all": [tag.strip() for tag in rest.split(",")]}
+
+
+def wait_for(name: str, timeout: float | None = None, ns: NameServer = None) -> Record:
     """Returns the record of a name as soon as it is registered; see :meth:`Client.wait`.
 
     ``ns`` is a :class:`Client`, endpoints as for :func:`connect`, or a Pyro proxy of the name server. By default, Pyro
@@ -217,10 +313,10 @@ def wait_for(name: str, timeout: float | None = None, ns: Any = None) -> Record:
     return Client(nodes_of(ns)).wait(name, timeout)
 
 
-def watch(prefix: str = "", since: str | None = None, ns: Any = None) -> Watch:
+def watch(prefix: str = "", since: str | None = None, ns: NameServer = None, timeout: float | None = None) -> Watch:
     """Returns an iterator of the changes after the revision ``since``, or after this call. ``ns`` is as for
-    :func:`wait_for`."""
-    return Client(nodes_of(ns)).watch(prefix, since)
+    :func:`wait_for`, and ``timeout`` is :attr:`Watch.timeout`."""
+    return Client(nodes_of(ns)).watch(prefix, since, timeout)
 
 
 def nodes_of(ns: Any, uri: object = None) -> Nodes:
@@ -233,18 +329,20 @@ def nodes_of(ns: Any, uri: object = None) -> Nodes:
         pyro, location = Family(name), ns._pyroUri.location
         names = _PROXY_SETTINGS if name == "Pyro4" else _PROXY_SETTINGS[:-1]
         endpoints = parse_endpoints(location, pyro.config.NS_PORT) if location else None
-        return Nodes(pyro, endpoints, {setting: getattr(ns, setting) for setting in names}, _TIMEOUT)
-    if not (name or ns is None or isinstance(ns, (str, list, tuple, set))):
+        return Nodes(pyro, endpoints, {setting: getattr(ns, setting) for setting in names}, _TIMEOUT, True)
+    if not (name or ns is None or isinstance(ns, (str, list, tuple, set, Server, Cluster))):
         raise TypeError(f"invalid ns {ns!r}: expected endpoints, the result of hearth.connect, or a Pyro proxy")
     return connect(ns, pyro=name or family_name_of(uri))._nodes
 
 
-def uri_text(uri: object) -> object:
-    """Returns a URI object as a string, which either Pyro can send. The name server judges any other value."""
-    return str(uri) if family_name_of(uri) and not hasattr(uri, "_pyroUri") else uri
+def uri_text(uri: object) -> str:
+    """Returns a URI as a string, which either Pyro can send."""
+    if not (isinstance(uri, str) or (family_name_of(uri) and hasattr(type(uri), "location"))):
+        raise TypeError(f"invalid uri {uri!r}: expected a URI or a string, such as the result of daemon.register()")
+    return str(uri)
 
 
-def tag_list(tags: Iterable[str] | None) -> list[str] | None:
+def tag_list(tags: Tags | None) -> list[str] | None:
     """Returns tags in a form that every serializer can send."""
     if isinstance(tags, (str, bytes)):
         raise TypeError(f"invalid metadata {tags!r}: expected a list or a set of strings")

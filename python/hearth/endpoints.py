@@ -19,6 +19,8 @@ class Endpoint(NamedTuple):
 
     host: str
     port: int | None
+    #: One IP address of the host, once that is resolved.
+    address: str = ""
 
     def __str__(self) -> str:
         """Returns the location as it stands in a Pyro URI."""

@@ -6,7 +6,7 @@ import logging
 import math
 import threading
 import time
-from typing import Callable, Iterator
+from typing import Callable, Iterator, Protocol
 
 from .endpoints import Endpoint
 
@@ -49,22 +49,13 @@ def refusal(text: str) -> type[NodeFailure]:
     return NodeFailure if any(start in text for start in TRY_ELSEWHERE) else Rejected
 
 
-class Rotation:
-    """The nodes of a name server, beginning with the one that calls try first. Threads share it."""
+class Order(Protocol):
+    """The nodes of a name server, in the order in which calls try them."""
 
-    def __init__(self, endpoints: list[Endpoint]) -> None:
-        self._endpoints = endpoints
-        self._first = 0
-
-    def __iter__(self) -> Iterator[Endpoint]:
-        first = self._first
-        return iter(self._endpoints[first:] + self._endpoints[:first])
+    def __iter__(self) -> Iterator[Endpoint]: ...
 
     def failed(self, endpoint: Endpoint) -> None:
         """Lets later calls begin with another node."""
-        first = self._first
-        if self._endpoints[first : first + 1] == [endpoint]:
-            self._first = (first + 1) % len(self._endpoints)
 
 
 class Search:
@@ -76,7 +67,7 @@ class Search:
 
     def __init__(
         self,
-        rotation: Rotation,
+        rotation: Order,
         timeout: float,
         patience: float = PATIENCE,
         deadline: float = math.inf,
@@ -87,6 +78,9 @@ class Search:
         self.grace = timeout
         #: Seconds of silence to allow the current node. It grows, because the network may be slow.
         self.patience = patience
+        self.patience_max = _PATIENCE_GROWTH_MAX * patience
+        #: False if a call that is silent for the patience is given up, even at a node that serves.
+        self.allows_slow_calls = True
         #: The latest failure of each node.
         self.failures: dict[Endpoint, NodeFailure] = {}
         self._rotation = rotation
@@ -98,7 +92,7 @@ class Search:
         self._was_serving = False
 
     def __iter__(self) -> Iterator[Endpoint]:
-        patience_max, pause, has_warned = _PATIENCE_GROWTH_MAX * self.patience, _PAUSE_MIN, False
+        pause, has_warned = _PAUSE_MIN, False
         if self._first is not None:
             yield self._first
         while not self._stop.is_set():
@@ -111,9 +105,9 @@ class Search:
             if not has_warned and time.monotonic() - self._failing_since > _WARNING_DELAY:
                 has_warned = True
                 log.warning("waiting for the name server: %s", self.reasons())
-            self._stop.wait(min(pause, self._seconds_left()))
+            self._stop.wait(min(pause, self.patience_max / 4, self._seconds_left()))
             pause = min(2 * pause, _PAUSE_MAX)
-            self.patience = min(2 * self.patience, patience_max)
+            self.patience = min(2 * self.patience, self.patience_max)
 
     @property
     def has_timed_out(self) -> bool:
@@ -124,7 +118,15 @@ class Search:
         return min(self._failing_since + self._timeout, self._deadline) - time.monotonic()
 
     def _is_rejected(self) -> bool:
-        return bool(self.failures) and all(isinstance(failure, Rejected) for failure in self.failures.values())
+        # A node need not listen at each address of its name.
+        rejecting = {str(node) for node, failure in self.failures.items() if isinstance(failure, Rejected)}
+        return bool(rejecting) and rejecting == set(map(str, self.failures))
+
+    def hurried(self, patience_max: float | None = None) -> Search:
+        """Returns this search, for a call that a living node answers at once on a living connection."""
+        self.allows_slow_calls = False
+        self.patience_max = patience_max or self.patience_max
+        return self
 
     def failed(self, endpoint: Endpoint, failure: NodeFailure) -> None:
         """Records the failure of the current node."""
@@ -147,6 +149,12 @@ class Search:
             nonlocal passed_at
             if self._stop.is_set():
                 raise NodeFailure("the call was cancelled")
+            if time.monotonic() > self._deadline + self.patience:
+                raise NodeFailure("no response")
+            if not self.allows_slow_calls:
+                if time.monotonic() - passed_at >= grace:
+                    raise NodeFailure("no response")
+                return
             try:
                 check()
             except Full:
@@ -161,7 +169,8 @@ class Search:
 
     def reasons(self) -> str:
         """Returns the failure of each node."""
-        return "; ".join(f"{node}: {failure}" for node, failure in self.failures.items()) or "none was found"
+        reasons = dict.fromkeys(f"{node}: {failure}" for node, failure in self.failures.items())
+        return "; ".join(reasons) or "none was found"
 
     def declined(self) -> str | None:
         """Returns the error of a node that runs but cannot serve, if there is one."""

@@ -1,14 +1,15 @@
-"""Pyro's messages as far as a proxy must understand them. Does no I/O, and deserializes nothing.
+"""Pyro's messages as far as a proxy must understand them. Does no I/O, and deserializes nothing of a client's.
 
 ``wire/src/frame/header.rs`` draws the headers.
 """
 
 from __future__ import annotations
 
+import ast
 import re
 import struct
 import zlib
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from .failover import TRY_ELSEWHERE
 
@@ -29,8 +30,8 @@ _HEAD_LEN = 512
 _REPEATABLE = {
     b"Pyro.NameServer": b"count list lookup ping yplookup".split(),
     b"Pyro.Daemon": b"get_metadata info ping registered".split(),
-    b"Hearth.Registry": b"events find get history renew_lease wait watch".split(),
-    b"Hearth.Cluster": b"health members status".split(),
+    b"Hearth.Registry": b"events find get history leases renew_lease wait watch".split(),
+    b"Hearth.Cluster": b"health members ping status".split(),
 }
 #: Each serializer writes the object and then the method. The groups are the object, and the method or its length.
 _CALL = re.compile(
@@ -104,6 +105,16 @@ class Frame(NamedTuple):
         """True for a call that only the connection of its stream can serve."""
         return self._call() == (b"Pyro.Daemon", b"get_next_stream_item")
 
+    @property
+    def is_urgent(self) -> bool:
+        """True for a call that a node with a majority answers at once, and whose client cannot wait long."""
+        return self._call() in ((b"Hearth.Registry", b"renew_lease"), (b"Hearth.Cluster", b"ping"))
+
+    @property
+    def needs_majority(self) -> bool:
+        """True unless the node's read mode decides that."""
+        return not self.is_repeatable or self.is_urgent or self._call() == (b"Hearth.Registry", b"wait")
+
     def _call(self) -> tuple[bytes, bytes]:
         head = self._head()
         match = _CALL.match(head)
@@ -123,14 +134,35 @@ class Frame(NamedTuple):
         end = re.search(rb"[a-z]: ", rest)
         return next((start for start in TRY_ELSEWHERE if end and rest[: end.end()].endswith(start.encode())), None)
 
-    def check(self) -> Frame:
-        """Returns a request that tests a node for the client that has sent this handshake.
+    @classmethod
+    def handshake(cls) -> Frame:
+        """Returns the handshake for the proxy's own calls."""
+        hello = b"{'handshake':'hello','object':'Pyro.NameServer'}"
+        return cls(Header(_PYRO5, 0, 0, 0, _SERPENT, 0, 0), b"")._with(CONNECT, 0, _SERPENT_START + hello)
 
-        It is a read if one can be written, which also tests the quorum. Otherwise it is a ping with the body of the
-        handshake, for which the client's signature holds.
-        """
-        if self._is_plain_serpent():
-            return self._with(INVOKE, 0, _SERPENT_START + b"('Pyro.NameServer','count',(),{})")
+    def call(self, target: str, method: str, args: tuple[str, ...] = ()) -> Frame:
+        """Returns an unsigned call in serpent, in the protocol of this handshake."""
+        serpent = self._replace(header=self.header._replace(serializer=_SERPENT))
+        return serpent._with(INVOKE, 0, _SERPENT_START + f"({target!a},{method!a},{args!a},{{}})".encode())
+
+    def takes_calls(self, node_takes_serpent: bool) -> bool:
+        """True if :meth:`call` works on the connection of this handshake."""
+        return self._is_plain_serpent() or (node_takes_serpent and not self._is_signed())
+
+    def result(self) -> Any:
+        """Returns the value of this response to :meth:`call`. Raises :exc:`ValueError` if it is an error."""
+        if self.header.flags & _EXCEPTION or self.header.kind != RESULT:
+            raise ValueError(self._head())
+        payload = self.data[self._payload_start() :]
+        return ast.literal_eval((zlib.decompress(payload) if self.header.flags & _COMPRESSED else payload).decode())
+
+    @property
+    def refuses_check(self) -> bool:
+        """True for an error by which a node says that it lacks a call, or that the client may not make it."""
+        return bool(self.header.flags & _EXCEPTION) and not re.search(rb"unknown lease: |too many ", self._head())
+
+    def ping(self) -> Frame:
+        """Returns a ping with the body of this handshake, for which the client's signature holds."""
         header = self.header._replace(kind=PING, flags=self.header.flags & _COMPRESSED)
         return Frame(header, header.encode() + self.data[_HEADERS[header.start].size :])
 

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-import contextlib
+import abc
 import math
 import os
 import threading
 import time
-from typing import Any, Callable, Iterable, Iterator
+from typing import Any, Callable, cast
 
+from .addresses import warn_if_unusable
 from .changes import Watch, current_revision
-from .client import ABSENT, Record, nodes_of, seconds, tag_list, uri_text
+from .client import ABSENT, NameServer, nodes_of, seconds, tag_list, uri_text
+from .connection import THROTTLED
 from .endpoints import Endpoint
-from .failover import OUTCOME_UNKNOWN, PATIENCE, Search, log
+from .failover import OUTCOME_UNKNOWN, PATIENCE, TRY_ELSEWHERE, Search, log
+from .handle import Handle
 from .nodes import REGISTRY, Nodes
+from .records import URI, Change, Record, Tags
 
 _TTL_MIN, _TTL_MAX = 2, 604_800
 #: The part of a lease that a holder relies on. The rest allows for clocks that run at different rates.
@@ -38,42 +42,94 @@ class Term:
         self.lost = lost
 
 
-@contextlib.contextmanager
-def publish(
-    name: str, uri: Any, metadata: Iterable[str] | None = None, ttl: float = 10, ns: Any = None
-) -> Iterator[None]:
-    """Keeps a name registered while the block runs. If the program dies, the name is removed after ``ttl`` seconds.
+class _Holder(Handle):
+    """A handle of a name under a lease."""
 
-    Entering replaces an existing registration. Later, the name is registered again whenever it is absent. ``ns`` is as
-    for :func:`hearth.wait_for`.
-    """
-    with contextlib.closing(_Claim(nodes_of(ns, uri), name, uri, metadata, ttl)) as claim:
+    def __init__(self, name: str, uri: URI, metadata: Tags | None, ttl: float, ns: NameServer) -> None:
+        Handle.__init__(self, name)
+        self._arguments = (ns, uri, metadata, ttl)
+        self._claim: _Claim | None = None
+
+    @abc.abstractmethod
+    def _take(self, claim: _Claim) -> Record:
+        """Registers the name, and starts the threads that keep it."""
+
+    def _open(self) -> None:
+        ns, uri, metadata, ttl = self._arguments
+        claim = self._claim = _Claim(nodes_of(ns, uri), self.name, uri, metadata, ttl, self._is_closed)
+        try:
+            record = self._take(claim)
+            claim.start(lambda: warn_if_unusable(claim.nodes, claim.name, record["uri"])).join(_PAUSE)
+        except Exception:
+            if not self._is_closed.is_set():
+                raise
+        if self._is_closed.is_set():
+            raise claim.errors.NamingError(f"cancelled: the wait for {self.name} was closed")
+
+    def _release(self) -> None:
+        if self._claim is not None:
+            self._claim.close()
+
+
+class Publication(_Holder):
+    """Keeps a name registered. :func:`hearth.publish` returns it."""
+
+    def _take(self, claim: _Claim) -> Record:
         deadline = time.monotonic() + claim.nodes.timeout
-        while claim.register(None, claim.nodes.timeout) is None:
-            if time.monotonic() > deadline:
-                raise claim.errors.NamingError(f"{OUTCOME_UNKNOWN}no node has confirmed the registration of {name}")
-            time.sleep(_PAUSE)
+        while (record := claim.register(None, claim.nodes.timeout)) is None:
+            if time.monotonic() > deadline or claim.is_closed.wait(_PAUSE):
+                unknown = f"{OUTCOME_UNKNOWN}no node has confirmed the registration of {claim.name}"
+                raise claim.errors.NamingError(claim.refusal or unknown)
         claim.start(lambda: _keep_published(claim))
-        yield
+        return record
 
 
-@contextlib.contextmanager
-def elect(name: str, uri: Any, ttl: float = 10, ns: Any = None) -> Iterator[Term]:
-    """Waits until a name is absent, registers it, and holds it while the block runs.
+class Election(_Holder, Term):
+    """Waits for a name and holds it. :func:`hearth.elect` returns it. Once it has started, it is a :class:`Term`."""
 
-    It waits for the name server, too. The block must end its work once ``term.lost`` is set. ``ns`` is as for
-    :func:`hearth.wait_for`.
+    def __init__(
+        self, name: str, uri: URI, metadata: Tags | None, ttl: float, ns: NameServer, timeout: float | None
+    ) -> None:
+        super().__init__(name, uri, metadata, ttl, ns)
+        self._timeout = timeout
+
+    def _take(self, claim: _Claim) -> Record:
+        record = _win(claim, math.inf if self._timeout is None else seconds("timeout", self._timeout, 0))
+        lost, changes = _Lost(claim.valid_until), claim.watch(record["revision"])
+        self.token, self.lost = _token(record), lost
+        claim.start(lambda: _keep_elected(claim, record, lost))
+        claim.start(lambda: _watch_elected(claim, record, changes, lost))
+        return record
+
+    def _release(self) -> None:
+        if hasattr(self, "lost"):
+            self.lost.set()
+        super()._release()
+
+
+def publish(name: str, uri: URI, metadata: Tags | None = None, ttl: float = 10, ns: NameServer = None) -> Publication:
+    """Keeps a name registered while a ``with`` block runs, or from ``start()`` to ``close()``.
+
+    If the program dies, the name is removed after ``ttl`` seconds. The start replaces an existing registration. Later,
+    the name is registered again whenever it is absent. ``ns`` is as for :func:`hearth.wait_for`.
     """
-    with contextlib.closing(_Claim(nodes_of(ns, uri), name, uri, None, ttl)) as claim:
-        record = _win(claim)
-        lost = _Lost(claim.valid_until)
-        with Watch(claim.nodes, name, record["revision"]) as changes:
-            try:
-                claim.start(lambda: _keep_elected(claim, record, lost))
-                claim.start(lambda: _watch_elected(claim, record, changes, lost))
-                yield Term(_token(record), lost)
-            finally:
-                lost.set()
+    return Publication(name, uri, metadata, ttl, ns)
+
+
+def elect(
+    name: str,
+    uri: URI,
+    ttl: float = 10,
+    ns: NameServer = None,
+    metadata: Tags | None = None,
+    timeout: float | None = None,
+) -> Election:
+    """Waits until a name is absent, and holds it while a ``with`` block runs, or from ``start()`` to ``close()``.
+
+    It waits for the name server, too, and raises ``timed out: `` after ``timeout`` seconds. The program must stop
+    acting as the holder once ``lost`` is set. ``ns`` is as for :func:`hearth.wait_for`.
+    """
+    return Election(name, uri, metadata, ttl, ns, timeout)
 
 
 def _token(record: Record) -> int:
@@ -85,7 +141,9 @@ def _token(record: Record) -> int:
 class _Claim:
     """A name under a lease, and the threads that keep it."""
 
-    def __init__(self, nodes: Nodes, name: str, uri: Any, metadata: Iterable[str] | None, ttl: float) -> None:
+    def __init__(
+        self, nodes: Nodes, name: str, uri: URI, metadata: Tags | None, ttl: float, is_closed: threading.Event
+    ) -> None:
         if seconds("ttl", ttl, _TTL_MIN) > _TTL_MAX:
             raise ValueError(f"invalid ttl {ttl!r}: expected at most {_TTL_MAX} seconds")
         self.nodes = nodes
@@ -94,7 +152,10 @@ class _Claim:
         self.lease: str | None = None
         #: Seconds between two renewals.
         self.interval = min(ttl / 3, _RENEWAL_INTERVAL_MAX)
-        self.is_closed = threading.Event()
+        self.is_closed = is_closed
+        #: The error of the latest registration, if the table of leases was full.
+        self.refusal: str | None = None
+        self._changes: Watch | None = None
         self._entry = (name, uri_text(uri), tag_list(metadata))
         self._ttl = ttl
         #: The time at which the latest successful grant or renewal was sent.
@@ -108,15 +169,24 @@ class _Claim:
         return self._sent_at + _TRUSTED_SHARE * self._ttl
 
     def _search(self, timeout: float, stop: threading.Event | None) -> Search:
-        # A node that hangs costs two times the patience, which must leave time to renew at another.
-        return Search(self.nodes.rotation, timeout, min(PATIENCE, self._ttl / 8), stop=stop)
+        # A silent node or connection must leave time for at least two more tries.
+        search = Search(self.nodes.rotation, timeout, min(PATIENCE, self._ttl / 8), stop=stop)
+        return search.hurried(min(search.patience_max, max(self._ttl / 6, _TTL_MIN / 5)))
+
+    def watch(self, since: str) -> Watch:
+        """Returns the changes of the name and of longer ones, until :meth:`close`."""
+        changes = self._changes = Watch(self.nodes, self.name, since)
+        if self.is_closed.is_set():
+            changes.close()
+        return changes
 
     def _write(self, search: Search, method: str, *args: Any) -> Any:
-        search.grace = self.interval
+        search.grace = max(self.interval, _TTL_MIN)
         return self.nodes.write(search, REGISTRY, method, *args)
 
     def register(self, if_revision: str | None, timeout: float) -> Record | None:
         """Registers the name and returns its record, or ``None`` if it is worth another try."""
+        refusal, self.refusal = self.refusal, None
         try:
             if self.lease is None:
                 sent_at = time.monotonic()
@@ -126,8 +196,14 @@ class _Claim:
             if self.is_closed.is_set():
                 return None
             search = self._search(timeout, self.is_closed)
-            return dict(self._write(search, "register", *self._entry, self.lease, if_revision))
+            return cast(Record, self._write(search, "register", *self._entry, self.lease, if_revision))
         except self.errors.NamingError as error:
+            if str(error).startswith("refused: too many lease"):
+                self.refusal = str(error)
+                if refusal is None:
+                    log.warning("waiting to register %s: %s", self.name, error)
+                self.is_closed.wait(5 * _PAUSE)
+                return None
             if not str(error).startswith((OUTCOME_UNKNOWN, "unknown lease: ")):
                 raise
         if self.lease is not None:
@@ -141,7 +217,8 @@ class _Claim:
     def look(self, timeout: float) -> Record | None:
         """Returns the record of the name, or ``None`` if it is absent."""
         try:
-            return dict(self.nodes.read(self._search(timeout, self.is_closed), REGISTRY, "get", self.name))
+            search = self._search(timeout, self.is_closed)
+            return cast(Record, self.nodes.read_confirmed(search, REGISTRY, "get", self.name))
         except self.errors.NamingError as error:
             if not str(error).startswith("unknown name: "):
                 raise
@@ -154,15 +231,15 @@ class _Claim:
 
     def renew(self, timeout: float) -> bool:
         """Renews the lease. Returns false if it has ended."""
-        search = self._search(timeout, self.is_closed)
+        search, lease = self._search(timeout, self.is_closed), self.lease
 
         def attempt(endpoint: Endpoint) -> None:
             sent_at = time.monotonic()
-            self.nodes.call(search, endpoint, REGISTRY, "renew_lease", [self.lease])
+            self.nodes.call(search, endpoint, REGISTRY, "renew_lease", [lease])
             self._sent_at = sent_at
 
         try:
-            if self.lease is not None:
+            if lease is not None:
                 self.nodes.run(search, attempt)
         except self.errors.NamingError as error:
             if not str(error).startswith("unknown lease: "):
@@ -186,22 +263,32 @@ class _Claim:
 
     def await_renewal(self) -> bool:
         """Waits until the next renewal is due. Returns false if the block has ended."""
-        return not self.is_closed.wait(max(self._sent_at + self.interval - time.monotonic(), _PAUSE))
+        due = max(self._sent_at + self.interval, time.monotonic() + _PAUSE)
+        if self.is_closed.wait(due - time.monotonic()):
+            return False
+        if due < self.valid_until - self.interval / 2 and time.monotonic() > self.valid_until:
+            log.warning(
+                "the lease of %s (ttl %g s) was not renewed for %.0f s: the process was paused, or a call held the GIL "
+                "or blocked the event loop; use a longer ttl, or make that call in another process",
+                *(self.name, self._ttl, time.monotonic() - self._sent_at),
+            )
+        return True
 
-    def start(self, work: Callable[[], None]) -> None:
+    def start(self, work: Callable[[], None]) -> threading.Thread:
         """Runs a function in a thread, which :meth:`close` waits for."""
         thread = threading.Thread(target=work, name=f"hearth-{self.name}", daemon=True)
         thread.start()
         self._threads.append(thread)
+        return thread
 
     def close(self) -> None:
         """Stops the threads and revokes the lease. In a forked child, the name remains the parent's."""
         if os.getpid() != self._pid:
             return
-        self.is_closed.set()
+        if self._changes is not None:
+            self._changes.close()
         self.revoke()
         for thread in self._threads:
-            # The garbage collector may end an abandoned block in any thread.
             if thread is not threading.current_thread():
                 thread.join(PATIENCE)
 
@@ -227,27 +314,59 @@ def _keep_published(claim: _Claim) -> None:
             claim.is_closed.wait(claim.interval)
 
 
-def _win(claim: _Claim) -> Record:
+def _win(claim: _Claim, timeout: float) -> Record:
     """Waits until the name is registered under a fresh lease. Returns its record."""
-    nodes = claim.nodes
-    while True:
+    nodes, deadline, reason = claim.nodes, time.monotonic() + timeout, ""
+
+    def left() -> float:
+        return max(deadline - time.monotonic(), 0)
+
+    def attempt() -> Record | None:
+        nonlocal reason
         # From before the attempt, so that no removal after a conflict is missed.
-        since = current_revision(nodes, nodes.search(math.inf))
+        since = current_revision(nodes, nodes.search(left(), deadline, claim.is_closed).hurried())
         try:
-            record = claim.register(ABSENT, math.inf)
+            record = claim.register(ABSENT, left())
         except claim.errors.NamingError as error:
             if not str(error).startswith("conflict: "):
                 raise
             claim.revoke()
-            with Watch(nodes, claim.name, since) as changes:
-                next(change for change in changes if _event_of(claim.name, change) in ("remove", "reset"))
-            continue
+            reason = reason or _log_holder(claim.look(left()))
+            with claim.watch(since) as changes:
+                changes.timeout = left()
+                while _event_of(claim.name, next(changes)) not in ("remove", "reset") and left():
+                    changes.timeout = left()
+            return None
         if record is not None:
             # The steps so far may have taken most of the lease.
-            if claim.renew(math.inf) and time.monotonic() < claim.valid_until:
+            if claim.renew(left()) and time.monotonic() < claim.valid_until:
                 return record
             claim.revoke()
-        time.sleep(_PAUSE)
+        claim.is_closed.wait(_PAUSE)
+        return None
+
+    while True:
+        try:
+            if (record := attempt()) is not None:
+                return record
+        except claim.errors.PyroError as error:
+            is_away = isinstance(error, claim.errors.CommunicationError)
+            if left() or not (is_away or str(error).startswith(("timed out: ", *TRY_ELSEWHERE, *THROTTLED))):
+                raise
+            reason = reason or str(error)
+        if not left():
+            reason = claim.refusal or reason or "another program was faster"
+            raise claim.errors.NamingError(f"timed out: waited {timeout:g} s for {claim.name}: {reason}")
+
+
+def _log_holder(record: Record | None) -> str:
+    if record is None:
+        return ""
+    reason = f"held by {record['uri']}"
+    if record["lease"] is None:
+        reason += " without a lease; remove the name if its program has exited"
+    (log.info if record["lease"] else log.warning)("waiting for %s: %s", record["name"], reason)
+    return reason
 
 
 def _keep_elected(claim: _Claim, record: Record, lost: _Lost) -> None:
@@ -277,7 +396,7 @@ def _watch_elected(claim: _Claim, record: Record, changes: Watch, lost: _Lost) -
             log.warning("cannot watch %s, so its removal is noticed only at a renewal: %s", claim.name, error)
 
 
-def _event_of(name: str, change: Record) -> str | None:
+def _event_of(name: str, change: Change) -> str | None:
     """Returns the kind of a change that concerns this name, and not a longer one."""
     return str(change["event"]) if change["name"] == name or change["event"] == "reset" else None
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from . import proxy
 from .programs import program
+from .version import __version__
 
 #: The names of Pyro's programs, each with the program that takes its place and behaves as its name says.
 _NAMES = {
@@ -38,6 +39,7 @@ os.execv({path!r}, [{name!r}] + sys.argv[1:])
 def main(arguments: list[str] | None = None) -> int:
     """Runs the command and returns its exit code."""
     parser = argparse.ArgumentParser(prog="hearth-ns", description="Sets up Hearth in place of Pyro's name servers.")
+    parser.add_argument("--version", action="version", version=f"hearth-ns {__version__}")
     commands = parser.add_subparsers(metavar="COMMAND", dest="command", required=True)
     names = ", ".join(_NAMES)
     command = commands.add_parser(
@@ -62,12 +64,13 @@ def main(arguments: list[str] | None = None) -> int:
         default=proxy.TIMEOUT,
         help="how long a call waits while no node serves (default: %(default)g)",
     )
+    command.add_argument("--no-learn", action="store_true", help="use no other members, as behind a tunnel or NAT")
     options = parser.parse_args(arguments)
     try:
         if options.command == "link":
             return link(options.directory, options.force)
         try:
-            proxy.run(options.endpoints, options.port, options.timeout)
+            proxy.run(options.endpoints, options.port, options.timeout, not options.no_learn)
         except ValueError as error:
             command.error(str(error))
         return 0

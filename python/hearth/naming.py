@@ -119,13 +119,21 @@ def _start(preferred: str, options: list[str], hmac: str | bytes | None) -> Star
     if pyro is not None:
         environment.update(pyro.changed_items())
     if hmac:
-        environment["PYRO_HMAC_KEY"] = hmac.decode() if isinstance(hmac, bytes) else hmac
+        environment["PYRO_HMAC_KEY"] = _key_text(hmac)
     server = Server(options, environment)
     server.start()
     daemon = NameServerDaemon(server, pyro, hmac)
     broadcast_location = server.announced("Broadcast server running on ")
     broadcast_server = None if broadcast_location is None else BroadcastServer(broadcast_location, daemon)
     return daemon.uriFor(), daemon, broadcast_server
+
+
+def _key_text(key: str | bytes) -> str:
+    with contextlib.suppress(UnicodeDecodeError):
+        text = key.decode() if isinstance(key, bytes) else key
+        if "\0" not in text:
+            return text
+    raise ValueError("invalid hmac: expected UTF-8 text without a zero byte; give the server and its clients key.hex()")
 
 
 def _loop(preferred: str, options: list[str], hmac: str | bytes | None, condition: Callable[[], bool]) -> None:

@@ -6,97 +6,30 @@ import collections
 import contextlib
 import logging
 import math
-import os
 import threading
 import weakref
 from typing import Any, Callable, Iterator, Mapping, Sequence, TypeVar
 
-from .channel import Channel, give_up, readable
+from .channel import give_up
+from .connection import THROTTLED, Connection
 from .endpoints import Endpoint, parse_endpoints
-from .failover import OUTCOME_UNKNOWN, PATIENCE, TRY_ELSEWHERE, Declined, NodeFailure, Rotation, Search, refusal
+from .failover import OUTCOME_UNKNOWN, PATIENCE, Declined, NodeFailure, Search
 from .pyro import Family
+from .rotation import MAJORITY_CHECKS, NAME_SERVER, REGISTRY, Rotation, in_thread
 
-NAME_SERVER = "Pyro.NameServer"
-REGISTRY = "Hearth.Registry"
+__all__ = ["FIXTURES", "NAME_SERVER", "PATIENCE", "REGISTRY", "Connection", "Nodes"]
+
+#: The nodes of each running pytest fixture, by the one at which Pyro looks.
+FIXTURES: dict[Endpoint, list[Endpoint]] = {}
 
 #: The idle connections that are kept to each node.
 _IDLE_COUNT_MAX = 8
 #: Seconds to wait for Pyro's search for a name server, which takes 2.1 s if nobody responds to its broadcasts.
 _LOCATE_TIMEOUT = 3.0
-_THROTTLED = ("too many calls from ", "too many large ", "too many watches and waits ")
-#: Parts of Pyro's errors about a handshake that one side has refused.
-_REFUSALS = (" rejected: ", "hmac", "CERTIFICATE", "WRONG_VERSION_NUMBER", "cert file not found")
+#: Seconds that a node may take for the status of its cluster.
+_STATUS_TIMEOUT = 5.0
 
 Result = TypeVar("Result")
-
-
-class Connection:
-    """A connection to one node, for all of its objects. Any thread may use it, one at a time.
-
-    Pyro makes the handshake and the messages, so its settings for TLS and serializers apply. The bytes pass through
-    a :class:`Channel`, because Pyro closes a connection at its first timeout.
-    """
-
-    def __init__(self, pyro: Family, endpoint: Endpoint, settings: Mapping[str, Any], patience: float) -> None:
-        self.endpoint = endpoint
-        self._errors = pyro.errors
-        self._proxy = pyro.Proxy(f"PYRO:{NAME_SERVER}@{endpoint}")
-        for name, value in {**settings, "_pyroTimeout": patience}.items():
-            setattr(self._proxy, name, value)
-        try:
-            with _QUIET:
-                self._proxy._pyroBind()
-        except pyro.errors.CommunicationError as error:
-            kind = refusal(str(error)) if any(part in str(error) for part in _REFUSALS) else NodeFailure
-            raise kind(str(error.__cause__ or error)) from error
-        transport = self._proxy._pyroConnection
-        self.channel = Channel(transport.sock)
-        transport.send, transport.recv = self.channel.send, self.channel.receive
-        _connections.add(self)
-
-    def call(
-        self,
-        target: str,
-        method: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-        patience: float,
-        on_silence: Callable[[], None] = give_up,
-    ) -> Any:
-        """Calls a method once, whatever Pyro's ``MAX_RETRIES`` says.
-
-        Raises :exc:`Declined` if the node has done nothing, and :exc:`NodeFailure` if there is no response.
-        """
-        if hasattr(type(self._proxy), "_pyroClaimOwnership"):
-            self._proxy._pyroClaimOwnership()
-        self.channel.on_silence = on_silence
-        try:
-            self.channel.socket.settimeout(patience)
-            return self._proxy._pyroInvoke(method, tuple(args), dict(kwargs), objectId=target)
-        except self._errors.NamingError as error:
-            if str(error).startswith(TRY_ELSEWHERE + _THROTTLED):
-                raise Declined(str(error)) from error
-            raise
-        except self._errors.DaemonError as error:
-            raise self._errors.NamingError(f"{self.endpoint} has no {target}: {method} needs Hearth") from error
-        except (OSError, NodeFailure) as error:
-            self.close()
-            raise NodeFailure(str(error)) from error
-        except BaseException:
-            # After an interruption, the response may still come.
-            self.close()
-            raise
-        finally:
-            self.channel.on_silence = give_up
-
-    @property
-    def is_open(self) -> bool:
-        """False once either side has closed it. Only meaningful between calls."""
-        return self.channel.socket.fileno() >= 0 and not readable([self.channel.socket], 0)
-
-    def close(self) -> None:
-        """Closes the socket of this process."""
-        self.channel.socket.close()
 
 
 class Nodes:
@@ -106,11 +39,16 @@ class Nodes:
     """
 
     def __init__(
-        self, pyro: Family, endpoints: list[Endpoint] | None, settings: Mapping[str, Any], timeout: float
+        self, pyro: Family, endpoints: list[Endpoint] | None, settings: Mapping[str, Any], timeout: float, learn: bool
     ) -> None:
         self.pyro = pyro
         self.timeout = timeout
-        self.rotation = Rotation(endpoints) if endpoints else _Located(pyro, settings.get("_pyroHmacKey"))
+        host, port = pyro.config.NS_HOST, pyro.config.NS_PORT
+        endpoints = endpoints or (parse_endpoints(host, port) if "," in host else FIXTURES.get(Endpoint(host, port)))
+        # Without a cycle, a client that is dropped closes its connections at once.
+        weak = weakref.proxy(self)
+        ask = (lambda *call: weak._ask(*call)) if learn else None
+        self.rotation = Rotation(endpoints, ask) if endpoints else _Located(pyro, settings.get("_pyroHmacKey"), ask)
         self._settings = settings
         # The operations of a deque are atomic. A lock could be held at the moment of a fork.
         self._idle: dict[Endpoint, collections.deque[Connection]] = {}
@@ -125,13 +63,22 @@ class Nodes:
         """Calls a method that may run twice, at one node after another."""
         return self.run(search, lambda endpoint: self.call(search, endpoint, target, method, args, kwargs))
 
+    def read_confirmed(self, search: Search, target: str, method: str, /, *args: Any) -> Any:
+        """As :meth:`read`, at a node that has a majority. The result is up to date in any read mode."""
+
+        def attempt(endpoint: Endpoint) -> Any:
+            self.confirm(endpoint, search.patience)
+            return self.call(search, endpoint, target, method, args)
+
+        return self.run(search, attempt)
+
     def write(self, search: Search, target: str, method: str, /, *args: Any, **kwargs: Any) -> Any:
         """Calls a method that must not run twice. Raises ``outcome unknown: `` if its response is lost."""
 
         def attempt(endpoint: Endpoint) -> Any:
             # A node that passes just before the write rarely leaves its outcome unknown.
-            self.check(endpoint, search.patience)
-            on_silence = search.checking(lambda: self.check(endpoint, search.patience), search.grace)
+            self.confirm(endpoint, search.patience)
+            on_silence = search.checking(lambda: self.confirm(endpoint, search.patience), search.grace)
             with self._borrowed(endpoint, search.patience) as connection:
                 try:
                     return connection.call(target, method, args, kwargs, search.patience, on_silence)
@@ -148,9 +95,19 @@ class Nodes:
         """Returns the result of the first attempt that raises no :exc:`NodeFailure`."""
         for endpoint in search:
             try:
-                return attempt(endpoint)
+                result = attempt(endpoint)
             except NodeFailure as failure:
                 search.failed(endpoint, failure)
+                # A node without a majority still knows the others.
+                if isinstance(failure, Declined):
+                    self.rotation.learn_from(endpoint)
+            except self.pyro.errors.NamingError as error:
+                if not str(error).startswith(OUTCOME_UNKNOWN):
+                    self.rotation.served(endpoint)
+                raise
+            else:
+                self.rotation.served(endpoint)
+                return result
         declined = search.declined()
         if declined is not None:
             raise self.pyro.errors.NamingError(declined)
@@ -164,12 +121,16 @@ class Nodes:
         method: str,
         args: Sequence[Any] = (),
         kwargs: Mapping[str, Any] | None = None,
+        wait: float = 0,
     ) -> Any:
-        """Calls a method that may run twice at one node, and waits for as long as the node passes checks."""
-        on_silence = search.checking(lambda: self.check(endpoint, search.patience))
+        """Calls a method that may run twice at one node, and waits for as long as the node passes checks.
+
+        With ``wait``, the node must respond after that many seconds.
+        """
+        on_silence = give_up if wait else search.checking(lambda: self.check(endpoint, search.patience))
         with self._borrowed(endpoint, search.patience) as connection:
             try:
-                return connection.call(target, method, args, kwargs or {}, search.patience, on_silence)
+                return connection.call(target, method, args, kwargs or {}, wait + search.patience, on_silence)
             except NodeFailure as failure:
                 # For a call that may run twice, the result of a check is as good as a response.
                 if isinstance(failure.__cause__, Declined):
@@ -178,20 +139,37 @@ class Nodes:
 
     def check(self, endpoint: Endpoint, patience: float) -> None:
         """Raises :exc:`NodeFailure` unless the node serves a read in time, which by default needs a quorum."""
+        # A client without the right to read learns that the node runs.
+        with contextlib.suppress(self.pyro.errors.NamingError):
+            self._probe(endpoint, patience, NAME_SERVER, "count", ())
+
+    def confirm(self, endpoint: Endpoint, patience: float) -> None:
+        """Raises :exc:`NodeFailure` unless the node shows in time that it has a majority."""
+        levels = self.rotation.check_levels
+        for level in range(levels.get(endpoint, 0), len(MAJORITY_CHECKS)):
+            levels[endpoint] = level
+            try:
+                return self._probe(endpoint, patience, *MAJORITY_CHECKS[level])
+            except (self.pyro.errors.NamingError, AttributeError) as error:
+                if str(error).startswith("unknown lease: "):
+                    return
+
+    def _probe(self, endpoint: Endpoint, patience: float, target: str, method: str, args: Sequence[Any]) -> None:
         is_new = not self._idle.get(endpoint)
         with self._borrowed(endpoint, patience) as connection:
             try:
-                connection.call(NAME_SERVER, "count", (), {}, patience)
+                connection.call(target, method, args, {}, patience)
             except Declined as failure:
-                if not str(failure).startswith(_THROTTLED):
+                if not str(failure).startswith(THROTTLED):
                     raise
             except NodeFailure as failure:
                 if is_new and isinstance(failure.__cause__, TimeoutError):
-                    raise Declined(f"no quorum: {endpoint} accepts connections, but serves no read") from failure
+                    raise Declined(f"no quorum: {endpoint} accepts connections, but does not serve") from failure
                 raise
-            except self.pyro.errors.NamingError:
-                # A client without the right to read learns that the node runs.
-                pass
+
+    def _ask(self, endpoint: Endpoint, target: str, method: str) -> Any:
+        with self._borrowed(endpoint, _STATUS_TIMEOUT) as connection:
+            return connection.call(target, method, (), {}, _STATUS_TIMEOUT)
 
     def take(self, endpoint: Endpoint, patience: float) -> Connection:
         """Returns an idle connection or a new one."""
@@ -201,7 +179,10 @@ class Nodes:
                 if connection.is_open:
                     return connection
                 connection.close()
-        return Connection(self.pyro, endpoint, self._settings, patience)
+        connection = Connection(self.pyro, endpoint, self._settings, patience, self.timeout)
+        if self.rotation.is_learned(endpoint):
+            self.rotation.verify(lambda target, method: connection.call(target, method, (), {}, patience))
+        return connection
 
     @contextlib.contextmanager
     def _borrowed(self, endpoint: Endpoint, patience: float) -> Iterator[Connection]:
@@ -223,34 +204,30 @@ class Nodes:
 
 
 class _Located(Rotation):
-    """The node that Pyro has located last, and when that fails, the one that Pyro locates next."""
+    """The node that Pyro has located last and its cluster, and when those fail, the one that Pyro locates next."""
 
-    def __init__(self, pyro: Family, hmac_key: str | bytes | None) -> None:
-        super().__init__([])
+    def __init__(self, pyro: Family, hmac_key: str | bytes | None, ask: Callable[..., Any] | None) -> None:
+        super().__init__([], ask)
         self._pyro = pyro
         self._hmac_key = hmac_key
         self._locator: threading.Thread | None = None
 
-    def __iter__(self) -> Iterator[Endpoint]:
-        known = self._endpoints
-        yield from known
+    def _candidates(self) -> Iterator[Endpoint]:
+        yield from super()._candidates()
         # Pyro waits without a limit for a name server that hangs.
         locator = self._locator
         if locator is None or not locator.is_alive():
-            locator = threading.Thread(target=self._locate, name="hearth-locate", daemon=True)
-            locator.start()
-            self._locator = locator
-        locator.join(_LOCATE_TIMEOUT if not known else PATIENCE)
-        if not self._endpoints:
-            # Where Pyro looks last. The failure there tells the user what is wrong.
-            yield Endpoint(self._pyro.config.NS_HOST, self._pyro.config.NS_PORT)
-        elif self._endpoints != known:
-            yield from self._endpoints
+            locator = self._locator = in_thread("locate", self._locate)
+        if locator is not None:
+            locator.join(PATIENCE if self.given else _LOCATE_TIMEOUT)
+        # Pyro looks there last, and at only one of its addresses. The failure tells the user what is wrong.
+        self.given = self.given or [Endpoint(self._pyro.config.NS_HOST, self._pyro.config.NS_PORT)]
+        yield from super()._candidates()
 
     def _locate(self) -> None:
         pyro = self._pyro
         with contextlib.suppress(pyro.errors.PyroError, OSError), _QUIET, pyro.locate(self._hmac_key) as proxy:
-            self._endpoints = parse_endpoints(proxy._pyroUri.location, pyro.config.NS_PORT)
+            self.given = parse_endpoints(proxy._pyroUri.location, pyro.config.NS_PORT)
 
 
 class _Quiet(threading.local):
@@ -271,16 +248,3 @@ class _Quiet(threading.local):
 _QUIET = _Quiet()
 logging.getLogger("Pyro4.core").addFilter(_QUIET)
 logging.getLogger("Pyro5.client").addFilter(_QUIET)
-
-
-_connections: weakref.WeakSet[Connection] = weakref.WeakSet()
-
-
-def _close_all() -> None:
-    for connection in list(_connections):
-        connection.close()
-
-
-# A child must not use the connections of its parent, nor shut them down, as Pyro does when it drops one.
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_close_all)

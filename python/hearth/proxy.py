@@ -15,7 +15,9 @@ import time
 from .channel import readable
 from .endpoints import Endpoint, parse_endpoints
 from .failover import log
-from .relay import Relay, Upstream
+from .relay import Relay
+from .rotation import in_thread
+from .upstream import Upstream
 
 #: The port at which Pyro looks for a name server.
 PORT = 9090
@@ -30,7 +32,7 @@ _SPARE_FILE_COUNT = 16
 _WARNING_INTERVAL = 10.0
 
 
-def run(endpoints: str, port: int = PORT, timeout: float = TIMEOUT) -> None:
+def run(endpoints: str, port: int = PORT, timeout: float = TIMEOUT, learn: bool = True) -> None:
     """Serves until Ctrl-C or SIGTERM. Raises :exc:`ValueError` for an argument, and :exc:`OSError` for the port."""
     if not 0 <= port <= 65535:
         raise ValueError(f"invalid port {port}: expected 0 to 65535")
@@ -44,8 +46,13 @@ def run(endpoints: str, port: int = PORT, timeout: float = TIMEOUT) -> None:
         port = listeners[0].getsockname()[1]
         logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s")
         signal.signal(signal.SIGTERM, signal.default_int_handler)
+        own = {(address, port) for address in (*_own_addresses(), "0.0.0.0", "::")}
+        upstream = Upstream(nodes, timeout, learn, own)
+        greeting = in_thread("greet", upstream.greet)
+        if greeting:
+            greeting.join(0.5)
         print(f"Forwarding to {', '.join(map(str, nodes))}\nURI = PYRO:Pyro.NameServer@localhost:{port}", flush=True)
-        _serve(listeners, Upstream(nodes, timeout), port)
+        _serve(listeners, upstream, port)
 
 
 def _check_endpoint(node: Endpoint, port: int) -> None:

@@ -7,11 +7,14 @@ it starts. The servers end with the test process, however that ends.
 from __future__ import annotations
 
 import contextlib
+import socket
 from typing import Iterator
 
 import pytest
 
 from .cluster import Cluster
+from .endpoints import Endpoint
+from .nodes import FIXTURES
 from .pyro import families
 from .server import Server, inherited_environment
 
@@ -32,13 +35,18 @@ def _scope(fixture_name: str, config: pytest.Config) -> str:
 @pytest.fixture(scope=_scope)  # type: ignore[arg-type]
 def hearth_ns() -> Iterator[Server]:
     """A name server without names on a free port of 127.0.0.1, where Pyro looks for it: a ``hearth.Server``."""
-    server = Server(["-n", "127.0.0.1", "-p", "0", "-x", "-s", "memory"], _environment())
-    server.start()
-    try:
-        with _found_by_pyro(server):
-            yield server
-    finally:
-        server.kill()
+    with socket.socket() as holder:
+        # No other server gets the port while this one is down.
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        holder.bind(("127.0.0.1", 0))
+        arguments = ["-n", "127.0.0.1", "-p", str(holder.getsockname()[1]), "-x", "-s", "memory"]
+        server = Server(arguments, {**_environment(), "HEARTH_SOCK_REUSE": "true"})
+        server.start()
+        try:
+            with _found_by_pyro(server):
+                yield server
+        finally:
+            server.kill()
 
 
 @pytest.fixture(scope=_scope)  # type: ignore[arg-type]
@@ -46,7 +54,7 @@ def hearth_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster
     """A cluster of three nodes on free ports of 127.0.0.1: a ``hearth.Cluster``. Pyro looks at the first node."""
     # pytest removes there what a killed test process has left.
     directory = str(tmp_path_factory.getbasetemp())
-    with Cluster(environment=_environment(), directory=directory) as cluster, _found_by_pyro(cluster.nodes[0]):
+    with Cluster(environment=_environment(), directory=directory) as cluster, _found_by_pyro(*cluster.nodes):
         yield cluster
 
 
@@ -56,13 +64,19 @@ def _environment() -> dict[str, str]:
 
 
 @contextlib.contextmanager
-def _found_by_pyro(server: Server) -> Iterator[None]:
+def _found_by_pyro(server: Server, *others: Server) -> Iterator[None]:
     """Points Pyro's configuration and the environment to a server, and restores both."""
     with pytest.MonkeyPatch.context() as patch:
         # First the modules: one that is imported later would keep the address from the environment.
         for pyro in families():
             patch.setattr(pyro.config, "NS_HOST", server.host)
             patch.setattr(pyro.config, "NS_PORT", server.port)
+            # If the server is dead, Pyro broadcasts, and would find the real name server of the network.
+            patch.setattr(pyro.config, "NS_BCPORT", server.port)
+        nodes = [Endpoint(node.host, node.port) for node in (server, *others)]
+        patch.setitem(FIXTURES, nodes[0], nodes)
+        patch.delenv("NSCTL_ENDPOINTS", raising=False)
+        patch.setenv("PYRO_NS_BCPORT", str(server.port))
         patch.setenv("PYRO_NS_HOST", server.host)
         patch.setenv("PYRO_NS_PORT", str(server.port))
         yield

@@ -5,62 +5,23 @@ from __future__ import annotations
 import contextlib
 import functools
 import socket
-import threading
 from typing import Callable, Iterator
 
 from . import frames
 from .channel import Channel, readable
 from .endpoints import Endpoint
-from .failover import OUTCOME_UNKNOWN, PATIENCE, Declined, NodeFailure, Rotation, Search, log, refusal
-from .frames import Frame, Header
+from .failover import OUTCOME_UNKNOWN, PATIENCE, Declined, NodeFailure, Search, log, refusal
+from .frames import Frame
+from .rotation import MAJORITY_CHECKS
+from .upstream import SMALL_LEN_MAX, Disconnect, Upstream, as_node_failure
 
 #: Seconds that a client may take for its handshake, and may stall within a message.
 _CLIENT_TIMEOUT = 30.0
 #: The largest request that a node can be set to accept.
 _REQUEST_LEN_MAX = 64 << 20
-#: Bytes of all messages above the small size that the proxy holds at once.
-_HELD_LEN_MAX, _SMALL_LEN_MAX = 512 << 20, 64 << 10
 #: Seconds that a stream stays with a node which fails its checks. It outlasts an election.
 _STREAM_GRACE = 3.0
 _TLS_HANDSHAKE = b"\x16\x03"
-
-
-class _Disconnect(Exception):
-    """The client's connection must close. The text, if there is one, is for the log."""
-
-
-class Upstream:
-    """What all clients of a proxy share: the nodes, and the memory for large messages."""
-
-    def __init__(self, endpoints: list[Endpoint], timeout: float) -> None:
-        self.rotation = Rotation(endpoints)
-        self.timeout = timeout
-        self._held_len = 0
-        self._failing: set[Endpoint] = set()
-        self._lock = threading.Lock()
-
-    @contextlib.contextmanager
-    def room_for(self, length: int) -> Iterator[None]:
-        """Reserves memory for a message."""
-        with self._lock:
-            if self._held_len + length > _HELD_LEN_MAX:
-                raise _Disconnect(f"no room for a message of {length} bytes: all together may have {_HELD_LEN_MAX}")
-            self._held_len += length
-        try:
-            yield
-        finally:
-            with self._lock:
-                self._held_len -= length
-
-    def note(self, endpoint: Endpoint, failure: NodeFailure | None) -> None:
-        """Logs the outcome of a request if it differs from the node's previous one."""
-        with self._lock:
-            if failure is not None and endpoint not in self._failing:
-                self._failing.add(endpoint)
-                log.warning("%s fails: %s", endpoint, failure)
-            elif failure is None and endpoint in self._failing:
-                self._failing.remove(endpoint)
-                log.info("%s responds again", endpoint)
 
 
 class Relay:
@@ -68,6 +29,8 @@ class Relay:
 
     def __init__(self, client: socket.socket, upstream: Upstream, port: int) -> None:
         client.settimeout(_CLIENT_TIMEOUT)
+        with contextlib.suppress(OSError):
+            client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._client = Channel(client)
         self._upstream = upstream
         self._port = port
@@ -90,7 +53,7 @@ class Relay:
                 self._pass_tls(start)
             else:
                 self._follow_frames(start)
-        except _Disconnect as reason:
+        except Disconnect as reason:
             if str(reason):
                 log.warning("closed the connection of a client: %s", reason)
         except OSError:
@@ -102,9 +65,9 @@ class Relay:
             self._client.socket.close()
 
     def _follow_frames(self, start: bytes) -> None:
-        self._handshake = self._read_request(start, _SMALL_LEN_MAX)
+        self._handshake = self._read_request(start, SMALL_LEN_MAX)
         if self._handshake.header.kind != frames.CONNECT:
-            raise _Disconnect("its first message is no handshake")
+            raise Disconnect("its first message is no handshake")
         response = self._respond(self._handshake, self._join)
         while response is None or response.header.kind != frames.CONNECT_FAIL:
             if response is not None:
@@ -121,26 +84,17 @@ class Relay:
 
     def _read_request(self, start: bytes, len_max: int) -> Frame:
         try:
-            return self._read_frame(self._client, start, len_max)
+            return self._upstream.read_frame(self._client, start, self._room, len_max)
         except ValueError as error:
-            raise _Disconnect(str(error)) from None
-
-    def _read_frame(self, channel: Channel, start: bytes, len_max: int = _HELD_LEN_MAX) -> Frame:
-        header_len = frames.header_len(start)
-        if header_len is None:
-            raise ValueError(f"received {start!r}, which is neither Pyro4 nor Pyro5")
-        data = start + channel.receive(header_len - len(start))
-        header = Header.parse(data)
-        length = header.annotations_len + header.payload_len
-        if length > len_max:
-            raise ValueError(f"message too large ({length}, max={len_max})")
-        if length > _SMALL_LEN_MAX:
-            self._room.enter_context(self._upstream.room_for(length))
-        return Frame(header, data + channel.receive(length))
+            raise Disconnect(str(error)) from None
 
     def _respond(self, request: Frame, attempt: Callable[[Search, Endpoint], Frame | None]) -> Frame | None:
         """Returns the response of the first node that serves, or else an error."""
         search = Search(self._upstream.rotation, self._upstream.timeout, first=self._endpoint)
+        if request.is_urgent and not self._follows_oneway:
+            # Sooner than Hearth's own client gives up the proxy.
+            search.hurried().patience /= 2
+        self._needs_majority = request.needs_majority
         self._refusal: Frame | None = None
         self._client_waits = not request.is_oneway
         for endpoint in search:
@@ -148,10 +102,16 @@ class Relay:
                 response = attempt(search, endpoint)
             except NodeFailure as failure:
                 self._failed(search, endpoint, failure)
+            except Disconnect:
+                # The client has given up, and its next connection must not come to the same node.
+                if request.is_urgent:
+                    self._upstream.rotation.failed(endpoint)
+                raise
             else:
                 # A node without a quorum accepts handshakes, too.
                 if request is not self._handshake and endpoint not in search.failures:
                     self._upstream.note(endpoint, None)
+                    self._upstream.rotation.served(endpoint)
                 return response
         if self._refusal and (self._refusal.header.kind == frames.RESULT or request is self._handshake):
             return self._refusal
@@ -170,13 +130,13 @@ class Relay:
             return None
         response = request.error(text)
         if response is None:
-            raise _Disconnect(text)
+            raise Disconnect(text)
         return response
 
     def _join(self, search: Search, endpoint: Endpoint) -> Frame:
         """Sends the client's handshake on a new connection, which later requests use, and returns the response."""
         self._leave_node()
-        self._node, self._endpoint = _connect(endpoint, search.patience), endpoint
+        self._node, self._endpoint = self._upstream.connect(endpoint, search.patience), endpoint
         return self._greet(self._node)
 
     def _greet(self, node: Channel) -> Frame:
@@ -210,10 +170,10 @@ class Relay:
         node, reads_stream = self._joined(search, endpoint), request.reads_stream
         if self._follows_oneway:
             with self._checking(node, search, endpoint, search.grace):
-                self._check_on(node)
+                self._check_on(node, endpoint)
         elif not reads_stream:
             # A node that passes just before the write rarely leaves its outcome unknown.
-            self._check_on(node)
+            self._check_on(node, endpoint)
         try:
             return self._call(node, request, search, endpoint, _STREAM_GRACE if reads_stream else search.grace)
         except NodeFailure as failure:
@@ -227,7 +187,7 @@ class Relay:
         """Exchanges a request, and waits for as long as the node passes checks."""
         with self._checking(node, search, endpoint, grace):
             if request.is_oneway:
-                with _as_node_failure():
+                with as_node_failure():
                     node.send(request.data)
                 self._follows_oneway = True
                 return None
@@ -250,10 +210,11 @@ class Relay:
                 if second and readable([second[0].socket], 0):
                     second.pop().socket.close()
                 if not second:
-                    second.append(_connect(endpoint, search.patience))
+                    second.append(self._upstream.connect(endpoint, search.patience))
                     self._greet(second[0])
-                self._check_on(second[0])
+                self._check_on(second[0], endpoint)
             except NodeFailure:
+                self._upstream.rotation.failed(endpoint)
                 if second:
                     second.pop().socket.close()
                 raise
@@ -266,19 +227,29 @@ class Relay:
             if second:
                 second.pop().socket.close()
 
-    def _check_on(self, node: Channel) -> None:
-        declining = self._exchange(node, self._handshake.check()).declining()
-        if declining is not None:
-            raise NodeFailure(declining.rstrip(": "))
+    def _check_on(self, node: Channel, endpoint: Endpoint) -> None:
+        """Tests a node for what the current request needs, as far as the proxy can write a call for this client."""
+        rotation, last = self._upstream.rotation, len(MAJORITY_CHECKS) - 1
+        if not self._handshake.takes_calls(rotation.run is not None):
+            self._exchange(node, self._handshake.ping())
+            return
+        for level in range(rotation.check_levels.get(endpoint, 0) if self._needs_majority else last, last + 1):
+            response = self._exchange(node, self._handshake.call(*MAJORITY_CHECKS[level]))
+            declining = response.declining()
+            if declining is not None:
+                raise NodeFailure(declining.rstrip(": "))
+            if level == last or not response.refuses_check:
+                return
+            rotation.check_levels[endpoint] = level + 1
 
     def _exchange(self, node: Channel, request: Frame) -> Frame:
-        with _as_node_failure():
+        with as_node_failure():
             node.send(request.data)
             watched = [node.socket, self._client.socket] if self._client_waits else [node.socket]
             while True:
                 ready = readable(watched, node.socket.gettimeout() or PATIENCE)
                 if node.socket in ready:
-                    return self._read_frame(node, node.receive(frames.START_LEN))
+                    return self._upstream.read_frame(node, node.receive(frames.START_LEN), self._room)
                 if ready:
                     self._expect_client()
                     watched.pop()
@@ -290,7 +261,7 @@ class Relay:
         with contextlib.suppress(OSError):
             if self._client.socket.recv(1, socket.MSG_PEEK):
                 return
-        raise _Disconnect
+        raise Disconnect
 
     def _leave_node(self) -> None:
         if self._node is not None:
@@ -304,35 +275,23 @@ class Relay:
         search = Search(self._upstream.rotation, self._upstream.timeout)
         for endpoint in search:
             try:
-                node = self._node = _connect(endpoint, search.patience)
-                with _as_node_failure():
+                node = self._node = self._upstream.connect(endpoint, search.patience)
+                with as_node_failure():
                     node.send(record)
                     first = node.receive(1)
                 break
             except NodeFailure as failure:
                 self._failed(search, endpoint, failure)
         else:
-            raise _Disconnect(f"no node responds to TLS: {search.reasons()}")
+            raise Disconnect(f"no node responds to TLS: {search.reasons()}")
         self._upstream.note(endpoint, None)
+        self._upstream.rotation.served(endpoint)
         self._client.send(first)
         node.socket.settimeout(_CLIENT_TIMEOUT)
         others = {node.socket: self._client, self._client.socket: node}
         while True:
             for source in readable(list(others), _CLIENT_TIMEOUT):
-                data = source.recv(_SMALL_LEN_MAX)
+                data = source.recv(SMALL_LEN_MAX)
                 if not data:
                     return
                 others[source].send(data)
-
-
-def _connect(endpoint: Endpoint, patience: float) -> Channel:
-    with _as_node_failure():
-        return Channel(socket.create_connection((endpoint.host, endpoint.port), patience))
-
-
-@contextlib.contextmanager
-def _as_node_failure() -> Iterator[None]:
-    try:
-        yield
-    except (OSError, ValueError) as error:
-        raise NodeFailure(str(error)) from error

@@ -116,3 +116,24 @@ def test_nothing_survives_a_killed_test_process(tmp_path: Path) -> None:
     wait_until(lambda: not any(map(answers, ports)))
     print(f"all servers ended {time.monotonic() - killed:.2f} s after the test process")
     program.communicate()
+
+
+def test_a_dead_fixture_leads_to_no_other_name_server(pytester, monkeypatch):
+    with socket.socket(type=socket.SOCK_DGRAM) as lab:
+        lab.bind(("127.0.0.1", 0))
+        monkeypatch.setenv("PYRO_NS_BCPORT", str(lab.getsockname()[1]))
+        monkeypatch.setenv("PYRO_BROADCAST_ADDRS", "127.0.0.1")
+        pytester.makepyfile(
+            """
+            import subprocess, sys, hearth, pytest, Pyro5.api
+
+            def test_it(hearth_cluster):
+                assert hearth.connect(hearth_cluster).count() == 1
+                hearth_cluster.nodes[0].kill()
+                child = subprocess.Popen([sys.executable, "-c", "import Pyro4; Pyro4.locateNS()"])
+                pytest.raises(Pyro5.errors.NamingError, Pyro5.api.locate_ns)
+                assert child.wait() == 1 and hearth.connect(timeout=60).count() == 1
+            """
+        )
+        pytester.runpytest_subprocess(*WITH_PLUGIN).assert_outcomes(passed=1)
+        pytest.raises(BlockingIOError, lab.recv, 99, socket.MSG_DONTWAIT)

@@ -8,13 +8,17 @@ use std::process::Command;
 use hearth_jepsen_tests::programs;
 
 /// The tests of the client and the proxy, which mostly wait for timeouts and leases.
-const CLIENT_TESTS: [&str; 6] = [
+const CLIENT_TESTS: [&str; 10] = [
     "tests/test_changes.py",
     "tests/test_connect.py",
     "tests/test_examples.py",
+    "tests/test_handles.py",
     "tests/test_leases.py",
+    "tests/test_lock.py",
+    "tests/test_members.py",
     "tests/test_platforms.py",
     "tests/test_proxy.py",
+    "tests/test_serve.py",
 ];
 
 const WHEEL_TESTS: [&str; 2] = ["tests/test_wheel.py", "tests/test_types.py"];
@@ -29,7 +33,7 @@ fn the_python_package_passes_its_tests() {
 #[test]
 fn its_client_and_its_proxy_survive_failures() {
     let arguments: Vec<_> = ["-n", "3"].into_iter().chain(CLIENT_TESTS).collect();
-    pytest("msgpack, pytest, xdist", &arguments);
+    pytest("eventlet, gevent, msgpack, pytest, xdist", &arguments);
 }
 
 #[test]

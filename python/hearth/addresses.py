@@ -1,0 +1,92 @@
+"""The address at which other machines reach this one."""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import socket
+import struct
+import sys
+from typing import Iterator
+
+from .endpoints import Endpoint
+from .failover import Search, log
+from .nodes import Nodes
+from .rotation import CLUSTER, NAME_SERVER, addresses_of, host_of
+
+#: Reserved for documentation, so the route to it is the default route. Nothing is sent there.
+_ANYWHERE = "192.0.2.1"
+#: Linux's request for the IPv4 address of an interface.
+_SIOCGIFADDR = 0x8915
+
+
+def own_address(nodes: Nodes, search: Search) -> str | None:
+    """Returns the address by which this machine reaches the voters, or ``None`` if the name server is on loopback."""
+
+    def attempt(endpoint: Endpoint) -> tuple[list[str], list[str]]:
+        voters, own = [], []
+        # The node itself may be a proxy or a learner on localhost. A client without the right to read knows no more.
+        with contextlib.suppress(nodes.pyro.errors.NamingError):
+            members = nodes.call(search, endpoint, CLUSTER, "members")
+            voters = [host_of(member["peer_addr"]) for member in members if member["voter"] and member["peer_addr"]]
+            listed = nodes.call(search, endpoint, NAME_SERVER, "list", [NAME_SERVER])
+            own = [nodes.pyro.URI(listed[NAME_SERVER]).host]
+        return voters, [host for host in (endpoint.address, *own) if host]
+
+    voters, others = nodes.run(search, attempt)
+    is_everywhere = False
+    for host in voters + others:
+        for address in addresses_of(host):
+            source = None if _is_local(address) else _source_towards(address)
+            if source:
+                return source
+            # A node of a cluster listens on all interfaces if its name is Debian's 127.0.1.1.
+            is_everywhere |= _is_unspecified(address) or (host in voters and address == "127.0.1.1" != host)
+    return next((address for address in _own_addresses() if not _is_local(address)), None) if is_everywhere else None
+
+
+def is_own(address: str) -> bool:
+    """Returns false once this machine has lost an address."""
+    return _source_towards(address) == address
+
+
+def warn_if_unusable(nodes: Nodes, name: str, uri: str) -> None:
+    """Logs a warning if other machines can reach the name server, but not the daemon of ``uri``. Blocks."""
+    with contextlib.suppress(nodes.pyro.errors.PyroError):
+        parsed = nodes.pyro.URI(uri)
+        found = addresses_of(parsed.host) if parsed.protocol == "PYRO" and parsed.host else []
+        better = found and _is_local(found[0]) and own_address(nodes, nodes.search(0))
+        if better:
+            log.warning(
+                "other machines cannot call %s at %s, which is %s here: use hearth.serve, or set PYRO_HOST=%s",
+                *(name, parsed.location, found[0], better),
+            )
+
+
+def _is_unspecified(address: str) -> bool:
+    return address in ("0.0.0.0", "::")
+
+
+def _is_local(address: str) -> bool:
+    return _is_unspecified(address) or ipaddress.ip_address(address.partition("%")[0]).is_loopback
+
+
+def _source_towards(address: str) -> str | None:
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    # Connecting a UDP socket only chooses the route.
+    with contextlib.suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as sock:
+        sock.connect((address, 9))
+        return str(sock.getsockname()[0])
+    return None
+
+
+def _own_addresses() -> Iterator[str]:
+    yield from filter(None, [_source_towards(_ANYWHERE)])
+    yield from addresses_of(socket.gethostname())
+    if sys.platform == "linux":
+        for _, interface in socket.if_nameindex():
+            with contextlib.suppress(OSError, ImportError), socket.socket() as sock:
+                import fcntl
+
+                answer = fcntl.ioctl(sock.fileno(), _SIOCGIFADDR, struct.pack("40s", interface.encode()))
+                yield socket.inet_ntoa(answer[20:24])

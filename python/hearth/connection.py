@@ -1,0 +1,140 @@
+"""A Pyro connection to one address of one node."""
+
+from __future__ import annotations
+
+import importlib
+import os
+import weakref
+from typing import Any, Callable, Mapping, Sequence
+
+from .channel import Channel, give_up, open_socket, readable
+from .endpoints import Endpoint
+from .failover import TRY_ELSEWHERE, Declined, NodeFailure, refusal
+from .pyro import Family
+from .rotation import NAME_SERVER
+
+#: The starts of the errors of a node that is too busy for a call.
+THROTTLED = ("too many calls from ", "too many large ", "too many watches and waits ")
+#: Parts of the errors about a handshake that one side has refused.
+_REFUSALS = (" rejected: ", "hmac", "CERTIFICATE", "WRONG_VERSION_NUMBER", "cert file not found")
+
+
+class Connection:
+    """A connection to one node, for all of its objects. Any thread may use it, one at a time.
+
+    Pyro makes the messages, so its settings for TLS and serializers apply. The socket is not Pyro's, which tries one
+    address of a name, and closes a connection at its first timeout.
+    """
+
+    def __init__(
+        self, pyro: Family, endpoint: Endpoint, settings: Mapping[str, Any], patience: float, timeout: float
+    ) -> None:
+        self.endpoint = endpoint
+        self._errors = pyro.errors
+        self._proxy = pyro.Proxy(f"PYRO:{NAME_SERVER}@{endpoint}")
+        for name, value in settings.items():
+            setattr(self._proxy, name, value)
+        sockets, transport = importlib.import_module(f"{pyro.name}.socketutil"), None
+        try:
+            transport = sockets.SocketConnection(open_socket(endpoint, patience, timeout), NAME_SERVER)
+            if pyro.config.SSL and endpoint.port is not None:
+                transport.sock = _tls_context(pyro, sockets).wrap_socket(transport.sock, server_hostname=endpoint.host)
+            self.channel = Channel(transport.sock)
+            _connections.add(self)
+            transport.send, transport.recv = self.channel.send, self.channel.receive
+            (_greet_as_pyro4 if pyro.name == "Pyro4" else _greet_as_pyro5)(self._proxy, transport)
+        except (OSError, pyro.errors.PyroError) as error:
+            if transport is not None:
+                transport.sock.close()
+            kind = refusal(str(error)) if any(part in str(error) for part in _REFUSALS) else NodeFailure
+            raise kind(str(error)) from error
+        self._proxy._pyroConnection = transport
+
+    def call(
+        self,
+        target: str,
+        method: str,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        patience: float,
+        on_silence: Callable[[], None] = give_up,
+    ) -> Any:
+        """Calls a method once, whatever Pyro's ``MAX_RETRIES`` says.
+
+        Raises :exc:`Declined` if the node has done nothing, and :exc:`NodeFailure` if there is no response.
+        """
+        if hasattr(type(self._proxy), "_pyroClaimOwnership"):
+            self._proxy._pyroClaimOwnership()
+        self.channel.on_silence = on_silence
+        try:
+            self.channel.socket.settimeout(patience)
+            return self._proxy._pyroInvoke(method, tuple(args), dict(kwargs), objectId=target)
+        except self._errors.NamingError as error:
+            if str(error).startswith(TRY_ELSEWHERE + THROTTLED):
+                raise Declined(str(error)) from error
+            raise
+        except self._errors.DaemonError as error:
+            raise self._errors.NamingError(f"{self.endpoint} has no {target}: {method} needs Hearth") from error
+        # Before Python 3.11.8, serpent raises SystemError if two threads parse during a garbage collection.
+        except (OSError, NodeFailure, SystemError) as error:
+            self.close()
+            raise NodeFailure(str(error)) from error
+        except BaseException:
+            # After an interruption, the response may still come.
+            self.close()
+            raise
+        finally:
+            self.channel.on_silence = give_up
+
+    @property
+    def is_open(self) -> bool:
+        """False once either side has closed it. Only meaningful between calls."""
+        return self.channel.socket.fileno() >= 0 and not readable([self.channel.socket], 0)
+
+    def close(self) -> None:
+        """Closes the socket of this process."""
+        self.channel.socket.close()
+
+
+def _tls_context(pyro: Family, sockets: Any) -> Any:
+    create, config = sockets.getSSLcontext if pyro.name == "Pyro4" else sockets.get_ssl_context, pyro.config
+    files = {"clientcert": config.SSL_CLIENTCERT, "clientkey": config.SSL_CLIENTKEY, "cacerts": config.SSL_CACERTS}
+    return create(**files, keypassword=config.SSL_CLIENTKEYPASSWD)
+
+
+def _greet_as_pyro4(proxy: Any, transport: Any) -> None:
+    from Pyro4 import config, message, util
+
+    codec, key = util.get_serializer(proxy._pyroSerializer or config.SERIALIZER), proxy._pyroHmacKey
+    hello = codec.dumps({"handshake": proxy._pyroHandshake})
+    transport.send(message.Message(message.MSG_CONNECT, hello, codec.serializer_id, 0, 0, hmac_key=key).to_bytes())
+    reply = message.Message.recv(transport, [message.MSG_CONNECTOK, message.MSG_CONNECTFAIL], hmac_key=key)
+    if reply.type != message.MSG_CONNECTOK:
+        codec = util.get_serializer_by_id(reply.serializer_id)
+        reason = codec.deserializeData(reply.data, reply.flags & message.FLAGS_COMPRESSED)
+        raise ConnectionError(f"connection rejected: {reason}")
+
+
+def _greet_as_pyro5(proxy: Any, transport: Any) -> None:
+    from Pyro5 import config, protocol, serializers
+
+    codec = serializers.serializers[proxy._pyroSerializer or config.SERIALIZER]
+    hello = codec.dumps({"handshake": proxy._pyroHandshake, "object": NAME_SERVER})
+    transport.send(protocol.SendingMessage(protocol.MSG_CONNECT, 0, 0, codec.serializer_id, hello).data)
+    reply = protocol.recv_stub(transport, [protocol.MSG_CONNECTOK, protocol.MSG_CONNECTFAIL])
+    if reply.type != protocol.MSG_CONNECTOK:
+        reason = serializers.serializers_by_id[reply.serializer_id].loads(reply.data)
+        raise ConnectionError(f"connection rejected: {reason}")
+
+
+_connections: weakref.WeakSet[Connection] = weakref.WeakSet()
+
+
+def _close_all() -> None:
+    for connection in list(_connections):
+        connection.close()
+
+
+# A child must not use the connections of its parent, nor shut them down, as Pyro does when it drops one.
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_close_all)

@@ -1,0 +1,106 @@
+"""The handles of `publish` and `elect`, in the processes that people have."""
+
+import asyncio
+import signal
+
+import pytest
+from conftest import start_python
+from faults import PATIENCE, PATIENT, URI, Background, errors, single_node, stock_proxy
+from test_start_ns import wait_until
+
+import hearth
+
+NamingError = errors("Pyro5").NamingError
+
+
+def test_a_handle_works_without_with_and_tells_if_it_was_never_started(hearth_ns):
+    ns = hearth.connect()
+    with pytest.warns(RuntimeWarning, match="never started"):
+        assert "not started" in repr(hearth.publish("a", URI))
+    term = hearth.elect("a", URI, metadata={"x"}).start()
+    assert isinstance(term, hearth.Term) and hearth.wait_for("PYROMETA:x")["token"] == str(term.token)
+    term.close()
+    assert term.lost.is_set() and ns.count() == 1 and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
+    count = hearth.publish("a", URI)(ns.count)
+    assert [count(), count(), ns.count()] == [2, 2, 1]
+    with pytest.raises(TypeError, match="daemon.register"):
+        hearth.publish("a", object()).start()
+    with pytest.raises(ValueError, match="expected UTF-8"):
+        hearth.startNS(hmac=b"\xff")
+
+
+@pytest.mark.parametrize("is_up", [True, False])
+def test_a_wait_can_be_ended(hearth_ns, caplog, is_up):
+    ns = hearth.connect(pyro="Pyro5")
+    ns.register("a", URI) if is_up else hearth_ns.kill()
+    with pytest.raises(NamingError, match="^timed out: waited 1 s for a: "):
+        hearth.elect("a", URI, ns=ns, timeout=1).start()
+    assert caplog.text.count("without a lease") == is_up
+
+    async def stand_by():
+        handle = hearth.elect("a", URI, ns=ns)
+        asyncio.get_running_loop().call_later(0.5, handle.close)
+        await asyncio.get_running_loop().run_in_executor(None, handle.start)
+
+    with pytest.raises(NamingError, match="^cancelled: "):
+        Background(lambda: asyncio.run(stand_by())).result()
+
+
+def test_full_tables_only_delay_a_standby(caplog):
+    with single_node("--max-leases", "1") as node, stock_proxy("Pyro5", node.location, "Hearth.Registry") as registry:
+        ns, name = hearth.connect(node), "a" * 1024
+        streams = [registry.watch("p" * 1024_000) for _ in range(10)]
+        ns.register(name, URI)
+        lease = ns.grant_lease(600)
+        standby = Background(hearth.elect(name, URI, ns=ns).start)
+        wait_until(lambda: "too many leases" in caplog.text)
+        ns.revoke_lease(lease)
+        wait_until(lambda: "too many watches" in caplog.text)
+        ns.remove(name)
+        for stream in streams:
+            stream.close()
+        standby.result().close()
+
+
+GREEN = ["from gevent import monkey; monkey.patch_all()", "import eventlet; eventlet.monkey_patch()"]
+KILL = "hold(); os.kill(os.getpid(), signal.SIGTERM); time.sleep(60)"
+
+
+@pytest.mark.parametrize(
+    "first, ending, code",
+    [
+        ("", "hold()", 0),
+        ("", "hold(); 1 / 0", 1),
+        ("import multiprocessing", "multiprocessing.get_context('fork').Process(target=hold).start()", 0),
+        ("", f"signal.signal(signal.SIGTERM, lambda *_: sys.exit(7)); {KILL}", 7),
+        ("", KILL, -signal.SIGTERM),
+        *[(it, "hold(); os.system(f'(sleep 1; kill {os.getpid()}) &'); time.sleep(60)", -15) for it in GREEN],
+    ],
+)
+def test_each_ordinary_exit_gives_up_the_name(hearth_ns, first, ending, code):
+    program = start_python(
+        f"{first}\nimport os, signal, sys, time, hearth\n{PATIENT}"
+        f"hold = lambda: hearth.elect('a', {URI!r}, ttl=600).start()\n{ending}"
+    )
+    log = program.communicate(timeout=PATIENCE)[1]
+    events = [change["event"] for change in hearth.connect().history("a")]
+    assert (program.returncode, events) == (code, ["remove", "register"]), log
+
+
+@pytest.mark.parametrize("patch", GREEN)
+def test_a_standby_takes_over_among_green_threads(hearth_ns, patch):
+    program = start_python(
+        f"{patch}\nimport threading, hearth\nfirst = hearth.elect('a', {URI!r}).start()\n"
+        f"threading.Timer(1, first.close).start()\nwith hearth.watch('a') as changes, hearth.elect('a', {URI!r}):\n"
+        "    print(next(changes)['event'])"
+    )
+    output, log = program.communicate(timeout=PATIENCE)
+    assert (output, program.returncode) == ("remove\n", 0) and "Traceback" not in log, log
+
+
+def test_a_call_that_holds_the_gil_is_logged(hearth_ns):
+    program = start_python(
+        f"import ctypes, time, hearth\nwith hearth.publish('a', {URI!r}, ttl=4):\n"
+        "    ctypes.PyDLL(None).sleep(5)\n    time.sleep(1)\n    hearth.wait_for('a')"
+    )
+    assert "held the GIL" in program.communicate(timeout=PATIENCE)[1]
