@@ -237,21 +237,7 @@ async fn a_follower_that_hears_its_leader_again_defends_it_again() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_is_replaced_within_three_seconds_when_syncs_take_600_ms() {
-    replace_leaders_with_slow_disks(Cluster::of(3, LAN).await).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_leader_of_five_is_replaced_as_soon_once_a_vote_was_slow() {
-    let cluster = Cluster::of(5, LAN).await;
-    for disk in &cluster.disks {
-        disk.set_sync_duration(MILLIS(600), MILLIS(600));
-    }
-    cluster.silence(cluster.leader(), MILLIS(15_000));
-    sleep(MILLIS(30_000)).await;
-    replace_leaders_with_slow_disks(cluster).await;
-}
-
-async fn replace_leaders_with_slow_disks(cluster: Cluster) {
+    let cluster = Cluster::of(3, LAN).await;
     for disk in &cluster.disks {
         disk.set_sync_duration(MILLIS(600), MILLIS(600));
     }

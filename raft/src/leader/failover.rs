@@ -167,7 +167,6 @@ impl Watch {
     async fn replace(&self, leader: u64) -> Result<(), Stopped> {
         let began = Instant::now();
         let mut voted_since: Option<Instant> = None;
-        let turn = self.turn_after(leader);
         loop {
             match self.node.leader() {
                 Some(id) if id != leader => {
@@ -189,9 +188,7 @@ impl Watch {
                         return Ok(());
                     }
                     self.forget_lease(leader).await;
-                    if began.elapsed() >= turn {
-                        self.ask().await?;
-                    }
+                    self.ask().await?;
                 }
             }
             let (min, max) = ROUND_INTERVAL;
@@ -203,18 +200,6 @@ impl Watch {
                 changed?;
             }
         }
-    }
-
-    /// Returns the time for which this node lets others ask first. All notice the end of a process at once, and a split vote
-    /// costs several syncs, so voters with slow disks ask in the order of their ids.
-    fn turn_after(&self, leader: u64) -> Duration {
-        let sync = self.log_store.vote_sync_duration();
-        if sync < ROUND_INTERVAL.1 {
-            return Duration::ZERO;
-        }
-        let voters = self.node.raft.voter_ids();
-        let earlier = voters.filter(|id| *id != leader && *id < self.node.id());
-        earlier.map(|_| 2 * ROUND_INTERVAL.1).sum()
     }
 
     async fn ask(&self) -> Result<(), Stopped> {
