@@ -56,7 +56,7 @@ services:
     hostname: thermometer
     restart: unless-stopped
     command: [python, -u, /srv/thermometer.py]
-    volumes: ["../examples/thermometer.py:/srv/thermometer.py:ro"]
+    volumes: ["../examples/thermometer.py:/srv/thermometer.py:ro", "../python/hearth:/srv/hearth:ro"]
     healthcheck:
       test: [CMD, python, -c, "import Pyro5.api; Pyro5.api.Proxy('PYRONAME:lab.thermometer').celsius()"]
       interval: 10s

@@ -1,65 +1,60 @@
 """A standby that takes over when the active server dies.
 
-Two servers compete for the name `lab.scheduler`. The program kills the one that holds it, and the client reaches the
-other under the same name. Needs a Hearth name server that Pyro finds.
+`standby.py LABEL` is one server, which competes for the name `lab.scheduler`. Without a label, the program starts two
+under a name of its own, kills the one that holds it, and reaches the other. Needs a Hearth name server that Pyro finds.
 """
 
+import secrets
 import subprocess
 import sys
 
-import Pyro5.api
-
 import hearth
 
-NAME = "lab.scheduler"
+try:
+    import Pyro5.api as pyro
+except ImportError:
+    import Pyro4 as pyro
 
 
-@Pyro5.api.expose
+@pyro.expose
 class Scheduler:
     def __init__(self, label: str) -> None:
         self.label = label
-        self.token = 0
 
-    def identify(self) -> "tuple[str, int]":
-        return self.label, self.token
-
-
-def serve(label: str) -> None:
-    daemon, scheduler = Pyro5.api.Daemon(), Scheduler(label)
-    uri = daemon.register(scheduler)
-    while True:
-        with hearth.elect(NAME, uri) as term:
-            # A database or a device that remembers the greatest token can refuse the writes of an earlier holder.
-            scheduler.token = term.token
-            daemon.requestLoop(lambda: not term.lost.is_set())
+    def identify(self) -> str:
+        return self.label
 
 
-def ask() -> int:
-    hearth.wait_for(NAME, timeout=30)
-    with Pyro5.api.Proxy(f"PYRONAME:{NAME}") as scheduler:
-        label, token = scheduler.identify()
-    print("served by the", label)
-    return int(token)
+def serve(label: str, name: str = "lab.scheduler") -> None:
+    hearth.serve({Scheduler(label): name}, standby=True)
+
+
+def ask(name: str) -> int:
+    record = hearth.wait_for(name, timeout=30)
+    with pyro.Proxy(f"PYRONAME:{name}") as scheduler:
+        print("served by the", scheduler.identify())
+    # A database or a device that remembers the greatest token can refuse the writes of an earlier holder.
+    return int(record["token"])
 
 
 def main() -> None:
-    servers = [subprocess.Popen([sys.executable, __file__, "first server"])]
+    name = f"example.scheduler.{secrets.token_hex(4)}"
+    servers = [subprocess.Popen([sys.executable, __file__, "first server", name])]
     try:
-        first_token = ask()
-        servers.append(subprocess.Popen([sys.executable, __file__, "standby"]))
-        with hearth.watch(NAME) as changes:
+        first_token = ask(name)
+        servers.append(subprocess.Popen([sys.executable, __file__, "standby", name]))
+        with hearth.watch(name) as changes:
             servers[0].kill()
             next(changes)  # the removal of the name
-        print("its token is greater:", ask() > first_token)
+        print("its token is greater:", ask(name) > first_token)
     finally:
         for server in servers:
-            server.kill()
+            server.terminate()
             server.wait()
-        hearth.connect().remove(NAME)
 
 
 if __name__ == "__main__":
     if sys.argv[1:]:
-        serve(sys.argv[1])
+        serve(*sys.argv[1:])
     else:
         main()

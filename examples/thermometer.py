@@ -1,25 +1,19 @@
 """Serves a thermometer, and waits for the name server if that starts later."""
 
-import time
+import hearth
 
-import Pyro5.api
-import Pyro5.errors
+try:
+    import Pyro5.api as pyro
+except ImportError:
+    import Pyro4 as pyro
 
 
-@Pyro5.api.expose
+@pyro.expose
 class Thermometer:
     def celsius(self):
         return 21.5
 
 
-daemon = Pyro5.api.Daemon()
-uri = daemon.register(Thermometer)
-while True:
-    try:
-        with Pyro5.api.locate_ns() as ns:
-            ns.register("lab.thermometer", uri)
-        break
-    except Pyro5.errors.NamingError:
-        time.sleep(1)
+hearth.wait_for("Pyro.NameServer")
 print("ready")
-daemon.requestLoop()
+hearth.serve({Thermometer: "lab.thermometer"})

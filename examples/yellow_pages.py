@@ -1,15 +1,22 @@
 """Finds objects by their tags instead of their names.
 
-Serves three lamps, each registered with tags, and switches off those of one room. Needs a name server that Pyro
+Serves three lamps, each registered with tags, and switches off those of one room. Needs a Hearth name server that Pyro
 finds, for example `hearthd` on this machine.
 """
 
-import threading
+import secrets
+import subprocess
+import sys
 
-import Pyro5.api
+import hearth
+
+try:
+    import Pyro5.api as pyro
+except ImportError:
+    import Pyro4 as pyro
 
 
-@Pyro5.api.expose
+@pyro.expose
 class Lamp:
     def __init__(self, name):
         self.name = name
@@ -18,24 +25,30 @@ class Lamp:
         return f"{self.name} is off"
 
 
-LAMPS = {
-    "lab.lamp.1": {"lamp", "room.12"},
-    "lab.lamp.2": {"lamp", "room.12"},
-    "lab.lamp.3": {"lamp", "room.13"},
-}
+ROOMS = {"lab.lamp.1": "room.12", "lab.lamp.2": "room.12", "lab.lamp.3": "room.13"}
 
-daemon = Pyro5.api.Daemon()
-with Pyro5.api.locate_ns() as ns:
-    for name, tags in LAMPS.items():
-        ns.register(name, daemon.register(Lamp(name)), metadata=tags)
-threading.Thread(target=daemon.requestLoop, daemon=True).start()
 
-# Another program, on any machine, would begin here.
-with Pyro5.api.locate_ns() as ns:
-    found = ns.yplookup(meta_all={"lamp", "room.12"}, return_metadata=False)
-for name, uri in found.items():
-    with Pyro5.api.Proxy(uri) as lamp:
-        print(lamp.off())
+def serve(name, kind):
+    hearth.serve({Lamp(name): f"{kind}.{name}"}, metadata={kind, ROOMS[name]})
 
-with Pyro5.api.locate_ns() as ns:
-    print(ns.remove(prefix="lab.lamp."), "names removed")
+
+def main():
+    kind = f"example.{secrets.token_hex(4)}"  # in place of "lamp", so that no real lamp is switched off
+    servers = [subprocess.Popen([sys.executable, __file__, name, kind]) for name in ROOMS]
+    try:
+        ns = hearth.connect()
+        for name in ROOMS:
+            ns.wait(f"{kind}.{name}")
+        for _, uri in sorted(ns.yplookup(meta_all={kind, "room.12"}, return_metadata=False).items()):
+            with pyro.Proxy(uri) as lamp:
+                print(lamp.off())
+    finally:
+        for server in servers:
+            server.terminate()
+            server.wait()
+
+
+if sys.argv[1:]:
+    serve(*sys.argv[1:])
+else:
+    main()

@@ -254,7 +254,7 @@ def main():
         text = file.read()
     os.chdir(scratch)
     programs = os.path.dirname(os.path.abspath(__file__))
-    for folder in "examples", "deploy":
+    for folder in "examples", "deploy", "python/hearth":
         shutil.copytree(f"{programs}/../../{folder}", folder)
     os.mkdir("programs")
     with open("programs/docker", "w", opener=lambda path, flags: os.open(path, flags, 0o755)) as file:

@@ -91,6 +91,7 @@ pages! {
     http: "docs/http.md",
     pyro_api: "docs/pyro-api.md",
     compatibility: "docs/compatibility.md",
+    readme_programs: "jepsen-tests/tests/project/readme_programs.md",
     python: "python/README.md",
     cluster_init_on_separate_hosts: "jepsen-tests/tests/project/cluster_init/hosts.md",
     cluster_init_on_one_machine: "jepsen-tests/tests/project/cluster_init/one_machine.md",
