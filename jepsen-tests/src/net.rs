@@ -277,7 +277,8 @@ impl Net {
         self.cut(&Cut::default())
     }
 
-    fn install(&self, node: u64, rules: &str) -> Result<()> {
+    /// Applies rules of `nft` at a place.
+    pub(crate) fn install(&self, node: u64, rules: &str) -> Result<()> {
         use std::io::Write as _;
         let mut command = self.command(node, "nft");
         command.args(["-f", "-"]);

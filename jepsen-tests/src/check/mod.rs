@@ -74,7 +74,7 @@ pub struct Violation {
 }
 
 impl Violation {
-    fn new<'a>(
+    pub(crate) fn new<'a>(
         subject: impl Into<String>,
         reason: String,
         evidence: impl IntoIterator<Item = &'a Operation>,

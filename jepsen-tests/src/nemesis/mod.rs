@@ -7,6 +7,7 @@
 //! | `membership` | leadership moves, nodes join and leave, a learner is partitioned |
 //! | `partition` | messages between nodes are dropped |
 //! | `traffic` | packets between nodes are delayed, lost, duplicated or reordered |
+//! | `clients` | the machine of the client programs gets another address, or its connections are dropped |
 //! | `disk` | disks fill up, syncs and writes fail |
 //! | `clock` | clocks jump, or run at a wrong rate |
 //! | `log_damage` | bytes of a synced log change while the node is down |
@@ -16,6 +17,7 @@
 //! [`schedule`] decides when each of them is injected.
 
 mod choice;
+mod clients;
 mod clock;
 mod disk;
 mod impostor;
@@ -174,6 +176,7 @@ fn single() -> Vec<Box<dyn Nemesis>> {
         traffic::all(),
         disk::all(),
         clock::all(),
+        clients::all(),
         log_damage::all(),
     ]
     .into_iter()

@@ -21,6 +21,7 @@ pub mod registry;
 pub mod set;
 pub mod slots;
 pub mod stale;
+pub mod standby;
 pub mod stranger;
 pub mod watch;
 
@@ -44,6 +45,7 @@ use crate::history::{Action, Operation, Outcome};
 use crate::net::Net;
 use crate::node::Settings;
 use crate::run::Run;
+use crate::shim::Surroundings;
 use crate::swarm::Swarm;
 
 /// The future that a workload runs.
@@ -98,7 +100,13 @@ pub trait Workload: Send + Sync {
 pub const LIVE_NAMES: [&str; 4] = [leases::NAME, elect::NAME, watch::NAME, health::NAME];
 
 /// The workloads that can be judged under all settings of a [`Swarm`].
-pub const LEASE_HOLDERS: [&str; 3] = [leases::NAME, elect::NAME, publish::NAME];
+pub const LEASE_HOLDERS: [&str; 5] = [
+    leases::NAME,
+    elect::NAME,
+    publish::NAME,
+    standby::SERVE,
+    standby::LOCK,
+];
 
 /// Returns all workloads, in the order in which they are listed.
 pub fn all() -> Vec<Arc<dyn Workload>> {
@@ -117,6 +125,8 @@ pub fn all() -> Vec<Arc<dyn Workload>> {
         Arc::new(leases::Leases),
         Arc::new(elect::Elect),
         Arc::new(publish::Publish),
+        Arc::new(standby::Standby::Serve),
+        Arc::new(standby::Standby::Lock),
         Arc::new(watch::Watch),
         Arc::new(health::Health),
         Arc::new(stranger::StrangersAtWork),
@@ -187,6 +197,16 @@ impl Stage {
     /// Returns true if the time for work is over.
     pub fn is_over(&self) -> bool {
         *self.over.borrow()
+    }
+
+    /// Returns a host name with a port that leads to node 1 alone, and the variables with which a program resolves it.
+    fn one_host_name(&self, user: &str) -> Result<(String, Vec<(String, String)>)> {
+        let folder = self.run.folder().join(format!("{user}-resolver"));
+        std::fs::create_dir(&folder).map_err(RigError::system(folder.display().to_string()))?;
+        let (host, port) = crate::node::place(&self.run, self.net.as_deref(), 1);
+        let surroundings = Surroundings::compile(&folder)?;
+        surroundings.publish("ns.test", host.parse().expect("places have IPv4 addresses"))?;
+        Ok((format!("ns.test:{port}"), surroundings.environment()))
     }
 
     /// Returns the random numbers of client `number`, which are equal for equal seeds.

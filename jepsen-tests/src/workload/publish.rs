@@ -1,5 +1,6 @@
 //! The workload `publish`: programs keep a name each with `hearth.publish` and its default `ttl`
-//! (`programs/publisher.py`). They reach every node that runs, and an outage of the cluster does not count against a
+//! (`programs/publisher.py`). They are given one host name, but reach every node that runs,
+//! and an outage of the cluster does not count against a
 //! lease. So each name must remain the registration that it first was. Nothing listens at its address, which tempts
 //! autoclean.
 
@@ -76,10 +77,10 @@ async fn publish(number: u32, family: &'static str, stage: Arc<Stage>) -> Result
         "PYRO:dead@{}:1",
         node::place(&stage.run, stage.net.as_deref(), 1).0
     );
-    let nodes: Vec<String> = stage.endpoints.iter().map(|it| it.1.to_string()).collect();
+    let (server, mut environment) = stage.one_host_name(&name)?;
     let place = stage.net.as_deref().map(|it| (it, it.place_of_programs()));
-    let environment = stage.swarm.client_environment(&stage.run);
-    let args = [family, &nodes.join(","), &name, &uri];
+    environment.extend(stage.swarm.client_environment(&stage.run));
+    let args = [family, &server, &name, &uri];
     let mut process = PUBLISHER.start_with(&stage.run, place, &name, &args, environment)?;
     let mut client = stage.client(number);
     while !stage.is_over() {
@@ -121,7 +122,7 @@ fn check(history: &[Operation], faults: &[FaultLine]) -> Verdict {
         {
             return Verdict::Violated(Violation::new(
                 name,
-                "its running publisher lost it",
+                "its running publisher lost it".to_owned(),
                 [before, look],
             ));
         }

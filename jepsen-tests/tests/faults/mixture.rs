@@ -183,7 +183,7 @@ async fn holders_keep_their_names_under_drawn_settings() {
     }
     let _alone = alone().await;
     let scratch = Scratch::new("holders");
-    let nemeses = ["kill-one", "pause-one", "halves", "isolate-leader"];
+    let nemeses = ["pause-one", "halves", "client-address", "client-firewall"];
     let verdict = run(&Options {
         nodes: 3,
         seconds: 45,
