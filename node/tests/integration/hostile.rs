@@ -5,7 +5,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
@@ -242,14 +242,15 @@ fn misbehaving_clients_harm_nobody_and_memory_stays_bounded() {
     let with_idle_kib = support::memory_kib(id, "VmRSS:");
 
     let end = Instant::now() + duration();
-    let stop = Arc::new(AtomicBool::new(false));
+    // Dropped by a failure too, after which the threads would starve the other tests.
+    let running = Arc::new(());
     let misdeed_count = Arc::new(AtomicUsize::new(0));
     let hostile: Vec<_> = (0..HOSTILE_CLIENT_COUNT)
         .map(|number| {
-            let (stop, misdeed_count) = (Arc::clone(&stop), Arc::clone(&misdeed_count));
+            let (running, misdeed_count) = (Arc::downgrade(&running), Arc::clone(&misdeed_count));
             std::thread::spawn(move || {
                 let mut rng = SmallRng::seed_from_u64(seed ^ number as u64);
-                while !stop.load(Ordering::Relaxed) {
+                while running.strong_count() > 0 {
                     // A connection that the server closes midway is a correct outcome.
                     let _ = misbehave(&mut rng, port);
                     misdeed_count.fetch_add(1, Ordering::Relaxed);
@@ -284,7 +285,7 @@ fn misbehaving_clients_harm_nobody_and_memory_stays_bounded() {
         );
         round += 1;
     }
-    stop.store(true, Ordering::Relaxed);
+    drop(running);
     for thread in hostile {
         thread.join().unwrap();
     }
