@@ -33,7 +33,7 @@ jobs:
         with:
           path: |
             ~/.cache/hearth/rocksdb
-            ~/.cache/hearth/releases
+            ~/.cache/hearth/releases/*-x86_64
           key: test-${{ hashFiles('Cargo.lock', 'scripts/build/rocksdb.sh', 'jepsen-tests/tests/releases/*/surface.txt') }}
           restore-keys: test-
       - run: git config --global --add safe.directory "$PWD"

@@ -19,9 +19,15 @@ if [ -x "$programs/hearthd" ] && [ -z "$api" ]; then
 fi
 
 echo "earlier: building $1, once, into $programs" >&2
+# The releases share their compiled dependencies, one build at a time. Cargo tells their own crates apart only by the times
+# of the files, so each tree is extracted with the present time, and the checkout's build directory is not used.
+shared=$(dirname "$programs")/build
+mkdir -p "$shared"
+exec 9> "$shared/lock"
+flock 9
 source=$(mktemp -d)
 trap 'rm -rf "$source"' EXIT
-git archive "$commit" | tar --extract --directory "$source"
+git archive "$commit" | tar --extract --touch --directory "$source"
 cd "$source"
 # Today's way to build, which is faster: the profiles, and RocksDB in the version of that commit from the cache.
 sed -i '/^\[profile/,$d' Cargo.toml
@@ -31,9 +37,10 @@ if [ -z "${ROCKSDB_LIB_DIR:-}" ]; then
     ROCKSDB_LIB_DIR=$(scripts/build/rocksdb.sh)
     export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1
 fi
-# In the checkout's build directory, cargo would take the crates of one tree for those of the other.
-export CARGO_TARGET_DIR=$source/target CARGO_BUILD_BUILD_DIR=$source/target CARGO_INCREMENTAL=0 CFLAGS=${CFLAGS:--g0}
+export CARGO_TARGET_DIR=$source/target CARGO_BUILD_BUILD_DIR=$shared CARGO_INCREMENTAL=0 CFLAGS=${CFLAGS:--g0}
 packages=(--package hearth-node --package hearth-cli)
+# Optimising hearth-raft takes longer than all tests of these programs.
+packages+=(--config profile.dev.package.hearth-raft.opt-level=0 --config profile.dev.package.hearth-raft.codegen-units=16)
 build() { cargo "$@" --quiet --locked "${packages[@]}" 2> log || { cat log >&2 && exit 1; }; }
 build build
 mkdir -p "$programs"

@@ -88,7 +88,11 @@ class Crate:
             one.get("lifetime") or (one["const"]["expr"] if "const" in one else self.type(one["type"]))
             for one in angled["args"]
         ]
-        parts += [f"{one['name']} = {self.type(one['binding']['equality']['type'])}" for one in angled["constraints"]]
+        for one in angled["constraints"]:
+            if "equality" in one["binding"]:
+                parts.append(f"{one['name']} = {self.type(one['binding']['equality']['type'])}")
+            else:
+                parts.append(f"{one['name']}: {self.bounds(one['binding']['constraint'])}")
         return f"<{', '.join(parts)}>" if parts else ""
 
     def bounds(self, bounds: Json) -> str:
@@ -197,7 +201,11 @@ class Crate:
     def of_impl(self, impl: Json) -> Iterator[str]:
         if impl["blanket_impl"] or impl["is_negative"]:
             return
-        self.own_type = self.type(impl["for"])
+        try:
+            self.own_type = self.type(impl["for"])
+        except UnnamedError:
+            # A conversion into the type of a dependency.
+            return
         if impl["trait"] is None:
             for item in map(self.item, impl["items"]):
                 member = f"<{self.own_type}>::{item['name']}"

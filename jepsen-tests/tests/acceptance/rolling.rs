@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hearth_jepsen_tests::client::Recorder;
+use hearth_cli::{ClientError, Record, Registry};
+use hearth_jepsen_tests::client::{Client, NO_ADDRESS, Recorder};
 use hearth_jepsen_tests::cluster::{Cluster, RECOVERY_TIMEOUT};
 use hearth_jepsen_tests::load::{Load, Pattern, failures, longest_gap};
 use hearth_jepsen_tests::node::Settings;
@@ -82,6 +83,7 @@ async fn a_cluster_of_the_previous_build_is_upgraded_node_by_node() {
         programs::PREVIOUS_BIN_DIR
     )));
     let _alone = alone().await;
+    let mut lease_release_count = 0;
     for folder in previous {
         eprintln!("from {}", folder.display());
         let new = Settings::new().unwrap();
@@ -89,6 +91,62 @@ async fn a_cluster_of_the_previous_build_is_upgraded_node_by_node() {
         old.programs = folder;
         let mut cluster = Cluster::found("upgrade", 5, old).await.unwrap();
         cluster.settings().programs = new.programs.clone();
-        restart_all(&mut cluster, 1, Some(&new)).await;
+        let mut client = Client::new(0, cluster.endpoints(), &Arc::default());
+        // The first two releases have no leases.
+        if cluster
+            .nsctl(1, &["lease", "grant", "2"])
+            .await
+            .unwrap()
+            .code
+            != Some(0)
+        {
+            restart_all(&mut cluster, 1, Some(&new)).await;
+            continue;
+        }
+        let held = hold(&mut client, "held").await.unwrap();
+        let mut tokens = vec![held.fencing_token().unwrap()];
+        tokio::select! {
+            () = restart_all(&mut cluster, 1, Some(&new)) => {}
+            () = keep(&mut client, &held, &mut tokens) => {}
+        }
+        client.move_on();
+        let last = hold(&mut client, "turns").await.unwrap();
+        tokens.extend(last.fencing_token());
+        assert!(tokens.is_sorted_by(|one, other| one < other), "{tokens:?}");
+        let now = Registry::on(client.connection().await.unwrap())
+            .get("held")
+            .await;
+        assert_eq!(now.unwrap().fencing_token(), held.fencing_token());
+        lease_release_count += 1;
+    }
+    figure(format!(
+        "a term outlasted the upgrade from {lease_release_count} releases"
+    ));
+}
+
+async fn hold(client: &mut Client, name: &str) -> Result<Record, ClientError> {
+    let mut registry = Registry::on(client.connection().await?);
+    let lease = registry.grant_lease(Duration::from_secs(10)).await?;
+    registry
+        .register(name, NO_ADDRESS, &[], Some(&lease), None)
+        .await
+}
+
+/// Renews a lease and takes new tokens, at old and new nodes in turn.
+async fn keep(client: &mut Client, held: &Record, tokens: &mut Vec<u64>) {
+    loop {
+        client.move_on();
+        let round = async {
+            let lease = held.lease.as_deref().unwrap_or_default();
+            Registry::on(client.connection().await?)
+                .renew_lease(lease)
+                .await?;
+            hold(client, "turns").await
+        };
+        match round.await {
+            Ok(record) => tokens.extend(record.fencing_token()),
+            Err(error) => assert!(error.is_communication(), "{error}"),
+        }
+        tokio::time::sleep(Duration::from_millis(300)).await;
     }
 }

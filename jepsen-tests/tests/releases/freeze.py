@@ -13,6 +13,7 @@ import re
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 import surface
@@ -59,6 +60,19 @@ def store(release: Installation, facts: set[str], folder: Path) -> None:
         (folder / "cluster" / "names.json").write_text(json.dumps(servers[2].names(), indent=1))
 
 
+def store_leases(release: Installation, folder: Path) -> None:
+    """Lets the release store leases and health marks, and kills it."""
+    options = ("-s", f"rocksdb:{folder}/leases", "--health-check", "tcp")
+    with release.server(*options) as server, server.proxy("Hearth.Registry") as registry:
+        lease = registry.grant_lease(3600)
+        for name, held_by in {"a": lease, "b": lease, "c": registry.grant_lease(600), "plain": None}.items():
+            registry.register(name, "PYRO:dead@127.0.0.1:1", ["pool"], held_by)
+        while registry.get("a")["health"] != "unhealthy":
+            time.sleep(0.1)
+        (folder / "leases.json").write_text(json.dumps(registry.find()["names"], indent=1))
+        release.nsctl(server, "snapshot", "save", f"{folder}/leases.snapshot")
+
+
 def main() -> None:
     (commit,) = sys.argv[1:]
     target = HERE / commit
@@ -81,6 +95,8 @@ def main() -> None:
         facts.update(f"variable hearthd {name}" for name in re.findall(r'"(HEARTH_[A-Z_]+)"', code))
         (target / "surface.txt").write_text("".join(f"{fact}\n" for fact in sorted(facts)))
         store(release, facts, data)
+        if "command nsctl lease grant" in facts:
+            store_leases(release, data)
         # RocksDB's own log has the paths and the name of the machine, and is not read again.
         pack = ["tar", "--create", "--xz", "--sort=name", "--owner=0", "--group=0", "--exclude=LOG", "--exclude=LOG.*"]
         subprocess.run([*pack, "--file", str(target / "data.tar.xz"), "."], cwd=data, check=True)

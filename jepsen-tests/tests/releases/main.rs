@@ -21,6 +21,11 @@ mod release_f65d5bb {
 }
 
 #[allow(warnings, clippy::all)]
+mod release_c15e71a {
+    include!("c15e71a/api.rs");
+}
+
+#[allow(warnings, clippy::all)]
 #[rustfmt::skip]
 #[path = "f65d5bb/own_event_loop.rs"]
 mod own_event_loop_f65d5bb;

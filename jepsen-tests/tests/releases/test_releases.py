@@ -108,3 +108,22 @@ def test_an_export_is_imported(data):
     with TODAY.server() as server:
         TODAY.nsctl(server, "import", f"{data}/export.jsonl")
         assert sorted(server.names()) == sorted(names(data))
+
+
+@releases_with("leases.json")
+@pytest.mark.parametrize("directory", ["leases", "restored"])
+def test_leases_and_health_marks_stay_and_tokens_grow(data, directory):
+    stored = json.loads((data / "leases.json").read_text())
+    storage = ("-s", f"rocksdb:{data}/{directory}")
+    if directory == "restored":
+        TODAY.run("hearthd", "restore", f"{data}/leases.snapshot", *storage, check=True)
+    with TODAY.server(*storage, "--health-check", "tcp") as server, server.proxy("Hearth.Registry") as registry:
+        # A restore drops the marks.
+        for key in ("name", "uri", "lease", *(("health", "health_since") if directory == "leases" else ())):
+            assert [it[key] for it in registry.find()["names"]] == [it[key] for it in stored]
+        lease = stored[0]["lease"]
+        assert registry.renew_lease(lease) == 3600
+        index, position = map(int, stored[2]["revision"].split("."))
+        assert int(registry.register("new", "PYRONAME:a", None, lease)["token"]) > index * 1000 + position
+        assert registry.revoke_lease(lease) == 3
+    TODAY.run("hearthd", "verify", *storage, check=True)
