@@ -10,11 +10,12 @@ archive=$cache/$(cat Cargo.lock Cargo.toml .cargo/tests.toml | cksum | cut -d ' 
 case ${1:-} in
     restore) [ -e target ] || [ ! -f "$archive" ] || tar --extract --file "$archive" ;;
     save)
-        if [ ! -f "$archive" ] && [ -d target/release/deps ]; then
+        if [ -d target/release/deps ]; then
+            shopt -s nullglob
             rm -rf "$cache"
             mkdir -p "$cache"
             tar --create --format=posix --file "$cache/partial" --exclude='*hearth[-_]*' --exclude='*base2histogram*' \
-                target/CACHEDIR.TAG target/release/{.fingerprint,build,deps/lib*,deps/*.d}
+                target/CACHEDIR.* target/{,*-linux-gnu/}release/{.fingerprint,build,deps/lib*,deps/*.d}
             mv "$cache/partial" "$archive"
         fi
         ;;
