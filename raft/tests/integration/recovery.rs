@@ -296,6 +296,7 @@ async fn a_node_of_the_old_cluster_does_not_meet_the_recovered_one() {
     let survivor = folder(&cluster.nodes[&1].config);
     Recovery::open(&survivor).unwrap().carry_out().unwrap();
     cluster.start(1).await;
+    cluster.register(1, "new").await;
     // The other two are a majority of the old cluster and continue it.
     let starts = [2, 3].map(|id| (id, cluster.spawn(id)));
     for (id, start) in starts {
@@ -303,7 +304,14 @@ async fn a_node_of_the_old_cluster_does_not_meet_the_recovered_one() {
         cluster.nodes.get_mut(&id).unwrap().replica = Some(replica);
     }
     cluster.register(2, "old").await;
-    cluster.register(1, "new").await;
+    support::until("the recovered node refuses writes", || async {
+        let late = support::register("late");
+        match cluster.node(1).write(late, support::soon()).await {
+            Err(error) if error.to_string().contains("another registry") => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    })
+    .await;
     assert!(!found(cluster.node(1), "old").await);
     assert!(!found(cluster.node(3), "new").await);
     cluster.shutdown().await;
