@@ -3,10 +3,10 @@
 mod add;
 mod cells;
 mod health;
-mod init;
 mod members;
 mod promote;
 mod remove;
+mod setup;
 mod status;
 mod transfer_leader;
 mod which;
@@ -41,7 +41,7 @@ pub(crate) struct ClusterCommand {
 
 #[derive(Debug, Subcommand)]
 enum Subject {
-    Init(init::Init),
+    Init(setup::Init),
     Status(status::Status),
     Health(health::Health),
     Members(members::Members),

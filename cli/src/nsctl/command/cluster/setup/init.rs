@@ -1,21 +1,15 @@
 //! The `cluster init` command: writes the files with which the nodes of a cluster start. It contacts no server.
 
-mod contents;
-mod directory;
-mod node;
-mod plan;
-mod steps;
-
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use clap::Args;
 use hearth_text::TextFile;
 
-use self::contents::{ACCESS, CA, CLUSTER_KEY, Shared};
-use self::node::{ADMIN, Host, Node, invalid};
-use self::plan::{HealthCheck, PLAN, Plan};
-use self::steps::Steps;
+use super::contents::{ACCESS, CA, CLUSTER_KEY, Shared};
+use super::node::{ADMIN, Host, Node, invalid};
+use super::plan::{HealthCheck, PLAN, Plan};
+use super::steps::Steps;
 use crate::nsctl::command::certs::{Authority, Pair};
 use crate::nsctl::exit_code::{EXIT_CONFLICT, EXIT_FAILED};
 use crate::nsctl::failure::Failure;
