@@ -30,7 +30,8 @@ services:
     environment: *settings
     healthcheck: {test: [CMD, hearthd, probe, "alpha:9093"], interval: 10s}
     volumes: ["alpha:/var/lib/hearth"]
-    ports: ["9090:9090", "127.0.0.1:9093:9093"]
+    # A port that is published on all addresses bypasses ufw, and these nodes have no access rules.
+    ports: ["127.0.0.1:9090:9090", "127.0.0.1:9093:9093"]
   beta:
     <<: *node
     depends_on: [alpha]

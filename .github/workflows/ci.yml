@@ -21,15 +21,15 @@ jobs:
       # The tests make network namespaces and mount file systems.
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           # The earlier releases are built from the history.
           fetch-depth: 0
-      - uses: actions/setup-go@v5 # For actionlint.
+      - uses: actions/setup-go@v6 # For actionlint.
         with:
           go-version: stable
           cache: false
-      - uses: actions/cache@v4
+      - uses: actions/cache@v5
         with:
           path: |
             ~/.cache/hearth/rocksdb

@@ -80,7 +80,8 @@ spec:
                 matchLabels: {app: hearth}
       containers:
         - name: hearthd
-          image: hearth
+          image: hearth:0.1.0
+          imagePullPolicy: IfNotPresent
           command: [hearthd]
           env:
             # The founders of the cluster.

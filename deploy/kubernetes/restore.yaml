@@ -26,7 +26,8 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: restore
-      image: hearth
+      image: hearth:0.1.0
+      imagePullPolicy: IfNotPresent
       command: [hearthd, restore, "-", -s, "rocksdb:/var/lib/hearth/names"]
       stdin: true
       stdinOnce: true
