@@ -7,6 +7,7 @@
 //! This file has the schedule and the alarms. `folder` has the files, `retention` decides which of them stay, and `loss`
 //! notices a registry that has begun without the names of its predecessor.
 
+mod early;
 mod folder;
 mod loss;
 mod retention;
@@ -20,11 +21,12 @@ use std::time::{Duration, Instant, SystemTime};
 
 use hearth_raft::Replica;
 use hearth_raft::offline::OfflineError;
-use hearth_storage::{Answer, Query};
+use hearth_storage::{Answer, EventId, Query};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::watch;
 
+use self::early::Early;
 use self::folder::Folder;
 use self::loss::{Loss, LossWatch};
 use crate::config::{BackupConfig, NodeConfig, StorageLocation};
@@ -132,6 +134,8 @@ pub(crate) fn keep(
         replica,
         started: SystemTime::now(),
         latest: None,
+        early: Early::default(),
+        seen: None,
         failure: None,
         loss: None,
         is_withheld: false,
@@ -176,8 +180,8 @@ impl Shelf {
         loss
     }
 
-    /// Logs the snapshots of other registries, and returns the time of the newest of all.
-    fn survey(&self, now: SystemTime) -> Option<SystemTime> {
+    /// Logs the snapshots of other registries, and returns the time of the newest of all, and the extra schedule.
+    fn survey(&self, now: SystemTime) -> (Option<SystemTime>, Early) {
         let saved = self.folder.saved(now);
         let mut others = saved.iter().filter(|saved| saved.registry != self.registry);
         if let Some(newest) = others.next_back() {
@@ -188,7 +192,10 @@ impl Shelf {
                 "found snapshots of an earlier registry (another cluster id); the last one with names stays"
             );
         }
-        saved.last().map(|newest| newest.time.min(now))
+        (
+            saved.last().map(|newest| newest.time.min(now)),
+            Early::after(&saved),
+        )
     }
 }
 
@@ -200,6 +207,9 @@ struct Backups {
     started: SystemTime,
     /// The time of the newest complete snapshot.
     latest: Option<SystemTime>,
+    early: Early,
+    /// The last change of the registry before the last attempt, or at the start.
+    seen: Option<EventId>,
     /// The error of the last attempt.
     failure: Option<String>,
     /// The names that an earlier registry had, and this one lacks.
@@ -222,6 +232,7 @@ impl Backups {
             }
             let begun = Instant::now();
             let taken = SystemTime::now();
+            self.seen = self.replica.latest_event().ok();
             let saved = self.save(taken, &mut stopped).await;
             wait = match self.end(taken, saved) {
                 true => self.every.saturating_sub(begun.elapsed()),
@@ -234,7 +245,13 @@ impl Backups {
         let (shelf, started) = (self.shelf.clone(), self.started);
         let open = move || shelf.folder.open().map(|()| shelf.survey(started));
         // An error shows again in the first snapshot, which reports it.
-        self.latest = self.attend(off_reactor(open)).await.unwrap_or_default();
+        (self.latest, self.early) = self.attend(off_reactor(open)).await.unwrap_or_default();
+        // A restart alone is no reason to displace a snapshot with names.
+        self.seen = self
+            .replica
+            .latest_event()
+            .ok()
+            .filter(|_| self.early.has_begun());
         let _ = self.tidy().await;
     }
 
@@ -250,7 +267,26 @@ impl Backups {
             }
             wait = wait.saturating_sub(begun.elapsed());
         }
-        tokio::time::sleep(wait).await;
+        let _ = tokio::time::timeout(wait, self.early_turn()).await;
+    }
+
+    /// Resolves when a new registry has changed, and an extra snapshot is due.
+    async fn early_turn(&self) {
+        let is_well = self.failure.is_none() && self.loss.is_none();
+        let Some(latest) = self
+            .latest
+            .filter(|it| is_well && self.early.gap(*it) < self.every)
+        else {
+            return std::future::pending().await;
+        };
+        let age = latest.elapsed().unwrap_or_default();
+        tokio::time::sleep(self.early.gap(latest).saturating_sub(age)).await;
+        loop {
+            tokio::time::sleep(JITTER_MAX).await;
+            if self.replica.is_ready() && self.replica.latest_event().ok() != self.seen {
+                return;
+            }
+        }
     }
 
     /// Claims the directory, removes old snapshots, and reports a loss.
@@ -299,6 +335,7 @@ impl Backups {
         // The state on disk is in use until this work has noticed that the node stops.
         let (path, loss) = self.attend(off_reactor(work)).await?;
         self.loss = loss;
+        self.early.note(taken, name_count);
         Ok(path)
     }
 
