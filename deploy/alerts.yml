@@ -45,6 +45,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has met a node of another registry"
 
+      - alert: HearthMembersDiffer
+        expr: max by (host, setting) (hearth_member_differs) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.host }} differs from the other members in {{ $labels.setting }}"
+
       - alert: HearthNodeIsACopy
         expr: hearth_alarms{source="members"} > 0
         labels: {severity: critical}

@@ -75,3 +75,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations: {summary: "Daemons behind registered names that fail their health checks: 2"}
+
+  - name: a forgotten host is reported once, and a change that is under way is not
+    interval: 1m
+    input_series:
+      - {series: 'hearth_member_differs{instance="alpha:9093",host="gamma",setting="access"}', values: "1x20"}
+      - {series: 'hearth_member_differs{instance="beta:9093",host="gamma",setting="access"}', values: "1x20"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: HearthMembersDiffer, exp_alerts: []}
+      - eval_time: 12m
+        alertname: HearthMembersDiffer
+        exp_alerts:
+          - exp_labels: {severity: critical, host: gamma, setting: access}
+            exp_annotations: {summary: "gamma differs from the other members in access"}

@@ -309,7 +309,7 @@ impl ClusterKeys {
     }
 
     /// Returns the key of [`Self::set_fallback`], while it is accepted.
-    pub(crate) fn fallback(&self) -> Option<Key> {
+    pub fn fallback(&self) -> Option<Arc<[u8]>> {
         let key = self.fallback.read().clone()?;
         self.all().contains(&key).then_some(key)
     }

@@ -36,6 +36,14 @@ pub fn proves(key: &[u8], cluster_id: &str, nonce: &str, proof: &str) -> bool {
     proof.is_some_and(|proof| mac(key, cluster_id, nonce).verify_slice(&proof).is_ok())
 }
 
+/// Returns a short text that identifies `key` within one cluster. It is not a proof: no challenge has this nonce.
+pub fn fingerprint(key: &[u8], cluster_id: &str) -> String {
+    proof(key, cluster_id, "fingerprint")
+        .chars()
+        .take(16)
+        .collect()
+}
+
 /// Returns the keys in the content of a key file: one key a line, without surrounding white space, the
 /// preferred key first. Empty lines, lines that begin with `#` and a byte order mark are skipped. A file that is not
 /// UTF-8 text is one key.

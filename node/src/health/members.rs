@@ -1,8 +1,8 @@
 //! The questions between nodes: for their settings, and for their opinion of daemons.
 //!
 //! A question is a [`Question`] in JSON. The answer is [`Settings`], or a list with an [`Outcome`] for each daemon; it is
-//! empty if the question cannot be read. A replica has one handler of questions, so [`answer`] also serves that about
-//! loopback URIs.
+//! empty if the question cannot be read. A replica has one handler of questions, so [`answer`] also serves those about
+//! loopback URIs and enforced settings.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -20,8 +20,8 @@ use super::alarms::Topic;
 use super::{Context, ROLE_INTERVAL};
 use crate::config::{HealthCheck, HealthConfig};
 use crate::probe::{CHECK_COUNT_MAX, Outcome, Plan, patiently};
-use crate::service::addresses;
 use crate::service::health::{Address, Health, object_target};
+use crate::service::{addresses, enforced};
 
 /// Time between two comparisons of the settings, and the longest time that one waits for an answer.
 const SETTINGS_INTERVAL: Duration = Duration::from_secs(2);
@@ -103,6 +103,9 @@ pub(super) fn answer(context: &Arc<Context>) {
                 }
                 (Some(context), _) if question == addresses::QUESTION => {
                     Ok(context.service.addresses_answer())
+                }
+                (Some(context), _) if question == enforced::QUESTION => {
+                    Ok(context.service.enforced_answer())
                 }
                 _ => Ok(Vec::new()),
             };

@@ -68,6 +68,7 @@ pub(crate) fn run(
             _ = shutdown.wait_for(|stop| *stop) => {}
             never = context.take_turns() => match never {},
             never = context.count_unhealthy() => match never {},
+            never = context.service.compare_members() => match never {},
             never = members::compare_settings(&context) => match never {},
         }
     }

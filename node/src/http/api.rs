@@ -120,6 +120,7 @@ fn page_request(query: Option<&str>) -> Result<PageRequest, Problem> {
         "metadata_any",
         "health",
         "loopback",
+        "stale",
         "limit",
         "after",
     ];
@@ -137,6 +138,7 @@ fn page_request(query: Option<&str>) -> Result<PageRequest, Problem> {
         regex: parameters.one("regex")?,
         health: health.transpose().map_err(ServiceError::Invalid)?,
         loopback: parameters.flag("loopback")?,
+        stale: parameters.flag("stale")?,
         limit: parameters.count("limit")?,
         after: parameters.one("after")?,
     })
@@ -155,6 +157,7 @@ fn page_request(query: Option<&str>) -> Result<PageRequest, Problem> {
         ("health" = Option<Health>, Query, description = "The state that the name must have"),
         ("loopback" = Option<bool>, Query, description = "True for only the names whose URI has a loopback address although they were \
             registered from another machine"),
+        ("stale" = Option<bool>, Query, description = "True for this node's own copy, which needs no majority and may be old"),
         ("limit" = Option<u16>, Query, minimum = 1, maximum = 1000, description = "Maximum number of names on the page; by default 100"),
         ("after" = Option<String>, Query, description = "`next` of the page before")),
     responses((status = 200, description = "A page", body = NamePage)))]

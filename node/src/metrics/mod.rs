@@ -117,6 +117,8 @@ pub(crate) struct Numbers {
     /// Empty unless this node runs the health checks.
     pub(crate) census: Mutex<Census>,
     pub(crate) unhealthy_daemons: Gauge,
+    /// The setting and the host of each member that differs from the others.
+    pub(crate) differing: Mutex<std::collections::BTreeSet<(&'static str, String)>>,
     is_guarded: AtomicBool,
     watchers: Gauge,
     waits: Gauge,

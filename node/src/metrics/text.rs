@@ -176,6 +176,12 @@ impl Scrape {
             "1 while the guard keeps names because most checks fail, otherwise 0",
             Some(u64::from(numbers.is_guarded.load(Ordering::Relaxed))),
         )?;
+        let differing = numbers.differing.lock().clone().into_iter();
+        out.gauges(
+            "hearth_member_differs",
+            "1 for each host whose access rules, client TLS or cluster keys differ from the others'; only voters have this",
+            differing.map(|(setting, host)| ([("host", host), ("setting", setting.to_owned())], 1_u64)),
+        )?;
         let alarms = self.replica.alarm_counts.iter();
         out.gauges(
             "hearth_alarms",

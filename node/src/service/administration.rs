@@ -15,14 +15,15 @@ use super::{Caller, Deed, Service, ServiceError};
 const CHANGE_DEADLINE: Duration = Duration::from_secs(10);
 
 impl Service {
-    /// Returns a nonce for [`Self::authorize`].
-    pub(crate) fn challenge(&self, caller: &mut Caller) -> Result<String, ServiceError> {
+    /// Returns a nonce for [`Self::authorize`], and the cluster id: the caller may have no right to read it yet.
+    pub(crate) fn challenge(&self, caller: &mut Caller) -> Result<(String, String), ServiceError> {
         if self.config.cluster_keys.is_empty() {
             let reason = "this node has no cluster key (--cluster-key-file) to prove; connect to localhost on its own machine";
             return Err(ServiceError::Denied(reason.to_owned()));
         }
         let nonce = caller.challenge().map(str::to_owned);
-        nonce.ok_or_else(|| ServiceError::Denied(ProofError::TooMany.to_string()))
+        let nonce = nonce.ok_or_else(|| ServiceError::Denied(ProofError::TooMany.to_string()))?;
+        Ok((nonce, self.replica.cluster_id()?))
     }
 
     /// Checks the proof of a cluster key for the caller's open challenge.

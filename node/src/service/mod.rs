@@ -17,6 +17,7 @@
 
 pub(crate) mod addresses;
 pub(crate) mod audit;
+pub(crate) mod enforced;
 pub(crate) mod health;
 pub(crate) mod leases;
 pub(crate) mod snapshot_file;
@@ -47,6 +48,7 @@ mod status;
 mod timeline;
 mod turns;
 mod upkeep;
+mod verdict;
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -54,7 +56,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use hearth_raft::{ClusterKeys, ClusterStatus, Replica};
+use hearth_raft::{ClusterKeys, Replica};
 
 pub(crate) use self::audit::Deed;
 pub(crate) use self::caller::{Caller, Host, Peer, Via};
@@ -123,7 +125,7 @@ pub(crate) struct Service {
     gate: Gate,
     snapshots: Arc<Snapshots>,
     /// The last status of the cluster, and the time when the nodes gave it.
-    report: tokio::sync::Mutex<Option<(Instant, ClusterStatus)>>,
+    report: tokio::sync::Mutex<Option<(Instant, verdict::Survey)>>,
     timeline: Arc<Timeline>,
     hub: watch::Hub,
     health: health::Board,

@@ -42,6 +42,8 @@ pub(crate) struct PageRequest {
     pub(crate) health: Option<Health>,
     /// True for only the names with a loopback URI that were registered from another machine.
     pub(crate) loopback: bool,
+    /// True to read this node's own copy without asking a majority.
+    pub(crate) stale: bool,
     /// The number of names.
     pub(crate) limit: Option<i64>,
     /// `next` of the page before.
@@ -150,7 +152,9 @@ impl Reader<'_> {
         check_tag_count("metadata_all", &request.selection.tags_all)?;
         check_tag_count("metadata_any", &request.selection.tags_any)?;
         let search = request.read_search()?;
-        self.service.read_point().await?;
+        if !request.stale {
+            self.service.read_point().await?;
+        }
         let origins = match request.loopback {
             true => Some(self.service.loopback_origins().await),
             false => None,

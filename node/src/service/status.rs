@@ -2,14 +2,15 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use hearth_raft::{ClusterStatus, MemberStatus};
+use hearth_raft::MemberStatus;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::enforced::Enforced;
 use super::health::HealthSummary;
-use super::reads::ReadPolicy;
 use super::revisions::Revisions;
 use super::timeline::rfc3339;
+use super::verdict::{Health, Survey};
 use super::{Directions, Reader, ServiceError};
 
 /// The longest time that each of the other nodes may take to report its status.
@@ -75,6 +76,7 @@ struct Member {
     alarms: Vec<String>,
     reachable: bool,
     error: Option<String>,
+    enforces: Option<Enforced>,
 }
 
 /// A node, as the membership has it.
@@ -84,21 +86,6 @@ pub(crate) struct Membership {
     peer_addr: String,
     voter: bool,
     promotes_itself: bool,
-}
-
-/// The problems that this node knows of
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Health {
-    healthy: bool,
-    ready: bool,
-    #[schema(required)]
-    leader: Option<u64>,
-    alarms: Vec<String>,
-    reason: String,
-    voters: usize,
-    voters_ready: usize,
-    /// The number of further voters that may fail
-    may_fail: usize,
 }
 
 impl Reader<'_> {
@@ -116,14 +103,21 @@ impl Reader<'_> {
 
     /// Asks all nodes for their status.
     pub(crate) async fn status(self) -> Result<Status, ServiceError> {
-        let status = self.ask_all().await?;
-        Ok(Status::new(status, self.service.health_summary()))
+        let (survey, shows_keys) = (
+            self.ask_all().await?,
+            self.caller.identity().has_cluster_key,
+        );
+        Ok(Status::new(
+            &survey,
+            self.service.health_summary(),
+            shows_keys,
+        ))
     }
 
     /// Asks all nodes for their status, and judges it.
     pub(crate) async fn health(self) -> Result<Health, ServiceError> {
-        let (status, service) = (self.ask_all().await?, self.service);
-        Ok(health(&status, service.replica.is_ready(), &service.reads))
+        let (survey, service) = (self.ask_all().await?, self.service);
+        Ok(survey.health(service.replica.is_ready(), &service.reads))
     }
 
     /// Returns status and health together, for pages that ask again and again. Requests that come at about the same time
@@ -131,24 +125,25 @@ impl Reader<'_> {
     pub(crate) async fn report(self) -> Result<ClusterReport, ServiceError> {
         let (service, replica) = (self.service, &self.service.replica);
         let mut last = service.report.lock().await;
-        let status = match &*last {
-            Some((made, status)) if made.elapsed() < REPORT_DURATION_MAX => status.clone(),
+        let survey = match &*last {
+            Some((made, survey)) if made.elapsed() < REPORT_DURATION_MAX => survey.clone(),
             _ => {
-                let status = self.ask_all().await?;
-                *last = Some((Instant::now(), status.clone()));
-                status
+                let survey = self.ask_all().await?;
+                *last = Some((Instant::now(), survey.clone()));
+                survey
             }
         };
         drop(last);
+        let status = Status::new(&survey, service.health_summary(), false);
         Ok(ClusterReport {
-            health: health(&status, replica.is_ready(), &service.reads),
-            name_health: service.health_summary(),
-            cluster: status.cluster_name,
+            health: survey.health(replica.is_ready(), &service.reads),
+            name_health: status.name_health,
+            cluster: status.cluster,
             cluster_id: status.cluster_id,
             answered_by: status.answered_by,
             leader: status.leader,
             term: status.term,
-            members: status.members.into_iter().map(Member::from).collect(),
+            members: status.members,
             revision: Revisions::of(replica).id(replica.latest_event()?),
             reads: service.read_mode().as_str(),
             now: rfc3339(SystemTime::now()),
@@ -156,21 +151,40 @@ impl Reader<'_> {
         })
     }
 
-    async fn ask_all(self) -> Result<ClusterStatus, ServiceError> {
-        Ok(self.service.replica.cluster_status(STATUS_TIMEOUT).await?)
+    async fn ask_all(self) -> Result<Survey, ServiceError> {
+        let (status, enforcers) = tokio::join!(
+            self.service.replica.cluster_status(STATUS_TIMEOUT),
+            self.service.enforcers(STATUS_TIMEOUT)
+        );
+        Ok(Survey {
+            status: status?,
+            enforcers,
+        })
     }
 }
 
 impl Status {
-    fn new(status: ClusterStatus, name_health: HealthSummary) -> Self {
+    /// `shows_keys` includes the fingerprints of the keys, with which a reader could test guesses.
+    fn new(survey: &Survey, name_health: HealthSummary, shows_keys: bool) -> Self {
+        let status = survey.status.clone();
+        let member = |status: MemberStatus| {
+            let mut enforces = survey.enforced_by(status.member.id).cloned();
+            if let Some(enforced) = enforces.as_mut().filter(|_| !shows_keys) {
+                enforced.keys.clear();
+            }
+            Member {
+                enforces,
+                ..status.into()
+            }
+        };
         Self {
             name_health,
             cluster: status.cluster_name,
             cluster_id: status.cluster_id,
             answered_by: status.answered_by,
-            leader: status.leader,
+            leader: survey.leader(),
             term: status.term,
-            members: status.members.into_iter().map(Member::from).collect(),
+            members: status.members.into_iter().map(member).collect(),
         }
     }
 }
@@ -206,94 +220,39 @@ impl From<MemberStatus> for Member {
             alarms: report.map_or_else(Vec::new, |report| report.alarms.clone()),
             reachable: report.is_some(),
             error: status.unreachable,
+            enforces: None,
         }
-    }
-}
-
-/// Reports the problems of the cluster that this node knows of.
-fn health(status: &ClusterStatus, ready: bool, reads: &ReadPolicy) -> Health {
-    let mut alarms = status.alarms.clone();
-    let mut reasons = Vec::new();
-    let mut absences = Vec::new();
-    let node = status.answered_by;
-    let voters = status.members.iter().filter(|member| member.member.voter);
-    let voter_count = voters.clone().count();
-    let is_ready = |voter: &&MemberStatus| voter.report.as_ref().is_some_and(|it| it.ready);
-    let ready_count = voters.clone().filter(is_ready).count();
-    let there_count = voters.filter(|voter| voter.report.is_some()).count();
-    let needed_count = voter_count / 2 + 1;
-    // A node that loses the majority keeps its last leader, which may be itself.
-    let leader = status.leader.filter(|_| there_count >= needed_count);
-    if !ready {
-        reasons.push(match leader {
-            _ if there_count < needed_count => format!(
-                "no majority: {there_count} of {voter_count} voters can be reached, and {needed_count} are needed"
-            ),
-            Some(leader) if leader != node => {
-                format!("node {node} has not caught up with the leader, node {leader}")
-            }
-            _ => format!("node {node} has no leader yet"),
-        });
-    }
-    if reads.is_cut_off() {
-        alarms.push(format!(
-            "node {} answers from its own copy, because it reaches no majority; {} answers since its start",
-            status.answered_by,
-            reads.unconfirmed_count()
-        ));
-    }
-    for member in &status.members {
-        let id = member.member.id;
-        match (&member.report, &member.unreachable) {
-            (Some(report), _) => {
-                // Without a majority no voter is ready, and the reason is above.
-                if member.member.voter && !report.ready && ready {
-                    alarms.push(format!(
-                        "node {id} answers, but is not ready to serve: it has applied the log up to entry {}. Wait if \
-                         it has just started; otherwise read its log, and if that does not help, replace it: nsctl \
-                         cluster remove {id}, empty its data directory, and start it with --join",
-                        report.last_applied
-                    ));
-                }
-                alarms.extend(
-                    report
-                        .alarms
-                        .iter()
-                        .map(|alarm| format!("node {id}: {alarm}")),
-                );
-            }
-            (None, unreachable) => {
-                let why = unreachable.as_deref().unwrap_or("unknown reason");
-                // A host that runs Pyro programs may be switched off at night, and no quorum depends on its
-                // learner.
-                if member.member.voter {
-                    reasons.push(format!("node {id} does not answer: {why}"));
-                } else {
-                    absences.push(format!("node {id}, a learner, does not answer: {why}"));
-                }
-            }
-        }
-    }
-    reasons.extend(alarms.iter().cloned());
-    alarms.append(&mut absences);
-    Health {
-        healthy: reasons.is_empty(),
-        ready,
-        leader,
-        alarms,
-        reason: reasons.join("; "),
-        voters: voter_count,
-        voters_ready: ready_count,
-        may_fail: ready_count.saturating_sub(needed_count),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use hearth_raft::{MemberInfo, NodeReport, Role};
+    use hearth_raft::{ClusterStatus, MemberInfo, NodeReport, Role};
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::service::reads::ReadPolicy;
+
+    /// Returns a survey in which all members enforce the same.
+    fn survey(status: &ClusterStatus) -> Survey {
+        let same = Enforced {
+            access: "a".into(),
+            client_tls: "off".into(),
+            keys: vec!["k".into()],
+        };
+        let enforcers = status
+            .members
+            .iter()
+            .map(|it| (it.member.clone(), same.clone()));
+        Survey {
+            enforcers: enforcers.collect(),
+            status: status.clone(),
+        }
+    }
+
+    fn health(status: &ClusterStatus, ready: bool, reads: &ReadPolicy) -> Health {
+        survey(status).health(ready, reads)
+    }
 
     fn member_of(id: u64) -> MemberInfo {
         MemberInfo {
@@ -344,12 +303,20 @@ mod tests {
             cluster_name: "hearth".to_owned(),
             cluster_id: "ab".to_owned(),
             answered_by: 1,
-            leader: None,
+            leader: Some(2),
             term: 3,
             members,
             alarms: Vec::new(),
         };
-        let value = json!(Status::new(status, HealthSummary::default()));
+        let value = json!(Status::new(
+            &survey(&status),
+            HealthSummary::default(),
+            false
+        ));
+        assert_eq!(
+            value["members"][0]["enforces"],
+            json!({"access": "a", "client_tls": "off", "keys": []})
+        );
         assert_eq!(value["leader"], Value::Null);
         assert_eq!(value["term"], json!(3));
         let Value::Array(members) = &value["members"] else {
@@ -414,6 +381,25 @@ mod tests {
             json!(health(&status, true, &reads))["healthy"],
             Value::Bool(true)
         );
+        let mut odd = survey(&status);
+        odd.enforcers.clear();
+        odd.status.members[0].member.voter = false;
+        odd.status.members[0].report = Some(NodeReport {
+            ready: false,
+            ..report(1)
+        });
+        odd.status.members[1].report = Some(report(2));
+        let value = json!(odd.health(true, &reads));
+        assert_eq!(
+            value["reason"],
+            "node 1 (h1), node 2 (h2): the disk is nearly full"
+        );
+        for note in [
+            "(h1), a learner, runs but cannot serve",
+            "(h2) does not report",
+        ] {
+            assert!(value["alarms"].to_string().contains(note), "{value}");
+        }
         let alarm = "at log index 10 node 1 the state aa, node 2 the state bb";
         status.alarms.push(alarm.to_owned());
         let value = json!(health(&status, true, &reads));
@@ -496,8 +482,8 @@ mod tests {
         let reason = value["reason"].as_str().unwrap_or_default();
         assert_eq!(
             reason,
-            "no majority: 1 of 3 voters can be reached, and 2 are needed; node 2 does not answer: connection refused; \
-             node 3 does not answer: connection refused"
+            "no majority: 1 of 3 voters can be reached, and 2 are needed; node 2 (h2) does not answer: connection refused; \
+             node 3 (h3) does not answer: connection refused"
         );
     }
 }

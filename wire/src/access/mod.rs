@@ -51,11 +51,13 @@
 mod file;
 mod warnings;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use sha2::{Digest, Sha256};
 
 pub use file::{FILE_LEN_MAX, Mistake};
 pub use warnings::Entrances;
@@ -189,6 +191,37 @@ impl Access {
     /// All mistakes, in the order of their lines.
     pub fn parse(text: &str) -> Result<Self, Vec<Mistake>> {
         file::parse(text)
+    }
+
+    /// Returns 16 hexadecimal digits that identify these rules, whatever the comments and the layout of their file.
+    /// Nodes of different releases compare them, so the same rules must keep their digest.
+    pub fn digest(&self) -> String {
+        let mut hash = Sha256::new();
+        for rules in [&self.rules, &self.for_http().rules] {
+            for rule in rules {
+                let grant = |grant: &Grant| match grant {
+                    Grant::Write(prefix) => format!("prefix:{prefix}"),
+                    other => other.to_string(),
+                };
+                let lists: [BTreeSet<String>; 3] = [
+                    rule.who.iter().map(Who::to_string).collect(),
+                    rule.may.iter().map(grant).collect(),
+                    rule.may_not.iter().map(grant).collect(),
+                ];
+                for list in lists {
+                    list.iter()
+                        .for_each(|it| hash.update(format!("{}:{it}", it.len())));
+                    hash.update(",");
+                }
+                hash.update([u8::from(rule.is_without_key)]);
+            }
+            hash.update(";");
+        }
+        hash.finalize()
+            .iter()
+            .take(8)
+            .map(|byte| format!("{byte:02x}"))
+            .collect()
     }
 
     /// Sorts the rules of a file by their protocol.

@@ -33,7 +33,13 @@ pub(super) async fn call(
         Method::ClusterMembers => return plain(&service.reader(caller)?.members()?),
         Method::ClusterHealth => return plain(&service.reader(caller)?.health().await?),
         Method::ClusterPing => return Ok(service.confirm().await.map(|()| Value::None)?),
-        Method::ClusterChallenge => return Ok(service.challenge(caller)?.into()),
+        Method::ClusterChallenge => {
+            let (nonce, cluster_id) = service.challenge(caller)?;
+            return Ok(match arguments.flag(0, false) {
+                true => Value::List(vec![nonce.into(), cluster_id.into()]),
+                false => nonce.into(),
+            });
+        }
         Method::ClusterAuthorize => {
             let proof = text("authorize() argument proof", arguments.required(0))?;
             service.authorize(caller, &proof)?;

@@ -323,7 +323,7 @@ impl Method {
             (Self::Registered, _) => signature!("registered", 0,),
             (Self::ClusterAdd, _) => signature!("add", 0, "node_id"),
             (Self::ClusterAuthorize, _) => signature!("authorize", 1, "proof"),
-            (Self::ClusterChallenge, _) => signature!("challenge", 0,),
+            (Self::ClusterChallenge, _) => signature!("challenge", 0, "with_cluster_id"),
             (Self::ClusterHealth, _) => signature!("health", 0,),
             (Self::ClusterMembers, _) => signature!("members", 0,),
             (Self::ClusterPing, _) => signature!("ping", 0,),
