@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use hearth_tls::ServerStream;
+use hearth_tls::{Mode, ServerStream};
 #[cfg(any(target_os = "linux", target_os = "android"))]
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -86,6 +86,7 @@ impl Socket {
             Stream::Tls(stream) if stream.is_secure() => (demands_certificate
                 && !stream.has_client_certificate())
             .then_some(Lack::Certificate),
+            _ if tls?.mode() == Mode::Optional && !demands_certificate => None,
             _ => Some(Lack::Tls),
         }
     }
