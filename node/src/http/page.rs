@@ -7,7 +7,7 @@ use axum::http::{HeaderValue, Response, header};
 use sha2::{Digest, Sha256};
 
 /// The modules of the script. The last one starts the page.
-const MODULES: [&str; 15] = [
+const MODULES: [&str; 16] = [
     include_str!("page/text.js"),
     include_str!("page/commands.js"),
     include_str!("page/requests.js"),
@@ -15,6 +15,7 @@ const MODULES: [&str; 15] = [
     include_str!("page/search.js"),
     include_str!("page/list.js"),
     include_str!("page/health.js"),
+    include_str!("page/down.js"),
     include_str!("page/loopback.js"),
     include_str!("page/history.js"),
     include_str!("page/changes.js"),

@@ -1,4 +1,4 @@
-"""The names of a small laboratory, for the tests and the picture of the page."""
+"""The names of a small laboratory, for the tests of the page."""
 
 import hashlib
 

@@ -1,40 +1,61 @@
-"""Takes the picture of the page for the manual: a laboratory's names on three nodes, one of which is down.
+"""Takes pictures of the page: three nodes with 287 names, of which 15 are dead. 1366-light.png is the manual's.
 
-usage: HEARTH_BIN_DIR=target/debug ~/.cache/hearth/venv/bin/python node/tests/page/screenshot.py docs/images/page.png
+usage: HEARTH_BIN_DIR=target/release ~/.cache/hearth/venv/bin/python node/tests/page/screenshot.py DIR
 """
 
-import argparse
+import itertools
+import os
+import socket
+import subprocess
+import sys
 import tempfile
+from pathlib import Path
 
 import browser
-import lab
 import servers
 from playwright.sync_api import expect, sync_playwright
 
+# The prefix, number, host and tags of each kind of instrument. The last two hosts are down.
+KINDS = [
+    ("analysis.worker", 4, "gpu01", "worker gpu"),
+    ("camera", 12, "optics-pc", "camera usb"),
+    ("daq.channel", 192, "daq-win10", "pxie"),
+    ("optics.stage", 64, "optics-pc", "motion"),
+    ("cryo.sensor", 9, "cryo-rack", "sensor serial"),
+    ("vacuum.gauge", 6, "pump-room", "sensor"),
+]
+
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("file")
-    parser.add_argument("--size", nargs=2, type=int, default=[1060, 533], metavar=("WIDTH", "HEIGHT"))
-    parser.add_argument("--scheme", choices=["light", "dark"], default="light")
-    options = parser.parse_args()
+    if len(sys.argv) < 2:
+        sys.exit(__doc__)
+    if sys.argv[2:] != ["--isolated"]:
+        # The hosts of the picture exist only in these namespaces.
+        os.execvp("unshare", ["unshare", "-rnm", sys.executable, *sys.argv[:2], "--isolated"])
+    os.environ["HEARTH_HEALTH_CHECK"] = "tcp"
     with tempfile.TemporaryDirectory() as directory, sync_playwright() as playwright:
+        hosts = Path(directory, "hosts")
+        hosts.write_text("127.0.0.1 localhost " + " ".join(kind[2] for kind in KINDS) + "\n")
+        subprocess.run(["mount", "--bind", hosts, "/etc/hosts"], check=True)
+        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+        daemons = [socket.create_server(("127.0.0.1", port)) for port in range(4000, 4004)]
         nodes = servers.start_cluster(directory)
         try:
-            lab.register(nodes[0])
-            size = dict(zip(["width", "height"], options.size, strict=True))
-            page = browser.launch(playwright, ["--disable-lcd-text"]).new_page(
-                viewport=size, color_scheme=options.scheme
-            )
-            page.goto(nodes[0].url)
-            expect(page.locator("#node-3")).to_contain_text("✓ ready", timeout=60_000)
-            nodes[2].kill()
-            expect(page.locator("#margin")).to_have_text("2 of 3 nodes; none may fail", timeout=60_000)
-            expect(page.locator("#live")).to_have_text("live", timeout=60_000)
-            page.screenshot(path=options.file)
+            for port, (prefix, count, host, tags) in enumerate(KINDS, 4000):
+                for number in range(1, count + 1):
+                    nodes[0].register(f"{prefix}.{number}", f"PYRO:unit{number}@{host}:{port}", tags.split())
+            chromium = browser.launch(playwright, ["--disable-lcd-text"])
+            for (width, height), scheme in itertools.product([(1366, 620), (390, 800)], ["light", "dark"]):
+                page = chromium.new_page(viewport={"width": width, "height": height}, color_scheme=scheme)
+                page.goto(nodes[0].url)
+                expect(page.locator("#summary")).to_contain_text("15 of 287", timeout=60_000)
+                expect(page.locator("#live")).to_have_text("live", timeout=60_000)
+                page.screenshot(path=Path(sys.argv[1], f"{width}-{scheme}.png"))
         finally:
             for node in nodes:
                 node.kill()
+            for daemon in daemons:
+                daemon.close()
 
 
 if __name__ == "__main__":

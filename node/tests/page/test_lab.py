@@ -50,7 +50,7 @@ def test_many_names_and_their_whole_hosts_are_in_sight(node, visit, width, heigh
     page = visit.open(node.url, viewport={"width": width, "height": height})
     expect(page.locator("#count")).to_have_text(f"{lab.COUNT} names")
     expect(page.locator("#own")).to_be_visible()
-    expect(page.locator("#margin")).to_have_text("single node; it must not fail")
+    expect(page.locator("#margin")).to_have_text("single node")
     assert set(page.locator("#rows .host").all_text_contents()) == {*lab.HOSTS, "PYRONAME:camera.andor"}
     hosts = page.locator("#rows .host div > span").evaluate_all(
         "(all) => all.map((a) => [a.getBoundingClientRect().bottom, a.offsetHeight, a.scrollWidth - a.clientWidth])")

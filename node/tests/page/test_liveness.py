@@ -83,11 +83,24 @@ def test_a_row_and_its_details_follow_health_without_a_change_of_the_name(visit,
         cell, details = page.locator("#rows .health"), page.locator("dialog dl")
         expect(cell).to_contain_text("✕ unhealthy", timeout=40_000)
         expect(details).to_contain_text(re.compile(r"✕ unhealthy since \d{4}-[\d: -]+ UTC: .*refused", re.I))
+        expect(page.locator("#down")).to_contain_text("late", timeout=40_000)
         with socket.create_server(("127.0.0.1", port)):
+            expect(page.locator("#recent li").first).to_contain_text("backlate", timeout=40_000)
             expect(cell).to_contain_text("✓ healthy", timeout=40_000)
             expect(details).to_contain_text("✓ healthy")
     finally:
         checked.remove("late")
+
+
+@pytest.mark.parametrize("width", [1366, 390])
+def test_the_page_opens_with_the_names_that_are_down(visit, checked, width):
+    page = visit.open(checked.url, viewport={"width": width, "height": 768})
+    expect(page.locator("#summary")).to_have_text("✕ 29 of 31 names unhealthy", timeout=40_000)
+    expect(page.locator("#down a")).to_have_text(DEAD)
+    expect(page.locator("#down a").last).to_be_in_viewport()
+    expect(page.locator("#node-1")).to_be_hidden()
+    page.locator("#nodes summary").press("Tab")
+    expect(page.locator("#search")).to_be_focused()
 
 
 def test_health_is_readable_on_a_phone(visit, checked):

@@ -54,7 +54,7 @@ def test_the_first_page_shows_nodes_and_names(visit, node):
     expect(page.locator("#count")).to_have_text("%d names, showing 1–200" % (303 + len(HOSTILE)))
     expect(page.locator("#rows tr")).to_have_count(200)
     expect(page.locator("#node-1")).to_contain_text("ready")
-    expect(page.locator("#seen")).to_contain_text("as seen by node 1, revision")
+    expect(page.locator("#seen")).to_contain_text("as seen by node 1, term")
     expect(page.locator("#live")).to_have_text("live")
 
 
@@ -166,7 +166,7 @@ def test_hostile_names_are_text_and_open_by_exact_name(visit, node):
 
 def test_commands_are_quoted_for_a_shell(visit, node):
     page = visit.open(node.url)
-    expect(page.locator("#node-1")).to_be_visible()
+    expect(page.locator("#node-1")).to_be_attached()
     for name in ["'; rm -rf $HOME", "line\nfeed", "\u202egnp.exe", "-n", "it's \\ a `test` !"]:
         command = page.evaluate("(name) => nsctl('remove', name)", name)
         arguments = command[command.index("remove"):]
@@ -312,6 +312,8 @@ def test_a_node_dies_and_comes_back_and_a_lost_majority_comes_first(visit, tmp_p
     visit.expected = ["status of 503", "net::ERR_"]
     cluster = servers.start_cluster(str(tmp_path))
     try:
+        for name in "camera.11", "camera.2":
+            cluster[0].register(name)
         page = visit.open(cluster[0].url)
         for number in (1, 2, 3):
             expect(page.locator("#node-%d" % number)).to_contain_text("ready")
@@ -323,6 +325,10 @@ def test_a_node_dies_and_comes_back_and_a_lost_majority_comes_first(visit, tmp_p
         cluster[1].kill()
         expect(page.locator("#banner")).to_contain_text("This node has no majority")
         expect(page.locator("#margin")).to_have_text("1 of 3 nodes; no majority")
+        page.reload()
+        expect(page.locator("#list.old a.name")).to_have_text(["camera.2", "camera.11"])
+        expect(page.locator("#banner")).to_contain_text("Start node 2 (127.0.0.1) and node 3 (127.0.0.1)")
+        expect(page.locator("#banner")).to_contain_text("its own copy, and may be old")
         for node in cluster[1:]:
             node.start()
         expect(page.locator("#node-3")).to_contain_text("✓ ready")

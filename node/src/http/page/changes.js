@@ -2,6 +2,7 @@
 
 import {link, serverNow} from "./connection.js";
 import {opened} from "./details.js";
+import {noteDown} from "./down.js";
 import {RECOUNT_MS, RELIST_MS, fillRow, list, nameLink, relist, rowOf} from "./list.js";
 import {noteLoopback} from "./loopback.js";
 import {paintSoon} from "./paint.js";
@@ -33,6 +34,7 @@ export function heard(kind, message, isEarlier) {
   link.last = message.lastEventId || change.revision;
   rate.count++;
   noteLoopback(change);
+  noteDown(change);
   if (recent.length > 2 * RECENT_MAX) recent = recent.slice(-RECENT_MAX);
   opened.isOutdated ||= change.name === view.name;
   if (list && isAfter(change.revision, list.revision)) {
@@ -43,6 +45,11 @@ export function heard(kind, message, isEarlier) {
     else if (!isShown && kind !== "metadata") relist(RECOUNT_MS);
   }
   paintSoon();
+}
+
+/** Takes a change of health, which the page has seen by itself. */
+export function noteHealth(kind, name) {
+  recent = [...recent.slice(-RECENT_MAX), {kind, name, at: serverNow()}];
 }
 
 function isInWindow(name) {
@@ -89,7 +96,7 @@ export function showRecent() {
   const lines = recent.slice(-RECENT_MAX).reverse().map(({kind, name, at, note}) => {
     const time = timeOfChange(at);
     return note ? element("li", {}, element("span", {class: "warn"}, note), time) :
-      element("li", {}, element("span", {class: "what"}, KINDS[kind]), nameLink(name, kind === "remove" ? "name gone-text" : "name"), time);
+      element("li", {}, element("span", {class: "what"}, KINDS[kind] ?? kind), nameLink(name, kind === "remove" ? "name gone-text" : "name"), time);
   });
   $("recent").replaceChildren(...lines);
   const newest = recent.at(-1);

@@ -6,7 +6,7 @@ import {opened} from "./details.js";
 import {followHealth} from "./health.js";
 import {cancelRelist, keepInPlace, list, listError, load, loading, relist, rowOf} from "./list.js";
 import {countLoopback, loopback} from "./loopback.js";
-import {addresses} from "./nodes.js";
+import {addresses, labelOf} from "./nodes.js";
 import {paintSoon} from "./paint.js";
 import {ask, readEvents, setToken, token} from "./requests.js";
 import {search} from "./search.js";
@@ -20,6 +20,8 @@ export let cluster = null;
 export let clusterError = null;
 /** Difference between the clocks of server and browser in milliseconds. */
 let clockOffset = 0;
+/** True while the node can show only its own copy. */
+export const isCutOff = () => cluster?.health.ready === false;
 export const serverNow = () => Date.now() + clockOffset;
 
 /**
@@ -39,6 +41,7 @@ export async function poll() {
   clearTimeout(link.timer);
   link.isAsking = true;
   let wait = POLL_MS;
+  const wasCutOff = isCutOff();
   try {
     cluster = await ask("cluster").catch((error) => {
       // Whoever may not see the nodes may still see names.
@@ -46,6 +49,9 @@ export async function poll() {
       clusterError = error;
       return null;
     });
+    // A reading under way may be waiting for a majority.
+    if (isCutOff() !== wasCutOff && loading) loading.again();
+    else if (isCutOff() !== wasCutOff) relist(0);
     answered();
     if (!link.stream && !link.paused) wait = Math.max(100, Math.min(POLL_MS, link.streamAt - Date.now()));
   } catch (error) {
@@ -81,7 +87,7 @@ function answered() {
   if (listError && !loading) load(listError.wanted, !list);
   else if (wasLost) relist(0);
   followHealth();
-  if (!listError && !link.paused) countLoopback();
+  if (!listError && !link.paused && !isCutOff()) countLoopback();
   openStream();
 }
 
@@ -193,12 +199,12 @@ function trouble() {
   const health = cluster?.health;
   if (health && !health.ready) {
     const silent = cluster.members.filter((member) => member.voter && !member.reachable);
-    const advice = silent.length ? ` Start ${silent.map((member) => `node ${member.id}`).join(" and ")}, or repair the network between them.` : "";
+    const advice = silent.length ? ` Start ${silent.map(labelOf).join(" and ")}, or repair the network between them.` : "";
     const effect = cluster.reads === "linearizable" ? "Until then it neither looks up nor registers names." : "Until then it registers no names, and what it looks up may be old.";
     // The first reason is why the node is not ready; the others stand beside the nodes.
     const [reason] = health.reason.split("; ");
     const [, cutOff] = /^no majority: (.*)$/s.exec(reason) ?? [];
-    return [cutOff ? "This node has no majority:" : "This node is not ready:", `${cutOff ?? reason}.${advice} ${effect}`, false];
+    return [cutOff ? "This node has no majority:" : "This node is not ready:", `${cutOff ?? reason}.${advice} ${effect} The names below are its own copy, and may be old.`, false];
   }
   if (clusterError?.status === 401 && !token.text) return ["This server needs a token.", list ? `What is shown is from ${clock(list.readAt)}.` : "", false];
   if (listError) return ["The names cannot be read.", `${listError.message}. What is shown is ${list ? `from ${clock(list.readAt)}` : "not complete"}.`, true];
@@ -231,7 +237,7 @@ export function showTrouble() {
       $("banner-others").hidden = others.length === 0;
       $("banner-others").replaceChildren("Other name servers of this cluster:", ...others.slice(0, -1));
       document.body.classList.toggle("old", link.lostAt !== 0);
-      $("list").classList.toggle("old", listError !== null || (found !== null && cluster?.reads === "linearizable"));
+      $("list").classList.toggle("old", listError !== null || isCutOff());
     });
   }
   const seconds = Math.ceil((link.nextAt - Date.now()) / 1000);

@@ -1,7 +1,7 @@
 // The details of a name.
 
 import {copyButton, nsctl, python, quoted, reach} from "./commands.js";
-import {cluster} from "./connection.js";
+import {cluster, isCutOff} from "./connection.js";
 import {healthFacts} from "./health.js";
 import {historySection, leaseFacts, readHistory, readLease} from "./history.js";
 import {rowOf, tagLink} from "./list.js";
@@ -41,7 +41,7 @@ export async function showDetails(isUpdate = false) {
   if (!dialog.open) fillDetails(name, entry, entry ? "" : "Reading…");
   if (!dialog.open) dialog.showModal();
   opened.readCount++;
-  const changes = readHistory(name);
+  const changes = isCutOff() ? null : readHistory(name);
   try {
     // The first name with this prefix is the name itself. A path such as names/.. would lead elsewhere.
     const answer = await ask("names", {prefix: name, limit: 1});
@@ -50,7 +50,7 @@ export async function showDetails(isUpdate = false) {
   } catch (error) {
     note = `The server does not answer: ${error.message}`;
   }
-  const [past, lease] = await Promise.all([changes, entry?.lease ? readLease(entry.lease) : ""]);
+  const [past, lease] = await Promise.all([changes, entry?.lease && !isCutOff() ? readLease(entry.lease) : ""]);
   opened.readCount--;
   if (view.name === name) fillDetails(name, entry, note, past, lease);
 }

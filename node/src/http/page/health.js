@@ -2,6 +2,7 @@
 
 import {cluster, serverNow} from "./connection.js";
 import {opened} from "./details.js";
+import {down} from "./down.js";
 import {list, relist} from "./list.js";
 import {$, age, element, moment, number, put, say, set, shown} from "./text.js";
 import {view} from "./view.js";
@@ -11,7 +12,7 @@ const HEALTHS = {healthy: ["✓ healthy", "good"], unhealthy: ["✕ unhealthy", 
 /** The last `name_health` of the cluster. */
 let checks = null;
 
-const areChecksOn = () => checks !== null && checks.check !== "off";
+export const areChecksOn = () => checks !== null && checks.check !== "off";
 const isChecked = (entry) => entry.health === "healthy" || entry.health === "unhealthy";
 
 function healthWord(entry) {
@@ -52,6 +53,7 @@ export function followHealth() {
   // The first list may be older than the first state of the cluster.
   if (old ? old.changed === checks?.changed && old.check === checks.check : !areChecksOn()) return;
   relist(0);
+  down.isOutdated = true;
   opened.isOutdated ||= $("details").open;
   if (old && checks && old.unhealthy_daemons !== checks.unhealthy_daemons) say(`Unhealthy: ${unhealthyDaemons()}`);
 }

@@ -106,6 +106,7 @@ for (const button of $("filter").children) {
   button.addEventListener("click", () => { if (button.value !== view.health) changeFilter({health: button.value}); });
 }
 $("loopback-show").addEventListener("click", () => changeFilter({loopback: view.loopback ? "" : "true"}));
+$("down-all").addEventListener("click", () => changeFilter({health: "unhealthy"}));
 $("pause").addEventListener("click", () => pause(!link.paused));
 $("sign-in").addEventListener("submit", signIn);
 // The reload also forgets what the token has shown.

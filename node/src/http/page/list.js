@@ -7,7 +7,7 @@ import {healthCell, healthHint} from "./health.js";
 import {paintSoon} from "./paint.js";
 import {ask} from "./requests.js";
 import {hintFor, showWrong, tagSearch} from "./search.js";
-import {$, TEXT_MAX, UNKNOWN_TIME, age, element, number, put, say, set, shown} from "./text.js";
+import {$, TEXT_MAX, UNKNOWN_TIME, age, element, naturally, number, put, say, set, shown} from "./text.js";
 import {address, writeView} from "./view.js";
 
 /** Rows in the document. They are one window of the list; scrolling moves the window by half of it. */
@@ -84,6 +84,7 @@ export async function load(wanted, isNew = false) {
   loading?.abort();
   const own = loading = new AbortController();
   const began = performance.now();
+  own.again = () => load(wanted, isNew);
   own.searchesSince = isNew ? began : Infinity;
   cancelRelist();
   const take = (found) => {
@@ -176,8 +177,14 @@ function isNews(entry, old) {
   return ["lease", "health", "health_since", "health_reason", "registered_from"].some((key) => entry[key] !== old[key]);
 }
 
+/** Sorts numbers by value. The server pages by code points, so each half of a window that moves is sorted by itself. */
+function sortedRows() {
+  const halves = list.next || list.at ? [list.rows.slice(0, STEP), list.rows.slice(STEP)] : [[...list.rows]];
+  return halves.flatMap((half) => half.sort((one, other) => one.part - other.part || naturally(one.name, other.name)));
+}
+
 function showNames(isOther = false) {
-  const rows = isOther ? list.rows.slice(0, FIRST_ROWS) : list.rows;
+  const rows = sortedRows().slice(0, isOther ? FIRST_ROWS : undefined);
   const fill = () => {
     const names = new Set(rows.map((entry) => entry.name));
     for (const [name, row] of rowOf) {

@@ -3,7 +3,7 @@
 import {nsctl, ownAddress, reach} from "./commands.js";
 import {cluster, clusterError, link} from "./connection.js";
 import {commandLine} from "./details.js";
-import {list} from "./list.js";
+import {keepInPlace, list} from "./list.js";
 import {paintSoon} from "./paint.js";
 import {$, bytes, element, number, put, set} from "./text.js";
 
@@ -13,6 +13,11 @@ const NODES_MAX = 9;
 let showsAllNodes = false;
 /** The last known address of each node for clients. A node that is gone does not tell its own. */
 export const addresses = new Map();
+
+/** Names a node in a sentence, as the server does. */
+export function labelOf({id, peer_addr: peer}) {
+  return peer ? `node ${id} (${peer.replace(/:\d+$/, "")})` : `node ${id}`;
+}
 
 function stateOf(member) {
   if (!member.reachable) return ["✕ no answer", "bad"];
@@ -87,10 +92,24 @@ function showNode(member) {
   return body;
 }
 
+/** Shows the alarms that stand beside no single node, and opens the table when a problem begins. */
+function showAlarms() {
+  const {alarms, healthy} = cluster.health;
+  const beside = cluster.members.flatMap((member) => [...member.alarms, member.error]).filter(Boolean);
+  const rest = alarms.filter((alarm) => !beside.some((text) => alarm.endsWith(text)));
+  if (showAlarms.key === [healthy, ...rest].join()) return;
+  showAlarms.key = [healthy, ...rest].join();
+  keepInPlace(() => {
+    $("alarms").replaceChildren(...rest.map((alarm) => put(element("li"), `▲ ${alarm}`)));
+    $("nodes").open ||= !healthy || rest.length > 0;
+  });
+}
+
 export function showNodes() {
   set($("nodes-error"), "hidden", !clusterError);
   put($("nodes-error"), clusterError ? `The server does not show its nodes: ${clusterError.message}` : "");
   if (!cluster) return;
+  showAlarms();
   const members = [...cluster.members].sort((one, other) => one.id - other.id);
   const isListed = (member) => showsAllNodes || members.length <= NODES_MAX || member.voter || member.alarms.length > 0;
   const bodies = members.filter(isListed).map(showNode);
@@ -115,21 +134,19 @@ export function showAllNodes() {
 function margin() {
   const {voters, voters_ready: ready, may_fail: spare} = cluster.health;
   const node = voters < cluster.members.length ? "voting node" : "node";
-  if (voters === 1) return `single ${node}; it must not fail`;
+  if (voters === 1) return `single ${node}`;
   if (ready > voters / 2) return `${ready} of ${voters} ${node}s; ${spare || "none"} may fail`;
   const there = cluster.members.filter((member) => member.voter && member.reachable).length;
   return there > voters / 2 ? `${ready} of ${voters} ${node}s ready, too few` : `${there} of ${voters} ${node}s; no majority`;
 }
 
 export function showHead() {
-  const revision = link.last ?? cluster?.revision;
   if (cluster) {
     const {healthy, ready} = cluster.health;
-    put($("health"), link.lostAt ? "✕ no answer" : healthy ? "✓ healthy" : ready ? "▲ needs attention" : "✕ not ready",
+    put($("health"), link.lostAt ? "✕ no answer" : healthy ? "✓ name server healthy" : ready ? "▲ name server needs attention" : "✕ name server not ready",
       link.lostAt ? "bad" : healthy ? "good" : ready ? "warn" : "bad");
     put($("margin"), link.lostAt ? "" : margin());
-    put($("seen"), `${cluster.cluster}, as seen by node ${cluster.answered_by}` +
-      (revision ? `, revision ${number(Number(revision.split(".")[0]))}` : "") + `, term ${number(cluster.term)}`);
+    put($("seen"), `${cluster.cluster}, as seen by node ${cluster.answered_by}, term ${number(cluster.term)}`);
     const title = `${healthy && !link.lostAt ? "" : "▲ "}${cluster.cluster} · Hearth`;
     if (document.title !== title) document.title = title;
   } else if (clusterError) {

@@ -3,6 +3,7 @@
 import {applyPending, showRecent} from "./changes.js";
 import {serverNow, showSignIn, showTrouble} from "./connection.js";
 import {opened, showDetails} from "./details.js";
+import {showDown} from "./down.js";
 import {showHealth} from "./health.js";
 import {showCount} from "./list.js";
 import {showLoopback} from "./loopback.js";
@@ -24,6 +25,7 @@ function paint() {
   paintedAt = performance.now();
   applyPending();
   showHead();
+  showDown();
   showTrouble();
   showSignIn();
   showNodes();

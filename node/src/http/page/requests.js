@@ -1,6 +1,6 @@
 // Requests to the API, and the token.
 
-import {closeStream} from "./connection.js";
+import {closeStream, isCutOff} from "./connection.js";
 
 const ANSWER_MS_MAX = 20000;
 
@@ -24,7 +24,9 @@ export function setToken(text, wasRefused = false) {
 
 /** Sends a request to the API. A token that the server refuses is not sent again. */
 async function request(path, parameters, signal) {
-  const query = new URLSearchParams(parameters).toString();
+  const items = new URLSearchParams(parameters);
+  if (path === "names" && isCutOff()) items.set("stale", true);
+  const query = items.toString();
   const sent = token.text;
   // A header consists of bytes, and the server reads its file as UTF-8.
   const headers = sent ? {Authorization: `Bearer ${String.fromCharCode(...new TextEncoder().encode(sent))}`} : {};

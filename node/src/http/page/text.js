@@ -71,6 +71,12 @@ export const clock = formatter(() => new Intl.DateTimeFormat("en-GB", {timeStyle
 
 export const UNKNOWN_TIME = "This node has no record of the time, for example because it was not running";
 
+/** Compares names so that camera.2 comes before camera.11. */
+export function naturally(one, other) {
+  const [left, right] = [one, other].map((name) => name.slice(0, TEXT_MAX).replace(/\d+/g, (digits) => digits.padStart(20, "0")));
+  return left < right ? -1 : Number(left > right);
+}
+
 export function bytes(count) {
   const units = ["B", "kB", "MB", "GB", "TB", "PB"];
   let unit = 0;
