@@ -9,13 +9,13 @@ use std::time::Duration;
 use hearth_tls::ClientStream;
 use hearth_tls::rustls::ClientConfig;
 use hearth_wire::frame::{Annotations, EncodeOptions, FrameDecoder};
-use hearth_wire::{Call, Exception, Family, Flags, Frame, Limits, MessageType, Value};
+use hearth_wire::{Call, Exception, Family, Flags, Frame, Limits, MessageType, Value, admin};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
 use super::error::BenchError;
-use super::plan::Plan;
-use crate::client::object_ids::NAME_SERVER;
+use super::plan::Job;
+use crate::client::object_ids::{CLUSTER, NAME_SERVER};
 use crate::client::tls_fault::TlsFault;
 
 /// The address of a server, with host names already resolved.
@@ -79,7 +79,7 @@ pub(super) struct RawConnection {
     endpoint: Endpoint,
     stream: Box<dyn Stream>,
     decoder: FrameDecoder,
-    plan: Plan,
+    plan: Job,
     seq: u16,
     out: Vec<u8>,
     inbox: Box<[u8]>,
@@ -87,7 +87,7 @@ pub(super) struct RawConnection {
 
 impl RawConnection {
     /// Opens the socket without a handshake.
-    pub(super) async fn open(endpoint: &Endpoint, plan: &Plan) -> Result<Self, BenchError> {
+    pub(super) async fn open(endpoint: &Endpoint, plan: &Job) -> Result<Self, BenchError> {
         let stream = within(plan.timeout, endpoint, open_stream(endpoint)).await?;
         let key = plan.hmac_key.clone().map(Vec::into_boxed_slice);
         Ok(Self {
@@ -102,7 +102,7 @@ impl RawConnection {
     }
 
     /// Opens the socket and does the handshake.
-    pub(super) async fn connect(endpoint: &Endpoint, plan: &Plan) -> Result<Self, BenchError> {
+    pub(super) async fn connect(endpoint: &Endpoint, plan: &Job) -> Result<Self, BenchError> {
         let mut connection = Self::open(endpoint, plan).await?;
         let mut payload = Vec::new();
         let hello = Value::Dict(vec![
@@ -122,13 +122,35 @@ impl RawConnection {
             .await?;
         let reply = connection.receive().await?;
         match reply.kind {
-            MessageType::ConnectOk => Ok(connection),
+            MessageType::ConnectOk => connection.prove_key().await.map(|()| connection),
             MessageType::ConnectFail => Err(BenchError::Refused {
                 endpoint: endpoint.to_string(),
                 reason: connection.text_of(&reply),
             }),
             kind => Err(connection.wrong(format!("{kind:?} to a CONNECT"))),
         }
+    }
+
+    /// Proves a cluster key, if the server accepts one.
+    async fn prove_key(&mut self) -> Result<(), BenchError> {
+        for key in self.plan.cluster_keys.clone() {
+            let challenge = self.call_on(CLUSTER, "challenge", vec![Value::Bool(true)]);
+            let Ok(Value::List(parts)) = challenge.await? else {
+                break;
+            };
+            let [Value::Str(nonce), Value::Str(cluster_id)] = parts.as_slice() else {
+                break;
+            };
+            let proof = admin::proof(&key, cluster_id, nonce).into();
+            if self
+                .call_on(CLUSTER, "authorize", vec![proof])
+                .await?
+                .is_ok()
+            {
+                break;
+            }
+        }
+        Ok(())
     }
 
     fn text_of(&self, reply: &Frame) -> String {
@@ -241,7 +263,16 @@ impl RawConnection {
         method: &str,
         args: Vec<Value>,
     ) -> Result<Result<Value, Exception>, BenchError> {
-        let payload = encode_call(&self.plan, method, args)?;
+        self.call_on(NAME_SERVER, method, args).await
+    }
+
+    async fn call_on(
+        &mut self,
+        object: &str,
+        method: &str,
+        args: Vec<Value>,
+    ) -> Result<Result<Value, Exception>, BenchError> {
+        let payload = encode(&self.plan, &Call::new(object, method, args))?;
         let reply = self.invoke(&payload).await?;
         match self
             .plan
@@ -272,13 +303,16 @@ impl RawConnection {
 
 /// Encodes the INVOKE payload of a call to the name server.
 pub(super) fn encode_call(
-    plan: &Plan,
+    plan: &Job,
     method: &str,
     args: Vec<Value>,
 ) -> Result<Vec<u8>, BenchError> {
+    encode(plan, &Call::new(NAME_SERVER, method, args))
+}
+
+fn encode(plan: &Job, call: &Call) -> Result<Vec<u8>, BenchError> {
     let mut payload = Vec::new();
-    Call::new(NAME_SERVER, method, args)
-        .encode(plan.dialect(), &mut payload)
+    call.encode(plan.dialect(), &mut payload)
         .map_err(|error| BenchError::Plan(error.to_string()))?;
     Ok(payload)
 }

@@ -11,7 +11,7 @@ use super::connection::Endpoint;
 use super::error::BenchError;
 use super::gap::{Gap, nanoseconds};
 use super::log::CallLog;
-use super::plan::Plan;
+use super::plan::{Job, Plan};
 use super::report::Report;
 use super::tally::Tally;
 use super::workload::{self, Fault, Worker};
@@ -41,6 +41,23 @@ pub async fn run(
     plan: &Plan,
     progress: Arc<Progress>,
 ) -> Result<Report, BenchError> {
+    run_with_keys(endpoints, plan, &[], progress).await
+}
+
+/// Like [`run`], with the rights of a cluster key.
+///
+/// # Errors
+/// The errors of [`run`].
+pub async fn run_with_keys(
+    endpoints: &[Endpoint],
+    plan: &Plan,
+    cluster_keys: &[Vec<u8>],
+    progress: Arc<Progress>,
+) -> Result<Report, BenchError> {
+    let plan = &Job {
+        plan: plan.clone(),
+        cluster_keys: cluster_keys.to_vec(),
+    };
     plan.check()?;
     if plan.operation.needs_names() && !plan.reuse_names {
         workload::prepare(endpoints, plan).await?;
@@ -55,7 +72,7 @@ pub async fn run(
 /// Runs the load on its own threads; each has its share of the connections.
 async fn load(
     endpoints: &[Endpoint],
-    plan: &Plan,
+    plan: &Job,
     progress: &Arc<Progress>,
 ) -> Result<Report, BenchError> {
     let log = match &plan.log {
@@ -119,7 +136,7 @@ struct Times {
 }
 
 impl Times {
-    fn from_now(plan: &Plan) -> Self {
+    fn from_now(plan: &Job) -> Self {
         let start = Instant::now() + plan.warm_up;
         Self {
             start,
@@ -132,7 +149,7 @@ impl Times {
 /// One thread's part of a load.
 struct Share {
     endpoints: Arc<[Endpoint]>,
-    plan: Plan,
+    plan: Job,
     /// Numbers of the connections.
     numbers: Vec<usize>,
     progress: Arc<Progress>,
@@ -195,7 +212,7 @@ struct Driver {
     server: usize,
     worker: Worker,
     endpoints: Arc<[Endpoint]>,
-    plan: Plan,
+    plan: Job,
     progress: Arc<Progress>,
     log: Option<Arc<CallLog>>,
 }

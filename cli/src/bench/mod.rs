@@ -16,6 +16,6 @@ mod workload;
 
 pub use connection::Endpoint;
 pub use error::BenchError;
-pub use load::{Progress, run};
+pub use load::{Progress, run, run_with_keys};
 pub use plan::{Operation, Plan};
 pub use report::{Latency, Report};

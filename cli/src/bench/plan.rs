@@ -78,6 +78,21 @@ pub struct Plan {
     pub log: Option<PathBuf>,
 }
 
+/// A plan, and the keys of which each connection proves one.
+#[derive(Clone)]
+pub(super) struct Job {
+    pub(super) plan: Plan,
+    pub(super) cluster_keys: Vec<Vec<u8>>,
+}
+
+impl std::ops::Deref for Job {
+    type Target = Plan;
+
+    fn deref(&self) -> &Plan {
+        &self.plan
+    }
+}
+
 impl Plan {
     pub(super) fn dialect(&self) -> Dialect {
         Dialect::new(self.family, self.serializer)

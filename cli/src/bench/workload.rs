@@ -6,7 +6,7 @@ use rand::{Rng, SeedableRng};
 
 use super::connection::{Endpoint, RawConnection, encode_call};
 use super::error::BenchError;
-use super::plan::{Operation, Plan};
+use super::plan::{Job, Operation};
 
 /// Prefix of every name of a load, by which the names are removed.
 const PREFIX: &str = "hearth.bench.";
@@ -30,7 +30,7 @@ fn list_name(index: usize) -> String {
 }
 
 /// Registers the names that the load looks up. Names of an earlier load are removed first.
-pub(super) async fn prepare(endpoints: &[Endpoint], plan: &Plan) -> Result<(), BenchError> {
+pub(super) async fn prepare(endpoints: &[Endpoint], plan: &Job) -> Result<(), BenchError> {
     clean(endpoints, plan).await?;
     let names: Vec<(String, String)> = match plan.operation {
         Operation::Lookup | Operation::Mixed { .. } => (0..plan.name_count)
@@ -68,7 +68,7 @@ pub(super) async fn prepare(endpoints: &[Endpoint], plan: &Plan) -> Result<(), B
 }
 
 /// Removes every name of a load.
-pub(super) async fn clean(endpoints: &[Endpoint], plan: &Plan) -> Result<(), BenchError> {
+pub(super) async fn clean(endpoints: &[Endpoint], plan: &Job) -> Result<(), BenchError> {
     let (mut connection, _) = connect(endpoints, 0, plan).await?;
     match connection
         .call("remove", vec![Value::None, PREFIX.into()])
@@ -84,7 +84,7 @@ pub(super) async fn clean(endpoints: &[Endpoint], plan: &Plan) -> Result<(), Ben
 pub(super) async fn connect(
     endpoints: &[Endpoint],
     number: usize,
-    plan: &Plan,
+    plan: &Job,
 ) -> Result<(RawConnection, usize), BenchError> {
     let mut failure = None;
     let attempt_count = match plan.reconnect {
@@ -140,7 +140,7 @@ impl From<&BenchError> for Fault {
 pub(super) struct Worker {
     number: usize,
     connection: RawConnection,
-    plan: Plan,
+    plan: Job,
     rng: SmallRng,
     right_lookup: Vec<u8>,
     list_request: Vec<u8>,
@@ -153,7 +153,7 @@ impl Worker {
     pub(super) fn new(
         number: usize,
         connection: RawConnection,
-        plan: &Plan,
+        plan: &Job,
     ) -> Result<Self, BenchError> {
         let list_prefix = format!("{PREFIX}list.");
         Ok(Self {
@@ -243,7 +243,7 @@ impl Worker {
 
 /// Checks a reply. If its bytes are not those of a correct reply, its value is compared.
 fn check(
-    plan: &Plan,
+    plan: &Job,
     reply: &Frame,
     right_reply: &[u8],
     right: impl Fn(&Value) -> bool,

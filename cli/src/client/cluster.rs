@@ -270,12 +270,11 @@ impl<'c> Cluster<'c> {
     pub async fn prove(&mut self, keys: &[Vec<u8>]) -> Result<(), ClientError> {
         let mut last = Ok(());
         for (index, key) in keys.iter().enumerate() {
-            let nonce: String = match self.ask("challenge", vec![]).await {
-                Ok(nonce) => nonce,
+            let (nonce, cluster_id) = match self.challenge().await {
+                Ok(challenge) => challenge,
                 Err(error) if index == 0 && has_nothing_to_prove(&error) => return Ok(()),
                 Err(error) => return Err(error),
             };
-            let cluster_id = self.status().await?.cluster_id.unwrap_or_default();
             let proof = admin::proof(key, &cluster_id, &nonce);
             last = self.ask("authorize", vec![("proof", proof.into())]).await;
             match &last {
@@ -284,6 +283,23 @@ impl<'c> Cluster<'c> {
             }
         }
         last
+    }
+
+    /// Returns a nonce and the cluster id.
+    async fn challenge(&mut self) -> Result<(String, String), ClientError> {
+        let with_id = vec![("with_cluster_id", Value::Bool(true))];
+        match self.ask("challenge", with_id).await {
+            // An earlier release tells the id only to clients that may read.
+            Err(error)
+                if error
+                    .exception()
+                    .is_some_and(|it| it.class.name() == "TypeError") =>
+            {
+                let nonce = self.ask("challenge", vec![]).await?;
+                Ok((nonce, self.status().await?.cluster_id.unwrap_or_default()))
+            }
+            challenge => challenge,
+        }
     }
 
     /// Reserves the id of a node that will join: `node_id`, or the next free one. Returns the id.

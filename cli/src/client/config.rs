@@ -68,6 +68,9 @@ pub struct ConnectOptions {
     pub serpent_fallbacks: Vec<Serializer>,
     /// Key that signs every message (Pyro4 only). An empty key means none.
     pub hmac_key: Option<Box<[u8]>>,
+    /// Cluster keys, of which a [`NameServer`](crate::NameServer) proves one on each new connection. If the server
+    /// accepts none, the connection has the rights of any other client.
+    pub cluster_keys: Vec<Vec<u8>>,
     /// Longest time for resolving a host name, for connecting with the handshake, and for each call. `None` waits
     /// without a limit.
     pub timeout: Option<Duration>,
@@ -91,6 +94,7 @@ impl Default for ConnectOptions {
             serializer: Serializer::Serpent,
             serpent_fallbacks: SERPENT_FALLBACKS.into(),
             hmac_key: None,
+            cluster_keys: Vec::new(),
             timeout: None,
             compress: false,
             limits: Limits {

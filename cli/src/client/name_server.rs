@@ -6,6 +6,7 @@ use hearth_wire::repr::text;
 use hearth_wire::{Family, Serializer, Uri, Value};
 
 use super::address::Address;
+use super::cluster::Cluster;
 use super::config::ConnectOptions;
 use super::connection::Connection;
 use super::error::ClientError;
@@ -68,6 +69,7 @@ pub struct NameServer {
     address: Address,
     options: ConnectOptions,
     connection: Option<Connection>,
+    is_key_refused: bool,
 }
 
 impl NameServer {
@@ -77,6 +79,7 @@ impl NameServer {
             address,
             options,
             connection: None,
+            is_key_refused: false,
         }
     }
 
@@ -95,9 +98,25 @@ impl NameServer {
     /// # Errors
     /// Those of [`Connection::connect`].
     pub async fn reconnect(&mut self) -> Result<(), ClientError> {
-        let connection = Connection::connect(&self.address, NAME_SERVER, &self.options).await?;
+        let connection = self.open().await?;
         self.connection = Some(connection);
         Ok(())
+    }
+
+    async fn open(&mut self) -> Result<Connection, ClientError> {
+        let mut connection = Connection::connect(&self.address, NAME_SERVER, &self.options).await?;
+        let keys = &self.options.cluster_keys;
+        self.is_key_refused = match Box::pin(Cluster::on(&mut connection).prove(keys)).await {
+            Ok(()) | Err(ClientError::NotHearth { .. }) => false,
+            Err(error) if error.is_denied() => true,
+            Err(error) => return Err(error),
+        };
+        Ok(connection)
+    }
+
+    /// Returns true if the server has a cluster key, and has accepted none of [`ConnectOptions::cluster_keys`].
+    pub fn is_key_refused(&self) -> bool {
+        self.is_key_refused
     }
 
     /// The name server's own URI.
@@ -128,7 +147,7 @@ impl NameServer {
     pub async fn connection(&mut self) -> Result<&mut Connection, ClientError> {
         let connection = match self.connection.take() {
             Some(connection) => connection,
-            None => Connection::connect(&self.address, NAME_SERVER, &self.options).await?,
+            None => self.open().await?,
         };
         Ok(self.connection.insert(connection))
     }
