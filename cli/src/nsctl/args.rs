@@ -55,7 +55,7 @@ pub(crate) struct Global {
     #[arg(short, long, global = true, value_name = "KEY")]
     pub(crate) key: Option<String>,
 
-    /// Cluster key file, which authorizes administration from other machines
+    /// Cluster key file; every command gets the rights of this key
     #[arg(
         long,
         global = true,
@@ -181,6 +181,8 @@ pub(crate) enum Format {
     Table,
     /// One JSON document
     Json,
+    /// Rows for a spreadsheet; see `nsctl help export`
+    Csv,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]

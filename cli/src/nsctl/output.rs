@@ -10,11 +10,11 @@ use std::io::{self, BufWriter, IsTerminal, Write};
 
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
-use hearth_cli::{Listing, NameHealth, Record, list_repr, set_repr};
+use hearth_cli::{Listing, NameHealth, Record, Registration, list_repr, set_repr};
 use serde_json::{Value as Json, json};
 
 use crate::nsctl::args::Format;
-use crate::nsctl::formats::lines;
+use crate::nsctl::formats::{lines, sheet};
 use crate::nsctl::outcome::{Outcome, TagStyle};
 use crate::nsctl::records::Records;
 
@@ -29,7 +29,8 @@ pub(crate) fn show_on(
     outcome: &Outcome,
     format: Format,
 ) -> io::Result<()> {
-    if !out.is_terminal() {
+    // The cells of CSV have their own escapes.
+    if !out.is_terminal() || format == Format::Csv {
         return print(outcome, format, as_it_is, &mut out);
     }
     let mut raw = Vec::new();
@@ -56,6 +57,7 @@ fn print(outcome: &Outcome, format: Format, field: Field, out: &mut impl Write) 
         Format::Text => print_text(outcome, field, out),
         Format::Table => print_table(outcome, out),
         Format::Json => print_json(outcome, out),
+        Format::Csv => print_csv(outcome, out),
     }?;
     out.flush()
 }
@@ -186,6 +188,40 @@ fn print_table(outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
     }
 }
 
+fn print_csv(outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
+    let lines: Vec<&str> = match outcome {
+        Outcome::Message { text: None, .. } | Outcome::Printed | Outcome::Exited(_) => {
+            return Ok(());
+        }
+        Outcome::Message {
+            text: Some(text), ..
+        } => text.lines().collect(),
+        Outcome::Report { lines, .. } => lines.iter().map(String::as_str).collect(),
+        Outcome::Table { columns, rows, .. } => return sheet::write_table(columns, rows, out),
+        Outcome::Entry {
+            name,
+            uri,
+            metadata,
+            ..
+        } => {
+            let entry = Registration {
+                uri: uri.clone(),
+                metadata: metadata.clone(),
+            };
+            return sheet::write(&[(name.clone(), entry)].into(), &Records::new(), out);
+        }
+        Outcome::Lines(listing) => return sheet::write(listing, &Records::new(), out),
+        Outcome::Listing {
+            listing, records, ..
+        } => return sheet::write(listing, records, out),
+    };
+    let rows: Vec<_> = lines
+        .into_iter()
+        .map(|line| vec![line.to_owned()])
+        .collect();
+    sheet::write_table(&["result"], &rows, out)
+}
+
 fn rows(listing: &Listing) -> impl Iterator<Item = (&str, &str, &BTreeSet<String>)> {
     listing
         .iter()
@@ -207,7 +243,11 @@ fn write_rows<'a>(
         .into_iter()
         .map(|(name, uri, metadata)| {
             let tags: Vec<&str> = metadata.iter().map(String::as_str).collect();
-            let mut row = vec![name.to_owned(), uri.to_owned(), tags.join(",")];
+            let tags = match tags.iter().any(|tag| tag.contains(',')) {
+                true => list_repr(tags),
+                false => tags.join(","),
+            };
+            let mut row = vec![name.to_owned(), uri.to_owned(), tags];
             if let Some(record) = records.get(name).filter(|_| has_health) {
                 row.push(record.health.to_string());
                 row.extend(record.health_since.clone());

@@ -1,6 +1,7 @@
 //! The settings of one run of `nsctl`, and its way to the name server.
 
 use std::env;
+use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -96,8 +97,6 @@ pub(crate) struct Session {
     pub(crate) tls_mistake: Option<String>,
     /// The files of TLS, also if it is switched off.
     pub(crate) tls_files: TlsFiles,
-    /// Keys of the cluster; one of them is proved before a change.
-    cluster_keys: Vec<Vec<u8>>,
     yes: bool,
     verbose: bool,
 }
@@ -131,10 +130,19 @@ fn name_tls_option(mistake: &mut String, matches: &ArgMatches, file: &ConfigFile
 fn is_offline(matches: &ArgMatches) -> bool {
     match matches.subcommand() {
         Some(("access" | "certs" | "completions" | "man", _)) => true,
-        Some(("cluster", cluster)) => cluster.subcommand_name() == Some("init"),
-        Some(("snapshot", snapshot)) => snapshot.subcommand_name() == Some("status"),
+        Some(("cluster", cluster)) => matches!(cluster.subcommand_name(), Some("init" | "update")),
+        Some(("snapshot", snapshot)) => snapshot.subcommand_name() != Some("save"),
         _ => false,
     }
+}
+
+/// Returns the configuration file in the directory of `cluster rotate-key`, unless the command line names another.
+fn implied_config(matches: &ArgMatches) -> Option<OsString> {
+    let command = matches
+        .subcommand_matches("cluster")?
+        .subcommand_matches("rotate-key")?;
+    let file = command.get_one::<PathBuf>("dir")?.join("admin/nsctl.toml");
+    (matches.value_source("config") != Some(ValueSource::CommandLine)).then(|| file.into())
 }
 
 /// Returns the variable of Pyro with this name, from the options, the environment or the file.
@@ -177,7 +185,11 @@ impl Session {
         let is_offline = is_offline(matches);
         let file = match is_offline {
             true => ConfigFile::default(),
-            false => ConfigFile::find(global.config.as_deref())?,
+            false => ConfigFile::find(
+                implied_config(matches)
+                    .as_deref()
+                    .or(global.config.as_deref()),
+            )?,
         };
         if let Some(path) = file.path.as_ref().filter(|_| global.verbose) {
             eprintln!("Configuration file: {}", path.display());
@@ -254,14 +266,15 @@ impl Session {
                 file.origin("cluster-key-file"),
             ),
         };
-        let cluster_keys = match key_file.filter(|_| !is_offline).map(|path| read_keys(path)) {
-            Some(Ok(keys)) => keys,
-            Some(Err(mistake)) => {
-                mistakes.push(format!("{key_origin}: {mistake}"));
-                Vec::new()
-            }
-            None => Vec::new(),
-        };
+        config.connect.cluster_keys =
+            match key_file.filter(|_| !is_offline).map(|path| read_keys(path)) {
+                Some(Ok(keys)) => keys,
+                Some(Err(mistake)) => {
+                    mistakes.push(format!("{key_origin}: {mistake}"));
+                    Vec::new()
+                }
+                None => Vec::new(),
+            };
         if !mistakes.is_empty() {
             return Err(mistakes);
         }
@@ -291,7 +304,6 @@ impl Session {
             is_output_taken: false,
             tls_mistake,
             tls_files: TlsFiles::from_variables(pyro_variable),
-            cluster_keys,
             yes: global.yes,
             verbose: global.verbose,
         })
@@ -334,6 +346,7 @@ impl Session {
                 self.say(&format!("Name server found: {}", name_server.uri()))?;
                 // A name server found by broadcast is not connected yet.
                 name_server.connection().await?;
+                warn_of_key(&name_server);
                 let done = work(&mut name_server).await;
                 return match done.map_err(|failure| effect.judge(failure)) {
                     Ok(done) => Ok((name_server, done)),
@@ -358,6 +371,7 @@ impl Session {
                 }
             };
             self.say(&format!("Name server found: {}", name_server.uri()))?;
+            warn_of_key(&name_server);
             match work(&mut name_server).await {
                 Ok(done) => return Ok((name_server, done)),
                 Err(Failure::Call(error)) if effect.may_ask_another(&error) => {
@@ -451,10 +465,12 @@ impl Session {
         mut work: impl AsyncFnMut(&mut Cluster<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let work = async |name_server: &mut NameServer| {
+            let is_key_refused = name_server.is_key_refused();
             let mut cluster = Cluster::on(name_server.connection().await?);
-            if effect == Effect::Writes {
+            // With another cluster's key, this is probably not the cluster that was meant.
+            if effect == Effect::Writes && is_key_refused {
                 // Nothing has been changed yet, even if the connection is lost here.
-                let proved = cluster.prove(&self.cluster_keys).await;
+                let proved = cluster.prove(&self.config.connect.cluster_keys).await;
                 proved.map_err(|error| match error.is_communication() {
                     true => Failure::Locate(error),
                     false => Failure::Call(error),
@@ -472,7 +488,7 @@ impl Session {
         mut work: impl AsyncFnMut(&mut Cluster<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let work = async |cluster: &mut Cluster<'_>| {
-            cluster.prove(&self.cluster_keys).await?;
+            cluster.prove(&self.config.connect.cluster_keys).await?;
             work(cluster).await
         };
         self.on_cluster(Effect::Reads, work).await
@@ -483,7 +499,7 @@ impl Session {
     pub(crate) fn confirm(&self) -> Confirm {
         match (self.yes, self.format) {
             (true, _) => Confirm::Assumed,
-            (false, Format::Json) => Confirm::AskOnStderr,
+            (false, Format::Json | Format::Csv) => Confirm::AskOnStderr,
             (false, Format::Text | Format::Table) => Confirm::AskOnStdout,
         }
     }
@@ -509,6 +525,15 @@ impl Session {
             }
             (true, _) => output::line(line, &mut io::stderr().lock()),
         }
+    }
+}
+
+fn warn_of_key(server: &NameServer) {
+    if server.is_key_refused() {
+        eprintln!(
+            "warning: {} does not accept the given cluster key, which is outdated or belongs to another cluster",
+            server.address()
+        );
     }
 }
 

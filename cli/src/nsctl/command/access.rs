@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use clap::{Args, Subcommand, ValueEnum};
 use hearth_text::TextFile;
-use hearth_wire::access::{Access, Ask, FILE_LEN_MAX, Identity};
+use hearth_wire::access::{Access, Ask, FILE_LEN_MAX, Identity, Who};
 use serde_json::json;
 
-use crate::nsctl::exit_code::{EXIT_DENIED, EXIT_FAILED};
+use crate::nsctl::exit_code::{EXIT_DENIED, EXIT_FAILED, EXIT_USAGE};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 
@@ -89,6 +89,14 @@ impl AccessCommand {
             server_has_key,
             via,
         } = self.subject;
+        if via == Via::Http && who.has_cluster_key {
+            return Err(Failure::Explained {
+                reason: "no HTTP client can prove the cluster key".to_owned(),
+                hint: "use --via pyro for nsctl, or +key for a client with the bearer token"
+                    .to_owned(),
+                exit_code: EXIT_USAGE,
+            });
+        }
         let access = match &file {
             Some(file) => {
                 // The limit is on the text, and UTF-16 takes two bytes for most characters.
@@ -124,6 +132,11 @@ impl AccessCommand {
             true => access.decide_keyed(&who, ask),
             false => access.decide(&who, ask),
         };
+        if via == Via::Pyro && file.is_some() && matches!(decision.by, Some((_, Who::Loopback))) {
+            eprintln!(
+                "note: a cluster node with a host name judges Pyro clients at localhost by its own address; for such a node, check that address"
+            );
+        }
         let line = decision.by.and_then(|(rule, _)| rule.line());
         let group = decision.by.map(|(_, who)| who.to_string());
         let verdict = match (decision.is_allowed, decision.is_for_own) {

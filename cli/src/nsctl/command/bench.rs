@@ -127,7 +127,8 @@ impl Bench {
         let plan = self.plan(session, family, serializer);
         let progress = Arc::new(Progress::default());
         let bar = ProgressTask::start(Arc::clone(&progress), &plan);
-        let report = hearth_cli::bench::run(&endpoints, &plan, progress).await;
+        let keys = &session.config.connect.cluster_keys;
+        let report = hearth_cli::bench::run_with_keys(&endpoints, &plan, keys, progress).await;
         bar.stop();
         Ok(outcome(&report?))
     }

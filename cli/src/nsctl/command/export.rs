@@ -9,19 +9,21 @@ use clap::Args;
 use hearth_cli::{Listing, NAME_SERVER, NameServer};
 use serde_json::json;
 
+use crate::nsctl::args::Format;
 use crate::nsctl::confirm::Confirm;
 use crate::nsctl::draft::{Access, Destination, Draft, named};
 use crate::nsctl::failure::Failure;
-use crate::nsctl::formats::{plain_path, sqlite};
+use crate::nsctl::formats::{plain_path, sheet, sqlite};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output::{counted, write_lines};
-use crate::nsctl::records;
+use crate::nsctl::records::{self, Records};
 use crate::nsctl::session::{Effect, Session};
 
 const EXAMPLES: &str = "\
 Examples:
   nsctl export                          JSON lines on standard output
   nsctl export names.jsonl              into a file
+  nsctl export names.csv                for a spreadsheet; -o csv does the same under any name
   nsctl export sql:names.sqlite         for `pyro4-ns -s sql:names.sqlite` or `pyro5-ns -s sql:names.sqlite`
   nsctl -n a export | nsctl -n b import -
 
@@ -32,13 +34,17 @@ which each name server lists itself, is left out. So are names with a lease, whi
 Format, one name per line, ordered by name:
   {\"name\":\"a\",\"uri\":\"PYRO:obj@host:4000\",\"metadata\":[\"tag\"]}
 
+CSV has the columns name, uri and tags, in UTF-8 with commas, and `nsctl import` reads it back exactly. A cell that a \
+spreadsheet would take for a formula, a number or a date starts with an apostrophe, and so does one that needs JSON's \
+escapes, for a semicolon or an invisible character. Unusual tags are a JSON list.
+
 JSON, if there is a FILE: {\"file\": \"names.jsonl\", \"names\": 12}; if names were left out, also \"leased\"";
 
 /// Write all names to a file or to standard output
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Export {
-    /// A file of JSON lines, or sql:FILE [default: JSON lines on standard output]
+    /// A file of JSON lines, FILE.csv, or sql:FILE [default: JSON lines on standard output]
     #[arg(value_name = "FILE")]
     target: Option<Target>,
 }
@@ -85,6 +91,14 @@ impl Export {
         };
         let failed = |error| named(path, error);
         let is_sqlite = matches!(self.target, Some(Target::Sqlite(_)));
+        let ending = path.extension().unwrap_or_default().to_ascii_lowercase();
+        let is_csv = ending == "csv" || session.format == Format::Csv;
+        if !is_csv && !is_sqlite && ["xlsx", "xls", "ods", "tsv"].iter().any(|it| ending == *it) {
+            eprintln!(
+                "warning: {} gets JSON lines; for a spreadsheet, end the name with .csv",
+                path.display()
+            );
+        }
         let destination = Destination::of(path).map_err(failed)?;
         let regular = match &destination {
             Destination::File(file) => Some(file),
@@ -105,6 +119,7 @@ impl Export {
         let mut draft = Draft::create(&destination, Access::Kept(0o666)).map_err(failed)?;
         let written = match draft.part().filter(|_| is_sqlite) {
             Some(part) => sqlite::write(&listing, part).map_err(io::Error::other),
+            None if is_csv => sheet::write(&listing, &Records::new(), &mut draft.file),
             None => write_lines(&listing, &mut draft.file),
         };
         written.map_err(failed)?;

@@ -48,6 +48,10 @@ pub(crate) struct Import {
     #[arg(long, value_enum, value_name = "RULE", default_value_t)]
     on_conflict: OnConflict,
 
+    /// The characters between the tags in a cell [default: ',;', with a warning where a cell is ambiguous]
+    #[arg(long, value_name = "CHARACTERS")]
+    tag_separators: Option<String>,
+
     /// Read and compare everything, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -60,7 +64,7 @@ impl Import {
             is_dry_run: self.dry_run,
             ns_port: session.config.ns_port,
         };
-        let counts = transfer::import(&self.source, rules, session).await?;
+        let counts = transfer::import(&self.source, rules, self.tag_separators, session).await?;
         Ok(outcome(counts, self.dry_run))
     }
 }

@@ -120,7 +120,9 @@ pub(super) async fn with_records(
 ) -> Result<Outcome, Failure> {
     let found = match format {
         Format::Text => None,
-        Format::Table | Format::Json => records::find_if_any(name_server, &query.into()).await?,
+        Format::Table | Format::Json | Format::Csv => {
+            records::find_if_any(name_server, &query.into()).await?
+        }
     };
     let mut outcome = list(name_server).await?;
     if let (

@@ -53,6 +53,12 @@ enum Subject {
         /// The file, or - for standard input
         file: PathBuf,
     },
+    /// Names the commands that restore a snapshot
+    #[command(hide = true)]
+    Restore {
+        #[arg(allow_hyphen_values = true)]
+        words: Vec<String>,
+    },
 }
 
 impl SnapshotCommand {
@@ -68,6 +74,11 @@ impl SnapshotCommand {
                 let (about, len) = save(session, &file).await?;
                 Ok(outcome("Saved", &about, &file, len))
             }
+            Subject::Restore { .. } => Err(Failure::Explained {
+                reason: "nsctl has no command `snapshot restore`".to_owned(),
+                hint: "`nsctl import FILE` adds a snapshot's names to a running server; `hearthd restore FILE` makes it a new cluster".to_owned(),
+                exit_code: crate::nsctl::exit_code::EXIT_USAGE,
+            }),
             Subject::Status { file } => {
                 let (about, len) = verify(&file)?;
                 Ok(outcome("Holds", &about, &file, len))

@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use crate::nsctl::args::Format;
 use crate::nsctl::failover;
 use crate::nsctl::failure::Failure;
+use crate::nsctl::formats::sheet;
 use crate::nsctl::interrupt::{output_closed, until_interrupted};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output::{harmless, visible};
@@ -106,6 +107,13 @@ impl Watch {
         if session.format == Format::Table {
             let titles = ["REVISION", "EVENT", "NAME", "URI", "METADATA"];
             follower.write(row(titles)).await?;
+        } else if session.format == Format::Csv {
+            follower
+                .write(format!(
+                    "{}revision,event,name,uri,tags\r",
+                    sheet::BYTE_ORDER_MARK
+                ))
+                .await?;
         }
         follower.run().await
     }
@@ -215,10 +223,15 @@ impl Follower<'_> {
             &change.uri,
             &tags,
         ];
-        let cells = cells.map(|cell| visible(cell));
+        let (raw, cells) = (cells, cells.map(|cell| visible(cell)));
         self.write(match self.session.format {
             Format::Text => cells.join(" "),
             Format::Table => row(cells.each_ref().map(String::as_str)),
+            Format::Csv => {
+                let [revision, event, name, uri, _] = raw.map(|cell| sheet::text(cell));
+                let tags = sheet::tags(&change.metadata.iter().cloned().collect());
+                sheet::row(&[revision, event, name, uri, tags]) + "\r"
+            }
             Format::Json => harmless(&json!(change).to_string()),
         })
         .await

@@ -11,15 +11,14 @@ use super::entry::{
     TEXT_LEN_MAX, Unreadable, is_remark, is_uri_like, mentions_uri, shown, without_line,
 };
 use super::record::{self, Field, Item, Role};
+use super::sheet;
 use super::sink::{Sink, Stop};
+use super::tags::PLACEHOLDERS;
 
 const DELIMITERS: [u8; 3] = *b",;\t";
 
 /// Maximum number of cells in a row; a sheet of Excel has no more.
 const CELL_COUNT_MAX: usize = 16_384;
-
-/// What people and programs put into a cell that has no value.
-const PLACEHOLDERS: [&str; 7] = ["-", "n/a", "#n/a", "na", "nan", "none", "null"];
 
 /// Returns the delimiter that Excel's line `sep=;` declares.
 pub(super) fn declared_delimiter(line: &str) -> Option<u8> {
@@ -145,9 +144,16 @@ impl Header {
                 continue;
             }
             let mut text = cell.text;
+            if let Some(exact) = sheet::unmarked(&text).filter(|_| Role::of(title) != Role::Tags) {
+                fields.push((title, Item::Text(exact)));
+                continue;
+            }
             match Role::of(title) {
                 Role::Name => {
                     sink.check_name(line, &text);
+                    if text.trim() != text {
+                        sink.warn_once(line, "spaces inside the quotes are part of a name; delete them in the file to leave them out");
+                    }
                     if cell.is_trimmed {
                         sink.warn_once(
                             line,
@@ -200,7 +206,9 @@ impl Row {
     fn is_header(&self) -> bool {
         let texts = || self.cells.iter().map(|(_, cell)| cell.text.as_str());
         let has = |role| texts().any(|text| Role::of(text) == role);
-        !texts().any(is_uri_like) && has(Role::Name) && has(Role::Uri)
+        !texts().any(|text| is_uri_like(text.trim_start_matches('\'')))
+            && has(Role::Name)
+            && has(Role::Uri)
     }
 }
 

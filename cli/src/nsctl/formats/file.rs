@@ -122,6 +122,11 @@ impl NamesFile {
         }
     }
 
+    /// Returns true if the format can have several tags in one string.
+    pub(crate) fn has_cells(&self) -> bool {
+        matches!(self.0, Content::Text(format, _) if format != TextFormat::Listing)
+    }
+
     /// Returns true if the entries come in the order of their first registration, which is worth keeping.
     pub(crate) fn is_ordered(&self) -> bool {
         matches!(self.0, Content::Snapshot(..))

@@ -24,7 +24,13 @@ const ARROW: &str = " --> ";
 
 /// Returns true for a line that only a listing has.
 pub(super) fn is_part(line: &str) -> bool {
-    line.trim_start().starts_with(START) || split(line).is_some_and(|(_, uri)| is_uri_like(uri))
+    line.trim_start_matches(is_margin).starts_with(START)
+        || split(line).is_some_and(|(_, uri)| is_uri_like(uri))
+}
+
+/// Returns true for what a document or a quoted mail puts before each line.
+fn is_margin(c: char) -> bool {
+    c == '>' || c.is_whitespace()
 }
 
 /// Returns name and URI. Of several arrows, the last one before a URI separates them.
@@ -75,7 +81,7 @@ struct Reader<'a, 'b> {
 impl Reader<'_, '_> {
     /// Takes a line. `damage` is the reason why its text is not exact.
     fn line(&mut self, number: u64, text: &str, damage: Option<String>) -> Result<(), Stop> {
-        let trimmed = text.trim();
+        let trimmed = text.trim_start_matches(is_margin).trim_end();
         let parts = split(text);
         let is_entry = parts.is_some_and(|(_, uri)| is_uri_like(uri));
         let literal = trimmed.strip_prefix("metadata:");
@@ -123,7 +129,14 @@ impl Reader<'_, '_> {
             None => {
                 let warning = "there are entries without START LIST; check that no line is missing or cut off";
                 self.sink.warn_once(number, warning);
-                name
+                let unquoted = name.trim_start_matches(is_margin);
+                if name[..name.len() - unquoted.len()].contains("> ") {
+                    let warning = "'> ' before a name is removed, as the mark of a quoted mail; to keep it, add the lines START LIST and END LIST";
+                    self.sink.warn_once(number, warning);
+                    unquoted
+                } else {
+                    name
+                }
             }
         };
         self.sink.check_name(number, name);

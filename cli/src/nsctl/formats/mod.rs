@@ -15,6 +15,7 @@ mod listing;
 mod recognise;
 mod record;
 mod scanner;
+pub(crate) mod sheet;
 pub(crate) mod sink;
 mod snapshot;
 mod spool;
@@ -22,6 +23,8 @@ pub(crate) mod sqlite;
 mod steady;
 mod tags;
 
+#[cfg(test)]
+mod sheet_test;
 #[cfg(test)]
 mod text_test;
 

@@ -188,15 +188,7 @@ pub(super) fn tags_of(
     match item {
         Item::Null => Ok(BTreeSet::new()),
         Item::List(items) => items.into_iter().map(tag).collect(),
-        Item::Text(text) => {
-            if text.contains('|') && !text.contains(['\'', '"']) {
-                sink.warn_once(
-                    line,
-                    "| is part of a tag; only commas and semicolons separate tags",
-                );
-            }
-            tags::from_cell(&text)
-        }
+        Item::Text(text) => tags::from_cell(&text, line, sink),
         other => Err(format!(
             "the tags are {}, expected a list of strings",
             other.described()

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::io;
 use std::ops::ControlFlow;
 
-use super::entry::{Entry, Unreadable, is_remark};
+use super::entry::{Entry, Unreadable, is_remark, shown};
 
 /// Number of different warnings about one source. Each record may have keys of its own.
 const WARNING_COUNT_MAX: usize = 100;
@@ -53,6 +53,8 @@ pub(crate) struct Sink<'a> {
     topics: HashSet<String>,
     /// True until there is an entry, readable or not.
     pub(super) is_empty: bool,
+    /// The characters between the tags in a cell, if the user has chosen them.
+    pub(crate) tag_separators: Option<String>,
 }
 
 impl<'a> Sink<'a> {
@@ -61,6 +63,7 @@ impl<'a> Sink<'a> {
             take,
             topics: HashSet::new(),
             is_empty: true,
+            tag_separators: None,
         }
     }
 
@@ -79,14 +82,21 @@ impl<'a> Sink<'a> {
 
     /// Warns about a line, unless an earlier one had the same warning.
     pub(super) fn warn_once(&mut self, line: u64, text: &str) {
+        self.warn_with_example(line, text, "");
+    }
+
+    /// Like [`Self::warn_once`], and quotes the first cell that causes the warning.
+    pub(super) fn warn_with_example(&mut self, line: u64, text: &str, cell: &str) {
         if self.topics.len() > WARNING_COUNT_MAX || self.topics.contains(text) {
             return;
         }
         self.topics.insert(text.to_owned());
         self.warn(if self.topics.len() > WARNING_COUNT_MAX {
             format!("there are more than {WARNING_COUNT_MAX} different warnings; those from line {line} on are not shown")
-        } else {
+        } else if cell.is_empty() {
             format!("{text} (first on line {line})")
+        } else {
+            format!("{text} (first on line {line}: {})", shown(cell))
         });
     }
 

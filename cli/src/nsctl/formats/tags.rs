@@ -5,19 +5,97 @@ use std::collections::BTreeSet;
 use hearth_wire::{Dialect, Family, Limits, Serializer, Value};
 
 use super::entry::shown;
+use super::sink::Sink;
 
-/// Returns the tags in a cell: a list as JSON or Python write it, or words between commas, semicolons or line breaks.
-pub(super) fn from_cell(text: &str) -> Result<BTreeSet<String>, String> {
+/// What people and programs put into a cell that has no value.
+pub(super) const PLACEHOLDERS: [&str; 7] = ["-", "n/a", "#n/a", "na", "nan", "none", "null"];
+
+/// The opening and closing quotes that people and word processors put around a tag.
+const QUOTES: [(char, char); 6] = [
+    ('"', '"'),
+    ('\'', '\''),
+    ('“', '”'),
+    ('‘', '’'),
+    ('„', '“'),
+    ('«', '»'),
+];
+
+/// Returns the tags in a cell: a list as JSON or Python write it, or words between separators or line breaks.
+pub(super) fn from_cell(
+    text: &str,
+    line: u64,
+    sink: &mut Sink<'_>,
+) -> Result<BTreeSet<String>, String> {
     let text = text.trim();
     let starts = ["[", "{", "('", "(u'", "(\"", "()", "set(", "frozenset("];
     if starts.iter().any(|start| text.starts_with(start)) {
         return serde_json::from_str(text).or_else(|_| from_python(text));
     }
-    let words = text.split([',', ';', '\n']).map(str::trim);
-    Ok(words
-        .filter(|word| !word.is_empty())
-        .map(str::to_owned)
-        .collect())
+    let chosen = sink.tag_separators.clone();
+    let separates = |c: char| c == '\n' || chosen.as_deref().unwrap_or(",;").contains(c);
+    let (mut tags, mut rest) = (BTreeSet::new(), text);
+    loop {
+        rest = rest.trim_start_matches(|c: char| separates(c) || c.is_whitespace());
+        if rest.is_empty() {
+            return Ok(tags);
+        }
+        let (tag, after, doubt) = match quoted(rest, separates) {
+            Some((tag, after)) => (
+                tag,
+                after,
+                Some(
+                    "quotes around a tag are removed; to keep them, write the cell as a JSON list",
+                ),
+            ),
+            None => {
+                let (tag, after) = rest.split_at(rest.find(separates).unwrap_or(rest.len()));
+                (
+                    tag.trim_end(),
+                    after,
+                    doubt(tag.trim_end(), after).filter(|_| chosen.is_none()),
+                )
+            }
+        };
+        if let Some(doubt) = doubt {
+            sink.warn_with_example(line, doubt, text);
+        }
+        tags.extend((!tag.is_empty()).then(|| tag.to_owned()));
+        rest = after;
+    }
+}
+
+/// Returns the tag in quotes at the start of `text`, and the rest.
+fn quoted(text: &str, separates: impl Fn(char) -> bool) -> Option<(&str, &str)> {
+    let inside = |&(open, close): &(char, char)| text.strip_prefix(open)?.split_once(close);
+    let (tag, rest) = QUOTES.iter().find_map(inside)?;
+    let next = rest.chars().find(|&c| separates(c) || c != ' ');
+    next.is_none_or(separates).then_some((tag, rest))
+}
+
+/// Describes how an ambiguous tag is read, and how to get the other reading. `after` is the rest of its cell.
+fn doubt(tag: &str, after: &str) -> Option<&'static str> {
+    let digit = |c: char| c.is_ascii_digit();
+    if tag.ends_with(digit)
+        && after
+            .strip_prefix(',')
+            .is_some_and(|it| it.starts_with(digit))
+    {
+        Some(
+            "a comma between digits separates two tags; if it is a decimal comma, use --tag-separators ';'",
+        )
+    } else if tag.starts_with('#') {
+        Some(
+            "# is part of a tag; if it only marks where each tag starts, use --tag-separators ',;#'",
+        )
+    } else if tag.contains('|') {
+        Some("| is part of a tag; to split there, use --tag-separators ',;|'")
+    } else if tag.contains(char::is_whitespace) {
+        Some(
+            "words with spaces between them are one tag; to split there, use --tag-separators ',; '",
+        )
+    } else {
+        None
+    }
 }
 
 /// Returns the tags in a set, list or tuple as Python 2 or 3 prints it.

@@ -370,6 +370,7 @@ fn csv_is_read_as_people_save_it() {
         "name,uri,tags\n\" a,\"\"b\"\"\n\",U1,\"[\"\"x,y\"\"]\"\n5\" disk,U2\nname,U3",
         &[
             "warning: invisible…",
+            "warning: spaces inside the quotes…",
             " a,\"b\"\n=1 x,y",
             "5\" disk=2",
             "name=3",
@@ -545,4 +546,52 @@ fn an_input_without_an_end_is_not_held() {
         format!("name,uri\na,U{}", ",".repeat(20_000)).as_bytes(),
         &["refused: line 2: more than 16384 columns"],
     );
+}
+
+#[test]
+fn a_listing_that_a_mail_has_quoted_loses_the_marks() {
+    let text = listing("ä 🐍 --> U1\n    metadata: {'x', 'y'}\n\nb --> U2");
+    for mark in ["> ", ">", "> > ", ">> "] {
+        let lines = text.lines().map(|line| format!("{mark}{line}\n"));
+        check(&format!("You wrote:\n{}", lines.collect::<String>()), TWO);
+    }
+    check(
+        "> a --> U1\n>     metadata: ['t']",
+        &["warning: there are…", "warning: '> ' before…", "a=1 t"],
+    );
+    check(&listing("> a --> U1"), &["> a=1"]);
+}
+
+#[test]
+fn an_ambiguous_cell_gets_one_warning_with_the_way_to_the_other_reading() {
+    for (cell, tags, advice) in [
+        (r#""gpib", "class4""#, "class4+gpib", "JSON list"),
+        ("'gpib', 'a,b'", "a,b+gpib", "JSON list"),
+        ("“gpib”, “class 4”", "class 4+gpib", "JSON list"),
+        ("632,8nm", "632+8nm", "';'"),
+        ("#gpib #class4", "#gpib #class4", "',;#'"),
+        ("gpib class4", "gpib class4", "',; '"),
+    ] {
+        let row = format!("a;U1;\"{}\"\n", cell.replace('"', "\"\""));
+        let (warning, entry) = (
+            format!("warning: …{advice} (first on line 2: …"),
+            format!("a=1 {tags}"),
+        );
+        check(
+            &format!("name;uri;tags\n{row}{row}"),
+            &[&warning, &entry, &entry],
+        );
+    }
+    for (cell, separators, expected) in [
+        ("632,8nm; a", ";", "632,8nm+a"),
+        ("#a #b", ",;#", "a+b"),
+        ("a b", ",; ", "a+b"),
+        ("a, b", "", "a, b"),
+    ] {
+        let mut take = |found| panic!("{found:?}");
+        let mut sink = Sink::new(&mut take);
+        sink.tag_separators = Some(separators.into());
+        let tags = super::tags::from_cell(cell, 1, &mut sink).unwrap();
+        assert_eq!(Vec::from_iter(tags).join("+"), expected);
+    }
 }

@@ -39,9 +39,13 @@ const WAITING_COUNT_MAX: usize = 512;
 pub(crate) async fn import(
     source: &Source,
     rules: Rules,
+    tag_separators: Option<String>,
     session: &Session,
 ) -> Result<Counts, Failure> {
     let content = source.open(session).await?;
+    if tag_separators.is_some() && !matches!(&content, Content::File(file) if file.has_cells()) {
+        eprintln!("warning: --tag-separators has no effect: this source is neither CSV nor JSON");
+    }
     let mut target = session.locate().await?;
     if let Content::Server {
         listing, status, ..
@@ -66,7 +70,11 @@ pub(crate) async fn import(
         let batches = Batches::new(target, incoming, stopped.clone(), rules, tally.clone());
         connections.spawn(batches.run());
     }
-    let reading = read(content, Feed::new(senders, rules, tally.clone()));
+    let reading = read(
+        content,
+        tag_separators,
+        Feed::new(senders, rules, tally.clone()),
+    );
     let mut first_end = None;
     while let Some(joined) = connections.join_next().await {
         if let Err(ended) = joined.map_err(io::Error::from)? {
@@ -130,10 +138,17 @@ async fn connect(
 }
 
 /// Reads the source in a thread of its own, because reading may block for any time.
-fn read(content: Content, mut feed: Feed) -> oneshot::Receiver<Result<(), Stop>> {
+fn read(
+    content: Content,
+    tag_separators: Option<String>,
+    mut feed: Feed,
+) -> oneshot::Receiver<Result<(), Stop>> {
     let (done, receiver) = oneshot::channel();
     std::thread::spawn(move || {
-        let result = content.read(&mut Sink::new(&mut |found| feed.take(found)));
+        let mut take = |found| feed.take(found);
+        let mut sink = Sink::new(&mut take);
+        sink.tag_separators = tag_separators;
+        let result = content.read(&mut sink);
         // The import may have ended already.
         let _ = done.send(result);
     });

@@ -124,6 +124,8 @@ impl Source {
 async fn fetch(family: Family, address: &Address, session: &Session) -> Result<Content, Failure> {
     let mut options = session.config.connect.clone();
     options.protocol = Protocol::Only(family);
+    // The key is the target's. A source that got a proof could pass it on.
+    options.cluster_keys.clear();
     if family == Family::Pyro5 {
         // Pyro5 has no signatures; the key is meant for the target.
         options.hmac_key = None;

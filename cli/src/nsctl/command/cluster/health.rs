@@ -14,8 +14,8 @@ Examples:
   nsctl -n localhost cluster health || echo this node is unhealthy
   nsctl --endpoints a,b,c cluster health || echo the cluster is unhealthy
 
-The exit code is 0 if the node can serve reads and writes, every voter answers it and is ready, and there is \
-no alarm. Otherwise, or if no node is reached, it is 5. With several endpoints, one healthy node is enough.
+The exit code is 0 if the node can serve reads and writes, every voter answers it and is ready, all members have the same access rules, client TLS and keys, and there is \
+no alarm. Learners that cannot serve are only listed. If the cluster is not healthy, or no node is reached, it is 5. With several endpoints, one healthy node is enough.
 
 JSON: {\"healthy\": false, \"ready\": false, \"leader\": null, \"alarms\": [], \"reason\": \"...\", \
 \"voters\": 3, \"voters_ready\": 1, \"may_fail\": 0}";
@@ -44,7 +44,10 @@ impl Health {
         let mut text = match health.healthy {
             true => format!("healthy, {}", leader_text(health.leader)),
             false => {
-                let reason = health.reason.as_deref().unwrap_or("no reason given");
+                // Each further alarm gets its own line below.
+                let reason = health.reason.clone().unwrap_or("no reason given".into());
+                let without = |rest: String, alarm| rest.replace(&format!("; {alarm}"), "");
+                let reason = health.alarms.iter().fold(reason, without);
                 format!("not healthy: {reason}")
             }
         };

@@ -3,7 +3,7 @@
 use clap::Args;
 use hearth_cli::{Cluster, ClusterStatus, MemberStatus};
 
-use super::cells::{leader_text, or_absent, yes_or_no};
+use super::cells::{label, leader_text, or_absent, yes_or_no};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::{Effect, Session};
@@ -83,18 +83,26 @@ fn row(member: &MemberStatus) -> Vec<String> {
 /// states.
 fn notes(status: &ClusterStatus) -> Vec<String> {
     let mut notes = Vec::new();
+    let voters = status.members.iter().filter(|it| it.voter);
+    let (there, all) = (
+        voters.clone().filter(|it| it.reachable).count(),
+        voters.count(),
+    );
+    if there <= all / 2 && status.leader.is_none() {
+        notes.push(format!("no majority: {there} of {all} voters answer"));
+    }
     for member in &status.members {
         if !member.reachable {
             let reason = member.error.as_deref().unwrap_or("no reason given");
-            notes.push(format!("node {} does not answer: {reason}", member.id));
+            notes.push(format!("{} does not answer: {reason}", label(member)));
         }
         for alarm in &member.alarms {
-            notes.push(format!("node {}: {alarm}", member.id));
+            notes.push(format!("{}: {alarm}", label(member)));
         }
         if member.promotes_itself && !member.voter {
             notes.push(format!(
-                "node {} becomes a voter when it has caught up",
-                member.id
+                "{} becomes a voter when it has caught up",
+                label(member)
             ));
         }
     }

@@ -356,17 +356,27 @@ fn clusters(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut told = BTreeSet::new();
     for (place, server) in survey.serving() {
-        if let Some(health) = server.health.as_ref().filter(|health| !health.healthy) {
-            let reason = health.reason.clone().filter(|reason| !reason.is_empty());
-            let reason = excerpt(&reason.unwrap_or_else(|| health.alarms.join("; ")));
+        for (text, is_problem) in server.health.iter().flat_map(complaints) {
             // All nodes of a cluster report the same node that is missing.
-            if told.insert((&server.registry, reason.clone())) {
-                findings.push(Finding::problem(
-                    "cluster",
-                    format!("The cluster of {} is not healthy: {reason}.", label(place)),
-                    "`nsctl cluster status` shows the state of each node.",
-                ));
+            if !told.insert((&server.registry, text.clone())) {
+                continue;
             }
+            let (place, fix) = (
+                label(place),
+                "`nsctl cluster health` has the whole text, and `nsctl cluster status` the state of each node.",
+            );
+            findings.push(match is_problem {
+                true => Finding::problem(
+                    "cluster",
+                    format!("The cluster of {place} is not healthy: {text}."),
+                    fix,
+                ),
+                false => Finding::note(
+                    "cluster",
+                    format!("In the cluster of {place}, {text}."),
+                    fix,
+                ),
+            });
         }
         let members = server.status.iter().flat_map(|status| &status.members);
         let mut versions: Vec<&str> = members.filter_map(|m| m.version.as_deref()).collect();
@@ -415,9 +425,27 @@ fn tls(survey: &Survey) -> Option<Finding> {
                 "Programs in this environment speak TLS (PYRO_SSL), and this name server does not: {}.",
                 some_of(&plain, 3)
             ),
-            "Unset PYRO_SSL for your programs, or start the server with a certificate (hearthd --tls-cert).",
+            "Give the server a certificate (nsctl cluster update, or hearthd --tls-cert). If you do not want TLS, unset PYRO_SSL for your programs.",
         )
     })
+}
+
+/// Returns the first sentence of each reason and alarm, with true if it makes the cluster unhealthy.
+fn complaints(health: &hearth_cli::Health) -> Vec<(String, bool)> {
+    let reason = health.reason.clone().unwrap_or_default();
+    let rest = health
+        .alarms
+        .iter()
+        .fold(reason.clone(), |rest, alarm| rest.replace(alarm, ""));
+    let rest = Some(rest.trim_end_matches([';', ' '])).filter(|it| !it.is_empty());
+    let all = rest
+        .into_iter()
+        .chain(health.alarms.iter().map(String::as_str));
+    all.map(|text| {
+        let is_problem = !health.healthy && (reason.is_empty() || reason.contains(text));
+        (excerpt(text.split(". ").next().unwrap_or(text)), is_problem)
+    })
+    .collect()
 }
 
 /// Judges the answers to the broadcast, or their absence although there is a server for other machines.

@@ -410,7 +410,7 @@ fn draw_changes(state: &State, canvas: &mut Canvas<'_>) {
     let revision = match (free < 50, is_long) {
         (true, _) => 0,
         (false, false) => 12,
-        (false, true) => 16,
+        (false, true) => 20,
     };
     let rest = free.saturating_sub(event + revision);
     let columns = [
