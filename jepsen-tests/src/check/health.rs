@@ -55,6 +55,8 @@ pub struct Said {
     pub at: Millis,
     /// True for "healthy".
     pub healthy: bool,
+    /// True if the answer lists an alarm.
+    pub has_alarm: bool,
     /// The reason for "not healthy".
     pub reason: String,
 }
@@ -226,6 +228,7 @@ mod tests {
             health: Some(Said {
                 at: second * 1000,
                 healthy: true,
+                has_alarm: false,
                 reason: String::new(),
             }),
             served: Some(second * 1000),

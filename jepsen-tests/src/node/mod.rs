@@ -353,12 +353,12 @@ impl Node {
         clear_environment(&mut command);
         command
             .args(["-n", &self.host, "-p", &self.port.to_string()])
-            .args(self.settings.all_options())
-            .args(&self.identity);
+            .args(self.settings.all_options());
         let is_one_of_several = |word: &String| word == "--initial-cluster" || word == "--join";
         if self.identity.iter().any(is_one_of_several) {
             command.arg("--cluster-key-file").arg(key_file(&self.run));
         }
+        command.args(&self.identity);
         if !self.identity.iter().any(|word| word == "-s") {
             let storage = format!("rocksdb:{}", self.data().display());
             command.args(["-s", &storage]);

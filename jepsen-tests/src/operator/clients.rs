@@ -191,6 +191,7 @@ impl Clients {
         look.health = Some(Said {
             at,
             healthy: health.healthy,
+            has_alarm: !health.alarms.is_empty(),
             reason: health.reason.unwrap_or_default(),
         });
         if self.needs_barrier {

@@ -7,6 +7,7 @@
 //! run began.
 
 mod clients;
+mod forgotten;
 mod holders;
 mod site;
 mod step;

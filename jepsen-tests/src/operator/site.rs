@@ -51,7 +51,9 @@ pub(super) struct Site {
     /// The places of the voters.
     pub(super) voters: Vec<u64>,
     pub(super) spare: u64,
-    learner: u64,
+    pub(super) learner: u64,
+    /// Options that the next process at a place gets after all others.
+    pub(super) extras: BTreeMap<u64, Vec<String>>,
     learner_started: Instant,
     names: BTreeMap<u64, String>,
     lines: BTreeMap<u64, Line>,
@@ -92,6 +94,7 @@ impl Site {
             voters: (1..=voter_count).collect(),
             spare,
             learner,
+            extras: BTreeMap::new(),
             learner_started: Instant::now(),
             names,
             lines: BTreeMap::new(),
@@ -183,6 +186,7 @@ impl Site {
             words.extend(["--learner", "-s", "memory"].map(str::to_owned));
             self.learner_started = Instant::now();
         }
+        words.extend(self.extras.remove(&place).unwrap_or_default());
         self.process_count += 1;
         let post = Post {
             process: self.process_count,

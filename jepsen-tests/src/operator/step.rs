@@ -11,6 +11,7 @@ use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 
 use super::clients::URI;
+use super::forgotten;
 use super::site::{Line, PATIENCE, POLL, Site};
 use crate::check::health::ALLOWANCE_MS;
 use crate::cluster::{RECOVERY_TIMEOUT, until};
@@ -52,6 +53,12 @@ pub enum Step {
     Move,
     /// Give a voter's host name another address
     Renumber,
+    /// Give some members other access rules
+    OtherRules,
+    /// Give some members another mode of client TLS
+    OtherTls,
+    /// Give some members a further cluster key
+    OtherKeys,
 }
 
 impl fmt::Display for Step {
@@ -99,6 +106,9 @@ impl Step {
             Self::JoinUnused => join_unused(site).await,
             Self::Recover => recover(site, follower, other_follower).await,
             Self::SlowDns => slow_dns(site, place, random.random_range(2..=5)).await,
+            Self::OtherRules => forgotten::rules(site, random).await,
+            Self::OtherTls => forgotten::tls(site, random).await,
+            Self::OtherKeys => forgotten::keys(site, random).await,
             Self::Move => change_address(site, place, false).await,
             Self::Renumber => change_address(site, place, true).await,
         }
