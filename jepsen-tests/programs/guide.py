@@ -20,7 +20,8 @@ runs a command that no reader needs, with the page itself in `$PAGE`: `stop` end
 
 All hosts are one machine, until `<!-- test: hosts alpha beta -->` makes these separate machines (see `hosts.py`). From
 then on, a command after `alpha$ ` runs on that host, also in a comment; files are saved on all hosts; `stop alpha` ends
-only the servers there, and `crash alpha` kills them.
+only the servers there, and `crash alpha` kills them. `start alpha beta` runs each host's directory from `cluster init`,
+and `restart alpha beta` stops and starts them in turn.
 """
 
 import itertools
@@ -171,6 +172,14 @@ class Page:
             self.stop(rest)
         elif word == "crash":
             self.stop(rest, signal.SIGKILL)
+        elif word == "start":
+            ready = ["…", "URI = …"]
+            for wait in [self.serve(f"hearthd --config {host}/hearthd.toml", ready, host) for host in rest.split()]:
+                wait()
+        elif word == "restart":
+            for host in rest.split():
+                self.stop(host)
+                self.control(f"start {host}")
         elif word == "hosts":
             self.hosts = hosts.separate(rest.split(), Path("programs"))
             self.terminals |= {name: Terminal(host.enter()) for name, host in self.hosts.items()}
@@ -210,7 +219,8 @@ class Page:
             while True:
                 with open(log) as output:
                     printed = output.read()
-                if pattern(shown).fullmatch(printed):
+                # A server may log more after the last line that the page shows.
+                if pattern(shown).match(printed):
                     return
                 if time.monotonic() > deadline or server.poll() is not None:
                     compare(text, shown, printed)
@@ -260,6 +270,7 @@ def main():
     with open("programs/docker", "w", opener=lambda path, flags: os.open(path, flags, 0o755)) as file:
         file.write(f'#!/bin/sh\nexec python {shlex.quote(programs)}/compose.py "$@"\n')
     os.environ |= {"HOME": scratch, "PAGE": path, "PATH": f"{scratch}/programs:{os.environ['PATH']}"}
+    os.environ["PROGRAMS"] = programs
     # nsctl may read a configuration file that the page writes into its home directory.
     for name in "NSCTL_CONFIG", "XDG_CONFIG_HOME":
         os.environ.pop(name, None)

@@ -14,14 +14,14 @@ use tempfile::TempDir;
 use crate::support::{Finished, nsctl, run};
 
 /// A directory `lab` that does not exist yet.
-struct Out(TempDir);
+pub(crate) struct Out(TempDir);
 
 impl Out {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(tempfile::tempdir().unwrap())
     }
 
-    fn path(&self, file: &str) -> PathBuf {
+    pub(crate) fn path(&self, file: &str) -> PathBuf {
         self.0.path().join("lab").join(file)
     }
 
@@ -33,16 +33,16 @@ impl Out {
         run(&nsctl(), &[&start, words].concat(), &variables, "")
     }
 
-    fn json(&self, words: &[&str]) -> Json {
+    pub(crate) fn json(&self, words: &[&str]) -> Json {
         serde_json::from_str(&self.init(&[words, &["-o", "json"]].concat()).done()).unwrap()
     }
 
-    fn toml(&self, file: &str) -> Json {
+    pub(crate) fn toml(&self, file: &str) -> Json {
         toml::from_str(&fs::read_to_string(self.path(file)).unwrap()).unwrap()
     }
 
     /// Returns everything in and beside `lab`, with the contents of files.
-    fn all(&self) -> BTreeMap<PathBuf, Vec<u8>> {
+    pub(crate) fn all(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         fn below(dir: &Path, all: &mut BTreeMap<PathBuf, Vec<u8>>) {
             for entry in fs::read_dir(dir).into_iter().flatten() {
                 let path = entry.unwrap().path();
@@ -56,7 +56,7 @@ impl Out {
     }
 
     #[track_caller]
-    fn assert_refused(&self, words: &[&str], code: i32, reason: &str) {
+    pub(crate) fn assert_refused(&self, words: &[&str], code: i32, reason: &str) {
         let (before, told) = (self.all(), self.init(words));
         assert_eq!(told.code, Some(code), "{words:?} {told:?}");
         assert!(told.stderr.contains(reason), "{words:?} {told:?}");

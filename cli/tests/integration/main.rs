@@ -7,6 +7,7 @@ mod bench;
 mod certs;
 mod cluster;
 mod cluster_init;
+mod cluster_update;
 mod compatibility;
 mod config_file;
 mod connection;

@@ -12,7 +12,7 @@ use hearth_jepsen_tests::programs;
 use crate::workspace::{manual, read, root};
 
 /// Runs the blocks of a page, given by its path in the workspace.
-fn run_page(page: &str) {
+fn run_page(page: &str, variables: &[(&str, &str)]) {
     let isolated = || {
         let mut command = Command::new("unshare");
         command.args(["--user", "--map-root-user", "--net", "--mount", "--pid"]);
@@ -47,6 +47,7 @@ fn run_page(page: &str) {
         .arg(root().join(page).canonicalize().unwrap())
         .arg(scratch.path())
         .env("PATH", path)
+        .envs(variables.iter().copied())
         .env("PYTHONUNBUFFERED", "1")
         // The Python package of this repository, as if it were installed.
         .env("PYTHONPATH", root().canonicalize().unwrap().join("python"))
@@ -67,7 +68,7 @@ macro_rules! pages {
         $(
             #[test]
             fn $test() {
-                run_page($page);
+                run_page($page, &[]);
             }
         )*
     };
@@ -92,16 +93,48 @@ pages! {
     pyro_api: "docs/pyro-api.md",
     compatibility: "docs/compatibility.md",
     readme_programs: "jepsen-tests/tests/project/readme_programs.md",
+    cluster_key: "jepsen-tests/tests/project/cluster_init/key.md",
     python: "python/README.md",
     cluster_init_on_separate_hosts: "jepsen-tests/tests/project/cluster_init/hosts.md",
     cluster_init_on_one_machine: "jepsen-tests/tests/project/cluster_init/one_machine.md",
+}
+
+const CHANGING: &str = "docs/changing.md";
+
+/// Walks through that page on a cluster that c15e71a has set up. `programs/changing.sh` describes `forget`.
+fn change_a_released_cluster(forget: &str) {
+    let folders = programs::previous_folders();
+    let Some(release) = folders
+        .iter()
+        .find(|it| it.to_string_lossy().contains("c15e71a"))
+    else {
+        return hearth_skipped::skipped("HEARTH_PREVIOUS_BIN_DIR has no build of c15e71a");
+    };
+    run_page(
+        CHANGING,
+        &[
+            ("INIT", release.join("nsctl").to_str().unwrap()),
+            ("FORGET", forget),
+        ],
+    );
+}
+
+#[test]
+fn changing_fails_no_call() {
+    change_a_released_cluster("");
+}
+
+#[test]
+fn changing_names_each_forgotten_host() {
+    change_a_released_cluster("yes");
 }
 
 #[test]
 fn every_page_with_commands_is_run() {
     for page in manual() {
         // `recovery_guide.rs` runs each case of that page after its failure.
-        let is_run = PAGES.contains(&page.as_str()) || page == "docs/recovery.md";
+        let is_run = PAGES.contains(&page.as_str())
+            || ["docs/recovery.md", CHANGING].contains(&page.as_str());
         assert!(
             is_run || !read(&page).contains("```console"),
             "no test runs {page}"

@@ -42,6 +42,18 @@ fn guide() -> BTreeMap<String, Vec<String>> {
                 match command {
                     "systemctl start hearthd" => writeln!(script, "start {host}"),
                     "systemctl stop hearthd" => writeln!(script, "stop {host}"),
+                    // The hosts share a working directory, and have one user.
+                    command if command.starts_with("scp -rp ") => {
+                        let (source, _) = command.rsplit_once(' ').unwrap();
+                        writeln!(script, "{} .", &source[1..])
+                    }
+                    command if command.starts_with("install ") => {
+                        writeln!(
+                            script,
+                            "on {host} {}",
+                            quoted(&command.replace("-o hearth ", ""))
+                        )
+                    }
                     command => writeln!(script, "{run} {host} {}", quoted(command)),
                 }
                 .unwrap();
@@ -73,7 +85,8 @@ mount --bind /mnt/etc /etc
 printf '127.0.0.1 localhost\n10.9.0.1 alpha\n10.9.0.2 beta\n10.9.0.3 gamma\n' > /etc/hosts
 for number in 1 2 3; do ip address add 10.9.0.$number/32 dev lo; done
 for host in alpha beta gamma admin; do mkdir -p /mnt/$host/hearth /mnt/etc-$host; done
-cd /mnt
+mkdir /mnt/home
+cd /mnt/home
 
 # Runs commands on a host, in place of this shell; its /var/lib and /etc/hearth are its own.
 become() {

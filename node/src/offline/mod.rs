@@ -33,6 +33,7 @@ const EXIT_USAGE: u8 = 2;
 /// The steps after a recovery or a restore.
 const NEXT_STEPS: &str = "\
 do this on no other machine: each would become a registry of its own
+with directories from `nsctl cluster init`, `nsctl cluster update DIR --rejoin` writes the settings for all nodes; otherwise:
 start this node without --initial-cluster and --join; give it --peer-addr if other nodes are to join
 start the other nodes with empty data directories and --join, without --initial-cluster and --node-id";
 

@@ -21,6 +21,7 @@ use crate::nsctl::session::Session;
 const EXAMPLES: &str = "\
 Examples:
   nsctl cluster init a b c --out lab           the files for a new cluster
+  nsctl cluster update lab                     the same after a change in lab/admin
   nsctl cluster status                         role and state of every node
   nsctl --endpoints a,b,c cluster health       succeeds if one of the nodes is healthy
   nsctl help cluster add                       details of one command
@@ -42,6 +43,8 @@ pub(crate) struct ClusterCommand {
 #[derive(Debug, Subcommand)]
 enum Subject {
     Init(setup::Init),
+    Update(setup::Update),
+    RotateKey(setup::RotateKey),
     Status(status::Status),
     Health(health::Health),
     Members(members::Members),
@@ -55,6 +58,8 @@ impl ClusterCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<Outcome, Failure> {
         match self.subject {
             Subject::Init(command) => command.run(session),
+            Subject::Update(command) => command.run(session),
+            Subject::RotateKey(command) => command.run(session).await,
             Subject::Status(command) => command.run(session).await,
             Subject::Health(command) => command.run(session).await,
             Subject::Members(command) => command.run(session).await,

@@ -1,10 +1,13 @@
-//! Writes directories of files: all of them, or none.
+//! Writes files and directories: all of them, or none.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::Path;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::path::{Path, PathBuf};
 
+use tempfile::{NamedTempFile, TempPath};
+
+use super::node::{ADMIN, failed};
 use crate::nsctl::draft::named;
 use crate::nsctl::failure::Failure;
 
@@ -19,6 +22,79 @@ pub(super) struct Directory {
     pub(super) name: String,
     /// Name, mode and content of each file.
     pub(super) files: Vec<(&'static str, u32, Vec<u8>)>,
+}
+
+/// The new content of a file. `mode` applies if the file does not exist.
+pub(super) struct Edit {
+    pub(super) path: PathBuf,
+    pub(super) mode: u32,
+    pub(super) content: Vec<u8>,
+}
+
+/// Keeps other commands from changing the cluster's directory until the result is dropped.
+pub(super) fn lock(out: &Path) -> Result<Option<File>, Failure> {
+    // Reading the plan reports a missing directory, and some file systems have no locks.
+    let admin = File::open(out.join(ADMIN)).ok();
+    match admin.as_ref().map(File::try_lock) {
+        Some(Err(TryLockError::WouldBlock)) => Err(failed(
+            format!("another nsctl is changing {}", out.display()),
+            "wait until it has exited",
+        )),
+        _ => Ok(admin),
+    }
+}
+
+/// Replaces files and adds directories. After a failure, everything is as it was.
+pub(super) fn change(out: &Path, edits: &[Edit], directories: &[Directory]) -> Result<(), Failure> {
+    let mut staged = Vec::new();
+    for Edit {
+        path,
+        mode,
+        content,
+    } in edits
+    {
+        let target = path.canonicalize().unwrap_or_else(|_| path.clone());
+        let stage =
+            |content: &[u8]| stage(&target, *mode, content).map_err(|error| named(path, error));
+        // The way back needs no room on the disk.
+        let old = match fs::read(&target) {
+            Ok(old) => Some(stage(&old)?),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => return Err(named(path, error)),
+        };
+        staged.push((stage(content)?, old, target));
+    }
+    let mut done = Vec::new();
+    let replaced = staged.into_iter().try_for_each(|(new, old, target)| {
+        new.persist(&target)
+            .map_err(|it| named(&target, it.error))?;
+        done.push((old, target));
+        Ok(())
+    });
+    replaced
+        .and_then(|()| write_into(out, directories))
+        .inspect_err(|_| {
+            for (old, target) in done {
+                match old {
+                    Some(old) => drop(old.persist(target)),
+                    None => drop(fs::remove_file(target)),
+                }
+            }
+        })
+}
+
+/// Writes a file beside `target`, with its mode and its owner.
+fn stage(target: &Path, mode: u32, content: &[u8]) -> io::Result<TempPath> {
+    let mut draft = NamedTempFile::new_in(target.parent().unwrap_or(Path::new(".")))?;
+    draft.write_all(content)?;
+    let (file, old) = (draft.as_file(), target.metadata().ok());
+    if let Some(old) = &old {
+        // Only root can give a file away, and only root needs to.
+        let _ = fchown(file, Some(old.uid()), Some(old.gid()));
+    }
+    file.set_permissions(old.map_or(Permissions::from_mode(mode), |it| it.permissions()))?;
+    file.sync_all()?;
+    Ok(draft.into_temp_path())
 }
 
 /// Writes `directories` into `out`, which is created if it is missing. After a failure, nothing new is left.

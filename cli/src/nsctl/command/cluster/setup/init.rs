@@ -4,20 +4,18 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use clap::Args;
-use hearth_text::TextFile;
 
-use super::contents::{ACCESS, CA, CLUSTER_KEY, Shared};
+use super::contents::{self, Shared};
+use super::hosts::Hosts;
 use super::node::{ADMIN, Host, Node, invalid};
-use super::plan::{HealthCheck, PLAN, Plan};
+use super::plan::{ClientTls, HealthCheck, PLAN, Plan, Reads};
 use super::steps::Steps;
+use super::{directory, settings};
 use crate::nsctl::command::certs::{Authority, Pair};
-use crate::nsctl::exit_code::{EXIT_CONFLICT, EXIT_FAILED};
+use crate::nsctl::exit_code::EXIT_CONFLICT;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::{Place, Session};
-
-/// Maximum length in bytes of a file that is copied from the administrator's directory.
-const FILE_LEN_MAX: u64 = 1 << 20;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -65,6 +63,10 @@ pub(crate) struct Init {
     #[arg(long, value_name = "CHECK")]
     health_check: Option<HealthCheck>,
 
+    /// How the nodes answer lookups [default: linearizable]
+    #[arg(long, value_name = "MODE")]
+    reads: Option<Reads>,
+
     /// Directory for data and snapshots on each host [default: the node's own directory]
     #[arg(long, value_name = "PATH", value_parser = data_dir)]
     data_dir: Option<String>,
@@ -80,14 +82,7 @@ pub(crate) struct Init {
 
 impl Init {
     pub(crate) fn run(&self, session: &Session) -> Result<Outcome, Failure> {
-        if let Place::Pyro { host, port } = &session.place
-            && (host.is_some() || port.is_some())
-        {
-            return Err(invalid(
-                "-n, -p and -u have no effect here, because cluster init contacts no server",
-                "give each node as HOST:PORT",
-            ));
-        }
+        check_offline(session)?;
         match &self.add {
             Some(host) => self.add(host, SystemTime::now()),
             None => self.found(SystemTime::now()),
@@ -96,23 +91,30 @@ impl Init {
 
     fn found(&self, now: SystemTime) -> Result<Outcome, Failure> {
         let plan = Plan {
-            client_tls: self.client_tls,
+            client_tls: self.client_tls.then_some(ClientTls::Required),
             data_dir: self.data_dir.clone(),
-            health_check: self.health_check.unwrap_or(HealthCheck::Off),
-            founders: Node::founders(&self.hosts)?,
+            health_check: self.health_check.or(Some(HealthCheck::Off)),
+            reads: self.reads,
+            ..Plan::default()
         };
-        let nodes = &plan.founders;
+        let nodes = &Node::founders(&self.hosts)?;
         for name in nodes.iter().map(|node| node.name.as_str()).chain([ADMIN]) {
             let hint = "no file is overwritten: use another --out for a new cluster, or --add HOST for one more node";
             check_free(&self.out.join(name), hint)?;
         }
         let ca = Authority::create(&dns_lookup::get_hostname().unwrap_or_default(), now)?;
         let (authority, shared) = (Authority::of(&ca)?, Shared::new(&ca));
-        let mut directories = vec![contents::of_admin(&plan, &shared, &ca)?];
+        let mut directories = vec![contents::of_admin(&plan, nodes, &shared, &ca)];
         let mut valid_until = now;
         for node in nodes {
             let made = authority.issue(&node.subject()?, now)?;
-            let settings = contents::settings(&plan, node, None);
+            let settings = settings::new(
+                &plan,
+                node,
+                "initial-cluster",
+                nodes.iter().map(Node::peer_addr).collect(),
+            )?
+            .text();
             directories.push(contents::of_node(node, settings, &shared, &made));
             valid_until = made.not_after;
         }
@@ -123,32 +125,42 @@ impl Init {
     fn add(&self, host: &Host, now: SystemTime) -> Result<Outcome, Failure> {
         let admin = self.out.join(ADMIN);
         let mut plan = Plan::read(&admin)?;
-        if self.client_tls && !plan.client_tls {
-            return Err(invalid(
-                "--client-tls: this cluster was set up without it, and its clients could not use the new node",
-                "leave out --client-tls; docs/tls.md describes how to move a cluster to TLS",
-            ));
-        }
-        if let Some(check) = self.health_check.filter(|it| *it != plan.health_check) {
-            let (check, planned) = (check.as_str(), plan.health_check.as_str());
-            return Err(invalid(
-                format!(
-                    "--health-check {check}: this cluster has {planned}, and all nodes need the same"
-                ),
-                &format!(
-                    "leave out --health-check, or set health-check = \"{check}\" in {} and on every node",
-                    admin.join(PLAN).display()
-                ),
-            ));
+        let check = plan.check();
+        let reads = plan.reads.unwrap_or_default();
+        let conflict = if self.client_tls && !plan.requires_tls() {
+            Some("--client-tls: this cluster was set up without it".to_owned())
+        } else if self.health_check.is_some_and(|it| it != check) {
+            Some(format!(
+                "--health-check: this cluster has {}",
+                check.as_str()
+            ))
+        } else {
+            self.reads
+                .filter(|it| *it != reads)
+                .map(|_| format!("--reads: this cluster has {}", reads.as_str()))
+        };
+        if let Some(reason) = conflict {
+            let hint = format!(
+                "leave out the option, or set its key in {} and run `nsctl cluster update`",
+                admin.join(PLAN).display()
+            );
+            return Err(invalid(reason, &hint));
         }
         plan.data_dir = self.data_dir.clone().or(plan.data_dir);
-        let mut others = plan.known_nodes(&self.out)?;
+        let hosts = Hosts::read(&self.out, &plan)?;
+        for failure in &hosts.unreadable {
+            if let Failure::Explained { reason, .. } = failure {
+                eprintln!("warning: the new node may not join through this one: {reason}");
+            }
+        }
+        settings::check_tls(&plan, &hosts)?;
+        let others: Vec<Node> = hosts.nodes().chain(&hosts.removed).cloned().collect();
         let node = Node::added(host, self.learner, &others)?;
         let hint = "no file is overwritten: to replace that node, move its directory away and run this again";
         check_free(&self.out.join(&node.name), hint)?;
         let is_replacement = others.iter().any(|other| other.is_at(&node));
-        others.retain(|other| !other.is_at(&node) && !other.is_learner);
-        if others.is_empty() {
+        let seeds = hosts.seeds(&node);
+        if seeds.is_empty() {
             return Err(invalid(
                 format!(
                     "this cluster has no other voter through which {} could join",
@@ -157,24 +169,10 @@ impl Init {
                 "docs/recovery.md describes how to restore a cluster that has lost its only node",
             ));
         }
-        let read = |name| {
-            let path = admin.join(name);
-            let read = TextFile::new(&path, FILE_LEN_MAX).read_bytes();
-            read.map(|(bytes, _)| bytes)
-                .map_err(|error| Failure::Explained {
-                    reason: error.to_string(),
-                    hint: format!("every node has this file: copy it to {}", admin.display()),
-                    exit_code: EXIT_FAILED,
-                })
-        };
-        let shared = Shared {
-            cluster_key: read(CLUSTER_KEY)?,
-            ca: read(CA)?,
-            access: read(ACCESS)?,
-        };
+        let shared = Shared::read(&admin)?;
         let authority = Authority::read(&Pair::of_authority(&admin), now)?;
         let made = authority.issue(&node.subject()?, now)?;
-        let settings = contents::settings(&plan, &node, Some(&others));
+        let settings = settings::new(&plan, &node, "join", seeds)?.text();
         let directory = contents::of_node(&node, settings, &shared, &made);
         directory::write_all(&self.out, &[directory])?;
         let steps = Steps::new(
@@ -187,7 +185,20 @@ impl Init {
     }
 }
 
-fn check_free(path: &Path, hint: &str) -> Result<(), Failure> {
+/// Refuses the options that name a server.
+pub(super) fn check_offline(session: &Session) -> Result<(), Failure> {
+    if let Place::Pyro { host, port } = &session.place
+        && (host.is_some() || port.is_some())
+    {
+        return Err(invalid(
+            "-n, -p and -u have no effect here, because this command contacts no server",
+            "give each node as HOST:PORT",
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn check_free(path: &Path, hint: &str) -> Result<(), Failure> {
     match path.symlink_metadata() {
         Ok(_) => Err(Failure::Explained {
             reason: format!("{} exists", path.display()),

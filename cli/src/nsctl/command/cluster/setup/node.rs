@@ -5,10 +5,9 @@ use std::str::FromStr;
 
 use hearth_cli::Address;
 use hearth_cli::tls::rustls::pki_types::DnsName;
-use serde::{Deserialize, Serialize};
 
 use crate::nsctl::command::certs::Subject;
-use crate::nsctl::exit_code::EXIT_USAGE;
+use crate::nsctl::exit_code::{EXIT_FAILED, EXIT_USAGE};
 use crate::nsctl::failure::Failure;
 
 /// The name of the administrator's directory.
@@ -24,13 +23,13 @@ pub(super) const BROADCAST_PORT: u16 = 9091;
 const PEER_PORT_OFFSET: u16 = 2;
 
 /// Maximum number of voters that `hearthd` accepts.
-const VOTER_COUNT_MAX: usize = 9;
+pub(super) const VOTER_COUNT_MAX: usize = 9;
 
 /// `HOST[:PORT]` of the command line.
 #[derive(Debug, Clone)]
 pub(super) struct Host {
-    name: String,
-    port: Option<u16>,
+    pub(super) name: String,
+    pub(super) port: Option<u16>,
 }
 
 impl FromStr for Host {
@@ -64,18 +63,15 @@ impl FromStr for Host {
 }
 
 /// One node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Node {
-    /// The name of its directory; empty for a node that was read from a file.
-    #[serde(skip)]
+    /// The name of its directory.
     pub(super) name: String,
     pub(super) host: String,
     /// The port for clients.
     pub(super) port: u16,
     pub(super) peer_port: u16,
     pub(super) http_port: u16,
-    #[serde(skip)]
     pub(super) is_learner: bool,
 }
 
@@ -193,7 +189,7 @@ impl Node {
     }
 
     /// Returns true if the two nodes cannot listen on the same port.
-    fn shares_ports_with(&self, other: &Self) -> bool {
+    pub(super) fn shares_ports_with(&self, other: &Self) -> bool {
         let is_localhost = |node: &Self| match node.ip() {
             Some(ip) => ip == Ipv4Addr::LOCALHOST || ip == Ipv6Addr::LOCALHOST,
             None => node.is_local(),
@@ -225,6 +221,22 @@ impl Node {
         Address::tcp(&self.host, self.peer_port).to_string()
     }
 
+    /// Returns its entry in `cluster.toml`, in the table `role`.
+    pub(super) fn entry(&self, role: &str) -> String {
+        let Self {
+            port,
+            peer_port,
+            http_port,
+            ..
+        } = self;
+        let host = toml::Value::from(self.host.as_str());
+        let http = match http_port {
+            0 => String::new(),
+            _ => format!("http-port = {http_port}\n"),
+        };
+        format!("\n[[{role}]]\nhost = {host}\nport = {port}\npeer-port = {peer_port}\n{http}")
+    }
+
     /// Returns the owner of the node's certificate.
     pub(super) fn subject(&self) -> Result<Subject, Failure> {
         Subject::node(std::slice::from_ref(&self.host))
@@ -237,5 +249,14 @@ pub(super) fn invalid(reason: impl Into<String>, hint: &str) -> Failure {
         reason: reason.into(),
         hint: hint.to_owned(),
         exit_code: EXIT_USAGE,
+    }
+}
+
+/// Returns the failure for a file that cannot be used.
+pub(super) fn failed(reason: impl Into<String>, hint: &str) -> Failure {
+    Failure::Explained {
+        reason: reason.into(),
+        hint: hint.to_owned(),
+        exit_code: EXIT_FAILED,
     }
 }

@@ -1,18 +1,14 @@
-//! The choices that a cluster was set up with. `--add` reads them from the administrator's directory.
+//! `cluster.toml`: the hosts of a cluster, and the choices that hold for all of them.
 
-use std::collections::BTreeSet;
-use std::fs;
+use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
-use hearth_cli::Address;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use toml::{Table, Value};
 
-use super::node::{CLIENT_PORT, Node};
+use super::node::{Node, failed};
 use crate::nsctl::config_file::read_toml;
-use crate::nsctl::draft::named;
-use crate::nsctl::exit_code::EXIT_FAILED;
 use crate::nsctl::failure::Failure;
 
 /// The name of the file that holds the plan.
@@ -24,21 +20,90 @@ pub(super) const SETTINGS: &str = "hearthd.toml";
 /// The only directory in which the service of the Debian package may keep data.
 pub(super) const PACKAGE_DATA_DIR: &str = "/var/lib/hearth";
 
-/// The choices for a whole cluster.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+/// The settings that `[settings]` cannot have, because they differ between hosts or follow from another key.
+const RESERVED: &str = "access cluster-key-file health-check host http initial-cluster join learner node-id \
+                        paths-relative-to peer-addr port reads storage tls";
+
+/// The choices for a whole cluster. A choice that the file lacks leaves the hosts as they are.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
 pub(super) struct Plan {
-    pub(super) client_tls: bool,
+    pub(super) client_tls: Option<ClientTls>,
     /// `None` stands for each node's own directory.
     pub(super) data_dir: Option<String>,
-    #[serde(default = "HealthCheck::of_earlier_releases")]
-    pub(super) health_check: HealthCheck,
-    #[serde(rename = "founder", default)]
-    pub(super) founders: Vec<Node>,
+    pub(super) health_check: Option<HealthCheck>,
+    pub(super) reads: Option<Reads>,
+    /// Further lines for each `hearthd.toml`.
+    pub(super) settings: Table,
+    pub(super) founder: Vec<Listed>,
+    pub(super) voter: Vec<Listed>,
+    pub(super) learner: Vec<Listed>,
+}
+
+/// A host in the file.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub(super) struct Listed {
+    pub(super) host: String,
+    pub(super) port: Option<NonZeroU16>,
+    pub(super) peer_port: Option<NonZeroU16>,
+    pub(super) http_port: Option<NonZeroU16>,
+    /// Overrides [`Plan::reads`].
+    pub(super) reads: Option<Reads>,
+}
+
+/// The values of `client-tls`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "Value")]
+pub(super) enum ClientTls {
+    /// `false`, which `init` writes. It never turns off TLS that a person has turned on by hand.
+    NeverOn,
+    Off,
+    Optional,
+    Required,
+}
+
+impl TryFrom<Value> for ClientTls {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        match (value.as_bool(), value.as_str()) {
+            (Some(false), _) => Ok(Self::NeverOn),
+            (_, Some("off")) => Ok(Self::Off),
+            (_, Some("optional")) => Ok(Self::Optional),
+            (Some(true), _) | (_, Some("required")) => Ok(Self::Required),
+            _ => Err(format!(
+                r#"invalid value {value}: expected "off", "optional" or "required""#
+            )),
+        }
+    }
+}
+
+/// The values of `hearthd --reads`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Reads {
+    /// Always current; without a majority, lookups fail
+    #[default]
+    Linearizable,
+    /// Current while there is a majority; without one, from the node's own copy
+    Available,
+    /// Always from the node's own copy, which may be slightly old
+    Stale,
+}
+
+impl Reads {
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Linearizable => "linearizable",
+            Self::Available => "available",
+            Self::Stale => "stale",
+        }
+    }
 }
 
 /// The values of `hearthd --health-check`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum HealthCheck {
     Off,
@@ -47,11 +112,6 @@ pub(super) enum HealthCheck {
 }
 
 impl HealthCheck {
-    /// Returns the check of a plan that names none: the release that wrote it gave every node this one.
-    const fn of_earlier_releases() -> Self {
-        Self::Pyro
-    }
-
     pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Off => "off",
@@ -65,35 +125,55 @@ impl Plan {
     /// Reads the plan in the administrator's directory.
     pub(super) fn read(admin: &Path) -> Result<Self, Failure> {
         let path = admin.join(PLAN);
-        let plan = read_toml(&path).and_then(|table| {
-            let invalid =
-                |error: toml::de::Error| format!("{}: {}", path.display(), error.message());
-            table.try_into().map_err(invalid)
-        });
-        plan.map_err(|reason| Failure::Explained {
-            reason,
-            hint:
-                "with --add, --out must name the directory that `nsctl cluster init HOST...` wrote"
-                    .to_owned(),
-            exit_code: EXIT_FAILED,
-        })
-    }
-
-    /// Returns the founders, and the nodes that have a directory in `out`. Some may have left the cluster, and one node
-    /// may occur twice.
-    pub(super) fn known_nodes(&self, out: &Path) -> Result<Vec<Node>, Failure> {
-        let entries = fs::read_dir(out).map_err(|error| named(out, error))?;
-        let files = entries.flatten().map(|entry| entry.path().join(SETTINGS));
-        let mut nodes = self.founders.clone();
-        for file in files.filter(|file| file.is_file()).collect::<BTreeSet<_>>() {
-            match read_toml(&file) {
-                Ok(settings) => nodes.extend(node_of(&settings)),
-                Err(reason) => {
-                    eprintln!("warning: the new node will not join through this one: {reason}")
-                }
+        let hint =
+            "name the directory that `nsctl cluster init HOST...` wrote, or correct the file";
+        let table = read_toml(&path).map_err(|reason| failed(reason, hint))?;
+        let invalid = |reason: String| {
+            failed(
+                format!("{}: {reason}", path.display()),
+                "`nsctl help cluster update` describes the file",
+            )
+        };
+        let plan: Self = table.try_into().map_err(|error: toml::de::Error| {
+            invalid(error.to_string().trim().replace('\n', " "))
+        })?;
+        for (key, value) in &plan.settings {
+            let is_own = RESERVED
+                .split(' ')
+                .chain(["client-tls", "data-dir"])
+                .any(|it| it == key);
+            if is_own || value.is_table() {
+                return Err(invalid(format!(
+                    "[settings] cannot have '{key}': it belongs at the top of this file, or in one host's {SETTINGS}"
+                )));
             }
         }
-        Ok(nodes)
+        Ok(plan)
+    }
+
+    /// Returns the file of a new cluster.
+    pub(super) fn text(&self, founders: &[Node]) -> String {
+        let mut text = format!(
+            "# After a change here, run `nsctl cluster update`. Its help describes all keys.\n\
+             client-tls = {}\nreads = \"{}\"\nhealth-check = \"{}\"\n",
+            self.requires_tls(),
+            self.reads.unwrap_or_default().as_str(),
+            self.check().as_str()
+        );
+        if let Some(dir) = &self.data_dir {
+            text += &format!("data-dir = {}\n", Value::from(dir.as_str()));
+        }
+        text.extend(founders.iter().map(|node| node.entry("founder")));
+        text
+    }
+
+    pub(super) fn requires_tls(&self) -> bool {
+        self.client_tls == Some(ClientTls::Required)
+    }
+
+    /// Returns the check for a new node. The release that wrote plans without one gave every node `pyro`.
+    pub(super) fn check(&self) -> HealthCheck {
+        self.health_check.unwrap_or(HealthCheck::Pyro)
     }
 
     /// Returns true if the node can run as the service of the Debian package.
@@ -118,28 +198,4 @@ impl Plan {
     fn data_dir(&self) -> &Path {
         Path::new(self.data_dir.as_deref().unwrap_or_default())
     }
-}
-
-/// Returns the node that a settings file describes; `None` if it has no peer address.
-fn node_of(settings: &Table) -> Option<Node> {
-    let peer_addr = settings.get("peer-addr")?.as_str()?;
-    let Address::Tcp {
-        host,
-        port: peer_port,
-    } = Address::parse(peer_addr, CLIENT_PORT + 2).ok()?
-    else {
-        return None;
-    };
-    let port = |key| match settings.get(key)? {
-        Value::String(text) => text.rsplit(':').next()?.parse().ok(),
-        other => other.as_integer()?.try_into().ok(),
-    };
-    Some(Node {
-        name: String::new(),
-        host,
-        port: port("port").unwrap_or(CLIENT_PORT),
-        peer_port,
-        http_port: port("http").unwrap_or_default(),
-        is_learner: settings.get("learner") == Some(&Value::Boolean(true)),
-    })
 }

@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 
 use super::contents::{CA, NSCTL};
 use super::node::{ADMIN, BROADCAST_PORT, CLIENT_PORT, Node};
-use super::plan::{PACKAGE_DATA_DIR, Plan, SETTINGS};
+use super::plan::{PACKAGE_DATA_DIR, Plan, Reads, SETTINGS};
 use crate::nsctl::command::certs::date;
 use crate::nsctl::outcome::Outcome;
 
@@ -68,6 +68,7 @@ impl<'a> Steps<'a> {
         if count > 1 && self.nodes.iter().any(Node::has_neighbours) {
             self.say("Nodes on one machine fail together.");
         }
+        self.reads();
         self.health_checks();
         self.copy_and_start();
         self.step("Check the cluster. It forms when all nodes have started:");
@@ -94,19 +95,35 @@ impl<'a> Steps<'a> {
         self.copy_and_start();
         self.step("Check that it has joined:");
         self.nsctl("cluster status");
-        if !is_replacement && !node.is_learner {
-            let (address, config) = (node.address(), self.admin_config());
-            let config = config.display();
-            self.step(&format!(
-                "Add \"{address}\" to the endpoints in {config}, which was not changed."
-            ));
-        }
+        self.step(&format!(
+            "Add \"{}\" to the endpoints and hosts in {}:",
+            node.address(),
+            self.out.join(ADMIN).display()
+        ));
+        self.command(format!("nsctl cluster update {}", path_word(self.out)));
         self.outcome(None)
+    }
+
+    /// Says what happens to lookups without a majority.
+    fn reads(&mut self) {
+        let reads = self.plan.reads.unwrap_or_default();
+        let meaning = match reads {
+            Reads::Linearizable => {
+                "Lookups are always current, and fail without a majority; with available, they go on from the node's own copy."
+            }
+            Reads::Available => {
+                "Without a majority, lookups go on from the node's own copy, which may be old."
+            }
+            Reads::Stale => {
+                "Lookups need no majority: they always come from the node's own copy, which may be old."
+            }
+        };
+        self.say(format!("Reads: {} (--reads). {meaning}", reads.as_str()));
     }
 
     /// Says what health checks do to daemons.
     fn health_checks(&mut self) {
-        let check = self.plan.health_check.as_str();
+        let check = self.plan.check().as_str();
         self.say(format!(
             "Health checks: {check} (--health-check). They hide the names of dead daemons from tag queries."
         ));
@@ -126,12 +143,7 @@ impl<'a> Steps<'a> {
         }
         self.step("Copy each directory to its host:");
         for node in nodes {
-            let target = match node.host.contains(':') {
-                true => format!("[{}]:", node.host),
-                false => format!("{}:", node.host),
-            };
-            let dir = path_word(&self.out.join(&node.name));
-            self.command(format!("scp -rp {dir} {}", word(target)));
+            self.command(copy_command(self.out, node));
         }
         self.say("   If a copy loses the file modes, as from a zip file, run chmod -R go= on it.");
         self.step("Start each node on its host:");
@@ -177,7 +189,7 @@ impl<'a> Steps<'a> {
                 first.host, first.port
             ));
         }
-        if self.plan.client_tls {
+        if self.plan.requires_tls() {
             let admin = self.out.join(ADMIN);
             self.say(format!(
                 "For TLS they need a copy of {}, and:",
@@ -206,7 +218,7 @@ impl<'a> Steps<'a> {
         let json = json!({
             "nodes": self.nodes.iter().map(node).collect::<Json>(),
             "admin_config": self.admin_config().to_string_lossy(),
-            "client_tls": self.plan.client_tls,
+            "client_tls": self.plan.requires_tls(),
             "valid_until": self.valid_until,
             "tolerated_failures": tolerated_failures,
         });
@@ -218,7 +230,7 @@ impl<'a> Steps<'a> {
     }
 
     fn page(&self, node: &Node) -> String {
-        let scheme = if self.plan.client_tls {
+        let scheme = if self.plan.requires_tls() {
             "https"
         } else {
             "http"
@@ -250,15 +262,28 @@ impl<'a> Steps<'a> {
     }
 }
 
+/// Returns the command that copies a node's directory to its host.
+pub(super) fn copy_command(out: &Path, node: &Node) -> String {
+    let target = match node.host.contains(':') {
+        true => format!("[{}]:", node.host),
+        false => format!("{}:", node.host),
+    };
+    format!(
+        "scp -rp {} {}",
+        path_word(&out.join(&node.name)),
+        word(target)
+    )
+}
+
 /// Returns a text as one word for a shell.
-fn word(text: String) -> String {
+pub(super) fn word(text: String) -> String {
     // Only a zero byte cannot be quoted, and no argument has one.
     let quoted = shlex::try_quote(&text).map(String::from);
     quoted.unwrap_or(text)
 }
 
 /// Returns a path as a word that no program takes for an option, nor `scp` for a host.
-fn path_word(path: &Path) -> String {
+pub(super) fn path_word(path: &Path) -> String {
     let text = path.to_string_lossy();
     let has_host = text
         .split('/')

@@ -1,0 +1,149 @@
+//! Changes single keys of a TOML file, and keeps all other lines.
+
+use std::path::Path;
+
+use hearth_text::TextFile;
+use toml::{Table, Value};
+use toml_edit::{DocumentMut, Item};
+
+use super::node::failed;
+use crate::nsctl::config_file::read_toml;
+use crate::nsctl::failure::Failure;
+
+/// Maximum length in bytes of a file in a cluster's directories.
+pub(super) const FILE_LEN_MAX: u64 = 2 << 20;
+
+/// A file of settings.
+#[derive(Clone)]
+pub(super) struct Document {
+    lines: DocumentMut,
+    values: Table,
+    /// The values in the file.
+    before: Table,
+}
+
+impl Document {
+    pub(super) fn read(path: &Path) -> Result<Self, Failure> {
+        let unreadable = |reason| failed(reason, "correct the file; nothing was changed");
+        // Its error does not quote the line, which may hold a key.
+        read_toml(path).map_err(unreadable)?;
+        let text = TextFile::new(path, FILE_LEN_MAX).read();
+        Self::parse(&text.map_err(|error| unreadable(error.to_string()))?)
+    }
+
+    pub(super) fn parse(text: &str) -> Result<Self, Failure> {
+        let values: Table = text.parse().map_err(std::io::Error::other)?;
+        let lines = text.parse().map_err(std::io::Error::other)?;
+        Ok(Self {
+            lines,
+            before: values.clone(),
+            values,
+        })
+    }
+
+    pub(super) fn get(&self, key: &str) -> Option<&Value> {
+        self.values.get(key)
+    }
+
+    pub(super) fn string(&self, key: &str) -> Option<&str> {
+        self.get(key)?.as_str()
+    }
+
+    /// Sets a value. Its line keeps its place and its comments.
+    pub(super) fn set(&mut self, key: &str, value: impl Into<Value>) {
+        let value = value.into();
+        if self.get(key) == Some(&value) {
+            return;
+        }
+        let mut new: toml_edit::Value = value.to_string().parse().expect("a value prints as TOML");
+        if let Some(old) = self.lines.get(key).and_then(Item::as_value) {
+            *new.decor_mut() = old.decor().clone();
+        }
+        self.lines[key] = Item::Value(new);
+        self.values.insert(key.to_owned(), value);
+    }
+
+    /// Removes a line. The comments above it stay.
+    pub(super) fn remove(&mut self, key: &str) {
+        let above = |key: &toml_edit::Key| {
+            key.leaf_decor()
+                .prefix()
+                .and_then(|it| it.as_str())
+                .unwrap_or_default()
+                .to_owned()
+        };
+        let next = self
+            .lines
+            .iter()
+            .map(|(it, _)| it.to_owned())
+            .skip_while(|it| it != key)
+            .nth(1);
+        let Some((old, _)) = self.lines.remove_entry(key) else {
+            return;
+        };
+        self.values.remove(key);
+        if let Some(mut next) = next.and_then(|it| self.lines.key_mut(&it)) {
+            let own = next.leaf_decor().prefix().and_then(|it| it.as_str());
+            let both = above(&old) + own.unwrap_or_default();
+            next.leaf_decor_mut().set_prefix(both);
+        } else {
+            let both = above(&old) + self.lines.trailing().as_str().unwrap_or_default();
+            self.lines.set_trailing(both);
+        }
+    }
+
+    /// Adds `comment` at the end of a key's line, unless it is there.
+    pub(super) fn mark(&mut self, key: &str, comment: &str) {
+        if let Some(value) = self.lines.get_mut(key).and_then(Item::as_value_mut)
+            && !remark(value).contains(comment)
+        {
+            let both = format!("{}  {comment}", remark(value));
+            value.decor_mut().set_suffix(both);
+        }
+    }
+
+    /// Returns the keys whose lines end with `comment`.
+    pub(super) fn marked(&self, comment: &str) -> Vec<String> {
+        let has_it = |item: &Item| {
+            item.as_value()
+                .is_some_and(|it| remark(it).contains(comment))
+        };
+        self.lines
+            .iter()
+            .filter(|(_, item)| has_it(item))
+            .map(|(key, _)| key.to_owned())
+            .collect()
+    }
+
+    /// Returns the keys whose values differ from the file's.
+    pub(super) fn changed(&self) -> Vec<&str> {
+        let gone = self.before.keys().filter(|key| self.get(key).is_none());
+        let set = self
+            .values
+            .keys()
+            .filter(|key| self.before.get(*key) != self.get(key));
+        set.chain(gone).map(String::as_str).collect()
+    }
+
+    /// Describes the change of a key. The value of `key` is a secret.
+    pub(super) fn change(&self, key: &str) -> String {
+        match (self.before.get(key), self.get(key)) {
+            (_, None) => format!("{key} removed"),
+            _ if key == "key" => "key set".to_owned(),
+            (Some(old), Some(new)) if !old.is_array() => format!("{key} = {new} (was {old})"),
+            (_, Some(new)) => format!("{key} = {new}"),
+        }
+    }
+
+    pub(super) fn text(&self) -> String {
+        self.lines.to_string()
+    }
+}
+
+fn remark(value: &toml_edit::Value) -> &str {
+    value
+        .decor()
+        .suffix()
+        .and_then(|it| it.as_str())
+        .unwrap_or_default()
+}

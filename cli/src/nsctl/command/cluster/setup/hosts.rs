@@ -1,0 +1,218 @@
+//! Matches the hosts in `cluster.toml` with the directories beside `admin`.
+//!
+//! `init --add` changes no file, so its directories count without being listed. `update` lists them, and marks their settings
+//! with [`LISTED`]. A directory that has the mark or is a founder's, and is not listed, belongs to a host that was removed.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::num::NonZeroU16;
+use std::path::Path;
+
+use hearth_cli::Address;
+use toml::Value;
+
+use super::document::Document;
+use super::node::{CLIENT_PORT, Host, Node, failed};
+use super::plan::{Listed, PLAN, Plan, Reads, SETTINGS};
+use crate::nsctl::draft::named;
+use crate::nsctl::failure::Failure;
+
+/// The comment after `peer-addr`.
+pub(super) const LISTED: &str = "# listed in cluster.toml";
+
+/// A node of the cluster.
+pub(super) struct Member {
+    pub(super) node: Node,
+    /// `None` if it has no directory.
+    pub(super) settings: Option<Document>,
+    pub(super) reads: Option<Reads>,
+    pub(super) is_founder: bool,
+    pub(super) is_listed: bool,
+}
+
+/// The nodes that a cluster's directory knows.
+#[derive(Default)]
+pub(super) struct Hosts {
+    pub(super) members: Vec<Member>,
+    /// Nodes that have a directory, and were taken out of the plan.
+    pub(super) removed: Vec<Node>,
+    /// Directories with settings that are not named after their host, such as backups.
+    pub(super) strays: Vec<String>,
+    /// Settings that cannot be read.
+    pub(super) unreadable: Vec<Failure>,
+}
+
+impl Hosts {
+    pub(super) fn read(out: &Path, plan: &Plan) -> Result<Self, Failure> {
+        let mut hosts = Self::default();
+        let mut found = hosts.directories(out)?;
+        let tables = [
+            (&plan.founder, true, false),
+            (&plan.voter, false, false),
+            (&plan.learner, false, true),
+        ];
+        let all = tables.iter().flat_map(|(table, ..)| *table).map(host_of);
+        let all = all.collect::<Result<Vec<_>, _>>()?;
+        for (table, is_founder, is_learner) in tables {
+            for listed in table {
+                let host = host_of(listed)?;
+                let is_here = |name: &str| name.eq_ignore_ascii_case(&host.name);
+                let is_alone = all.iter().filter(|it| is_here(&it.name)).count() == 1;
+                let exact = found.iter().position(|(it, _)| {
+                    is_here(&it.host) && it.port == host.port.unwrap_or(CLIENT_PORT)
+                });
+                // The only node of a host keeps its directory when its port changes.
+                let index = exact.or_else(|| {
+                    found
+                        .iter()
+                        .position(|(it, _)| is_alone && is_here(&it.name))
+                });
+                let (mut node, settings) = match index.map(|index| found.remove(index)) {
+                    Some((node, settings)) => (node, Some(settings)),
+                    None => {
+                        let known = hosts.nodes().chain(found.iter().map(|it| &it.0));
+                        (
+                            Node::added(&host, is_learner, &known.cloned().collect::<Vec<_>>())?,
+                            None,
+                        )
+                    }
+                };
+                node.port = host.port.unwrap_or(node.port);
+                node.peer_port = listed.peer_port.map_or(node.peer_port, NonZeroU16::get);
+                node.http_port = listed.http_port.map_or(node.http_port, NonZeroU16::get);
+                node.is_learner = is_learner;
+                let reads = listed.reads.or(plan.reads);
+                hosts.members.push(Member {
+                    node,
+                    settings,
+                    reads,
+                    is_founder,
+                    is_listed: true,
+                });
+            }
+        }
+        for (node, settings) in found {
+            if settings.get("join").is_some() && settings.marked(LISTED).is_empty() {
+                hosts.members.push(Member {
+                    node,
+                    settings: Some(settings),
+                    reads: plan.reads,
+                    is_founder: false,
+                    is_listed: false,
+                });
+            } else {
+                hosts.removed.push(node);
+            }
+        }
+        hosts.check_ports()?;
+        Ok(hosts)
+    }
+
+    /// Fails if any settings could not be read.
+    pub(super) fn complete(mut self) -> Result<Self, Failure> {
+        self.unreadable.pop().map_or(Ok(self), Err)
+    }
+
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.members.iter().map(|it| &it.node)
+    }
+
+    pub(super) fn voters(&self) -> impl Iterator<Item = &Node> {
+        self.nodes().filter(|it| !it.is_learner)
+    }
+
+    /// Returns the peer addresses through which `node` can join.
+    pub(super) fn seeds(&self, node: &Node) -> Vec<String> {
+        self.voters()
+            .filter(|it| !it.is_at(node))
+            .map(Node::peer_addr)
+            .collect()
+    }
+
+    fn directories(&mut self, out: &Path) -> Result<Vec<(Node, Document)>, Failure> {
+        let entries = fs::read_dir(out)
+            .map_err(|error| named(out, error))?
+            .flatten();
+        let names: BTreeSet<_> = entries
+            .filter_map(|it| it.file_name().into_string().ok())
+            .collect();
+        let mut found = Vec::new();
+        for name in names
+            .into_iter()
+            .filter(|it| out.join(it).join(SETTINGS).exists())
+        {
+            match Document::read(&out.join(&name).join(SETTINGS)) {
+                Ok(settings) => match node_of(&name, &settings) {
+                    Some(node) => found.push((node, settings)),
+                    None => self.strays.push(name),
+                },
+                Err(failure) => self.unreadable.push(failure),
+            }
+        }
+        Ok(found)
+    }
+
+    fn check_ports(&self) -> Result<(), Failure> {
+        let mut taken: Vec<(&Node, u16)> = Vec::new();
+        for node in self.nodes() {
+            for port in [node.port, node.peer_port, node.http_port] {
+                if port > 0
+                    && taken
+                        .iter()
+                        .any(|it| it.1 == port && it.0.shares_ports_with(node))
+                {
+                    let reason = format!("{PLAN}: port {port} of {} is used twice", node.host);
+                    return Err(failed(
+                        reason,
+                        "list each host once, or give its nodes different ports",
+                    ));
+                }
+                taken.push((node, port));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn host_of(listed: &Listed) -> Result<Host, Failure> {
+    let invalid = |hint| failed(format!("{PLAN}: invalid host {:?}", listed.host), hint);
+    let mut host: Host = listed.host.parse().map_err(invalid)?;
+    if let Some(port) = listed.port
+        && host.port.replace(port.get()).is_some()
+    {
+        return Err(invalid("give the port either there or as `port`"));
+    }
+    Ok(host)
+}
+
+/// Returns the port in a setting such as `9093` or `"0.0.0.0:9093"`.
+pub(super) fn port_of(settings: &Document, key: &str) -> Option<u16> {
+    match settings.get(key)? {
+        Value::String(text) => text.rsplit(':').next()?.parse().ok(),
+        other => other.as_integer()?.try_into().ok(),
+    }
+}
+
+/// Returns the node of a directory that is named `HOST` or `HOST-PORT`.
+fn node_of(name: &str, settings: &Document) -> Option<Node> {
+    let peer_addr = Address::parse(settings.string("peer-addr")?, CLIENT_PORT + 2).ok()?;
+    let Address::Tcp {
+        host,
+        port: peer_port,
+    } = peer_addr
+    else {
+        return None;
+    };
+    let port = port_of(settings, "port").unwrap_or(CLIENT_PORT);
+    let is_named = [&host, &format!("{host}-{port}")]
+        .iter()
+        .any(|it| it.eq_ignore_ascii_case(name));
+    is_named.then(|| Node {
+        name: name.to_owned(),
+        host,
+        port,
+        peer_port,
+        http_port: port_of(settings, "http").unwrap_or_default(),
+        is_learner: settings.get("learner") == Some(&Value::Boolean(true)),
+    })
+}

@@ -1,0 +1,223 @@
+//! The `cluster rotate-key` command: adds a new key, then uses it, then drops the old one.
+//!
+//! [`ROTATION`] holds the fingerprint of the new key, and the place of that key in `cluster.key` tells the next step. A
+//! comment in the key file could not: earlier releases accept it as a key.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use hearth_cli::{Cluster, ClusterStatus, MemberStatus};
+use hearth_text::Secrets;
+use hearth_wire::admin::{KEY_COUNT_MAX, fingerprint};
+
+use super::contents::{CLUSTER_KEY, Shared, new_key, read_bytes};
+use super::directory::{self, Edit, SECRET};
+use super::hosts::Hosts;
+use super::node::{ADMIN, failed};
+use super::plan::Plan;
+use super::rollout::{Applied, Changed, Rollout, nsctl};
+use super::steps::path_word;
+use crate::nsctl::command::cluster::cells::label;
+use crate::nsctl::exit_code::EXIT_CONFLICT;
+use crate::nsctl::failure::Failure;
+use crate::nsctl::outcome::Outcome;
+use crate::nsctl::session::Session;
+
+/// The file in the administrator's directory that exists during a rotation.
+const ROTATION: &str = "key-rotation";
+
+/// The time in which a node notices a file that was just copied.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(6);
+
+const EXAMPLES: &str = "\
+Examples:
+  nsctl cluster rotate-key lab    three times; after each, copy the directories to their hosts
+
+The steps are: add a new key, use it, and drop the old one. No node needs a restart. A step is made only when every member, \
+learners too, has the keys of the step before. Otherwise the command names the hosts that it waits for, changes nothing, \
+and exits with 4. It reaches the cluster through DIR/admin/nsctl.toml.
+
+JSON: as for `cluster update`, with \"step\": 1, 2 or 3";
+
+/// Make the next of the three steps that replace the cluster key
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct RotateKey {
+    /// The directory that `cluster init` wrote
+    dir: PathBuf,
+}
+
+impl RotateKey {
+    pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
+        let (out, admin) = (self.dir.as_path(), self.dir.join(ADMIN));
+        let _lock = directory::lock(out)?;
+        let plan = Plan::read(&admin)?;
+        let hosts = Hosts::read(out, &plan)?.complete()?;
+        let mut keys = Shared::read(&admin)?.keys()?;
+        let status = self.await_members(session, &keys).await?;
+
+        let mut pending = read_bytes(&admin.join(ROTATION)).unwrap_or_default();
+        let (step, done) = advance(&mut keys, &mut pending);
+        let content = [keys.join(&b'\n'), vec![b'\n']].concat();
+        if !Secrets::parse(&content, KEY_COUNT_MAX).is_ok_and(|it| it.listed == keys) {
+            return Err(failed(
+                format!(
+                    "{ADMIN}/{CLUSTER_KEY} cannot take another key: it is not text, or has {KEY_COUNT_MAX} keys"
+                ),
+                "leave one line of text in it, and run `nsctl cluster update`",
+            ));
+        }
+        let edit = |path, content: &[u8]| Edit {
+            path,
+            mode: SECRET,
+            content: content.to_vec(),
+        };
+        let mut edits = vec![
+            edit(admin.join(ROTATION), &pending),
+            edit(admin.join(CLUSTER_KEY), &content),
+        ];
+        let mut rollout = Rollout::default();
+        for member in hosts.members.iter().filter(|it| it.settings.is_some()) {
+            edits.push(edit(
+                out.join(&member.node.name).join(CLUSTER_KEY),
+                &content,
+            ));
+            rollout.hosts.push(Changed {
+                node: member.node.clone(),
+                changes: vec![CLUSTER_KEY.to_owned()],
+                applied: Applied::Reload,
+            });
+        }
+        for member in &status.members {
+            if !rollout
+                .hosts
+                .iter()
+                .any(|it| Some(it.node.peer_addr()) == member.peer_addr)
+            {
+                rollout.warnings.push(format!(
+                    "{} has no directory here: give it {ADMIN}/{CLUSTER_KEY} yourself",
+                    label(member)
+                ));
+            }
+        }
+        directory::change(out, &edits, &[])?;
+        let last = if step < 3 {
+            (
+                "Make the next step:",
+                format!("nsctl cluster rotate-key {}", path_word(out)),
+            )
+        } else {
+            // Beside a single key, the file means nothing.
+            let _ = std::fs::remove_file(admin.join(ROTATION));
+            (
+                "Check that no host still accepts the old key:",
+                nsctl(out, "cluster health"),
+            )
+        };
+        let mut lines = vec![format!("Step {step} of 3: {done}.")];
+        lines.extend(rollout.lines(out, &plan, last));
+        let mut json = rollout.json(out);
+        json["step"] = step.into();
+        Ok(Outcome::Report {
+            lines,
+            json,
+            exit_code: 0,
+        })
+    }
+
+    /// Returns the status of the cluster once every member has `keys`.
+    async fn await_members(
+        &self,
+        session: &Session,
+        keys: &[Vec<u8>],
+    ) -> Result<ClusterStatus, Failure> {
+        let deadline = Instant::now() + RELOAD_TIMEOUT;
+        let work = async |cluster: &mut Cluster<'_>| loop {
+            let status = cluster.status().await?;
+            let cluster_id = status.cluster_id.as_deref().unwrap_or_default();
+            let expected: Vec<_> = keys
+                .iter()
+                .map(|key| fingerprint(key, cluster_id))
+                .collect();
+            let late = |it| Some(format!("{}, which {}", label(it), lack(it, &expected)?));
+            let late: Vec<_> = status.members.iter().filter_map(late).collect();
+            if late.is_empty() {
+                return Ok(status);
+            }
+            if Instant::now() > deadline {
+                return Err(Failure::Explained {
+                    reason: format!("waiting for {}", late.join("; ")),
+                    hint: format!(
+                        "nothing was changed. Run `nsctl cluster update {}`, copy the directories to these hosts, and try again. \
+                         A member that is permanently gone needs `nsctl cluster remove`",
+                        path_word(&self.dir)
+                    ),
+                    exit_code: EXIT_CONFLICT,
+                });
+            }
+            tokio::time::sleep(RELOAD_TIMEOUT / 20).await;
+        };
+        session.on_cluster_as_admin(work).await
+    }
+}
+
+/// Says why a member is not known to have the keys with these fingerprints.
+fn lack(member: &MemberStatus, expected: &[String]) -> Option<&'static str> {
+    let keys = member.more.get("enforces").map(|it| it["keys"].clone());
+    match serde_json::from_value::<Vec<String>>(keys.unwrap_or_default()) {
+        _ if !member.reachable => Some("does not answer"),
+        Err(_) => Some("does not report its keys: it is starting, or needs an upgrade"),
+        Ok(keys)
+            if keys.first() == expected.first()
+                && BTreeSet::from_iter(&keys) == BTreeSet::from_iter(expected) =>
+        {
+            None
+        }
+        Ok(_) => Some("does not have the keys of admin/cluster.key"),
+    }
+}
+
+/// Makes the next step, and returns its number and its description. `pending` is the content of [`ROTATION`].
+fn advance(keys: &mut Vec<Vec<u8>>, pending: &mut Vec<u8>) -> (u8, &'static str) {
+    let is_new = |key: &Vec<u8>| fingerprint(key, "").as_bytes() == pending.trim_ascii();
+    match keys.iter().position(is_new).filter(|_| keys.len() > 1) {
+        None => {
+            let key = new_key().into_bytes();
+            *pending = format!("{}\n", fingerprint(&key, "")).into();
+            keys.push(key);
+            (1, "a new key is added")
+        }
+        Some(0) => {
+            keys.truncate(1);
+            (3, "the old key is dropped")
+        }
+        Some(index) => {
+            keys.swap(0, index);
+            (2, "the new key is used")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_rotation_continues_and_the_next_one_starts_over() {
+        let (mut keys, mut pending) = (
+            vec![b"old".to_vec(), b"new".to_vec()],
+            b"a10d1342cdd6ab0e\n".to_vec(),
+        );
+        assert_eq!(advance(&mut keys, &mut pending).0, 2);
+        assert_eq!(keys, [b"new", b"old"]);
+        assert_eq!(advance(&mut keys, &mut pending).0, 3);
+        assert_eq!(keys, [b"new"]);
+        assert_eq!(
+            [(); 3].map(|()| advance(&mut keys, &mut pending).0),
+            [1, 2, 3]
+        );
+        assert_eq!(keys.concat().len(), 64);
+    }
+}

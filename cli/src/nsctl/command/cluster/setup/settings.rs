@@ -1,0 +1,200 @@
+//! The lines of a node's `hearthd.toml` that follow from the plan.
+
+use std::collections::BTreeSet;
+
+use toml::Value;
+
+use super::contents::{ACCESS, CA, CERTIFICATE, CLUSTER_KEY, PRIVATE_KEY};
+use super::document::Document;
+use super::hosts::{Hosts, LISTED, Member, port_of};
+use super::node::{Node, failed};
+use super::plan::{ClientTls, PLAN, Plan, Reads, SETTINGS};
+use crate::nsctl::failure::Failure;
+
+/// The comment after a line that goes when it leaves `[settings]`.
+const SHARED: &str = "# from [settings] in cluster.toml";
+
+/// The comment after a `reads` that no person has added.
+const CHOSEN: &str = "# as in cluster.toml";
+
+/// Returns the settings of a new node. `membership` is `initial-cluster` or `join`, and `peers` its value.
+pub(super) fn new(
+    plan: &Plan,
+    node: &Node,
+    membership: &str,
+    peers: Vec<String>,
+) -> Result<Document, Failure> {
+    let line = |key: &str, value: Value| format!("{key} = {value}\n");
+    let line_if = |is_wanted: bool, key, value| match is_wanted {
+        true => line(key, value),
+        false => String::new(),
+    };
+    let text = [
+        "# The settings of one node: hearthd --config FILE. `hearthd --help` describes all keys.\n"
+            .to_owned(),
+        line("paths-relative-to", "file".into()),
+        "\n# Clients, and the web page.\n".to_owned(),
+        line("host", node.host.as_str().into()),
+        line("port", i64::from(node.port).into()),
+        // A node with a host name does so anyway.
+        line_if(
+            node.ip().is_some() && !node.is_local(),
+            "listen-localhost",
+            true.into(),
+        ),
+        line("http", i64::from(node.http_port).into()),
+        line("access", ACCESS.into()),
+        "\n# With tcp or pyro, tag queries leave out names whose daemons do not answer.\n"
+            .to_owned(),
+        line("health-check", plan.check().as_str().into()),
+        "\n# Data, and a daily snapshot.\n".to_owned(),
+        line(
+            "storage",
+            format!("rocksdb:{}", plan.storage(node).display()).into(),
+        ),
+        line(
+            "snapshot-dir",
+            plan.snapshot_dir().display().to_string().into(),
+        ),
+        line_if(plan.data_dir.is_some(), "create-parents", true.into()),
+        "\n# The other nodes.\n".to_owned(),
+        line("peer-addr", node.peer_addr().into()),
+        line(membership, peers.into()),
+        line_if(node.is_learner, "learner", true.into()),
+        line("cluster-key-file", CLUSTER_KEY.into()),
+        line("peer-tls-cert", CERTIFICATE.into()),
+        line("peer-tls-key", PRIVATE_KEY.into()),
+        line("peer-tls-ca", CA.into()),
+    ]
+    .concat();
+    let mut settings = Document::parse(&text)?;
+    apply_choices(&mut settings, plan, plan.reads);
+    Ok(settings)
+}
+
+/// Brings a member's settings in line with the plan. With `rejoins`, a founder joins instead.
+pub(super) fn apply(
+    settings: &mut Document,
+    plan: &Plan,
+    hosts: &Hosts,
+    member: &Member,
+    rejoins: bool,
+) {
+    let node = &member.node;
+    apply_choices(settings, plan, member.reads);
+    if port_of(settings, "port").unwrap_or(super::node::CLIENT_PORT) != node.port {
+        settings.set("port", i64::from(node.port));
+    }
+    if port_of(settings, "http").is_some_and(|port| port != node.http_port) {
+        match settings.string("http").and_then(|it| it.rsplit_once(':')) {
+            Some((host, _)) => settings.set("http", format!("{host}:{}", node.http_port)),
+            None => settings.set("http", i64::from(node.http_port)),
+        }
+    }
+    settings.set("peer-addr", node.peer_addr());
+    match node.is_learner {
+        true => settings.set("learner", true),
+        false => settings.remove("learner"),
+    }
+    if rejoins {
+        settings.remove("node-id");
+    }
+    // Another list of founders could found a second cluster. A node with data needs neither list.
+    let founders = hosts.members.iter().filter(|it| it.is_founder);
+    let founders: BTreeSet<_> = founders.map(|it| it.node.peer_addr()).collect();
+    let listed = settings
+        .get("initial-cluster")
+        .and_then(|it| it.clone().try_into::<BTreeSet<String>>().ok());
+    if rejoins || listed != Some(founders) {
+        settings.remove("initial-cluster");
+        settings.mark("peer-addr", LISTED);
+        match hosts.seeds(node) {
+            seeds if seeds.is_empty() => settings.remove("join"),
+            seeds => settings.set("join", seeds),
+        }
+    }
+}
+
+fn apply_choices(settings: &mut Document, plan: &Plan, reads: Option<Reads>) {
+    for key in settings
+        .marked(SHARED)
+        .iter()
+        .filter(|it| !plan.settings.contains_key(*it))
+    {
+        settings.remove(key);
+    }
+    for (key, value) in &plan.settings {
+        settings.set(key, value.clone());
+        settings.mark(key, SHARED);
+    }
+    if let Some(check) = plan.health_check {
+        settings.set("health-check", check.as_str());
+    }
+    // Without the default's line, a person can add their own.
+    match reads {
+        Some(Reads::Linearizable) if !settings.marked(CHOSEN).is_empty() => {
+            settings.remove("reads")
+        }
+        Some(Reads::Linearizable) | None => {}
+        Some(reads) => {
+            settings.set("reads", reads.as_str());
+            settings.mark("reads", CHOSEN);
+        }
+    }
+    let files = [("tls-cert", CERTIFICATE), ("tls-key", PRIVATE_KEY)];
+    match plan.client_tls.filter(|it| *it != client_tls(settings)) {
+        None | Some(ClientTls::NeverOn) => {}
+        Some(ClientTls::Off)
+            if settings.string("tls-cert") == Some(CERTIFICATE)
+                && settings.get("tls-client-ca").is_none() =>
+        {
+            ["tls", "tls-cert", "tls-key"]
+                .into_iter()
+                .for_each(|key| settings.remove(key));
+        }
+        Some(ClientTls::Off) => settings.set("tls", "off"),
+        Some(mode) => {
+            if settings.get("tls-cert").is_none() {
+                files
+                    .into_iter()
+                    .for_each(|(key, file)| settings.set(key, file));
+            }
+            settings.set(
+                "tls",
+                if mode == ClientTls::Optional {
+                    "optional"
+                } else {
+                    "required"
+                },
+            );
+        }
+    }
+}
+
+/// Returns the mode that a node's settings give.
+pub(super) fn client_tls(settings: &Document) -> ClientTls {
+    match (settings.get("tls-cert"), settings.string("tls")) {
+        (None, _) | (_, Some("off")) => ClientTls::Off,
+        (_, Some("optional")) => ClientTls::Optional,
+        _ => ClientTls::Required,
+    }
+}
+
+/// Fails if a host has client TLS that the plan does not know of.
+pub(super) fn check_tls(plan: &Plan, hosts: &Hosts) -> Result<(), Failure> {
+    let has_tls = |it: &&Member| {
+        it.settings
+            .as_ref()
+            .is_some_and(|it| client_tls(it) != ClientTls::Off)
+    };
+    match (plan.client_tls, hosts.members.iter().find(has_tls)) {
+        (None | Some(ClientTls::NeverOn), Some(member)) => Err(failed(
+            format!(
+                "{}/{SETTINGS} has TLS for clients, but {PLAN} does not",
+                member.node.name
+            ),
+            r#"in admin/cluster.toml, set client-tls to "required" or "optional" to keep it, or to "off" to turn it off"#,
+        )),
+        _ => Ok(()),
+    }
+}

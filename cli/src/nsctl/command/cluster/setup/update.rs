@@ -1,0 +1,369 @@
+//! The `cluster update` command: brings the hosts' directories in line with the administrator's. It contacts no server.
+
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use clap::Args;
+use hearth_text::{Secrets, TextFile};
+use hearth_wire::access::{Access, Ask, Identity};
+
+use super::contents::{self, ACCESS, CA, CLUSTER_KEY, NSCTL, Shared, read_bytes};
+use super::directory::{self, Directory, Edit, PUBLIC};
+use super::document::{Document, FILE_LEN_MAX};
+use super::hosts::{Hosts, Member};
+use super::init::{check_free, check_offline};
+use super::node::{ADMIN, Node, VOTER_COUNT_MAX, failed};
+use super::plan::{ClientTls, PLAN, Plan, SETTINGS};
+use super::rollout::{Applied, Changed, Rollout, nsctl};
+use super::settings;
+use crate::nsctl::command::certs::{Authority, Pair};
+use crate::nsctl::failure::Failure;
+use crate::nsctl::outcome::Outcome;
+use crate::nsctl::session::Session;
+
+const EXAMPLES: &str = r#"Examples:
+  nsctl cluster update lab --dry-run    shows what would change
+  nsctl cluster update lab              after an edit of lab/admin/access.toml or cluster.toml
+  nsctl cluster update lab --rejoin     before a node starts with an empty data directory
+
+Contacts no server, keeps the lines that you added, never touches data, and writes all or nothing. Then prints the remaining steps.
+
+DIR/admin/cluster.toml:
+  client-tls = "optional"    "off", "optional" or "required" (also: true)
+  reads = "available"        as for hearthd; also in the entry of one host
+  health-check = "tcp"       as for hearthd
+  data-dir = "/srv/hearth"   for new hosts
+  [settings]                 any other lines for each hearthd.toml, such as autoclean = 30
+  [[voter]]                  or [[learner]]; [[founder]] is a voter that `cluster init` has listed
+  host = "delta"             optionally with port, peer-port and http-port
+
+JSON: {"nodes": [{"host": "alpha", "directory": "lab/alpha", "changes": ["access.toml"], "applied_by": "reload"}, ..], "admin": [], "removed": [], "warnings": [], "dry_run": false}; applied_by is nothing, next-start, reload, restart or start."#;
+
+/// Rewrite the hosts' directories after a change in DIR/admin
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Update {
+    /// The directory that `cluster init` wrote
+    dir: PathBuf,
+
+    /// Show the changes, and write nothing
+    #[arg(long)]
+    dry_run: bool,
+
+    /// Give the founders settings that join the other voters: after a lost disk, a recovery or a restore
+    #[arg(long)]
+    rejoin: bool,
+}
+
+impl Update {
+    pub(crate) fn run(&self, session: &Session) -> Result<Outcome, Failure> {
+        check_offline(session)?;
+        let (out, admin) = (self.dir.as_path(), self.dir.join(ADMIN));
+        let _lock = directory::lock(out)?;
+        let plan = &Plan::read(&admin)?;
+        let hosts = &Hosts::read(out, plan)?.complete()?;
+        let shared = &Shared::read(&admin)?;
+        let mut work = Work {
+            out,
+            plan,
+            hosts,
+            shared,
+            edits: Vec::new(),
+            directories: Vec::new(),
+            rollout: Rollout::default(),
+        };
+        work.check()?;
+        // First, so that a crash leaves no host marked as listed that is not.
+        work.update_admin(&admin)?;
+        for member in &hosts.members {
+            let changed = match &member.settings {
+                Some(old) => work.update_host(member, old, self.rejoin)?,
+                None => work.add_host(member)?,
+            };
+            work.rollout.hosts.push(changed);
+        }
+        work.check_restarts();
+        if !self.dry_run {
+            directory::change(out, &work.edits, &work.directories)?;
+        }
+        let last = (
+            "Check the cluster. This names each host whose rules, TLS or keys differ:",
+            nsctl(out, "cluster health"),
+        );
+        let mut lines = Vec::from_iter(
+            self.dry_run
+                .then(|| "Dry run, nothing was written.".to_owned()),
+        );
+        lines.extend(work.rollout.lines(out, plan, last));
+        let mut json = work.rollout.json(out);
+        json["dry_run"] = self.dry_run.into();
+        Ok(Outcome::Report {
+            lines,
+            json,
+            exit_code: 0,
+        })
+    }
+}
+
+/// The changes, while they are collected.
+struct Work<'a> {
+    out: &'a Path,
+    plan: &'a Plan,
+    hosts: &'a Hosts,
+    shared: &'a Shared,
+    edits: Vec<Edit>,
+    directories: Vec<Directory>,
+    rollout: Rollout,
+}
+
+impl Work<'_> {
+    /// Refuses what no node would accept, and warns of what is probably not meant.
+    fn check(&mut self) -> Result<(), Failure> {
+        let (plan, hosts) = (self.plan, self.hosts);
+        settings::check_tls(plan, hosts)?;
+        self.shared.keys()?;
+        let count = hosts.voters().count();
+        if !(1..=VOTER_COUNT_MAX).contains(&count) {
+            let reason = format!("{PLAN}: {count} voters, expected 1 to {VOTER_COUNT_MAX}");
+            return Err(failed(
+                reason,
+                "list three or five hosts as [[voter]], and the others as [[learner]]",
+            ));
+        }
+        let access = read_rules(&self.out.join(ADMIN).join(ACCESS))?;
+        access
+            .warnings(None)
+            .iter()
+            .for_each(|it| self.warn(format!("{ACCESS}: {it}")));
+        let address = Some(Ipv4Addr::UNSPECIFIED.into());
+        let holder = Identity {
+            address,
+            has_key: false,
+            has_cluster_key: true,
+            certificate_names: [].into(),
+        };
+        if [Ask::Read, Ask::Admin]
+            .iter()
+            .any(|ask| !access.decide(&holder, *ask).is_allowed)
+        {
+            self.warn(format!(
+                "{ACCESS} does not give read and admin to cluster-key, which may lock you out"
+            ));
+        }
+        for name in &hosts.strays {
+            self.warn(format!(
+                "{name} is ignored: the directory is not named after the host in its peer-addr"
+            ));
+        }
+        let mut stores = hosts
+            .members
+            .iter()
+            .filter_map(|it| it.settings.as_ref()?.string("storage"));
+        if let Some(dir) = plan
+            .data_dir
+            .as_ref()
+            .filter(|dir| !stores.any(|it| it.contains(*dir)))
+        {
+            self.warn(format!(
+                "data-dir {dir} applies only to new hosts: data is never moved"
+            ));
+        }
+        self.rollout.removed.clone_from(&hosts.removed);
+        Ok(())
+    }
+
+    fn check_restarts(&mut self) {
+        let restarts = self
+            .rollout
+            .hosts
+            .iter()
+            .any(|it| it.applied == Applied::Restart && !it.node.is_learner);
+        if restarts && self.hosts.voters().count() < 3 {
+            self.warn("with fewer than three voters, the service pauses during each restart");
+        }
+    }
+
+    fn update_admin(&mut self, admin: &Path) -> Result<(), Failure> {
+        let (plan, hosts) = (self.plan, self.hosts);
+        let mut entries = String::new();
+        for Member { node, .. } in hosts.members.iter().filter(|it| !it.is_listed) {
+            entries += &node.entry(if node.is_learner { "learner" } else { "voter" });
+            self.rollout
+                .admin
+                .push(format!("{PLAN}: {} added, from its directory", node.name));
+        }
+        if !entries.is_empty() {
+            let listed = Document::parse(&(Document::read(&admin.join(PLAN))?.text() + &entries));
+            let listed = listed.map_err(|_| {
+                failed(
+                    format!("{PLAN}: cannot append a host"),
+                    "write each host as a table: [[voter]] or [[learner]]",
+                )
+            })?;
+            self.write(admin.join(PLAN), PUBLIC, listed.text());
+        }
+        let mut config = Document::read(&admin.join(NSCTL))?;
+        config.set(
+            "endpoints",
+            hosts.voters().map(Node::address).collect::<Vec<_>>(),
+        );
+        // While TLS is optional, some nodes may still have the mode before it.
+        match (plan.client_tls, config.string("tls-ca")) {
+            (Some(ClientTls::Required), None) => config.set("tls-ca", CA),
+            (Some(ClientTls::Off), Some(_)) => config.remove("tls-ca"),
+            _ => {}
+        }
+        if !config.changed().is_empty() {
+            let changes = config
+                .changed()
+                .into_iter()
+                .map(|key| format!("{NSCTL}: {}", config.change(key)));
+            self.rollout.admin.extend(changes);
+            self.write(admin.join(NSCTL), PUBLIC, config.text());
+        }
+        Ok(())
+    }
+
+    fn add_host(&mut self, member: &Member) -> Result<Changed, Failure> {
+        let (node, now) = (member.node.clone(), SystemTime::now());
+        let hint = "it lacks the hearthd.toml of this host: put that back, or move the directory away to get a new one";
+        check_free(&self.out.join(&node.name), hint)?;
+        let ca = Authority::read(&Pair::of_authority(&self.out.join(ADMIN)), now)?;
+        let made = ca.issue(&node.subject()?, now)?;
+        let mut new = settings::new(self.plan, &node, "join", Vec::new())?;
+        settings::apply(&mut new, self.plan, self.hosts, member, true);
+        self.directories
+            .push(contents::of_node(&node, new.text(), self.shared, &made));
+        Ok(Changed {
+            node,
+            changes: Vec::new(),
+            applied: Applied::Start,
+        })
+    }
+
+    fn update_host(
+        &mut self,
+        member: &Member,
+        old: &Document,
+        rejoins: bool,
+    ) -> Result<Changed, Failure> {
+        let (node, mut new) = (member.node.clone(), old.clone());
+        let (mut changes, mut applied) = (Vec::new(), Applied::Nothing);
+        let dir = self.out.join(&node.name);
+        for (name, mode, content) in self.shared.files() {
+            let before = read_bytes(&dir.join(name)).unwrap_or_default();
+            if before != content {
+                self.check_replaced(&node, name, before)?;
+                self.write(dir.join(name), mode, content);
+                changes.push(name.to_owned());
+                applied = Applied::Reload;
+            }
+        }
+        settings::apply(&mut new, self.plan, self.hosts, member, rejoins);
+        for key in new.changed() {
+            changes.push(new.change(key));
+            applied = applied.max(match key {
+                "initial-cluster" | "join" | "learner" | "node-id" => Applied::NextStart,
+                _ => Applied::Restart,
+            });
+        }
+        self.check_settings(member, old, &new);
+        if new.text() != old.text() {
+            self.write(dir.join(SETTINGS), PUBLIC, new.text());
+        }
+        Ok(Changed {
+            node,
+            changes,
+            applied,
+        })
+    }
+
+    /// Warns if replacing a host's file loses an edit, or separates the node from the others.
+    fn check_replaced(&mut self, node: &Node, file: &str, before: Vec<u8>) -> Result<(), Failure> {
+        let (name, out) = (&node.name, self.out);
+        let time = |dir: &str| {
+            out.join(dir)
+                .join(file)
+                .metadata()
+                .and_then(|it| it.modified())
+                .ok()
+        };
+        if file == CLUSTER_KEY
+            && let Ok(Secrets { listed: old, .. }) = Secrets::parse(&before, usize::MAX)
+        {
+            let new = self.shared.keys()?;
+            if !old.contains(&new[0]) || !new.contains(&old[0]) {
+                self.warn("nodes with the previous cluster.key cannot talk to nodes with this one. To change the key of a running cluster without an outage, use `nsctl cluster rotate-key`");
+                self.warn(format!("the previous key is kept as {ADMIN}/{file}.old"));
+                self.write(
+                    out.join(ADMIN).join(format!("{file}.old")),
+                    directory::SECRET,
+                    before,
+                );
+            }
+        } else if file == ACCESS && time(name) > time(ADMIN) {
+            self.warn(format!(
+                "{name}/{file} was newer than {ADMIN}/{file}, and is kept as {name}/{file}.old"
+            ));
+            self.write(out.join(name).join(format!("{file}.old")), PUBLIC, before);
+        }
+        Ok(())
+    }
+
+    /// Warns where the new settings do not give what the plan asks for.
+    fn check_settings(&mut self, member: &Member, old: &Document, new: &Document) {
+        let name = &member.node.name;
+        let modes = [old, new].map(settings::client_tls);
+        if modes.contains(&ClientTls::Off) && modes.contains(&ClientTls::Required) {
+            self.warn(r#"each restarted node refuses the clients that have not switched. To keep them served, first go to client-tls = "optional""#);
+        }
+        let expected = [
+            ("access", Some(ACCESS)),
+            ("cluster-key-file", Some(CLUSTER_KEY)),
+        ];
+        let reads = member
+            .reads
+            .filter(|_| new.get("reads").is_some())
+            .map(|it| it.as_str());
+        for (key, value) in expected.into_iter().chain([("reads", reads)]) {
+            if let Some(value) = value.filter(|it| new.string(key) != Some(it)) {
+                self.warn(format!(
+                    "{name}/{SETTINGS} keeps your own choice in place of {key} = \"{value}\""
+                ));
+            }
+        }
+        if new.changed().contains(&"learner") {
+            self.warn(match member.node.is_learner {
+                true => format!("{name} keeps its vote until you remove it, and start it with an empty data directory"),
+                false => format!("{name} gets its vote from `nsctl cluster promote`, unless it was recovered"),
+            });
+        }
+    }
+
+    fn write(&mut self, path: PathBuf, mode: u32, content: impl Into<Vec<u8>>) {
+        self.edits.push(Edit {
+            path,
+            mode,
+            content: content.into(),
+        });
+    }
+
+    fn warn(&mut self, text: impl Into<String>) {
+        let text = text.into();
+        if !self.rollout.warnings.contains(&text) {
+            self.rollout.warnings.push(text);
+        }
+    }
+}
+
+fn read_rules(path: &Path) -> Result<Access, Failure> {
+    let invalid = |reason| failed(reason, "correct the access file; nothing was changed");
+    let text = TextFile::new(path, FILE_LEN_MAX)
+        .read()
+        .map_err(|error| invalid(error.to_string()))?;
+    Access::parse(&text).map_err(|mistakes| {
+        let mistakes: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
+        invalid(format!("{}: {}", path.display(), mistakes.join("; ")))
+    })
+}
