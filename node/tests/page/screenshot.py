@@ -32,14 +32,13 @@ def main():
     if sys.argv[2:] != ["--isolated"]:
         # The hosts of the picture exist only in these namespaces.
         os.execvp("unshare", ["unshare", "-rnm", sys.executable, *sys.argv[:2], "--isolated"])
-    os.environ["HEARTH_HEALTH_CHECK"] = "tcp"
     with tempfile.TemporaryDirectory() as directory, sync_playwright() as playwright:
         hosts = Path(directory, "hosts")
         hosts.write_text("127.0.0.1 localhost " + " ".join(kind[2] for kind in KINDS) + "\n")
         subprocess.run(["mount", "--bind", hosts, "/etc/hosts"], check=True)
         subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
         daemons = [socket.create_server(("127.0.0.1", port)) for port in range(4000, 4004)]
-        nodes = servers.start_cluster(directory)
+        nodes = servers.start_cluster(directory, arguments=["--health-check", "tcp"])
         try:
             for port, (prefix, count, host, tags) in enumerate(KINDS, 4000):
                 for number in range(1, count + 1):

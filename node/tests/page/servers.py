@@ -76,11 +76,11 @@ class Node:
         self.request("DELETE", "names/" + urllib.parse.quote(name, safe=""))
 
 
-def start_cluster(folder, count=3):
+def start_cluster(folder, count=3, arguments=()):
     peers = ["127.0.0.1:%d" % reserved_port() for _ in range(count)]
     founders = ",".join("%d=%s" % (index + 1, peer) for index, peer in enumerate(peers))
     nodes = [Node(folder, "node%d" % (index + 1), [
-        "--node-id", str(index + 1), "--peer-addr", peer, "--initial-cluster", founders,
+        "--node-id", str(index + 1), "--peer-addr", peer, "--initial-cluster", founders, *arguments,
         "-s", "rocksdb:" + os.path.join(folder, "node%d" % (index + 1))]) for index, peer in enumerate(peers)]
     for node in nodes:
         node.wait_ready()
