@@ -70,14 +70,25 @@ impl Watch {
             self.leadership.set_timeout(self.election_timeout.0);
             match self.leader() {
                 Some(leader) if leader != self.node.id() => {
-                    if let Some(reason) = self.loss(leader).await? {
+                    // While this task watches the leader, openraft's timer would only wake the node 50 times a second.
+                    self.node.raft.runtime_config().tick(false);
+                    let loss = self.loss(leader).await?;
+                    self.node.raft.runtime_config().tick(true);
+                    if let Some(reason) = loss {
                         tracing::info!(leader, reason, "requesting another leader");
                         self.replace(leader).await?;
                     }
                 }
-                _ => self.leader_changes().await?,
+                other => self.leader_changes(other).await?,
             }
         }
+    }
+
+    /// Returns the round trip to the last leader, as an estimate for the other voters.
+    fn round_trip(&self) -> Duration {
+        self.probe
+            .as_ref()
+            .map_or(Duration::ZERO, Probe::round_trip)
     }
 
     fn leader(&self) -> Option<u64> {
@@ -89,9 +100,8 @@ impl Watch {
     }
 
     /// Resolves when another leader was elected or none.
-    async fn leader_changes(&self) -> Result<(), Stopped> {
+    async fn leader_changes(&self, before: Option<u64>) -> Result<(), Stopped> {
         let mut server = self.node.raft.server_metrics();
-        let before = self.leader();
         while server.borrow_and_update().current_leader == before {
             server.changed().await.map_err(|_| Stopped::Stopped)?;
         }
@@ -102,7 +112,7 @@ impl Watch {
     async fn loss(&self, leader: u64) -> Result<Option<&'static str>, Stopped> {
         let probed = async {
             match &self.probe {
-                Some(probe) => probe.loss_of(leader).await,
+                Some(probe) => probe.loss_of(leader, || self.forget_lease(leader)).await,
                 None => std::future::pending().await,
             }
         };
@@ -110,7 +120,7 @@ impl Watch {
             () = probed => Ok(Some("it gives no sign of life")),
             ended = self.end_of(leader) => Ok(ended.then_some("its process has ended")),
             () = self.silence_of(leader) => Ok(Some("it is silent")),
-            changed = self.leader_changes() => changed.map(|()| None),
+            changed = self.leader_changes(Some(leader)) => changed.map(|()| None),
         }
     }
 
@@ -176,7 +186,7 @@ impl Watch {
                 }
                 None => {
                     let since = *voted_since.get_or_insert_with(Instant::now);
-                    if since.elapsed() > CANDIDATE_DURATION_MAX {
+                    if since.elapsed() > CANDIDATE_DURATION_MAX + self.round_trip() {
                         voted_since = None;
                         self.ask().await?;
                     }
@@ -196,7 +206,9 @@ impl Watch {
             if began.elapsed() > HURRY_DURATION_MAX {
                 pause *= 10;
             }
-            if let Ok(changed) = tokio::time::timeout(pause, self.leader_changes()).await {
+            if let Ok(changed) =
+                tokio::time::timeout(pause, self.leader_changes(self.leader())).await
+            {
                 changed?;
             }
         }
@@ -207,15 +219,11 @@ impl Watch {
         // only once it is on disk.
         let rivals = self.leadership.rivals();
         let is_over = |moment: &Moment, limit| moment.age().is_none_or(|age| age > limit);
-        // A rival asks for votes only after it has synced its own.
-        let rivals_sync = self.log_store.vote_sync_duration() * 3 / 2;
+        let round_trip = self.round_trip();
         if self.node.is_voter()
             && !self.log_store.awaits_election()
-            && is_over(
-                &rivals.pre_vote,
-                ROUND_INTERVAL.0 + rivals_sync.min(self.election_timeout.1),
-            )
-            && is_over(&rivals.vote, CANDIDATE_DURATION_MAX)
+            && is_over(&rivals.pre_vote, ROUND_INTERVAL.0 + 2 * round_trip)
+            && is_over(&rivals.vote, CANDIDATE_DURATION_MAX + round_trip)
         {
             self.node.raft.trigger().elect(true).await?;
         }

@@ -42,8 +42,8 @@ impl Probe {
     }
 
     /// Resolves when `leader` has given no sign of life for the timeout. It must first have answered one ping, so
-    /// that the round trip is known.
-    pub(super) async fn loss_of(&self, leader: u64) {
+    /// that the round trip is known. A distant node runs `doubt` earlier, when a near one may need its vote.
+    pub(super) async fn loss_of<F: Future>(&self, leader: u64, doubt: impl Fn() -> F) {
         let sign = self.node.peers.callers().last_sign(leader);
         let mut ping = pin!(Fuse::terminated());
         let (mut has_answered, mut silence) = (false, Duration::ZERO);
@@ -78,15 +78,23 @@ impl Probe {
                 false => self.timeout_max,
             };
             self.leadership.set_timeout(timeout);
-            if timeout < self.timeout_max {
-                if silence >= timeout {
-                    return;
-                }
-                step = PING_INTERVAL.min(timeout - silence);
-            } else {
-                step = PING_INTERVAL;
+            if timeout < self.timeout_max && silence >= timeout {
+                return;
             }
+            let early = self.timeout.lock().without_distance(now);
+            if has_answered && silence >= early {
+                doubt().await;
+            }
+            let ahead = [early, timeout].into_iter().filter(|it| *it > silence);
+            step = ahead
+                .map(|it| it - silence)
+                .fold(PING_INTERVAL, Duration::min);
         }
+    }
+
+    /// Returns the usual round trip to the leader.
+    pub(super) fn round_trip(&self) -> Duration {
+        self.timeout.lock().distance
     }
 
     /// Returns true if `leader` has answered, and records the round trip.
@@ -94,7 +102,9 @@ impl Probe {
         let sent = Instant::now();
         let is_answered = self.node.peers.ping(leader, self.timeout_max).await;
         if is_answered {
-            self.timeout.lock().record(sent.elapsed(), Instant::now());
+            self.timeout
+                .lock()
+                .record_round_trip(sent.elapsed(), Instant::now());
         }
         is_answered
     }

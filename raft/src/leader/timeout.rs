@@ -23,6 +23,8 @@ pub(super) struct Timeout {
     origin: Instant,
     /// The longest delay in each of two successive periods, with the number of that period since `origin`.
     peaks: [(u64, Duration); 2],
+    /// The usual round trip. It follows a shorter one at once, and a longer one slowly.
+    pub(super) distance: Duration,
 }
 
 impl Timeout {
@@ -32,6 +34,7 @@ impl Timeout {
             max,
             origin: now,
             peaks: Default::default(),
+            distance: Duration::ZERO,
         }
     }
 
@@ -45,11 +48,25 @@ impl Timeout {
         }
     }
 
+    pub(super) fn record_round_trip(&mut self, delay: Duration, now: Instant) {
+        self.distance = delay.min((self.distance * 3 + delay) / 4);
+        self.record(delay, now);
+    }
+
     /// Returns the timeout.
     pub(super) fn get(&self, now: Instant) -> Duration {
+        self.beyond(Duration::ZERO, now)
+    }
+
+    /// Returns the timeout that only the variation of the delays asks for.
+    pub(super) fn without_distance(&self, now: Instant) -> Duration {
+        self.beyond(self.distance, now)
+    }
+
+    fn beyond(&self, usual: Duration, now: Instant) -> Duration {
         let period = self.period(now);
         let recent = self.peaks.iter().filter(|(of, _)| of + 1 >= period);
-        let timeouts = recent.map(|&(_, delay)| BASE + delay * MARGIN);
+        let timeouts = recent.map(|&(_, delay)| BASE + delay.saturating_sub(usual) * MARGIN);
         timeouts.fold(TIMEOUT_MIN, Duration::max).min(self.max)
     }
 

@@ -12,6 +12,7 @@
 pub(crate) mod own_address;
 pub(crate) mod rules;
 
+mod distance;
 mod learners;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -247,7 +248,17 @@ impl Admin {
     /// returns.
     async fn promote_learners(self: Arc<Self>) {
         let mut obstacles: BTreeMap<u64, Obstacle> = BTreeMap::new();
+        let mut server = self.node.raft.server_metrics();
         loop {
+            let stored = Arc::clone(&server.borrow_and_update().membership_config);
+            let members = stored.membership();
+            if !members
+                .learner_ids()
+                .any(|id| members.get_node(&id).is_some_and(|it| it.promotes_itself))
+            {
+                // An error means that Raft has stopped, and this task is about to be dropped.
+                let _ = server.changed().await;
+            }
             tokio::time::sleep(PROMOTION_INTERVAL).await;
             let metrics = self.node.metrics();
             if metrics.current_leader != Some(self.node.id()) {
