@@ -237,7 +237,12 @@ async fn a_follower_that_hears_its_leader_again_defends_it_again() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_is_replaced_within_three_seconds_when_syncs_take_600_ms() {
-    let cluster = Cluster::of(3, LAN).await;
+    for count in [3, 5] {
+        check_slow_disks(Cluster::of(count, LAN).await).await;
+    }
+}
+
+async fn check_slow_disks(cluster: Cluster) {
     for disk in &cluster.disks {
         disk.set_sync_duration(MILLIS(600), MILLIS(600));
     }
@@ -347,4 +352,55 @@ async fn the_leader_of_five_stays_at_a_round_trip_of_400_ms() {
 async fn a_longer_election_timeout_allows_a_longer_round_trip() {
     let tunings = vec![with_timeout(2000, 4000); 3];
     check_distance(Cluster::with(tunings, MILLIS(700)).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_node_hands_over_and_does_not_set_the_timeout() {
+    let cluster = Cluster::of(3, LAN).await;
+    let far = cluster.leader();
+    cluster.wires.lock().distant = Some((addr(far), MILLIS(150)));
+    for round in 0..3 {
+        sleep(MILLIS(25_000 + 37 * round)).await;
+        assert_ne!(cluster.leader(), far);
+        let mut near = cluster.followers();
+        near.retain(|it| it.node_id() != far);
+        let began = Instant::now();
+        cluster.silence(cluster.leader(), MILLIS(3000));
+        register(&near[0], &format!("round {round}")).await;
+        assert!(began.elapsed() < MILLIS(1200), "{:?}", began.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_rides_on_the_next_append_and_nobody_waits_for_it() {
+    let cluster = Cluster::of(3, LAN).await;
+    cluster
+        .disks
+        .iter()
+        .for_each(|it| it.set_sync_duration(Duration::ZERO, Duration::ZERO));
+    let leader = cluster
+        .nodes
+        .iter()
+        .find(|it| it.node_id() == cluster.leader())
+        .unwrap();
+    let (follower, before) = (&cluster.followers()[0], cluster.wires.lock().packet_count);
+    for number in 0..100 {
+        register(leader, &number.to_string()).await;
+    }
+    let count = cluster.wires.lock().packet_count - before;
+    assert!(count < 500, "{count} packets");
+    sleep(MILLIS(10)).await;
+    assert!(matches!(
+        follower.answer(&Query::Lookup("99".into())),
+        Ok(Answer::Entry(Some(_)))
+    ));
+
+    register(leader, "read at once").await;
+    let began = Instant::now();
+    follower.read_barrier(PATIENCE).await.unwrap();
+    assert_eq!(began.elapsed(), LAN);
+    sleep(MILLIS(10)).await;
+    let began = Instant::now();
+    register(follower, "forwarded").await;
+    assert_eq!(began.elapsed(), 2 * LAN);
 }

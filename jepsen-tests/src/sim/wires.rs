@@ -16,6 +16,10 @@ use tokio::time::{Instant, sleep, sleep_until};
 #[derive(Debug, Default)]
 pub(super) struct Wires {
     pub(super) round_trip: Duration,
+    /// A host whose links have another round trip.
+    pub(super) distant: Option<(String, Duration)>,
+    /// The number of packets so far.
+    pub(super) packet_count: u64,
     /// The time that a byte occupies the wire from one host to another, which all their connections share.
     pub(super) byte_time: Duration,
     /// The moments before which nothing arrives from or at a host.
@@ -41,7 +45,12 @@ impl Wires {
         let now = Instant::now();
         let busy = self.busy_until.entry(ends.clone()).or_insert(now);
         *busy = now.max(*busy) + self.byte_time * u32::try_from(len).unwrap();
-        *busy + self.round_trip / 2
+        self.packet_count += 1;
+        let distant = self
+            .distant
+            .as_ref()
+            .filter(|(host, _)| ends.contains(host));
+        *busy + distant.map_or(self.round_trip, |it| it.1) / 2
     }
 
     fn silence_end(&self, ends: &[String; 2]) -> Option<Instant> {

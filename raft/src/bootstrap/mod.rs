@@ -202,6 +202,11 @@ fn watch_members(
 ) -> oneshot::Receiver<()> {
     if let Some(admin) = &open.admin {
         admin.start(tuning.learner_absence_max, tasks);
+        if tuning.measures_timeout() {
+            let disk = Arc::clone(&open.reporter.disk);
+            tasks
+                .spawn(Arc::clone(admin).replace_distant_leaders(move || disk.alarms().is_empty()));
+        }
         let (seeds, leadership) = (named::others(cluster), core.leadership.clone());
         let refusal = Arc::clone(admin).keep_address(seeds, leadership);
         let failure = Arc::clone(&core.failure);
@@ -302,6 +307,7 @@ struct Core {
     counters: Arc<Counters>,
     outgoing: Outgoing,
     reversions: Reversions,
+    network: Network,
     failure: Failure,
     farewell: Farewell,
     /// True if the state was not empty at the start.
@@ -344,9 +350,15 @@ impl Core {
         let end = state_machine.end();
         let network = Network::new(settled.peers.clone(), outgoing.clone(), reversions.clone());
         let raft_config = tuning.to_openraft(&config.cluster_name)?;
-        let raft = Raft::new(id, raft_config, network, log_store.clone(), state_machine)
-            .await
-            .map_err(|error| StartError::Raft(error.to_string()))?;
+        let raft = Raft::new(
+            id,
+            raft_config,
+            network.clone(),
+            log_store.clone(),
+            state_machine,
+        )
+        .await
+        .map_err(|error| StartError::Raft(error.to_string()))?;
         let node = Node {
             me: Arc::new(settled.identity.clone()),
             raft,
@@ -366,6 +378,7 @@ impl Core {
             farewell: removal::start(data_dir, roster, node.clone(), leadership.clone(), tasks),
             leadership,
             reversions,
+            network,
             node,
             registry,
             log_store,
@@ -481,6 +494,7 @@ fn start_services(
         ),
         lead,
         leases: leases.clone(),
+        network: core.network.clone(),
         questions: questions.clone(),
         leadership: leadership.clone(),
         log_store: core.log_store.clone(),

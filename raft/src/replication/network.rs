@@ -6,17 +6,22 @@
 use std::future::Future;
 use std::time::Duration;
 
+use futures::future::{BoxFuture, join_all};
+use futures::stream::{BoxStream, Stream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{Backoff, RPCOption};
+use openraft::network::{Backoff, RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use serde_bytes::ByteBuf;
+use tokio::time::Instant;
 
 use crate::codec::{self, LogIdRecord};
+use crate::replication::commits::Awaited;
 use crate::replication::reversions::Reversions;
+use crate::replication::rivals::PreVotes;
 use crate::replication::snapshot_send::Outgoing;
 use crate::rpc::message::{
     AppendAnswer, AppendAsk, PreVoteAsk, Rpc, TransferAsk, VoteAnswer, VoteAsk,
@@ -39,6 +44,8 @@ pub(crate) struct Network {
     peers: Peers,
     snapshots: Outgoing,
     reversions: Reversions,
+    pub(crate) awaited: Awaited,
+    pub(crate) pre_votes: PreVotes,
 }
 
 impl Network {
@@ -48,6 +55,8 @@ impl Network {
             peers,
             snapshots,
             reversions,
+            awaited: Awaited::default(),
+            pre_votes: PreVotes::default(),
         }
     }
 }
@@ -58,9 +67,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     async fn new_client(&mut self, target: u64, _node: &Member) -> Client {
         Client {
             target,
-            peers: self.peers.clone(),
-            snapshots: self.snapshots.clone(),
-            reversions: self.reversions.clone(),
+            network: self.clone(),
             sends_heartbeats: false,
         }
     }
@@ -77,9 +84,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 #[derive(Debug)]
 pub(crate) struct Client {
     target: u64,
-    peers: Peers,
-    snapshots: Outgoing,
-    reversions: Reversions,
+    network: Network,
     sends_heartbeats: bool,
 }
 
@@ -87,7 +92,7 @@ type Called<T> = Result<T, RPCError<TypeConfig>>;
 
 impl Client {
     async fn call<R: Rpc>(&self, request: R, timeout: Duration) -> Called<R::Answer> {
-        let called = self.peers.call(self.target, request, timeout).await;
+        let called = self.network.peers.call(self.target, request, timeout).await;
         called.map_err(|error| match error {
             CallError::Unavailable(reason) | CallError::Unreachable(reason) => {
                 self.unreachable(&reason)
@@ -102,15 +107,15 @@ impl Client {
         let (id, term) = (self.target, Vote::from(request.vote).leader_id.term);
         let (prev, count) = (request.prev_log_id.map(index), request.entries.len() as u64);
         let committed = request.leader_commit.map(index);
-        let must_have = self.reversions.must_have(id, term, committed);
+        let must_have = self.network.reversions.must_have(id, term, committed);
         let answer = self.call(request, timeout).await?;
         match (&answer, prev) {
             (AppendAnswer::Success, _) if count > 0 => {
                 let last = prev.map_or(count - 1, |prev| prev + count);
-                self.reversions.confirmed(id, term, last);
+                self.network.reversions.confirmed(id, term, last);
             }
             (AppendAnswer::Conflict, Some(prev)) if Some(prev) <= must_have => {
-                self.reversions.lost(id, prev);
+                self.network.reversions.lost(id, prev);
             }
             _ => {}
         }
@@ -119,7 +124,9 @@ impl Client {
 
     /// Returns the timeout of a request that takes a round trip, and as long again for a sync.
     fn vote_timeout(&self, option: &RPCOption) -> Duration {
-        option.hard_ttl().max(2 * self.peers.round_trip_max())
+        option
+            .hard_ttl()
+            .max(2 * self.network.peers.round_trip_max())
     }
 
     fn unreachable(&self, reason: &str) -> RPCError<TypeConfig> {
@@ -137,7 +144,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
     ) -> Called<AppendEntriesResponse<TypeConfig>> {
         // The next heartbeat waits for this one.
         let timeout = match self.sends_heartbeats {
-            true => option.hard_ttl().max(self.peers.round_trip_max()),
+            true => option.hard_ttl().max(self.network.peers.round_trip_max()),
             false => APPEND_DURATION_MAX,
         };
         let entries = rpc.entries.iter();
@@ -161,12 +168,29 @@ impl RaftNetworkV2<TypeConfig> for Client {
         }
     }
 
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Called<BoxStream<'s, Called<StreamAppendResult<TypeConfig>>>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        let input: BoxStream<'static, _> = match self.sends_heartbeats {
+            true => Box::pin(input),
+            false => Box::pin(self.network.awaited.thin(self.target, input)),
+        };
+        stream_append_sequential(self, input, option)
+    }
+
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Called<VoteResponse<TypeConfig>> {
-        let answer = self.call(ask(&rpc), self.vote_timeout(&option)).await?;
+        // The voter may first have to sync its vote for another candidate.
+        let timeout = self.vote_timeout(&option).max(APPEND_DURATION_MAX);
+        let answer = self.call(ask(&rpc), timeout).await?;
         Ok(vote_response(answer))
     }
 
@@ -175,8 +199,21 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Called<VoteResponse<TypeConfig>> {
-        let request = PreVoteAsk(ask(&rpc));
-        let answer = self.call(request, self.vote_timeout(&option)).await?;
+        let Network {
+            peers, pre_votes, ..
+        } = &self.network;
+        let (began, timeout) = (Instant::now(), self.vote_timeout(&option));
+        let mut answer = self.call(PreVoteAsk(ask(&rpc)), timeout).await?;
+        let rivals = pre_votes
+            .rivals()
+            .into_iter()
+            .filter(|id| answer.vote_granted && *id != self.target);
+        let rivals =
+            join_all(rivals.map(|id| peers.call(id, PreVoteAsk(ask(&rpc)), timeout))).await;
+        answer.vote_granted &= !rivals
+            .iter()
+            .any(|it| matches!(it, Err(CallError::Unavailable(_))))
+            && !pre_votes.has_higher(rpc.vote.leader_id.node_id, began);
         Ok(vote_response(answer))
     }
 
@@ -187,8 +224,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        self.snapshots
-            .send(&self.peers, self.target, vote, snapshot, cancel)
+        self.network
+            .snapshots
+            .send(&self.network.peers, self.target, vote, snapshot, cancel)
             .await
     }
 

@@ -23,10 +23,12 @@ use crate::disk_space::Disk;
 use crate::environment::spawn_blocking;
 use crate::leader::tracker::Leadership;
 use crate::membership::Admin;
+use crate::replication::network::Network;
 use crate::replication::snapshot_receive::Receiver;
 use crate::report::Reporter;
 use crate::rpc::message::{
-    AppendAnswer, AppendAsk, FoundAnswer, FoundAsk, Request, Response, VoteAnswer, VoteAsk,
+    AppendAnswer, AppendAsk, FoundAnswer, FoundAsk, ProposeAnswer, ReadIndexAnswer, Request,
+    Response, VoteAnswer, VoteAsk,
 };
 use crate::rpc::server::{Answer, Caller};
 use crate::service::leader::{Acknowledgement, Lead};
@@ -60,6 +62,7 @@ pub(crate) struct Services {
     pub(crate) questions: Questions,
     pub(crate) leadership: Leadership,
     pub(crate) log_store: LogStore,
+    pub(crate) network: Network,
 }
 
 impl std::fmt::Debug for Incoming {
@@ -114,7 +117,16 @@ impl Incoming {
         if !caller.is_member && !matches!(request, Request::Join(_)) {
             return Err("the caller does not belong to this cluster".to_owned());
         }
-        services.answer(caller, request).await
+        let member = caller.node_id;
+        let response = services.answer(caller, request).await?;
+        if let Response::Propose(
+            ProposeAnswer::Replies { index, .. } | ProposeAnswer::Session { index, .. },
+        )
+        | Response::ReadIndex(ReadIndexAnswer::Index(index)) = &response
+        {
+            services.network.awaited.set(member, *index);
+        }
+        Ok(response)
     }
 }
 
@@ -139,13 +151,18 @@ impl Services {
             }
             Request::PreVote(ask) => {
                 // A pre-vote changes nothing in Raft, so this node may refuse more than openraft does.
-                let was_voting = self.log_store.awaits_election();
+                let check = || match self.log_store.awaits_election() {
+                    true => Err("an election is under way"),
+                    false => Ok(()),
+                };
+                check()?;
+                let asker = crate::types::Vote::from(ask.vote).leader_id.node_id;
                 let mut response = raft.pre_vote(vote_request(ask)).await.map_err(text)?;
-                response.vote_granted &= !was_voting
-                    && !self.log_store.awaits_election()
-                    && !self.leadership.has_heard_suspect();
+                check()?;
+                response.vote_granted &= !self.leadership.has_heard_suspect();
                 if response.vote_granted {
                     self.leadership.rivals().pre_vote.set();
+                    self.network.pre_votes.grant(asker);
                 }
                 Response::PreVote(vote_answer(&response))
             }
@@ -237,6 +254,7 @@ impl Services {
         if request.vote >= vote {
             let committed = request.leader_commit.map_or(0, |id| id.index);
             self.leadership.heard_append(committed, applied);
+            self.network.pre_votes.clear();
         }
         Ok(match self.raft.append_entries(request).await {
             Ok(AppendEntriesResponse::Success) => AppendAnswer::Success,

@@ -163,12 +163,6 @@ impl LogStore {
         self.cache.lock().promised
     }
 
-    /// Returns the time that the last vote took to become durable.
-    pub(crate) fn vote_sync_duration(&self) -> Duration {
-        let synced = self.cache.lock().vote_synced;
-        synced.map_or(Duration::ZERO, |(_, duration)| duration)
-    }
-
     /// Returns true while the election in which this node has voted, also for itself, may only be waiting for disks: this
     /// node's, and then another as slow.
     pub(crate) fn awaits_election(&self) -> bool {
