@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use hearth_ports::reserved_addr;
 use hearth_raft::{Bootstrap, ClusterConfig, ClusterKeys, Replica, ReplicaConfig, StorageLocation};
 use hearth_storage::{Answer, Command, IfTaken, Query};
+use hearth_test_support::reserved_addr;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;

@@ -50,7 +50,7 @@ mv "$programs/partial" "$programs/hearthd"
 
 if [ -n "$api" ]; then
     for crate in wire text originals tls records storage raft; do
-        [ ! -d $crate ] || packages+=(--package "hearth-$crate")
+        [[ ! -d $crate && ! -d libs/$crate ]] || packages+=(--package "hearth-$crate")
     done
     # rustdoc writes JSON only for a nightly compiler, or with this variable.
     printf '#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc "$@" -Z unstable-options --output-format json\n' > rustdoc

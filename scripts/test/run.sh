@@ -76,7 +76,7 @@ full_checks() {
     scripts/release/all.sh dist "$(uname -m)"
 
     step "the programs of earlier releases"
-    for release in jepsen-tests/tests/releases/*/surface.txt; do
+    for release in tests/releases/*/surface.txt; do
         programs=$(scripts/release/earlier.sh "$(basename "$(dirname "$release")")")
         export HEARTH_PREVIOUS_BIN_DIR=${HEARTH_PREVIOUS_BIN_DIR:+$HEARTH_PREVIOUS_BIN_DIR:}$programs
     done
@@ -98,7 +98,7 @@ step "tests"
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 log=$scratch/log
-# A test that finds that it cannot run here writes a line to this file (jepsen-tests/skipped).
+# A test that finds that it cannot run here writes a line to this file (tests/support).
 export HEARTH_SKIP_LOG=$scratch/skipped
 : > "$HEARTH_SKIP_LOG"
 run() { # a lane of scripts/test/lane.sh

@@ -145,7 +145,7 @@ mod tests {
         let reserve = Reserve::new(data_dir.path());
         assert!(reserve.is_empty());
         if !reserve.hold(3 << 20).unwrap() {
-            return hearth_skipped::skipped("this file system cannot put room aside");
+            return hearth_test_support::skipped("this file system cannot put room aside");
         }
         assert_eq!(reserve.len(), 3 << 20);
         // The space is really allocated, not a hole.

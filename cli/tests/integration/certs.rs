@@ -174,7 +174,7 @@ fn a_certificate_is_explained() {
 
 #[test]
 fn faults_of_a_certificate_are_named() {
-    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tls/tests/data");
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../libs/tls/tests/data");
     let text = show(data.join("version_1.pem").to_str().unwrap()).done();
     assert!(text.contains("it names no host"), "{text}");
     assert!(

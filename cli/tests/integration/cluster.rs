@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::support::fake::{Reaction, healthy, reply, serve};
 use crate::support::{Finished, Python, RealServer, nsctl, run};
-use hearth_ports::reserved_port;
+use hearth_test_support::reserved_port;
 use hearth_wire::{Exception, Frame, MessageType, Value};
 use serde_json::{Value as Json, json};
 

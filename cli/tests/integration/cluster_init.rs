@@ -1,5 +1,5 @@
 //! Tests of the files that `nsctl cluster init` writes. `docs/cluster.md` and the pages in
-//! `jepsen-tests/tests/project/cluster_init` start nodes with them.
+//! `tests/project/cluster_init` start nodes with them.
 
 #![allow(clippy::unwrap_used)]
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use crate::support::lab::Lab;
 use crate::support::{Finished, Python, RealServer, nsctl, run};
-use hearth_ports::reserved_port;
+use hearth_test_support::reserved_port;
 
 /// A command: the arguments after the options of the name server, and standard input.
 type Step = (&'static [&'static str], &'static str);
@@ -424,7 +424,7 @@ fn help_texts() {
         let version =
             "import sys; print(sys.version_info[:2] >= (3, 10) and sys.version_info < (3, 13))";
         if tool == "pyro5-nsc" && pair.python.evaluate(version).trim() != "True" {
-            hearth_skipped::skipped("this Python writes help texts in another layout");
+            hearth_test_support::skipped("this Python writes help texts in another layout");
             continue;
         }
         for arguments in [&["-h"][..], &["--help"], &["-vh"], &["bogus", "--he"]] {

@@ -7,7 +7,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use hearth_ports::reserved_port;
+use hearth_test_support::reserved_port;
 
 use crate::support::lab::Lab;
 use crate::support::{Finished, Python, RealServer, clean, nsctl, run};

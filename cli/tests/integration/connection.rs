@@ -7,7 +7,7 @@ use hearth_cli::{
     Address, BatchCall, ClientError, Config, ConnectOptions, Connection, NAME_SERVER, NameServer,
     Protocol, resolve,
 };
-use hearth_ports::reserved_port;
+use hearth_test_support::reserved_port;
 use hearth_wire::{Exception, Family, Flags, Frame, MessageType, Serializer, Value};
 
 const FAMILIES: [Family; 2] = [Family::Pyro4, Family::Pyro5];
@@ -354,7 +354,7 @@ async fn a_reply_above_the_limit_is_refused() {
 #[tokio::test]
 async fn ipv6_hosts_are_reached_and_named() {
     if tokio::net::TcpListener::bind("[::1]:0").await.is_err() {
-        return hearth_skipped::skipped("this machine has no IPv6 loopback");
+        return hearth_test_support::skipped("this machine has no IPv6 loopback");
     }
     let address = serve("::1", |frame| healthy(frame, &Value::Int(1))).await;
     assert!(address.to_string().starts_with("[::1]:"));

@@ -3,11 +3,11 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use hearth_ports::reserved_port;
 use hearth_records::format::seal;
 use hearth_records::model::{Entry, Revision};
 use hearth_records::snapshot::{Meta, encode_header, write_entry};
 use hearth_records::sums::{Sums, entry_hash};
+use hearth_test_support::reserved_port;
 use hearth_wire::snapshot::{Section, SnapshotWriter};
 
 use crate::support::{Finished, Python, RealServer};

@@ -11,7 +11,7 @@ use hearth_cli::{
     Address, Attempt, ClientError, Config, IpVersion, broadcast_answers, locate_ns,
     locate_ns_at_port,
 };
-use hearth_ports::reserved_port;
+use hearth_test_support::reserved_port;
 use hearth_wire::Value;
 use tokio::net::UdpSocket;
 

@@ -2,7 +2,7 @@
 //! servers.
 
 use crate::support::{Finished, Python, RealServer, nsctl, run};
-use hearth_ports::reserved_port;
+use hearth_test_support::reserved_port;
 use serde_json::{Value as Json, json};
 
 const SERVERS: [&str; 2] = ["pyro4-ns", "pyro5-ns"];

@@ -2,7 +2,7 @@
 
 use std::net::TcpListener;
 
-use hearth_ports::reserved_port;
+use hearth_test_support::reserved_port;
 use serde_json::{Value as Json, json};
 
 use crate::support::{Finished, Python, RealServer, nsctl, run};

@@ -46,7 +46,7 @@ impl Server {
 fn hearthd() -> Option<String> {
     let program = nsctl().with_file_name("hearthd");
     if !program.exists() {
-        hearth_skipped::skipped("hearthd has not been built");
+        hearth_test_support::skipped("hearthd has not been built");
         return None;
     }
     Some(program.to_str()?.to_owned())

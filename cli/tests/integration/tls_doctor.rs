@@ -25,7 +25,7 @@ const PROGRAM: &str = "import sys, Pyro5.api; Pyro5.api.Proxy(sys.argv[1]).ping(
 fn the_doctor_tells_what_programs_get() {
     let Some(python) = Python::find() else { return };
     if Command::new("openssl").arg("version").output().is_err() {
-        return hearth_skipped::skipped("openssl is not installed");
+        return hearth_test_support::skipped("openssl is not installed");
     }
     let folder = tempfile::tempdir().unwrap();
     let mut shell = Command::new("sh");

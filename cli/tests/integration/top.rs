@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 use crate::support::{Finished, Python, RealServer, clean, nsctl, run};
-use hearth_ports::reserved_port;
+use hearth_test_support::reserved_port;
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
@@ -29,7 +29,7 @@ impl Node {
     fn start(port: u16) -> Option<Self> {
         let program = nsctl().with_file_name("hearthd");
         if !program.exists() {
-            hearth_skipped::skipped("hearthd has not been built");
+            hearth_test_support::skipped("hearthd has not been built");
             return None;
         }
         let port = port.to_string();

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use crate::support::fake::{Reaction, healthy, reply, serve};
 use crate::support::{Finished, Python, RealServer, nsctl, run};
 use hearth_cli::{ConnectOptions, NameServer};
-use hearth_ports::reserved_port;
+use hearth_test_support::reserved_port;
 use hearth_wire::{Call, Dialect, Exception, Frame, Limits, MessageType, Serializer, Value};
 use serde_json::{Value as Json, json};
 
@@ -357,7 +357,7 @@ fn hearthd(port: &str) -> Option<Node> {
 fn hearthd_with(port: &str, options: &[&str]) -> Option<Node> {
     let program = nsctl().with_file_name("hearthd");
     if !Path::new(&program).exists() {
-        hearth_skipped::skipped("hearthd has not been built");
+        hearth_test_support::skipped("hearthd has not been built");
         return None;
     }
     let node = Command::new(program)

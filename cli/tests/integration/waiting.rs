@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use hearth_ports::reserved_port;
+use hearth_test_support::reserved_port;
 use hearth_wire::{Call, Dialect, Exception, Frame, Limits, MessageType, Serializer, Value};
 use rustix::process::Signal;
 use serde_json::{Value as Json, json};

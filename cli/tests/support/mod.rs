@@ -55,7 +55,7 @@ impl Python {
         if python.has_pyro() {
             return Some(python);
         }
-        hearth_skipped::skipped("HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5");
+        hearth_test_support::skipped("HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5");
         None
     }
 

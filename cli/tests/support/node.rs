@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
-use hearth_ports::reserved_port;
+use hearth_test_support::reserved_port;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value as Json;
 
@@ -65,7 +65,7 @@ impl Node {
     pub fn spawn(port: u16, options: &[&str]) -> Option<Self> {
         let program = nsctl().with_file_name("hearthd");
         if !program.exists() {
-            hearth_skipped::skipped("hearthd has not been built");
+            hearth_test_support::skipped("hearthd has not been built");
             return None;
         }
         let child = clean(Command::new(program))

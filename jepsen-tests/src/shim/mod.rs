@@ -234,7 +234,9 @@ mod tests {
         let shims = match Shims::compile(folder) {
             Ok(shims) => shims,
             // A compiler that rejects the sources is a bug in the sources and no reason to skip.
-            Err(reason) if reason.contains("cannot run") => return hearth_skipped::skipped(reason),
+            Err(reason) if reason.contains("cannot run") => {
+                return hearth_test_support::skipped(reason);
+            }
             Err(reason) => panic!("{reason}"),
         };
         let now = || {
@@ -281,7 +283,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
         let Ok(shims) = Shims::compile(folder) else {
-            return hearth_skipped::skipped("there is no C compiler");
+            return hearth_test_support::skipped("there is no C compiler");
         };
         let mut clocks = Clocks::default();
         // At a tenth of the rate a wait of 30 ms takes 300 ms of real time, or the shim does not cover the
@@ -302,7 +304,9 @@ mod tests {
             let begin = Instant::now();
             let output = match command.args(["-c", &program]).output() {
                 Ok(output) => output,
-                Err(error) => return hearth_skipped::skipped(format_args!("python3: {error}")),
+                Err(error) => {
+                    return hearth_test_support::skipped(format_args!("python3: {error}"));
+                }
             };
             let took = begin.elapsed();
             let text = String::from_utf8(output.stdout).unwrap();
@@ -317,7 +321,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
         let Ok(shims) = Shims::compile(folder) else {
-            return hearth_skipped::skipped("there is no C compiler");
+            return hearth_test_support::skipped("there is no C compiler");
         };
         let mut clocks = Clocks::default();
         clocks.set(folder, RIGHT_RATE, 3_600_000_000_000).unwrap();
@@ -331,7 +335,7 @@ mod tests {
         let program = "import time; print(time.monotonic_ns())";
         let output = match command.args(["-c", program]).output() {
             Ok(output) => output,
-            Err(error) => return hearth_skipped::skipped(format_args!("python3: {error}")),
+            Err(error) => return hearth_test_support::skipped(format_args!("python3: {error}")),
         };
         let told = String::from_utf8(output.stdout).unwrap();
         let told: i64 = told.trim().parse().unwrap();

@@ -45,7 +45,7 @@ pub(crate) fn figure(text: impl std::fmt::Display) {
 macro_rules! skip_if {
     ($reason:expr) => {
         if let Some(reason) = $reason {
-            return hearth_skipped::skipped(reason);
+            return hearth_test_support::skipped(reason);
         }
     };
 }

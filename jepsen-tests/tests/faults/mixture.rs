@@ -78,7 +78,7 @@ fn all_workloads() -> Vec<String> {
     here.retain(|name| !workload::LIVE_NAMES.contains(&name.as_str()));
     here.retain(|name| !workload::LEASE_HOLDERS.contains(&name.as_str()));
     for (name, reason) in not {
-        hearth_skipped::skipped(format_args!("workload {name}: {reason}"));
+        hearth_test_support::skipped(format_args!("workload {name}: {reason}"));
     }
     here
 }
@@ -118,7 +118,7 @@ async fn all_faults_show_no_anomaly_on_five_nodes() {
 
 async fn all_faults_show_no_anomaly(nodes: u64) {
     if let Some(reason) = Net::why_not() {
-        return hearth_skipped::skipped(reason);
+        return hearth_test_support::skipped(reason);
     }
     let _alone = alone().await;
     let scratch = Scratch::new(&format!("all-faults-{nodes}"));
@@ -149,7 +149,7 @@ fn installed(verdict: &Verdict) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_elections_watches_and_health_checks_hold_under_faults() {
     if let Some(reason) = Net::why_not().or_else(|| programs::python().err()) {
-        return hearth_skipped::skipped(reason);
+        return hearth_test_support::skipped(reason);
     }
     let _alone = alone().await;
     let scratch = Scratch::new("live-names");
@@ -179,7 +179,7 @@ async fn leases_elections_watches_and_health_checks_hold_under_faults() {
 #[tokio::test(flavor = "multi_thread")]
 async fn holders_keep_their_names_under_drawn_settings() {
     if let Some(reason) = Net::why_not().or_else(|| programs::python().err()) {
-        return hearth_skipped::skipped(reason);
+        return hearth_test_support::skipped(reason);
     }
     let _alone = alone().await;
     let scratch = Scratch::new("holders");
@@ -200,7 +200,7 @@ async fn holders_keep_their_names_under_drawn_settings() {
 #[tokio::test(flavor = "multi_thread")]
 async fn strangers_get_nothing_and_harm_nobody() {
     if let Some(reason) = Net::why_not() {
-        return hearth_skipped::skipped(reason);
+        return hearth_test_support::skipped(reason);
     }
     let _alone = alone().await;
     let scratch = Scratch::new("strangers");

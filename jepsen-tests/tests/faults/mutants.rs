@@ -115,7 +115,7 @@ macro_rules! or_skip {
         match $found {
             Ok(found) => found,
             Err(reason) => {
-                return hearth_skipped::skipped(reason);
+                return hearth_test_support::skipped(reason);
             }
         }
     };

@@ -12,7 +12,7 @@ use crate::alone;
 #[tokio::test(flavor = "multi_thread")]
 async fn no_step_of_an_operator_fools_health_or_loses_more_than_it_must() {
     if let Some(reason) = Net::why_not() {
-        return hearth_skipped::skipped(reason);
+        return hearth_test_support::skipped(reason);
     }
     let _alone = alone().await;
     let seed = std::env::var("HEARTH_SEED").ok();

@@ -211,7 +211,7 @@ fn reaches(cluster: &mut Cluster, from: u64, to: u64) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_cut_is_cut_and_heals() {
     if let Some(reason) = Net::why_not() {
-        return hearth_skipped::skipped(reason);
+        return hearth_test_support::skipped(reason);
     }
     let mut cluster = singles("cuts", 3, true).await;
     let all = [1, 2, 3];

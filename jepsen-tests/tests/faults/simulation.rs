@@ -82,7 +82,7 @@ const MUTANT_SEEDS: Range<u64> = 0..400;
 fn each_mutant_is_detected() {
     let folder = match programs::mutants() {
         Ok(folder) => folder,
-        Err(reason) => return hearth_skipped::skipped(reason),
+        Err(reason) => return hearth_test_support::skipped(reason),
     };
     let simulator = Simulator::new(folder.join("hearth-jepsen-tests"));
     for mutant in [

@@ -43,7 +43,7 @@ fn outcome(family: Family, words: &[String]) -> (Value, Value) {
 fn generated_command_lines_are_read_as_by_the_originals() {
     let python = std::env::var("HEARTH_TEST_PYTHON").unwrap_or_default();
     if python.is_empty() {
-        return hearth_skipped::skipped(
+        return hearth_test_support::skipped(
             "HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it",
         );
     }

@@ -173,7 +173,7 @@ fn every_item_is_honoured_or_explained() {
     }
 }
 
-/// `originals/tests/configuration.rs` compares the lists of items with those of the real Pyro4 and Pyro5.
+/// `libs/originals/tests/configuration.rs` compares the lists of items with those of the real Pyro4 and Pyro5.
 #[test]
 fn no_item_is_forgotten() {
     let known: BTreeSet<&str> = CASES.iter().map(|(item, ..)| *item).collect();

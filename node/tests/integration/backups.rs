@@ -324,7 +324,7 @@ fn restarts_on_a_file_of_pyro_are_no_alarm_and_leave_few_snapshots() {
 fn keeping_fewer_snapshots_frees_a_full_disk() {
     let disk = match SmallDisk::tmpfs(16) {
         Ok(disk) => disk,
-        Err(reason) => return hearth_skipped::skipped(format_args!("{reason}")),
+        Err(reason) => return hearth_test_support::skipped(format_args!("{reason}")),
     };
     let (data, dir) = (tempfile::tempdir().unwrap(), disk.path().join("backups"));
     let node = Node::start(data.path(), &dir, SECOND, 9);
@@ -354,7 +354,7 @@ fn learners_in_memory_leave_no_more_files_than_one_of_them() {
             "--join",
             &cluster.addrs[0],
         ]);
-        command.args(["--peer-addr", &hearth_ports::reserved_addr()]);
+        command.args(["--peer-addr", &hearth_test_support::reserved_addr()]);
         command.args(["--snapshot-every", "10s", "--snapshot-keep", "1"]);
         command.arg("--snapshot-dir").arg(dir);
         let learner = Server::run(command);

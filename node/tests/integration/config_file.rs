@@ -12,7 +12,7 @@ use crate::support::cluster::until;
 use crate::support::load::entry;
 use crate::support::{Server, hearthd, hearthd_by};
 use crate::text_files::{KEY, write};
-use hearth_ports::reserved_addr;
+use hearth_test_support::reserved_addr;
 use rustix::process::Signal;
 
 const LINE: &str = "paths-relative-to = 'file'\n";

@@ -1,6 +1,6 @@
 //! Tests of the files in `deploy`: each is judged by the program that it is for, or by its schema.
 //!
-//! `jepsen-tests/tests/project/guide.rs` starts the servers of the compose file, and `scripts/release/try_package.sh` installs the package.
+//! `tests/project/guide.rs` starts the servers of the compose file, and `scripts/release/try_package.sh` installs the package.
 
 #![allow(clippy::unwrap_used)]
 
@@ -46,7 +46,7 @@ fn is_there(program: &str, path: &OsStr) -> bool {
         .output();
     let is_there = tried.is_ok_and(|output| output.status.success());
     if !is_there {
-        hearth_skipped::skipped(format!("no {program}; scripts/setup.sh full installs it"));
+        hearth_test_support::skipped(format!("no {program}; scripts/setup.sh full installs it"));
     }
     is_there
 }
@@ -149,7 +149,7 @@ fn the_configuration_of_the_package_is_valid_and_so_is_what_it_suggests() {
 #[test]
 fn the_manifests_fit_their_schemas_and_the_server_accepts_their_settings() {
     let Some(python) = python() else {
-        return hearth_skipped::skipped("HEARTH_TEST_PYTHON is not set; make test sets it");
+        return hearth_test_support::skipped("HEARTH_TEST_PYTHON is not set; make test sets it");
     };
     let module = |arguments: &[&str], file: &str| {
         let mut command = Command::new(&python);

@@ -15,7 +15,7 @@ use crate::support::client::{Client, Entry};
 use crate::support::cluster::{item, until};
 use hearth_node::config::{AutocleanConfig, Bind, Bootstrap, ClusterKeys, NodeConfig, PeerConfig};
 use hearth_node::start_ns;
-use hearth_ports::{reserved_addrs, reserved_port};
+use hearth_test_support::{reserved_addrs, reserved_port};
 use hearth_wire::Value;
 
 fn at_any_port() -> NodeConfig {

@@ -36,7 +36,7 @@ fn fail_under_load(kind: &str, errno: i32, times: u32, reason: &str) -> Option<V
     let shim = match FailingDisk::compile() {
         Ok(shim) => shim,
         Err(reason) => {
-            hearth_skipped::skipped(reason);
+            hearth_test_support::skipped(reason);
             return None;
         }
     };
@@ -115,7 +115,7 @@ fn the_end_of_the_disk_ends_the_server_if_it_comes_without_notice() {
 fn a_server_whose_disk_fails_from_the_start_does_not_start() {
     let shim = match FailingDisk::compile() {
         Ok(shim) => shim,
-        Err(reason) => return hearth_skipped::skipped(reason),
+        Err(reason) => return hearth_test_support::skipped(reason),
     };
     for kind in ["sync", "write"] {
         shim.fail(kind, EIO, 1_000_000);

@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::support::client::Client;
 use crate::support::cluster::{TIMING, founders, item, until};
 use crate::support::{Server, hearthd};
-use hearth_ports::reserved_addrs;
+use hearth_test_support::reserved_addrs;
 use hearth_wire::Value;
 
 fn spawn(dir: &Path, data: usize, list: &str, own: &[&str]) -> Server {

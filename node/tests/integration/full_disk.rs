@@ -13,7 +13,7 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use hearth_ports::{reserved_addr, reserved_addrs};
+use hearth_test_support::{reserved_addr, reserved_addrs};
 use hearth_wire::Value;
 
 use crate::pyro_files::{KINDS, recorded};
@@ -59,7 +59,7 @@ fn on_each_disk(test: impl Fn(&SmallDisk)) {
                 test(&disk);
                 tested += 1;
             }
-            Err(reason) => hearth_skipped::skipped(format_args!("on {name}: {reason}")),
+            Err(reason) => hearth_test_support::skipped(format_args!("on {name}: {reason}")),
         }
     }
     println!("tested on {tested} of 2 file systems");
@@ -335,7 +335,7 @@ fn a_removal_that_has_no_room_in_a_file_is_refused_and_the_server_goes_on() {
     for kind @ (option, name, _) in KINDS {
         let disk = match SmallDisk::tmpfs(16) {
             Ok(disk) => disk,
-            Err(reason) => return hearth_skipped::skipped(reason),
+            Err(reason) => return hearth_test_support::skipped(reason),
         };
         let storage = recorded(&disk.path(), kind);
         let server = Server::start(&["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
@@ -385,7 +385,7 @@ fn readiness(address: &str) -> String {
 fn a_follower_with_a_full_disk_says_why_it_cannot_answer_and_is_not_ready() {
     let disk = match SmallDisk::tmpfs(64) {
         Ok(disk) => disk,
-        Err(reason) => return hearth_skipped::skipped(reason),
+        Err(reason) => return hearth_test_support::skipped(reason),
     };
     let (roomy, addrs, http) = (
         tempfile::tempdir().unwrap(),

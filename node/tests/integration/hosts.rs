@@ -10,8 +10,8 @@ use std::process::Command;
 
 use crate::support::cluster::{founders, until};
 use crate::support::{Server, hearthd, hearthd_by, python};
-use hearth_ports::reserved_addrs;
-use hearth_skipped::skipped;
+use hearth_test_support::reserved_addrs;
+use hearth_test_support::skipped;
 
 const BOTH: &str = "127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n";
 

@@ -10,7 +10,7 @@ mod rights;
 use std::path::Path;
 use std::process::Command;
 
-use hearth_ports::reserved_addr;
+use hearth_test_support::reserved_addr;
 use hearth_wire::Value;
 
 use crate::support::client::Client;
@@ -62,7 +62,7 @@ fn raised(result: Result<Value, String>, start: &str) -> String {
 fn python_or_skip() -> Option<String> {
     let python = python();
     if python.is_none() {
-        hearth_skipped::skipped(
+        hearth_test_support::skipped(
             "HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it",
         );
     }

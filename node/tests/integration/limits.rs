@@ -12,7 +12,7 @@ use crate::support;
 use crate::support::client::{Client, Entry};
 use crate::support::cluster::{Cluster, item, until};
 use crate::support::{PATIENCE, Server, hearthd, hearthd_by};
-use hearth_ports::reserved_addr;
+use hearth_test_support::reserved_addr;
 use hearth_wire::Value;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 

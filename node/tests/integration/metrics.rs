@@ -5,7 +5,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use hearth_ports::reserved_addr;
+use hearth_test_support::reserved_addr;
 use hearth_wire::{Family, Value};
 
 use crate::support::client::Client;

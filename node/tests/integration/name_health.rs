@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use hearth_ports::{reserved_addrs, reserved_port};
-use hearth_skipped::skipped;
+use hearth_test_support::skipped;
+use hearth_test_support::{reserved_addrs, reserved_port};
 
 use crate::support::authority::Authority;
 use crate::support::{hearthd, python};

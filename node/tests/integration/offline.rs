@@ -215,7 +215,7 @@ fn a_restore_reads_standard_input() {
 #[test]
 fn what_root_restores_or_recovers_belongs_to_the_owner_of_the_directory() {
     if !rustix::process::geteuid().is_root() {
-        return hearth_skipped::skipped("only root can give files away");
+        return hearth_test_support::skipped("only root can give files away");
     }
     let folder = tempfile::tempdir().unwrap();
     let file = snapshot(folder.path());

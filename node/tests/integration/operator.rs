@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
 
-use hearth_ports::{reserved_addr, reserved_port};
+use hearth_test_support::{reserved_addr, reserved_port};
 use hearth_wire::Value;
 use rustix::process::Signal;
 use tempfile::TempDir;

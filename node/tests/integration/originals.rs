@@ -27,7 +27,7 @@ fn every_method_answers_from_a_dbm_file_as_the_original_does() {
 /// Makes so many random calls in each format.
 fn compare(storage: &str, calls: u32) {
     let Some(python) = python() else {
-        return hearth_skipped::skipped(
+        return hearth_test_support::skipped(
             "HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it",
         );
     };
@@ -50,7 +50,7 @@ fn compare(storage: &str, calls: u32) {
 #[test]
 fn a_client_sees_the_same_effects_of_the_configuration() {
     let Some(python) = python() else {
-        return hearth_skipped::skipped(
+        return hearth_test_support::skipped(
             "HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it",
         );
     };

@@ -10,7 +10,7 @@ fn the_page_works_in_a_browser() {
     let python = match std::env::var("HEARTH_TEST_PYTHON") {
         Ok(python) if !python.is_empty() => python,
         _ => {
-            return hearth_skipped::skipped(
+            return hearth_test_support::skipped(
                 "HEARTH_TEST_PYTHON names no Python with Playwright; `make test` sets it",
             );
         }
@@ -25,7 +25,7 @@ fn the_page_works_in_a_browser() {
     if !check.status.success() {
         let errors = String::from_utf8_lossy(&check.stderr);
         let reason = errors.lines().last().unwrap_or_default();
-        return hearth_skipped::skipped(format_args!(
+        return hearth_test_support::skipped(format_args!(
             "{reason}; scripts/setup.sh full installs what is missing"
         ));
     }

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::support::{Server, hearthd, python};
-use hearth_skipped::skipped;
+use hearth_test_support::skipped;
 
 /// Runs the clients with a server that accepts these serializers, and returns the server's log. `None`, with a
 /// message, if the test cannot run here.

@@ -113,7 +113,7 @@ fn check_integrity(file: &Path) {
 #[test]
 fn a_file_goes_from_server_to_server_and_back() {
     let Some(python) = python() else {
-        return hearth_skipped::skipped(NO_PYTHON);
+        return hearth_test_support::skipped(NO_PYTHON);
     };
     for family in FAMILIES {
         let dir = tempfile::tempdir().unwrap();
@@ -267,7 +267,9 @@ fn a_file_that_cannot_be_written_is_refused_at_the_start() {
     let output = command.env("FOLDER", dir.path()).output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     if text.starts_with("unshare") || text.starts_with("mount") {
-        return hearth_skipped::skipped("no namespace with a read-only mount can be made here");
+        return hearth_test_support::skipped(
+            "no namespace with a read-only mount can be made here",
+        );
     }
     assert_eq!(output.status.code(), Some(1), "{text}");
     assert!(output.stdout.is_empty());
@@ -282,7 +284,7 @@ fn a_file_that_cannot_be_written_is_refused_at_the_start() {
 #[test]
 fn a_dbm_file_goes_to_the_real_server_and_back_without_metadata() {
     let Some(python) = python() else {
-        return hearth_skipped::skipped(NO_PYTHON);
+        return hearth_test_support::skipped(NO_PYTHON);
     };
     let dir = tempfile::tempdir().unwrap();
     let storage = format!("dbm:{}", dir.path().join("names").display());
@@ -464,7 +466,7 @@ fn a_dbm_file_that_cannot_be_replaced_is_refused_at_the_start() {
         .args(["--user", "--map-root-user", "--mount", "true"])
         .output();
     if !probe.is_ok_and(|output| output.status.success()) {
-        return hearth_skipped::skipped("no namespace for mounts can be made here");
+        return hearth_test_support::skipped("no namespace for mounts can be made here");
     }
     for (kind, file) in [(KINDS[2], "gnu.dbm"), (KINDS[3], "dumb.dir")] {
         // The other file of `dbm.dumb` would be read-only, too.

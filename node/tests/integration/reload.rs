@@ -11,7 +11,7 @@ use crate::support::client::Client;
 use crate::support::cluster::until;
 use crate::support::{Server, hearthd, hearthd_by};
 use crate::text_files::{FORMS, KEY, Node, write};
-use hearth_ports::reserved_addrs;
+use hearth_test_support::reserved_addrs;
 use rustix::process::{Pid, Signal, kill_process};
 
 fn read_again(server: &Server, said: &str, count: usize) {

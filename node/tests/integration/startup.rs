@@ -261,7 +261,7 @@ fn the_link_pyro4_ns_prints_the_lines_of_the_original_even_with_a_page() {
 #[test]
 fn ipv6_has_no_broadcast() {
     if std::net::TcpListener::bind("[::1]:0").is_err() {
-        return hearth_skipped::skipped("this machine has no IPv6");
+        return hearth_test_support::skipped("this machine has no IPv6");
     }
     let server = Server::start(&["-n", "::1", "-p", "0"]);
     assert_eq!(
@@ -616,7 +616,7 @@ fn a_limit_that_is_too_low_is_named() {
         }
         let (status, _, log) = Server::spawn(command).wait();
         if status.code() == Some(126) {
-            return hearth_skipped::skipped(format_args!("as another user: {log}"));
+            return hearth_test_support::skipped(format_args!("as another user: {log}"));
         }
         assert_eq!(status.code(), Some(1), "{limit}: {log}");
         // An ordinary user's other processes leave no room even for the allocator's thread.

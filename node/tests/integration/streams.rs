@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use crate::support::client::{Client, Entry};
 use crate::support::cluster::{founders, until};
 use crate::support::{PATIENCE, Server, hearthd, hearthd_by};
-use hearth_ports::{reserved_addrs, reserved_port};
+use hearth_test_support::{reserved_addrs, reserved_port};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 

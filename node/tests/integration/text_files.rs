@@ -12,7 +12,7 @@ use crate::support::client::Client;
 use crate::support::cluster::item;
 use crate::support::{PATIENCE, Server, hearthd};
 use hearth_node::config::{Request, load};
-use hearth_ports::reserved_addr;
+use hearth_test_support::reserved_addr;
 use hearth_wire::admin;
 
 pub(crate) const KEY: &str = "0123456789abcdef0123456789abcdef";
@@ -300,7 +300,7 @@ fn the_advice_for_a_read_only_mount_can_be_followed() {
         command.args(words).arg(&file).output()
     };
     if !on_mount(&["true"]).is_ok_and(|output| output.status.success()) {
-        return hearth_skipped::skipped("this user cannot mount in a namespace");
+        return hearth_test_support::skipped("this user cannot mount in a namespace");
     }
     for options in [WITH_KEY, WITH_TOKEN, &["--access"]] {
         let words = [&[env!("CARGO_BIN_EXE_hearthd"), "--check-config"], options].concat();

@@ -115,7 +115,7 @@ class Server:
 
 
 def reserved_port():
-    """Returns a port that Linux assigns to no other socket until this process ends; see jepsen-tests/ports."""
+    """Returns a port that Linux assigns to no other socket until this process ends; see tests/support."""
     with socket.socket() as holder:
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         holder.bind(("127.0.0.1", 0))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use hearth_ports::{reserved_addr, reserved_addrs};
+use hearth_test_support::{reserved_addr, reserved_addrs};
 use hearth_wire::Value;
 use tempfile::TempDir;
 

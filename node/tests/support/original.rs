@@ -5,7 +5,7 @@
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use hearth_ports::reserved_port;
+use hearth_test_support::reserved_port;
 use hearth_wire::Family;
 
 use super::PATIENCE;

@@ -13,7 +13,6 @@ use std::time::Duration;
 use crate::support::{
     PATIENCE, TestCluster, addr, folder, has, refusal, register, soon, start, started, until,
 };
-use hearth_ports::reserved_addr;
 use hearth_raft::{
     Bootstrap, ClusterChange, ClusterError, ClusterKeys, ClusterReply, Connection, Environment,
     Listener, Pending, Reader, Replica, ReplicaConfig, Role, Sockets, StorageLocation, Writer,
@@ -21,6 +20,7 @@ use hearth_raft::{
 use hearth_storage::{
     Answer, Command, Filter, IfTaken, Location, OWNER_RULES, Query, Reply, RocksOptions, RocksStore,
 };
+use hearth_test_support::reserved_addr;
 use tokio::net::{TcpListener, TcpStream};
 
 fn refused(result: Result<ClusterReply, ClusterError>) -> String {

@@ -33,7 +33,7 @@ async fn founded() -> Option<(TestCluster, BTreeMap<u64, SmallDisk>)> {
         let disk = match SmallDisk::tmpfs(64) {
             Ok(disk) => disk,
             Err(reason) => {
-                hearth_skipped::skipped(reason);
+                hearth_test_support::skipped(reason);
                 return None;
             }
         };

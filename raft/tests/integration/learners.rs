@@ -7,11 +7,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearth_ports::reserved_addr;
 use hearth_raft::{
     ClusterChange, Connection, Environment, Listener, Pending, Reader, Replica, ReplicaConfig,
     Sockets, StartError, StorageLocation, Writer,
 };
+use hearth_test_support::reserved_addr;
 use tokio::net::TcpStream;
 
 use crate::support::{TestCluster, has, start, started, until};

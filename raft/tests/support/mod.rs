@@ -10,12 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use hearth_ports::reserved_addr;
 use hearth_raft::{
     Bootstrap, ClusterChange, ClusterConfig, ClusterError, ClusterKeys, ClusterReply,
     ClusterStatus, Replica, ReplicaConfig, StartError, Status, StorageLocation, Tuning,
 };
 use hearth_storage::{Answer, Command, IfTaken, Query, Reply};
+use hearth_test_support::reserved_addr;
 use tokio::task::{JoinError, JoinHandle};
 
 /// The longest time that a test waits for anything.

@@ -25,7 +25,7 @@ use crate::alone;
 macro_rules! skip_if {
     ($reason:expr) => {
         if let Some(reason) = $reason {
-            return hearth_skipped::skipped(reason);
+            return hearth_test_support::skipped(reason);
         }
     };
 }

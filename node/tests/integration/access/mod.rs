@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use hearth_ports::reserved_addr;
+use hearth_test_support::reserved_addr;
 use rustix::process::Signal;
 use tempfile::TempDir;
 

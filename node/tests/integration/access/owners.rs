@@ -5,9 +5,9 @@
 use std::path::Path;
 use std::time::Instant;
 
-use hearth_ports::reserved_addr;
 use hearth_raft::{Replica, ReplicaConfig, StorageLocation};
 use hearth_storage::{Command, IfTaken, Reply};
+use hearth_test_support::reserved_addr;
 use hearth_wire::Value;
 use tempfile::TempDir;
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use hearth_ports::reserved_addr;
+use hearth_test_support::reserved_addr;
 use hearth_tls::{Identity, Roots, client_config};
 use hearth_wire::{Family, Value};
 use serde_json::Value as Json;

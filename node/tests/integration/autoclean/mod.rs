@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use crate::support::client::{Client, Entry};
 use crate::support::cluster::Cluster;
 use crate::support::{hearthd, python};
-use hearth_skipped::skipped;
+use hearth_test_support::skipped;
 use hearth_wire::Value;
 
 /// Number of names whose objects answer, each at an address of its own.

@@ -16,7 +16,7 @@ use crate::support;
 use crate::support::client::{Client, Entry};
 use crate::support::cluster::{Cluster, item, until};
 use crate::support::{Server, hearthd, python};
-use hearth_ports::{reserved_addr, reserved_addrs, reserved_port};
+use hearth_test_support::{reserved_addr, reserved_addrs, reserved_port};
 use hearth_wire::Value;
 use rustix::process::Signal;
 
@@ -56,7 +56,7 @@ fn assert_all_is_well(output: &Output) {
 #[test]
 fn the_real_clients_call_every_node() {
     let Some(python) = python() else {
-        return hearth_skipped::skipped(
+        return hearth_test_support::skipped(
             "HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it",
         );
     };
@@ -77,7 +77,7 @@ fn the_real_clients_call_every_node() {
 #[test]
 fn strangers_change_no_cluster_and_those_who_prove_its_key_do() {
     let Some(python) = python() else {
-        return hearth_skipped::skipped(
+        return hearth_test_support::skipped(
             "HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it",
         );
     };
@@ -90,7 +90,7 @@ fn strangers_change_no_cluster_and_those_who_prove_its_key_do() {
     };
     let possible = unshared(NETWORK).output();
     if !possible.is_ok_and(|output| output.status.success()) {
-        return hearth_skipped::skipped(
+        return hearth_test_support::skipped(
             "no network namespace with a second address can be made here",
         );
     }

@@ -5,7 +5,7 @@ use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::scope;
 
-use hearth_ports::{reserved_addr, reserved_addrs};
+use hearth_test_support::{reserved_addr, reserved_addrs};
 use serde_json::json;
 
 use super::client::{Reply, Request, get, put};
@@ -348,7 +348,7 @@ fn only_a_change_that_needs_new_rules_waits_for_the_upgrade_of_all_nodes() {
     let folders = std::env::var_os("HEARTH_PREVIOUS_BIN_DIR").unwrap_or_default();
     let mut folders = std::env::split_paths(&folders);
     let Some(release) = folders.find(|folder| folder.to_string_lossy().contains("f65d5bb")) else {
-        return hearth_skipped::skipped("HEARTH_PREVIOUS_BIN_DIR names no folder of f65d5bb");
+        return hearth_test_support::skipped("HEARTH_PREVIOUS_BIN_DIR names no folder of f65d5bb");
     };
     let http = &*reserved_addr().leak();
     let mut cluster = Cluster::found_with(3, |id| {

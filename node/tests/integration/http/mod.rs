@@ -22,7 +22,7 @@ use crate::support::client::{Client, Entry};
 use crate::support::cluster::{Cluster, until};
 use crate::support::{PATIENCE, Server, hearthd};
 use client::{Events, Request, connect, encoded, get, put, reply};
-use hearth_ports::{reserved_addr, reserved_addrs};
+use hearth_test_support::{reserved_addr, reserved_addrs};
 use hearth_tls::rustls::pki_types::ServerName;
 use hearth_tls::rustls::{ClientConnection, StreamOwned};
 use hearth_tls::{Identity, Roots, client_config};
@@ -636,7 +636,7 @@ fn a_port_in_use_and_a_missing_host_are_named() {
     let taken = held.local_addr().unwrap().to_string();
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("ns.sock");
-    let twice = hearth_ports::reserved_port().to_string();
+    let twice = hearth_test_support::reserved_port().to_string();
     for (options, expected) in [
         (["-p", "0", "--http", &taken], "--http"),
         (["-p", &twice, "--http", &twice], "--http"),

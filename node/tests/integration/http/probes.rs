@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use hearth_ports::reserved_addr;
+use hearth_test_support::reserved_addr;
 use serde_json::json;
 
 use super::client::{Events, Request, connect, get, put};

@@ -1,6 +1,6 @@
 //! Readers of changes whose registry is replaced, or whose node is cut off.
 
-use hearth_ports::reserved_addr;
+use hearth_test_support::reserved_addr;
 use serde_json::json;
 
 use super::client::{Events, Request, get, put};

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use hearth_ports::reserved_addrs;
+use hearth_test_support::reserved_addrs;
 use serde_json::{Value, json};
 
 use super::http::listed;
@@ -104,7 +104,7 @@ fn the_real_clients_of_other_machines_get_their_addresses() {
     };
     let possible = unshared(NETWORK).output();
     if !possible.is_ok_and(|output| output.status.success()) {
-        return hearth_skipped::skipped("no network namespace can be made here");
+        return hearth_test_support::skipped("no network namespace can be made here");
     }
     let mut command = unshared(&format!("{NETWORK} && exec \"$@\""));
     command.args(["sh", &python]);

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 
-use hearth_ports::reserved_addr;
+use hearth_test_support::reserved_addr;
 use serde_json::{Value, json};
 
 use super::{URI, call, server};

@@ -29,7 +29,7 @@ fn lab() -> tempfile::TempDir {
     let lab = Authority::new(folder.path(), "lab");
     lab.issue("server", YEAR);
     lab.issue("other", YEAR);
-    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tls/tests/data");
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../libs/tls/tests/data");
     for file in ["self_signed.pem", "aes.key"] {
         fs::copy(data.join(file), folder.path().join(file)).unwrap();
     }

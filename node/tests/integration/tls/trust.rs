@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use hearth_skipped::skipped;
+use hearth_test_support::skipped;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 use rustix::process::Signal;
 
@@ -173,7 +173,7 @@ fn a_node_names_what_its_certificate_lacks_before_it_has_a_cluster() {
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     let certificate = params.signed_by(&key, &short.issuer).unwrap();
     let files = save(&folder.path().join("node"), &certificate, &key);
-    let founders = crate::support::cluster::founders(&hearth_ports::reserved_addrs(2));
+    let founders = crate::support::cluster::founders(&hearth_test_support::reserved_addrs(2));
     let node = |id: &str| {
         let mut command = hearthd(&["-p", "0", "--node-id", id, "--initial-cluster", &founders]);
         command.args(["-s", &format!("rocksdb:{}/{id}", folder.path().display())]);

@@ -1,0 +1,143 @@
+//! Tests of the manual's examples: all commands and programs of a page run in order as they are written,
+//! with the real Pyro clients, and print what the page shows. `programs/guide.py` describes the blocks.
+//!
+//! Each page has a network of its own, so the ports and the broadcasts of this machine are not touched.
+
+#![allow(clippy::unwrap_used)]
+
+use std::process::Command;
+
+use hearth_jepsen_tests::programs;
+
+use crate::workspace::{manual, read, root};
+
+/// Runs the blocks of a page, given by its path in the workspace.
+fn run_page(page: &str, variables: &[(&str, &str)]) {
+    let isolated = || {
+        let mut command = Command::new("unshare");
+        command.args(["--user", "--map-root-user", "--net", "--mount", "--pid"]);
+        command.args(["--fork", "--kill-child", "--mount-proc"]);
+        command
+    };
+    let tried = isolated()
+        .args("ip link add one type veth peer name other".split(' '))
+        .output();
+    if !tried.is_ok_and(|output| output.status.success()) {
+        return hearth_test_support::skipped(
+            "no namespaces of network, mounts and processes can be made here",
+        );
+    }
+    let python = match programs::python() {
+        Ok(python) => python,
+        Err(reason) => return hearth_test_support::skipped(reason),
+    };
+    let scratch = tempfile::tempdir().unwrap();
+    let folder = programs::folder().unwrap();
+    let path = std::env::var("PATH").unwrap();
+    let path = format!(
+        "{}:{}:{path}",
+        folder.display(),
+        python.parent().unwrap().display()
+    );
+    let mut command = isolated();
+    programs::clear_environment(&mut command);
+    let output = command
+        .arg(python)
+        .arg(root().join("tests/programs/guide.py"))
+        .arg(root().join(page).canonicalize().unwrap())
+        .arg(scratch.path())
+        .env("PATH", path)
+        .envs(variables.iter().copied())
+        .env("PYTHONUNBUFFERED", "1")
+        // The Python package of this repository, as if it were installed.
+        .env("PYTHONPATH", root().canonicalize().unwrap().join("python"))
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "{}\n{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    );
+}
+
+/// Defines a test for each page.
+macro_rules! pages {
+    ($($test:ident: $page:literal,)*) => {
+        const PAGES: &[&str] = &[$($page),*];
+        $(
+            #[test]
+            fn $test() {
+                run_page($page, &[]);
+            }
+        )*
+    };
+}
+
+pages! {
+    getting_started: "docs/getting-started.md",
+    names: "docs/names.md",
+    autoclean: "docs/autoclean.md",
+    liveness: "docs/liveness.md",
+    migration: "docs/migration.md",
+    cluster: "docs/cluster.md",
+    deployment: "docs/deployment.md",
+    tls: "docs/tls.md",
+    access: "docs/access.md",
+    monitoring: "docs/monitoring.md",
+    backups: "docs/backups.md",
+    troubleshooting: "docs/troubleshooting.md",
+    hearthd: "docs/hearthd.md",
+    nsctl: "docs/nsctl.md",
+    http: "docs/http.md",
+    pyro_api: "docs/pyro-api.md",
+    compatibility: "docs/compatibility.md",
+    readme_programs: "tests/project/readme_programs.md",
+    cluster_key: "tests/project/cluster_init/key.md",
+    python: "python/README.md",
+    cluster_init_on_separate_hosts: "tests/project/cluster_init/hosts.md",
+    cluster_init_on_one_machine: "tests/project/cluster_init/one_machine.md",
+}
+
+const CHANGING: &str = "docs/changing.md";
+
+/// Walks through that page on a cluster that c15e71a has set up. `programs/changing.sh` describes `forget`.
+fn change_a_released_cluster(forget: &str) {
+    let folders = programs::previous_folders();
+    let Some(release) = folders
+        .iter()
+        .find(|it| it.to_string_lossy().contains("c15e71a"))
+    else {
+        return hearth_test_support::skipped("HEARTH_PREVIOUS_BIN_DIR has no build of c15e71a");
+    };
+    run_page(
+        CHANGING,
+        &[
+            ("INIT", release.join("nsctl").to_str().unwrap()),
+            ("FORGET", forget),
+        ],
+    );
+}
+
+#[test]
+fn changing_fails_no_call() {
+    change_a_released_cluster("");
+}
+
+#[test]
+fn changing_names_each_forgotten_host() {
+    change_a_released_cluster("yes");
+}
+
+#[test]
+fn every_page_with_commands_is_run() {
+    for page in manual() {
+        // `recovery_guide.rs` runs each case of that page after its failure.
+        let is_run = PAGES.contains(&page.as_str())
+            || ["docs/recovery.md", CHANGING].contains(&page.as_str());
+        assert!(
+            is_run || !read(&page).contains("```console"),
+            "no test runs {page}"
+        );
+    }
+}

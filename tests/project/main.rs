@@ -1,0 +1,13 @@
+//! Both programs together, as the documents describe them; the Python package; the scripts.
+
+mod arrows;
+mod doctor;
+mod guide;
+mod imports;
+mod manual;
+mod paths;
+mod python_package;
+mod recovery_guide;
+mod scripts;
+mod skips;
+mod workspace;

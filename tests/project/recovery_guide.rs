@@ -1,0 +1,309 @@
+//! Tests of `docs/recovery.md`: the commands of each case run as they are written, after the failure that the
+//! case is about.
+//!
+//! The three hosts are three addresses in a network namespace, each with its own `/var/lib` and `/etc/hearth`. No
+//! systemd runs there: `systemctl` starts and stops the command of the package's unit.
+
+#![allow(clippy::unwrap_used)]
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use hearth_jepsen_tests::programs;
+
+/// Returns the text of a file of the repository.
+fn read(path: &str) -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)).unwrap()
+}
+
+/// Returns the blocks of each section, as scripts that use the functions of [`STAGE`].
+///
+/// Each line of a block is `HOST$ COMMAND`. The commands of a block that is marked `fails` must not exit with 0.
+fn guide() -> BTreeMap<String, Vec<String>> {
+    let text = read("docs/recovery.md");
+    let mut sections: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut section = "";
+    let mut lines = text.lines();
+    while let Some(line) = lines.next() {
+        if let Some(title) = line.strip_prefix("## ") {
+            section = title;
+        } else if let Some(info) = line.strip_prefix("```") {
+            let run = match info {
+                "console" => "on",
+                "console fails" => "fails on",
+                other => panic!("a block is marked {other:?}"),
+            };
+            let mut script = String::new();
+            for line in lines.by_ref().take_while(|line| *line != "```") {
+                let (host, command) = line.split_once("$ ").expect("a prompt names the host");
+                match command {
+                    "systemctl start hearthd" => writeln!(script, "start {host}"),
+                    "systemctl stop hearthd" => writeln!(script, "stop {host}"),
+                    // The hosts share a working directory, and have one user.
+                    command if command.starts_with("scp -rp ") => {
+                        let (source, _) = command.rsplit_once(' ').unwrap();
+                        writeln!(script, "{} .", &source[1..])
+                    }
+                    command if command.starts_with("install ") => {
+                        writeln!(
+                            script,
+                            "on {host} {}",
+                            quoted(&command.replace("-o hearth ", ""))
+                        )
+                    }
+                    command => writeln!(script, "{run} {host} {}", quoted(command)),
+                }
+                .unwrap();
+            }
+            sections.entry(section.to_owned()).or_default().push(script);
+        }
+    }
+    sections
+}
+
+/// Returns all blocks of a section as one script.
+fn steps(section: &str) -> String {
+    guide()[section].concat()
+}
+
+/// Returns the steps by which `beta` joins a recovered or restored `alpha`, for this host.
+fn joining(host: &str) -> String {
+    guide()["A majority is lost"][1].replace("beta", host)
+}
+
+/// The shell script that sets up the hosts and defines the functions of the cases.
+const STAGE: &str = r#"
+set -eu
+ip link set lo up
+mount -t tmpfs tmpfs /mnt
+mkdir -p /mnt/etc/hearth
+for file in passwd group nsswitch.conf ld.so.cache; do cp -a /etc/$file /mnt/etc/ 2>/dev/null || true; done
+mount --bind /mnt/etc /etc
+printf '127.0.0.1 localhost\n10.9.0.1 alpha\n10.9.0.2 beta\n10.9.0.3 gamma\n' > /etc/hosts
+for number in 1 2 3; do ip address add 10.9.0.$number/32 dev lo; done
+for host in alpha beta gamma admin; do mkdir -p /mnt/$host/hearth /mnt/etc-$host; done
+mkdir /mnt/home
+cd /mnt/home
+
+# Runs commands on a host, in place of this shell; its /var/lib and /etc/hearth are its own.
+become() {
+    exec unshare -m sh -c 'mount --bind /mnt/$1 /var/lib && mount --bind /mnt/etc-$1 /etc/hearth && exec sh -eu -c "$2"' sh "$1" "$2"
+}
+
+on() {
+    (become "$1" "$2")
+}
+
+# Starts a node on a host; its process has the number that is kept.
+begin() {
+    (become "$1" "exec $SERVICE") > /mnt/$1.log 2>&1 &
+    echo $! > /mnt/$1.pid
+}
+
+start() {
+    begin "$1"
+    answers "$1"
+}
+
+answers() {
+    for i in $(seq 300); do
+        if nsctl -n "$1" --timeout 5 ping > /dev/null 2>&1; then return; fi
+        sleep 0.2
+    done
+    echo "$1 does not answer:"; cat /mnt/$1.log; exit 1
+}
+
+# Ends a node at once.
+crash() {
+    kill -9 "$(cat /mnt/$1.pid)"; wait "$(cat /mnt/$1.pid)" || true
+}
+
+stop() {
+    if kill "$(cat /mnt/$1.pid)" 2> /dev/null; then wait "$(cat /mnt/$1.pid)"; fi
+}
+
+# Waits until this holds.
+until_true() {
+    for i in $(seq 300); do
+        if sh -c "$1" > /mnt/last 2>&1; then return; fi
+        sleep 0.2
+    done
+    echo "never: $1"; cat /mnt/last; exit 1
+}
+
+fails() {
+    if "$@"; then echo "this should fail: $*"; exit 1; fi
+}
+
+voters() {
+    until_true "[ \$(nsctl -n $1 -o json cluster members | grep -o '\"voter\": *true' | wc -l) -eq $2 ]"
+}
+
+# Waits until the cluster has this many voters and no alarm.
+healthy() {
+    voters alpha $1
+    until_true "nsctl --config lab/admin/nsctl.toml cluster health"
+}
+
+founders() {
+    nsctl cluster init alpha beta gamma --out lab --data-dir /var/lib/hearth > /dev/null
+    for host in alpha beta gamma; do
+        install -m 600 lab/$host/* /mnt/etc-$host/
+        begin $host
+    done
+    for host in alpha beta gamma; do answers $host; done
+    for number in 1 2 3 4 5; do nsctl -n alpha register name.$number PYRO:object@alpha:$number > /dev/null; done
+    nsctl -n alpha setmeta name.1 a b > /dev/null
+}
+
+all_there() {
+    for number in 1 2 3 4 5; do nsctl -n "$1" lookup name.$number > /dev/null; done
+    nsctl -n "$1" register --replace later PYRO:object@alpha:9 > /dev/null
+}
+"#;
+
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// Runs the commands `before`, then `steps` of the guide, and then the checks `after`.
+fn run_case(before: &str, steps: &str, after: &str) {
+    let apart = [
+        "--user",
+        "--map-root-user",
+        "--net",
+        "--mount",
+        "--pid",
+        "--fork",
+        "--kill-child",
+    ];
+    let tried = Command::new("unshare")
+        .args(apart)
+        .args(["mount", "-t", "tmpfs", "tmpfs", "/mnt"])
+        .output();
+    if !tried.is_ok_and(|output| output.status.success()) {
+        return hearth_test_support::skipped(
+            "no namespaces of network, mounts and processes can be made here",
+        );
+    }
+    let script = format!("{STAGE}\n{before}\n{steps}\n{after}\necho all is well\n");
+    let unit = read("deploy/systemd/hearthd.service");
+    let (_, service) = unit.split_once("ExecStart=/usr/bin/").unwrap();
+    let programs = programs::folder().unwrap();
+    let path = std::env::var("PATH").unwrap();
+    let output = Command::new("unshare")
+        .args(apart)
+        .args(["--mount-proc", "sh", "-c", &script])
+        .env("PATH", format!("{}:{path}", programs.display()))
+        .env("SERVICE", service.lines().next().unwrap())
+        .env_remove("PYRO_HMAC_KEY")
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success() && text.contains("all is well"),
+        "{}\n{text}\n{errors}",
+        output.status
+    );
+}
+
+#[test]
+fn every_section_with_commands_is_run_here() {
+    let sections: Vec<String> = guide().into_keys().collect();
+    assert_eq!(
+        sections,
+        [
+            "A disk is full",
+            "A majority is lost",
+            "A member is permanently gone",
+            "A member's directory is damaged",
+            "A minority is lost",
+            "A single node's directory is damaged",
+            "Everything is lost",
+        ]
+    );
+}
+
+#[test]
+fn a_minority_is_lost() {
+    run_case(
+        "founders; crash gamma; rm -r /mnt/gamma/hearth/names",
+        &steps("A minority is lost"),
+        "healthy 3; all_there gamma",
+    );
+}
+
+#[test]
+fn a_majority_is_lost() {
+    run_case(
+        "founders; crash alpha; crash beta; crash gamma; rm -r /mnt/beta/hearth/names /mnt/gamma/hearth/names",
+        &(steps("A majority is lost") + &joining("gamma")),
+        "healthy 3; all_there beta; all_there gamma",
+    );
+}
+
+#[test]
+fn everything_is_lost() {
+    run_case(
+        "founders; nsctl --config lab/admin/nsctl.toml snapshot save names.snap
+         crash alpha; crash beta; crash gamma; rm -r /mnt/*/hearth/names",
+        &[
+            steps("Everything is lost"),
+            joining("beta"),
+            joining("gamma"),
+        ]
+        .concat(),
+        "healthy 3; all_there alpha; all_there beta; nsctl -n beta list | grep name.1",
+    );
+}
+
+#[test]
+fn a_members_directory_is_damaged() {
+    run_case(
+        "founders; crash gamma; rm /mnt/gamma/hearth/names/rocksdb/CURRENT
+         fails on gamma \"$SERVICE\"",
+        &(steps("A member's directory is damaged") + &steps("A minority is lost")),
+        "healthy 3; all_there gamma",
+    );
+}
+
+#[test]
+fn a_single_nodes_directory_is_damaged() {
+    run_case(
+        "printf 'host = \"0.0.0.0\"\\nstorage = \"rocksdb:/var/lib/hearth/names\"\\n' > /mnt/etc-alpha/hearthd.toml
+         start alpha
+         for number in 1 2 3; do nsctl -n alpha register name.$number PYRO:object@alpha:$number; done
+         nsctl -n alpha setmeta name.1 a b
+         nsctl -n localhost snapshot save names.snap
+         for number in 4 5; do nsctl -n alpha register name.$number PYRO:object@alpha:$number; done
+         crash alpha; rm /mnt/alpha/hearth/names/rocksdb/CURRENT
+         fails on alpha \"$SERVICE\"",
+        &steps("A single node's directory is damaged"),
+        "all_there alpha; nsctl -n alpha lookup name.1 | grep a",
+    );
+}
+
+#[test]
+fn a_member_is_permanently_gone() {
+    run_case(
+        "founders; crash gamma",
+        &steps("A member is permanently gone"),
+        "healthy 2; all_there beta",
+    );
+}
+
+#[test]
+fn a_disk_is_full() {
+    run_case(
+        "mount -t tmpfs -o size=96m tmpfs /mnt/gamma; mkdir /mnt/gamma/hearth; founders
+         dd if=/dev/zero of=/mnt/gamma/filler bs=1M count=96 2>/dev/null || true
+         until_true 'nsctl -n alpha cluster health 2>&1 | grep -q \"nearly full\"'
+         nsctl -n alpha register accepted PYRO:object@alpha:1",
+        &steps("A disk is full"),
+        "rm /mnt/gamma/filler; until_true 'nsctl -n gamma register --replace taken PYRO:object@alpha:1'; all_there gamma",
+    );
+}

@@ -1,0 +1,81 @@
+//! The two promises: programs that were written against a release keep working, and what it stored opens.
+//! `README.md` beside this file describes the directory of a release.
+
+#![allow(clippy::unwrap_used)]
+
+use std::path::Path;
+use std::process::Command;
+
+use hearth_jepsen_tests::programs;
+
+// These programs stay as they were written, whatever the lints and the formatter say since. To compile is their test.
+#[allow(warnings, clippy::all)]
+mod release_2843856 {
+    include!("2843856/api.rs");
+    include!("2843856/program.rs");
+}
+
+#[allow(warnings, clippy::all)]
+mod release_f65d5bb {
+    include!("f65d5bb/api.rs");
+}
+
+#[allow(warnings, clippy::all)]
+mod release_c15e71a {
+    include!("c15e71a/api.rs");
+}
+
+#[allow(warnings, clippy::all)]
+#[rustfmt::skip]
+#[path = "f65d5bb/own_event_loop.rs"]
+mod own_event_loop_f65d5bb;
+
+#[allow(warnings, clippy::all)]
+#[rustfmt::skip]
+#[path = "f65d5bb/own_store.rs"]
+mod own_store_f65d5bb;
+
+fn here() -> &'static Path {
+    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/releases"))
+}
+
+#[test]
+fn every_release_is_recorded_and_compiled() {
+    let page = std::fs::read_to_string(here().join("../../docs/stability.md")).unwrap();
+    let rows = page
+        .lines()
+        .filter_map(|line| line.strip_prefix("| commit `"));
+    let mut named: Vec<&str> = rows.map(|row| row.split_once('`').unwrap().0).collect();
+    named.sort_unstable();
+    let entries = std::fs::read_dir(here()).unwrap().map(Result::unwrap);
+    let recorded = entries.filter(|entry| entry.path().join("surface.txt").exists());
+    let mut recorded: Vec<_> = recorded.map(|entry| entry.file_name()).collect();
+    recorded.sort_unstable();
+    assert!(named.len() >= 2, "{named:?}");
+    assert_eq!(recorded, named);
+    for release in named {
+        let line = format!("include!(\"{release}/api.rs\");");
+        assert!(include_str!("main.rs").contains(&line), "{line}");
+    }
+}
+
+#[test]
+fn scripts_of_each_release_work_and_its_data_opens() {
+    let python = match programs::python() {
+        Ok(python) => python,
+        Err(reason) => return hearth_test_support::skipped(reason),
+    };
+    let mut command = Command::new(python);
+    programs::clear_environment(&mut command);
+    let output = command
+        .args(["-B", "-m", "pytest", "-p", "no:cacheprovider", "--color=no"])
+        .args(["-p", "hearth.pytest_plugin", "."])
+        .current_dir(here())
+        .env("HEARTH_BIN_DIR", programs::folder().unwrap())
+        .env("PYTHONPATH", here().join("../../python"))
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    println!("{text}{}", String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "a promise is broken");
+}
