@@ -41,10 +41,10 @@ class Watch(Iterator[Change]):
     """
 
     def __init__(self, nodes: Nodes, prefix: str, since: str, timeout: float | None = None) -> None:
-        #: The revision up to which all changes were returned. As ``since`` of another watch, it resumes this one.
         self.revision = since
-        #: Seconds without a change after which ``next`` raises ``timed out: ``. The watch can go on afterwards.
+        """The revision up to which all changes were returned. As ``since`` of another watch, it resumes this one."""
         self.timeout = timeout
+        """Seconds without a change after which ``next`` raises ``timed out: ``. The watch can go on afterwards."""
         self._nodes = nodes
         self._prefix = prefix
         self._is_closed = threading.Event()

@@ -270,9 +270,19 @@ def connect(
 ) -> Client:
     """Returns a client of the nodes at ``endpoints``, such as ``"alpha,beta,gamma"``. Its first call connects.
 
-    Without ``endpoints``, Pyro locates a node. A call fails when no node has served it for ``timeout`` seconds.
-    ``pyro`` is ``"Pyro4"`` or ``"Pyro5"``, by default the one that the program has imported. ``hmac_key`` needs Pyro4.
-    The client also uses the other members of the cluster, unless ``learn`` is false, as behind a tunnel or NAT.
+    The client uses its Pyro's settings for TLS and serializers. It moves to another node when its node is dead, hangs,
+    or has no quorum. To tell a slow call from a failed node, it calls ``count`` on a second connection after a second
+    of silence; that grows to 4 seconds while no node responds. Writes, renewals, waits and watches go to a node that
+    has a majority, whatever its ``--reads`` says.
+
+    Args:
+        endpoints: A string with commas, or a list, of ``HOST``, ``HOST:PORT``, ``[IPV6]:PORT``, ``./u:PATH`` or name
+            server URIs; or a fixture. The default port is Pyro's ``NS_PORT``. With ``None``, ``PYRO_NS_HOST`` if that
+            is a list, or else Pyro locates a node.
+        timeout: Seconds that a call keeps trying while no node serves it. A slow call at a working node has no limit.
+        pyro: ``"Pyro4"`` or ``"Pyro5"``. By default the one that the program has imported; Pyro5 if both or neither.
+        hmac_key: The HMAC key. It selects Pyro4.
+        learn: Also uses the other members of the cluster, so one host is enough. Turn it off behind a tunnel or NAT.
     """
     if pyro not in (None, "Pyro4", "Pyro5"):
         raise ValueError(f"invalid pyro {pyro!r}: expected 'Pyro4' or 'Pyro5'")
@@ -307,8 +317,8 @@ def _wanted(name: str) -> str | dict[str, list[str]]:
 def wait_for(name: str, timeout: float | None = None, ns: NameServer = None) -> Record:
     """Returns the record of a name as soon as it is registered; see :meth:`Client.wait`.
 
-    ``ns`` is a :class:`Client`, endpoints as for :func:`connect`, or a Pyro proxy of the name server. By default, Pyro
-    locates a node.
+    ``ns`` is a :class:`Client`, endpoints as for :func:`connect`, or a Pyro proxy of the name server, whose address,
+    serializer and HMAC key are copied. By default, Pyro locates a node. Outages are logged to the logger ``hearth``.
     """
     return Client(nodes_of(ns)).wait(name, timeout)
 

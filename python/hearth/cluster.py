@@ -34,8 +34,8 @@ class Cluster:
         self, size: int = 3, environment: Mapping[str, str] | None = None, directory: str | None = None
     ) -> None:
         self._folder = tempfile.TemporaryDirectory(prefix="hearth-", dir=directory)
-        #: The nodes; their ids are 1 for the first one, and so on.
         self.nodes: list[Server] = []
+        """The nodes; their ids are 1 for the first one, and so on."""
         self._port_holders: list[socket.socket] = []
         for attempt in range(1, _ATTEMPTS + 1):
             try:

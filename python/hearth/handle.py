@@ -19,8 +19,8 @@ class Handle(abc.ABC):
     """Does nothing until ``with`` or :meth:`start`. As a decorator, it is started for each call."""
 
     def __init__(self, name: str) -> None:
-        #: The name.
         self.name = name
+        """The name."""
         self._state = "not started"
         self._is_closed = threading.Event()
 

@@ -33,13 +33,24 @@ _POSITION_COUNT = 1000
 
 
 class Term:
-    """The time during which a program holds a name. :func:`hearth.elect` yields it."""
+    """The time during which a program holds a name. :func:`hearth.elect` yields it.
+
+    ``lost`` is set:
+
+    - before the lease can expire: when 95 % of ``ttl`` have passed on ``time.monotonic()`` since the last successful
+      renewal was sent. An outage or an election of more than half of ``ttl`` can therefore end a term;
+    - as soon as the program learns that the name was removed, overwritten, or lost by the name server. Another program
+      may then already hold it. That can also happen after a suspend, which the monotonic clock may not count.
+
+    Tokens are below 2^63, and grow within one registry whatever the clocks say. After a restore, a new cluster, or the
+    restart of a single node without RocksDB, they keep growing unless the server's clock was set back.
+    """
 
     def __init__(self, token: int, lost: threading.Event) -> None:
-        #: The fencing token, which is greater than that of each earlier holder.
         self.token = token
-        #: Set once this program must stop acting as the holder. It stays set.
+        """The fencing token, which is greater than that of each earlier holder."""
         self.lost = lost
+        """Set once this program must stop acting as the holder. It stays set."""
 
 
 class _Holder(Handle):
@@ -110,8 +121,14 @@ class Election(_Holder, Term):
 def publish(name: str, uri: URI, metadata: Tags | None = None, ttl: float = 10, ns: NameServer = None) -> Publication:
     """Keeps a name registered while a ``with`` block runs, or from ``start()`` to ``close()``.
 
-    If the program dies, the name is removed after ``ttl`` seconds. The start replaces an existing registration. Later,
-    the name is registered again whenever it is absent. ``ns`` is as for :func:`hearth.wait_for`.
+    If the program dies, the name expires after ``ttl`` seconds (2 or more). ``ns`` is as for :func:`hearth.wait_for`.
+
+    - The start replaces an existing registration. It fails if no node serves within the client's ``timeout``.
+    - A thread renews the lease every third of ``ttl``, and at least every 10 seconds. It registers the name again
+      whenever it is absent.
+    - If another program has overwritten the name, that registration stays, also when the block ends.
+    - Leaving the block revokes the lease. If that fails, the name expires.
+    - After a fork, the name remains the parent's. A daemon must fork before it enters the block.
     """
     return Publication(name, uri, metadata, ttl, ns)
 
@@ -126,8 +143,13 @@ def elect(
 ) -> Election:
     """Waits until a name is absent, and holds it while a ``with`` block runs, or from ``start()`` to ``close()``.
 
-    It waits for the name server, too, and raises ``timed out: `` after ``timeout`` seconds. The program must stop
-    acting as the holder once ``lost`` is set. ``ns`` is as for :func:`hearth.wait_for`.
+    It waits through outages of the name server, and for the removal of a name that has no lease. The wait raises a
+    ``NamingError`` that starts with ``timed out: `` after ``timeout`` seconds, or with ``cancelled: `` if another
+    thread calls ``close()``. ``ns`` is as for :func:`hearth.wait_for`.
+
+    The program must stop acting as the holder once its :class:`Term` is lost. To compete again, it leaves the block and
+    calls ``elect`` again. Leaving ``requestLoop`` closes no connection, so a server should use :func:`hearth.serve`
+    with ``standby``.
     """
     return Election(name, uri, metadata, ttl, ns, timeout)
 
@@ -150,11 +172,11 @@ class _Claim:
         self.errors = nodes.pyro.errors
         self.name = name
         self.lease: str | None = None
-        #: Seconds between two renewals.
         self.interval = min(ttl / 3, _RENEWAL_INTERVAL_MAX)
+        """Seconds between two renewals."""
         self.is_closed = is_closed
-        #: The error of the latest registration, if the table of leases was full.
         self.refusal: str | None = None
+        """The error of the latest registration, if the table of leases was full."""
         self._changes: Watch | None = None
         self._entry = (name, uri_text(uri), tag_list(metadata))
         self._ttl = ttl

@@ -44,6 +44,10 @@ def start_ns(
 
     Raises :exc:`hearth.ServerError` if the port is in use, and :exc:`hearth.ConfigurationError` for a value that the
     server does not accept.
+
+    Unlike Pyro's server, this one is a separate process, a :class:`hearth.Server`. It responds at once without an event
+    loop, serves no other objects, and exits with your program, even if that is killed. It inherits neither ``HEARTH_*``
+    variables nor systemd's, such as ``NOTIFY_SOCKET``.
     """
     return _start("Pyro5", _options(**locals()), hmac)
 
@@ -149,19 +153,19 @@ class NameServerDaemon:
     """The name server, with the attributes of Pyro's ``NameServerDaemon``."""
 
     def __init__(self, server: Server, pyro: Family | None, hmac: str | bytes | None) -> None:
-        #: The process.
         self.server = server
-        #: The operations of the name server: a :class:`NameServer`, and ``None`` after :meth:`close`.
+        """The process."""
         self.nameserver: Any = NameServer(server.internal_uri, pyro, hmac)
-        #: ``HOST:PORT``
+        """The operations of the name server: a :class:`NameServer`, and ``None`` after :meth:`close`."""
         self.locationStr = server.location
-        #: ``HOST:PORT`` outside of a NAT.
+        """``HOST:PORT``"""
         self.natLocationStr = server.uri.partition("@")[2] if server.uri != server.internal_uri else None
-        #: For event loops: one socket that becomes readable when the server has ended.
+        """``HOST:PORT`` outside of a NAT."""
         assert server.lifeline is not None
         self.sockets = [server.lifeline]
-        #: The part with :attr:`sockets` and :meth:`events`, by which Pyro combines the event loops of daemons.
+        """For event loops: one socket that becomes readable when the server has ended."""
         self.transportServer = self
+        """The part with :attr:`sockets` and :meth:`events`, by which Pyro combines the event loops of daemons."""
         self._pyro = pyro
         self._combined: list[Any] = [self]
         self._is_stopping = threading.Event()
@@ -282,15 +286,18 @@ class BroadcastServer:
     """
 
     def __init__(self, location: str, daemon: NameServerDaemon) -> None:
-        #: ``HOST:PORT``
         self.locationStr = location
-        #: The URI that it answers with.
+        """``HOST:PORT``"""
         self.nsUri = daemon.uriFor(nat=False)
+        """The URI that it answers with."""
         #: For event loops: a socket that never becomes readable.
         self.sock, self._other_end = socket.socketpair()
         self.running = True
+        """True until :meth:`close`."""
         self.sockets = [self]
+        """For event loops: this object, which never becomes readable."""
         self.transportServer = self
+        """This object, by which Pyro combines event loops."""
 
     def getPort(self) -> int:
         """Returns the port that clients send their broadcasts to."""

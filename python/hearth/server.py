@@ -67,8 +67,8 @@ class Server:
         self._lifeline: socket.socket | None = None
         self._log: _LogReader | None = None
         self._port_option: list[str] = []
-        #: The lines that the server printed when it began to serve, as ``pyro4-ns`` prints them.
         self.announcement: list[str] = []
+        """The lines that the server printed when it began to serve, as ``pyro4-ns`` prints them."""
 
     def start(self, timeout: float | None = None) -> None:
         """Starts the server and returns when it serves. After a stop, it listens on the same port again.
@@ -267,8 +267,8 @@ class _LogReader(threading.Thread):
     def __init__(self, pipe: IO[bytes]) -> None:
         super().__init__(name="hearth-log", daemon=True)
         self.sentences: list[str] = []
-        #: True while an end of the log is news: the server has started, and nobody has stopped it.
         self.must_go_on = False
+        """True while an end of the log is news: the server has started, and nobody has stopped it."""
         self._pipe = pipe
         self.start()
 

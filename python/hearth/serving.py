@@ -42,9 +42,19 @@ def serve(
 ) -> None:
     """Serves classes or objects under their names until Ctrl-C or SIGTERM, then removes the names and returns.
 
-    With ``unique``, each name is a prefix, for a pool. With ``standby``, it waits for its one name as
-    :func:`hearth.elect` does, and serves only while it holds it. Without ``host`` or ``PYRO_HOST``, it listens at the
-    address by which this machine reaches the name server's voters. ``ns`` is as for :func:`hearth.wait_for`.
+    Running calls get up to ``ttl`` seconds to finish.
+
+    Args:
+        objects: Maps each Pyro4 or Pyro5 class or object to its name.
+        metadata: Tags for all names.
+        unique: Each name is a prefix, and gets 16 random digits: a pool, which clients find by its tag.
+        standby: Waits for its one name as :func:`hearth.elect` does, and serves only while it holds it. After a loss it
+            closes every connection and waits again; a call that is already running goes on.
+        host: Where it listens. By default ``PYRO_HOST``, or else the address by which this machine reaches the name
+            server's voters; the daemon moves if that address changes.
+        port: The daemon's port; 0 picks a free one.
+        ttl: Seconds after which the names of a dead program expire; 2 or more.
+        ns: As for :func:`hearth.wait_for`.
     """
     names, tags, nodes = _names(objects, unique, standby), tag_list(metadata), nodes_of(ns)
     client, config = Client(nodes), nodes.pyro.config

@@ -17,3 +17,4 @@ def _find() -> str:
 
 
 __version__ = _find()
+"""The version of this package and of its programs."""
