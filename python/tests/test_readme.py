@@ -1,4 +1,4 @@
-"""The examples of the README do what it says."""
+"""The examples of docs/pytest.md do what it says."""
 
 from __future__ import annotations
 
@@ -8,14 +8,15 @@ import pytest
 from conftest import PACKAGE, start_python
 from test_pytest_plugin import WITH_PLUGIN
 
-EXAMPLES = re.findall(r"```python\n(.*?)```", (PACKAGE / "README.md").read_text(encoding="utf-8"), re.DOTALL)
+PAGE = (PACKAGE.parent / "docs/pytest.md").read_text(encoding="utf-8")
+TESTS, PROGRAM = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 
 
 def test_the_program_runs() -> None:
-    program = start_python(EXAMPLES[0])
+    program = start_python(PROGRAM)
     assert program.communicate() == ("PYRO:camera@localhost:4001\n", "")
 
 
 def test_the_tests_pass(pytester: pytest.Pytester) -> None:
-    pytester.makepyfile(EXAMPLES[1])
+    pytester.makepyfile(TESTS)
     pytester.runpytest_subprocess(*WITH_PLUGIN).assert_outcomes(passed=2)
