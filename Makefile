@@ -12,7 +12,7 @@ ARCH := $(shell uname -m)
 # `make install` copies the programs into PREFIX/bin.
 PREFIX := /usr/local
 
-.PHONY: run cluster build install test test-full test-repeat lint compare wheel dist help
+.PHONY: run cluster build install test test-full test-repeat lint docs compare wheel dist help
 
 # Both packages also for one program, so that their dependencies are compiled with the same features, once.
 BUILD := scripts/cargo.sh build --release --locked --package hearth-node --package hearth-cli
@@ -50,6 +50,11 @@ test-repeat: ## Look for flaky tests: run those under a second TIMES=100 times; 
 lint: ## rustfmt, clippy, ruff, mypy, shellcheck, ESLint and actionlint
 	scripts/setup.sh full
 	scripts/test/lint.sh
+
+docs: ## Build the manual as a site into target/site; fails on a broken link or an undocumented Python name
+	scripts/setup.sh full
+	PATH="$${HEARTH_VENV:-$${XDG_CACHE_HOME:-$$HOME/.cache}/hearth/venv}/bin:$$PATH" NO_MKDOCS_2_WARNING=1 mkdocs build
+	@echo "To read it with search: python3 -m http.server --bind localhost --directory target/site"
 
 compare: build ## Measure Hearth beside ZooKeeper, etcd and pyro4-ns, and print the tables of docs/performance.md
 	scripts/setup.sh compare

@@ -1,0 +1,87 @@
+# The manual as a site. `make docs` builds it, and fails on any warning.
+site_name: Hearth
+site_description: A replicated name server for Pyro4 and Pyro5
+site_dir: target/site
+strict: true
+# Links then also work without a web server.
+use_directory_urls: false
+
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+theme:
+  name: material
+  # The theme's fonts would come from another server.
+  font: false
+  features: [navigation.sections, navigation.footer, search.highlight]
+  palette:
+    primary: brown
+
+extra_css: [site.css]
+hooks: [scripts/docs/hooks.py]
+
+markdown_extensions:
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - toc:
+      permalink: true
+      toc_depth: 3
+
+plugins:
+  - search
+  - mkdocstrings:
+      handlers:
+        python:
+          paths: [python]
+          options:
+            filters: ["!^_"]
+            heading_level: 3
+            inherited_members: true
+            merge_init_into_class: true
+            separate_signature: true
+            show_attribute_values: false
+            show_labels: false
+            show_root_heading: true
+            show_signature_annotations: true
+            show_source: false
+
+nav:
+  - Overview: index.md
+  - Start:
+      - install.md
+      - getting-started.md
+      - migration.md
+  - Write programs:
+      - names.md
+      - living.md
+      - liveness.md
+      - autoclean.md
+      - pytest.md
+  - Operate:
+      - cluster.md
+      - changing.md
+      - deployment.md
+      - tls.md
+      - access.md
+      - monitoring.md
+      - backups.md
+      - recovery.md
+      - troubleshooting.md
+  - Reference:
+      - python.md
+      - hearthd.md
+      - nsctl.md
+      - http.md
+      - pyro-api.md
+      - metrics.md
+      - limits.md
+      - compatibility.md
+      - stability.md
+      - CHANGELOG.md
+  - Background:
+      - testing.md
+      - performance.md
+      - SECURITY.md
