@@ -1,0 +1,173 @@
+"""The numbers in the manual are those of the code.
+
+A claim is a passage of a page, in which `…` skips text within a line and braces stand for a number with its unit:
+
+    {NAME}          a constant, in whichever file
+    {NAME@OTHER}    the constant of that name in the file that also defines OTHER
+    {some-setting}  the default in the table of settings, which is generated from the code
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+import re
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).resolve().parents[2]
+
+CLAIMS = {
+    "README.md": """
+        registration may have {max-registration-size} and a request {max-message-size}
+    """,
+    "docs/autoclean.md": """
+        at least {AUTOCLEAN_PERIOD_MIN}
+        no connection for {AUTOCLEAN_GRACE}
+        or else {PROBE_TIMEOUT@AUTOCLEAN_GRACE}
+        removed after {AUTOCLEAN_GUARD_PATIENCE}
+    """,
+    "docs/backups.md": """
+        and keeps {snapshot-keep}
+        double from {GAP_MIN}
+    """,
+    "docs/changing.md": "at most {VOTER_COUNT_MAX}",
+    "docs/cluster.md": """
+        after {TIMEOUT_MIN@MARGIN}, or {BASE@MARGIN} plus
+        leader that is {FAR@STREAK_MIN} or more…after about {STREAK_MIN}
+        up to {HOLD_MAX} late
+        after waiting {CONFIRMATION_DURATION_MAX@DOUBT_DURATION}
+        renewing…within {LIFETIME@AUTHORITY_LIFETIME}
+    """,
+    "docs/compatibility.md": "allows {max-connections} connections",
+    "docs/hearthd.md": "TLS files within {RELOAD_INTERVAL}",
+    "docs/http.md": """
+        `?wait=SECONDS`, up to {WAIT_SECONDS_MAX}
+        page size: {COUNT_DEFAULT} by default, up to {COUNT_MAX@COUNT_DEFAULT}
+        their first {CURSOR_LEN_MAX}
+        newest first; by default {HISTORY_COUNT_DEFAULT}
+        up to {RECENT_COUNT_MAX} earlier
+        Every {SILENCE_DURATION_MAX}, an idle
+    """,
+    "docs/limits.md": """
+        one registration | {max-registration-size}
+        once for each | {INDEX_GROWTH_MAX}
+        `write:own` | {REMOVAL_LEN_MAX}
+        regular expression | {SOURCE_LEN_MAX}
+        for the cluster | {call-timeout}
+        leases in the cluster | {max-leases}
+        counts as one | {max-leases-per-client}
+        names of one lease | {NAME_COUNT_MAX@LINK_LEN}
+        plus {LINK_LEN} bytes | {LINKS_LEN_MAX}
+        against a lease | {GAP_MAX@EXPIRY_COUNT_MAX}
+        and event streams | {SUBSCRIPTION_COUNT_MAX} remote, {SUBSCRIPTION_SHARE_MAX}
+        one connection | {CONNECTION_STREAM_COUNT_MAX}
+        the last {EVENT_COUNT_MIN}, within {EVENT_LEN_MAX} ({EVENT_LEN_MAX_IN_MEMORY}
+        by name | {SINGLE_COUNT_MAX} names and {SINGLE_LEN_MAX}; {LEASED_LEN_MAX}
+        linearizable reads | {MAJORITY_WAIT_MAX}
+        decompression | {max-message-size};…up to {MESSAGE_LEN_MAX@VALUE_COUNT_MAX}
+        values in a request | {VALUE_COUNT_MAX}
+        results of a batch | {BATCH_RESULT_LEN_MAX}
+        open connections | {max-connections}
+        quarter of all, at least {SHARE_COUNT_MIN}
+        1 s for each {SLOWEST_CLIENT_RATE}
+        broadcasts per second | {ALL_RATE}; {ASKER_RATE}
+        to a broadcast | {BROADCAST_REPLY_LEN_MAX}
+        | event streams | {STREAM_COUNT_MAX} remote, {STREAM_SHARE_MAX}
+        | headers | {HEADERS_LEN_MAX}
+        or idle | {HEAD_DURATION_MAX}
+        the body | {BODY_DURATION_MAX}
+        DELETE in progress | {CHANGE_COUNT_MAX@LARGE_BODY_COUNT_MAX}
+        for it | about {LEN_MAX@COUNT_DEFAULT}; {SCAN_COUNT_MAX}
+        a search | {TAG_COUNT_MAX@COUNT_DEFAULT}
+        voters | {VOTER_COUNT_MAX}
+        heartbeats to {ELECTION_TIMEOUT_MAX}; at least {HEARTBEAT_INTERVAL_MIN}
+        at most {DISTANCE_MAX} above
+        add` | {RESERVED_COUNT_MAX}
+        peer address | {CLUSTER_NAME_LEN_MAX} bytes; {PEER_ADDR_LEN_MAX}
+        a new leader | {EXPIRY_FREE_MIN}
+        `--snapshot-every`, at least {SNAPSHOT_INTERVAL_MIN}
+        one machine | {CHECK_COUNT_MAX}
+        checks | {health-interval};…, {HEALTH_INTERVAL_MIN} to {HEALTH_INTERVAL_MAX}
+        daemons | {DAEMON_COUNT_MAX@OBJECT_COUNT_MAX}
+        their ids | {OBJECT_COUNT_MAX}; {OBJECT_LEN_MAX}
+        slow calls | {LINE_COUNT_MAX@CAUSE_COUNT}
+        audit log | {audit-log-size}
+        and {KEY_COUNT_MAX} keys
+        token | at least {LEN_SAFE}
+        in a setting | {UNIX_PATH_LEN_MAX} bytes; {DURATION_MAX@UNIX_PATH_LEN_MAX}
+        its CA | {LIFETIME@AUTHORITY_LIFETIME}
+        in a chain | {CHAIN_LEN_MAX}
+        shutdown | {HAND_OVER_TIMEOUT}…, {CLOSE_TIMEOUT} to close
+        learns | {_LEARNED_COUNT_MAX}
+        one entry | {TEXT_LEN_MAX@STORED_LEN_MAX} of text; {STORED_LEN_MAX}
+        object addresses | {REGISTRY_COUNT_MAX}; {NAME_COUNT_MAX@DIAL_COUNT_MAX}; {DIAL_COUNT_MAX}
+        tries the nodes | {TIMEOUT@_CLIENT_COUNT_MAX}
+        clients | {_CLIENT_COUNT_MAX}
+    """,
+    "docs/liveness.md": "each daemon every {health-interval}",
+    "docs/living.md": "SIGTERM at {TERM_SHARE} of that time and SIGKILL at {KILL_SHARE}",
+    "docs/metrics.md": "the first {SERIES_COUNT_MAX} unhealthy",
+    "docs/monitoring.md": "expires within {EXPIRY_NOTICE}",
+    "docs/nsctl.md": "`PYRO_COMMTIMEOUT`, or else {DEFAULT_TIMEOUT@ENDPOINT_TIMEOUT}",
+    "docs/pyro-api.md": """
+        usually {EVENT_COUNT_MIN} changes…more than {SINGLE_COUNT_MAX} names or {SINGLE_LEN_MAX}
+        batch above {WAITING_LEN_MAX}
+    """,
+    "docs/recovery.md": "an alarm for {ALARM_DURATION}",
+    "docs/tls.md": """
+        last {LIFETIME@AUTHORITY_LIFETIME}…an alarm {EXPIRY_NOTICE} before
+        RSA with {RSA_BITS_MIN} to {RSA_BITS_MAX} bits
+    """,
+}
+
+UNITS = {"ms": 0.001, "s": 1, "second": 1, "minute": 60, "day": 86_400, "KiB": 1 << 10, "MiB": 1 << 20, "%": 0.01}
+NUMBER = rf"(\d+(?:,\d{{3}})*(?:\.\d+)?)(?: ({'|'.join(UNITS)})s?(?!\w))?"
+DEFINITIONS = {
+    ".rs": re.compile(r"^(?:pub(?:\(.*\))? )?const (\w+): \w+ =\s+([^;]+);", re.MULTILINE),
+    ".py": re.compile(r"^([A-Z_]+) = (\d.*)", re.MULTILINE),
+}
+
+
+@functools.lru_cache(maxsize=None)
+def sources():
+    """Returns the constants of each source file of the product."""
+    found = []
+    for directory, children, names in os.walk(ROOT):
+        children[:] = [name for name in children if not re.fullmatch(r"\..*|target|scripts|fuzz|.*tests", name)]
+        for path in (Path(directory, name) for name in names):
+            if path.suffix in DEFINITIONS and not path.stem.endswith("_test"):
+                found.append(dict(DEFINITIONS[path.suffix].findall(path.read_text("utf-8"))))
+    return found
+
+
+def evaluate(name, constants):
+    """Returns the value of a constant; durations are in seconds."""
+    text = constants[name].replace("Duration::from_secs", "").replace("Duration::from_millis", "0.001 * ")
+    text = re.sub(r"\b[A-Z][A-Z_]+\b", lambda other: str(evaluate(other[0], constants)), text)
+    return eval(text.replace(".saturating_mul", " * "), {"__builtins__": {}})
+
+
+def value_of(reference):
+    if reference.islower():
+        rows = (ROOT / "docs/hearthd.md").read_text("utf-8").splitlines()
+        (row,) = (row for row in rows if row.startswith(f"| `{reference}`"))
+        return float(row.split(" | ")[2].strip("`"))
+    names = reference.split("@")
+    values = {evaluate(names[0], constants) for constants in sources() if set(names) <= set(constants)}
+    assert len(values) == 1, f"{reference} is missing or ambiguous: {values}"
+    return values.pop()
+
+
+@pytest.mark.parametrize("page", CLAIMS)
+def test_a_page_has_the_numbers_of_the_code(page):
+    text = (ROOT / page).read_text("utf-8")
+    for claim in map(str.strip, CLAIMS[page].strip().splitlines()):
+        parts = re.split(r"\{(.*?)\}", claim)
+        words = [re.escape(part).replace("…", ".*?").replace(r"\ ", r"\s+") for part in parts[::2]]
+        found = re.search(NUMBER.join(words), text)
+        assert found, f"{page} does not say: {claim}"
+        for reference, number, unit in zip(parts[1::2], found.groups()[::2], found.groups()[1::2]):
+            stated = float(number.replace(",", "")) * UNITS.get(unit, 1)
+            assert stated == pytest.approx(value_of(reference)), f"{page} says '{found[0]}', unlike {reference}"
