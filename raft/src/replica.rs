@@ -7,29 +7,27 @@
 mod health;
 mod leases;
 mod metrics;
+mod own_runtime;
+mod reads;
+mod shutdown;
 mod stopping;
 mod writes;
 
 use std::fmt;
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::{Mutex, RwLock};
-use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
-use hearth_storage::{
-    Answer, Bounds, Command, Entries, Event, EventId, Events, Filter, FoundPage, ListRefusal, Name,
-    Pattern, Query, Reply, Revision, Selection, StoreError,
-};
+use hearth_storage::{Command, Reply, StoreError};
 
 pub use self::metrics::{FailedWriteCounts, ReplicaMetrics};
 
 use self::metrics::FailedWrites;
+use self::own_runtime::OwnRuntime;
 use crate::bootstrap::{Open, Running, Services, assemble, until_some};
 use crate::config::Tuning;
 pub use crate::config::{ReplicaConfig, StorageLocation};
@@ -39,14 +37,10 @@ use crate::membership::rules::Feature;
 use crate::report;
 use crate::status::{ClusterChange, ClusterError, ClusterReply, ClusterStatus, MemberInfo};
 use crate::store::receipts::Receipt;
-use crate::store::saved_state::SavedState;
 use crate::types::TypeConfig;
 
 /// The longest time that [`Replica::shutdown`] waits for one task before it continues without it.
 const STOP_DURATION_MAX: Duration = Duration::from_secs(10);
-
-/// Bytes of texts after which [`Replica::events_of`] returns no further event.
-const EVENTS_OF_LEN_MAX: usize = 4 << 20;
 
 /// A snapshot of a node's own state, for `status`, logs and tests.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,62 +101,6 @@ struct Shared {
 
 type Metrics =
     openraft::type_config::alias::WatchReceiverOf<TypeConfig, openraft::RaftMetrics<TypeConfig>>;
-
-/// A runtime that may be dropped in any context: a bare [`Runtime`] panics if it is dropped where blocking is
-/// not allowed. `None` if the replica runs on its caller's runtime, which it must not stop.
-struct OwnRuntime(Option<Runtime>);
-
-impl OwnRuntime {
-    fn build() -> Result<Self, StartError> {
-        let built = Builder::new_multi_thread()
-            .worker_threads(1)
-            // For long changes, which release the only worker thread while they run.
-            .max_blocking_threads(8)
-            .thread_name("raft")
-            .enable_all()
-            .build();
-        match built {
-            Ok(runtime) => Ok(Self(Some(runtime))),
-            Err(error) => Err(StartError::Raft(format!(
-                "cannot start its threads: {error}"
-            ))),
-        }
-    }
-
-    fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
-    where
-        F: Future<Output: Send> + Send + 'static,
-    {
-        match &self.0 {
-            Some(runtime) => runtime.spawn(task),
-            None => tokio::spawn(task),
-        }
-    }
-
-    /// Stops all tasks. Blocks.
-    fn stop(mut self) {
-        if let Some(runtime) = self.0.take() {
-            runtime.shutdown_timeout(STOP_DURATION_MAX);
-        }
-    }
-}
-
-impl Drop for OwnRuntime {
-    /// Stops the runtime of a start that failed or was cancelled. Waits for its threads, on a thread of its own
-    /// because blocking may not be allowed here: a process that exits before them would tear RocksDB down under
-    /// their feet.
-    fn drop(&mut self) {
-        let Some(runtime) = self.0.take() else {
-            return;
-        };
-        let stop = move || runtime.shutdown_timeout(STOP_DURATION_MAX);
-        // If no thread can be created, the runtime is dropped with the closure and stops in the background.
-        if let Ok(stopping) = std::thread::Builder::new().spawn(stop) {
-            // The thread cannot panic.
-            let _ = stopping.join();
-        }
-    }
-}
 
 impl Replica {
     /// Opens the storage, joins or forms the cluster, and returns once this node has recovered and can serve.
@@ -343,167 +281,6 @@ impl Replica {
         self.shared.services.disk.is_stalled()
     }
 
-    /// Answers a query from this node's own copy. Blocks on the disk. Call [`Self::read_barrier`] first for a
-    /// linearizable answer. Point lookups and counts are fast enough for a reactor thread; lists are not.
-    ///
-    /// # Errors
-    /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`].
-    pub fn answer(&self, query: &Query) -> Result<Answer, StoreError> {
-        self.shared.storage()?.registry.answer(query)
-    }
-
-    /// Lists the entries that `filter` selects, within `bounds`. Otherwise like [`Self::answer`].
-    ///
-    /// # Errors
-    /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`].
-    pub fn list(&self, filter: &Filter, bounds: Bounds<'_>) -> Result<Answer, StoreError> {
-        self.shared.storage()?.registry.list(filter, bounds)
-    }
-
-    /// Lists as [`Self::list`] does if that takes few enough steps for a reactor thread, and returns `None` otherwise.
-    ///
-    /// # Errors
-    /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`].
-    pub fn list_briefly(
-        &self,
-        filter: &Filter,
-        bounds: Bounds<'_>,
-    ) -> Result<Option<Answer>, StoreError> {
-        self.shared.storage()?.registry.list_briefly(filter, bounds)
-    }
-
-    /// Returns a part of this node's own copy in the order of names: the entries from the name `from` on, up to
-    /// `count_max` entries or about `len_max` bytes, but at least one. Also returns the name at which the next part
-    /// begins, if there is one. Blocks on the disk.
-    ///
-    /// # Errors
-    /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`].
-    pub fn page(
-        &self,
-        from: &str,
-        count_max: usize,
-        len_max: usize,
-    ) -> Result<(Entries, Option<Name>), StoreError> {
-        let registry = &self.shared.storage()?.registry;
-        registry.page(from, count_max, len_max)
-    }
-
-    /// Returns a page of the entries in this node's own copy that `selection` selects, in the order of names: those
-    /// whose name is strictly above `after`, up to `count_max` or about `bounds.len_max` bytes. The cost of a call is
-    /// bounded, so a page may be short or empty although another one follows. Blocks on the disk.
-    ///
-    /// # Errors
-    /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`]. The inner error says which of the
-    /// `bounds` was exceeded.
-    pub fn find(
-        &self,
-        selection: &Selection,
-        after: Option<&str>,
-        count_max: usize,
-        bounds: Bounds<'_>,
-    ) -> Result<Result<FoundPage, ListRefusal>, StoreError> {
-        let registry = &self.shared.storage()?.registry;
-        registry.find(selection, after, count_max, bounds)
-    }
-
-    /// Returns the changes of names after `after`, up to `count_max` of them with about `len_max` bytes. All nodes
-    /// give a change the same id, so a reader may continue on another node. Without [`Tuning::keeps_events`] the answer
-    /// is always [`Events::Reset`]. Blocks on the disk.
-    ///
-    /// An id from the future is one that another node has seen, and the reader waits for this node to get there. On a
-    /// node alone it comes from a registry that is gone, and the answer is [`Events::Reset`].
-    ///
-    /// # Errors
-    /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`].
-    pub fn events(
-        &self,
-        after: EventId,
-        count_max: usize,
-        len_max: usize,
-    ) -> Result<Events, StoreError> {
-        let from = self.latest_event()?;
-        match self.shared.storage()?.registry.history() {
-            Some(history) if after <= from || !self.shared.is_alone => {
-                history.events(after, count_max, len_max)
-            }
-            _ => Ok(Events::Reset { from }),
-        }
-    }
-
-    /// Returns up to `count` of the changes of `name` that this node keeps, newest first, with about 4 MiB at most. There
-    /// are none without [`Tuning::keeps_events`]. May read all that the node keeps, and blocks on the disk.
-    ///
-    /// # Errors
-    /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`].
-    pub fn events_of(&self, name: &str, count: usize) -> Result<Vec<Event>, StoreError> {
-        match self.shared.storage()?.registry.history() {
-            Some(history) => history.events_of(name, count, EVENTS_OF_LEN_MAX),
-            None => Ok(Vec::new()),
-        }
-    }
-
-    /// Returns the id of the latest change of a name that this node's own copy includes, with all changes before it.
-    /// To follow the registry, take this id, then list, and then call [`Self::events`] with the id. Cheap.
-    ///
-    /// # Errors
-    /// [`StoreError::Stopped`] after [`Self::shutdown`].
-    pub fn latest_event(&self) -> Result<EventId, StoreError> {
-        Ok(match self.shared.storage()?.registry.history() {
-            Some(history) => history.latest(),
-            None => {
-                let applied = self.shared.services.counters.applied.index();
-                EventId::after_all_of(Revision::end_of(applied))
-            }
-        })
-    }
-
-    /// Returns the index of the last applied log entry, as a receiver that is notified whenever entries were applied.
-    /// It does not fail while there is a clone of the replica.
-    pub fn applied_index(&self) -> watch::Receiver<u64> {
-        self.shared.services.counters.applied.subscribe()
-    }
-
-    /// Returns the names in this node's own copy that match `pattern`, and the revision up to which they are
-    /// complete, for [`Command::RemoveListed`]. If `since` is given, only names that were created after it are
-    /// returned. Blocks on the disk.
-    ///
-    /// # Errors
-    /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`]. The inner error says which of the
-    /// `bounds` was exceeded.
-    pub fn matching(
-        &self,
-        pattern: &Pattern,
-        since: Option<Revision>,
-        bounds: Bounds<'_>,
-    ) -> Result<Result<(Vec<Name>, Revision), ListRefusal>, StoreError> {
-        let open = self.shared.storage()?;
-        // Read the revision before the names: the state may be newer by the time the names are read, and a
-        // revision that is too old is safe.
-        let (applied, _) = report::applied(&open.registry)?;
-        let names = open.registry.matching(pattern, since, bounds)?;
-        Ok(names.map(|names| (names, Revision::end_of(applied))))
-    }
-
-    /// Returns the version of the [rules](hearth_storage::rules) by which this node applies the next command.
-    /// It only increases, so commands that need this version may be written from now on: every member can read
-    /// them.
-    ///
-    /// # Errors
-    /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`].
-    pub fn rules(&self) -> Result<u32, StoreError> {
-        self.shared.storage()?.registry.rules()
-    }
-
-    /// Returns the applied state of this moment, to be written to a file. Call [`Self::read_barrier`] first for
-    /// a state with every acknowledged write.
-    ///
-    /// # Errors
-    /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`].
-    pub fn save_state(&self) -> Result<SavedState, StoreError> {
-        let open = self.shared.storage()?;
-        SavedState::take(&open.registry, Arc::clone(&open.reporter.node.me))
-    }
-
     /// Returns true if linearizable reads and writes can be served now: a leader with a majority is known, and
     /// all state that was ever visible is applied. Uses local knowledge only, without asking other nodes.
     pub fn is_ready(&self) -> bool {
@@ -632,74 +409,6 @@ impl Replica {
     /// Pending forever while it works, and after a shutdown.
     pub async fn failed(&self) -> String {
         until_some(self.shared.services.failure.clone()).await
-    }
-
-    /// Stops accepting commands, finishes those under way, syncs the log and closes the storage. A learner in
-    /// memory leaves its cluster. The data directory is free when this returns. A second call waits for the first.
-    pub async fn shutdown(&self) {
-        let shared = &self.shared;
-        let running = shared.running.lock().take();
-        let Some((runtime, mut running)) = running else {
-            // The sender is in `shared`, so the wait cannot fail.
-            let _ = shared
-                .stopped
-                .subscribe()
-                .wait_for(|&stopped| stopped)
-                .await;
-            return;
-        };
-        shared.services.writer.stop();
-        if shared.services.failure.borrow().is_some() {
-            // No write can finish on this node any more.
-            running.batcher.abort();
-        } else {
-            let is_done = tokio::select! {
-                biased;
-                done = tokio::time::timeout(STOP_DURATION_MAX, &mut running.batcher) => done.is_ok(),
-                () = self.majority_lost() => false,
-            };
-            if !is_done {
-                tracing::warn!("writes are still under way; stopping without them");
-                running.batcher.abort();
-            }
-        }
-        shared.services.fast_path.stop();
-        running.incoming.stop();
-        running.tasks.abort_all();
-        if running.node.is_learner_in_memory()
-            && shared.services.removed.borrow().is_none()
-            && let Some(admin) = shared.open().and_then(|open| open.admin.clone())
-        {
-            admin.leave().await;
-        }
-        running.node.peers.close();
-        if let Err(error) = running.node.raft.shutdown().await {
-            tracing::warn!(%error, "Raft did not stop in order");
-        }
-        drop(running.node);
-        let open = shared.open.write().take();
-        if let Some(open) = open {
-            // The handler may hold this replica.
-            open.questions.clear();
-        }
-        let store = running.store;
-        let on_callers_runtime = runtime.0.is_none();
-        let close = move || {
-            // Stop all tasks first, so that no other user of the storage is left.
-            runtime.stop();
-            store.close()
-        };
-        let closed = if on_callers_runtime {
-            Ok(close())
-        } else {
-            tokio::task::spawn_blocking(close).await
-        };
-        match closed {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::error!(%error, "the storage did not close in order"),
-            Err(error) => tracing::error!(%error, "the storage did not close"),
-        }
-        shared.stopped.send_replace(true);
     }
 }
 

@@ -49,13 +49,13 @@ const RAFT: &Arrows = &[
         "codec disk_space leader membership node replication rpc status store types",
     ),
     (
-        "service",
+        "handlers",
         "codec disk_space environment leader membership read replication report rpc store types write",
     ),
     (
         "bootstrap",
         "cluster_id codec config disk_space environment error leader membership node offline read replication report \
-         rpc service store time types write",
+         rpc handlers store time types write",
     ),
     ("replica", ALL),
     ("lib", ALL),
@@ -263,9 +263,11 @@ fn dependencies(member: &str) -> BTreeSet<String> {
 #[test]
 fn the_arrows_between_the_rooms_hold() {
     let arrows = [
-        ("libs/wire", &[] as &[&str]),
+        ("libs/admin", &[] as &[&str]),
+        ("libs/search", &[]),
+        ("libs/wire", &["hearth-admin"]),
         ("libs/originals", &["hearth-wire"]),
-        ("libs/text", &[]),
+        ("libs/text", &["hearth-search"]),
         ("libs/tls", &["hearth-text"]),
         ("libs/records", &[]),
         ("storage", &["hearth-wire", "hearth-records"]),
@@ -274,6 +276,8 @@ fn the_arrows_between_the_rooms_hold() {
         (
             "node",
             &[
+                "hearth-admin",
+                "hearth-search",
                 "hearth-wire",
                 "hearth-originals",
                 "hearth-text",
@@ -287,6 +291,8 @@ fn the_arrows_between_the_rooms_hold() {
         (
             "cli",
             &[
+                "hearth-admin",
+                "hearth-search",
                 "hearth-wire",
                 "hearth-originals",
                 "hearth-records",

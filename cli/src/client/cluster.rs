@@ -327,7 +327,7 @@ impl<'c> Cluster<'c> {
     }
 
     /// Begins a snapshot of the whole registry. The client fetches it in pieces; joined, the pieces are the
-    /// file that [`hearth_wire::snapshot`] describes. For administrators only.
+    /// file that [`hearth_admin::snapshot`] describes. For administrators only.
     pub async fn snapshot_begin(&mut self) -> Result<SnapshotBegun, ClientError> {
         self.ask("snapshot_begin", vec![]).await
     }

@@ -3,12 +3,12 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
+use hearth_admin::snapshot::{Section, SnapshotWriter};
 use hearth_records::format::seal;
 use hearth_records::model::{Entry, Revision};
 use hearth_records::snapshot::{Meta, encode_header, write_entry};
 use hearth_records::sums::{Sums, entry_hash};
 use hearth_test_support::reserved_port;
-use hearth_wire::snapshot::{Section, SnapshotWriter};
 
 use crate::support::{Finished, Python, RealServer};
 use crate::transfer::{Bench, counts, document, on};

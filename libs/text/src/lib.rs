@@ -8,7 +8,6 @@
 //! - [`TextFile`] reads a file within a bound, and its errors name the file and the option.
 //! - [`Lines`] reads an input of any length, line by line, and [`Utf8Stream`] one whose lines have any length.
 //! - [`Secrets`] are the keys or tokens of a file, which may also be binary.
-//! - [`Search`] is the text of the search box, for servers and clients alike.
 //!
 //! ```
 //! let text = hearth_text::decode(b"\xef\xbb\xbf# the lab\r\nsecret\r\n")?;
@@ -20,13 +19,13 @@
 mod encoding;
 mod file;
 mod lines;
-mod search;
 mod secrets;
 mod stream;
 
 pub use encoding::{DecodeError, decode};
 pub use file::{FileError, FileProblem, TextFile};
 pub use lines::{Line, Lines, content_lines};
-pub use search::{Search, SearchError, split_uri};
+// A release had these items here.
+pub use hearth_search::{Search, SearchError, split_uri};
 pub use secrets::{Secrets, SecretsError};
 pub use stream::Utf8Stream;

@@ -7,8 +7,6 @@
 
 #![warn(clippy::indexing_slicing)]
 
-pub mod access;
-pub mod admin;
 pub mod call;
 pub mod error;
 pub mod exception;
@@ -20,7 +18,6 @@ pub mod naming_error;
 pub mod repr;
 mod scan;
 pub mod serializer;
-pub mod snapshot;
 pub mod uri;
 pub mod value;
 
@@ -34,3 +31,6 @@ pub use naming_error::NamingErrorKind;
 pub use serializer::{Dialect, Serializer};
 pub use uri::Uri;
 pub use value::Value;
+
+// Releases had these modules here.
+pub use hearth_admin::{access, proof as admin, snapshot};

@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
+use hearth_admin::snapshot::Section;
 use hearth_raft::DiskLimits;
 use hearth_storage::DiskSpace;
-use hearth_wire::snapshot::Section;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 
 use super::retention::Saved;
 use super::{BackupError, Pace};
-use crate::service::snapshot_file::{Sections, SnapshotBytes};
+use crate::service::cluster::snapshot_file::{Sections, SnapshotBytes};
 
 /// Permissions of the files, and of the directory if it is created here. They hold every name.
 const FILE_MODE: u32 = 0o600;
@@ -343,7 +343,7 @@ fn verify(path: &Path, pace: &Pace) -> Result<(), BackupError> {
 mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
-    use hearth_wire::snapshot::SnapshotWriter;
+    use hearth_admin::snapshot::SnapshotWriter;
 
     use super::*;
 

@@ -30,7 +30,7 @@ use self::early::Early;
 use self::folder::Folder;
 use self::loss::{Loss, LossWatch};
 use crate::config::{BackupConfig, NodeConfig, StorageLocation};
-use crate::service::snapshot_file::{SaveError, SnapshotBytes};
+use crate::service::cluster::snapshot_file::{SaveError, SnapshotBytes};
 
 /// The source of the alarms.
 const SOURCE: &str = "backups";

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use hearth_admin::access::{Access, FILE_LEN_MAX};
 use hearth_raft::StorageLocation;
 use hearth_text::TextFile;
-use hearth_wire::access::{Access, FILE_LEN_MAX};
 use ipnet::IpNet;
 use parking_lot::RwLock;
 

@@ -1,8 +1,8 @@
 //! The files of cluster keys and of bearer tokens, which have the same form.
 
+use hearth_admin::proof::KEY_COUNT_MAX;
 use hearth_raft::ClusterKeys;
 use hearth_text::{Secrets, TextFile};
-use hearth_wire::admin::KEY_COUNT_MAX;
 
 use super::file_mode;
 use super::followed::{Found, Replaceable};

@@ -1,6 +1,6 @@
 //! Warnings about settings that look protective and are not.
 
-use hearth_wire::access::{Access, Entrances};
+use hearth_admin::access::{Access, Entrances};
 
 use super::access::AccessRules;
 

@@ -21,7 +21,7 @@ use super::{Context, ROLE_INTERVAL};
 use crate::config::{HealthCheck, HealthConfig};
 use crate::probe::{CHECK_COUNT_MAX, Outcome, Plan, patiently};
 use crate::service::health::{Address, Health, object_target};
-use crate::service::{addresses, enforced};
+use crate::service::{addresses, cluster::enforced};
 
 /// Time between two comparisons of the settings, and the longest time that one waits for an answer.
 const SETTINGS_INTERVAL: Duration = Duration::from_secs(2);

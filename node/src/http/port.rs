@@ -16,7 +16,7 @@ use super::problem::Problem;
 use super::query;
 use super::server::Server;
 use crate::config::Tls;
-use crate::service::{Caller, Deed, Gate, Peer, ServiceError, Via};
+use crate::service::{AuditRecord, Caller, Gate, Peer, ServiceError, Via};
 
 /// The state of the port.
 #[derive(Debug)]
@@ -63,14 +63,15 @@ impl FromRequestParts<()> for Call {
 }
 
 /// Returns the change that a request asks for, as far as its head tells.
-fn deed(request: &Parts) -> Option<Deed> {
+fn deed(request: &Parts) -> Option<AuditRecord> {
     let path = request.uri.path();
-    let named = |action| Deed::new(action).name(query::name(path).as_deref().unwrap_or(path));
+    let named =
+        |action| AuditRecord::new(action).name(query::name(path).as_deref().unwrap_or(path));
     Some(match (&request.method, path) {
-        (&Method::POST, "/api/v1/leases") => Deed::new("grant_lease"),
-        (&Method::POST, "/api/v1/unique-names") => Deed::new("register"),
+        (&Method::POST, "/api/v1/leases") => AuditRecord::new("grant_lease"),
+        (&Method::POST, "/api/v1/unique-names") => AuditRecord::new("register"),
         (&Method::DELETE, _) if path.starts_with("/api/v1/leases/") => {
-            Deed::new("revoke_lease").lease(query::lease(path))
+            AuditRecord::new("revoke_lease").lease(query::lease(path))
         }
         (&Method::PUT, _) => named("register"),
         (&Method::DELETE, _) => named("remove"),

@@ -4,46 +4,34 @@
 //! one that is visibly down.
 
 mod announce;
+mod parts;
 mod reload;
 mod service_manager;
+mod supervisor;
+mod tasks;
 
-use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearth_raft::{Bootstrap, Environment, Replica, ReplicaConfig, Tuning};
+use hearth_raft::Replica;
 use hearth_storage::{Answer, Query, StoreError};
-use hearth_wire::Uri;
-use hearth_wire::uri::{Location, Target};
 use tokio::sync::watch;
-use tokio::task::{Id, JoinSet};
 
-use self::announce::{Announcement, Discovery, SHUT_DOWN, uri_at};
-use self::reload::Reload;
-use self::service_manager::ServiceManager;
-use crate::backups;
-use crate::config::{Bind, Nat, NodeConfig, ReadMode, StorageLocation};
+use self::announce::{Announcement, uri_at};
+use self::parts::{discovery, front_config, nat_text, start_replica};
+pub use self::supervisor::start_ns_loop;
+use self::tasks::{Tasks, spawn_helpers};
+use crate::config::{NodeConfig, StorageLocation};
 use crate::credentials::tls;
-use crate::discovery::{Reply, Responder};
 use crate::error::NodeError;
-use crate::health;
 use crate::http::HttpServer;
-use crate::logging::line_queue::LineQueue;
 use crate::metrics::Metrics;
-use crate::network::listen::{self, Bound, SocketFile, is_local, location_text};
-use crate::network::own_address;
-use crate::network::peer_sockets::TlsSockets;
+use crate::network::listen::{self, SocketFile, is_local};
 use crate::network::whereabouts::Whereabouts;
-use crate::probe::Prober;
-use crate::process::open_files;
-use crate::process::{self, IgnoredSignals, StopSignals, Unstopping};
-use crate::pyro::{Front, FrontConfig, serve_as};
+use crate::pyro::{Front, serve_as};
+use crate::service::Directions;
 use crate::service::audit::Audit;
-use crate::service::{Directions, Service};
-use crate::settings::cluster::has_data;
-use crate::settings::founders::is_same_machine;
-use crate::settings::machine::host_of;
 use crate::settings::paths::create_parents;
 
 /// The time that tasks have to end, beyond the front end's own time to drain, before they are aborted.
@@ -55,20 +43,8 @@ const FAREWELL_DURATION: Duration = Duration::from_millis(500);
 /// The longest time that a stopping leader waits for another node to take over.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The shortest time that a node with available or stale reads looks for a majority at its start.
-const MAJORITY_WAIT_MIN: Duration = Duration::from_secs(2);
-
 /// The longest time that the storage may take to sync and close. Acknowledged writes are on disk already.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The time that a cancelled start has to release its storage and its ports.
-const RESTART_PAUSE: Duration = Duration::from_secs(1);
-
-/// The longest time that the end of the process waits for a slow reader of standard output.
-const PRINT_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// The longest time that the runtime waits for blocking work after all tasks have stopped.
-const RUNTIME_GRACE: Duration = Duration::from_secs(1);
 
 /// A name server that runs inside this process. Dropping it without [`RunningNs::shutdown`] disconnects its
 /// clients.
@@ -270,128 +246,6 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
     })
 }
 
-/// Runs a name server until SIGINT (Ctrl-C) or SIGTERM, or until standard input ends if
-/// [`NodeConfig::exits_with_stdin`] is set. As `hearthd` does, it runs on a runtime of its own, with the lines of
-/// `pyro4-ns` on standard output, and with as many open files as the system allows. A second signal
-/// ends it without waiting for its clients. A signal that was ignored when the process started stays ignored.
-/// A node of a cluster whose address has changed ([`NodeError::Moved`]) starts anew, and so does a learner in memory
-/// that was removed while it was away, or whose cluster was restored or recovered.
-///
-/// # Errors
-/// [`NodeError`] if the node cannot start, fails while it runs, or is stopped by a second signal.
-pub fn start_ns_loop(config: NodeConfig) -> Result<(), NodeError> {
-    let mut config = config.without_deprecated();
-    config.clients.connection_count_max = open_files::make_room_for(&config);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(process::worker_count().map_err(NodeError::Process)?)
-        .thread_name("hearth-front")
-        .enable_all()
-        .build()
-        .map_err(NodeError::Process)?;
-    // A slow or closed standard output must not stop the service.
-    let output = LineQueue::start("hearth-stdout", Unstopping(std::io::stdout()), |_| {})
-        .map_err(NodeError::Process)?;
-    let result = runtime.block_on(run(config, &output));
-    output.flush(PRINT_TIMEOUT);
-    match result {
-        Ok(()) => runtime.shutdown_timeout(RUNTIME_GRACE),
-        Err(_) => runtime.shutdown_background(),
-    }
-    result
-}
-
-async fn run(config: NodeConfig, output: &LineQueue) -> Result<(), NodeError> {
-    let ignored = IgnoredSignals::at_start();
-    let mut signals =
-        StopSignals::new(ignored, config.exits_with_stdin).map_err(NodeError::Process)?;
-    let manager = ServiceManager::find().map_err(NodeError::Process)?;
-    let reload = Reload::new(&config, ignored, manager.clone());
-    let mut reload = reload.map_err(NodeError::Process)?;
-    let mut reload = std::pin::pin!(reload.run());
-    let (mut printed, mut http) = (Vec::new(), None);
-    let failure = loop {
-        manager.status("starting: opens the storage, and waits for a majority of its cluster");
-        let mut ns = tokio::select! {
-            started = start_where_it_is(&config, &mut http) => started?,
-            signal = signals.next() => {
-                tracing::info!(signal, "stopped during the start");
-                return Ok(());
-            }
-            never = &mut reload => match never {},
-        };
-        // A new start prints its lines only if they end with another URI.
-        if printed.last() != ns.announcement.last() {
-            printed.clone_from(&ns.announcement);
-            for line in &printed {
-                output.push(format!("{line}\n").as_bytes());
-            }
-        }
-        manager.ready();
-        let mut attendance = std::pin::pin!(manager.attend(ns.replica.clone()));
-        let mut failure = tokio::select! {
-            signal = signals.next() => {
-                tracing::info!(signal, "stopping");
-                None
-            }
-            failure = ns.failed() => Some(failure),
-            never = &mut reload => match never {},
-            never = &mut attendance => match never {},
-        };
-        let may_rejoin = ns.replica.may_rejoin();
-        let mut shutdown = std::pin::pin!(ns.shutdown());
-        if let Some(reason) =
-            failure.take_if(|it| may_rejoin || matches!(it, NodeError::Moved { .. }))
-        {
-            tracing::warn!("{reason}; starting anew");
-            tokio::select! {
-                () = &mut shutdown => continue,
-                signal = signals.next() => tracing::info!(signal, "stopping"),
-                never = &mut attendance => match never {},
-            }
-        }
-        manager.stopping();
-        tokio::select! {
-            () = shutdown => break failure,
-            () = signals.second_signal() => return Err(NodeError::Impatient),
-            never = &mut attendance => match never {},
-        }
-    };
-    manager.flush();
-    if let Some(failure) = failure {
-        return Err(failure);
-    }
-    output.push(format!("{SHUT_DOWN}\n").as_bytes());
-    Ok(())
-}
-
-/// Starts a name server, and begins again if the address of this machine changes during the start, or if a member's own
-/// name does not resolve yet.
-async fn start_where_it_is(
-    config: &NodeConfig,
-    http: &mut Option<HttpServer>,
-) -> Result<RunningNs, NodeError> {
-    let peers = config.cluster.peers.as_ref();
-    let peer_addr = peers.and_then(|peers| peers.addr.as_deref());
-    // The other nodes know it by this name, so the name is no typing error.
-    let is_known_as = |host: &str| {
-        has_data(&config.storage.location)
-            && peer_addr.is_some_and(|addr| is_same_machine(host_of(addr), host))
-    };
-    let mut has_warned = false;
-    loop {
-        match start(config.clone(), http).await {
-            Err(moved @ NodeError::Moved { .. }) => tracing::warn!("{moved}; starting anew"),
-            Err(NodeError::Resolve { host, reason, .. }) if is_known_as(&host) => {
-                if !std::mem::replace(&mut has_warned, true) {
-                    tracing::warn!(host, reason, "waiting for this node's own name to resolve");
-                }
-            }
-            started => return started,
-        }
-        tokio::time::sleep(RESTART_PAUSE).await;
-    }
-}
-
 impl RunningNs {
     /// Returns the URI for clients: the external URI behind a NAT, otherwise the internal one.
     pub fn uri(&self) -> &str {
@@ -474,131 +328,6 @@ impl RunningNs {
     }
 }
 
-/// The tasks of a node, each with its name.
-#[derive(Debug, Default)]
-struct Tasks {
-    set: JoinSet<()>,
-    names: HashMap<Id, &'static str>,
-}
-
-impl Tasks {
-    fn spawn(&mut self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        let id = self.set.spawn(task).id();
-        self.names.insert(id, name);
-    }
-
-    /// Waits for the next task to end, and returns that as a failure. Pending while there are no tasks.
-    async fn next_end(&mut self) -> NodeError {
-        let (id, reason) = match self.set.join_next_with_id().await {
-            Some(Ok((id, ()))) => (id, "it ended unexpectedly".to_owned()),
-            Some(Err(error)) => (error.id(), error.to_string()),
-            None => return std::future::pending().await,
-        };
-        NodeError::Task {
-            task: self.names.get(&id).copied().unwrap_or("unknown task"),
-            reason,
-        }
-    }
-
-    async fn stop(&mut self, timeout: Duration) {
-        let all = async {
-            while let Some(end) = self.set.join_next_with_id().await {
-                if let Err(error) = end {
-                    let task = self.names.get(&error.id()).copied().unwrap_or_default();
-                    tracing::error!(task, %error, "a task failed during the shutdown");
-                }
-            }
-        };
-        if tokio::time::timeout(timeout, all).await.is_err() {
-            tracing::error!(?timeout, "not all tasks stopped in time");
-            self.set.shutdown().await;
-        }
-    }
-}
-
-/// Starts the tasks that a node stops first: the broadcast responder, backups, the alarm of the audit log, health checks
-/// and autoclean.
-fn spawn_helpers(
-    tasks: &mut Tasks,
-    config: &NodeConfig,
-    responder: Option<Responder>,
-    service: &Arc<Service>,
-    audit: Audit,
-    withdrawn: watch::Receiver<bool>,
-) {
-    let (metrics, replica) = (service.metrics(), service.replica());
-    if let Some(responder) = responder {
-        let (reads, replica) = (config.clients.reads, replica.clone());
-        let can_serve = move || reads != ReadMode::Linearizable || replica.is_ready();
-        let responder = responder.count_in(metrics.clone());
-        let task = responder.serve(can_serve, withdrawn.clone());
-        tasks.spawn("broadcast responder", task);
-    }
-    if let Some(backups) = config.backups.clone() {
-        let task = backups::keep(backups, config, replica.clone(), withdrawn.clone());
-        tasks.spawn("backups", task);
-    }
-    if audit.is_on() {
-        let task = audit.attend(replica.clone(), withdrawn.clone());
-        tasks.spawn("audit log", task);
-    }
-    let prober = Prober::new(config.clients.tls.clone());
-    let service = Arc::clone(service);
-    let task = health::run(config.health, config.autoclean, prober, service, withdrawn);
-    tasks.spawn("health checks", task);
-}
-
-/// Starts the replica. Returns when it has joined its cluster and recovered, with the addresses that it depends on,
-/// and its peer address unless that comes from the data directory.
-async fn start_replica(
-    config: &NodeConfig,
-    bound: &Bound,
-    nat_location: Option<&str>,
-) -> Result<(Replica, Whereabouts, Option<String>), NodeError> {
-    let NodeConfig {
-        cluster, storage, ..
-    } = config;
-    let (peers, whereabouts) = match &cluster.peers {
-        Some(peers) => {
-            let (complete, whereabouts) = own_address::complete(peers, bound, nat_location).await?;
-            // A founder in memory would lose its names with a new start.
-            let can_start_anew = matches!(storage.location, StorageLocation::Rocks(_))
-                || matches!(peers.bootstrap, Bootstrap::Join { .. });
-            (Some(complete), can_start_anew.then_some(whereabouts))
-        }
-        None => (None, None),
-    };
-    let whereabouts = whereabouts.unwrap_or_default();
-    let peer_addr = peers.as_ref().map(|peers| peers.peer_addr.clone());
-    let peer_addr = peer_addr.filter(|addr| !addr.is_empty());
-    let mut tuning = Tuning::default();
-    tuning.election_timeout = cluster.election_timeout;
-    tuning.has_fixed_timeout = cluster.has_fixed_timeout;
-    tuning.heartbeat_interval = cluster.heartbeat_interval;
-    tuning.rocks.sync_record = storage.sync_record.clone();
-    tuning.log_len_max = storage.log_len_max;
-    tuning.keeps_events = true;
-    if config.clients.reads != ReadMode::Linearizable {
-        // Time for two failed elections and for the first connections.
-        tuning.majority_wait = Some(cluster.election_timeout.1 * 2 + MAJORITY_WAIT_MIN);
-    }
-    let replica_config = ReplicaConfig {
-        node_id: cluster.node_id,
-        cluster_name: cluster.name.clone(),
-        storage: storage.location.clone(),
-        cluster: peers,
-    };
-    let peer_tls = cluster.peers.as_ref().and_then(|peers| peers.tls.clone());
-    let environment = peer_tls.map_or_else(Environment::default, |tls| {
-        Environment::with_sockets(Arc::new(TlsSockets::new(tls)))
-    });
-    let replica = tokio::select! {
-        started = Replica::start_on(replica_config, tuning, environment) => started?,
-        moved = whereabouts.moved() => return Err(moved),
-    };
-    Ok((replica, whereabouts, peer_addr))
-}
-
 /// Returns the number of names. Includes the name server's own name, which the storage does not hold.
 fn count_names(replica: &Replica) -> Result<u64, StoreError> {
     match replica.answer(&Query::Count)? {
@@ -607,80 +336,6 @@ fn count_names(replica: &Replica) -> Result<u64, StoreError> {
             "count of names",
             format!("answered {other:?}"),
         )),
-    }
-}
-
-/// Returns the state of discovery for this socket, and the responder if discovery runs.
-async fn discovery(
-    config: &NodeConfig,
-    bound: &Bound,
-) -> Result<(Discovery, Option<Responder>), NodeError> {
-    let (Some(address), Bind::Tcp { host, .. }) = (bound.address, &config.listen.bind) else {
-        return Ok((Discovery::Off, None));
-    };
-    if address.is_ipv6() {
-        return Ok((Discovery::Ipv6, None));
-    }
-    if is_local(address.ip()) {
-        return Ok((Discovery::Localhost, None));
-    }
-    let Some(broadcast) = &config.discovery else {
-        return Ok((Discovery::Off, None));
-    };
-    let host = if bound.is_everywhere() && bound.name().is_none() {
-        None
-    } else {
-        Some(host.as_str())
-    };
-    let reply = match Reply::new(host, address.port()) {
-        Ok(reply) => reply,
-        Err(unfit) => {
-            tracing::warn!("not starting the broadcast responder: {unfit}");
-            return Ok((Discovery::Off, None));
-        }
-    };
-    let responder = Responder::bind(broadcast, config.listen.sock_reuse, reply).await?;
-    Ok((
-        Discovery::Running(responder.location().to_owned()),
-        Some(responder),
-    ))
-}
-
-fn nat_text(nat: &Nat, address: Option<SocketAddr>) -> String {
-    location_text(&nat.host, nat_port(nat, address))
-}
-
-fn nat_port(nat: &Nat, address: Option<SocketAddr>) -> u16 {
-    nat.port
-        .or_else(|| address.map(|address| address.port()))
-        .unwrap_or_default()
-}
-
-fn front_config(
-    config: &NodeConfig,
-    parts: Location,
-    location: &str,
-    address: Option<SocketAddr>,
-    nat_location: Option<String>,
-) -> FrontConfig {
-    let own = match &config.listen.nat {
-        Some(nat) => Location::Tcp {
-            host: nat.host.clone(),
-            port: nat_port(nat, address).into(),
-        },
-        None => parts,
-    };
-    let ns_uri = Uri {
-        target: Target::Object("Pyro.NameServer".to_owned()),
-        location: Some(own),
-    };
-    let peers = config.cluster.peers.as_ref();
-    FrontConfig {
-        nat_location,
-        clients: config.clients.clone(),
-        has_metadata: config.storage.location.has_tags(),
-        cluster_keys: peers.map_or_else(Default::default, |peers| peers.keys.clone()),
-        ..FrontConfig::new(ns_uri, location)
     }
 }
 

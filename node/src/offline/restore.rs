@@ -6,13 +6,13 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::ExitCode;
 
+use hearth_admin::snapshot::Section;
 use hearth_raft::offline::{self, OfflineError, RestoreAs};
-use hearth_wire::snapshot::Section;
 use serde::Deserialize;
 
 use super::{Outcome, owner, tell};
 use crate::config::NodeConfig;
-use crate::service::snapshot_file::Sections;
+use crate::service::cluster::snapshot_file::Sections;
 
 /// The part of a snapshot's description that a restore uses.
 #[derive(Debug, Default, Deserialize)]

@@ -17,38 +17,15 @@
 
 pub(crate) mod addresses;
 pub(crate) mod audit;
-pub(crate) mod enforced;
+pub(crate) mod cluster;
 pub(crate) mod health;
 pub(crate) mod leases;
-pub(crate) mod snapshot_file;
 pub(crate) mod watch;
 
-mod administration;
-mod audited;
-mod caller;
-mod changes;
-mod conditions;
-mod directions;
+mod access;
 mod error;
-mod events;
-mod listing;
-mod owners;
-mod pages;
-mod permission;
-mod presence;
-mod rates;
-mod reader;
-mod reads;
-mod removal;
-mod revisions;
-mod search;
-mod shares;
-mod snapshots;
-mod status;
-mod timeline;
-mod turns;
-mod upkeep;
-mod verdict;
+mod limits;
+mod names;
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -58,29 +35,29 @@ use std::time::Instant;
 
 use hearth_raft::{ClusterKeys, Replica};
 
-pub(crate) use self::audit::Deed;
-pub(crate) use self::caller::{Caller, Host, Peer, Via};
-pub(crate) use self::changes::{Change, Changed, NewUri, Registration};
-pub(crate) use self::directions::Directions;
+pub(crate) use self::access::caller::{Caller, Host, Peer, Via};
+pub(crate) use self::access::permission::Gate;
+pub(crate) use self::audit::AuditRecord;
+pub(crate) use self::cluster::directions::Directions;
+pub(crate) use self::cluster::status::ClusterReport;
 pub(crate) use self::error::ServiceError;
-pub(crate) use self::events::EventRecord;
-pub(crate) use self::listing::{INLINE_LEN_MAX, Listed, Listing, Selection, entry_len};
-pub(crate) use self::pages::{NamePage, NameRecord, PageRequest};
-pub(crate) use self::permission::Gate;
-pub(crate) use self::presence::Presence;
-pub(crate) use self::rates::Rate;
-pub(crate) use self::reader::Reader;
-pub(crate) use self::revisions::Revisions;
-pub(crate) use self::shares::{Place, Shares, Tally};
-pub(crate) use self::status::ClusterReport;
-pub(crate) use self::turns::Turns;
-pub(crate) use self::upkeep::Registered;
+pub(crate) use self::limits::presence::Presence;
+pub(crate) use self::limits::rates::Rate;
+pub(crate) use self::limits::shares::{Place, Shares, Tally};
+pub(crate) use self::limits::turns::Turns;
+pub(crate) use self::names::changes::{Change, Changed, NewUri, Registration};
+pub(crate) use self::names::listing::{INLINE_LEN_MAX, Listed, Listing, Selection, entry_len};
+pub(crate) use self::names::pages::{NamePage, NameRecord, PageRequest};
+pub(crate) use self::names::reader::Reader;
+pub(crate) use self::names::revisions::Revisions;
+pub(crate) use self::names::upkeep::Registered;
+pub(crate) use self::watch::events::EventRecord;
 
+use self::access::owners::Machine;
 use self::audit::Audit;
-use self::owners::Machine;
-use self::reads::ReadPolicy;
-use self::snapshots::Snapshots;
-use self::timeline::Timeline;
+use self::cluster::snapshots::Snapshots;
+use self::names::reads::ReadPolicy;
+use self::watch::timeline::Timeline;
 use crate::config::{ClientConfig, ReadMode};
 use crate::metrics::Metrics;
 
@@ -125,7 +102,7 @@ pub(crate) struct Service {
     gate: Gate,
     snapshots: Arc<Snapshots>,
     /// The last status of the cluster, and the time when the nodes gave it.
-    report: tokio::sync::Mutex<Option<(Instant, verdict::Survey)>>,
+    report: tokio::sync::Mutex<Option<(Instant, cluster::verdict::Survey)>>,
     timeline: Arc<Timeline>,
     hub: watch::Hub,
     health: health::Board,
@@ -153,10 +130,13 @@ impl Service {
             reads: ReadPolicy::new(clients.reads, clients.call_timeout),
             long_work: Turns::per_processor(),
             patterns: Turns::per_processor(),
-            pages: Turns::new(pages::TURN_COUNT),
-            page_patterns: Turns::new(pages::TURN_COUNT - 1),
-            event_reads: Turns::new(events::TURN_COUNT),
-            streams: Shares::new(events::STREAM_COUNT_MAX, events::STREAM_SHARE_MAX),
+            pages: Turns::new(names::pages::TURN_COUNT),
+            page_patterns: Turns::new(names::pages::TURN_COUNT - 1),
+            event_reads: Turns::new(watch::events::TURN_COUNT),
+            streams: Shares::new(
+                watch::events::STREAM_COUNT_MAX,
+                watch::events::STREAM_SHARE_MAX,
+            ),
             large_revocation: tokio::sync::Mutex::default(),
             gate: Gate::new(clients.clone(), metrics.clone()),
             snapshots: Arc::default(),

@@ -9,11 +9,11 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use hearth_admin::access::Entrances;
 use hearth_raft::Tuning;
 pub use hearth_raft::{Bootstrap, ClusterKeys, CustomStore, StorageLocation};
 pub use hearth_tls::Mode as TlsMode;
 pub use hearth_wire::Family;
-use hearth_wire::access::Entrances;
 use hearth_wire::{Limits, Serializer};
 
 use super::sources::Sources;

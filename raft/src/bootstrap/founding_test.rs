@@ -11,13 +11,13 @@ use tokio::task::JoinHandle;
 
 use super::*;
 use crate::config::{ClusterKeys, StorageLocation};
+use crate::handlers::Incoming;
 use crate::rpc::Peers;
 use crate::rpc::credentials::LocalNode;
 use crate::rpc::message::{JoinAnswer, Request, Response};
 use crate::rpc::net::{Net, addr};
 use crate::rpc::server::{Answer, Caller, serve};
 use crate::rpc::socket::{Connection, Listener, Pending, Sockets};
-use crate::service::Incoming;
 use crate::store::node_ids::NodeIds;
 use crate::store::roster::Roster;
 use crate::types::{Membership, StoredMembership};

@@ -9,9 +9,9 @@ use tokio::sync::watch;
 
 use super::Replica;
 use crate::error::AskMemberError;
+use crate::handlers::questions::check_len;
 use crate::rpc::handshake::PROTOCOL_LEASES;
 use crate::rpc::message::Question;
-use crate::service::questions::check_len;
 
 impl Replica {
     /// Returns the health marks of this node's own copy, as a receiver that is notified only when they change. A change

@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use hearth_storage::{EventKind, IfTaken, Location, RocksStore};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 
+use hearth_storage::{Answer, EventId, Events, Name, Query, Revision};
+
 use super::*;
 use crate::bootstrap::data_dir::DataDir;
 use crate::codec::log_id;

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::{Args, Subcommand, ValueEnum};
+use hearth_admin::access::{Access, Ask, FILE_LEN_MAX, Identity, Who};
 use hearth_text::TextFile;
-use hearth_wire::access::{Access, Ask, FILE_LEN_MAX, Identity, Who};
 use serde_json::json;
 
 use crate::nsctl::exit_code::{EXIT_DENIED, EXIT_FAILED, EXIT_USAGE};

@@ -5,8 +5,8 @@ use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use hearth_admin::snapshot::{Section, SnapshotError, SnapshotReader};
 use hearth_cli::{Cluster, SnapshotAbout};
-use hearth_wire::snapshot::{Section, SnapshotError, SnapshotReader};
 use serde_json::{Value as Json, json};
 
 use crate::nsctl::draft::{Access, Destination, Draft, named};
@@ -218,7 +218,7 @@ impl Check {
 mod tests {
     use std::fs;
 
-    use hearth_wire::snapshot::SnapshotWriter;
+    use hearth_admin::snapshot::SnapshotWriter;
 
     use super::*;
 

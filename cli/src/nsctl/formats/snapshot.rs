@@ -3,11 +3,11 @@
 use std::fmt::Display;
 use std::io::BufRead;
 
+use hearth_admin::snapshot::{Section, SnapshotError, SnapshotReader};
 use hearth_cli::SnapshotAbout;
 use hearth_records::lease::leased_name;
 use hearth_records::snapshot::{Progress, decode_header};
 use hearth_records::sums::Sums;
-use hearth_wire::snapshot::{Section, SnapshotError, SnapshotReader};
 
 use super::sink::Stop;
 use super::spool::Spool;

@@ -11,7 +11,9 @@ use super::nameserver::{NameServer, pattern_text, text_for_tags};
 use super::object::Method;
 use super::python;
 use super::results;
-use crate::service::{Change, Changed, Deed, NAME_SERVER, NewUri, Registration, ServiceError};
+use crate::service::{
+    AuditRecord, Change, Changed, NAME_SERVER, NewUri, Registration, ServiceError,
+};
 
 /// A call of a method that changes the registry.
 #[derive(Debug)]
@@ -69,7 +71,7 @@ impl NameServer<'_> {
                     }
                 }
                 let note = |exception: &Exception| {
-                    service.note_failure(caller, Deed::new("remove"), &exception.text());
+                    service.note_failure(caller, AuditRecord::new("remove"), &exception.text());
                 };
                 let Some(change) = otherwise.inspect_err(note)? else {
                     return Ok(Value::Int(0));
@@ -218,19 +220,19 @@ impl NameServer<'_> {
 
 impl Request {
     /// Returns the request as the audit log shows it.
-    pub(super) fn deed(&self) -> Deed {
+    pub(super) fn deed(&self) -> AuditRecord {
         match self {
             Self::Change(change) | Self::Removal(None, Ok(Some(change))) => change.deed(),
-            Self::Removal(Some(name), _) => Deed::new("remove").name(name),
-            Self::Removal(None, _) => Deed::new("remove"),
+            Self::Removal(Some(name), _) => AuditRecord::new("remove").name(name),
+            Self::Removal(None, _) => AuditRecord::new("remove"),
             Self::Mistake(mistake) => mistake.0.deed(),
         }
     }
 }
 
 impl Understood {
-    fn deed(&self) -> Deed {
-        let mut deed = Deed::new(self.action);
+    fn deed(&self) -> AuditRecord {
+        let mut deed = AuditRecord::new(self.action);
         if let Some(name) = &self.name {
             deed = deed.name(name);
         }

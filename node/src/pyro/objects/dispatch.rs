@@ -11,7 +11,7 @@ use super::object::{Method, Object};
 use super::outcome::{Outcome, by_len};
 use super::{cluster, daemon, python, registry, waiting};
 use crate::pyro::Front;
-use crate::service::{Caller, Deed, Via};
+use crate::service::{AuditRecord, Caller, Via};
 
 /// Runs one call, or a batch of calls.
 ///
@@ -65,7 +65,7 @@ pub(crate) async fn invoke(
 }
 
 /// Returns the change that a call asks for, for the audit log; for a batch, which ends at its first failure, the first one.
-fn first_change(name_server: NameServer<'_>, call: Call, is_batch: bool) -> Option<Deed> {
+fn first_change(name_server: NameServer<'_>, call: Call, is_batch: bool) -> Option<AuditRecord> {
     let (object, family) = (Object::by_id(&call.object).ok()?, name_server.family);
     let deed = |[method, args, kwargs]: [Value; 3]| {
         let method = object.method(family, &method).ok()?;
@@ -78,7 +78,9 @@ fn first_change(name_server: NameServer<'_>, call: Call, is_batch: bool) -> Opti
                 Some(name_server.request(method, arguments).deed())
             }
             _ if object == Object::Registry => registry::deed(method, arguments),
-            _ => Some(Deed::of_cluster(&cluster::change(method, arguments).ok()??)),
+            _ => Some(AuditRecord::of_cluster(
+                &cluster::change(method, arguments).ok()??,
+            )),
         }
     };
     if !is_batch {

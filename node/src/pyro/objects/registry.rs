@@ -16,7 +16,7 @@ use super::nameserver::text_for_tags;
 use super::object::Method;
 use super::python::{self, int_or_none, text, text_or_none, wrong_type};
 use super::results::{int, plain};
-use crate::service::{Caller, Change, Changed, Deed, PageRequest, Registration, Service};
+use crate::service::{AuditRecord, Caller, Change, Changed, PageRequest, Registration, Service};
 
 /// Runs a method with arguments that were bound to its signature.
 ///
@@ -68,14 +68,14 @@ pub(super) async fn call(
 }
 
 /// Returns the change that a call asks for, as the audit log shows one that has failed early. `None` if it is no change.
-pub(super) fn deed(method: Method, arguments: &Arguments) -> Option<Deed> {
-    let (deed, with_subject): (_, fn(Deed, &str) -> Deed) = match method {
+pub(super) fn deed(method: Method, arguments: &Arguments) -> Option<AuditRecord> {
+    let (deed, with_subject): (_, fn(AuditRecord, &str) -> AuditRecord) = match method {
         Method::RegistryRegister | Method::RegistryRegisterUnique => {
-            (Deed::new("register"), Deed::name)
+            (AuditRecord::new("register"), AuditRecord::name)
         }
-        Method::RegistryRemove => (Deed::new("remove"), Deed::name),
-        Method::RegistryRevokeLease => (Deed::new("revoke_lease"), Deed::lease),
-        Method::RegistryGrantLease => return Some(Deed::new("grant_lease")),
+        Method::RegistryRemove => (AuditRecord::new("remove"), AuditRecord::name),
+        Method::RegistryRevokeLease => (AuditRecord::new("revoke_lease"), AuditRecord::lease),
+        Method::RegistryGrantLease => return Some(AuditRecord::new("grant_lease")),
         _ => return None,
     };
     let subject = arguments.peek(0).and_then(Value::as_str);

@@ -13,7 +13,9 @@ use tokio::time::timeout_at;
 use utoipa::ToSchema;
 
 pub(super) use self::rights::Use;
-use super::{Caller, Changed, Deed, Reader, Service, ServiceError, pages, reads};
+use super::{
+    AuditRecord, Caller, Changed, Reader, Service, ServiceError, names::pages, names::reads,
+};
 use crate::logging::excerpt;
 
 /// The durations that a lease may have, in seconds: up to a week.
@@ -85,7 +87,7 @@ impl Service {
         seconds: f64,
     ) -> Result<LeaseRecord, ServiceError> {
         let id = LeaseId(rand::random());
-        let deed = || Deed::new("grant_lease").lease(&id.to_string());
+        let deed = || AuditRecord::new("grant_lease").lease(&id.to_string());
         let audited = self.audited(caller, || deed().seconds(seconds));
         let result = self.grant(caller, id, seconds).await;
         audited.end(&result);
@@ -161,7 +163,7 @@ impl Service {
         caller: &Caller,
         id: &str,
     ) -> Result<u64, ServiceError> {
-        let audited = self.audited(caller, || Deed::new("revoke_lease").lease(id));
+        let audited = self.audited(caller, || AuditRecord::new("revoke_lease").lease(id));
         let result = self.revoke(caller, id).await;
         audited.end_change(&result.clone().map(Changed::Removed));
         result

@@ -11,11 +11,11 @@
 //! lease, and add names to that of another unrestricted client, so that it can move between nodes that see it at different
 //! addresses.
 
+use hearth_admin::access::Ask;
 use hearth_storage::{LeaseId, Name};
-use hearth_wire::access::Ask;
 
 use super::{parse, unknown};
-use crate::service::permission::Reach;
+use crate::service::access::permission::Reach;
 use crate::service::{Caller, Service, ServiceError};
 
 /// Precedes the holder in [`Lease::client`](hearth_storage::Lease::client) if it was unrestricted.

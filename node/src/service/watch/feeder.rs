@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use hearth_admin::access::Access;
 use hearth_raft::{ReadError, Replica};
 use hearth_storage::{EventId, Events, StoreError};
-use hearth_wire::access::Access;
 use tokio::time::sleep;
 
 use super::table::Mode;
 use crate::config::ReadMode;
-use crate::service::events::bisect;
+use crate::service::watch::events::bisect;
 use crate::service::{Service, ServiceError};
 
 /// Maximum number of changes in one read, and the approximate maximum of their bytes.

@@ -4,6 +4,9 @@
 //! finds those that a change concerns. A subscriber gets each change once and in order, or a reset if the node no longer
 //! has it. Nothing here knows how a client is connected: a front end drops the subscription when its client leaves.
 
+pub(super) mod events;
+pub(super) mod timeline;
+
 mod feeder;
 mod index;
 mod subscription;
@@ -18,7 +21,7 @@ use tokio::sync::Notify;
 pub(crate) use self::subscription::Subscription;
 use self::table::Table;
 pub(crate) use self::wait::{Wait, wait_duration};
-pub(crate) use super::events::News;
+pub(crate) use super::watch::events::News;
 use super::{Service, ServiceError, Shares};
 
 /// Maximum number of subscriptions of clients on other hosts, and on one of them.

@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearth_admin::access::Ask;
 use hearth_storage::{Event, EventId};
-use hearth_wire::access::Ask;
 use prometheus_client::metrics::gauge::Gauge;
 
 use super::index::Topic;
@@ -15,7 +15,7 @@ use super::{
     stopping,
 };
 use crate::config::ReadMode;
-use crate::service::revisions::is_of_other_registry;
+use crate::service::names::revisions::is_of_other_registry;
 use crate::service::{Caller, EventRecord, Place, Reader, Revisions, Service, ServiceError};
 
 /// The intervals at which a client may ask for progress, in seconds.

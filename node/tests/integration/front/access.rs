@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use hearth_admin::access::Access;
 use hearth_node::AccessRules;
 use hearth_node::config::SerializerSet;
-use hearth_wire::access::Access;
 use hearth_wire::{Call, Family, Flags, Serializer, Value};
 use tokio::net::TcpSocket;
 

@@ -6,7 +6,7 @@ use hearth_cli::{
     ClientError, Filter, NAME_SERVER, NameHealth, NameServer, Record, RecordPage, RecordQuery,
     Registry,
 };
-use hearth_text::{Search, SearchError};
+use hearth_search::{Search, SearchError};
 use serde::Serialize;
 
 /// Maximum number of names that a search shows, and that a node returns at once.

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use hearth_cli::{NameHealth, Record};
-use hearth_text::split_uri;
+use hearth_search::split_uri;
 
 use super::canvas::{Canvas, Column, Rows, Tone};
 use super::numbers::age;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use hearth_admin::proof::KEY_COUNT_MAX;
 use hearth_text::{Secrets, TextFile};
-use hearth_wire::admin::KEY_COUNT_MAX;
 use toml::Value;
 
 use super::directory::{Directory, PUBLIC, SECRET};

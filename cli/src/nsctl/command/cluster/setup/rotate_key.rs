@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use hearth_admin::proof::{KEY_COUNT_MAX, fingerprint};
 use hearth_cli::{Cluster, ClusterStatus, MemberStatus};
 use hearth_text::Secrets;
-use hearth_wire::admin::{KEY_COUNT_MAX, fingerprint};
 
 use super::contents::{CLUSTER_KEY, Shared, new_key, read_bytes};
 use super::directory::{self, Edit, SECRET};

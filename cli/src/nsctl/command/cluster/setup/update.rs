@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use clap::Args;
+use hearth_admin::access::{Access, Ask, Identity};
 use hearth_text::{Secrets, TextFile};
-use hearth_wire::access::{Access, Ask, Identity};
 
 use super::contents::{self, ACCESS, CA, CLUSTER_KEY, NSCTL, Shared, read_bytes};
 use super::directory::{self, Directory, Edit, PUBLIC};

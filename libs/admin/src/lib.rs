@@ -1,0 +1,7 @@
+//! What `hearthd` and `nsctl` share for administration: access rules, proofs of the cluster key, and snapshot files.
+
+#![warn(clippy::indexing_slicing)]
+
+pub mod access;
+pub mod proof;
+pub mod snapshot;

@@ -1,0 +1,93 @@
+//! The tasks of a node.
+
+use crate::backups;
+use crate::config::{NodeConfig, ReadMode};
+use crate::discovery::Responder;
+use crate::error::NodeError;
+use crate::health;
+use crate::probe::Prober;
+use crate::service::Service;
+use crate::service::audit::Audit;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::{Id, JoinSet};
+
+/// The tasks of a node, each with its name.
+#[derive(Debug, Default)]
+pub(super) struct Tasks {
+    pub(super) set: JoinSet<()>,
+    names: HashMap<Id, &'static str>,
+}
+
+impl Tasks {
+    pub(super) fn spawn(
+        &mut self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let id = self.set.spawn(task).id();
+        self.names.insert(id, name);
+    }
+
+    /// Waits for the next task to end, and returns that as a failure. Pending while there are no tasks.
+    pub(super) async fn next_end(&mut self) -> NodeError {
+        let (id, reason) = match self.set.join_next_with_id().await {
+            Some(Ok((id, ()))) => (id, "it ended unexpectedly".to_owned()),
+            Some(Err(error)) => (error.id(), error.to_string()),
+            None => return std::future::pending().await,
+        };
+        NodeError::Task {
+            task: self.names.get(&id).copied().unwrap_or("unknown task"),
+            reason,
+        }
+    }
+
+    pub(super) async fn stop(&mut self, timeout: Duration) {
+        let all = async {
+            while let Some(end) = self.set.join_next_with_id().await {
+                if let Err(error) = end {
+                    let task = self.names.get(&error.id()).copied().unwrap_or_default();
+                    tracing::error!(task, %error, "a task failed during the shutdown");
+                }
+            }
+        };
+        if tokio::time::timeout(timeout, all).await.is_err() {
+            tracing::error!(?timeout, "not all tasks stopped in time");
+            self.set.shutdown().await;
+        }
+    }
+}
+
+/// Starts the tasks that a node stops first: the broadcast responder, backups, the alarm of the audit log, health checks
+/// and autoclean.
+pub(super) fn spawn_helpers(
+    tasks: &mut Tasks,
+    config: &NodeConfig,
+    responder: Option<Responder>,
+    service: &Arc<Service>,
+    audit: Audit,
+    withdrawn: watch::Receiver<bool>,
+) {
+    let (metrics, replica) = (service.metrics(), service.replica());
+    if let Some(responder) = responder {
+        let (reads, replica) = (config.clients.reads, replica.clone());
+        let can_serve = move || reads != ReadMode::Linearizable || replica.is_ready();
+        let responder = responder.count_in(metrics.clone());
+        let task = responder.serve(can_serve, withdrawn.clone());
+        tasks.spawn("broadcast responder", task);
+    }
+    if let Some(backups) = config.backups.clone() {
+        let task = backups::keep(backups, config, replica.clone(), withdrawn.clone());
+        tasks.spawn("backups", task);
+    }
+    if audit.is_on() {
+        let task = audit.attend(replica.clone(), withdrawn.clone());
+        tasks.spawn("audit log", task);
+    }
+    let prober = Prober::new(config.clients.tls.clone());
+    let service = Arc::clone(service);
+    let task = health::run(config.health, config.autoclean, prober, service, withdrawn);
+    tasks.spawn("health checks", task);
+}

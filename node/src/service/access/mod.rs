@@ -1,0 +1,5 @@
+//! Who a client is, and what it may do.
+
+pub(super) mod caller;
+pub(super) mod owners;
+pub(super) mod permission;

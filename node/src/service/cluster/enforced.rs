@@ -1,0 +1,293 @@
+//! Compares what the members enforce: access rules, client TLS and cluster keys.
+//!
+//! A node answers [`QUESTION`] with [`Enforced`] in JSON. Nodes of earlier releases give an empty answer, or none.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures::future::join_all;
+use hearth_admin::access::Access;
+use hearth_admin::proof::fingerprint;
+use hearth_raft::MemberInfo;
+use hearth_tls::Mode;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::service::Service;
+
+pub(crate) const QUESTION: &[u8] = b"enforced";
+
+/// Time between two comparisons for the metric and the log.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Maximum number of members that one list in a message names.
+const NAMED_COUNT_MAX: usize = 12;
+
+/// The security settings that a node has in force
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub(in crate::service) struct Enforced {
+    /// A digest of its access rules
+    pub(in crate::service) access: String,
+    /// `off`, `optional` or `required`, followed by ` with client certificates` if it demands them
+    pub(in crate::service) client_tls: String,
+    /// Fingerprints of its cluster keys, the one that it uses first. Empty unless the caller has proved a key
+    pub(in crate::service) keys: Vec<String>,
+}
+
+/// The members that have told what they enforce.
+pub(in crate::service) type Enforcers = Vec<(MemberInfo, Enforced)>;
+
+/// A setting in which the members differ.
+#[derive(Debug, PartialEq, Eq)]
+pub(in crate::service) struct Difference {
+    /// The label of the metric.
+    setting: &'static str,
+    /// The members outside the largest group; all of them if two groups are the largest.
+    members: Vec<MemberInfo>,
+    pub(in crate::service) alarm: String,
+}
+
+impl Service {
+    fn enforced(&self) -> Enforced {
+        let (clients, keys) = (&self.config.clients, &self.config.cluster_keys);
+        let mut client_tls = match clients.tls.as_ref().map(|tls| tls.mode()) {
+            None => "off",
+            Some(Mode::Optional) => "optional",
+            Some(Mode::Required) => "required",
+        }
+        .to_owned();
+        if clients
+            .tls
+            .as_ref()
+            .is_some_and(|tls| tls.demands_certificate())
+        {
+            client_tls += " with client certificates";
+        }
+        let cluster_id = self.replica.cluster_id().unwrap_or_default();
+        // From the fallback on, the keys are other encodings of those before it.
+        let (all, fallback) = (keys.all(), keys.fallback());
+        let listed = all.iter().take_while(|key| Some(*key) != fallback.as_ref());
+        let mut keys: Vec<String> = listed.map(|key| fingerprint(key, &cluster_id)).collect();
+        keys.get_mut(1..).unwrap_or_default().sort();
+        Enforced {
+            access: clients.access.with(Access::digest),
+            client_tls,
+            keys,
+        }
+    }
+
+    /// Returns the answer to [`QUESTION`].
+    pub(crate) fn enforced_answer(&self) -> Vec<u8> {
+        serde_json::to_vec(&self.enforced()).unwrap_or_default()
+    }
+
+    /// Asks all members what they enforce.
+    pub(in crate::service) async fn enforcers(&self, timeout: Duration) -> Enforcers {
+        let ask = |member: MemberInfo| async move {
+            if member.id == self.replica.node_id() {
+                return Some((member, self.enforced()));
+            }
+            let answer = self
+                .replica
+                .ask_member(member.id, QUESTION.to_vec(), timeout);
+            Some((member, serde_json::from_slice(&answer.await.ok()?).ok()?))
+        };
+        let members = self.replica.members().unwrap_or_default();
+        join_all(members.into_iter().map(ask))
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+
+    /// Keeps the metric of differing members up to date while this node votes, and logs each new difference.
+    pub(crate) async fn compare_members(&self) -> Infallible {
+        let mut known = Vec::new();
+        loop {
+            tokio::time::sleep(COMPARE_INTERVAL).await;
+            let members = self.replica.members().unwrap_or_default();
+            let votes = members
+                .iter()
+                .any(|it| it.voter && it.id == self.replica.node_id());
+            let found = match votes {
+                true => differences(&self.enforcers(COMPARE_INTERVAL).await),
+                false => Vec::new(),
+            };
+            for new in found.iter().filter(|it| !known.contains(*it)) {
+                tracing::warn!("{}", new.alarm);
+            }
+            let series = found.iter().flat_map(|difference| {
+                let hosts = difference
+                    .members
+                    .iter()
+                    .map(|it| hearth_net::host_of(&it.peer_addr));
+                hosts.map(|host| (difference.setting, host.escape_debug().to_string()))
+            });
+            *self.metrics.differing.lock() = series.collect();
+            known = found;
+        }
+    }
+}
+
+/// Returns the settings in which members differ.
+pub(in crate::service) fn differences(all: &Enforcers) -> Vec<Difference> {
+    const COPY: &str = "Give each host its directory from `nsctl cluster update`, or the same file";
+    const RESTART: &str = "Restart each node with its directory from `nsctl cluster update`, or with the same TLS settings";
+    let rules = groups(all, |it| it.access.clone());
+    let tls = groups(all, |it| it.client_tls.clone());
+    let keys = groups(all, |it| it.keys.join(","));
+    let mut found = Vec::new();
+    for (setting, subject, groups, advice) in [
+        ("access", "the access rules differ", rules, COPY),
+        ("client_tls", "client TLS differs", tls, RESTART),
+        ("cluster_keys", "the cluster keys differ", keys, COPY),
+    ] {
+        let [odd @ .., second, largest] = groups.as_slice() else {
+            continue;
+        };
+        let is_tie = second.1.len() == largest.1.len();
+        let odd = odd.iter().chain([second]).chain(is_tie.then_some(largest));
+        let with = |who: String, value: &str| match setting {
+            "client_tls" => format!("{who} with TLS {value}"),
+            _ => who,
+        };
+        let mut sides: Vec<_> = odd
+            .clone()
+            .map(|(value, group)| with(labels(group), value))
+            .collect();
+        if !is_tie {
+            sides.push(with(
+                format!("the other {} members", largest.1.len()),
+                &largest.0,
+            ));
+        }
+        found.push(Difference {
+            setting,
+            members: odd.flat_map(|(_, group)| group).copied().cloned().collect(),
+            alarm: format!("{subject} between {}. {advice}", sides.join(" and ")),
+        });
+    }
+    found
+}
+
+/// Groups the members by a value, the largest group last. The order tells nothing about the values.
+fn groups(all: &Enforcers, value: fn(&Enforced) -> String) -> Vec<(String, Vec<&MemberInfo>)> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for (member, enforced) in all {
+        groups.entry(value(enforced)).or_default().push(member);
+    }
+    let mut groups = Vec::from_iter(groups);
+    groups.sort_by_key(|(_, group)| (group.len(), group.first().map(|it| it.id)));
+    groups
+}
+
+/// Names a member in a message: `node 3 (gamma)`. A single node has no peer address.
+pub(in crate::service) fn label(member: &MemberInfo) -> String {
+    match hearth_net::host_of(&member.peer_addr) {
+        "" => format!("node {}", member.id),
+        host => format!("node {} ({host})", member.id),
+    }
+}
+
+/// Names several members in a message.
+pub(in crate::service) fn labels(members: &[&MemberInfo]) -> String {
+    let mut named: Vec<_> = members
+        .iter()
+        .take(NAMED_COUNT_MAX)
+        .map(|it| label(it))
+        .collect();
+    if members.len() > NAMED_COUNT_MAX {
+        named.push(format!("{} more", members.len() - NAMED_COUNT_MAX));
+    }
+    named.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the first sentence of each alarm about members with these rules, TLS modes and keys.
+    fn alarms(settings: &[[&str; 3]]) -> Vec<String> {
+        let member = |(id, [access, tls, keys]): (u64, &[&str; 3])| {
+            let info = MemberInfo {
+                id,
+                peer_addr: format!("h{id}:1"),
+                voter: id < 4,
+                promotes_itself: false,
+            };
+            let keys = keys.split(' ').map(str::to_owned).collect();
+            (
+                info,
+                Enforced {
+                    access: (*access).into(),
+                    client_tls: (*tls).into(),
+                    keys,
+                },
+            )
+        };
+        let found = differences(&(1..).zip(settings).map(member).collect());
+        found
+            .iter()
+            .filter_map(|it| Some(it.alarm.split_once(". ")?.0.to_owned()))
+            .collect()
+    }
+
+    #[test]
+    fn the_minority_is_named_and_in_a_tie_everyone() {
+        let (usual, strict) = (["a", "off", "old new"], ["b", "off", "old new"]);
+        assert!(alarms(&[usual; 4]).is_empty());
+        assert_eq!(
+            alarms(&[usual, strict, usual, strict]),
+            [
+                "the access rules differ between node 1 (h1), node 3 (h3) and node 2 (h2), node 4 (h4)"
+            ]
+        );
+        assert_eq!(
+            alarms(&[
+                ["a", "required", "old new"],
+                usual,
+                usual,
+                ["a", "off", "new old"]
+            ]),
+            [
+                "client TLS differs between node 1 (h1) with TLS required and the other 3 members with TLS off",
+                "the cluster keys differ between node 4 (h4) and the other 3 members",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_digest_depends_on_each_part_of_a_rule_and_not_on_the_layout() {
+        let digest = |text: &str| {
+            Access::parse(&format!("[[rule]]\n{text}"))
+                .map(|it| it.digest())
+                .expect("valid")
+        };
+        let rule = "who = 'anyone'\nmay = ['read', 'write']\n";
+        assert_eq!(digest(rule), "a0ddb0842619600c");
+        assert_eq!(
+            digest("# all\n\nmay = ['write', 'read']\r\nwho = ['anyone']"),
+            digest(rule)
+        );
+        let more = [
+            "",
+            "via = 'http'",
+            "via = 'pyro'",
+            "may_not = 'admin'",
+            "without_key = true",
+        ];
+        let changed = [
+            rule.replace("anyone", "unix"),
+            rule.replace("write", "write:a"),
+        ];
+        let all = more
+            .map(|line| format!("{rule}{line}"))
+            .into_iter()
+            .chain(changed);
+        assert_eq!(
+            std::collections::BTreeSet::from_iter(all.map(|it| digest(&it))).len(),
+            7
+        );
+    }
+}

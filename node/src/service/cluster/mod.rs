@@ -1,0 +1,9 @@
+//! The members: their status, changes to them, and snapshots.
+
+pub(super) mod administration;
+pub(super) mod directions;
+pub(crate) mod enforced;
+pub(crate) mod snapshot_file;
+pub(super) mod snapshots;
+pub(super) mod status;
+pub(super) mod verdict;

@@ -1,0 +1,489 @@
+//! The members of the cluster, their status and its health, as clients get them.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use hearth_raft::MemberStatus;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::service::cluster::enforced::Enforced;
+use crate::service::cluster::verdict::{Health, Survey};
+use crate::service::health::HealthSummary;
+use crate::service::names::revisions::Revisions;
+use crate::service::watch::timeline::rfc3339;
+use crate::service::{Directions, Reader, ServiceError};
+
+/// The longest time that each of the other nodes may take to report its status.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time for which a report is used again. It asks all nodes.
+const REPORT_DURATION_MAX: Duration = Duration::from_millis(500);
+
+/// The nodes of the cluster
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Cluster)]
+pub(crate) struct ClusterReport {
+    cluster: String,
+    cluster_id: String,
+    answered_by: u64,
+    #[schema(required)]
+    leader: Option<u64>,
+    term: u64,
+    members: Vec<Member>,
+    health: Health,
+    name_health: HealthSummary,
+    /// The last change that this node has applied
+    revision: String,
+    #[schema(pattern = "^(linearizable|available|stale)$")]
+    reads: &'static str,
+    #[schema(format = DateTime)]
+    now: String,
+    nsctl: Directions,
+}
+
+/// What each node reports about itself.
+#[derive(Debug, Serialize)]
+pub(crate) struct Status {
+    cluster: String,
+    cluster_id: String,
+    answered_by: u64,
+    leader: Option<u64>,
+    term: u64,
+    members: Vec<Member>,
+    name_health: HealthSummary,
+}
+
+/// A node, as it reports itself. What it does not tell is null
+#[derive(Debug, Serialize, ToSchema)]
+struct Member {
+    id: u64,
+    peer_addr: String,
+    ns_addr: Option<String>,
+    role: Option<String>,
+    term: Option<u64>,
+    voter: bool,
+    promotes_itself: bool,
+    last_applied: Option<u64>,
+    last_log_index: Option<u64>,
+    lag: Option<u64>,
+    state_hash: Option<String>,
+    name_count: Option<u64>,
+    snapshot_index: Option<u64>,
+    purged_index: Option<u64>,
+    version: Option<String>,
+    disk_free: Option<u64>,
+    ready: bool,
+    alarms: Vec<String>,
+    reachable: bool,
+    error: Option<String>,
+    enforces: Option<Enforced>,
+}
+
+/// A node, as the membership has it.
+#[derive(Debug, Serialize)]
+pub(crate) struct Membership {
+    id: u64,
+    peer_addr: String,
+    voter: bool,
+    promotes_itself: bool,
+}
+
+impl Reader<'_> {
+    /// Returns the members that this node knows of. Asks no other node.
+    pub(crate) fn members(self) -> Result<Vec<Membership>, ServiceError> {
+        let members = self.service.replica.members()?.into_iter();
+        let members = members.map(|member| Membership {
+            id: member.id,
+            peer_addr: member.peer_addr,
+            voter: member.voter,
+            promotes_itself: member.promotes_itself,
+        });
+        Ok(members.collect())
+    }
+
+    /// Asks all nodes for their status.
+    pub(crate) async fn status(self) -> Result<Status, ServiceError> {
+        let (survey, shows_keys) = (
+            self.ask_all().await?,
+            self.caller.identity().has_cluster_key,
+        );
+        Ok(Status::new(
+            &survey,
+            self.service.health_summary(),
+            shows_keys,
+        ))
+    }
+
+    /// Asks all nodes for their status, and judges it.
+    pub(crate) async fn health(self) -> Result<Health, ServiceError> {
+        let (survey, service) = (self.ask_all().await?, self.service);
+        Ok(survey.health(service.replica.is_ready(), &service.reads))
+    }
+
+    /// Returns status and health together, for pages that ask again and again. Requests that come at about the same time
+    /// share the answers of the nodes.
+    pub(crate) async fn report(self) -> Result<ClusterReport, ServiceError> {
+        let (service, replica) = (self.service, &self.service.replica);
+        let mut last = service.report.lock().await;
+        let survey = match &*last {
+            Some((made, survey)) if made.elapsed() < REPORT_DURATION_MAX => survey.clone(),
+            _ => {
+                let survey = self.ask_all().await?;
+                *last = Some((Instant::now(), survey.clone()));
+                survey
+            }
+        };
+        drop(last);
+        let status = Status::new(&survey, service.health_summary(), false);
+        Ok(ClusterReport {
+            health: survey.health(replica.is_ready(), &service.reads),
+            name_health: status.name_health,
+            cluster: status.cluster,
+            cluster_id: status.cluster_id,
+            answered_by: status.answered_by,
+            leader: status.leader,
+            term: status.term,
+            members: status.members,
+            revision: Revisions::of(replica).id(replica.latest_event()?),
+            reads: service.read_mode().as_str(),
+            now: rfc3339(SystemTime::now()),
+            nsctl: service.directions.get().cloned().unwrap_or_default(),
+        })
+    }
+
+    async fn ask_all(self) -> Result<Survey, ServiceError> {
+        let (status, enforcers) = tokio::join!(
+            self.service.replica.cluster_status(STATUS_TIMEOUT),
+            self.service.enforcers(STATUS_TIMEOUT)
+        );
+        Ok(Survey {
+            status: status?,
+            enforcers,
+        })
+    }
+}
+
+impl Status {
+    /// `shows_keys` includes the fingerprints of the keys, with which a reader could test guesses.
+    fn new(survey: &Survey, name_health: HealthSummary, shows_keys: bool) -> Self {
+        let status = survey.status.clone();
+        let member = |status: MemberStatus| {
+            let mut enforces = survey.enforced_by(status.member.id).cloned();
+            if let Some(enforced) = enforces.as_mut().filter(|_| !shows_keys) {
+                enforced.keys.clear();
+            }
+            Member {
+                enforces,
+                ..status.into()
+            }
+        };
+        Self {
+            name_health,
+            cluster: status.cluster_name,
+            cluster_id: status.cluster_id,
+            answered_by: status.answered_by,
+            leader: survey.leader(),
+            term: status.term,
+            members: status.members.into_iter().map(member).collect(),
+        }
+    }
+}
+
+impl From<MemberStatus> for Member {
+    fn from(status: MemberStatus) -> Self {
+        let report = status.report.as_ref();
+        // A node on all interfaces reports only its port if it took its peer address from its data directory.
+        let ns_addr = report.map(|report| match status.member.peer_addr.rsplit_once(':') {
+            Some((host, _)) if report.ns_addr.starts_with(':') => {
+                format!("{host}{}", report.ns_addr)
+            }
+            _ => report.ns_addr.clone(),
+        });
+        Self {
+            id: status.member.id,
+            peer_addr: status.member.peer_addr,
+            ns_addr,
+            role: report.map(|report| report.role.to_string()),
+            term: report.map(|report| report.term),
+            voter: status.member.voter,
+            promotes_itself: status.member.promotes_itself,
+            last_applied: report.map(|report| report.last_applied),
+            last_log_index: report.map(|report| report.last_log_index),
+            lag: status.lag,
+            state_hash: report.map(|report| report.state_hash.clone()),
+            name_count: report.map(|report| report.name_count),
+            snapshot_index: report.and_then(|report| report.snapshot_index),
+            purged_index: report.and_then(|report| report.purged_index),
+            version: report.map(|report| report.version.clone()),
+            disk_free: report.and_then(|report| report.disk_free),
+            ready: report.is_some_and(|report| report.ready),
+            alarms: report.map_or_else(Vec::new, |report| report.alarms.clone()),
+            reachable: report.is_some(),
+            error: status.unreachable,
+            enforces: None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hearth_raft::{ClusterStatus, MemberInfo, NodeReport, Role};
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::service::names::reads::ReadPolicy;
+
+    /// Returns a survey in which all members enforce the same.
+    fn survey(status: &ClusterStatus) -> Survey {
+        let same = Enforced {
+            access: "a".into(),
+            client_tls: "off".into(),
+            keys: vec!["k".into()],
+        };
+        let enforcers = status
+            .members
+            .iter()
+            .map(|it| (it.member.clone(), same.clone()));
+        Survey {
+            enforcers: enforcers.collect(),
+            status: status.clone(),
+        }
+    }
+
+    fn health(status: &ClusterStatus, ready: bool, reads: &ReadPolicy) -> Health {
+        survey(status).health(ready, reads)
+    }
+
+    fn member_of(id: u64) -> MemberInfo {
+        MemberInfo {
+            id,
+            peer_addr: format!("h{id}:9092"),
+            voter: true,
+            promotes_itself: false,
+        }
+    }
+
+    fn report(id: u64) -> NodeReport {
+        NodeReport {
+            id,
+            ns_addr: format!("h{id}:9090"),
+            role: Role::Follower,
+            leader: Some(2),
+            term: 3,
+            last_log_index: 11,
+            last_applied: 10,
+            state_hash: "00ff".to_owned(),
+            name_count: 4,
+            snapshot_index: None,
+            purged_index: Some(5),
+            version: "1.0".to_owned(),
+            disk_free: Some(1 << 40),
+            alarms: vec!["the disk is nearly full".to_owned()],
+            ready: true,
+        }
+    }
+
+    #[test]
+    fn a_status_says_all_and_leaves_out_what_is_not_known() {
+        let members = vec![
+            MemberStatus {
+                member: member_of(1),
+                report: Some(report(1)),
+                unreachable: None,
+                lag: Some(0),
+            },
+            MemberStatus {
+                member: member_of(2),
+                report: None,
+                unreachable: Some("connection refused".to_owned()),
+                lag: None,
+            },
+        ];
+        let status = ClusterStatus {
+            cluster_name: "hearth".to_owned(),
+            cluster_id: "ab".to_owned(),
+            answered_by: 1,
+            leader: Some(2),
+            term: 3,
+            members,
+            alarms: Vec::new(),
+        };
+        let value = json!(Status::new(
+            &survey(&status),
+            HealthSummary::default(),
+            false
+        ));
+        assert_eq!(
+            value["members"][0]["enforces"],
+            json!({"access": "a", "client_tls": "off", "keys": []})
+        );
+        assert_eq!(value["leader"], Value::Null);
+        assert_eq!(value["term"], json!(3));
+        let Value::Array(members) = &value["members"] else {
+            panic!("a list");
+        };
+        let [first, second] = members.as_slice() else {
+            panic!("two members");
+        };
+        for (key, expected) in [
+            ("ns_addr", "h1:9090".into()),
+            ("role", "follower".into()),
+            ("voter", Value::Bool(true)),
+            ("last_applied", json!(10)),
+            ("snapshot_index", Value::Null),
+            ("purged_index", json!(5)),
+            ("disk_free", json!(1_u64 << 40)),
+            (
+                "alarms",
+                Value::Array(vec!["the disk is nearly full".into()]),
+            ),
+            ("reachable", Value::Bool(true)),
+            ("error", Value::Null),
+        ] {
+            assert_eq!(first[key], expected, "{key}");
+        }
+        for (key, expected) in [
+            ("peer_addr", "h2:9092".into()),
+            ("ns_addr", Value::Null),
+            ("role", Value::Null),
+            ("state_hash", Value::Null),
+            ("ready", Value::Bool(false)),
+            ("alarms", Value::Array(Vec::new())),
+            ("reachable", Value::Bool(false)),
+            ("error", "connection refused".into()),
+        ] {
+            assert_eq!(second[key], expected, "{key}");
+        }
+    }
+
+    #[test]
+    fn nodes_that_hold_different_states_are_not_healthy() {
+        let member_status = |id| MemberStatus {
+            member: member_of(id),
+            report: Some(NodeReport {
+                alarms: Vec::new(),
+                ..report(id)
+            }),
+            unreachable: None,
+            lag: Some(0),
+        };
+        let mut status = ClusterStatus {
+            cluster_name: "hearth".to_owned(),
+            cluster_id: "ab".to_owned(),
+            answered_by: 1,
+            leader: Some(2),
+            term: 3,
+            members: vec![member_status(1), member_status(2)],
+            alarms: Vec::new(),
+        };
+        let reads = ReadPolicy::new(crate::config::ReadMode::Linearizable, Duration::ZERO);
+        assert_eq!(
+            json!(health(&status, true, &reads))["healthy"],
+            Value::Bool(true)
+        );
+        let mut odd = survey(&status);
+        odd.enforcers.clear();
+        odd.status.members[0].member.voter = false;
+        odd.status.members[0].report = Some(NodeReport {
+            ready: false,
+            ..report(1)
+        });
+        odd.status.members[1].report = Some(report(2));
+        let value = json!(odd.health(true, &reads));
+        assert_eq!(
+            value["reason"],
+            "node 1 (h1), node 2 (h2): the disk is nearly full"
+        );
+        for note in [
+            "(h1), a learner, runs but cannot serve",
+            "(h2) does not report",
+        ] {
+            assert!(value["alarms"].to_string().contains(note), "{value}");
+        }
+        let alarm = "at log index 10 node 1 the state aa, node 2 the state bb";
+        status.alarms.push(alarm.to_owned());
+        let value = json!(health(&status, true, &reads));
+        assert_eq!(value["healthy"], Value::Bool(false));
+        assert_eq!(value["reason"], alarm);
+        assert_eq!(value["alarms"], Value::Array(vec![alarm.into()]));
+    }
+
+    #[test]
+    fn a_voter_that_is_not_ready_is_an_alarm_and_may_not_fail() {
+        let health_with = |readies: &[bool]| {
+            let member_status = |(id, &ready)| MemberStatus {
+                member: member_of(id),
+                report: Some(NodeReport {
+                    alarms: Vec::new(),
+                    ready,
+                    ..report(id)
+                }),
+                unreachable: None,
+                lag: Some(0),
+            };
+            let status = ClusterStatus {
+                cluster_name: "hearth".to_owned(),
+                cluster_id: "ab".to_owned(),
+                answered_by: 1,
+                leader: Some(1),
+                term: 3,
+                members: (1..).zip(readies).map(member_status).collect(),
+                alarms: Vec::new(),
+            };
+            let reads = ReadPolicy::new(crate::config::ReadMode::Linearizable, Duration::ZERO);
+            json!(health(&status, true, &reads))
+        };
+        for (readies, healthy, may_fail) in [
+            (&[true][..], true, 0),
+            (&[true; 2], true, 0),
+            (&[true; 3], true, 1),
+            (&[true; 5], true, 2),
+            (&[true, true, false], false, 0),
+            (&[true, true, false, true, true], false, 1),
+        ] {
+            let value = health_with(readies);
+            assert_eq!(value["healthy"], Value::Bool(healthy), "{readies:?}");
+            assert_eq!(value["may_fail"], json!(may_fail), "{readies:?}");
+            let reason = value["reason"].as_str().unwrap_or_default();
+            assert_eq!(
+                reason.contains("nsctl cluster remove 3"),
+                !healthy,
+                "{reason}"
+            );
+        }
+    }
+
+    #[test]
+    fn without_a_majority_no_node_leads() {
+        let silent = |id| MemberStatus {
+            member: member_of(id),
+            report: None,
+            unreachable: Some("connection refused".to_owned()),
+            lag: None,
+        };
+        let mut members = vec![silent(1), silent(2), silent(3)];
+        members[0].report = Some(NodeReport {
+            alarms: Vec::new(),
+            ..report(1)
+        });
+        // The node that answers led until the others went.
+        let status = ClusterStatus {
+            cluster_name: "hearth".to_owned(),
+            cluster_id: "ab".to_owned(),
+            answered_by: 1,
+            leader: Some(1),
+            term: 3,
+            members,
+            alarms: Vec::new(),
+        };
+        let reads = ReadPolicy::new(crate::config::ReadMode::Linearizable, Duration::ZERO);
+        let value = json!(health(&status, false, &reads));
+        assert_eq!(value["leader"], Value::Null);
+        let reason = value["reason"].as_str().unwrap_or_default();
+        assert_eq!(
+            reason,
+            "no majority: 1 of 3 voters can be reached, and 2 are needed; node 2 (h2) does not answer: connection refused; \
+             node 3 (h3) does not answer: connection refused"
+        );
+    }
+}

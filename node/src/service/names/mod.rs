@@ -1,0 +1,12 @@
+//! Reads and changes of names.
+
+pub(super) mod changes;
+pub(super) mod conditions;
+pub(super) mod listing;
+pub(super) mod pages;
+pub(super) mod reader;
+pub(super) mod reads;
+pub(super) mod removal;
+pub(super) mod revisions;
+pub(super) mod search;
+pub(super) mod upkeep;

@@ -1,0 +1,137 @@
+//! The end of a start: waits until this node has all acknowledged writes, and a session.
+
+use super::{Core, Services};
+use crate::bootstrap::data_dir::DataDir;
+use crate::bootstrap::founding::commit_founding;
+use crate::bootstrap::waits::Waits;
+use crate::error::{ReadError, StartError};
+use crate::leader::tracker::Leadership;
+use crate::membership::rules::RulesKeeper;
+use crate::node::Node;
+use crate::read::Reads;
+use crate::rpc::{LinkState, Strangers};
+use crate::store::Raft;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// The time after which a start that still waits logs what it waits for.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// Catches up and opens the node's session. Gives up if there is no majority for `majority_wait`.
+pub(super) async fn take_part(
+    core: &Core,
+    services: &Services,
+    majority_wait: Option<Duration>,
+    tasks: &mut JoinSet<()>,
+) -> Result<(), StartError> {
+    let node = &core.node;
+    let has_majority = tokio::select! {
+        result = recover(node, services) => result.map(|()| true)?,
+        () = no_majority(&core.leadership, majority_wait) => false,
+    };
+    // On a single-node cluster this activates the rules before the first client is served.
+    let rules = RulesKeeper {
+        node: node.clone(),
+        registry: core.registry.clone(),
+        writer: services.writer.clone(),
+    };
+    if !has_majority || !rules.step().await? {
+        tasks.spawn(rules.run());
+    }
+    Ok(())
+}
+
+/// Writes the first entry of the log if this node has to.
+pub(super) async fn found_cluster(
+    data_dir: &DataDir,
+    raft: &Raft,
+    asks: &Strangers,
+) -> Result<(), StartError> {
+    let fail = |error: String| StartError::Raft(error);
+    let initialized = raft.is_initialized().await;
+    if !initialized.map_err(|error| fail(error.to_string()))? {
+        let Some(founders) = commit_founding(data_dir, asks).await? else {
+            return Ok(());
+        };
+        raft.initialize(founders)
+            .await
+            .map_err(|error| fail(error.to_string()))?;
+    }
+    data_dir.settle().map_err(StartError::Store)
+}
+
+/// Waits until this node has applied all state that may have been visible to clients before, and opens its
+/// session.
+async fn recover(node: &Node, services: &Services) -> Result<(), StartError> {
+    let fail = |error: String| StartError::Raft(error);
+    let voters: Vec<u64> = node.raft.voter_ids().collect();
+    if voters == [node.id()] {
+        // No other node can win the election, so there is no need to wait for an election timeout.
+        let elected = node.raft.trigger().elect(false).await;
+        elected.map_err(|error| fail(error.to_string()))?;
+        services.fast_path.opened().await;
+    } else {
+        catch_up(node, &services.reads).await?;
+    }
+    let mut waits = Waits::begin();
+    loop {
+        match tokio::time::timeout(PATIENCE, services.writer.session()).await {
+            Ok(Some(_)) => return Ok(()),
+            Ok(None) => return Err(fail("it stopped while it was starting".to_owned())),
+            Err(_) => waits.say(&["the leader to open this node's session"]),
+        }
+    }
+}
+
+/// Resolves when there has been no majority for `wait`. Never resolves if `wait` is `None`.
+async fn no_majority(leadership: &Leadership, wait: Option<Duration>) {
+    let Some(wait) = wait else {
+        return std::future::pending().await;
+    };
+    tokio::time::sleep(wait).await;
+    // A node that only lags behind continues to wait.
+    while !leadership.is_cut_off() {
+        tokio::time::sleep(PATIENCE).await;
+    }
+    tracing::warn!(
+        "no majority answers: serving the state of this node, which after a power failure may be \
+         older than the state that it served before"
+    );
+}
+
+/// Waits until this node has applied every write that any node had acknowledged when the start began. The
+/// leader's current read index covers everything that this node has lost or missed.
+async fn catch_up(node: &Node, reads: &Reads) -> Result<(), StartError> {
+    let mut waits = Waits::begin();
+    loop {
+        // A read takes up to three round trips, which on a slow network is longer than the patience.
+        let factor = if node.leader().is_some() { 5 } else { 1 };
+        match reads.barrier(PATIENCE * factor).await {
+            Ok(()) => return Ok(()),
+            Err(ReadError::NoQuorum(reason)) => {
+                waits.say(&whom_it_waits_for(node, &reason));
+            }
+            Err(ReadError::Stopping(reason)) => return Err(StartError::Raft(reason)),
+        }
+    }
+}
+
+fn whom_it_waits_for(node: &Node, reason: &str) -> Vec<String> {
+    let metrics = node.metrics();
+    let membership = metrics.membership_config.membership();
+    if let Some(leader) = metrics.current_leader {
+        return vec![format!("node {leader}, the leader: {reason}")];
+    }
+    let others = membership.voter_ids().filter(|&id| id != node.id());
+    let mut reasons: Vec<String> = others
+        .filter_map(|id| {
+            let addr = &membership.get_node(&id)?.peer_addr;
+            let state = node.link(id)?;
+            (state != LinkState::Up).then(|| format!("voter {id} at {addr}: {state}"))
+        })
+        .collect();
+    if reasons.is_empty() {
+        reasons.push("a leader to be elected".to_owned());
+    }
+    reasons
+}

@@ -1,0 +1,85 @@
+//! The tasks that follow the membership and report failures.
+
+use super::Failure;
+use crate::node::Node;
+use crate::replication::reversions::Reversions;
+use crate::store::Raft;
+use crate::store::sole_voter::FastPath;
+use hearth_storage::Home;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::Fatal;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{oneshot, watch};
+
+/// The longest time that openraft's core may take to end after the state machine has ended.
+const CORE_END_DURATION_MAX: Duration = Duration::from_secs(1);
+
+/// Keeps a connection to each current member. Another member at this node's own address is one whose place this node
+/// has taken, such as a learner in memory before its restart.
+pub(super) async fn follow_members(node: Node, own_addr: String, reversions: Reversions) {
+    // This watch changes with roles and members, not with each entry, and ends with the core.
+    let mut server = node.raft.server_metrics();
+    loop {
+        {
+            let now = server.borrow_watched();
+            let membership = now.membership_config.membership();
+            reversions.keep(|id| membership.get_node(&id).is_some());
+            let nodes = membership.nodes();
+            let others = nodes.filter(|(_, member)| member.peer_addr != own_addr);
+            node.peers
+                .set_members(&others.map(|(&id, member)| (id, member.clone())).collect());
+        }
+        if server.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Reports a failure when openraft's core or the state machine ends for any reason but a shutdown.
+pub(super) async fn watch_core(raft: Raft, end: oneshot::Receiver<Infallible>, failure: Failure) {
+    // This watch changes with roles and members, not with each entry, and ends with the core.
+    let mut server = raft.server_metrics();
+    let core_ended = async { while server.changed().await.is_ok() {} };
+    tokio::pin!(core_ended);
+    tokio::select! {
+        () = &mut core_ended => {}
+        Err(_) = end => {
+            // If the state machine ended because of an error, the core ends too and has the error.
+            let _ = tokio::time::timeout(CORE_END_DURATION_MAX, core_ended).await;
+        }
+    }
+    let state = raft.metrics().borrow_watched().running_state.clone();
+    match state {
+        Err(Fatal::Stopped) => {}
+        Err(error) => report(&failure, format!("Raft has stopped: {error}")),
+        Ok(()) => report(&failure, "Raft has ended unexpectedly".to_owned()),
+    }
+}
+
+pub(super) fn stop_on_failure(store: &dyn Home, fast_path: &Arc<FastPath>, failure: &Failure) {
+    let (fast_path, failure) = (Arc::clone(fast_path), Arc::clone(failure));
+    store.on_failure(Box::new(move |reason| {
+        fast_path.stop();
+        report(&failure, format!("storage: {reason}"));
+    }));
+}
+
+/// Records the reason of a failure. Only the first reason counts.
+pub(super) fn report(failure: &Failure, reason: String) {
+    failure.send_if_modified(|known| {
+        let first = known.is_none();
+        known.get_or_insert(reason);
+        first
+    });
+}
+
+/// Waits for the first value. Never returns if the sender is gone.
+pub(crate) async fn until_some(mut reason: watch::Receiver<Option<String>>) -> String {
+    let reason = reason.wait_for(Option::is_some).await;
+    match reason.ok().and_then(|reason| reason.clone()) {
+        Some(reason) => reason,
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,115 @@
+//! Hands the leadership to another voter.
+
+use super::{Admin, RETRY_DELAY, Stop, check_member, lag};
+use crate::status::{ClusterChange, ClusterError};
+use openraft::async_runtime::WatchReceiver;
+use std::collections::BTreeSet;
+use tokio::time::Instant;
+
+/// Maximum number of entries that the next leader may lack. It must have them all before it asks for votes.
+const TRANSFER_LAG_MAX: u64 = 10_000;
+
+impl Admin {
+    /// Hands leadership over if this node leads and another voter is eligible. Returns when another leader is
+    /// known, or at the deadline.
+    pub(crate) async fn hand_over(&self, deadline: Instant) {
+        while self.node.leads() {
+            let metrics = self.node.metrics();
+            let mut voters = metrics.membership_config.membership().voter_ids();
+            if voters.all(|id| id == self.node.id()) {
+                return;
+            }
+            let change = ClusterChange::TransferLeader { to: None };
+            match tokio::time::timeout_at(deadline, self.lead(&change, deadline)).await {
+                Ok(Ok(_)) => return,
+                Ok(Err(stop)) => tracing::info!(?stop, "leadership is not transferred yet"),
+                Err(_) => {
+                    tracing::warn!("leadership was not transferred in time");
+                    return;
+                }
+            }
+            if Instant::now() + RETRY_DELAY >= deadline {
+                return;
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Hands leadership to `to`, or to the voter that lacks the fewest entries, and waits for the next leader.
+    /// Returns its id.
+    pub(super) async fn transfer(&self, to: Option<u64>, deadline: Instant) -> Result<u64, Stop> {
+        let me = self.node.id();
+        let (metrics, voters) = self.present()?;
+        if metrics.current_leader != Some(me) {
+            return Err(Stop::TryAgain(self.not_the_leader()));
+        }
+        let target = match to {
+            Some(to) if to == me => return Ok(me),
+            Some(to) => {
+                check_member(&metrics, to)?;
+                if !voters.contains(&to) {
+                    return Err(Stop::refused(format!(
+                        "node {to} is a learner, and only a voter can lead; promote it first"
+                    )));
+                }
+                self.require_caught_up(to, TRANSFER_LAG_MAX).await?;
+                to
+            }
+            None => self.best_successor(&voters).await?,
+        };
+        if self
+            .node
+            .raft
+            .trigger()
+            .transfer_leader(target)
+            .await
+            .is_err()
+        {
+            return Err(Stop::TryAgain("this node is stopping".to_owned()));
+        }
+        let until = deadline.min(Instant::now() + self.silence_max * 4);
+        let next = tokio::time::timeout_at(until, self.next_leader(metrics.current_term)).await;
+        match next {
+            Ok(next) if to.is_none_or(|to| to == next) => Ok(next),
+            Ok(next) => Err(Stop::refused(format!(
+                "node {target} was not elected; node {next} leads now"
+            ))),
+            Err(_) => Err(Stop::Failed(ClusterError::Unknown(format!(
+                "node {target} was told to take over, and no new leader is known yet"
+            )))),
+        }
+    }
+
+    /// Returns the voter that answers and lacks the fewest entries.
+    async fn best_successor(&self, voters: &BTreeSet<u64>) -> Result<u64, Stop> {
+        let others = voters.iter().copied().filter(|&id| id != self.node.id());
+        let mut left: Vec<u64> = others.collect();
+        while !left.is_empty() {
+            let metrics = self.node.metrics();
+            left.sort_by_key(|&id| (lag(&metrics, id).unwrap_or(u64::MAX), id));
+            let best = left.remove(0);
+            if self.require_caught_up(best, TRANSFER_LAG_MAX).await.is_ok() {
+                return Ok(best);
+            }
+        }
+        Err(Stop::refused(
+            "no other voter can lead: none is reachable and has caught up",
+        ))
+    }
+
+    /// Returns the leader of a later term as soon as this node knows one.
+    async fn next_leader(&self, term: u64) -> u64 {
+        let mut metrics = self.node.raft.metrics();
+        loop {
+            {
+                let now = metrics.borrow_watched();
+                if let (Some(leader), true) = (now.current_leader, now.current_term > term) {
+                    return leader;
+                }
+            }
+            if metrics.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+}
