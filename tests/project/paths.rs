@@ -94,3 +94,20 @@ fn every_source_folder_and_crate_root_is_on_the_map() {
     }
     assert!(unnamed.is_empty(), "not on the map: {unnamed:#?}");
 }
+
+#[test]
+fn manifests_and_pages_have_the_version_of_the_workspace() {
+    let image = concat!("hearth:", env!("CARGO_PKG_VERSION"));
+    for file in [
+        "deploy/kubernetes/hearth.yaml",
+        "deploy/kubernetes/restore.yaml",
+    ] {
+        let text = read(file);
+        assert!(
+            text.contains(image) && text.contains("imagePullPolicy: IfNotPresent"),
+            "{file}"
+        );
+    }
+    assert!(read("docs/deployment.md").contains(image));
+    assert!(read("CHANGELOG.md").contains(concat!("## ", env!("CARGO_PKG_VERSION"))));
+}

@@ -44,7 +44,7 @@ fn every_release_is_recorded_and_compiled() {
     let page = std::fs::read_to_string(here().join("../../docs/stability.md")).unwrap();
     let rows = page
         .lines()
-        .filter_map(|line| line.strip_prefix("| commit `"));
+        .filter_map(|line| Some(line.split_once("| commit `")?.1));
     let mut named: Vec<&str> = rows.map(|row| row.split_once('`').unwrap().0).collect();
     named.sort_unstable();
     let entries = std::fs::read_dir(here()).unwrap().map(Result::unwrap);

@@ -63,7 +63,7 @@ fn warnings(file: &str, secrets: &Secrets, purpose: Purpose) -> Vec<String> {
     // They take a file in UTF-16 as a whole.
     if purpose == Purpose::Cluster && secrets.begins_with_comment && secrets.undecoded.is_empty() {
         warnings.push(format!(
-            "{file} begins with a comment, which nodes of earlier releases take for their key, so this node would \
+            "{file} begins with a comment, which nodes before 0.3.0 take for their key, so this node would \
              refuse them; put the key on the first line, on all nodes"
         ));
     }

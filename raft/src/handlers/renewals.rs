@@ -81,7 +81,7 @@ async fn call(route: &ReadRoute, asks: Vec<(LeaseId, bool)>) -> Result<Vec<Stand
     let to = route.leadership.leader().ok_or(NO_LEADER)?;
     if route.node.peers.protocol(to) < PROTOCOL_LEASES {
         return Err(format!(
-            "the leader, node {to}, is not connected or runs an earlier version"
+            "the leader, node {to}, is not connected or runs a version before 0.3.0"
         ));
     }
     // The vote is read after the callers came, as `Acknowledgement` requires.

@@ -38,7 +38,7 @@ impl Replica {
         };
         match peers.protocol(node_id) {
             0 => return Err(failed("there is no connection to it")),
-            1..PROTOCOL_LEASES => return Err(unable("runs an earlier version")),
+            1..PROTOCOL_LEASES => return Err(unable("runs a version before 0.3.0")),
             _ => {}
         }
         let question = Question(ByteBuf::from(question));

@@ -80,7 +80,7 @@ impl Survey {
                     "{node}, a learner, runs but cannot serve its clients. Wait if it has just started, or else read its log"
                 )),
                 Some(report) if report.ready && self.enforced_by(id).is_none() => notes.push(format!(
-                    "{node} does not report its access rules, TLS and keys: it is starting, or needs an upgrade"
+                    "{node} does not report its access rules, TLS and keys: it is starting, or runs a version before 0.4.0"
                 )),
                 Some(_) => {}
             }

@@ -168,7 +168,7 @@ fn lack(member: &MemberStatus, expected: &[String]) -> Option<&'static str> {
     let keys = member.more.get("enforces").map(|it| it["keys"].clone());
     match serde_json::from_value::<Vec<String>>(keys.unwrap_or_default()) {
         _ if !member.reachable => Some("does not answer"),
-        Err(_) => Some("does not report its keys: it is starting, or needs an upgrade"),
+        Err(_) => Some("does not report its keys: it is starting, or runs a version before 0.4.0"),
         Ok(keys)
             if keys.first() == expected.first()
                 && BTreeSet::from_iter(&keys) == BTreeSet::from_iter(expected) =>
