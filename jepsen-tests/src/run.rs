@@ -166,7 +166,7 @@ impl Run {
         self.processes.lock()
     }
 
-    /// Removes the record of a process that has ended.
+    /// Removes the record of a process that has exited.
     pub(crate) fn forget_process(&self, id: u32) {
         self.processes().remove(&id);
         // A remaining record does no harm, because another process has another start time.

@@ -3,9 +3,9 @@
 //! openraft is named in this crate only, and none of its types leaves it. The crate's interface is [`Replica`]:
 //! commands in, replies out, and reads that see every acknowledged write.
 //!
-//! A write passes `writer` (numbers, batches, retries), openraft, `log_store` (durability), and `state_machine`
-//! (order, and exactly once by `session`). A read passes `gate` if this node is the only voter, and otherwise
-//! `reads`.
+//! A write passes `write` (numbers, batches, retries), openraft, `log_store` (durability), and `state_machine`
+//! (order, and exactly once by `session`). A read passes `sole_voter` if this node is the only voter, and otherwise
+//! `read`.
 
 pub mod config;
 pub mod error;

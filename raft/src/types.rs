@@ -96,7 +96,7 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// Returns true if the member keeps its state in memory, and so never returns once its process has ended.
+    /// Returns true if the member keeps its state in memory, and so never returns once its process has exited.
     pub(crate) fn is_in_memory(&self) -> bool {
         is_in_memory(self.incarnation)
     }

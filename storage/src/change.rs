@@ -280,7 +280,7 @@ impl Change {
         bytes.map(u64::from_be_bytes).map_err(|_| {
             StoreError::corrupt(
                 format!("the record {}", key.escape_ascii()),
-                "it is no number",
+                "it is not a number",
             )
         })
     }

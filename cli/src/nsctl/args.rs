@@ -65,7 +65,7 @@ pub(crate) struct Global {
     )]
     pub(crate) cluster_key_file: Option<PathBuf>,
 
-    /// Connect with TLS and trust the servers that this authority signed; a file or directory
+    /// Connect with TLS and trust the servers that this CA signed; a file or directory
     #[arg(
         long,
         global = true,

@@ -49,7 +49,7 @@ fn the_doctor_tells_what_programs_get() {
         // The trusted certificates and the key; whether a program works, and nsctl; what the doctor says about TLS.
         ("ca.pem", "own.key", true, true, ""),
         ("soon.pem", "own.key", true, true, "soon.pem ends in 2 days"),
-        ("ended.pem", "own.key", false, false, "The authority \"CN=lab\" expired on"),
+        ("ended.pem", "own.key", false, false, "The CA \"CN=lab\" expired on"),
         ("utf16.pem", "own.key", false, true, "saved as UTF-16"),
         ("folder", "own.key", false, true, "openssl rehash"),
         ("ca.pem", "outdated.key", true, false, "nsctl cannot"),

@@ -196,7 +196,7 @@ impl Guest {
     }
 }
 
-/// Removes the node at `place` from the cluster, and waits until its process has ended by itself.
+/// Removes the node at `place` from the cluster, and waits until its process has exited by itself.
 async fn remove(cluster: &mut Cluster, place: u64) -> Result<String> {
     let Some(id) = cluster.remove_member(place).await? else {
         return Ok(format!("the node at place {place} was no member"));

@@ -53,7 +53,7 @@ pub enum Section {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// The bytes do not begin with the magic letters.
-    #[error("this is no snapshot of Hearth")]
+    #[error("this is not a snapshot of Hearth")]
     Foreign,
     /// A later version of the format. Holds the version found.
     #[error("it has version {0}, and this program reads version {VERSION}")]

@@ -42,7 +42,7 @@ pub enum SecretsError {
     Empty,
     /// It has comments and nothing else.
     #[error(
-        "has only comments: a line that begins with # is no key; add a line such as the output of: openssl rand -hex 32"
+        "has only comments: a line that begins with # is not a key; add a line such as the output of: openssl rand -hex 32"
     )]
     OnlyComments,
     /// It has too many lines.

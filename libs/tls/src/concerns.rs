@@ -32,7 +32,7 @@ impl Identity {
         for link in others.iter().filter(|link| !is_renewed(link, others, now)) {
             concerns.extend(lapse(link, now).map(|state| {
                 let name = link.name();
-                format!("the authority {name} in {file} {state}; replace it in the file")
+                format!("the CA {name} in {file} {state}; replace it in the file")
             }));
         }
         let mut chain = issuers(leaf, &others.iter().collect::<Vec<_>>(), now);
@@ -49,7 +49,7 @@ impl Identity {
             };
             let purpose = purpose.name();
             Some(format!(
-                "the certificate in {file} is refused as that of a {purpose}: {reason}"
+                "the certificate in {file} is refused for use by a {purpose}: {reason}"
             ))
         });
         concerns.extend(unfit);

@@ -352,7 +352,7 @@ async fn an_authority_outside_its_time_is_named() {
     let coming = Authority::with(|params| params.not_before = (now + DAY).into());
     for (lab, expected) in [(ended, "expired on 2"), (coming, "is valid only from 2")] {
         let reason = refusal(&lab.sign(&["alpha"], |_| {}), &lab.roots()).await;
-        let expected = format!("the authority \"CN=rcgen self signed cert\" {expected}");
+        let expected = format!("the CA \"CN=rcgen self signed cert\" {expected}");
         assert!(reason.contains(&expected), "{reason}");
         assert_eq!(lab.roots().concerns(&[Purpose::Server], now).len(), 1);
     }

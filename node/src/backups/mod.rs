@@ -65,7 +65,7 @@ enum BackupError {
         reserve: u64,
     },
     #[error(
-        "another server with node id {node_id} saves its snapshots to {}, and each would remove those of the other; \
+        "another server with node id {node_id} saves its snapshots to {}, and each would remove the other's snapshots; \
          give each its own directory (--snapshot-dir)",
         dir.display()
     )]

@@ -242,7 +242,7 @@ impl Serving {
         if node.is_err() {
             return JoinSet::new();
         }
-        *node = Err("this node stops, or starts anew");
+        *node = Err("this node is stopping or restarting");
         port.stops.send_replace(());
         std::mem::take(&mut *connections)
     }
@@ -365,6 +365,6 @@ async fn serve_client(
 
 fn log_end(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended {
-        tracing::error!(%error, "an HTTP connection has ended by a defect");
+        tracing::error!(%error, "an HTTP connection task failed");
     }
 }

@@ -28,7 +28,7 @@ const PROBLEMS: [(&str, &str, &str); 15] = [
     ("415", "MediaType", "The body is not application/json"),
     ("429", "TooOften", "The client has made too many requests, or has too many event streams or requests that wait"),
     ("431", "HeadersTooLarge", "The headers have more than 16 KiB"),
-    ("500", "Defect", "A defect of this server, which its log describes"),
+    ("500", "Defect", "A bug in this server, which its log describes"),
     ("503", "Unserved", "No majority is reachable, or this node starts or is busy. Nothing was changed"),
     ("504", "OutcomeUnknown", "The change may or may not have been made"),
 ];

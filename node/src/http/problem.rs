@@ -69,10 +69,10 @@ impl Problem {
         }
     }
 
-    /// Creates the problem of a request that has failed by a defect of this server, and logs it.
+    /// Creates the problem of a request that has failed by a bug in this server, and logs it.
     pub(super) fn defect(error: impl std::fmt::Display) -> Self {
         tracing::error!(%error, "an HTTP request has failed");
-        let detail = "a defect of this server; its log has the details";
+        let detail = "a bug in this server; its log has the details";
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, detail)
     }
 }

@@ -85,7 +85,7 @@ fn load(
     if !options.words.is_empty() {
         let words = options.words.join(" ");
         notices.push(format!(
-            "these words are no options and are ignored: {words}"
+            "these arguments are not options and are ignored: {words}"
         ));
     }
     config.banner = family;

@@ -259,7 +259,7 @@ impl Scrape {
         )?;
         out.gauge(
             "hearth_raft_leader_timeout_seconds",
-            "Time without a sign of life from the leader after which this node asks for another one",
+            "Time without a sign of life from the leader after which this node asks for a new leader",
             self.leader_timeout,
         )?;
         out.gauge(

@@ -96,7 +96,7 @@ pub(super) async fn run(config: NodeConfig, output: &LineQueue) -> Result<(), No
         if let Some(reason) =
             failure.take_if(|it| may_rejoin || matches!(it, NodeError::Moved { .. }))
         {
-            tracing::warn!("{reason}; starting anew");
+            tracing::warn!("{reason}; starting again");
             tokio::select! {
                 () = &mut shutdown => continue,
                 signal = signals.next() => tracing::info!(signal, "stopping"),
@@ -134,7 +134,7 @@ async fn start_where_it_is(
     let mut has_warned = false;
     loop {
         match start(config.clone(), http).await {
-            Err(moved @ NodeError::Moved { .. }) => tracing::warn!("{moved}; starting anew"),
+            Err(moved @ NodeError::Moved { .. }) => tracing::warn!("{moved}; starting again"),
             Err(NodeError::Resolve { host, reason, .. }) if is_known_as(&host) => {
                 if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!(host, reason, "waiting for this node's own name to resolve");

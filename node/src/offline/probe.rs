@@ -36,7 +36,7 @@ pub(super) fn run(address: &HttpAddress, other_port: Option<u16>) -> Result<Stri
         Some("503") if body.starts_with("not ready") => Err(body.to_owned()),
         Some("503") => Err("the HTTP server has too many connections".to_owned()),
         _ => Err(format!(
-            "{host} at port {port} is no HTTP server of hearthd; give the port of --http"
+            "{host} at port {port} is not the HTTP server of hearthd; give the port of --http"
         )),
     }
 }

@@ -140,7 +140,7 @@ fn refuse_peers(sources: &mut Sources) {
         sources.mistake(
             &STORAGE,
             format!(
-                "{storage} is for one node alone; a node of a cluster needs rocksdb:DIR. To take the names along, \
+                "{storage} is only for a single node; a node of a cluster needs rocksdb:DIR. To take the names along, \
                  start the cluster and run {import}"
             ),
         );

@@ -146,7 +146,7 @@ pub(super) fn without_peers(sources: &mut Sources) {
     let switch = is_on.then_some(&PEER_TLS as &dyn AnySetting);
     if let Some(given) = given(sources, settings.into_iter().chain(switch)) {
         sources.notice(format!(
-            "no effect, as this server is no node of a cluster: {given}; TLS for clients needs --tls-cert"
+            "ignored, because this server is not in a cluster: {given}; TLS for clients needs --tls-cert"
         ));
     }
 }
@@ -277,7 +277,7 @@ fn client_authorities(sources: &mut Sources) -> Result<Option<PathBuf>, Mistake>
     let authorities = sources.given(&TLS_CLIENT_CA);
     if authorities.is_none() && is_demanded {
         sources.mistakes.push(format!(
-            "{DEMAND}: no client could be verified; name the authorities of their certificates with --tls-client-ca or \
+            "{DEMAND}: no client could be verified; name the CAs of their certificates with --tls-client-ca or \
              with PYRO_SSL=1 and PYRO_SSL_CACERTS"
         ));
         return Err(Mistake);

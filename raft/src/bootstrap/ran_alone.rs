@@ -44,7 +44,7 @@ pub(super) fn make_way(store: &Arc<dyn Home>, config: &ReplicaConfig) -> Result<
     }
     if is_unused(&log, Some(identity.node_id))? {
         tracing::warn!(
-            "the data directory is that of a server that ran alone and never held a name; it begins anew, for {}",
+            "the data directory belongs to a single node that never held a name; it begins anew, for {}",
             named::option(&cluster.bootstrap)
         );
         return Ok(make_blank(store)?);

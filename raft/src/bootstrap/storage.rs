@@ -96,7 +96,7 @@ pub(super) fn known_address(store: &dyn Home) -> Result<String, StartError> {
 pub(super) fn check_voter(config: &ReplicaConfig, tuning: &Tuning) -> Result<(), StartError> {
     if config.cluster.is_some() && config.storage.is_for_one_node() {
         return Err(StartError::Identity(
-            "this storage is for a node alone; a node of a cluster keeps its state in a data directory"
+            "this storage is only for a single node; a node of a cluster keeps its state in a data directory"
                 .to_owned(),
         ));
     }

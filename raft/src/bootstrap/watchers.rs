@@ -54,7 +54,7 @@ pub(super) async fn watch_core(raft: Raft, end: oneshot::Receiver<Infallible>, f
     match state {
         Err(Fatal::Stopped) => {}
         Err(error) => report(&failure, format!("Raft has stopped: {error}")),
-        Ok(()) => report(&failure, "Raft has ended unexpectedly".to_owned()),
+        Ok(()) => report(&failure, "Raft stopped unexpectedly".to_owned()),
     }
 }
 

@@ -118,7 +118,7 @@ impl Watch {
         };
         tokio::select! {
             () = probed => Ok(Some("it gives no sign of life")),
-            ended = self.end_of(leader) => Ok(ended.then_some("its process has ended")),
+            ended = self.end_of(leader) => Ok(ended.then_some("its process has exited")),
             () = self.silence_of(leader) => Ok(Some("it is silent")),
             changed = self.leader_changes(Some(leader)) => changed.map(|()| None),
         }

@@ -92,7 +92,7 @@ impl Admin {
             && (voters.contains(&holder) || member.is_some())
         {
             return Err(Stop::refused(format!(
-                "node {holder} has the peer address {}; if it has gone for good, remove it with \
+                "node {holder} has the peer address {}; if it is permanently gone, remove it with \
                  nsctl cluster remove {holder}",
                 ask.peer_addr
             )));
@@ -122,7 +122,7 @@ impl Admin {
                 || self.answers(holder).await)
         {
             return Err(Stop::TryAgain(format!(
-                "node {holder} is running with the peer address {}; give this node another one \
+                "node {holder} is running with the peer address {}; give this node another address \
                  with --peer-addr",
                 ask.peer_addr
             )));

@@ -165,8 +165,13 @@ pub(crate) async fn allow(
     loop {
         let peers = peers_of(node);
         if let Some(Peer { id, .. }) = runs_older(&peers, protocol) {
+            let version = if protocol > OWNERS.protocol {
+                "0.3.0"
+            } else {
+                "0.2.0"
+            };
             return Err(WriteError::NotProposed(format!(
-                "{what} only if every node runs this version, and node {id} runs an earlier one; upgrade it, or \
+                "{what} only if every node runs version {version} or later, and node {id} runs an earlier one; upgrade it, or \
                  remove it from the cluster"
             )));
         }

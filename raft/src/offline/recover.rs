@@ -115,7 +115,7 @@ impl Recovery {
         if survivor.was_interrupted {
             lines.push("An earlier recovery did not finish; this one completes it.".to_owned());
         } else if !voters.contains(&me) {
-            lines.push("It is no voter, so no write has waited for it.".to_owned());
+            lines.push("This learner may lack acknowledged writes.".to_owned());
         }
         lines.push(format!(
             "Writes that the other voters acknowledged without this node are lost; this node \

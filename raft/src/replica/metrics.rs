@@ -97,7 +97,7 @@ impl FailedWrites {
 }
 
 impl Replica {
-    /// Returns the time without a sign of life from its leader after which this node asks for another one, at present.
+    /// Returns the time without a sign of life from its leader after which this node asks for a new leader, at present.
     /// `None` after [`Self::shutdown`].
     pub fn leader_timeout(&self) -> Option<Duration> {
         Some(self.shared.open()?.reporter.leadership.timeout())

@@ -350,7 +350,7 @@ async fn read_head_bytes<R: AsyncRead + Unpin, const LEN: usize>(
         if !MAGIC.starts_with(start) {
             return Err(invalid(if PYRO_MAGIC.starts_with(start) {
                 "the other side speaks Pyro: nodes reach each other at the port of --peer-addr, and \
-                 programs reach them at that of -p/--port"
+                 programs reach them at the port of -p/--port"
                     .to_owned()
             } else {
                 "not a peer message".to_owned()

@@ -105,7 +105,7 @@ pub(super) fn is_uri_like(text: &str) -> bool {
     ["PYRO:", "PYRONAME:", "PYROMETA:"].iter().any(begins_with)
 }
 
-/// Returns true if a line that is no entry has a URI, so that it may be meant as one. Tools print that of the name server.
+/// Returns true if a line that is not an entry has a URI, so that it may be meant as one. Tools print that of the name server.
 pub(super) fn mentions_uri(line: &str) -> bool {
     let mut words = line.split(|c: char| c.is_whitespace() || ",;|\"'".contains(c));
     words.any(|word| is_uri_like(word) && word.contains('@') && !word.contains(NAME_SERVER))

@@ -121,7 +121,7 @@ impl Reader<'_, '_> {
         damage: Option<String>,
     ) -> Result<(), Stop> {
         let stray = self.stray.take().map(|Unreadable { place, .. }| {
-            format!("{place} is no entry, and may be the start of this name; `nsctl export` keeps line breaks in names")
+            format!("{place} is not an entry, and may be the start of this name; `nsctl export` keeps line breaks in names")
         });
         self.flush()?;
         let name = match &self.indent {

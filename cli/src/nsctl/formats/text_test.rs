@@ -327,7 +327,7 @@ fn a_damaged_listing_registers_nothing_wrong() {
     }
     check(
         &listing("two\nlines --> U1\nb --> U2"),
-        &["refused: line 3: line 2 is no entry…", "b=2"],
+        &["refused: line 3: line 2 is not an entry…", "b=2"],
     );
     check(
         &listing("a --> U1\nb -> U2\n    metadata: ['t']"),

@@ -156,7 +156,7 @@ impl<'a> Search<'a> {
             && top.signature.is_by(&top.key) == Some(false)
         {
             let text = format!(
-                "{name} has the same subject as its authority, so it counts as self-signed; make it with another subject"
+                "{name} has the same subject as its CA, so it counts as self-signed; make it with another subject"
             );
             return self.refuse(Refusal::new("self-signed certificate", text));
         }
@@ -221,7 +221,7 @@ impl<'a> Search<'a> {
                 }
                 (true, ..) => {
                     let text = format!(
-                        "the authority {} is valid only from {}; compare the clocks of the machines",
+                        "the CA {} is valid only from {}; compare the clocks of the machines",
                         link.name(),
                         date(from)
                     );
@@ -229,7 +229,7 @@ impl<'a> Search<'a> {
                 }
                 _ => {
                     let text = format!(
-                        "the authority {} expired on {}; renew its certificate, or replace it and all that it signed",
+                        "the CA {} expired on {}; renew its certificate, or replace it and all that it signed",
                         link.name(),
                         date(until)
                     );
@@ -258,7 +258,7 @@ impl<'a> Search<'a> {
                 };
                 checked.map_err(|reason| {
                     let text = format!(
-                        "the name constraints of the authority {} do not allow the names of {}",
+                        "the name constraints of the CA {} do not allow the names of {}",
                         authority.name(),
                         link.name()
                     );
@@ -278,7 +278,7 @@ pub(crate) fn check_uses(links: &[&Link], purpose: Purpose) -> Result<(), Error>
         link.check_form(depth > 0)?;
         if depth > 0 && !link.may_sign() {
             let text = format!(
-                "{name} has signed a certificate and is no authority, which has basicConstraints CA:TRUE, and \
+                "{name} signed a certificate but is not a CA: it lacks basicConstraints CA:TRUE, and \
                  keyCertSign if it has a keyUsage"
             );
             return Err(Refusal::new("invalid CA certificate", text).into());
@@ -296,7 +296,7 @@ pub(crate) fn check_uses(links: &[&Link], purpose: Purpose) -> Result<(), Error>
         if let Some(max) = link.extensions.path_len_max
             && authority_count > max
         {
-            let text = format!("{name} allows {max} authorities below itself (pathlen)");
+            let text = format!("{name} allows {max} CAs below itself (pathlen)");
             return Err(Refusal::new("path length constraint exceeded", text).into());
         }
         authority_count += u32::from(depth > 0 && !link.is_self_issued());

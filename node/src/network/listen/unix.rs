@@ -33,7 +33,7 @@ pub(super) fn bind_unix(
             // A process that crashed leaves its file behind, and connections to it are refused.
             match UnixStream::connect(path) {
                 Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                    tracing::info!(path = %path.display(), "replacing the unix socket of a process that has ended");
+                    tracing::info!(path = %path.display(), "replacing the unix socket of a process that has exited");
                     std::fs::remove_file(path).map_err(failed)?;
                     listen_unix(path, mode)
                 }

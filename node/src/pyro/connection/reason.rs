@@ -85,11 +85,11 @@ impl Reason {
             ),
             TlsError::InvalidCertificate(_) => Self::new(
                 format!("the client's certificate is refused: {error}"),
-                "give the program a certificate of an authority in this server's --tls-client-ca",
+                "give the program a certificate of a CA in this server's --tls-client-ca",
             ),
             TlsError::AlertReceived(_) => Self::new(
                 format!("the client refuses this server's certificate or TLS: {error}"),
-                "PYRO_SSL_CACERTS of the program must name the authority of this server's certificate, and the \
+                "PYRO_SSL_CACERTS of the program must name the CA of this server's certificate, and the \
                  certificate the host that the program connects to (nsctl certs show)",
             ),
             _ => format!("TLS: {error}").into(),

@@ -81,7 +81,7 @@ pub(in crate::service) enum ProofError {
          challenge"
     )]
     Wrong,
-    #[error("too many wrong proofs on this connection; open another one")]
+    #[error("too many wrong proofs on this connection; open a new connection")]
     TooMany,
 }
 

@@ -376,9 +376,7 @@ impl Service {
         if !self.config.has_metadata && !tags.is_empty() {
             static SAID: Once = Once::new();
             SAID.call_once(|| {
-                tracing::warn!(
-                    "the storage (-s dbm:FILE) has no metadata; that of registrations is discarded"
-                );
+                tracing::warn!("the storage (-s dbm:FILE) cannot store tags; discarding them");
             });
             tags.clear();
         }

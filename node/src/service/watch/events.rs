@@ -200,7 +200,7 @@ impl Reader<'_> {
         let service = self.service;
         let mut start = self.check_follow(since, recent_count).await?;
         let place = service.streams.take(self.caller.peer()).ok_or_else(|| {
-            let text = "too many event streams; close another one, or ask another node";
+            let text = "too many event streams; close a stream, or ask another node";
             ServiceError::TooMany(text.to_owned())
         })?;
         if recent_count > 0 {

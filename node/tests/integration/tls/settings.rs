@@ -77,7 +77,7 @@ fn no_setting_of_tls_is_without_effect_in_silence() {
         ("PYRO_SSL=0 PYRO_SSL_REQUIRECLIENTCERT=1", 0, "warning: PYRO_SSL_REQUIRECLIENTCERT without"),
         ("OWN --tls optional --tls-client-ca lab.pem", 0, "--tls-client-ca keeps nobody out"),
         ("OWN -u socket", 0, "no effect on the unix socket"),
-        ("PEER --peer-tls-ca lab.pem", 0, "no node of a cluster: --peer-tls-cert, --peer-tls-ca"),
+        ("PEER --peer-tls-ca lab.pem", 0, "not in a cluster: --peer-tls-cert, --peer-tls-ca"),
     ];
     for (line, code, expected) in table {
         check(folder.path(), line, code, expected);

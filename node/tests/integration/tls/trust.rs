@@ -68,7 +68,7 @@ fn neither_a_trusted_client_nor_an_expired_authority_admits_others() {
     assert_all_is_well(&call(&lamp));
     assert_all_is_well(&call(&lab.issue("scope", YEAR)));
     for (own, reason) in [
-        (signed, "has signed a certificate and is no authority"),
+        (signed, "signed a certificate but is not a CA"),
         (
             old.issue("dome", YEAR),
             "refused: certificate has expired: the authority",
@@ -113,7 +113,7 @@ fn each_certificate_for_clients_has_its_alarm_which_follows_a_reload() {
     let certificate = params.self_signed(&key).unwrap();
     save(&folder.path().join("server"), &certificate, &key);
     server.signal(Signal::HUP);
-    until("an alarm", || has(&["is refused as that of a server"]));
+    until("an alarm", || has(&["is refused for use by a server"]));
 
     fs::write(bundle, "").unwrap();
     server.signal(Signal::HUP);

@@ -35,7 +35,10 @@ impl FolderCopy {
     pub fn of(original: &Path) -> Result<Self, StoreError> {
         let original = original.canonicalize().map_err(at(original))?;
         if !original.join("rocksdb").is_dir() {
-            let error = io::Error::new(io::ErrorKind::NotFound, "this is no data folder of Hearth");
+            let error = io::Error::new(
+                io::ErrorKind::NotFound,
+                "this is not a data directory of Hearth",
+            );
             return Err(at(&original)(error));
         }
         let lock = lock(&original)?;
@@ -136,7 +139,7 @@ impl FolderCopy {
 impl Drop for FolderCopy {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.place) {
-            tracing::warn!(%error, place = %self.place.display(), "a copy to look into stays behind");
+            tracing::warn!(%error, place = %self.place.display(), "cannot remove a temporary copy");
         }
     }
 }

@@ -37,7 +37,7 @@ pub(super) struct RocksLog {
 /// The ends of the log. The entries `first..=last` exist without a hole.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LogEnds {
-    /// First and last index; `None` if there is no entry.
+    /// First and last index; `None` if there is not an entry.
     range: Option<(u64, u64)>,
     /// Index up to which all entries are purged. Lower than `first`.
     purged: Option<u64>,

@@ -30,7 +30,7 @@ pub struct Findings {
     pub summary: Summary,
     /// Number of pairs of a tag and a name.
     pub tag_count: u64,
-    /// Indexes of the first and the last log entry; `None` if there is no entry.
+    /// Indexes of the first and the last log entry; `None` if there is not an entry.
     pub log: Option<(u64, u64)>,
     /// Index up to which the log was purged; `None` if it never was.
     pub purged: Option<u64>,
@@ -389,7 +389,7 @@ impl RocksStore {
             }
             let Err(error) = walk.status() else { return };
             let after = String::from_utf8_lossy(&last).into_owned();
-            let reason = format!("cannot read the records behind {after:?}: {error}");
+            let reason = format!("cannot read the records after {after:?}: {error}");
             if visit(Met::Damage(reason)).is_break() {
                 return;
             }

@@ -184,7 +184,7 @@ impl Authority {
         let unusable = |reason: String| {
             refused(
                 reason,
-                "the authority's certificate and its key must be in these files, unencrypted",
+                "the CA's certificate and its key must be in these files, unencrypted",
             )
         };
         let identity = Identity::read(&pair.certificate, Some(&pair.key), None);
@@ -195,10 +195,10 @@ impl Authority {
             return Err(refused(
                 format!("{file} cannot sign certificates"),
                 &match certificate.is_authority {
-                    true => format!(
-                        "it was valid until {until}; make a new authority in another directory"
-                    ),
-                    false => "it is not the certificate of an authority".to_owned(),
+                    true => {
+                        format!("it was valid until {until}; make a new CA in another directory")
+                    }
+                    false => "it is not the certificate of a CA".to_owned(),
                 },
             ));
         }
@@ -299,6 +299,6 @@ pub(super) fn refused(reason: String, hint: &str) -> Failure {
 fn internal(error: rcgen::Error) -> Failure {
     refused(
         format!("the certificate cannot be made: {error}"),
-        "the authority may have a kind of key that cannot be used here; `nsctl certs init` makes one that can",
+        "the CA may have a kind of key that cannot be used here; `nsctl certs init` makes one that can",
     )
 }

@@ -17,7 +17,7 @@ use crate::nsctl::outcome::Outcome;
 
 const EXAMPLES: &str = "\
 Examples:
-  nsctl certs init                        an authority: ca.pem and ca-key.pem
+  nsctl certs init                        a CA: ca.pem and ca-key.pem
   nsctl certs node neptune 10.1.0.7       for the name server at this host name and address
   nsctl certs client telescope            for a program, where the server demands certificates
   nsctl certs renew neptune.pem           the same for another 825 days
@@ -40,7 +40,7 @@ pub(crate) struct CertsCommand {
 
 #[derive(Debug, Subcommand)]
 enum Task {
-    /// Make an authority, which signs all other certificates
+    /// Make a CA, which signs all other certificates
     Init {
         #[command(flatten)]
         place: Place,
@@ -64,7 +64,7 @@ enum Task {
     Renew {
         /// The certificate, which `certs node` or `certs client` made
         file: PathBuf,
-        /// Directory of the authority [default: that of the certificate]
+        /// Directory of the CA [default: that of the certificate]
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
     },
@@ -75,10 +75,10 @@ enum Task {
     },
 }
 
-/// The directory of the authority and of new files.
+/// The directory of the CA and of new files.
 #[derive(Debug, Args)]
 struct Place {
-    /// Directory of the authority and of new files
+    /// Directory of the CA and of new files
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
 }
@@ -125,7 +125,7 @@ fn init(dir: &Path, now: SystemTime) -> Result<Outcome, Failure> {
     Ok(told(&made, &pair, lines))
 }
 
-/// Makes and writes a key and a certificate of the authority in `dir`.
+/// Makes and writes a key and a certificate of the CA in `dir`.
 fn make(dir: &Path, subject: &Subject, now: SystemTime) -> Result<(Made, Pair), Failure> {
     let authority = Authority::read(&Pair::of_authority(dir), now)?;
     let pair = Pair::new(dir, subject.name());

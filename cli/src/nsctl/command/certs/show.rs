@@ -83,8 +83,8 @@ pub(super) fn subject(file: &Path) -> Result<(Subject, Pair), Failure> {
     };
     let subject = subject.ok_or_else(|| {
         refused(
-            format!("{} is the certificate of an authority", file.display()),
-            "make a new authority in another directory, and trust both until all certificates are new",
+            format!("{} is the certificate of a CA", file.display()),
+            "make a new CA in another directory, and trust both until all certificates are new",
         )
     })?;
     let certificate = file.to_owned();
@@ -119,7 +119,7 @@ fn find_key(file: &Path) -> Option<PathBuf> {
 
 fn purpose(certificate: &Certificate) -> &'static str {
     match (certificate.is_for_servers, certificate.is_for_clients) {
-        _ if certificate.is_authority => "signing other certificates, as an authority",
+        _ if certificate.is_authority => "signing other certificates, as a CA",
         (true, true) => "name servers, nodes of a cluster, and clients",
         (true, false) => "name servers; nodes of a cluster need one for clients as well",
         (false, true) => "clients",

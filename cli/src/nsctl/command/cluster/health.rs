@@ -75,7 +75,7 @@ fn spares_text(health: &hearth_cli::Health) -> Option<String> {
     let count = |key: &str| health.more.get(key)?.as_u64();
     let (voters, ready) = (count("voters")?, count("voters_ready")?);
     let outlook = match count("may_fail")? {
-        _ if ready <= voters / 2 => "that is no majority".to_owned(),
+        _ if ready <= voters / 2 => "that is not a majority".to_owned(),
         0 => "none may fail".to_owned(),
         count => format!("{count} may fail"),
     };

@@ -23,7 +23,7 @@ JSON: {\"removed\": 3}";
 
 const FORCE_NOTE: &str = "\
 note: --force is deprecated and no longer overrides the check that a majority of the remaining voters is reachable; \
-if the majority is lost for good, see hearthd recover --help";
+if the majority is permanently lost, see hearthd recover --help";
 
 /// Remove a node permanently, after confirmation
 #[derive(Debug, Args)]

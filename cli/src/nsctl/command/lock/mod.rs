@@ -34,7 +34,7 @@ If the lease cannot be renewed, or nsctl is killed, the command's process group 
 before the lease can expire. The same happens to what is left of the group when the command exits. Signals to nsctl are \
 passed on.
 
-The exit code is that of the command, 5 if the name was lost, or 124 if --timeout has passed before the name was free.";
+The exit code is the command's, 5 if the name was lost, or 124 if --timeout has passed before the name was free.";
 
 /// Wait until a name is free, and hold it while a command runs
 #[derive(Debug, Args)]

@@ -23,7 +23,9 @@ impl<'a> Reader<'a> {
         is_new: bool,
     ) -> Result<Item<'a>, Exception> {
         let Item::Global(global) = callable else {
-            return Err(unpickling_error("pickle calls an object that is no class"));
+            return Err(unpickling_error(
+                "pickle calls an object that is not a class",
+            ));
         };
         let args = self.copied_items(args)?;
         let created = match (global, args) {

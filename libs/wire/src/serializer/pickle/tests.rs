@@ -180,7 +180,10 @@ fn pickles_that_would_run_code_are_refused_by_name() {
 #[test]
 fn what_is_no_plain_data_is_refused_as_python_does() {
     for (payload, text) in [
-        (&b"K\x01)R."[..], "pickle calls an object that is no class"),
+        (
+            &b"K\x01)R."[..],
+            "pickle calls an object that is not a class",
+        ),
         (
             b"N}b.",
             "pickle gives a state to an object of type 'object'",
