@@ -79,6 +79,8 @@ pages! {
     names: "docs/names.md",
     autoclean: "docs/autoclean.md",
     liveness: "docs/liveness.md",
+    living: "docs/living.md",
+    pytest: "docs/pytest.md",
     migration: "docs/migration.md",
     cluster: "docs/cluster.md",
     deployment: "docs/deployment.md",

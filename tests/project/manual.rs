@@ -1,5 +1,5 @@
-//! The documents are one manual: the README lists every page, links and references lead somewhere, and no sentence
-//! stands on two pages.
+//! The documents are one manual: links and references lead somewhere, and no sentence
+//! stands on two pages. `make docs` checks that the navigation has every page.
 
 #![allow(clippy::unwrap_used)]
 
@@ -40,15 +40,6 @@ fn leads_somewhere(directory: &Path, link: &str) -> bool {
         None => directory.join(link).exists(),
         Some((file, anchor)) => std::fs::read_to_string(directory.join(file))
             .is_ok_and(|text| anchors(&text).contains(anchor)),
-    }
-}
-
-#[test]
-fn the_readme_lists_every_page() {
-    let readme = read("README.md");
-    for page in manual() {
-        let row = format!("| [{page}]({page}) |");
-        assert!(readme.contains(&row), "the README has no row for {page}");
     }
 }
 

@@ -14,7 +14,7 @@ fn quoted(text: &str) -> impl Iterator<Item = &str> {
 
 #[test]
 fn the_tests_that_the_table_of_threats_names_exist() {
-    let page = read("docs/testing.md");
+    let page = read("jepsen-tests/README.md");
     let (_, rest) = page.split_once("### Threats and their tests").unwrap();
     let named: Vec<_> = quoted(rest.split("\n## ").next().unwrap())
         .filter_map(|word| word.split_once("::"))
@@ -81,6 +81,11 @@ fn every_source_folder_and_crate_root_is_on_the_map() {
     let named: BTreeSet<&str> = quoted(&map).collect();
     let mut unnamed = Vec::new();
     for member in crates() {
+        // The map has one line for each of these.
+        if member.starts_with("libs/") || member == "jepsen-tests" {
+            unnamed.extend(Some(member).filter(|it| !named.contains(it.as_str())));
+            continue;
+        }
         let source = root().join(&member).join("src");
         for entry in std::fs::read_dir(source).unwrap() {
             let entry = entry.unwrap();
