@@ -11,6 +11,7 @@ use hearth_jepsen_tests::programs;
 // These programs stay as they were written, whatever the lints and the formatter say since. To compile is their test.
 #[allow(warnings, clippy::all)]
 mod release_2843856 {
+    use hearth_test_support as hearth_ports;
     include!("2843856/api.rs");
     include!("2843856/program.rs");
 }
