@@ -19,7 +19,7 @@ python=() typed=() shell=() javascript=() workflows=()
 for file in "${files[@]}"; do
     [ -f "$file" ] || continue
     case $file in
-        */tests/*.py | */test_*.py | */conftest.py) python+=("$file") ;;
+        tests/*.py | */tests/*.py | */test_*.py | */conftest.py) python+=("$file") ;;
         *.py) python+=("$file") typed+=("$file") ;;
         *.js | *.cjs | *.mjs | *.html) javascript+=("$(realpath "$file")") ;;
         .github/workflows/*) workflows+=("$file") ;;

@@ -36,7 +36,7 @@ fn no_test_skips_itself_uncounted() {
         let text: String = text.split_whitespace().collect();
         text.contains(r#"println!("skipped"#)
     });
-    files.retain(|file| !file.ends_with("skips.rs"));
+    files.retain(|file| !file.ends_with("skips.rs") && !file.ends_with("support/src/skipped.rs"));
     assert!(
         files.is_empty(),
         "cargo counts these as passed; `hearth_test_support::skipped` does not: {files:#?}"

@@ -158,7 +158,7 @@ fn a_certificate_is_explained() {
     assert!(!text.contains("warning"), "{text}");
     let text = show(&lab.path("ca.pem")).done();
     assert!(text.contains("signed by: itself"), "{text}");
-    assert!(text.contains("as an authority"), "{text}");
+    assert!(text.contains("as a CA"), "{text}");
     assert!(text.contains("ca-key.pem"), "{text}");
     assert!(!text.contains("warning"), "{text}");
     let file = lab.path("scope.pem");
@@ -223,5 +223,5 @@ fn a_renewed_certificate_keeps_key_and_names() {
             .contains("good for:  clients")
     );
     let refused = renew(&lab.path("ca.pem"));
-    assert!(refused.stderr.contains("an authority"), "{refused:?}");
+    assert!(refused.stderr.contains("of a CA"), "{refused:?}");
 }

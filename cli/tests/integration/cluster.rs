@@ -226,8 +226,15 @@ fn a_key_of_the_cluster_is_proved_before_a_change() {
         );
         let done = with(&right);
         assert_eq!(done.stdout, "Removed node 8\n", "{done:?}");
+        let mut refused = with(&wrong);
+        let (warning, error) = refused.stderr.split_once('\n').expect("two lines");
+        assert!(
+            warning.contains("does not accept the given cluster key"),
+            "{warning}"
+        );
+        refused.stderr = error.to_owned();
         assert_failed(
-            &with(&wrong),
+            &refused,
             6,
             "Error: NamingError - denied: this proves no key of this cluster",
             "--cluster-key-file",

@@ -64,7 +64,7 @@ mod tests {
             let program = std::env::current_exe().expect("this program");
             // Its output must not count for this run.
             let output = Command::new(program)
-                .args(["--exact", "tests::one_that_may_be_skipped"])
+                .args(["--exact", "skipped::tests::one_that_may_be_skipped"])
                 .env("HEARTH_SKIPPED_CHILD", "yes")
                 .env("CARGO_PKG_NAME", "a-package")
                 .env(LOG, log)
@@ -74,7 +74,7 @@ mod tests {
         assert!(skip(&log) && skip(&log));
         let text = std::fs::read_to_string(&log).expect("it is there");
         std::fs::remove_file(&log).expect("it is there");
-        let line = "a-package hearth_test_support tests::one_that_may_be_skipped\tthe reason, in two lines\n";
+        let line = "a-package hearth_test_support skipped::tests::one_that_may_be_skipped\tthe reason, in two lines\n";
         assert_eq!(text, line.repeat(2));
         // Without the file, the test would count as passed.
         assert!(!skip(Path::new("/nowhere/at/all")));

@@ -256,7 +256,7 @@ mod tests {
     #[test]
     fn the_reference_has_every_command_and_shared_option() {
         fn commands(command: &clap::Command, path: &str, found: &mut Vec<String>) {
-            for inner in command.get_subcommands() {
+            for inner in command.get_subcommands().filter(|it| !it.is_hide_set()) {
                 for name in inner.get_name_and_visible_aliases() {
                     match inner.has_subcommands() {
                         true => commands(inner, &format!("{path}{name} "), found),

@@ -254,6 +254,10 @@ mod tests {
         assert!(failure.line().contains("names.snap"), "{}", failure.line());
         fs::write(&path, b"something else").unwrap();
         let failure = verify(&path).unwrap_err();
-        assert!(failure.line().contains("no snapshot"), "{}", failure.line());
+        assert!(
+            failure.line().contains("not a snapshot"),
+            "{}",
+            failure.line()
+        );
     }
 }

@@ -615,7 +615,7 @@ fn secure(
 }
 
 #[test]
-fn with_a_certificate_the_port_speaks_tls_only() {
+fn with_a_certificate_the_port_speaks_tls_only_unless_tls_is_optional() {
     let folder = tempfile::tempdir().unwrap();
     let lab = Authority::new(folder.path(), "lab");
     let files = lab.issue("server", Duration::from_secs(365 * 24 * 3600));
@@ -625,7 +625,9 @@ fn with_a_certificate_the_port_speaks_tls_only() {
     let answer = names.exchange(&mut secure(&http, &lab.file, None));
     assert_eq!(answer.status, 200);
     assert_eq!(answer.json()["registered"], 0);
-    let plain = names.send();
+    assert_eq!(names.send().json()["registered"], 0);
+    let (_server, http) = server(&certificate);
+    let plain = Request::new(&http, "GET", "/api/v1/names").send();
     assert_eq!(plain.status, 400, "{plain:?}");
     assert!(plain.body.contains("use https"), "{plain:?}");
 }

@@ -3,7 +3,7 @@
 usage: cluster.py HEARTHD leaders|settings PEER_ADDR...
 """
 
-from lab import ARGUMENTS, CHECKS, TIMING, Cluster, Node, Worker, until
+from lab import ARGUMENTS, CHECKS, FOLDER, TIMING, Cluster, Node, Worker, until
 
 
 def leaders(*peers):
@@ -41,6 +41,7 @@ def settings(*peers):
     # No program has port 1.
     first.register("dead", "PYRO:o@127.0.0.1:1", "pool")
     joining = ("--join", peers[0], "--learner", "--peer-addr", peers[2], *TIMING)
+    joining += ("--access", f"{FOLDER.name}/access.toml")
     learner = cluster.nodes[3] = Node(*joining).ready()
     cluster.all_show("pool", ["alive"])
     assert learner.summary()["check"] == "pyro"

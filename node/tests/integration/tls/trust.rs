@@ -71,7 +71,7 @@ fn neither_a_trusted_client_nor_an_expired_authority_admits_others() {
         (signed, "signed a certificate but is not a CA"),
         (
             old.issue("dome", YEAR),
-            "refused: certificate has expired: the authority",
+            "refused: certificate has expired: the CA",
         ),
     ] {
         assert!(!call(&own).status.success(), "{reason}");
