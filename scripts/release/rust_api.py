@@ -2,9 +2,9 @@
 
 usage: rust_api.py CRATE.json...
 
-The files are rustdoc's JSON; scripts/release/earlier.sh makes them. A function is called by one of the same signature, a
-trait is implemented, and a field is read as its type. So the program stops compiling when an item goes or changes, and
-goes on compiling when one moves behind a re-export or an alias.
+The files are rustdoc's JSON; scripts/release/earlier.sh makes them. A function is called by one of the same signature,
+a trait is implemented, and a field is read as its type. So the program stops compiling when an item goes or changes,
+and goes on compiling when one moves behind a re-export or an alias.
 """
 
 from __future__ import annotations

@@ -5,16 +5,17 @@
 "$INIT" cluster init alpha beta gamma --out lab
 "$INIT" cluster init --add bench --learner --out lab
 cp lab/admin/access.toml first-rules.toml
+# shellcheck disable=SC2218 # The manual defines it first.
 copy
 
 choose() { sed -i "s/^$1 = .*/$1 = \"$2\"/" lab/admin/cluster.toml; }
 
-healthy() { until nsctl cluster health > health && ! grep alarm health; do sleep 0.2; done; }
+healthy() { until nsctl cluster health > health.txt && ! grep alarm health.txt; do sleep 0.2; done; }
 
 # Waits until the cluster is not healthy because of this host alone.
 names() { # HOST TEXT
     [ -n "$FORGET" ] || return 0
-    until ! nsctl cluster health > health && grep "$2" health | grep -Eq "^[^(]*\($1\)( does not|.* the other)"; do sleep 0.2; done
+    until ! nsctl cluster health > health.txt && grep "$2" health.txt | grep -Eq "^[^(]*\($1\)( does not|.* the other)"; do sleep 0.2; done
 }
 
 # Leaves the shell, which fails the page.
