@@ -5,10 +5,12 @@
 
 from __future__ import annotations
 
+import re
 import signal
 import sys
 import time
 from argparse import Namespace
+from pathlib import Path
 
 import nodes
 
@@ -104,6 +106,21 @@ def learners(options: Namespace) -> dict[int, Figures]:
                 sys.exit(f"the leader or the members changed while {count} learners were measured")
             found[count] = {**busy, "idle_share": idle, "resident_mb": memory_mb(leader.pid, "VmRSS")}
         return found
+
+
+def at_rest(options: Namespace) -> tuple[float, float]:
+    """Returns the share of a core and the context switches per second of three idle nodes."""
+    with Bench(options) as bench:
+        pids = bench.start("pyro4", nodes.Hearth(bench.folder())).servers.pids()
+        settle(pids)
+
+        def switches() -> int:
+            files = [file for pid in pids for file in Path(f"/proc/{pid}/task").glob("*/status")]
+            return sum(int(count) for file in files for count in re.findall(r"switches:\s+(\d+)", file.read_text()))
+
+        before, began = switches(), time.monotonic()
+        share = sum(_idle_share(pid, options.seconds * 2) for pid in pids)
+        return share, (switches() - before) / (time.monotonic() - began)
 
 
 def _idle_share(pid: int, seconds: float) -> float:

@@ -102,6 +102,10 @@ class Report:
         row = [f"{count:,}", number(before / 1e6), number(after / 1e6), number((after - before) / count / 1e3)]
         return table(["connections", "resident MB: without", "with", "kB each"], [row], text_columns=0)
 
+    def rest(self) -> str:
+        share, switches = self._once(clusters.at_rest)
+        return table(["% of a core", "context switches/s"], [[number(share * 100), number(switches)]], text_columns=0)
+
     def learners(self) -> str:
         found = self._once(clusters.learners)
         costs = {
@@ -140,6 +144,7 @@ SECTIONS = {
     "failover": Section("Failover", Report.failover, ("ZooKeeper", "etcd")),
     "large": Section("Large registries", Report.large),
     "idle": Section("Idle connections", Report.idle),
+    "rest": Section("Idle cluster", Report.rest),
     "learners": Section("Learners", Report.learners),
     "tls": Section("TLS", Report.tls),
 }
