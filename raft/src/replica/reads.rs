@@ -77,9 +77,9 @@ impl Replica {
         registry.find(selection, after, count_max, bounds)
     }
 
-    /// Returns the changes of names after `after`, up to `count_max` of them with about `len_max` bytes. All nodes
-    /// give a change the same id, so a reader may continue on another node. Without [`Tuning::keeps_events`] the answer
-    /// is always [`Events::Reset`]. Blocks on the disk.
+    /// Returns the changes of names after `after`, up to `count_max` of them with about `len_max` bytes. All nodes give
+    /// a change the same id, so a reader may continue on another node. Without [`crate::Tuning::keeps_events`] the
+    /// answer is always [`Events::Reset`]. Blocks on the disk.
     ///
     /// An id from the future is one that another node has seen, and the reader waits for this node to get there. On a
     /// node alone it comes from a registry that is gone, and the answer is [`Events::Reset`].
@@ -101,8 +101,9 @@ impl Replica {
         }
     }
 
-    /// Returns up to `count` of the changes of `name` that this node keeps, newest first, with about 4 MiB at most. There
-    /// are none without [`Tuning::keeps_events`]. May read all that the node keeps, and blocks on the disk.
+    /// Returns up to `count` of the changes of `name` that this node keeps, newest first, with about 4 MiB at most.
+    /// There are none without [`crate::Tuning::keeps_events`]. May read all that the node keeps, and blocks on the
+    /// disk.
     ///
     /// # Errors
     /// [`StoreError`]; [`StoreError::Stopped`] after [`Self::shutdown`].
@@ -134,8 +135,8 @@ impl Replica {
         self.shared.services.counters.applied.subscribe()
     }
 
-    /// Returns the names in this node's own copy that match `pattern`, and the revision up to which they are
-    /// complete, for [`Command::RemoveListed`]. If `since` is given, only names that were created after it are
+    /// Returns the names in this node's own copy that match `pattern`, and the revision up to which they are complete,
+    /// for [`hearth_storage::Command::RemoveListed`]. If `since` is given, only names that were created after it are
     /// returned. Blocks on the disk.
     ///
     /// # Errors
