@@ -136,7 +136,7 @@ fn a_port_that_is_taken_is_told_before_the_build() {
         let output = check(&args(form.leak())).output().unwrap();
         assert!(output.status.success(), "{}", errors(&output));
     }
-    drop(listener);
+    hearth_test_support::close_listener(listener);
     let output = check(&["-p", &port]).output().unwrap();
     assert!(output.status.success(), "{}", errors(&output));
 }

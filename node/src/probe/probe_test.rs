@@ -53,7 +53,9 @@ async fn checks_tell_listeners_from_the_dead() {
     let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let alive_port = tcp.local_addr().unwrap().port();
     let _unix = UnixListener::bind(path("alive")).unwrap();
-    drop(std::os::unix::net::UnixListener::bind(path("crashed")).unwrap());
+    hearth_test_support::close_listener(
+        std::os::unix::net::UnixListener::bind(path("crashed")).unwrap(),
+    );
 
     let expected = HashMap::from([
         (local(alive_port), Verdict::Alive),

@@ -10,10 +10,10 @@ use std::time::Duration;
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, item, until};
 use crate::support::load::entry;
-use crate::support::small_disk::SmallDisk;
 use crate::support::{Server, hearthd};
 use hearth_node::config::{BackupConfig, Bind, NodeConfig, StorageLocation};
 use hearth_node::{RunningNs, start_ns};
+use hearth_test_support::SmallDisk;
 use hearth_wire::Value;
 use tokio::runtime::Runtime;
 

@@ -20,8 +20,8 @@ use crate::pyro_files::{KINDS, recorded};
 use crate::support::client::{Client, Entry};
 use crate::support::cluster::{TIMING, founders, item};
 use crate::support::load::{Load, assert_all_there, entry};
-use crate::support::small_disk::SmallDisk;
 use crate::support::{PATIENCE, Server, hearthd};
+use hearth_test_support::SmallDisk;
 
 /// The free space in bytes below which a disk of 64 MB counts as nearly full.
 const LOW: u64 = (64 << 20) / 10;

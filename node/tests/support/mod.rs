@@ -9,7 +9,6 @@ pub mod cluster;
 pub mod failing_disk;
 pub mod load;
 pub mod original;
-pub mod small_disk;
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, ExitStatus, Stdio};

@@ -4,11 +4,6 @@
 
 #![allow(clippy::unwrap_used)]
 
-// Shared with the tests of `hearthd`.
-#[path = "../../../node/tests/support/small_disk.rs"]
-#[allow(dead_code, unreachable_pub)]
-mod small_disk;
-
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -16,7 +11,7 @@ use crate::leases::{expires, hand_over, lease};
 use crate::support::{TestCluster, register, soon, until};
 use hearth_raft::{StorageLocation, WriteError};
 use hearth_storage::{Command, LeaseId, Reply};
-use small_disk::SmallDisk;
+use hearth_test_support::SmallDisk;
 
 /// Free bytes below the limit for a nearly full disk of 64 MB, and above the limit for a full one.
 const LITTLE: u64 = 3 << 20;

@@ -5,9 +5,10 @@
 //! while a server that sets the same option can listen there, stop and listen again. `hearthd` and Pyro set it.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr};
+use std::os::fd::AsFd;
 
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, SockRef, Socket, Type};
 
 /// Returns a port that is free at every address of this machine. On Linux it is reserved until this process ends, at the price
 /// of one open file.
@@ -28,6 +29,13 @@ pub fn reserved_addr() -> String {
 /// Returns `count` results of [`reserved_addr`].
 pub fn reserved_addrs(count: usize) -> Vec<String> {
     (0..count).map(|_| reserved_addr()).collect()
+}
+
+/// Closes a listener so that the next connection is refused. Dropping it is not enough: a process that another test is just
+/// starting has a copy of the socket until its `exec`.
+pub fn close_listener(listener: impl AsFd) {
+    // Only Linux can shut a listener down.
+    let _ = SockRef::from(&listener).shutdown(Shutdown::Both);
 }
 
 fn reserve(any: SocketAddr) -> io::Result<u16> {
@@ -65,11 +73,14 @@ mod tests {
     #[test]
     fn connections_are_refused_unless_a_server_listens() {
         let addr = reserved_addr();
+        let mut inherited = Vec::new();
         for _ in 0..2 {
             let refused = TcpStream::connect(&addr).unwrap_err();
             assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
-            let _server = TcpListener::bind(&addr).unwrap();
+            let server = TcpListener::bind(&addr).unwrap();
             TcpStream::connect(&addr).unwrap();
+            inherited.push(server.try_clone().unwrap());
+            close_listener(server);
         }
     }
 }

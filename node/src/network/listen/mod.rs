@@ -415,7 +415,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("ns.sock");
         // Dropping a plain listener leaves the file behind, as a crash does.
-        drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
+        hearth_test_support::close_listener(std::os::unix::net::UnixListener::bind(&path).unwrap());
         assert!(path.exists());
 
         let bound = bind(&unix(&path)).await.unwrap();

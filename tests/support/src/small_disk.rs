@@ -4,11 +4,11 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use hearth_storage::DiskSpace;
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
 
 /// A small file system that is mounted for one test. Dropping it removes the file system and its content.
+#[derive(Debug)]
 pub struct SmallDisk {
     folder: tempfile::TempDir,
 }
@@ -56,7 +56,8 @@ impl SmallDisk {
 
     /// Returns the free space in bytes.
     pub fn free(&self) -> u64 {
-        DiskSpace::of(&self.path()).expect("it is mounted").free
+        let found = statvfs(self.path()).expect("it is mounted");
+        found.f_bavail * found.f_frsize
     }
 
     /// Fills the file system with a ballast file until at most `free` bytes are left. With `free == 0` it takes the
