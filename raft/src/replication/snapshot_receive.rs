@@ -57,22 +57,11 @@ impl Receiver {
         disk: Arc<Disk>,
         tasks: &mut JoinSet<()>,
     ) -> Self {
-        Self::start_with(raft, registry, disk, IDLE_DURATION_MAX, tasks)
-    }
-
-    fn start_with(
-        raft: Raft,
-        registry: Registry,
-        disk: Arc<Disk>,
-        idle_duration_max: Duration,
-        tasks: &mut JoinSet<()>,
-    ) -> Self {
         let (parts, queue) = mpsc::channel(QUEUE_LEN);
         let work = Work {
             raft,
             registry,
             disk,
-            idle_duration_max,
             incoming: None,
             installed: None,
         };
@@ -97,7 +86,6 @@ struct Work {
     raft: Raft,
     registry: Registry,
     disk: Arc<Disk>,
-    idle_duration_max: Duration,
     incoming: Option<Incoming>,
     /// The snapshot that was installed last, because its last part may arrive again.
     installed: Option<(Vote, LogId)>,
@@ -129,10 +117,9 @@ impl Work {
     async fn run(mut self, mut queue: mpsc::Receiver<(SnapshotPart, Reply)>) {
         loop {
             let idle = self.incoming.as_ref().map(|incoming| incoming.touched);
-            let idle_duration_max = self.idle_duration_max;
             let given_up = async move {
                 match idle {
-                    Some(touched) => tokio::time::sleep_until(touched + idle_duration_max).await,
+                    Some(touched) => tokio::time::sleep_until(touched + IDLE_DURATION_MAX).await,
                     None => std::future::pending().await,
                 }
             };
@@ -145,7 +132,7 @@ impl Work {
                     let dropped = self.drop_incoming().await;
                     tracing::warn!(
                         snapshot = ?dropped.map(|id| id.index),
-                        "dropped a snapshot without progress for {idle_duration_max:?}"
+                        "dropped a snapshot without progress for {IDLE_DURATION_MAX:?}"
                     );
                 }
             }

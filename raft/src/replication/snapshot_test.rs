@@ -133,14 +133,10 @@ impl Target {
     }
 
     fn receiver(&self) -> Receiver {
-        self.receiver_with(IDLE_DURATION_MAX)
-    }
-
-    fn receiver_with(&self, idle: Duration) -> Receiver {
         let disk = Arc::clone(&self.disk);
         let mut tasks = JoinSet::new();
         let (raft, registry) = (self.raft.clone(), self.registry.clone());
-        let receiver = Receiver::start_with(raft, registry, disk, idle, &mut tasks);
+        let receiver = Receiver::start(raft, registry, disk, &mut tasks);
         tasks.detach_all();
         receiver
     }
@@ -404,45 +400,46 @@ fn a_restarted_receiver_begins_again() {
     });
 }
 
-#[test]
-fn a_cancelled_send_stops_at_once_and_the_receiver_cleans_up() {
-    on_one_thread(async {
-        let from = source(20_000, 70);
-        let dir = tempfile::tempdir().unwrap();
-        let to = Target::open(&Location::Directory(dir.path().join("data"))).await;
-        let len = || to.store.table_len().unwrap();
-        let full = AtomicU64::new(0);
-        let receiver = to.receiver_with(Duration::from_millis(300));
-        let pipe = Pipe::new(receiver, |number, _| {
-            if number > 400 {
-                Fate::Silence
-            } else {
-                Fate::Arrives
-            }
-        });
-        let outgoing = Outgoing::new(SMALL);
-        let snapshot = snapshot::take(&from).unwrap();
-        let cancel = async {
-            until("it hangs", || pipe.part_count.load(Ordering::Relaxed) > 401).await;
-            full.store(len(), Ordering::Relaxed);
-            assert_eq!(outgoing.needed_after(), Some(70));
-            ReplicationClosed::new("test")
-        };
-        let net = Net::default();
-        let _server = net.serve(2, Arc::clone(&pipe));
-        let peers = net.connected(&[2]).await;
-        let sent = outgoing.send(&peers, 2, leader(), snapshot, cancel).await;
-        assert!(matches!(sent, Err(StreamingError::Closed(_))), "{sent:?}");
-        assert_eq!(outgoing.needed_after(), None);
-        let full = full.into_inner();
-        assert!(full > 200_000, "{full}");
-        until("the generation is gone", || len() < full / 10).await;
-        // The receiver is free for another snapshot.
-        let pipe = Pipe::new(to.receiver(), |_, _| Fate::Arrives);
-        send(&outgoing, &pipe, &from).await.unwrap();
-        assert_eq!(outgoing.needed_after(), Some(70), "for a while");
-        assert_eq!(to.state_hash(), from.state_hash().unwrap());
+#[tokio::test]
+async fn a_cancelled_send_stops_at_once_and_the_receiver_cleans_up() {
+    let from = source(20_000, 70);
+    let dir = tempfile::tempdir().unwrap();
+    let to = Target::open(&Location::Directory(dir.path().join("data"))).await;
+    let len = || to.store.table_len().unwrap();
+    let full = AtomicU64::new(0);
+    let receiver = to.receiver();
+    let pipe = Pipe::new(receiver, |number, _| {
+        if number > 400 {
+            Fate::Silence
+        } else {
+            Fate::Arrives
+        }
     });
+    let outgoing = Outgoing::new(SMALL);
+    let snapshot = snapshot::take(&from).unwrap();
+    let cancel = async {
+        until("it hangs", || pipe.part_count.load(Ordering::Relaxed) > 401).await;
+        full.store(len(), Ordering::Relaxed);
+        assert_eq!(outgoing.needed_after(), Some(70));
+        ReplicationClosed::new("test")
+    };
+    let net = Net::default();
+    let _server = net.serve(2, Arc::clone(&pipe));
+    let peers = net.connected(&[2]).await;
+    let sent = outgoing.send(&peers, 2, leader(), snapshot, cancel).await;
+    assert!(matches!(sent, Err(StreamingError::Closed(_))), "{sent:?}");
+    assert_eq!(outgoing.needed_after(), None);
+    let full = full.into_inner();
+    assert!(full > 200_000, "{full}");
+    tokio::time::pause();
+    tokio::time::advance(IDLE_DURATION_MAX).await;
+    tokio::time::resume();
+    until("the generation is gone", || len() < full / 10).await;
+    // The receiver is free for another snapshot.
+    let pipe = Pipe::new(to.receiver(), |_, _| Fate::Arrives);
+    send(&outgoing, &pipe, &from).await.unwrap();
+    assert_eq!(outgoing.needed_after(), Some(70), "for a while");
+    assert_eq!(to.state_hash(), from.state_hash().unwrap());
 }
 
 fn begin(from: &Registry, vote: Vote) -> SnapshotPart {
