@@ -4,6 +4,7 @@
 //! value of the wrong type.
 
 use hearth_cli::{is_pickle, python_int, serializer};
+use hearth_wire::{Family, Value};
 
 use super::finding::{Finding, some_of};
 
@@ -42,68 +43,28 @@ enum Kind {
     LogLevel,
 }
 
-/// The families that know an item.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Known {
-    Both,
-    Pyro4,
-    Pyro5,
+impl Kind {
+    fn of(item: &str) -> Self {
+        match (item, hearth_originals::default(item)) {
+            ("NS_PORT" | "NS_BCPORT" | "NATPORT", _) => Self::Port,
+            ("SERIALIZER", _) => Self::Serializer,
+            ("SERVERTYPE", _) => Self::ServerType,
+            ("PREFER_IP_VERSION", _) => Self::IpVersion,
+            ("LOGLEVEL", _) => Self::LogLevel,
+            (_, Some(Value::Bool(_))) => Self::Boolean,
+            (_, Some(Value::Int(_))) => Self::Number,
+            (_, Some(Value::Float(_))) => Self::Seconds,
+            _ => Self::Text,
+        }
+    }
 }
 
-/// Pyro's configuration items, without the prefix `PYRO_`.
-const ITEMS: &[(&str, Known, Kind)] = &[
-    ("HOST", Known::Both, Kind::Text),
-    ("NS_HOST", Known::Both, Kind::Text),
-    ("NS_PORT", Known::Both, Kind::Port),
-    ("NS_BCPORT", Known::Both, Kind::Port),
-    ("NS_BCHOST", Known::Both, Kind::Text),
-    ("NS_AUTOCLEAN", Known::Both, Kind::Seconds),
-    ("NS_LOOKUP_DELAY", Known::Pyro5, Kind::Seconds),
-    ("NATHOST", Known::Both, Kind::Text),
-    ("NATPORT", Known::Both, Kind::Port),
-    ("COMPRESSION", Known::Both, Kind::Boolean),
-    ("SERVERTYPE", Known::Both, Kind::ServerType),
-    ("COMMTIMEOUT", Known::Both, Kind::Seconds),
-    ("POLLTIMEOUT", Known::Both, Kind::Seconds),
-    ("MAX_RETRIES", Known::Both, Kind::Number),
-    ("SOCK_REUSE", Known::Both, Kind::Boolean),
-    ("SOCK_NODELAY", Known::Both, Kind::Boolean),
-    ("DETAILED_TRACEBACK", Known::Both, Kind::Boolean),
-    ("THREADPOOL_SIZE", Known::Both, Kind::Number),
-    ("THREADPOOL_SIZE_MIN", Known::Both, Kind::Number),
-    ("MAX_MESSAGE_SIZE", Known::Both, Kind::Number),
-    ("BROADCAST_ADDRS", Known::Both, Kind::Text),
-    ("PREFER_IP_VERSION", Known::Both, Kind::IpVersion),
-    ("SERIALIZER", Known::Both, Kind::Serializer),
-    ("SERPENT_BYTES_REPR", Known::Pyro5, Kind::Boolean),
-    ("ITER_STREAMING", Known::Both, Kind::Boolean),
-    ("ITER_STREAM_LIFETIME", Known::Both, Kind::Seconds),
-    ("ITER_STREAM_LINGER", Known::Both, Kind::Seconds),
-    ("LOGFILE", Known::Both, Kind::Text),
-    ("LOGLEVEL", Known::Both, Kind::LogLevel),
-    ("LOGWIRE", Known::Both, Kind::Boolean),
-    ("SSL", Known::Both, Kind::Boolean),
-    ("SSL_SERVERCERT", Known::Both, Kind::Text),
-    ("SSL_SERVERKEY", Known::Both, Kind::Text),
-    ("SSL_SERVERKEYPASSWD", Known::Both, Kind::Text),
-    ("SSL_REQUIRECLIENTCERT", Known::Both, Kind::Boolean),
-    ("SSL_CLIENTCERT", Known::Both, Kind::Text),
-    ("SSL_CLIENTKEY", Known::Both, Kind::Text),
-    ("SSL_CLIENTKEYPASSWD", Known::Both, Kind::Text),
-    ("SSL_CACERTS", Known::Both, Kind::Text),
-    ("ONEWAY_THREADED", Known::Pyro4, Kind::Boolean),
-    ("AUTOPROXY", Known::Pyro4, Kind::Boolean),
-    ("PICKLE_PROTOCOL_VERSION", Known::Pyro4, Kind::Number),
-    ("DILL_PROTOCOL_VERSION", Known::Pyro4, Kind::Number),
-    ("FLAME_ENABLED", Known::Pyro4, Kind::Boolean),
-    ("SERIALIZERS_ACCEPTED", Known::Pyro4, Kind::Text),
-    ("METADATA", Known::Pyro4, Kind::Boolean),
-    ("REQUIRE_EXPOSE", Known::Pyro4, Kind::Boolean),
-    ("USE_MSG_WAITALL", Known::Pyro4, Kind::Boolean),
-    ("JSON_MODULE", Known::Pyro4, Kind::Text),
-    // No item, but `pyro4-ns` and `pyro4-nsc` read it.
-    ("HMAC_KEY", Known::Pyro4, Kind::Text),
-];
+/// Returns the variables that a family reads, without the prefix `PYRO_`.
+fn items(family: Family) -> impl Iterator<Item = &'static str> {
+    // No configuration item, but `pyro4-ns` and `pyro4-nsc` read it.
+    let key = (family == Family::Pyro4).then_some("HMAC_KEY");
+    hearth_originals::items(family).chain(key)
+}
 
 const PYRO4_ONLY: &str = "If only Pyro4 programs run in this environment, `nsctl doctor --protocol pyro4` does not complain.";
 
@@ -115,20 +76,16 @@ pub(super) fn findings(variables: &[(String, String)], programs: Programs) -> Ve
         let Some(item) = variable.strip_prefix("PYRO_") else {
             continue;
         };
-        let Some((_, known, kind)) = ITEMS.iter().find(|(name, ..)| *name == item) else {
-            unknown.push(variable.as_str());
-            continue;
-        };
-        if *known == Known::Pyro4 {
-            pyro4_only.push(variable.as_str());
+        let [in_pyro4, in_pyro5] =
+            [Family::Pyro4, Family::Pyro5].map(|family| items(family).any(|it| it == item));
+        match (in_pyro4, in_pyro5) {
+            (false, false) => unknown.push(variable.as_str()),
+            (true, false) => pyro4_only.push(variable.as_str()),
+            (_, true) => {}
         }
-        let is_read = match known {
-            Known::Both => true,
-            Known::Pyro4 => programs.include_pyro4(),
-            Known::Pyro5 => programs.include_pyro5(),
-        };
+        let is_read = in_pyro4 && programs.include_pyro4() || in_pyro5 && programs.include_pyro5();
         if is_read {
-            findings.extend(judge(variable, value, *kind, programs));
+            findings.extend(judge(variable, value, Kind::of(item), programs));
         }
     }
     if !unknown.is_empty() {
@@ -185,7 +142,9 @@ fn of_unknown(unknown: &[&str], programs: Programs) -> Finding {
 fn guess(variable: &str) -> Option<String> {
     let letters = |text: &str| text.replace('_', "").to_uppercase();
     let wanted = letters(variable);
-    let names = ITEMS.iter().map(|(name, ..)| format!("PYRO_{name}"));
+    let names = items(Family::Pyro4)
+        .chain(items(Family::Pyro5))
+        .map(|name| format!("PYRO_{name}"));
     names.into_iter().find(|name| letters(name) == wanted)
 }
 
