@@ -13,8 +13,13 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
+use governor::clock::{Clock, MonotonicClock};
+use governor::middleware::NoOpMiddleware;
+use governor::state::{InMemoryState, NotKeyed};
+use governor::{Quota, RateLimiter};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
@@ -39,13 +44,13 @@ const ROUTE_COUNT_MAX: usize = 1024;
 /// Limits on the replies to all clients together: replies per second, and replies in one burst. A reply is
 /// about five times as long as a request, so the limit keeps forged requests from turning this node into an
 /// amplifier.
-const ALL_RATE: f64 = 2000.0;
-const ALL_BURST: f64 = 4000.0;
+const ALL_RATE: NonZeroU32 = NonZeroU32::new(2000).unwrap();
+const ALL_BURST: NonZeroU32 = NonZeroU32::new(4000).unwrap();
 
 /// Limits on the replies to one address: replies per second, and replies in one burst. A host may start
 /// hundreds of programs at once, and each sends its request to two addresses, three times in a row.
-const ASKER_RATE: f64 = 200.0;
-const ASKER_BURST: f64 = 800.0;
+const ASKER_RATE: NonZeroU32 = NonZeroU32::new(200).unwrap();
+const ASKER_BURST: NonZeroU32 = NonZeroU32::new(800).unwrap();
 
 /// Number of slots that clients are hashed into for [`ASKER_RATE`].
 const ASKER_SLOT_COUNT: usize = 256;
@@ -158,7 +163,7 @@ impl Responder {
             location: location_text(&host, bound.port()),
             reply,
             routes: Routes::default(),
-            throttle: Throttle::new(Instant::now()),
+            throttle: Throttle::new(&MonotonicClock),
             metrics: Metrics::new(),
         })
     }
@@ -272,19 +277,27 @@ impl Routes {
 
 /// Rate limits on replies, for each client and for all of them together.
 #[derive(Debug)]
-struct Throttle {
-    all: Bucket,
+struct Throttle<C: Clock = MonotonicClock> {
+    all: Limiter<C>,
     /// One bucket for each slot. Clients whose hash is the same share a bucket and its limits.
-    askers: Box<[Bucket]>,
+    askers: Box<[Limiter<C>]>,
     /// The last time that the log warned of unanswered requests.
     warned: Option<Instant>,
 }
 
-impl Throttle {
-    fn new(now: Instant) -> Self {
+impl<C: Clock + Clone> Throttle<C> {
+    fn new(clock: &C) -> Self {
+        let limiter = |rate, burst| {
+            RateLimiter::direct_with_clock(
+                Quota::per_second(rate).allow_burst(burst),
+                clock.clone(),
+            )
+        };
         Self {
-            all: Bucket::full(ALL_BURST, now),
-            askers: vec![Bucket::full(ASKER_BURST, now); ASKER_SLOT_COUNT].into(),
+            all: limiter(ALL_RATE, ALL_BURST),
+            askers: (0..ASKER_SLOT_COUNT)
+                .map(|_| limiter(ASKER_RATE, ASKER_BURST))
+                .collect(),
             warned: None,
         }
     }
@@ -300,9 +313,9 @@ impl Throttle {
         };
         let admitted = self
             .askers
-            .get_mut(slot)
-            .is_none_or(|bucket| bucket.take(ASKER_RATE, ASKER_BURST, now))
-            && self.all.take(ALL_RATE, ALL_BURST, now);
+            .get(slot)
+            .is_none_or(|bucket| bucket.check().is_ok())
+            && self.all.check().is_ok();
         let warned_lately = self
             .warned
             .is_some_and(|warned| now.duration_since(warned) < Duration::from_secs(60));
@@ -314,32 +327,7 @@ impl Throttle {
     }
 }
 
-/// A token bucket. `tokens` is the number of tokens at the time `since`, in `0..=burst`.
-#[derive(Debug, Clone)]
-struct Bucket {
-    tokens: f64,
-    since: Instant,
-}
-
-impl Bucket {
-    fn full(burst: f64, now: Instant) -> Self {
-        Self {
-            tokens: burst,
-            since: now,
-        }
-    }
-
-    fn take(&mut self, rate: f64, burst: f64, now: Instant) -> bool {
-        let gained = now.duration_since(self.since).as_secs_f64() * rate;
-        self.tokens = (self.tokens + gained).min(burst);
-        self.since = now;
-        if self.tokens < 1.0 {
-            return false;
-        }
-        self.tokens -= 1.0;
-        true
-    }
-}
+type Limiter<C> = RateLimiter<NotKeyed, InMemoryState, C, NoOpMiddleware<<C as Clock>::Instant>>;
 
 #[cfg(test)]
 mod tests {
@@ -501,25 +489,25 @@ mod tests {
     #[test]
     fn one_asker_cannot_use_up_the_replies_of_others() {
         let now = Instant::now();
-        let mut throttle = Throttle::new(now);
+        let clock = governor::clock::FakeRelativeClock::default();
+        let mut throttle = Throttle::new(&clock);
         let greedy = IpAddr::from([192, 0, 2, 1]);
         let count = (0..10_000).filter(|_| throttle.admits(greedy, now)).count();
-        assert_eq!(count, ASKER_BURST as usize);
+        assert_eq!(count, ASKER_BURST.get() as usize);
         assert!(throttle.admits(IpAddr::from([192, 0, 2, 2]), now));
-        let later = now + Duration::from_secs(1);
-        let count = (0..10_000)
-            .filter(|_| throttle.admits(greedy, later))
-            .count();
-        assert_eq!(count, ASKER_RATE as usize);
+        clock.advance(Duration::from_secs(1));
+        let count = (0..10_000).filter(|_| throttle.admits(greedy, now)).count();
+        assert_eq!(count, ASKER_RATE.get() as usize);
     }
 
     #[test]
     fn all_replies_together_are_bounded() {
         let now = Instant::now();
-        let mut throttle = Throttle::new(now);
+        let clock = governor::clock::FakeRelativeClock::default();
+        let mut throttle = Throttle::new(&clock);
         let count = (0..100_000_u32)
             .filter(|number| throttle.admits(IpAddr::V4(Ipv4Addr::from(*number)), now))
             .count();
-        assert_eq!(count, ALL_BURST as usize);
+        assert_eq!(count, ALL_BURST.get() as usize);
     }
 }
