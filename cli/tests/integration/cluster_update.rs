@@ -115,6 +115,11 @@ fn hosts_are_adopted_added_replaced_and_removed() {
     );
     out.edit(PLAN, "\"c\"", "\"e\"");
     out.edit(PLAN, "\"l\"", "\"m\"");
+    let planned = out.update(&["--dry-run"]).done();
+    assert!(
+        planned.contains("If it has never been started"),
+        "{planned}"
+    );
     assert_eq!(
         out.applied(),
         "next-start next-start start next-start start"

@@ -333,6 +333,9 @@ impl Work<'_> {
                 ));
             }
         }
+        if new.changed().contains(&"initial-cluster") {
+            self.warn("the founders now join a running cluster, and cannot form one. If it has never been started, run `nsctl cluster init` again, into a new directory");
+        }
         if new.changed().contains(&"learner") {
             self.warn(match member.node.is_learner {
                 true => format!("{name} keeps its vote until you remove it, and start it with an empty data directory"),
