@@ -6,6 +6,7 @@ use serde_json::json;
 
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
+use crate::nsctl::records::details;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -32,6 +33,9 @@ impl Get {
         let record = registry.get(&self.name).await?;
         let json = json!(record);
         let has_tags = !record.metadata.is_empty();
+        let details: Vec<_> = details(&record)
+            .map(|(label, text)| (label, Some(text)))
+            .collect();
         let facts = [
             ("name", Some(record.name)),
             ("uri", Some(record.uri)),
@@ -39,14 +43,10 @@ impl Get {
             ("revision", Some(record.revision)),
             ("created", Some(record.created)),
             ("changed at", record.changed_at),
-            ("lease", record.lease),
-            ("health", Some(record.health.to_string())),
-            ("since", record.health_since),
-            ("reason", record.health_reason),
         ];
         let line = |(label, text): (&str, Option<String>)| Some(format!("{label:12}{}", text?));
         Ok(Outcome::Report {
-            lines: facts.into_iter().filter_map(line).collect(),
+            lines: facts.into_iter().chain(details).filter_map(line).collect(),
             json,
             exit_code: 0,
         })

@@ -4,6 +4,7 @@ use hearth_cli::{Change, MemberStatus, NS_PORT, NameHealth, Record};
 
 use super::reporter::Survey;
 use super::visible::python_string;
+use crate::nsctl::records::details;
 
 /// Maximum number of characters of one text in the details.
 pub(super) const DETAIL_LEN_MAX: usize = 20_000;
@@ -32,12 +33,9 @@ pub(super) fn of_name(survey: &Survey, name: &Record, nsctl: &[String]) -> Detai
         facts.push(("changed", format!("revision {}, {time}", name.revision)));
         facts.push(("created", format!("revision {}", name.created)));
     }
-    facts.extend(name.lease.clone().map(|lease| ("lease", lease)));
-    if name.health != NameHealth::Unknown {
-        facts.push(("health", name.health.to_string()));
-        facts.extend(name.health_since.clone().map(|since| ("since", since)));
-        facts.extend(name.health_reason.clone().map(|reason| ("reason", reason)));
-    }
+    facts.extend(
+        details(name).filter(|(label, _)| *label != "health" || name.health != NameHealth::Unknown),
+    );
     Details {
         facts,
         commands: for_name(nsctl, &["lookup", "remove"], &name.name),
