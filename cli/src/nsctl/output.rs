@@ -263,7 +263,10 @@ fn write_table(columns: &[&str], rows: &[Vec<String>], out: &mut impl Write) -> 
     table.load_style(NOTHING);
     table.set_header(columns);
     for row in rows {
-        table.add_row(row.iter().map(|cell| visible(cell)));
+        table.add_row(
+            row.iter()
+                .map(|cell| escaped(cell, hearth_text::is_invisible)),
+        );
     }
     if let Some(column) = table.column_mut(0) {
         column.set_padding((0, 1));
@@ -285,6 +288,10 @@ fn is_obeyed(character: char) -> bool {
 
 /// The text with the characters that a terminal would obey escaped as in Python.
 pub(crate) fn visible(text: &str) -> String {
+    escaped(text, is_obeyed)
+}
+
+fn escaped(text: &str, needs_escape: fn(char) -> bool) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {
         match character {
@@ -294,7 +301,10 @@ pub(crate) fn visible(text: &str) -> String {
             control if control.is_control() => {
                 out.push_str(&format!("\\x{:02x}", u32::from(control)));
             }
-            turn if is_obeyed(turn) => out.push_str(&format!("\\u{:04x}", u32::from(turn))),
+            hidden if needs_escape(hidden) => out.push_str(&match u32::from(hidden) {
+                code @ ..=0xffff => format!("\\u{code:04x}"),
+                code => format!("\\U{code:08x}"),
+            }),
             plain => out.push(plain),
         }
     }
@@ -453,5 +463,13 @@ mod tests {
                 {"name": "aa", "uri": "PYRO:long.object.id@h:2", "metadata": []},
             ])
         );
+    }
+
+    #[test]
+    fn a_table_shows_characters_without_width() {
+        let (name, mut out) = ("la\u{200b}mp\u{e0041}", Vec::new());
+        write_table(&["NAME"], &[vec![name.to_owned()]], &mut out).unwrap();
+        assert_eq!(out, b"NAME\nla\\u200bmp\\U000e0041\n");
+        assert_eq!(visible(name), name, "scripts read the other formats");
     }
 }

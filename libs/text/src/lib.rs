@@ -18,12 +18,14 @@
 
 mod encoding;
 mod file;
+mod invisible;
 mod lines;
 mod secrets;
 mod stream;
 
 pub use encoding::{DecodeError, decode};
 pub use file::{FileError, FileProblem, TextFile};
+pub use invisible::is_invisible;
 pub use lines::{Line, Lines, content_lines};
 // A release had these items here.
 pub use hearth_search::{Search, SearchError, split_uri};

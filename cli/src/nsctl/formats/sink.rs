@@ -105,7 +105,7 @@ impl<'a> Sink<'a> {
         if is_remark(name) {
             self.warn_once(line, "a name that starts like a comment is imported as it is; delete lines that you do not want");
         }
-        if name.contains(|c: char| c.is_control() || "\u{a0}\u{200b}\u{202f}\u{feff}".contains(c)) {
+        if name.contains(|c: char| hearth_text::is_invisible(c) || "\u{a0}\u{202f}".contains(c)) {
             self.warn_once(
                 line,
                 "invisible characters, such as no-break spaces or colour codes, are part of a name",

@@ -21,6 +21,7 @@ use std::time::{Duration, SystemTime};
 use governor::{DefaultDirectRateLimiter, Quota};
 use hearth_raft::Replica;
 use hearth_storage::Tags;
+use hearth_text::is_invisible;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
@@ -291,7 +292,7 @@ impl<'a> Line<'a> {
     }
 }
 
-/// Writes JSON in which the characters of [`is_unseen`] are escapes. Names come from strangers, and operators read this
+/// Writes JSON in which the characters of [`is_invisible`] are escapes. Names come from strangers, and operators read this
 /// log in terminals. For programs, the texts stay the same.
 struct VisibleJson;
 
@@ -301,7 +302,8 @@ impl Formatter for VisibleJson {
         W: ?Sized + Write,
     {
         let mut rest = fragment;
-        while let Some((start, unseen)) = rest.char_indices().find(|&(_, char)| is_unseen(char)) {
+        while let Some((start, unseen)) = rest.char_indices().find(|&(_, char)| is_invisible(char))
+        {
             writer.write_all(&rest.as_bytes()[..start])?;
             for unit in unseen.encode_utf16(&mut [0; 2]) {
                 write!(writer, "\\u{unit:04x}")?;
@@ -310,22 +312,6 @@ impl Formatter for VisibleJson {
         }
         writer.write_all(rest.as_bytes())
     }
-}
-
-/// Returns true for characters that control a terminal, end a line for some programs, change the direction of the text
-/// after them, or have no width.
-fn is_unseen(char: char) -> bool {
-    char.is_control()
-        || matches!(
-            char,
-            '\u{ad}'
-                | '\u{61c}'
-                | '\u{200b}'..='\u{200f}'
-                | '\u{2028}'..='\u{202e}'
-                | '\u{2060}'..='\u{206f}'
-                | '\u{feff}'
-                | '\u{e0000}'..='\u{e0fff}'
-        )
 }
 
 /// Returns a text with at most [`TEXT_LEN_MAX`] bytes. A longer one ends in `…`.

@@ -3,33 +3,11 @@
 //! A terminal obeys control characters, and characters of direction turn the rest of a line around. Both become visible
 //! signs, and so do invisible characters, by which two different names could look the same.
 
-use std::ops::RangeInclusive;
-
+use hearth_text::is_invisible;
 use ratatui::text::Span;
 
 /// Maximum number of combining characters on one letter. More of them would cover the lines above and below.
 const MARK_COUNT_MAX: usize = 4;
-
-/// Characters of direction and invisible characters, without control characters.
-const HIDDEN: [RangeInclusive<u32>; 17] = [
-    0x00ad..=0x00ad,
-    0x034f..=0x034f,
-    0x061c..=0x061c,
-    0x115f..=0x1160,
-    0x17b4..=0x17b5,
-    0x180b..=0x180f,
-    0x200b..=0x200f,
-    0x2028..=0x202e,
-    0x2060..=0x206f,
-    0x3164..=0x3164,
-    0xfe00..=0xfe0f,
-    0xfeff..=0xfeff,
-    0xffa0..=0xffa0,
-    0xfff0..=0xfffb,
-    0x1bca0..=0x1bca3,
-    0x1d173..=0x1d17a,
-    0xe0000..=0xe0fff,
-];
 
 /// Returns the first `char_count_max` characters of `text`, with a sign for each one that is not plain.
 pub(super) fn visible(text: &str, char_count_max: usize) -> String {
@@ -43,10 +21,7 @@ pub(super) fn visible(text: &str, char_count_max: usize) -> String {
         match code {
             0..0x20 => shown.extend(char::from_u32(0x2400 + code)),
             0x7f => shown.push('\u{2421}'),
-            _ if character.is_control()
-                || mark_count > MARK_COUNT_MAX
-                || HIDDEN.iter().any(|range| range.contains(&code)) =>
-            {
+            _ if is_invisible(character) || mark_count > MARK_COUNT_MAX => {
                 shown.push_str(&format!("<U+{code:04X}>"));
                 mark_count = MARK_COUNT_MAX;
             }
