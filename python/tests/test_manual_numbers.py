@@ -145,6 +145,7 @@ def sources():
 def evaluate(name, constants):
     """Returns the value of a constant; durations are in seconds."""
     text = constants[name].replace("Duration::from_secs", "").replace("Duration::from_millis", "0.001 * ")
+    text = text.replace("NonZeroU32::new", "").replace(".unwrap()", "")
     text = re.sub(r"\b[A-Z][A-Z_]+\b", lambda other: str(evaluate(other[0], constants)), text)
     return eval(text.replace(".saturating_mul", " * "), {"__builtins__": {}})
 
