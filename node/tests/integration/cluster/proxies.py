@@ -17,6 +17,7 @@ MEMBER_ITEMS = {
     "last_applied": int, "last_log_index": int, "lag": int, "state_hash": str, "name_count": int,
     "snapshot_index": NUMBER_OR_NONE, "purged_index": NUMBER_OR_NONE, "version": str, "disk_free": int,
     "ready": bool, "alarms": list, "reachable": bool, "error": type(None), "promotes_itself": bool,
+    "enforces": dict,
 }
 
 
