@@ -3,8 +3,8 @@
 
 usage: scripts/measure/compare_builds.py EARLIER_HEARTHD [--rounds N] [--seconds N] [--only LOAD,...]
 
-The loads are lookups, linearizable, registrations and one. The exit code is 1 if this build is more than 3 % slower
-under one of them. A build that is compared with itself shows the error of the method.
+The loads are lookups, linearizable, registrations, one and lone. The exit code is 1 if this build is more than 3 %
+slower under one of them. A build that is compared with itself shows the error of the method.
 
 Needs the optimised binaries (`make build`; CARGO_TARGET_DIR is honoured).
 """
@@ -24,6 +24,7 @@ LOADS = {
     "linearizable": ("linearizable lookups on three nodes", nodes.Hearth, "lookup", 64),
     "registrations": ("registrations on three nodes", nodes.Hearth, "register", 64),
     "one": ("registrations of one client on one node", nodes.Single, "register", 1),
+    "lone": ("registrations of one client on three nodes", nodes.Hearth, "register", 1),
 }
 
 
