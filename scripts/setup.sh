@@ -97,6 +97,8 @@ has_dbm() {
 has_ip() { ip -V; }
 has_nft() { nft --version; }
 has_mkfs() { mkfs.ext4 -V; }
+# For the manual's examples.
+has_curl() { curl --version; }
 # For the programs with injected bugs.
 has_patch() { patch --version; }
 # For the units of deploy.
@@ -145,6 +147,7 @@ look() {
         look_for has_ip iproute2 ip
         look_for has_nft nftables nft
         look_for has_mkfs e2fsprogs mkfs.ext4
+        look_for has_curl curl curl
     fi
     if [ "$what" = full ]; then
         look_for has_patch patch patch
