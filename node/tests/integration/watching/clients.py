@@ -29,7 +29,7 @@ class Node:
         self.port, self.http, self.pid = map(int, text.split(":"))
 
     def proxy(self, family=Pyro4, name="Hearth.Registry", serializer=None):
-        proxy = family.Proxy(f"PYRO:{name}@localhost:{self.port}")
+        proxy = family.Proxy(f"PYRO:{name}@127.0.0.1:{self.port}")
         proxy._pyroTimeout = PATIENCE
         proxy._pyroSerializer = serializer
         if family is Pyro4:
@@ -67,6 +67,8 @@ def begin(call, *args):
         try:
             future.set_result(call(*args))
         except Exception as error:
+            # Shown if the test fails before it asks for the result.
+            print(f"a call has ended: {error!r}", file=sys.stderr)
             future.set_exception(error)
 
     Thread(target=run, daemon=True).start()
