@@ -14,6 +14,7 @@ use hearth_cli::{Listing, NameHealth, Record, Registration, list_repr, set_repr}
 use serde_json::{Value as Json, json};
 
 use crate::nsctl::args::Format;
+use crate::nsctl::formats::fields::FIELDS;
 use crate::nsctl::formats::{lines, sheet};
 use crate::nsctl::outcome::{Outcome, TagStyle};
 use crate::nsctl::records::Records;
@@ -337,15 +338,11 @@ fn print_json(outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "{}", harmless(&document))
 }
 
-/// Adds to an entry its lease, if it has one, and its health, if that is known.
+/// Adds to an entry the fields that apply to it.
 fn with_record(mut entry: Json, record: Option<&Record>) -> Json {
-    if let Some(lease) = record.and_then(|it| it.lease.as_ref()) {
-        entry["lease"] = json!(lease);
-    }
-    if let Some(record) = record.filter(|it| it.health != NameHealth::Unknown) {
-        entry["health"] = json!(record.health);
-        entry["health_since"] = json!(record.health_since);
-        entry["health_reason"] = json!(record.health_reason);
+    let Some(record) = record else { return entry };
+    for field in FIELDS.iter().filter(|field| (field.applies)(record)) {
+        entry[field.key] = json!((field.value)(record));
     }
     entry
 }

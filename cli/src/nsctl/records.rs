@@ -15,19 +15,6 @@ const PAGE_LEN: u32 = 1000;
 /// Records by name.
 pub(crate) type Records = BTreeMap<String, Record>;
 
-/// Returns the labelled fields that a record has beyond its entry and its revisions, for `get` and `top`.
-pub(crate) fn details(record: &Record) -> impl Iterator<Item = (&'static str, String)> {
-    let details = [
-        ("lease", record.lease.clone()),
-        ("health", Some(record.health.to_string())),
-        ("since", record.health_since.clone()),
-        ("reason", record.health_reason.clone()),
-    ];
-    details
-        .into_iter()
-        .filter_map(|(label, text)| Some((label, text?)))
-}
-
 /// Returns true if the server is one of Pyro, or a version of Hearth without the method or condition.
 pub(crate) fn is_unsupported(error: &ClientError) -> bool {
     matches!(

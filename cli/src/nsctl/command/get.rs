@@ -5,8 +5,8 @@ use hearth_cli::{NameServer, Registry};
 use serde_json::json;
 
 use crate::nsctl::failure::Failure;
+use crate::nsctl::formats::fields::details;
 use crate::nsctl::outcome::Outcome;
-use crate::nsctl::records::details;
 
 const EXAMPLES: &str = "\
 Examples:

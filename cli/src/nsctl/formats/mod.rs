@@ -7,6 +7,7 @@ mod csv;
 mod dbm;
 mod document;
 pub(crate) mod entry;
+pub(crate) mod fields;
 pub(crate) mod file;
 mod foreign;
 mod json;

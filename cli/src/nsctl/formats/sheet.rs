@@ -7,8 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufWriter, Write};
 
-use hearth_cli::{Listing, NameHealth, Record};
+use hearth_cli::{Listing, Record};
 
+use super::fields::FIELDS;
 use super::tags::PLACEHOLDERS;
 
 /// Tells Excel that a file is UTF-8.
@@ -18,31 +19,22 @@ const TRUTH_VALUES: &str = "true false wahr falsch vrai faux verdadero vero fals
 const MONTHS: &str = "january february march april may june july august september october november december \
                       märz mrz mai juni juli oktober dezember";
 
-/// Writes entries. Leases and health get columns if `records` has any.
+/// Writes entries. The fields of records get columns if one of them applies to any name.
 pub(crate) fn write(
     listing: &Listing,
     records: &BTreeMap<String, Record>,
     out: &mut impl Write,
 ) -> io::Result<()> {
-    let has_more = records
-        .values()
-        .any(|it| it.lease.is_some() || it.health != NameHealth::Unknown);
-    let mut columns = vec!["name", "uri", "tags"];
-    if has_more {
-        columns.extend(["lease", "health"]);
+    let mut fields: Vec<_> = FIELDS.iter().filter(|field| field.is_in_csv).collect();
+    if !fields.iter().any(|it| records.values().any(it.applies)) {
+        fields.clear();
     }
+    let mut columns = vec!["name", "uri", "tags"];
+    columns.extend(fields.iter().map(|field| field.key));
     let rows = listing.iter().map(|(name, entry)| {
         let mut row = vec![text(name), text(&entry.uri), tags(&entry.metadata)];
-        if has_more {
-            let record = records.get(name);
-            row.push(
-                record
-                    .and_then(|it| it.lease.as_deref())
-                    .map(text)
-                    .unwrap_or_default(),
-            );
-            row.push(record.map(|it| it.health.to_string()).unwrap_or_default());
-        }
+        let values = fields.iter().map(|it| records.get(name).and_then(it.value));
+        row.extend(values.map(|value| value.map(text).unwrap_or_default()));
         row
     });
     write_rows(&columns, rows, out)

@@ -4,7 +4,7 @@ use hearth_cli::{Change, MemberStatus, NS_PORT, NameHealth, Record};
 
 use super::reporter::Survey;
 use super::visible::python_string;
-use crate::nsctl::records::details;
+use crate::nsctl::formats::fields::details;
 
 /// Maximum number of characters of one text in the details.
 pub(super) const DETAIL_LEN_MAX: usize = 20_000;
