@@ -26,6 +26,7 @@ mod access;
 mod error;
 mod limits;
 mod names;
+mod side_file;
 
 use std::convert::Infallible;
 use std::path::Path;

@@ -8,10 +8,9 @@
 //! The file is never synced. If it is missing, damaged or cannot be written, only notes are lost.
 
 use std::collections::HashMap;
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::fs::File;
+use std::io::{self, Read};
 use std::net::IpAddr;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -19,6 +18,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
+
+use crate::service::side_file;
 
 /// Number of notes in a generation. A node keeps the one that it fills, and the one before.
 const GENERATION_COUNT_MAX: usize = 5000;
@@ -129,7 +130,8 @@ impl Notes {
             let _turn = notes.save_turn.lock().await;
             notes.is_save_due.store(false, Ordering::SeqCst);
             let own = Arc::clone(&notes);
-            let writing = tokio::task::spawn_blocking(move || write(&path, &own.text()));
+            let writing =
+                tokio::task::spawn_blocking(move || side_file::replace(&path, &own.text()));
             if let Ok(Err(error)) = writing.await {
                 tracing::debug!(%error, "cannot save the notes about loopback URIs");
             }
@@ -151,14 +153,6 @@ fn lines(text: &str) -> impl Iterator<Item = (u64, IpAddr)> {
         let (key, origin) = line.split_once(' ')?;
         Some((u64::from_str_radix(key, 16).ok()?, origin.parse().ok()?))
     })
-}
-
-fn write(path: &Path, text: &str) -> io::Result<()> {
-    let draft = path.with_extension("draft");
-    let mut options = File::options();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    options.open(&draft)?.write_all(text.as_bytes())?;
-    fs::rename(draft, path)
 }
 
 #[cfg(test)]

@@ -9,9 +9,8 @@
 
 use std::convert::Infallible;
 use std::fmt::Write as _;
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
@@ -20,6 +19,8 @@ use hearth_storage::Revision;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::service::side_file;
 
 /// The shortest time between two samples.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -180,11 +181,7 @@ fn write(path: &Path, title: &str, samples: &[Sample]) -> io::Result<()> {
             _ => writeln!(text, "{index} -"),
         };
     }
-    let draft = path.with_extension("draft");
-    let mut options = File::options();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    options.open(&draft)?.write_all(text.as_bytes())?;
-    fs::rename(draft, path)
+    side_file::replace(path, &text)
 }
 
 /// Returns the samples in a file that begins with the line `title`; `None` if anything about it is wrong.
@@ -240,6 +237,8 @@ pub(crate) fn rfc3339(time: SystemTime) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn at(seconds: u64) -> SystemTime {
