@@ -57,6 +57,7 @@ fn fail_under_load(kind: &str, errno: i32, times: u32, reason: &str) -> Option<V
         std::thread::sleep(Duration::from_millis(2));
     }
     let failed = Instant::now();
+    println!("{:?}", shim.lines());
 
     let (status, _, log) = server.wait();
     // A client that waits for a server without a disk could use another server instead.
