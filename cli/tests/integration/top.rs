@@ -2,12 +2,13 @@
 
 use std::fs::File;
 use std::io::{Read, Write};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use crate::support::node::Node;
 use crate::support::{Finished, Python, RealServer, clean, nsctl, run};
-use hearth_test_support::reserved_port;
+use hearth_test_support::{Process, reserved_port};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
@@ -18,52 +19,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 const SIZE: (usize, usize) = (80, 24);
 
-/// A `hearthd` in memory, which stops when it is dropped.
-struct Node {
-    child: Child,
-    port: String,
-}
-
-impl Node {
-    /// Starts the `hearthd` that was built beside `nsctl`.
-    fn start(port: u16) -> Option<Self> {
-        let program = nsctl().with_file_name("hearthd");
-        if !program.exists() {
-            hearth_test_support::skipped("hearthd has not been built");
-            return None;
-        }
-        let port = port.to_string();
-        let child = clean(Command::new(program))
-            .args(["-n", "127.0.0.1", "-p", &port, "-x"])
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("hearthd starts");
-        let node = Self { child, port };
-        let deadline = Instant::now() + PATIENCE;
-        while node.nsctl(&["ping"]).code != Some(0) {
-            assert!(Instant::now() < deadline, "hearthd does not answer");
-            std::thread::sleep(Duration::from_millis(50));
-        }
-        Some(node)
-    }
-
-    fn nsctl(&self, arguments: &[&str]) -> Finished {
-        let all = [&["-n", "127.0.0.1", "-p", &self.port], arguments].concat();
-        run(&nsctl(), &all, &[], "")
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 /// A terminal that interprets what `nsctl top` writes: cursor positions, and texts.
 struct Terminal {
-    child: Child,
+    child: Process,
     master: File,
     slave: File,
     output: Receiver<Vec<u8>>,
@@ -118,7 +76,7 @@ impl Terminal {
             }
         });
         Self {
-            child,
+            child: Process(child),
             master,
             slave,
             output,
@@ -192,13 +150,6 @@ impl Terminal {
     }
 }
 
-impl Drop for Terminal {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 /// Returns the screen after `written`, line by line.
 fn screen(written: &str) -> String {
     let blank = || vec![vec![' '; SIZE.0]; SIZE.1];
@@ -243,7 +194,7 @@ fn screen(written: &str) -> String {
 #[test]
 fn the_view_survives_the_loss_of_its_node() {
     let port = reserved_port();
-    let Some(node) = Node::start(port) else {
+    let Some(node) = Node::start_on(port, &[]) else {
         return;
     };
     node.nsctl(&["register", "lab.lamp", "PYRO:o@h:1", "--meta", "light"])
@@ -279,7 +230,7 @@ fn the_view_survives_the_loss_of_its_node() {
 
     drop(node);
     terminal.wait_for(&["NO ANSWER", "lab.lamp"]);
-    let Some(node) = Node::start(port) else {
+    let Some(node) = Node::start_on(port, &[]) else {
         return;
     };
     terminal.wait_for(&["healthy", "0 names"]);
@@ -303,8 +254,7 @@ fn the_view_survives_the_loss_of_its_node() {
 
 #[test]
 fn the_view_goes_on_with_the_next_endpoint() {
-    let (Some(first), Some(second)) = (Node::start(reserved_port()), Node::start(reserved_port()))
-    else {
+    let (Some(first), Some(second)) = (Node::start(&[]), Node::start(&[])) else {
         return;
     };
     let [from, to] = [&first, &second].map(|node| format!("127.0.0.1:{}", node.port));
@@ -319,7 +269,7 @@ fn the_view_goes_on_with_the_next_endpoint() {
 
 #[test]
 fn signals_leave_the_terminal_as_it_was() {
-    let Some(node) = Node::start(reserved_port()) else {
+    let Some(node) = Node::start(&[]) else {
         return;
     };
     for signal in [Signal::TERM, Signal::INT, Signal::HUP] {
@@ -332,7 +282,7 @@ fn signals_leave_the_terminal_as_it_was() {
 
 #[test]
 fn the_view_ends_with_its_terminal() {
-    let Some(node) = Node::start(reserved_port()) else {
+    let Some(node) = Node::start(&[]) else {
         return;
     };
     let mut terminal = Terminal::run(&["-n", "127.0.0.1", "-p", &node.port, "top"]);
@@ -353,7 +303,7 @@ fn the_view_ends_with_its_terminal() {
 
 #[test]
 fn scripts_get_text_or_json() {
-    let Some(node) = Node::start(reserved_port()) else {
+    let Some(node) = Node::start(&[]) else {
         return;
     };
     node.nsctl(&["register", "lab.lamp", "PYRO:o@h:1"]).done();
@@ -415,7 +365,7 @@ fn check_searches(nsctl: impl Fn(&[&str]) -> Finished) {
 
 #[test]
 fn a_search_covers_names_hosts_and_tags_in_any_case() {
-    if let Some(node) = Node::start(reserved_port()) {
+    if let Some(node) = Node::start(&[]) {
         check_searches(|arguments| node.nsctl(arguments));
     }
 }
@@ -434,7 +384,7 @@ fn the_names_of_a_pyro_name_server_are_searched_too() {
 
 #[test]
 fn the_names_of_an_earlier_version_are_searched_too() {
-    let (Some(python), Some(node)) = (Python::find(), Node::start(reserved_port())) else {
+    let (Some(python), Some(node)) = (Python::find(), Node::start(&[])) else {
         return;
     };
     let earlier = RealServer::start_script(&python, "without_search.py", &[&node.port]);
@@ -447,7 +397,7 @@ fn the_names_of_an_earlier_version_are_searched_too() {
 
 #[test]
 fn a_search_is_followed_to_the_last_of_many_names() {
-    let Some(node) = Node::start(reserved_port()) else {
+    let Some(node) = Node::start(&[]) else {
         return;
     };
     let line = |number| format!("{{\"name\":\"n{number:05}\",\"uri\":\"PYRO:o@h{number}:1\"}}\n");
@@ -469,7 +419,7 @@ fn a_search_is_followed_to_the_last_of_many_names() {
 
 #[test]
 fn a_shown_command_has_the_credentials_that_were_typed() {
-    let Some(node) = Node::start(reserved_port()) else {
+    let Some(node) = Node::start(&[]) else {
         return;
     };
     node.nsctl(&["register", "it's", "PYRO:o@h:1"]).done();
@@ -486,7 +436,7 @@ fn a_shown_command_has_the_credentials_that_were_typed() {
 
 #[test]
 fn documents_go_on_after_the_node_is_lost() {
-    let Some(node) = Node::start(reserved_port()) else {
+    let Some(node) = Node::start(&[]) else {
         return;
     };
     let arguments = ["-n", "127.0.0.1", "-p", &node.port, "-o", "json"];

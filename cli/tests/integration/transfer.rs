@@ -5,10 +5,10 @@ use std::fs;
 use std::io::Write;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt, symlink};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
 
 use crate::support::fake::{Reaction, healthy, reply, serve};
+use crate::support::node::{Node, at, wait_until};
 use crate::support::{Finished, Python, RealServer, nsctl, run};
 use hearth_cli::{ConnectOptions, NameServer};
 use hearth_test_support::reserved_port;
@@ -288,14 +288,6 @@ fn an_interrupted_import_is_repeated() {
     assert_eq!(on(&server, &["export"], "").done(), registry);
 }
 
-fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !is_true() {
-        assert!(Instant::now() < deadline, "never: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 #[test]
 fn existing_files_and_unusable_places_are_refused() {
     let Some(python) = Python::find() else { return };
@@ -339,47 +331,11 @@ fn the_original_tools_have_no_such_commands() {
     }
 }
 
-/// A node of Hearth. It is killed when it is dropped.
-struct Node(Child);
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-/// Starts the `hearthd` that was built beside `nsctl`.
-fn hearthd(port: &str) -> Option<Node> {
-    hearthd_with(port, &[])
-}
-
-fn hearthd_with(port: &str, options: &[&str]) -> Option<Node> {
-    let program = nsctl().with_file_name("hearthd");
-    if !Path::new(&program).exists() {
-        hearth_test_support::skipped("hearthd has not been built");
-        return None;
-    }
-    let node = Command::new(program)
-        .args(["-n", "127.0.0.1", "-p", port])
-        .args(options)
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .expect("hearthd starts");
-    Some(Node(node))
-}
-
 #[test]
 fn a_lab_moves_to_hearth_and_back() {
     let Some(python) = Python::find() else { return };
-    let port = reserved_port().to_string();
-    let Some(_node) = hearthd(&port) else { return };
-    let at_node = |arguments: &[&str], input: &str| {
-        let all = [&["-n", "127.0.0.1", "-p", &port], arguments].concat();
-        run(&nsctl(), &all, &[], input)
-    };
-    wait_until("hearthd answers", || at_node(&["ping"], "").code == Some(0));
+    let Some(node) = Node::start(&[]) else { return };
+    let at_node = |arguments: &[&str], input: &str| at(&node.address, arguments, input);
     let registry = registry();
     let count = registry.lines().count() as u64;
     let old = RealServer::start(&python, "pyro4-ns");
@@ -409,14 +365,13 @@ impl Bench {
     /// Starts the server. `FOLDER` in an option stands for the directory.
     pub(crate) fn start(options: &[&str]) -> Option<Self> {
         let folder = tempfile::tempdir().expect("a folder");
-        let port = reserved_port().to_string();
         let in_folder = |option: &&str| option.replace("FOLDER", &path(&folder, ""));
         let options: Vec<String> = options.iter().map(in_folder).collect();
         let options: Vec<&str> = options.iter().map(String::as_str).collect();
-        let _node = hearthd_with(&port, &options)?;
+        let _node = Node::spawn(reserved_port(), &options)?;
         let bench = Self {
+            port: _node.port.clone(),
             _node,
-            port,
             folder,
         };
         wait_until("hearthd answers", || {

@@ -14,9 +14,11 @@ pub mod node;
 use std::env;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
+
+use hearth_test_support::Process;
 
 /// The longest time that a real server may take to start, on a machine that compiles at the same
 /// time.
@@ -87,7 +89,7 @@ impl Python {
 
 /// A real name server on a free port of 127.0.0.1 or on a unix socket. It stops when it is dropped.
 pub struct RealServer {
-    child: Child,
+    child: Process,
     /// The URI that it prints.
     pub uri: String,
 }
@@ -138,20 +140,15 @@ impl RealServer {
         let uri = receiver
             .recv_timeout(START_TIME_MAX)
             .expect("the real server prints its URI");
-        Self { child, uri }
+        Self {
+            child: Process(child),
+            uri,
+        }
     }
 
     pub fn port(&self) -> String {
         let (_, port) = self.uri.rsplit_once(':').expect("a port in the URI");
         port.to_owned()
-    }
-}
-
-impl Drop for RealServer {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -1,12 +1,11 @@
 //! A real `hearthd`, and an `nsctl` that runs beside the test.
 
 use std::io::{BufRead, BufReader, Read};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
-use hearth_test_support::reserved_port;
-use rustix::process::{Pid, Signal, kill_process};
+use hearth_test_support::{Process, reserved_port};
 use serde_json::Value as Json;
 
 use super::{Finished, clean, nsctl, run};
@@ -15,49 +14,25 @@ use super::{Finished, clean, nsctl, run};
 const PATIENCE: Duration = Duration::from_secs(60);
 
 #[track_caller]
-pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < deadline, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
-/// A process that is killed when it is dropped.
-pub struct Process(pub Child);
-
-impl Process {
-    pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.0), signal).expect("the process exists");
-    }
-
-    /// Waits for its end and returns its exit code.
-    #[track_caller]
-    pub fn exit_code(&mut self) -> Option<i32> {
-        wait_until("the process exits", || {
-            self.0.try_wait().expect("a status").is_some()
-        });
-        self.0.wait().expect("a status").code()
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+pub fn wait_until(what: &str, condition: impl FnMut() -> bool) {
+    hearth_test_support::wait_until(PATIENCE, what, condition);
 }
 
 /// A `hearthd` on 127.0.0.1.
 pub struct Node {
     pub process: Process,
     pub address: String,
+    pub port: String,
 }
 
 impl Node {
     /// Starts the `hearthd` that was built beside `nsctl`, and waits until it answers.
     pub fn start(options: &[&str]) -> Option<Self> {
-        let node = Self::spawn(reserved_port(), options)?;
+        Self::start_on(reserved_port(), options)
+    }
+
+    pub fn start_on(port: u16, options: &[&str]) -> Option<Self> {
+        let node = Self::spawn(port, options)?;
         node.wait_until_ready();
         Some(node)
     }
@@ -77,6 +52,7 @@ impl Node {
         Some(Self {
             process: Process(child.expect("hearthd starts")),
             address: format!("127.0.0.1:{port}"),
+            port: port.to_string(),
         })
     }
 

@@ -10,6 +10,7 @@ use hearth_jepsen_tests::cluster::{Cluster, RECOVERY_TIMEOUT, options};
 use hearth_jepsen_tests::net::Net;
 use hearth_jepsen_tests::node::Settings;
 use hearth_jepsen_tests::programs::clear_environment;
+use hearth_test_support::Process;
 
 use crate::support::{alone, figure, python, skip_if};
 
@@ -49,7 +50,7 @@ const LEARNER: u64 = 9;
 
 /// A stock client beside the learner, and its output so far.
 struct Program {
-    child: std::process::Child,
+    _child: Process,
     lines: std::sync::mpsc::Receiver<String>,
     wrong: Vec<String>,
     done: u64,
@@ -69,7 +70,7 @@ impl Program {
             }
         });
         Self {
-            child,
+            _child: Process(child),
             lines: receiver,
             wrong: Vec::new(),
             done: 0,
@@ -107,13 +108,6 @@ impl Program {
             tokio::time::sleep(Duration::from_millis(10)).await;
             self.read();
         }
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

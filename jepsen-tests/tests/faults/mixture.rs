@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use hearth_jepsen_tests::artifacts::{Network, RunDir, Valid, Verdict};
@@ -17,6 +17,7 @@ use hearth_jepsen_tests::campaign::{self, Options, verdict};
 use hearth_jepsen_tests::nemesis;
 use hearth_jepsen_tests::net::Net;
 use hearth_jepsen_tests::{programs, workload};
+use hearth_test_support::Process;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::watch;
 
@@ -285,7 +286,7 @@ async fn old_reads_are_seen_and_a_recorded_history_is_judged_the_same() {
 
 /// The running program, with nodes on loopback addresses.
 struct Program {
-    child: Child,
+    child: Process,
     /// The process ids of its nodes.
     nodes: Vec<u32>,
 }
@@ -308,7 +309,10 @@ impl Program {
         std::thread::spawn(move || lines.for_each(drop));
         let nodes = children(child.id());
         assert!(nodes.len() >= 3, "{nodes:?}");
-        Self { child, nodes }
+        Self {
+            child: Process(child),
+            nodes,
+        }
     }
 
     fn wait(&mut self) -> std::process::ExitStatus {
@@ -334,13 +338,6 @@ impl Program {
             );
             std::thread::sleep(Duration::from_millis(20));
         }
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

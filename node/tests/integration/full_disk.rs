@@ -18,7 +18,7 @@ use hearth_wire::Value;
 
 use crate::pyro_files::{KINDS, recorded};
 use crate::support::client::{Client, Entry};
-use crate::support::cluster::{TIMING, founders, item};
+use crate::support::cluster::{TIMING, founders, item, until};
 use crate::support::load::{Load, assert_all_there, entry};
 use crate::support::{PATIENCE, Server, hearthd};
 use hearth_test_support::SmallDisk;
@@ -35,15 +35,6 @@ fn register(client: &mut Client, name: &str) -> Result<(), String> {
             assert_eq!(error.kind(), std::io::ErrorKind::Other, "{name}: {error}");
             Err(error.to_string())
         }
-    }
-}
-
-/// Polls until `is_so` returns true.
-fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
-        std::thread::sleep(Duration::from_millis(10));
     }
 }
 
@@ -86,7 +77,7 @@ fn a_disk_that_fills_up_is_announced_and_left_room_to_recover() {
         // Little room raises the alarm.
         disk.fill(LOW / 2);
         let mut refused = String::new();
-        wait_until("a registration is refused", || {
+        until("a registration is refused", || {
             match register(&mut client, "while.low") {
                 Ok(()) => false,
                 Err(text) => {
@@ -119,13 +110,13 @@ fn a_disk_that_fills_up_is_announced_and_left_room_to_recover() {
 
         // Once there is room again, registrations work without a restart or an operator.
         disk.clear();
-        wait_until("registrations are taken again", || {
+        until("registrations are taken again", || {
             register(&mut client, "after.low").is_ok()
         });
 
         // The disk is full to the last byte. The reserve still lets names be removed.
         disk.fill(0);
-        wait_until("a registration is refused", || {
+        until("a registration is refused", || {
             register(&mut client, "while.full").is_err()
         });
         for index in 10..110 {
@@ -138,7 +129,7 @@ fn a_disk_that_fills_up_is_announced_and_left_room_to_recover() {
         assert_eq!(client.with_tag("all").unwrap(), client.list().unwrap());
 
         disk.clear();
-        wait_until("registrations are taken again", || {
+        until("registrations are taken again", || {
             register(&mut client, "after.full").is_ok()
         });
         let expected = client.list().unwrap();
@@ -169,7 +160,7 @@ fn a_server_starts_on_a_full_disk_if_it_has_its_reserve() {
         client.remove("before.9").unwrap();
         // The space that the old log had set aside is free again, so the disk has to be filled again.
         disk.fill(0);
-        wait_until("a registration is refused", || {
+        until("a registration is refused", || {
             register(&mut client, "while.full").is_err()
         });
         expected = client.list().unwrap();
@@ -180,7 +171,7 @@ fn a_server_starts_on_a_full_disk_if_it_has_its_reserve() {
         let mut starts = 0;
         for _ in 0..5 {
             let mut server = Server::spawn(server_on(disk));
-            wait_until("it runs, or has ended", || {
+            until("it runs, or has ended", || {
                 server.has_ended() || server.has_printed_uri()
             });
             if server.has_ended() {
@@ -200,7 +191,7 @@ fn a_server_starts_on_a_full_disk_if_it_has_its_reserve() {
         let server = start(disk);
         let mut client = Client::connect(server.port()).unwrap();
         assert_eq!(client.list().unwrap(), expected);
-        wait_until("registrations are taken again", || {
+        until("registrations are taken again", || {
             register(&mut client, "after.full").is_ok()
         });
         server.stop();
@@ -214,11 +205,11 @@ fn the_alarm_is_logged_when_it_comes_and_when_it_goes() {
         let mut client = Client::connect(server.port()).unwrap();
         for round in 0..2 {
             disk.fill(LOW / 2);
-            wait_until("a registration is refused", || {
+            until("a registration is refused", || {
                 register(&mut client, "probe").is_err()
             });
             disk.clear();
-            wait_until("registrations are taken again", || {
+            until("registrations are taken again", || {
                 register(&mut client, &format!("round.{round}")).is_ok()
             });
         }
@@ -245,11 +236,11 @@ fn nothing_acknowledged_is_lost_while_a_disk_fills_under_load() {
                 disk.fill(disk.free().saturating_sub(2 << 20).max(LOW / 2));
                 std::thread::sleep(Duration::from_millis(20));
             }
-            wait_until("a registration is refused", || {
+            until("a registration is refused", || {
                 register(&mut client, "probe").is_err()
             });
             disk.clear();
-            wait_until("registrations are taken again", || {
+            until("registrations are taken again", || {
                 register(&mut client, &format!("round.{round}")).is_ok()
             });
         }
@@ -271,7 +262,7 @@ fn a_disk_that_is_taken_away_at_once_loses_nothing_acknowledged() {
         for round in ["r0", "r1", "r2", "r3"] {
             let mut server = start(disk);
             let load = Load::start(server.port(), round);
-            wait_until("the load has begun", || load.acknowledged_count() > 100);
+            until("the load has begun", || load.acknowledged_count() > 100);
             // The test keeps filling, so that space which the server frees is taken at once.
             let until = Instant::now() + Duration::from_millis(600);
             while Instant::now() < until {
@@ -314,7 +305,7 @@ fn a_full_disk_under_a_sqlite_file_ends_no_lookup() {
         assert!(refused.contains("free some space"), "{refused}");
         assert_eq!(client.lookup("before").unwrap(), entry("before").uri);
         disk.clear();
-        wait_until("registrations are accepted again", || {
+        until("registrations are accepted again", || {
             register(&mut client, "after").is_ok()
         });
         server.kill();
@@ -354,14 +345,14 @@ fn a_removal_that_has_no_room_in_a_file_is_refused_and_the_server_goes_on() {
             assert!(refused.contains(part), "{name}: {refused}");
         }
         assert_eq!(client.lookup(&long(0)).unwrap(), plain.uri);
-        wait_until("the alarm is raised", || {
+        until("the alarm is raised", || {
             server.log_so_far().contains("free some space")
         });
         // A journal has room for one name. A copy of the file has none.
         let has_journal = option == "sql" || name == "python313.dbm";
         assert_eq!(client.remove(&long(0)).is_ok(), has_journal, "{name}");
         disk.clear();
-        wait_until("the removal is accepted", || {
+        until("the removal is accepted", || {
             remove_all(&mut client).is_ok()
         });
         client.lookup(&long(1)).unwrap_err();
@@ -423,18 +414,18 @@ fn a_follower_with_a_full_disk_says_why_it_cannot_answer_and_is_not_ready() {
         .map(|node| Client::connect(node.port()).unwrap());
     // A leader hands over when its disk is low.
     disk.fill(LOW / 2);
-    wait_until("another node leads", || {
+    until("another node leads", || {
         let status = other.call_object("Hearth.Cluster", "status", vec![], vec![]);
         matches!(item(&status.unwrap(), "leader"), Value::Int(1 | 2))
     });
-    wait_until("the reserve is used up", || {
+    until("the reserve is used up", || {
         disk.fill(0);
         nodes[2].log_so_far().contains("is full")
     });
-    wait_until("the others take a write", || {
+    until("the others take a write", || {
         register(&mut other, "meanwhile").is_ok()
     });
-    wait_until("the node is not ready because of its disk", || {
+    until("the node is not ready because of its disk", || {
         let answer = readiness(&http);
         answer.starts_with("HTTP/1.1 503") && answer.contains("the disk of this node is full")
     });
@@ -448,8 +439,8 @@ fn a_follower_with_a_full_disk_says_why_it_cannot_answer_and_is_not_ready() {
         assert!(refused.contains(part), "{part:?} in {refused}");
     }
     disk.clear();
-    wait_until("it answers again", || full.lookup("meanwhile").is_ok());
-    wait_until("it is ready again", || {
+    until("it answers again", || full.lookup("meanwhile").is_ok());
+    until("it is ready again", || {
         readiness(&http).starts_with("HTTP/1.1 200")
     });
 }

@@ -29,12 +29,11 @@ fn the_page_works_in_a_browser() {
             "{reason}; scripts/setup.sh full installs what is missing"
         ));
     }
-    let hearthd = Path::new(env!("CARGO_BIN_EXE_hearthd"));
     let output = Command::new(&python)
         .args(["-B", "-m", "pytest", "-p", "no:cacheprovider"])
         .args(["--color=no", "--durations=5", "-rs"])
         .current_dir(&folder)
-        .env("HEARTH_BIN_DIR", hearthd.parent().unwrap())
+        .envs(crate::support::python_package())
         .output()
         .unwrap();
     let text = String::from_utf8_lossy(&output.stdout);

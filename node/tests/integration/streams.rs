@@ -9,19 +9,19 @@ use std::io::{PipeWriter, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::support::client::{Client, Entry};
 use crate::support::cluster::{founders, until};
 use crate::support::{PATIENCE, Server, hearthd, hearthd_by};
-use hearth_test_support::{reserved_addrs, reserved_port};
-use rustix::process::{Pid, Signal, kill_process};
+use hearth_test_support::{Process, reserved_addrs, reserved_port};
+use rustix::process::Signal;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
 /// A server whose streams a test holds.
 struct Unwatched {
-    child: Child,
+    child: Process,
     port: u16,
 }
 
@@ -41,7 +41,10 @@ impl Unwatched {
             .stderr(stderr)
             .spawn()
             .unwrap();
-        Self { child, port }
+        Self {
+            child: Process(child),
+            port,
+        }
     }
 
     fn wait_until_it_serves(&self) {
@@ -53,8 +56,7 @@ impl Unwatched {
     }
 
     fn stop(mut self) -> ExitStatus {
-        let id = i32::try_from(self.child.id()).unwrap();
-        kill_process(Pid::from_raw(id).unwrap(), Signal::TERM).unwrap();
+        self.child.signal(Signal::TERM);
         let deadline = Instant::now() + PATIENCE;
         loop {
             if let Some(status) = self.child.try_wait().unwrap() {
@@ -63,13 +65,6 @@ impl Unwatched {
             assert!(Instant::now() < deadline, "SIGTERM does not end it");
             std::thread::sleep(Duration::from_millis(5));
         }
-    }
-}
-
-impl Drop for Unwatched {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -1,6 +1,6 @@
 """Takes pictures of the page: three nodes with 287 names, of which 15 are dead. 1366-light.png is the manual's.
 
-usage: HEARTH_BIN_DIR=target/release ~/.cache/hearth/venv/bin/python node/tests/page/screenshot.py DIR
+usage: PYTHONPATH=python HEARTH_BIN_DIR=target/release ~/.cache/hearth/venv/bin/python node/tests/page/screenshot.py DIR
 """
 
 import itertools

@@ -3,14 +3,14 @@
 import json
 import os
 import socket
-import subprocess
 import sys
 import time
 import urllib.error
 import urllib.parse
 import urllib.request
 
-HEARTHD = os.path.join(os.environ.get("HEARTH_BIN_DIR", ""), "hearthd")
+import hearth
+
 # The longest time in seconds that a node may take to start, on a busy machine.
 START_SECONDS_MAX = 30
 
@@ -26,27 +26,16 @@ def reserved_port():
         return port
 
 
-class Node:
+class Node(hearth.Server):
     """A process of hearthd. It can be killed and started again on the same ports."""
 
-    def __init__(self, folder, name, arguments=(), token=None):
+    def __init__(self, arguments=(), token=None):
         self.token = token
         port, http = reserved_port(), reserved_port()
         self.url = "http://127.0.0.1:%d/" % http
-        self.log = os.path.join(folder, name + ".log")
-        self.command = [HEARTHD, "-n", "127.0.0.1", "-p", str(port), "-x", "--http", "127.0.0.1:%d" % http, *arguments]
-        self.process = None
-        self.start()
-
-    def start(self):
-        prefixes = ("PYRO", "HEARTH_", "NSCTL_")
-        environment = {name: value for name, value in os.environ.items() if not name.startswith(prefixes)}
-        with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(self.command, stdout=subprocess.DEVNULL, stderr=log, env=environment)
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
+        self.pyro_port = str(port)
+        super().__init__(["-n", "127.0.0.1", "-p", str(port), "-x", "--http", "127.0.0.1:%d" % http, *arguments], {})
+        self.launch()
 
     def wait_ready(self):
         """Waits until the node answers lookups."""
@@ -55,9 +44,9 @@ class Node:
             try:
                 return self.request("GET", "names?limit=1")
             except (OSError, urllib.error.URLError) as error:
-                if self.process.poll() is not None or time.monotonic() > deadline:
-                    with open(self.log, errors="replace") as log:
-                        raise AssertionError("%s: %s\n%s" % (self.url, error, log.read()[-2000:])) from error
+                if not self.is_running:
+                    raise self.failure() from error
+                assert time.monotonic() < deadline, self.url
             time.sleep(0.05)
 
     def request(self, method, path, body=None):
@@ -79,7 +68,7 @@ class Node:
 def start_cluster(folder, count=3, arguments=()):
     peers = ["127.0.0.1:%d" % reserved_port() for _ in range(count)]
     founders = ",".join("%d=%s" % (index + 1, peer) for index, peer in enumerate(peers))
-    nodes = [Node(folder, "node%d" % (index + 1), [
+    nodes = [Node([
         "--node-id", str(index + 1), "--peer-addr", peer, "--initial-cluster", founders, *arguments,
         "-s", "rocksdb:" + os.path.join(folder, "node%d" % (index + 1))]) for index, peer in enumerate(peers)]
     for node in nodes:

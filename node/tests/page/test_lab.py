@@ -10,7 +10,9 @@ import pytest
 import servers
 from playwright.sync_api import expect
 
-PROGRAMS = os.path.abspath(os.path.dirname(servers.HEARTHD))
+import hearth
+
+PROGRAMS = os.path.dirname(hearth.program("nsctl"))
 
 
 @pytest.fixture
@@ -24,7 +26,7 @@ def nodes():
 
 @pytest.fixture
 def node(nodes, tmp_path):
-    nodes.append(servers.Node(str(tmp_path), "node", ["-s", f"rocksdb:{tmp_path}/data"]))
+    nodes.append(servers.Node(["-s", f"rocksdb:{tmp_path}/data"]))
     nodes[0].wait_ready()
     lab.register(nodes[0])
     return nodes[0]
@@ -82,9 +84,8 @@ def test_the_search_covers_hosts_and_tags_and_follows_changes(node, visit):
 
 def test_changes_and_ages_are_there_after_a_restart(node, visit):
     node.remove("logbook")
-    node.process.terminate()
-    node.process.wait()
-    node.start()
+    node.stop()
+    node.launch()
     node.wait_ready()
     page = visit.open(node.url)
     expect(page.locator("#recent li time")).to_have_count(25)
@@ -96,7 +97,7 @@ def test_changes_and_ages_are_there_after_a_restart(node, visit):
 
 
 def test_the_details_of_any_name_work_in_python_and_in_a_shell(node, visit):
-    port = node.command[node.command.index("-p") + 1]
+    port = node.pyro_port
     for name, has_uri in [("it's\"\\$HOME", True), ("-ü\U000e0001", True), ("a@b", False), ("a b\n", False)]:
         node.register(name, "PYRO:it@h:1")
         page = visit.open(node.url + "#name=" + quote(name, safe=""))
@@ -110,7 +111,7 @@ def test_the_details_of_any_name_work_in_python_and_in_a_shell(node, visit):
 
 def test_a_dead_node_is_removed_by_the_shown_command_with_tls_and_a_key(nodes, visit, tmp_path, monkeypatch):
     # Paths are relative to a directory that the user's shell is not in.
-    monkeypatch.setattr(servers, "HEARTHD", os.path.join(PROGRAMS, "hearthd"))
+    monkeypatch.setenv("HEARTH_BIN_DIR", PROGRAMS)
     monkeypatch.chdir(tmp_path)
     paste(f"cd '{tmp_path}' && nsctl certs init --dir 'my certs' && nsctl certs node 127.0.0.1 --dir 'my certs'")
     rules = '[[rule]]\nwho = "anyone"\nmay = "read"\n[[rule]]\nwho = "cluster-key"\nmay = "admin"\n'
@@ -120,11 +121,11 @@ def test_a_dead_node_is_removed_by_the_shown_command_with_tls_and_a_key(nodes, v
     peers = [f"127.0.0.1:{servers.reserved_port()}" for _ in range(3)]
     founders = ",".join(f"{number}={peer}" for number, peer in enumerate(peers, 1))
     for number, peer in enumerate(peers, 1):
-        nodes.append(servers.Node(".", f"node{number}", [
+        nodes.append(servers.Node([
             "--node-id", str(number), "--peer-addr", peer, "--initial-cluster", founders, "-s", f"rocksdb:node{number}",
             "--cluster-key-file", "key", "--access", "rules",
             "--tls-cert", "my certs/127.0.0.1.pem", "--tls-key", "my certs/127.0.0.1-key.pem"]))
-    nsctl = f"nsctl -n 127.0.0.1 -p {nodes[0].command[4]} --tls-ca '{tmp_path}/my certs/ca.pem'"
+    nsctl = f"nsctl -n 127.0.0.1 -p {nodes[0].pyro_port} --tls-ca '{tmp_path}/my certs/ca.pem'"
     paste(f"until {nsctl} cluster health; do sleep 0.2; done")
     nodes[2].kill()
     page = visit.open(nodes[0].url.replace("http:", "https:"), ignore_https_errors=True)

@@ -19,10 +19,10 @@ def register_at(node, name, port):
 
 
 @pytest.fixture(scope="module")
-def checked(tmp_path_factory):
+def checked():
     """A node with health checks, 29 dead names, a live one, and one without an address."""
     options = ["--health-check", "tcp", "--health-interval", "1"]
-    node = servers.Node(str(tmp_path_factory.mktemp("node")), "node", options)
+    node = servers.Node(options)
     try:
         with socket.create_server(("127.0.0.1", 0), backlog=1000) as daemon:
             node.wait_ready()
@@ -36,8 +36,8 @@ def checked(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def plain(tmp_path_factory):
-    node = servers.Node(str(tmp_path_factory.mktemp("node")), "node", ["--http-trusted-proxy", "127.0.0.1"])
+def plain():
+    node = servers.Node(["--http-trusted-proxy", "127.0.0.1"])
     try:
         node.wait_ready()
         yield node

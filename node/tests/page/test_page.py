@@ -25,9 +25,9 @@ HOSTILE = {
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory):
+def node():
     """One node with 300 sensors, 3 lamps and the hostile names."""
-    started = servers.Node(str(tmp_path_factory.mktemp("node")), "node")
+    started = servers.Node()
     try:
         started.wait_ready()
         for number in range(300):
@@ -240,7 +240,7 @@ def test_a_phone_needs_no_scrolling_sideways(visit, node):
 
 def test_a_lost_server_leaves_the_names_and_comes_back(visit, tmp_path):
     visit.expected = ["net::ERR_"]
-    node = servers.Node(str(tmp_path), "node", ["-s", "rocksdb:" + str(tmp_path / "data")])
+    node = servers.Node(["-s", "rocksdb:" + str(tmp_path / "data")])
     try:
         node.wait_ready()
         node.register("lamp")
@@ -252,7 +252,7 @@ def test_a_lost_server_leaves_the_names_and_comes_back(visit, tmp_path):
         page.get_by_role("button", name="Try now").click()
         expect(page.locator("#banner-next")).to_contain_text("Next try in")
         expect(names(page)).to_have_text(["lamp"])
-        node.start()
+        node.launch()
         node.wait_ready()
         node.register("lamp.2")
         expect(page.locator("#banner")).to_be_hidden()
@@ -271,7 +271,7 @@ def test_the_page_asks_for_the_token_and_works_with_it(visit, tmp_path: Path, pr
     rules.touch(0o600)
     rules.write_text('[[rule]]\nwho = "key"\nmay = ["read", "write"]\n')
     options = ["-k", "secret"] if protection == "key" else ["--access", str(rules)]
-    node = servers.Node(str(tmp_path), "node", [*options, "--http-token-file", str(file)], token)
+    node = servers.Node([*options, "--http-token-file", str(file)], token)
     try:
         node.wait_ready()
         node.register("lamp")
@@ -301,7 +301,7 @@ def test_the_page_asks_for_the_token_and_works_with_it(visit, tmp_path: Path, pr
         expect(page.locator("#live")).to_have_text("live")
         node.kill()
         file.write_text("another token of this server\n")
-        node.start()
+        node.launch()
         expect(field).to_be_visible(timeout=40_000)
         assert not [url for url in [*visit.urls, page.url] if "0123456789abcdef" in url]
     finally:
@@ -330,7 +330,7 @@ def test_a_node_dies_and_comes_back_and_a_lost_majority_comes_first(visit, tmp_p
         expect(page.locator("#banner")).to_contain_text("Start node 2 (127.0.0.1) and node 3 (127.0.0.1)")
         expect(page.locator("#banner")).to_contain_text("its own copy, and may be old")
         for node in cluster[1:]:
-            node.start()
+            node.launch()
         expect(page.locator("#node-3")).to_contain_text("✓ ready")
         expect(page.locator("#banner")).to_be_hidden()
     finally:

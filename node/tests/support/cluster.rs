@@ -155,10 +155,7 @@ pub fn item<'a>(value: &'a Value, key: &str) -> &'a Value {
 }
 
 /// Waits until `condition` returns true.
-pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < deadline, "not in time: {what}");
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
+#[track_caller]
+pub fn until(what: &str, condition: impl FnMut() -> bool) {
+    hearth_test_support::wait_until(PATIENCE, what, condition);
 }

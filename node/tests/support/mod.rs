@@ -11,13 +11,14 @@ pub mod load;
 pub mod original;
 
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use hearth_test_support::Process;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 
 /// The longest time that a step may take on a loaded host before a test fails as hung.
 pub const PATIENCE: Duration = Duration::from_secs(30);
@@ -65,9 +66,23 @@ pub fn python() -> Option<String> {
     Some(python)
 }
 
+/// Returns the variables with which a Python script can start `hearthd` as a `hearth.Server`.
+pub fn python_package() -> [(&'static str, &'static str); 3] {
+    let (programs, _) = env!("CARGO_BIN_EXE_hearthd").rsplit_once('/').unwrap();
+    [
+        (
+            "PYTHONPATH",
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../python"),
+        ),
+        ("HEARTH_BIN_DIR", programs),
+        // Python would leave its compiled modules among the sources.
+        ("PYTHONDONTWRITEBYTECODE", "1"),
+    ]
+}
+
 /// A running `hearthd`. Dropping it kills the process.
 pub struct Server {
-    child: Child,
+    child: Process,
     lines: Receiver<String>,
     stderr: Option<JoinHandle<()>>,
     log: Arc<Mutex<String>>,
@@ -120,7 +135,7 @@ impl Server {
             }
         });
         Self {
-            child,
+            child: Process(child),
             lines,
             stderr: Some(stderr),
             log,
@@ -182,8 +197,7 @@ impl Server {
     }
 
     pub fn signal(&self, signal: Signal) {
-        let id = i32::try_from(self.child.id()).expect("process ids fit");
-        kill_process(Pid::from_raw(id).expect("not zero"), signal).expect("the child is ours");
+        self.child.signal(signal);
     }
 
     /// Stops the process with SIGSTOP, and waits until all of its threads stand still.
@@ -209,8 +223,9 @@ impl Server {
             }
             assert!(
                 Instant::now() < deadline,
-                "does not end: {:?}",
-                self.printed
+                "does not end: {:?}\n{}",
+                self.printed,
+                self.log_so_far()
             );
             std::thread::sleep(Duration::from_millis(2));
         };
@@ -244,13 +259,6 @@ impl Server {
             reader.join().expect("the reader does not panic");
         }
         self.log_so_far()
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -2,10 +2,10 @@
 
 #![allow(clippy::unwrap_used)]
 
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use hearth_test_support::reserved_port;
+use hearth_test_support::{Process, reserved_port};
 use hearth_wire::Family;
 
 use super::PATIENCE;
@@ -16,7 +16,7 @@ pub const FAMILIES: [Family; 2] = [Family::Pyro4, Family::Pyro5];
 
 /// A running name server of Pyro. Dropping it kills the process.
 pub struct Original {
-    child: Child,
+    child: Process,
     family: Family,
     port: u16,
 }
@@ -60,7 +60,7 @@ impl Original {
         let (mut command, port) = command(python, family, storage);
         let child = command.stdout(Stdio::null()).spawn().unwrap();
         let mut original = Self {
-            child,
+            child: Process(child),
             family,
             port,
         };
@@ -76,12 +76,5 @@ impl Original {
     /// Connects to the server.
     pub fn client(&self) -> Client {
         Client::connect_as(self.family, self.port).unwrap()
-    }
-}
-
-impl Drop for Original {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

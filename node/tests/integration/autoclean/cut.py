@@ -1,20 +1,17 @@
 """Autoclean while the network between the nodes and the Pyro programs is cut.
 
-usage: cut.py HEARTHD
-
 The three nodes are on this machine, so that the leader keeps its majority. The programs are on another machine.
 """
 
 import os
-import subprocess
 import sys
 import tempfile
 import time
 
+import hearth
 import Pyro5.api
 from machines import ENVIRONMENT, answers, inside, until
 
-HEARTHD = sys.argv[1]
 PROGRAMS = 5
 # A program, of which only the socket matters.
 LISTEN = """
@@ -38,11 +35,11 @@ environment = dict(ENVIRONMENT, HEARTH_AUTOCLEAN="3", PYRO_COMMTIMEOUT="2", HEAR
 nodes = []
 for number in (1, 2, 3):
     storage = "rocksdb:" + os.path.join(folder.name, str(number))
-    command = [HEARTHD, "-p", str(9100 + number), "-s", storage, "--node-id", str(number), "--initial-cluster", founders]
-    nodes.append(subprocess.Popen(command, stdout=subprocess.PIPE, env=environment))
+    options = ["-p", str(9100 + number), "-s", storage, "--node-id", str(number), "--initial-cluster", founders]
+    nodes.append(hearth.Server(options, environment))
+    nodes[-1].launch()
 for node in nodes:
-    while not node.stdout.readline().startswith(b"URI ="):
-        assert node.poll() is None, "a node has ended"
+    node.wait_until_ready()
 
 
 def call(thing, method, *arguments, **keywords):
@@ -87,7 +84,5 @@ killed = time.monotonic()
 until("the dead one goes", lambda: names() == ALL[1:])
 print("the dead one went after %.0f seconds" % (time.monotonic() - killed))
 for node in nodes:
-    node.terminate()
-for node in nodes:
-    node.wait()
+    node.stop()
 print("all is well")

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::client::{Client, Entry};
 use crate::support::cluster::Cluster;
-use crate::support::{hearthd, python};
+use crate::support::python;
 use hearth_test_support::skipped;
 use hearth_wire::Value;
 
@@ -151,9 +151,7 @@ fn run_on_two_machines(script: &str) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/autoclean");
     let output = unshared(&python)
         .arg(folder.join(script))
-        .arg(hearthd(&[]).get_program())
-        // Python would leave its compiled modules in the source folder.
-        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .envs(crate::support::python_package())
         .output()
         .unwrap();
     let text = String::from_utf8_lossy(&output.stdout);

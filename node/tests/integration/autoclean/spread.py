@@ -1,18 +1,14 @@
 """Autoclean in a cluster on two machines, with a program that is registered at localhost.
 
-usage: spread.py HEARTHD
-
 The leader is on this machine. The program is on the other one, where `localhost` means another place than here.
 """
 
-import subprocess
-import sys
 import tempfile
 
+import hearth
 import Pyro5.api
 from machines import ENVIRONMENT, inside, until
 
-HEARTHD = sys.argv[1]
 LOCAL = "program.local"
 GONE = "program.gone"
 
@@ -28,17 +24,15 @@ def names():
 
 
 folder = tempfile.TemporaryDirectory()
-leader = subprocess.Popen(
-    [HEARTHD, "-n", "10.66.0.1", "-p", "9101", "-s", "rocksdb:" + folder.name, "--node-id", "1", "--insecure-peers"]
+leader = hearth.Server(
+    ["-n", "10.66.0.1", "-p", "9101", "-s", "rocksdb:" + folder.name, "--node-id", "1", "--insecure-peers"]
     + ["--initial-cluster", "1=10.66.0.1:9201"],
-    stdout=subprocess.PIPE,
-    env=dict(ENVIRONMENT, HEARTH_AUTOCLEAN="3", PYRO_COMMTIMEOUT="2"),
+    dict(ENVIRONMENT, HEARTH_AUTOCLEAN="3", PYRO_COMMTIMEOUT="2"),
 )
-while not leader.stdout.readline().startswith(b"URI ="):
-    assert leader.poll() is None, "the leader has ended"
+leader.start()
 inside(
     "%s -n 10.66.0.2 -p 9102 --join 10.66.0.1:9201 --learner --peer-addr 10.66.0.2:9202 --insecure-peers >/dev/null &"
-    % HEARTHD
+    % hearth.program("hearthd")
 )
 until("the other machine has a member", lambda: len(call("Hearth.Cluster", "members")) == 2)
 call("Pyro.NameServer", "register", LOCAL, "PYRO:o@localhost:5000")
@@ -46,6 +40,5 @@ call("Pyro.NameServer", "register", GONE, "PYRO:o@10.66.0.2:5000")
 # Nothing listens at either address as seen from here, but only the second one proves something.
 until("the name of the other machine goes", lambda: GONE not in names())
 assert names() == [LOCAL], names()
-leader.terminate()
-leader.wait()
+leader.stop()
 print("all is well")

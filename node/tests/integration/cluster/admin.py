@@ -1,25 +1,25 @@
 """The right to change a cluster: real Pyro clients without its key, with its key, and on the node's own host.
 
-usage: admin.py HEARTHD GUIDE
+usage: admin.py GUIDE
 
 Requires 10.66.0.1 as an address of this host: to the node, callers that use it are on another host.
 """
 
 import contextlib
 import io
+import logging
 import os
 import re
-import signal
-import subprocess
 import sys
 import tempfile
 
+import hearth
 import Pyro4
 import Pyro4.errors
 import Pyro5.api
 import Pyro5.errors
 
-HEARTHD, GUIDE = sys.argv[1:3]
+GUIDE = sys.argv[1]
 HERE, THERE = "127.0.0.1:9090", "10.66.0.1:9090"
 CHANGES = [("add", ()), ("add", (2 ** 53,)), ("promote", (2,)), ("remove", (1,)), ("remove", (2,)),
            ("transfer_leader", ()), ("transfer_leader", (1,)),
@@ -39,27 +39,15 @@ OTHER = write_key("other", "another key, of another cluster\n")
 SECOND = write_key("second", "  the second key of the test \n")
 
 
-class Node:
-    """A cluster of one node that serves both addresses."""
-
-    def __init__(self, *options, **environment):
-        command = [HEARTHD, "-n", "0.0.0.0", "-x", "--log-level", "warn"] + list(options)
-        environment = dict(os.environ, **environment)
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=environment)
-        for line in self.process.stdout:
-            if line.startswith(b"URI ="):
-                return
-        sys.exit(self.process.stderr.read().decode())
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, kind, *_):
-        self.process.send_signal(signal.SIGTERM)
-        _, log = self.process.communicate(timeout=60)
-        self.log = log.decode()
-        if kind is not None:
-            print(self.log)
+@contextlib.contextmanager
+def node(*options, **environment):
+    """Runs a cluster of one node that serves both addresses, and yields its log."""
+    log = io.StringIO()
+    logging.basicConfig(handlers=[logging.StreamHandler(log), logging.StreamHandler()], force=True)
+    server = hearth.Server(["-n", "0.0.0.0", "-x", "--log-level", "warn", *options], environment)
+    server.start()
+    yield log
+    server.stop()
 
 
 def raised(call, *args):
@@ -99,7 +87,7 @@ def proxies(address):
 
 CLUSTER = ["--initial-cluster", "1=10.66.0.1:9092", "--node-id", "1", "-s", "rocksdb:" + os.path.join(folder, "data")]
 next_id = 2
-with Node(*CLUSTER, "--cluster-key-file", KEYS) as node:
+with node(*CLUSTER, "--cluster-key-file", KEYS) as log:
     for stranger in proxies(THERE):
         with stranger:
             stranger._pyroBind()
@@ -137,12 +125,12 @@ with Node(*CLUSTER, "--cluster-key-file", KEYS) as node:
             next_id += 1
     with Pyro5.api.Proxy("PYRO:Hearth.Cluster@" + THERE) as stranger:
         assert is_denied(raised(stranger.add)), "what others have proved is theirs"
-for part in ['call="add(9007199254740992)"', 'call="remove(2)"', 'call="authorize"', "right=cluster-key",
+for part in ["call=add(9007199254740992)", "call=remove(2)", "call=authorize", "right=cluster-key",
              "right=loopback", "peer=10.66.0.1:"]:
-    assert part in node.log, (part, node.log)
+    assert part in log.getvalue(), part
 
 # Without a cluster key no proof is possible.
-with Node(*CLUSTER, "--insecure-peers") as node:
+with node(*CLUSTER, "--insecure-peers"):
     with Pyro5.api.Proxy("PYRO:Hearth.Cluster@" + THERE) as stranger:
         error = raised(stranger.challenge)
         assert is_denied(error) and "no cluster key" in str(error), error
@@ -151,11 +139,11 @@ with Node(*CLUSTER, "--insecure-peers") as node:
         assert neighbour.add() == next_id
 
 # With an HMAC key, the key signs every call.
-with Node(*CLUSTER, "--insecure-peers", PYRO_HMAC_KEY="signed") as node:
+with node(*CLUSTER, "--insecure-peers", PYRO_HMAC_KEY="signed") as log:
     with Pyro4.Proxy("PYRO:Hearth.Cluster@" + THERE) as holder:
         holder._pyroHmacKey = b"signed"
         assert holder.add() == next_id + 1
     with Pyro4.Proxy("PYRO:Hearth.Cluster@" + THERE) as stranger:
         assert "hmac" in str(raised(lambda: stranger.add()))
-assert "right=key" in node.log, node.log
+assert "right=key" in log.getvalue()
 print("all is well")

@@ -99,7 +99,7 @@ fn strangers_change_no_cluster_and_those_who_prove_its_key_do() {
         .arg("sh")
         .arg(python)
         .arg(root.join("tests/integration/cluster/admin.py"))
-        .arg(hearthd(&[]).get_program())
+        .envs(crate::support::python_package())
         .arg(root.join("../docs/pyro-api.md"))
         .output()
         .unwrap();

@@ -10,7 +10,6 @@ use super::{python_or_skip, run_script, server};
 use crate::http::client::{Request, get, put};
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, until};
-use crate::support::hearthd;
 
 const TRUST: [&str; 2] = ["--http-trusted-proxy", "127.0.0.1"];
 
@@ -108,6 +107,6 @@ fn the_real_clients_of_other_machines_get_their_addresses() {
     }
     let mut command = unshared(&format!("{NETWORK} && exec \"$@\""));
     command.args(["sh", &python]);
-    let program = hearthd(&[]).get_program().to_str().unwrap().to_owned();
-    run_script(command, "machines.py", &[program]);
+    command.envs(crate::support::python_package());
+    run_script(command, "machines.py", &[]);
 }

@@ -1,10 +1,9 @@
-"""Registers from several addresses of a network namespace. Argument: hearthd."""
-
-import subprocess
-import sys
+"""Registers from several addresses of a network namespace."""
 
 import Pyro4
 import Pyro5.api
+
+import hearth
 
 FAR, OWN = "10.66.1.7", "10.66.0.1"
 ANYWHERE, LOOPBACK = "PYRO:o@0.0.0.0:4000", "PYRO:o@localhost:4000"
@@ -35,12 +34,9 @@ def check(pyro):
     assert [(it["name"], it["uri"], it["registered_from"]) for it in found] == [("loopback.far", LOOPBACK, FAR)], found
 
 
-command = [sys.argv[1], "-n", "0.0.0.0", "-x", "--repair-addresses"]
+node = hearth.Server(["-n", "0.0.0.0", "-x", "--repair-addresses"])
 for family in (Pyro4, Pyro5.api):
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as node:
-        try:
-            assert any(line.startswith("URI = ") for line in node.stdout)
-            check(family)
-        finally:
-            node.kill()
+    node.start()
+    check(family)
+    node.kill()
 print("all is well")
