@@ -2,16 +2,17 @@
 # Runs the README's two commands on a fresh machine: a minimal Debian that has only what the README asks for, a
 # Rust toolchain and make.
 #
-# usage: scripts/fresh_machine.sh [--first] [bookworm|trixie] [PACKAGE...]
+# usage: [TIMES=1] scripts/fresh_machine.sh [--first] [bookworm|trixie] [PACKAGE...]
 #
 # debootstrap creates the Debian in a directory (below TMPDIR, or /var/tmp), apt-get adds the PACKAGEs, and a clean
 # clone of HEAD is copied in. All caches are empty. The server of `make run` has to answer a Pyro5 program,
-# and is stopped; `make test` has to pass, unless --first limits the run to the first command. The Rust toolchain is
+# and is stopped. Unless --first ends the run there, `make test` has to pass TIMES times (default 1), and then
+# `pip install git+…` has to install working programs; it reuses the compiled dependencies. The Rust toolchain is
 # this machine's, mounted read-only. The settings that reach package sources (proxies, certificates, those of pip, cargo
 # and apt) are this machine's too.
 #
 # Needs root, debootstrap, git and pip. At the end, also after a failure, everything is unmounted and removed. The exit
-# code is 0 if both commands did what the README says; the last line reports the result and the times.
+# code is 0 if all commands did what the README says; the last line reports the result and the times.
 set -euo pipefail
 
 # Runs on the fresh machine, as process 1 of its own PID namespace, and first mounts what the machine needs.
@@ -58,12 +59,29 @@ inside() { # the directory, this machine's toolchain, yes for the first command 
     wait $run || true
 
     if [ "$only_first" = no ]; then
-        say "make test"
-        SECONDS=0
-        make test || fail "$result; make test failed after $SECONDS s"
-        result+="; make test passed after $SECONDS s"
+        for _ in $(seq "$TIMES"); do
+            timed "make test" make test
+        done
+        timed "pip install" pip_install
     fi
     echo "$result" > /result
+}
+
+timed() { # the name of a step, its command
+    say "$1"
+    SECONDS=0
+    "${@:2}" || fail "$result; $1 failed after $SECONDS s"
+    result+="; $1 passed after $SECONDS s"
+}
+
+pip_install() {
+    apt-get install -y -qq --no-install-recommends git python3-venv > /dev/null &&
+        python3 -m venv /root/user &&
+        CARGO_TARGET_DIR=$PWD/target /root/user/bin/pip install "git+file://$PWD" &&
+        /root/user/bin/python -I -c 'import hearth, subprocess
+server = hearth.Server(["-p", "0"])
+server.start()
+subprocess.run([hearth.program("nsctl"), "--endpoints", server.location, "list"], check=True)'
 }
 
 say() { printf '\n== fresh machine: %s\n' "$*"; }
@@ -79,7 +97,7 @@ if [ "${1:-}" = inside ]; then
     exit
 fi
 
-usage="usage: scripts/fresh_machine.sh [--first] [bookworm|trixie] [PACKAGE...]"
+usage="usage: [TIMES=1] scripts/fresh_machine.sh [--first] [bookworm|trixie] [PACKAGE...]"
 only_first=no
 if [ "${1:-}" = --first ]; then
     only_first=yes
@@ -94,6 +112,7 @@ case $suite in
         exit 2
         ;;
 esac
+[[ ${TIMES:=1} =~ ^[1-9][0-9]*$ ]] || { echo "fresh_machine: invalid TIMES '$TIMES': expected 1 or more" >&2; exit 2; }
 [ "$(id -u)" = 0 ] || { echo "fresh_machine: mounting needs root" >&2; exit 2; }
 for program in debootstrap git python3 rustc unshare; do
     command -v $program > /dev/null || { echo "fresh_machine: there is no $program" >&2; exit 2; }
@@ -159,7 +178,7 @@ while IFS= read -r -d '' item; do
 done < <(env -0 | grep -z -iE '^((https?|no|all)_proxy|PIP_(INDEX|EXTRA_INDEX|TRUSTED|DEFAULT)[A-Z_]*|CARGO_(NET|REGISTRY|REGISTRIES|SOURCE)_[A-Z_]*|CARGO_HTTP_(PROXY|MULTIPLEXING))=')
 
 env -i HOME=/root PATH=/opt/rust/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C.UTF-8 \
-    ${CI:+CI="$CI"} "${settings[@]}" \
+    TIMES="$TIMES" ${CI:+CI="$CI"} "${settings[@]}" \
     "$(command -v unshare)" --mount --pid --fork --kill-child \
     "$self" inside "$folder" "$(rustc --print sysroot)" "$only_first" "$@" &
 machine=$!
