@@ -42,6 +42,12 @@ def endpoints(*nodes: Any) -> str:
     return ",".join(node.location for node in nodes)
 
 
+def assert_same_record(earlier: Any, later: Any) -> None:
+    """A node samples the times of changes once a second, and reports the present time until then."""
+    assert earlier["changed_at"] <= later["changed_at"]
+    assert {**earlier, "changed_at": later["changed_at"]} == later, (earlier, later)
+
+
 def patiently(call: Callable[[], Any]) -> Any:
     """Repeats a call that has a short timeout, but only while a node that runs is too slow for it."""
     deadline = time.monotonic() + PATIENCE

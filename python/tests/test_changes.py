@@ -8,6 +8,7 @@ from faults import (
     URI,
     Background,
     Tap,
+    assert_same_record,
     both_pyros,
     endpoints,
     errors,
@@ -88,4 +89,4 @@ def test_a_wait_includes_the_name_server(pyro: str) -> None:
             with pytest.raises(errors(pyro).NamingError, match="^timed out: waited 0.2 s for a: cannot reach"):
                 hearth.wait_for("a", 0.2, ns)
         ns.register("a", URI)
-        assert waiter.result() == ns.get("a")
+        assert_same_record(waiter.result(), ns.get("a"))

@@ -14,6 +14,7 @@ from faults import (
     URI,
     Background,
     Tap,
+    assert_same_record,
     both_pyros,
     certificates,
     endpoints,
@@ -63,13 +64,14 @@ def test_it_has_the_methods_of_both_objects(
             ns.register("a", URI, True)
         ns.set_metadata("a", {"y"})
         record = ns.get("a")
-        assert record["metadata"] == ["y"] and ns.wait("a") == record and ns.find()["names"][0]["name"] == "a"
+        assert record["metadata"] == ["y"] and ns.find()["names"][0]["name"] == "a"
+        assert_same_record(record, ns.wait("a"))
         assert [change["event"] for change in ns.history("a")] == ["metadata", "register"]
         assert next(ns.watch("a", start))["event"] == "register"
         with pytest.raises(errors(pyro).NamingError, match="^conflict: "):
             ns.remove("a", if_revision=record["created"])
         lease = ns.grant_lease(60)
-        assert ns.register("a", OTHER_URI, lease=lease, if_revision=record["revision"]) == ns.get("a")
+        assert_same_record(ns.register("a", OTHER_URI, lease=lease, if_revision=record["revision"]), ns.get("a"))
         assert ns.register_unique("u.", URI, lease=lease)["lease"] == lease
         assert ns.renew_lease(lease) > 30 and ns.count() == 3
         assert ns.revoke_lease(lease) == 2 and ns.remove(prefix="a") == 0
