@@ -34,7 +34,9 @@ class Node(hearth.Server):
         port, http = reserved_port(), reserved_port()
         self.url = "http://127.0.0.1:%d/" % http
         self.pyro_port = str(port)
-        super().__init__(["-n", "127.0.0.1", "-p", str(port), "-x", "--http", "127.0.0.1:%d" % http, *arguments], {})
+        environment = {name: value for name, value in os.environ.items() if not name.startswith(("PYRO", "HEARTH_"))}
+        options = ["-n", "127.0.0.1", "-p", str(port), "-x", "--http", "127.0.0.1:%d" % http]
+        super().__init__([*options, *arguments], environment)
         self.launch()
 
     def wait_ready(self):

@@ -44,10 +44,12 @@ def node(*options, **environment):
     """Runs a cluster of one node that serves both addresses, and yields its log."""
     log = io.StringIO()
     logging.basicConfig(handlers=[logging.StreamHandler(log), logging.StreamHandler()], force=True)
+    environment = dict(hearth.server.inherited_environment(), **environment)
     server = hearth.Server(["-n", "0.0.0.0", "-x", "--log-level", "warn", *options], environment)
     server.start()
     yield log
     server.stop()
+    assert "did not stop" not in log.getvalue()
 
 
 def raised(call, *args):
