@@ -28,6 +28,7 @@ _CLIENT_COUNT_MAX = 1000
 #: The open files of one client: its connection, that to its node, and that of a check.
 _FILES_PER_CLIENT = 3
 _SPARE_FILE_COUNT = 16
+_FREE_PORT_RETRY_COUNT = 15
 #: Seconds between two lines about refused clients.
 _WARNING_INTERVAL = 10.0
 
@@ -78,6 +79,16 @@ def _own_addresses() -> set[str]:
 
 
 def _listen(port: int, stack: contextlib.ExitStack) -> list[socket.socket]:
+    # The port that the system chooses for the first address may be in use at another.
+    for _ in range(_FREE_PORT_RETRY_COUNT if port == 0 else 0):
+        with contextlib.suppress(OSError), contextlib.ExitStack() as attempt:
+            listeners = _bind_all(port, attempt)
+            stack.enter_context(attempt.pop_all())
+            return listeners
+    return _bind_all(port, stack)
+
+
+def _bind_all(port: int, stack: contextlib.ExitStack) -> list[socket.socket]:
     listeners = []
     for address in sorted(_own_addresses()):
         family = socket.AF_INET6 if ":" in address else socket.AF_INET

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import importlib
 import signal
 import socket
@@ -36,6 +37,7 @@ from test_start_ns import wait_until
 import hearth
 from hearth import frames
 from hearth.links import main
+from hearth.proxy import _listen
 from hearth.pyro import Family
 
 SERIALIZERS = ["serpent", "json", "marshal", "msgpack"]
@@ -278,3 +280,23 @@ def test_mistakes_end_it_with_a_reason(hearth_ns: hearth.Server, capsys: pytest.
         with pytest.raises(SystemExit, match=f"^{code}$"):
             sys.exit(main(["proxy", *arguments]))
         assert text in capsys.readouterr().err
+
+
+def test_port_0_finds_a_port_that_is_free_at_all_addresses(monkeypatch):
+    opened, conflicts = [], [OSError(errno.EADDRINUSE, "in use")] * 3
+
+    def create_server(address, real=socket.create_server, **options):
+        if address[0] == "127.0.0.2" and conflicts:
+            raise conflicts.pop()
+        opened.append(real(address, **options))
+        return opened[-1]
+
+    monkeypatch.setattr("hearth.proxy._own_addresses", lambda: {"127.0.0.1", "127.0.0.2"})
+    monkeypatch.setattr(socket, "create_server", create_server)
+    with contextlib.ExitStack() as stack:
+        first, second = _listen(0, stack)
+        assert second.getsockname() == ("127.0.0.2", first.getsockname()[1])
+        assert [listener for listener in opened if listener.fileno() >= 0] == [first, second]
+        conflicts += [OSError(errno.EADDRINUSE, "in use")] * 100
+        with pytest.raises(OSError, match="the port is in use"):
+            _listen(0, stack)
