@@ -53,10 +53,12 @@ def patient(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def reserved_port() -> int:
-    """Returns a port that Linux assigns to no other socket until this process ends; see jepsen-tests/ports."""
-    with socket.socket() as holder:
+    """Returns a port that is free at every address, and that Linux assigns to no other socket until this process ends."""
+    with socket.socket(socket.AF_INET6 if socket.has_dualstack_ipv6() else socket.AF_INET) as holder:
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        holder.bind(("127.0.0.1", 0))
+        if holder.family == socket.AF_INET6:
+            holder.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        holder.bind(("", 0))
         port = int(holder.getsockname()[1])
         if sys.platform == "linux":
             holder.detach()

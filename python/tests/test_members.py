@@ -26,6 +26,7 @@ from test_start_ns import wait_until
 
 import hearth
 from hearth.pyro import Family
+from hearth.pytest_plugin import _found_by_pyro
 
 
 def learned(ns):
@@ -61,19 +62,21 @@ def test_a_learned_address_of_another_cluster_is_not_used(hearth_cluster):
 
 
 @both_pyros
-def test_each_address_of_a_name_and_each_item_of_ns_host_is_a_node(hearth_ns, pyro, monkeypatch):
+def test_each_address_of_a_name_and_each_item_of_ns_host_is_a_node(pyro, monkeypatch):
     def resolve(host, *rest, real=socket.getaddrinfo, **keywords):
         hosts = ["127.0.0.2", "127.0.0.1"] if host == "ns" else [host]
         return [found for one in hosts for found in real(one, *rest, **keywords)]
 
     monkeypatch.setattr(socket, "getaddrinfo", resolve)
     # The first address takes connections, and never responds.
-    with socket.create_server(("127.0.0.2", hearth_ns.port)):
+    with single_node() as node, socket.create_server(("127.0.0.2", node.port)) as silent, _found_by_pyro(node):
         assert hearth.connect("ns", pyro=pyro, learn=False).count() == 1
-    monkeypatch.setattr(Family(pyro).config, "NS_HOST", "127.0.0.2, 127.0.0.1")
-    monkeypatch.setenv("PYRO_NS_HOST", "127.0.0.2, 127.0.0.1")
-    assert hearth.connect(pyro=pyro).count() == 1
-    assert subprocess.check_output([hearth.program("nsctl"), "count"]) == b"1\n"
+        silent.close()
+        with monkeypatch.context() as patch:
+            patch.setattr(Family(pyro).config, "NS_HOST", "127.0.0.2, 127.0.0.1")
+            patch.setenv("PYRO_NS_HOST", "127.0.0.2, 127.0.0.1")
+            assert hearth.connect(pyro=pyro).count() == 1
+            assert subprocess.check_output([hearth.program("nsctl"), "count"]) == b"1\n"
 
 
 def test_an_unanswered_renewal_is_repeated_on_a_new_connection(hearth_ns):

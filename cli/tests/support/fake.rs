@@ -29,7 +29,9 @@ pub async fn serve_tls(
     config: Arc<ServerConfig>,
     script: impl Fn(&Frame) -> Reaction + Send + Sync + 'static,
 ) -> Address {
-    let listener = TcpListener::bind((host, 0)).await.expect("a free port");
+    // A search for a name server tries the port at other addresses too.
+    let port = hearth_test_support::reserved_port();
+    let listener = TcpListener::bind((host, port)).await.expect("a free port");
     let address: SocketAddr = listener.local_addr().expect("an address");
     let script: Script = Arc::new(script);
     tokio::spawn(async move {
@@ -47,7 +49,9 @@ pub async fn serve(
     host: &str,
     script: impl Fn(&Frame) -> Reaction + Send + Sync + 'static,
 ) -> Address {
-    let listener = TcpListener::bind((host, 0)).await.expect("a free port");
+    // A search for a name server tries the port at other addresses too.
+    let port = hearth_test_support::reserved_port();
+    let listener = TcpListener::bind((host, port)).await.expect("a free port");
     let address: SocketAddr = listener.local_addr().expect("an address");
     let script: Script = Arc::new(script);
     tokio::spawn(async move {

@@ -186,7 +186,7 @@ async fn a_busy_daemon_gets_one_connection_under_all_its_names_and_stays_alive()
         (SHAKE_HANDS, Outcome::Failed(Failure::Hung)),
         (CONNECT, Outcome::Alive(BTreeSet::new())),
     ] {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let listener = std::net::TcpListener::bind(hearth_test_support::reserved_addr()).unwrap();
         let (prober, port) = (Prober::new(None), listener.local_addr().unwrap().port());
         for host in ["127.0.0.1", "127.0.0.1", "localhost", "127.0.0.1"] {
             let address = Address::Tcp(host.into(), port);

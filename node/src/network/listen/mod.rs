@@ -518,9 +518,10 @@ mod tests {
         let (address, _) = bind_addresses(pair(absent, absent), true).unwrap_err();
         assert_eq!(address.to_string(), absent);
 
-        let other = std::net::TcpListener::bind("127.0.0.2:0").unwrap();
+        let port = hearth_test_support::reserved_port();
+        let other = std::net::TcpListener::bind(("127.0.0.2", port)).unwrap();
         let taken = other.local_addr().unwrap();
-        let free = format!("127.0.0.1:{}", taken.port());
+        let free = format!("127.0.0.1:{port}");
         let (address, error) = bind_addresses(pair(&free, &taken.to_string()), true).unwrap_err();
         assert_eq!(address, taken);
         assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
