@@ -2,12 +2,13 @@
 //! address.
 //!
 //! Lookups at each node show when it could serve. An answer is wrong if all lookups at that node failed shortly
-//! before and after it. Without lookups on both sides, the answer is not judged.
+//! before and after it. Without lookups on both sides, the answer is not judged. Nor is it if the node
+//! exited during the first lookup after its start.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Verdict, Violation};
-use crate::history::{Action, Answer, Nanos, Operation};
+use crate::history::{Action, Answer, Nanos, Operation, Outcome};
 
 /// The kind of an operation that sends a broadcast. Its answer has one line for each node that answered, with
 /// the number and the address of the node, and the URI that it returned.
@@ -126,7 +127,14 @@ fn wrong(
     let served = near.iter().any(|probe| probe.answer().is_some());
     let tried_before = near.iter().any(|probe| probe.end <= answered.call);
     let tried_after = near.iter().any(|probe| probe.call >= answered.end);
-    (!served && tried_before && tried_after).then(|| {
+    let is_refused = |probe: &Operation| matches!(&probe.outcome, Outcome::Failed(why) if why.contains("Connection refused"));
+    // The node started, answered, and exited during its first lookup, which so shows nothing.
+    let exited = near.windows(3).any(|three| {
+        (is_refused(three[0]) && three[0].call <= answered.end)
+            && matches!(&three[1].outcome, Outcome::Unknown(_))
+            && (is_refused(three[2]) && three[2].end >= answered.call)
+    });
+    (!served && !exited && tried_before && tried_after).then(|| {
         let reason = format!(
             "node {node} answers a broadcast, but no lookup within {} s before or after",
             SLACK / 1_000_000_000
@@ -208,6 +216,29 @@ mod tests {
         // Without a lookup afterwards, the answer is not judged.
         let history = [probe(2, at - SECOND, false), broadcast()];
         assert!(check(&history).0.holds());
+    }
+
+    #[test]
+    fn a_lookup_that_an_exit_cuts_off_shows_nothing() {
+        let refused = Outcome::Failed("not sent: [Errno 111] Connection refused".into());
+        let cut = Outcome::Unknown("receiving: not enough data".into());
+        let holds = |second: Nanos, middle: [&Outcome; 2]| {
+            let outcomes = [&refused, &refused, middle[0], middle[1], &refused];
+            let probes = outcomes
+                .into_iter()
+                .zip(0..)
+                .map(|(outcome, at)| Operation {
+                    outcome: outcome.clone(),
+                    ..probe(1, at * SECOND, false)
+                });
+            let answer = asked(BROADCAST, "", second * SECOND + SECOND / 2, &answer_of(1));
+            check(&probes.chain([answer]).collect::<Vec<_>>()).0.holds()
+        };
+        let by_second = [0, 1, 2, 3].map(|second| holds(second, [&cut, &refused]));
+        assert_eq!(by_second, [false, true, true, false]);
+        assert!(!holds(2, [&refused, &refused]));
+        assert!(!holds(2, [&cut, &cut]));
+        assert!(!holds(2, [&Outcome::Failed("no leader".into()), &refused]));
     }
 
     #[test]
