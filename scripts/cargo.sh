@@ -9,7 +9,7 @@ root=$(cd "$(dirname "$0")/.." && pwd)
 pointer=$root/.cargo/$(grep -o 'rocksdb-[0-9.]*toml' "$root/.cargo/config.toml")
 if [ -n "${ROCKSDB_LIB_DIR:-}" ]; then
     if ! compgen -G "$ROCKSDB_LIB_DIR/librocksdb.*" > /dev/null; then
-        echo "cargo: ROCKSDB_LIB_DIR is '$ROCKSDB_LIB_DIR', which has no librocksdb.a or .so; unset it to have one compiled" >&2
+        echo "cargo: ROCKSDB_LIB_DIR is '$ROCKSDB_LIB_DIR', which has no librocksdb.a or .so; unset it to use the one in the cache" >&2
         exit 1
     fi
     # The pointer would ask for a static library.
@@ -17,6 +17,8 @@ if [ -n "${ROCKSDB_LIB_DIR:-}" ]; then
 else
     ROCKSDB_LIB_DIR=$("$root/scripts/build/rocksdb.sh")
     export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1
+    # The crate reads this variable too, and would compile RocksDB once more.
+    unset ROCKSDB_COMPILE
     quoted=${ROCKSDB_LIB_DIR//\\/\\\\}
     text=$(printf '[env]\nROCKSDB_LIB_DIR = "%s"\nROCKSDB_STATIC = "1"' "${quoted//\"/\\\"}")
     if [ -w "$root/.cargo" ] && [ "$(cat "$pointer" 2> /dev/null)" != "$text" ]; then

@@ -2,14 +2,14 @@
 # Runs the README's two commands on a fresh machine: a minimal Debian that has only what the README asks for, a
 # Rust toolchain and make.
 #
-# usage: [TIMES=1] scripts/fresh_machine.sh [--first] [bookworm|trixie] [PACKAGE...]
+# usage: [TIMES=1] scripts/fresh_machine.sh [--first] [--prebuilt] [bookworm|trixie] [PACKAGE...]
 #
 # debootstrap creates the Debian in a directory (below TMPDIR, or /var/tmp), apt-get adds the PACKAGEs, and a clean
 # clone of HEAD is copied in. All caches are empty. The server of `make run` has to answer a Pyro5 program,
 # and is stopped. Unless --first ends the run there, `make test` has to pass TIMES times (default 1), and then
 # `pip install git+…` has to install working programs; it reuses the compiled dependencies. The Rust toolchain is
 # this machine's, mounted read-only. The settings that reach package sources (proxies, certificates, those of pip, cargo
-# and apt) are this machine's too.
+# and apt) are this machine's too. With --prebuilt it also gets this machine's micromamba, and must use conda-forge's RocksDB.
 #
 # Needs root, debootstrap, git and pip. At the end, also after a failure, everything is unmounted and removed. The exit
 # code is 0 if all commands did what the README says; the last line reports the result and the times.
@@ -51,6 +51,7 @@ inside() { # the directory, this machine's toolchain, yes for the first command 
     local ticks
     ticks=$(awk '{ print $14 + $15 + $16 + $17 }' /proc/$run/stat)
     result="make run answered after $SECONDS s and $((ticks / 100)) s of processor time"
+    [ ! -e /usr/local/bin/micromamba ] || grep -q "^RocksDB: using conda-forge" /root/run.log || fail "$result; it compiled RocksDB"
     # The program runs outside, so that `make test` still finds a machine without Python.
     touch /serving
     until [ -e /asked ]; do sleep 0.2; done
@@ -97,12 +98,13 @@ if [ "${1:-}" = inside ]; then
     exit
 fi
 
-usage="usage: [TIMES=1] scripts/fresh_machine.sh [--first] [bookworm|trixie] [PACKAGE...]"
+usage="usage: [TIMES=1] scripts/fresh_machine.sh [--first] [--prebuilt] [bookworm|trixie] [PACKAGE...]"
 only_first=no
-if [ "${1:-}" = --first ]; then
-    only_first=yes
+conda=
+while [[ ${1:-} =~ ^--(first|prebuilt)$ ]]; do
+    [ "$1" = --first ] && only_first=yes || conda=micromamba
     shift
-fi
+done
 suite=${1:-bookworm}
 shift || true
 case $suite in
@@ -114,7 +116,7 @@ case $suite in
 esac
 [[ ${TIMES:=1} =~ ^[1-9][0-9]*$ ]] || { echo "fresh_machine: invalid TIMES '$TIMES': expected 1 or more" >&2; exit 2; }
 [ "$(id -u)" = 0 ] || { echo "fresh_machine: mounting needs root" >&2; exit 2; }
-for program in debootstrap git python3 rustc unshare; do
+for program in debootstrap git python3 rustc unshare $conda; do
     command -v $program > /dev/null || { echo "fresh_machine: there is no $program" >&2; exit 2; }
 done
 
@@ -147,6 +149,7 @@ debootstrap --variant=minbase "$suite" "$folder" ${mirror:+"$mirror"} > "$folder
 rm -f "$folder.log"
 python3 -m pip install --quiet --target "$folder/opt/pyro" Pyro5 2> /dev/null || { echo "fresh_machine: pip cannot fetch Pyro5" >&2; exit 1; }
 git clone --quiet --no-hardlinks "$(dirname "$self")/.." "$folder/root/hearth"
+[ -z "$conda" ] || cp -L "$(command -v $conda)" "$folder/usr/local/bin"
 
 # /etc/hosts as the Debian installer writes it.
 printf '127.0.0.1\tlocalhost\n127.0.1.1\tfresh\n::1\tlocalhost ip6-localhost ip6-loopback\n' > "$folder/etc/hosts"

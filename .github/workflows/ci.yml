@@ -34,7 +34,7 @@ jobs:
           path: |
             ~/.cache/hearth/rocksdb
             ~/.cache/hearth/releases/*-x86_64
-          key: test-${{ hashFiles('Cargo.lock', 'scripts/build/rocksdb.sh', 'tests/releases/*/surface.txt') }}
+          key: test-${{ hashFiles('Cargo.lock', 'scripts/build/*rocksdb.sh', 'tests/releases/*/surface.txt') }}
           restore-keys: test-
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt

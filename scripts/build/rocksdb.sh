@@ -1,7 +1,10 @@
 #!/usr/bin/env bash
-# Prints the directory of librocksdb.a in the user's cache, after compiling the library if it is not there yet.
+# Prints the directory of librocksdb.a in the user's cache, after fetching or compiling the library if it is not there yet.
 #
 # usage: scripts/build/rocksdb.sh [--where] [TARGET]
+#
+# On x86-64 it tries conda-forge's build first (prebuilt_rocksdb.sh). It compiles if that fails, with ROCKSDB_COMPILE=1,
+# and if TARGET, CXX, CXXFLAGS or AR asks for a particular build.
 #
 # The sources and flags are those of the crate librocksdb-sys. Its own build compiles each file alone, and so parses the
 # same headers 343 times; here one unit includes up to 43 files. One library serves all profiles and clones: its key is
@@ -43,27 +46,52 @@ version=$(locked_version librocksdb-sys)
 macros=$("${compiler[@]}" "${flags[@]}" -x c++ -E -dM - <<< '#include <version>' | LC_ALL=C sort) ||
     fail "'${compiler[*]}' is no C++20 compiler; install g++ 11 or newer, or set CXX"
 key=$(printf '%s\n' "$target" "$(locked_version lz4-sys)" "${flags[*]}" "$macros" | sha256sum | cut -c 1-16)
-library=${XDG_CACHE_HOME:-$HOME/.cache}/hearth/rocksdb/${version#*+}-${target%%-*}-$key
-if [ $only_where = yes ] || [ -s "$library/librocksdb.a" ]; then
-    echo "$library"
-    exit
-fi
+cache=$(realpath -ms "${XDG_CACHE_HOME:-$HOME/.cache}/hearth/rocksdb")
+library=$cache/${version#*+}-${target%%-*}-$key
 
+prebuilt=
+case ${ROCKSDB_COMPILE:-0} in
+    1 | [Tt]rue | TRUE) ;;
+    0 | [Ff]alse | FALSE)
+        recipe=scripts/build/prebuilt_rocksdb.sh
+        if [[ $target = x86_64-*-gnu && -z ${1:-}${CXX:-}${CXXFLAGS:-}${AR:-} ]] && grep -qF "(rocksdb=${version#*+}=" $recipe; then
+            prebuilt=$library-conda-$(cksum < $recipe | cut -d ' ' -f 1)
+        fi
+        ;;
+    *) fail "ROCKSDB_COMPILE is '$ROCKSDB_COMPILE'; give 1 to compile RocksDB, or 0 to allow a prebuilt one" ;;
+esac
+
+exit_if_cached() {
+    local folder
+    for folder in ${prebuilt:+"$prebuilt"} "$library"; do
+        [ ! -s "$folder/librocksdb.a" ] || exec echo "$folder"
+    done
+}
+
+exit_if_cached
+[ $only_where = no ] || exec echo "$library"
 mkdir -p "$library" || fail "cannot create $library; set XDG_CACHE_HOME to a directory that you may write to"
 exec 9> "$library/lock"
 if ! flock --nonblock 9; then
-    echo "RocksDB: waiting for another build, which compiles it" >&2
+    echo "RocksDB: waiting for another build, which prepares it" >&2
     flock 9
 fi
-if [ -s "$library/librocksdb.a" ]; then
-    echo "$library"
-    exit
-fi
+exit_if_cached
 
 metadata=$(cargo metadata --locked --format-version 1 --filter-platform "$target")
 crate_dir() { grep -oE "\"manifest_path\":\"[^\"]*/$1(-[0-9][^/\"]*)?/Cargo.toml\"" <<< "$metadata" | cut -d '"' -f 4 | sed 's|/Cargo.toml$||'; }
 sources=$(crate_dir librocksdb-sys) || fail "cargo does not know the crate librocksdb-sys"
 lz4=$(crate_dir lz4-sys) || fail "cargo does not know the crate lz4-sys"
+
+if [ -n "$prebuilt" ]; then
+    mkdir -p "$prebuilt"
+    if $recipe "$prebuilt" "$sources" "$lz4" > "$prebuilt/log" 2>&1 9>&-; then
+        echo "RocksDB: using conda-forge's build of ${version#*+}; ROCKSDB_COMPILE=1 compiles it instead" >&2
+        exec echo "$prebuilt"
+    fi
+    echo "RocksDB: not using conda-forge's build: $(tail -n 1 "$prebuilt/log") ($prebuilt/log)" >&2
+fi
+
 includes=(-I "$sources/rocksdb/include" -I "$sources/rocksdb" -I "$sources/rocksdb/third-party/gtest-1.8.1/fused-src"
     -I "$lz4/liblz4/lib" -I "$sources")
 # The crate has a finished build_version.cc, in place of the one that RocksDB's Makefile generates.

@@ -32,10 +32,11 @@ cd "$source"
 # Today's way to build, which is faster: the profiles, and RocksDB in the version of that commit from the cache.
 sed -i '/^\[profile/,$d' Cargo.toml
 sed -n '/^\[profile/,$p' "$root/Cargo.toml" >> Cargo.toml
-install -D "$root/scripts/build/rocksdb.sh" scripts/build/rocksdb.sh
+install -D -t scripts/build "$root"/scripts/build/*.sh
 if [ -z "${ROCKSDB_LIB_DIR:-}" ]; then
     ROCKSDB_LIB_DIR=$(scripts/build/rocksdb.sh)
     export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1
+    unset ROCKSDB_COMPILE
 fi
 export CARGO_TARGET_DIR=$source/target CARGO_BUILD_BUILD_DIR=$shared CARGO_INCREMENTAL=0 CFLAGS=${CFLAGS:--g0}
 packages=(--package hearth-node --package hearth-cli)

@@ -19,6 +19,7 @@ if [ -n "${ROCKSDB_LIB_DIR:-}" ]; then
     echo "portable: using the RocksDB in $ROCKSDB_LIB_DIR, which must be compiled by zig for $arch and glibc $glibc" >&2
 else
     ROCKSDB_LIB_DIR=$(CXX="zig c++ -target $arch-linux-gnu.$glibc -g0" AR="zig ar" scripts/build/rocksdb.sh "$target")
+    unset ROCKSDB_COMPILE
 fi
 export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1
 # jemalloc runs only on pages up to the size that it was built for. Kernels for Arm have 4, 16 (Raspberry Pi 5) or 64 KiB.
