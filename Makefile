@@ -34,25 +34,24 @@ install: build ## Build, and copy both programs into /usr/local/bin or PREFIX/bi
 	@command=(install -D -t "$(DESTDIR)$(PREFIX)/bin" "$$(scripts/build/target_dir.sh)"/release/{hearthd,nsctl}); \
 	echo "$${command[*]}"; "$${command[@]}" 2> /dev/null || sudo "$${command[@]}"
 
-test: ## Unit and integration tests with the real Pyro4 and Pyro5, a short fault run
+test: ## Unit and integration tests with the real Pyro4 and Pyro5, the Python client, a short fault run; BUSY=8 adds load
 	scripts/setup.sh test
 	scripts/test/run.sh quick
 
 test-full: ## What make test leaves out: docs, mutants, long simulations, browser, upgrades, packages
 	scripts/setup.sh full
-	scripts/setup.sh dist
 	scripts/test/run.sh full
 
-test-repeat: ## Look for flaky tests: run those under a second TIMES=100 times; TESTS=PATTERN picks others, BUSY=2 adds load
-	scripts/setup.sh test
+test-repeat: ## Look for flaky tests: run them TIMES=10 times; TESTS=FILTER picks some, BUSY=2 adds load
+	scripts/setup.sh repeat
 	scripts/test/run.sh repeat
 
 lint: ## rustfmt, clippy, ruff, mypy, shellcheck, ESLint and actionlint
-	scripts/setup.sh full
+	scripts/setup.sh lint
 	scripts/test/lint.sh
 
 docs: ## Build the manual as a site into target/site; fails on a broken link or an undocumented Python name
-	scripts/setup.sh full
+	scripts/setup.sh docs
 	PATH="$${HEARTH_VENV:-$${XDG_CACHE_HOME:-$$HOME/.cache}/hearth/venv}/bin:$$PATH" NO_MKDOCS_2_WARNING=1 mkdocs build
 	@echo "To read it with search: python3 -m http.server --bind localhost --directory target/site"
 
@@ -61,7 +60,7 @@ compare: build ## Measure Hearth beside ZooKeeper, etcd and pyro4-ns, and print 
 	@exec scripts/measure/compare.py --programs "$$(scripts/build/target_dir.sh)/release" $(ARGS)
 
 wheel: ## Build the Python wheel for glibc 2.28 into target/wheels; ARCH=aarch64 for Arm
-	scripts/setup.sh dist $(ARCH)
+	scripts/setup.sh wheel $(ARCH)
 	scripts/release/all.sh wheel $(ARCH)
 
 dist: ## Build wheel, sdist, Debian package, archive, SBOM and checksums into target/dist; ARCH=aarch64 for Arm

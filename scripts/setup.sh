@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Installs what the build and the tests of Hearth need on Debian or Ubuntu, unless it is already installed.
+# Installs what one target of the Makefile needs on Debian or Ubuntu, unless it is already installed.
 # Expects only a Rust toolchain (rustup).
 #
 # Each prerequisite is tried in the way in which it will be used. If some are missing and cannot be installed from
 # here, one line names them and the command to run, and the exit code is 1.
 #
-# usage: scripts/setup.sh build|test|full|dist|compare [x86_64|aarch64] [--no-sudo]
+# usage: scripts/setup.sh build|test|repeat|full|lint|docs|wheel|dist|compare [x86_64|aarch64] [--no-sudo]
 #
-# The words are for `make build`, `test`, `test-full`, `dist` and `compare`. The processor is that of `dist`.
+# `repeat` is for `make test-repeat`, and `full` for `make test-full`. The processor is that of `wheel` and `dist`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -16,7 +16,7 @@ arch=$(uname -m)
 may_sudo=yes
 for word in "$@"; do
     case $word in
-        build | test | full | dist | compare) what=$word ;;
+        build | test | repeat | full | lint | docs | wheel | dist | compare) what=$word ;;
         x86_64 | aarch64 | "$(uname -m)") arch=$word ;;
         --no-sudo) may_sudo=no ;;
         *)
@@ -25,11 +25,14 @@ for word in "$@"; do
             ;;
     esac
 done
-[ "$(uname)" = Linux ] || { echo "setup: Hearth's server is for Linux, and this is $(uname)" >&2; exit 1; }
+# Succeeds if the set-up is for one of these targets.
+is_for() { [[ " $* " = *" $what "* ]]; }
+
+is_for docs || [ "$(uname)" = Linux ] || { echo "setup: Hearth's server is for Linux, and this is $(uname)" >&2; exit 1; }
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth
 venv=${HEARTH_VENV:-$cache/venv}
 # Debian has nft and mkfs here, which is not in the PATH of ordinary users.
-PATH=$PATH:/usr/sbin:/sbin
+PATH=$cache/tools/bin:$PATH:/usr/sbin:/sbin
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
@@ -71,11 +74,11 @@ has_make() { make --version; }
 
 # The Python packages of each step, and a file that says which of them are installed.
 case $what in
-    test | compare) requirements=scripts/test/requirements.txt ;;
-    full) requirements=scripts/test/requirements-full.txt ;;
-    *) requirements=scripts/release/requirements.txt ;;
+    repeat) requirements=scripts/requirements/test.txt ;;
+    wheel) requirements=scripts/requirements/dist.txt ;;
+    *) requirements=scripts/requirements/$what.txt ;;
 esac
-stamp=$venv/installed-$what-$(cat scripts/*/requirements*.txt | cksum | cut -d ' ' -f 1)
+stamp=$venv/installed-$what-$(cat scripts/requirements/*.txt | cksum | cut -d ' ' -f 1)
 has_packages() { [ -e "$stamp" ] && "$venv/bin/python" -c 'import pip'; }
 
 # A browser for the tests of the web page, from PATH or as CHROMIUM names it.
@@ -99,6 +102,8 @@ has_nft() { nft --version; }
 has_mkfs() { mkfs.ext4 -V; }
 # For the manual's examples.
 has_curl() { curl --version; }
+# For the comparisons of TLS.
+has_openssl() { openssl version; }
 # For the programs with injected bugs.
 has_patch() { patch --version; }
 # For the units of deploy.
@@ -132,31 +137,35 @@ look_for() { # a check, its packages, the name of the prerequisite for messages
 
 look() {
     packages=() needs=() reason=
+    is_for build || look_for has_venv "python3 python3-venv" "Python's venv with pip"
+    ! is_for docs || return 0
     look_for has_compilers g++ "a C++20 compiler"
     look_for has_make make make
     look_for has_libclang libclang-dev "libclang with its headers"
-    [ "$what" != build ] || return 0
-    look_for has_venv "python3 python3-venv" "Python's venv with pip"
-    if [ "$what" = compare ]; then
+    ! is_for compare lint || look_for has_protoc protobuf-compiler protoc
+    ! is_for lint full wheel dist || look_for has_git git git
+    if is_for compare; then
         look_for has_java default-jre-headless Java
         # The jars alone, without a service.
         look_for has_zookeeper libzookeeper-java ZooKeeper
-        look_for has_protoc protobuf-compiler protoc
-    elif [ "$what" != dist ]; then
+    fi
+    if is_for test repeat full; then
         look_for has_dbm python3-gdbm "Python's dbm.gnu"
         look_for has_ip iproute2 ip
         look_for has_nft nftables nft
         look_for has_mkfs e2fsprogs mkfs.ext4
         look_for has_curl curl curl
+        look_for has_openssl openssl openssl
     fi
-    if [ "$what" = full ]; then
-        look_for has_patch patch patch
-        look_for has_systemd_analyze systemd systemd-analyze
-        look_for has_git git git
+    if is_for lint full; then
         look_for has_shellcheck shellcheck shellcheck
         look_for has_npm npm npm
     fi
-    if [ "$what" = dist ] && [ "$arch" != "$(uname -m)" ]; then
+    if is_for full; then
+        look_for has_patch patch patch
+        look_for has_systemd_analyze systemd systemd-analyze
+    fi
+    if is_for wheel dist && [ "$arch" != "$(uname -m)" ]; then
         look_for has_emulator "qemu-user libc6-$debian_arch-cross binutils-${arch/_/-}-linux-gnu" "qemu-user for $arch"
     fi
 }
@@ -212,7 +221,7 @@ if [ ${#packages[@]} -gt 0 ]; then
 fi
 
 commands=()
-if ! has_rust > "$scratch/rust.log" 2>&1; then
+if ! is_for docs && ! has_rust > "$scratch/rust.log" 2>&1; then
     wanted=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
     needs+=("a Rust toolchain, $wanted or newer")
     if command -v rustup > /dev/null; then
@@ -237,15 +246,21 @@ cannot() { # what cannot be installed, its log, the command to run
     exit 1
 }
 
-# Builds a subcommand of cargo. These settings halve the compile time of cargo-deny, which then takes 0.48 s instead of
-# 0.44 s.
-cargo_install() { # deny, deb
-    if ! cargo "$1" --version > /dev/null 2>&1; then
-        echo "setup: building cargo-$1"
-        CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 CARGO_PROFILE_RELEASE_OPT_LEVEL=1 \
-            cargo install --quiet --locked "cargo-$1" > "$scratch/cargo.log" 2>&1 ||
-            cannot "cargo-$1" "$scratch/cargo.log" "cargo install --locked cargo-$1"
-    fi
+has_version() { "$1" --version 2> /dev/null | grep -wE "v?$2" > /dev/null; } # a program, its version
+
+from_conda() { # a program, its version
+    scripts/build/conda.sh "$cache/tools/$1-$2" "$1=$2" > /dev/null 2>&1 && mkdir -p "$cache/tools/bin" &&
+        ln -sf "../$1-$2/bin/$1" "$cache/tools/bin/"
+}
+
+# Fetches a subcommand of cargo, or else builds it. These settings halve the compile time of cargo-deny, which then takes
+# 0.48 s instead of 0.44 s.
+cargo_tool() { # a program, its version
+    ! has_version "$1" "$2" || return 0
+    echo "setup: installing $1 $2 into $cache/tools"
+    from_conda "$1" "$2" || CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 CARGO_PROFILE_RELEASE_OPT_LEVEL=1 \
+        cargo install --quiet --locked --force --root "$cache/tools" "$1@$2" > "$scratch/cargo.log" 2>&1 ||
+        cannot "$1" "$scratch/cargo.log" "cargo install --locked $1@$2"
 }
 
 # Unpacks a package into $scratch/PACKAGE. Installing it would start a service.
@@ -257,7 +272,7 @@ unpack() (
 )
 
 fetch_promtool() {
-    unpack prometheus && install -D "$scratch/prometheus/usr/bin/promtool" "$cache/prometheus/promtool"
+    unpack prometheus && install -D "$scratch/prometheus/usr/bin/promtool" "$cache/tools/bin/promtool"
 }
 
 fetch_etcd() {
@@ -276,8 +291,13 @@ fi
 if [ "$what" = compare ] && ! { is_recent_etcd "$cache/etcd/etcd" || is_recent_etcd etcd || fetch_etcd; } > /dev/null 2>&1; then
     echo "setup: cannot get etcd 3.5 or newer from this system's packages; name one with ARGS=\"--etcd PATH\""
 fi
-if [ "$what" = dist ]; then
-    cargo_install deb
+if is_for repeat && ! cargo nextest show-config version > /dev/null 2>&1; then
+    cargo_tool cargo-nextest 0.9.132
+fi
+if is_for dist full; then
+    cargo_tool cargo-deb 3.8.0
+fi
+if is_for wheel dist; then
     target=$arch-unknown-linux-gnu
     if [ ! -d "$(rustc --print target-libdir --target "$target")" ] && [ ! -d "$cache/debian-rust/usr/lib/rustlib/$target" ]; then
         echo "setup: fetching Rust's standard library for $arch"
@@ -286,8 +306,7 @@ if [ "$what" = dist ]; then
             cannot "Rust for $arch" "$scratch/rust.log" "rustup target add $target"
     fi
 fi
-if [ "$what" = full ]; then
-    cargo_install deny
+if is_for lint full; then
     if ! cmp -s scripts/test/package.json "$cache/eslint/installed.json"; then
         echo "setup: installing ESLint into $cache/eslint"
         install -D -m 644 scripts/test/package.json "$cache/eslint/package.json"
@@ -295,22 +314,24 @@ if [ "$what" = full ]; then
             cannot ESLint "$scratch/npm.log" "npm install --prefix '$cache/eslint'"
         cp scripts/test/package.json "$cache/eslint/installed.json"
     fi
-    # Debian has no actionlint, which checks the workflows.
-    if ! PATH=$PATH:$cache/actionlint/bin actionlint --version > /dev/null 2>&1; then
-        echo "setup: fetching actionlint"
-        { micromamba create --quiet --yes --prefix "$cache/actionlint" --channel conda-forge actionlint ||
-            GOBIN=$cache/actionlint/bin go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12; } > /dev/null 2>&1 ||
-            echo "setup: cannot fetch actionlint with micromamba or go, so the check of the workflows is skipped"
-    fi
+fi
+# Debian has no actionlint, which checks the workflows.
+if is_for lint && ! has_version actionlint 1.7.12; then
+    echo "setup: fetching actionlint"
+    from_conda actionlint 1.7.12 || GOBIN=$cache/tools/bin go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12 > /dev/null 2>&1 ||
+        echo "setup: cannot fetch actionlint with conda or go, so the check of the workflows is skipped"
+fi
+if is_for full; then
+    cargo_tool cargo-deny 0.19.0
     # promtool checks the alerts. It is taken out of Debian's package, because installing that starts a Prometheus at port
     # 9090, which is Pyro's.
-    if ! PATH=$PATH:$cache/prometheus promtool --version > /dev/null 2>&1; then
+    if ! promtool --version > /dev/null 2>&1; then
         echo "setup: fetching promtool"
         if ! fetch_promtool > "$scratch/prometheus.log" 2>&1; then
-            echo "setup: cannot fetch promtool ($(tail -n 1 "$scratch/prometheus.log")), so the test of the alerts is skipped"
+            echo "setup: cannot fetch promtool ($(tail -n 1 "$scratch/prometheus.log")), which the test of the alerts needs on the PATH"
         fi
     fi
-    # Ubuntu has Chromium in another form than packages. Without a browser, the tests of the web page are skipped.
+    # Ubuntu has Chromium in another form than packages. Without a browser, only the test of the web page fails.
     if ! has_browser > "$scratch/browser.log" 2>&1; then
         if command -v apt-get > /dev/null && can_be_root; then
             apt_install chromium || true
@@ -318,4 +339,8 @@ if [ "$what" = full ]; then
         has_browser > "$scratch/browser.log" 2>&1 ||
             echo "setup: no browser for the tests of the web page ($(tail -n 1 "$scratch/browser.log")); run: $(apt_command chromium)"
     fi
+fi
+if is_for test repeat full; then
+    # Prepares RocksDB, and leads plain cargo to it.
+    scripts/cargo.sh --version > /dev/null
 fi

@@ -1,4 +1,4 @@
-"""Settings of all tests, which run the programs in HEARTH_BIN_DIR."""
+"""Settings of all tests. `prerequisites.py` finds the programs that they run."""
 
 from __future__ import annotations
 

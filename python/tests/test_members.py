@@ -1,9 +1,7 @@
 """One host name is enough, and a living node is neither a living connection nor a majority."""
 
-import os
 import socket
 import subprocess
-from pathlib import Path
 
 import pytest
 from conftest import reserved_port
@@ -22,6 +20,7 @@ from faults import (
     single_node,
     stock_proxy,
 )
+from prerequisites import release
 from test_start_ns import wait_until
 
 import hearth
@@ -122,14 +121,10 @@ def test_the_proxy_warns_of_an_endpoint_that_it_cannot_reach():
         assert f"{nowhere} fails" in Background(proxy.process.stderr.readline).result()
 
 
-#: Read before a fixture clears the environment.
-EARLIER = [it for it in os.environ.get("HEARTH_PREVIOUS_BIN_DIR", "").split(":") if Path(it).name.startswith("c15e71a")]
-
-
-@pytest.mark.parametrize("programs", EARLIER)
-def test_the_clients_work_with_the_first_release_that_has_leases(programs, monkeypatch):
+@pytest.mark.slow
+def test_the_clients_work_with_the_first_release_that_has_leases(monkeypatch):
     nsctl = hearth.program("nsctl")
-    monkeypatch.setenv("HEARTH_BIN_DIR", programs)
+    monkeypatch.setenv("HEARTH_BIN_DIR", release("c15e71a"))
     with hearth.Cluster() as old:
         first, second = followers(old)
         ns = learned(hearth.connect(first, timeout=PATIENCE))

@@ -6,7 +6,15 @@ import re
 import subprocess
 import sys
 
+import pytest
 from conftest import PACKAGE
+from prerequisites import require
+
+pytestmark = pytest.mark.slow
+
+
+def setup_module():
+    require("hatchling", "mypy")
 
 
 def test_mypy_finds_nothing() -> None:

@@ -13,9 +13,16 @@ from pathlib import Path
 
 import pytest
 from conftest import PACKAGE, reserved_port, start_python
+from prerequisites import require
 from test_start_ns import wait_until
 
 import hearth
+
+pytestmark = pytest.mark.slow
+
+
+def setup_module():
+    require("auditwheel", "hatchling")
 
 
 def test_the_wheel_needs_nothing_but_python(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

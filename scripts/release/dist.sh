@@ -45,12 +45,13 @@ run nsctl completions zsh > "$share/_nsctl"
 run nsctl completions fish > "$share/nsctl.fish"
 
 if [ $with_deb = yes ]; then
-    cargo deb --version > /dev/null 2>&1 ||
+    PATH=${XDG_CACHE_HOME:-$HOME/.cache}/hearth/tools/bin:$PATH
+    cargo-deb --version > /dev/null 2>&1 ||
         { echo "dist: there is no cargo-deb; run: scripts/setup.sh dist, or leave out the package: --no-deb" >&2; exit 1; }
     # node/Cargo.toml lists the contents. The programs keep their symbols, which make a report of a crash readable.
     rm -rf "$programs/share"
     cp -r "$share" "$programs/share"
-    cargo deb --quiet --locked --no-build --no-strip --package hearth-node --target "$arch-unknown-linux-gnu" --output "$output/"
+    cargo-deb --quiet --locked --no-build --no-strip --package hearth-node --target "$arch-unknown-linux-gnu" --output "$output/"
 fi
 
 mkdir "$scratch/$name/bin"

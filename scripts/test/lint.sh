@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # Runs ruff, mypy, shellcheck and ESLint on all files that lint-exempt.txt does not list, and actionlint on the
-# workflows; without FILEs, also rustfmt and clippy. Tests need no type annotations. Needs `scripts/setup.sh full`.
+# workflows; without FILEs, also rustfmt and clippy. Tests need no type annotations. Needs `scripts/setup.sh lint`.
 #
 # usage: scripts/test/lint.sh [FILE...]
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth
-PATH=${HEARTH_VENV:-$cache/venv}/bin:$cache/eslint/node_modules/.bin:$PATH:$cache/actionlint/bin
+PATH=$cache/tools/bin:${HEARTH_VENV:-$cache/venv}/bin:$cache/eslint/node_modules/.bin:$PATH
+scripts/test/find.sh tool lint ruff mypy shellcheck eslint > /dev/null
 
 files=("$@")
 if [ $# = 0 ]; then
@@ -39,6 +40,11 @@ if [ $# = 0 ]; then
     echo "rustfmt, clippy: the workspace"
     cargo fmt --all --check || status=1
     scripts/test/cargo.sh clippy --quiet --locked --workspace --all-targets -- -D warnings || status=1
+    echo "rustfmt, clippy: the load generator"
+    loadgen=(--manifest-path scripts/measure/loadgen/Cargo.toml)
+    cargo fmt "${loadgen[@]}" --check || status=1
+    cargo clippy "${loadgen[@]}" --target-dir "$(scripts/build/target_dir.sh)/loadgen" --quiet --locked --all-targets -- -D warnings ||
+        status=1
 fi
 check python ruff check --quiet --no-cache
 check typed mypy --cache-dir=/dev/null --follow-imports=silent --no-error-summary

@@ -34,6 +34,7 @@ esac
 mkdir -p "$1"
 programs=$(cd "$1" && pwd)
 target=$(scripts/build/target_dir.sh)
+shared=$(scripts/build/target_dir.sh build)
 # The copy lies outside the target directory. Of sources inside it cargo remembers the place, and would then miss the
 # checkout's changes to crates that both trees share.
 source=$(mktemp -d)
@@ -52,6 +53,8 @@ sed -n 's|^+++ b/||p' "$patch" | while IFS= read -r file; do
 done
 
 cd "$source"
-# The two trees share the target directory, and with it all dependencies. The feature keeps their artifacts apart.
-CARGO_TARGET_DIR=$target scripts/test/cargo.sh build --quiet --locked --workspace --bins --test acceptance --features hearth-raft/mutants
-cp "$target/test/release/hearthd" "$target/test/release/hearth-jepsen-tests" "$programs/"
+# The two trees share the intermediate files, and with them all dependencies. The feature keeps their artifacts apart.
+CARGO_TARGET_DIR=$target/mutants CARGO_BUILD_BUILD_DIR=$shared scripts/test/cargo.sh build --quiet --locked --workspace --bins \
+    --test configuration --features hearth-raft/mutants
+# Another test may be running them.
+install --compare -t "$programs" "$target"/mutants/test/release/{hearthd,hearth-jepsen-tests}

@@ -309,6 +309,7 @@ fn the_arrows_between_the_rooms_hold() {
                 "hearth-raft",
                 "hearth-seeded",
                 "hearth-storage",
+                "hearth-test-support",
             ],
         ),
     ];

@@ -116,21 +116,10 @@ fn run(script: &str) -> Option<Vec<Examined>> {
         hearth_test_support::skipped("hosts in a network of their own take root, unshare and ip");
         return None;
     }
-    if Command::new("openssl").arg("version").output().is_err() {
-        hearth_test_support::skipped(
-            "openssl, which makes the certificate of a server, is not installed",
-        );
-        return None;
-    }
-    let python = match programs::python() {
-        Ok(python) => python.parent().unwrap(),
-        Err(reason) => {
-            hearth_test_support::skipped(reason);
-            return None;
-        }
-    };
+    hearth_test_support::tool("test", "openssl");
+    let python = programs::python().unwrap().parent().unwrap();
     let folder = programs::folder().unwrap();
-    let path = std::env::var("PATH").unwrap();
+    let path = hearth_test_support::path_with_sbin();
     let mut command = Command::new("unshare");
     programs::clear_environment(&mut command);
     let output = command
@@ -183,6 +172,7 @@ fn each_finds_its_cause(count: usize, script: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_is_wrong_with_healthy_servers() {
     each_finds_its_cause(
         10,
@@ -219,6 +209,7 @@ fn nothing_is_wrong_with_healthy_servers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn servers_that_programs_do_not_reach_are_found() {
     each_finds_its_cause(
         11,
@@ -255,6 +246,7 @@ fn servers_that_programs_do_not_reach_are_found() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn servers_that_refuse_programs_are_explained() {
     each_finds_its_cause(
         17,
@@ -317,6 +309,7 @@ while True:
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_second_registry_is_found_wherever_it_is() {
     each_finds_its_cause(
         8,

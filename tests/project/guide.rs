@@ -27,13 +27,10 @@ fn run_page(page: &str, variables: &[(&str, &str)]) {
             "no namespaces of network, mounts and processes can be made here",
         );
     }
-    let python = match programs::python() {
-        Ok(python) => python,
-        Err(reason) => return hearth_test_support::skipped(reason),
-    };
+    let python = programs::python().unwrap();
     let scratch = tempfile::tempdir().unwrap();
     let folder = programs::folder().unwrap();
-    let path = std::env::var("PATH").unwrap();
+    let path = hearth_test_support::path_with_sbin();
     let path = format!(
         "{}:{}:{path}",
         folder.display(),
@@ -63,10 +60,11 @@ fn run_page(page: &str, variables: &[(&str, &str)]) {
 
 /// Defines a test for each page.
 macro_rules! pages {
-    ($($test:ident: $page:literal,)*) => {
+    ($($(#[$mark:meta])* $test:ident: $page:literal,)*) => {
         const PAGES: &[&str] = &[$($page),*];
         $(
             #[test]
+            $(#[$mark])*
             fn $test() {
                 run_page($page, &[]);
             }
@@ -88,6 +86,7 @@ pages! {
     access: "docs/access.md",
     monitoring: "docs/monitoring.md",
     backups: "docs/backups.md",
+    #[ignore = "slow"]
     troubleshooting: "docs/troubleshooting.md",
     hearthd: "docs/hearthd.md",
     nsctl: "docs/nsctl.md",
@@ -97,7 +96,9 @@ pages! {
     readme_programs: "tests/project/readme_programs.md",
     cluster_key: "tests/project/cluster_init/key.md",
     python: "python/README.md",
+    #[ignore = "slow"]
     cluster_init_on_separate_hosts: "tests/project/cluster_init/hosts.md",
+    #[ignore = "slow"]
     cluster_init_on_one_machine: "tests/project/cluster_init/one_machine.md",
 }
 
@@ -105,13 +106,7 @@ const CHANGING: &str = "docs/changing.md";
 
 /// Walks through that page on a cluster that c15e71a has set up. `programs/changing.sh` describes `forget`.
 fn change_a_released_cluster(forget: &str) {
-    let folders = programs::previous_folders();
-    let Some(release) = folders
-        .iter()
-        .find(|it| it.to_string_lossy().contains("c15e71a"))
-    else {
-        return hearth_test_support::skipped("HEARTH_PREVIOUS_BIN_DIR has no build of c15e71a");
-    };
+    let release = hearth_test_support::release("c15e71a");
     run_page(
         CHANGING,
         &[
@@ -122,11 +117,13 @@ fn change_a_released_cluster(forget: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn changing_fails_no_call() {
     change_a_released_cluster("");
 }
 
 #[test]
+#[ignore = "slow"]
 fn changing_names_each_forgotten_host() {
     change_a_released_cluster("yes");
 }

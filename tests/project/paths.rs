@@ -25,7 +25,10 @@ fn the_tests_that_the_table_of_threats_names_exist() {
         let found = code.split_once(&format!("fn {test}()"));
         let (before, _) = found.unwrap_or_else(|| panic!("{path} has no test {test}"));
         let attribute = before.trim_end().trim_end_matches("async").trim_end();
-        let attribute = attribute.lines().next_back().unwrap_or_default();
+        let attribute = attribute
+            .lines()
+            .rfind(|line| !line.contains("#[ignore = \"slow\"]"))
+            .unwrap_or_default();
         assert!(attribute.contains("test"), "{path}: {test} is no test");
     }
 }

@@ -193,7 +193,7 @@ fn run_case(before: &str, steps: &str, after: &str) {
     let unit = read("deploy/systemd/hearthd.service");
     let (_, service) = unit.split_once("ExecStart=/usr/bin/").unwrap();
     let programs = programs::folder().unwrap();
-    let path = std::env::var("PATH").unwrap();
+    let path = hearth_test_support::path_with_sbin();
     let output = Command::new("unshare")
         .args(apart)
         .args(["--mount-proc", "sh", "-c", &script])

@@ -62,10 +62,7 @@ fn every_release_is_recorded_and_compiled() {
 
 #[test]
 fn scripts_of_each_release_work_and_its_data_opens() {
-    let python = match programs::python() {
-        Ok(python) => python,
-        Err(reason) => return hearth_test_support::skipped(reason),
-    };
+    let python = programs::python().unwrap();
     let mut command = Command::new(python);
     programs::clear_environment(&mut command);
     let output = command

@@ -44,7 +44,7 @@ fn mode(path: &str) -> u32 {
 
 #[test]
 fn python_accepts_the_certificates_under_its_strictest_rules() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let lab = Lab::new();
     lab.certs(&["node", "neptune", "10.1.0.7", "fd00::7"])
         .done();

@@ -22,9 +22,7 @@ impl Double {
     }
 
     fn each() -> Vec<Self> {
-        let Some(python) = Python::find() else {
-            return vec![];
-        };
+        let python = Python::find();
         let families = ["pyro4", "pyro5"].iter();
         families
             .map(|family| Self::start(&python, family, "healthy"))
@@ -111,7 +109,7 @@ fn members_and_health_are_printed() {
             "healthy, leader node 2\n"
         );
     }
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let ailing = Double::start(&python, "pyro5", "ailing");
     let told = ailing.nsctl(&["cluster", "health"], "");
     assert_eq!(told.code, Some(5));
@@ -273,7 +271,7 @@ fn a_key_of_the_cluster_is_proved_before_a_change() {
 
 #[test]
 fn a_name_server_that_is_not_hearth_is_named_as_such() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     for program in ["pyro4-ns", "pyro5-ns"] {
         let server = RealServer::start(&python, program);
         let endpoint = format!("127.0.0.1:{}", server.port());

@@ -138,17 +138,17 @@ struct Pair {
 }
 
 impl Pair {
-    fn new(tool: &str) -> Option<Self> {
-        let python = Python::find()?;
+    fn new(tool: &str) -> Self {
+        let python = Python::find();
         let links = tempfile::tempdir().expect("a folder");
         let ours = links.path().join(tool);
         std::os::unix::fs::symlink(nsctl(), &ours).expect("a link");
-        Some(Self {
+        Self {
             original: python.program(tool),
             python,
             ours,
             _links: links,
-        })
+        }
     }
 
     /// Runs `arguments` with both tools and replaces `{port}` by each one's port.
@@ -222,28 +222,24 @@ fn sort_tags(line: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_command_of_pyro4_nsc() {
-    let Some(pair) = Pair::new("pyro4-nsc") else {
-        return;
-    };
+    let pair = Pair::new("pyro4-nsc");
     pair.compare_steps("pyro4-ns", PYRO4_STEPS, &[]);
     pair.compare_steps("pyro4-ns", STEPS, &[]);
 }
 
 #[test]
 fn every_command_of_pyro5_nsc() {
-    let Some(pair) = Pair::new("pyro5-nsc") else {
-        return;
-    };
+    let pair = Pair::new("pyro5-nsc");
     pair.compare_steps("pyro5-ns", PYRO5_STEPS, &[]);
     pair.compare_steps("pyro5-ns", STEPS, &[]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_serializer_of_pyro4_nsc() {
-    let Some(pair) = Pair::new("pyro4-nsc") else {
-        return;
-    };
+    let pair = Pair::new("pyro4-nsc");
     for serializer in ["json", "marshal"] {
         let variables = [("PYRO_SERIALIZER", serializer)];
         pair.compare_steps("pyro4-ns", SERIALIZER_STEPS, &variables);
@@ -252,9 +248,7 @@ fn every_serializer_of_pyro4_nsc() {
 
 #[test]
 fn every_serializer_of_pyro5_nsc() {
-    let Some(pair) = Pair::new("pyro5-nsc") else {
-        return;
-    };
+    let pair = Pair::new("pyro5-nsc");
     for serializer in ["json", "marshal", "msgpack"] {
         let variables = [("PYRO_SERIALIZER", serializer)];
         pair.compare_steps("pyro5-ns", SERIALIZER_STEPS, &variables);
@@ -262,6 +256,7 @@ fn every_serializer_of_pyro5_nsc() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_name_server() {
     let port = reserved_port().to_string();
     let quiet = [
@@ -270,7 +265,7 @@ fn no_name_server() {
         ("PYRO_NS_PORT", &port),
     ];
     for tool in ["pyro4-nsc", "pyro5-nsc"] {
-        let Some(pair) = Pair::new(tool) else { return };
+        let pair = Pair::new(tool);
         let ports = [port.as_str(); 2];
         pair.compare(ports, &["-n", "127.0.0.1", "-p", "{port}", "ping"], &[], "");
         pair.compare(
@@ -295,7 +290,7 @@ fn no_name_server() {
 #[test]
 fn the_server_may_be_found_through_the_environment_or_a_unix_socket() {
     for (tool, server) in [("pyro4-nsc", "pyro4-ns"), ("pyro5-nsc", "pyro5-ns")] {
-        let Some(pair) = Pair::new(tool) else { return };
+        let pair = Pair::new(tool);
         let real = RealServer::start(&pair.python, server);
         let port = real.port();
         let ports = [port.as_str(); 2];
@@ -325,9 +320,7 @@ fn the_server_may_be_found_through_the_environment_or_a_unix_socket() {
 
 #[test]
 fn the_hmac_key_of_pyro4_nsc() {
-    let Some(pair) = Pair::new("pyro4-nsc") else {
-        return;
-    };
+    let pair = Pair::new("pyro4-nsc");
     let arguments = ["-n", "127.0.0.1", "-p", "0"];
     let key = [("PYRO_HMAC_KEY", "s3cret ü")];
     let real = RealServer::start_with(&pair.python, "pyro4-ns", &arguments, &key);
@@ -345,6 +338,7 @@ fn the_hmac_key_of_pyro4_nsc() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn tls_as_the_originals_configure_it() {
     let lab = Lab::new();
     let file = |name: &str| lab.path(name);
@@ -356,7 +350,7 @@ fn tls_as_the_originals_configure_it() {
     let on = ("PYRO_SSL", "1");
     let trusted = ("PYRO_SSL_CACERTS", &*ca);
     for (tool, server) in [("pyro4-nsc", "pyro4-ns"), ("pyro5-nsc", "pyro5-ns")] {
-        let Some(pair) = Pair::new(tool) else { return };
+        let pair = Pair::new(tool);
         let variables = [
             on,
             ("PYRO_SSL_SERVERCERT", &*cert),
@@ -387,7 +381,7 @@ fn tls_as_the_originals_configure_it() {
 #[test]
 fn mistakes_in_the_environment() {
     for tool in ["pyro4-nsc", "pyro5-nsc"] {
-        let Some(pair) = Pair::new(tool) else { return };
+        let pair = Pair::new(tool);
         let port = reserved_port().to_string();
         for variable in [
             ("PYRO_NS_PORT", "abc"),
@@ -399,14 +393,10 @@ fn mistakes_in_the_environment() {
             pair.compare([&port, &port], &arguments, &[variable], "");
         }
     }
-    let Some(pair) = Pair::new("pyro5-nsc") else {
-        return;
-    };
+    let pair = Pair::new("pyro5-nsc");
     pair.compare(["1", "1"], &["ping"], &[("PYRO_HMAC_KEY", "k")], "");
     pair.compare(["1", "1"], &["ping"], &[("PYRO_SERIALIZER", "bogus")], "");
-    let Some(pair) = Pair::new("pyro4-nsc") else {
-        return;
-    };
+    let pair = Pair::new("pyro4-nsc");
     let server = RealServer::start(&pair.python, "pyro4-ns");
     let ports = [server.port(), server.port()];
     let ports = [ports[0].as_str(), ports[1].as_str()];
@@ -419,7 +409,7 @@ fn mistakes_in_the_environment() {
 #[test]
 fn help_texts() {
     for tool in ["pyro4-nsc", "pyro5-nsc"] {
-        let Some(pair) = Pair::new(tool) else { return };
+        let pair = Pair::new(tool);
         // The layout of Python's help texts changed in 3.10 and 3.13.
         let version =
             "import sys; print(sys.version_info[:2] >= (3, 10) and sys.version_info < (3, 13))";

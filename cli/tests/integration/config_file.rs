@@ -76,7 +76,7 @@ fn the_command_line_overrides_the_environment_and_that_overrides_the_file() {
     let line = format!("Configuration file: {own_file}\n");
     assert!(told.stderr.starts_with(&line), "{told:?}");
 
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let server = RealServer::start(&python, "pyro5-ns");
     let port = server.port();
     let pyros = [("PYRO_NS_HOST", "127.0.0.1"), ("PYRO_NS_PORT", &port)];
@@ -88,7 +88,7 @@ fn the_command_line_overrides_the_environment_and_that_overrides_the_file() {
 
 #[test]
 fn certificates_are_found_beside_the_file_however_it_is_saved() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let lab = Lab::new();
     let files = ["localhost.pem", "localhost-key.pem", "ca.pem"].map(|name| lab.path(name));
     let variables = [

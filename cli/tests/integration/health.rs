@@ -14,9 +14,7 @@ fn names(list: &Json) -> Vec<&str> {
 
 #[test]
 fn an_unhealthy_name_is_shown_and_never_lost() {
-    let Some(node) = Node::start(&["--health-check", "tcp", "--health-interval", "0.5"]) else {
-        return;
-    };
+    let node = Node::start(&["--health-check", "tcp", "--health-interval", "0.5"]);
     let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
     let ports = listeners
         .each_ref()

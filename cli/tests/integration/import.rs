@@ -22,10 +22,10 @@ const STORED: [(&str, &str); 4] = [
 ];
 
 /// Starts a `hearthd` without names.
-fn empty_bench(options: &[&str]) -> Option<Bench> {
-    let bench = Bench::start(options)?;
+fn empty_bench(options: &[&str]) -> Bench {
+    let bench = Bench::start(options);
     clear(&bench);
-    Some(bench)
+    bench
 }
 
 fn clear(bench: &Bench) {
@@ -50,9 +50,7 @@ fn assert_one_message(finished: &Finished, code: i32, text: &str) {
 
 #[test]
 fn the_files_of_real_servers_are_recognised_and_stay_as_they_are() {
-    let Some(bench) = empty_bench(&[]) else {
-        return;
-    };
+    let bench = empty_bench(&[]);
     bench
         .sh(&format!("mkdir old; cp {}/pyro/* old", compat().display()))
         .done();
@@ -97,12 +95,8 @@ fn the_files_of_real_servers_are_recognised_and_stay_as_they_are() {
 
 #[test]
 fn a_sqlite_file_is_read_as_of_its_last_commit_whoever_holds_it() {
-    let Some(served) = Bench::start(&["-s", "sql:FOLDER/names"]) else {
-        return;
-    };
-    let Some(bench) = empty_bench(&[]) else {
-        return;
-    };
+    let served = Bench::start(&["-s", "sql:FOLDER/names"]);
+    let bench = empty_bench(&[]);
     let source = served.file("names");
     bench.sh(&format!("ns import {}", source.display())).done();
     assert_eq!(bench.sh("ns export").done(), served.sh("ns export").done());
@@ -127,12 +121,11 @@ fn a_sqlite_file_is_read_as_of_its_last_commit_whoever_holds_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_outputs_of_real_tools_are_imported() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let http = format!("127.0.0.1:{}", reserved_port());
-    let Some(bench) = empty_bench(&["--http", &http]) else {
-        return;
-    };
+    let bench = empty_bench(&["--http", &http]);
     let names = concat!(
         r#"{"name":"a --> b c","uri":"PYRO:o@./u:/tmp/a b","metadata":["a, b","it's","été"]}"#,
         "\n",
@@ -195,9 +188,7 @@ fn the_outputs_of_real_tools_are_imported() {
 
 #[test]
 fn unknown_keys_and_repeated_names_are_warnings() {
-    let Some(bench) = empty_bench(&[]) else {
-        return;
-    };
+    let bench = empty_bench(&[]);
     let text = "name,uri,room\na,PYRO:o@h:1,7\nb,PYRO:o@h:1,7\na,PYRO:o@h:2,7\nb,PYRO:o@h:1,7\n";
     fs::write(bench.file("names"), text).expect("a file");
     let imported = bench.sh("ns -o json import names");
@@ -222,9 +213,7 @@ fn unknown_keys_and_repeated_names_are_warnings() {
 
 #[test]
 fn other_files_get_one_message_and_change_nothing() {
-    let Some(bench) = empty_bench(&[]) else {
-        return;
-    };
+    let bench = empty_bench(&[]);
     let other = rusqlite::Connection::open(bench.file("other")).expect("a new file");
     other
         .execute_batch("CREATE TABLE cookies (name, uri)")
@@ -259,10 +248,8 @@ fn other_files_get_one_message_and_change_nothing() {
 
 #[test]
 fn a_snapshot_brings_names_back_into_a_running_server() {
-    let Some(python) = Python::find() else { return };
-    let Some(bench) = empty_bench(&[]) else {
-        return;
-    };
+    let python = Python::find();
+    let bench = empty_bench(&[]);
     let ns = format!(
         "import Pyro5.api; ns = Pyro5.api.locate_ns('127.0.0.1', {})\n",
         bench.port
@@ -330,9 +317,7 @@ fn snapshot_of_all_layouts(missing: u64) -> Vec<u8> {
 
 #[test]
 fn a_snapshot_is_verified_before_anything_is_registered() {
-    let Some(bench) = empty_bench(&[]) else {
-        return;
-    };
+    let bench = empty_bench(&[]);
     let import = |bytes: &[u8]| {
         fs::write(bench.file("backup"), bytes).expect("a file");
         bench.sh("ns import - < backup")
@@ -367,10 +352,8 @@ fn a_snapshot_is_verified_before_anything_is_registered() {
 
 #[test]
 fn a_server_is_not_imported_into_itself() {
-    let Some(python) = Python::find() else { return };
-    let (Some(bench), Some(twin)) = (Bench::start(&[]), Bench::start(&[])) else {
-        return;
-    };
+    let python = Python::find();
+    let (bench, twin) = (Bench::start(&[]), Bench::start(&[]));
     for host in ["127.0.0.1", "localhost"] {
         let refused = bench.sh(&format!("ns import pyro4://{host}:{}", bench.port));
         assert_one_message(&refused, 2, "the source is the target itself");
@@ -400,9 +383,7 @@ fn a_server_is_not_imported_into_itself() {
 
 #[test]
 fn names_come_back_from_a_copy_of_the_data_directory() {
-    let Some(first) = Bench::start(&["-s", "rocksdb:FOLDER/data"]) else {
-        return;
-    };
+    let first = Bench::start(&["-s", "rocksdb:FOLDER/data"]);
     first.sh("ns register lost PYRO:o@h:1").done();
     let folder = first.stop();
     let storage = |name| format!("rocksdb:{}", folder.path().join(name).display());
@@ -411,11 +392,7 @@ fn names_come_back_from_a_copy_of_the_data_directory() {
         .current_dir(&folder)
         .status();
     assert!(copy.is_ok_and(|status| status.success()));
-    let [Some(live), Some(copy)] =
-        ["data", "copy"].map(|name| Bench::start(&["-s", &storage(name)]))
-    else {
-        return;
-    };
+    let [live, copy] = ["data", "copy"].map(|name| Bench::start(&["-s", &storage(name)]));
     live.sh("ns remove lost").done();
     let imported = live.sh(&format!(
         "ns -o json import pyro4://127.0.0.1:{}",

@@ -13,7 +13,7 @@ fn text(value: &Json) -> &str {
 
 #[test]
 fn a_change_with_another_revision_is_a_conflict() {
-    let Some(node) = Node::start(&[]) else { return };
+    let node = Node::start(&[]);
     assert_fails(&node.nsctl(&["get", "a"]), 3, "unknown name: a");
     let first = node.json(&["register", "a", URI, "--if-revision", "0.0", "--meta", "t"]);
     assert_eq!(
@@ -50,7 +50,7 @@ fn a_change_with_another_revision_is_a_conflict() {
 
 #[test]
 fn names_end_with_their_lease() {
-    let Some(node) = Node::start(&[]) else { return };
+    let node = Node::start(&[]);
     assert_fails(&node.nsctl(&["lease", "grant", "1"]), 1, "604800");
     let lease = node.done(&["lease", "grant", "600"]);
     let lease = lease.trim();
@@ -100,7 +100,7 @@ fn names_end_with_their_lease() {
 
 #[test]
 fn a_lease_lives_as_long_as_it_is_kept_alive() {
-    let Some(node) = Node::start(&[]) else { return };
+    let node = Node::start(&[]);
     let lease = node.done(&["lease", "grant", "9"]);
     let keeper = Running::start(&node.address, &["lease", "keep-alive", lease.trim()]);
     node.done(&["register", "a", URI, "--lease", lease.trim()]);
@@ -119,9 +119,7 @@ fn a_lease_lives_as_long_as_it_is_kept_alive() {
 
 #[test]
 fn no_copy_makes_a_leased_name_permanent() {
-    let (Some(source), Some(target)) = (Node::start(&[]), Node::start(&[])) else {
-        return;
-    };
+    let (source, target) = (Node::start(&[]), Node::start(&[]));
     let lease = source.done(&["lease", "grant", "600"]);
     for name in ["leased", "detached"] {
         source.done(&["register", name, URI, "--lease", lease.trim()]);
@@ -167,9 +165,7 @@ fn no_copy_makes_a_leased_name_permanent() {
 
 #[test]
 fn an_import_neither_waits_for_free_names_nor_gives_them_its_own_address() {
-    let Some(node) = Node::start(&["--lookup-wait", "50", "--repair-addresses"]) else {
-        return;
-    };
+    let node = Node::start(&["--lookup-wait", "50", "--repair-addresses"]);
     let line =
         |name| format!("{{\"name\":\"{name}\",\"uri\":\"PYRO:o@0.0.0.0:1\",\"metadata\":[]}}\n");
     let import = |options: &[&str], names: &str| {

@@ -25,7 +25,7 @@ async fn connect(server: &RealServer, config: &Config) -> NameServer {
 
 #[tokio::test]
 async fn every_method_with_its_types() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     for (program, family) in SERVERS {
         let server = RealServer::start(&python, program);
         let mut ns = connect(&server, &Config::default()).await;
@@ -94,7 +94,7 @@ async fn every_method_with_its_types() {
 
 #[tokio::test]
 async fn every_serializer_that_can_express_the_calls() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     for (program, family) in SERVERS {
         let server = RealServer::start(&python, program);
         for serializer in [
@@ -133,7 +133,7 @@ async fn every_serializer_that_can_express_the_calls() {
 
 #[tokio::test]
 async fn magic_uris_resolve_at_their_own_location() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     for (program, _) in SERVERS {
         let server = RealServer::start(&python, program);
         let config = Config::default();
@@ -165,7 +165,7 @@ async fn magic_uris_resolve_at_their_own_location() {
 
 #[tokio::test]
 async fn batches_and_oneway_calls_are_understood() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     for (program, family) in SERVERS {
         let server = RealServer::start(&python, program);
         let mut config = Config::default();
@@ -207,7 +207,7 @@ async fn batches_and_oneway_calls_are_understood() {
 
 #[tokio::test]
 async fn the_daemon_is_an_object_like_any_other() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     for (program, _) in SERVERS {
         let server = RealServer::start(&python, program);
         let uri = server.uri.replace(NAME_SERVER, "Pyro.Daemon");
@@ -245,7 +245,7 @@ async fn the_daemon_is_an_object_like_any_other() {
 
 #[tokio::test]
 async fn an_ended_connection_stays_ended_until_it_is_renewed() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let server = RealServer::start(&python, "pyro5-ns");
     let port = server.port();
     let mut ns = connect(&server, &Config::default()).await;

@@ -14,9 +14,7 @@ struct Setup {
 
 impl Setup {
     fn each() -> Vec<Self> {
-        let Some(python) = Python::find() else {
-            return vec![];
-        };
+        let python = Python::find();
         SERVERS
             .iter()
             .map(|program| Self {
@@ -195,7 +193,7 @@ fn columns_hide_control_characters_and_text_does_not() {
 
 #[test]
 fn the_protocol_is_found_out_or_demanded() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     for (program, own, other) in [
         ("pyro4-ns", "pyro4", "pyro5"),
         ("pyro5-ns", "pyro5", "pyro4"),
@@ -309,7 +307,7 @@ fn a_format_that_is_meant_for_others_stops_nobody() {
             assert!(finished.stderr.starts_with(&note), "{finished:?}");
         }
     }
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     for family in ["pyro4", "pyro5"] {
         let server = RealServer::start(&python, &format!("{family}-ns"));
         let tool = folder.path().join(format!("{family}-nsc"));
@@ -373,7 +371,7 @@ fn a_port_without_a_host_leads_to_no_other_server() {
 
 #[test]
 fn a_key_must_fit() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let key = [("PYRO_HMAC_KEY", "s3cret")];
     let server = ["-n", "127.0.0.1", "-p", "0"];
     let setup = Setup {
@@ -586,7 +584,7 @@ fn completions_know_the_commands() {
 
 #[test]
 fn a_terminal_gets_a_note_on_the_count_and_escaped_hints() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let setup = Setup {
         server: RealServer::start(&python, "pyro5-ns"),
     };
@@ -606,7 +604,7 @@ fn a_terminal_gets_a_note_on_the_count_and_escaped_hints() {
 #[test]
 fn a_name_is_raw_in_a_pipe_and_does_not_control_a_terminal() {
     const ON_A_TERMINAL: &str = "import pty, sys; pty.spawn(sys.argv[1:])";
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let setup = Setup {
         server: RealServer::start(&python, "pyro5-ns"),
     };

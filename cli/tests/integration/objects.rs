@@ -15,7 +15,7 @@ fn at(server: &RealServer, arguments: &[&str]) -> Finished {
 
 #[test]
 fn ping_reaches_the_object_behind_a_name() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let server = RealServer::start(&python, "pyro5-ns");
     at(&server, &["register", "alias", "PYRONAME:pyro4"]).done();
     for kind in ["pyro4", "pyro5", "pickle"] {
@@ -35,7 +35,7 @@ fn ping_reaches_the_object_behind_a_name() {
 
 #[test]
 fn ping_tells_why_an_object_does_not_respond() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let server = RealServer::start(&python, "pyro5-ns");
     let daemon = RealServer::start_script(&python, "daemon.py", &["pyro4"]);
     let keyed = RealServer::start_script(&python, "daemon.py", &["key"]);

@@ -43,13 +43,8 @@ impl Server {
     }
 }
 
-fn hearthd() -> Option<String> {
-    let program = nsctl().with_file_name("hearthd");
-    if !program.exists() {
-        hearth_test_support::skipped("hearthd has not been built");
-        return None;
-    }
-    Some(program.to_str()?.to_owned())
+fn hearthd() -> String {
+    nsctl().with_file_name("hearthd").display().to_string()
 }
 
 /// Returns JSON lines as `nsctl export` writes them.
@@ -100,18 +95,18 @@ fn every_command_works(server: &Server, serializer: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_command_works_with_pyro4_ns() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     for serializer in OTHERS {
         every_command_works(&Server::start(&python, "pyro4-ns", serializer), serializer);
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_command_works_with_hearthd() {
-    let (Some(python), Some(hearthd)) = (Python::find(), hearthd()) else {
-        return;
-    };
+    let (python, hearthd) = (Python::find(), hearthd());
     let folder = tempfile::tempdir().expect("a directory");
     let save = format!("snapshot save {}/names.snap", folder.path().display());
     for serializer in OTHERS {
@@ -127,9 +122,7 @@ fn every_command_works_with_hearthd() {
 
 #[test]
 fn many_names_are_imported_from_a_server_that_accepts_only_pickle() {
-    let (Some(python), Some(hearthd)) = (Python::find(), hearthd()) else {
-        return;
-    };
+    let (python, hearthd) = (Python::find(), hearthd());
     let source = Server::start(&python, "pyro4-ns", "pickle");
     let target = Server::start(&python, &hearthd, "serpent");
     let names = lines(5_000);
@@ -140,7 +133,7 @@ fn many_names_are_imported_from_a_server_that_accepts_only_pickle() {
 
 #[test]
 fn a_chosen_serializer_is_not_replaced() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let server = Server::start(&python, "pyro4-ns", "pickle");
     for (option, variable) in [
         (&["--serializer", "serpent"][..], ("LANG", "C")),
@@ -160,7 +153,7 @@ fn a_chosen_serializer_is_not_replaced() {
 
 #[test]
 fn pyro4_nsc_uses_the_pickle_of_its_environment() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let folder = tempfile::tempdir().expect("a directory");
     let link = folder.path().join("pyro4-nsc");
     std::os::unix::fs::symlink(nsctl(), &link).expect("a link");

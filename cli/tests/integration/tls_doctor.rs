@@ -22,11 +22,10 @@ const RECIPES: &str = "
 const PROGRAM: &str = "import sys, Pyro5.api; Pyro5.api.Proxy(sys.argv[1]).ping()";
 
 #[test]
+#[ignore = "slow"]
 fn the_doctor_tells_what_programs_get() {
-    let Some(python) = Python::find() else { return };
-    if Command::new("openssl").arg("version").output().is_err() {
-        return hearth_test_support::skipped("openssl is not installed");
-    }
+    let python = Python::find();
+    hearth_test_support::tool("test", "openssl");
     let folder = tempfile::tempdir().unwrap();
     let mut shell = Command::new("sh");
     let made = shell.args(["-ec", RECIPES]).current_dir(&folder).output();

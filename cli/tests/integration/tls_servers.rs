@@ -226,7 +226,7 @@ fn mistakes_in_the_files_are_one_line_and_wrong_usage() {
 
 #[test]
 fn real_servers_are_asked_over_tls() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let lab = Lab::new();
     let file = |name: &str| lab.path(name);
     let (ca, cert, key) = (

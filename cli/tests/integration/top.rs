@@ -194,9 +194,7 @@ fn screen(written: &str) -> String {
 #[test]
 fn the_view_survives_the_loss_of_its_node() {
     let port = reserved_port();
-    let Some(node) = Node::start_on(port, &[]) else {
-        return;
-    };
+    let node = Node::start_on(port, &[]);
     node.nsctl(&["register", "lab.lamp", "PYRO:o@h:1", "--meta", "light"])
         .done();
     node.nsctl(&["register", "\x1b]0;owned\x07\u{202e}", "PYRO:o@h:2"])
@@ -230,9 +228,7 @@ fn the_view_survives_the_loss_of_its_node() {
 
     drop(node);
     terminal.wait_for(&["NO ANSWER", "lab.lamp"]);
-    let Some(node) = Node::start_on(port, &[]) else {
-        return;
-    };
+    let node = Node::start_on(port, &[]);
     terminal.wait_for(&["healthy", "0 names"]);
     // The shell continues a process that was stopped.
     terminal.signal(Signal::CONT);
@@ -254,9 +250,7 @@ fn the_view_survives_the_loss_of_its_node() {
 
 #[test]
 fn the_view_goes_on_with_the_next_endpoint() {
-    let (Some(first), Some(second)) = (Node::start(&[]), Node::start(&[])) else {
-        return;
-    };
+    let (first, second) = (Node::start(&[]), Node::start(&[]));
     let [from, to] = [&first, &second].map(|node| format!("127.0.0.1:{}", node.port));
     let endpoints = format!("{from},{to}");
     let mut terminal = Terminal::run(&["--endpoints", &endpoints, "top", "--interval", "0.2"]);
@@ -269,9 +263,7 @@ fn the_view_goes_on_with_the_next_endpoint() {
 
 #[test]
 fn signals_leave_the_terminal_as_it_was() {
-    let Some(node) = Node::start(&[]) else {
-        return;
-    };
+    let node = Node::start(&[]);
     for signal in [Signal::TERM, Signal::INT, Signal::HUP] {
         let mut terminal = Terminal::run(&["-n", "127.0.0.1", "-p", &node.port, "top"]);
         terminal.wait_for(&["healthy"]);
@@ -282,9 +274,7 @@ fn signals_leave_the_terminal_as_it_was() {
 
 #[test]
 fn the_view_ends_with_its_terminal() {
-    let Some(node) = Node::start(&[]) else {
-        return;
-    };
+    let node = Node::start(&[]);
     let mut terminal = Terminal::run(&["-n", "127.0.0.1", "-p", &node.port, "top"]);
     terminal.wait_for(&["healthy"]);
     // The thread that reads closes its descriptor when nobody receives what it has read.
@@ -303,9 +293,7 @@ fn the_view_ends_with_its_terminal() {
 
 #[test]
 fn scripts_get_text_or_json() {
-    let Some(node) = Node::start(&[]) else {
-        return;
-    };
+    let node = Node::start(&[]);
     node.nsctl(&["register", "lab.lamp", "PYRO:o@h:1"]).done();
     node.nsctl(&["register", "dome", "PYRO:o@h:2"]).done();
     let text = node.nsctl(&["top", "--once", "lamp"]).done();
@@ -365,16 +353,13 @@ fn check_searches(nsctl: impl Fn(&[&str]) -> Finished) {
 
 #[test]
 fn a_search_covers_names_hosts_and_tags_in_any_case() {
-    if let Some(node) = Node::start(&[]) {
-        check_searches(|arguments| node.nsctl(arguments));
-    }
+    let node = Node::start(&[]);
+    check_searches(|arguments| node.nsctl(arguments));
 }
 
 #[test]
 fn the_names_of_a_pyro_name_server_are_searched_too() {
-    let Some(python) = Python::find() else {
-        return;
-    };
+    let python = Python::find();
     for program in ["pyro4-ns", "pyro5-ns"] {
         let server = RealServer::start(&python, program);
         let place = ["-n", "127.0.0.1", "-p", &server.port()];
@@ -384,9 +369,7 @@ fn the_names_of_a_pyro_name_server_are_searched_too() {
 
 #[test]
 fn the_names_of_an_earlier_version_are_searched_too() {
-    let (Some(python), Some(node)) = (Python::find(), Node::start(&[])) else {
-        return;
-    };
+    let (python, node) = (Python::find(), Node::start(&[]));
     let earlier = RealServer::start_script(&python, "without_search.py", &[&node.port]);
     let place = ["-n", "127.0.0.1", "-p", &earlier.port()];
     check_searches(|arguments| match arguments.contains(&"top") {
@@ -396,10 +379,9 @@ fn the_names_of_an_earlier_version_are_searched_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_search_is_followed_to_the_last_of_many_names() {
-    let Some(node) = Node::start(&[]) else {
-        return;
-    };
+    let node = Node::start(&[]);
     let line = |number| format!("{{\"name\":\"n{number:05}\",\"uri\":\"PYRO:o@h{number}:1\"}}\n");
     let lines: String = (0..31_000).map(line).collect();
     let place = ["-n", "127.0.0.1", "-p", &node.port];
@@ -419,9 +401,7 @@ fn a_search_is_followed_to_the_last_of_many_names() {
 
 #[test]
 fn a_shown_command_has_the_credentials_that_were_typed() {
-    let Some(node) = Node::start(&[]) else {
-        return;
-    };
+    let node = Node::start(&[]);
     node.nsctl(&["register", "it's", "PYRO:o@h:1"]).done();
     let key = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&key, "0123456789abcdef0123456789abcdef").expect("written");
@@ -436,9 +416,7 @@ fn a_shown_command_has_the_credentials_that_were_typed() {
 
 #[test]
 fn documents_go_on_after_the_node_is_lost() {
-    let Some(node) = Node::start(&[]) else {
-        return;
-    };
+    let node = Node::start(&[]);
     let arguments = ["-n", "127.0.0.1", "-p", &node.port, "-o", "json"];
     let mut child = clean(Command::new(nsctl()))
         .args(arguments)

@@ -85,8 +85,9 @@ pub(crate) fn document(finished: &Finished) -> Json {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_registry_survives_every_way_unchanged() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let folder = tempfile::tempdir().expect("a folder");
     let registry = registry();
     let count = registry.lines().count() as u64;
@@ -123,7 +124,7 @@ fn a_registry_survives_every_way_unchanged() {
 
 #[test]
 fn files_of_the_first_schema_are_read() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let folder = tempfile::tempdir().expect("a folder");
     let file = path(&folder, "old.sqlite");
     python.evaluate(&format!(
@@ -155,7 +156,7 @@ fn files_of_the_first_schema_are_read() {
 
 #[test]
 fn the_rule_for_conflicts_decides() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let old = "{\"name\":\"a\",\"uri\":\"PYRO:old@h:1\",\"metadata\":[]}\n\
                {\"name\":\"b\",\"uri\":\"PYRO:o@h:1\",\"metadata\":[\"old\"]}\n\
                {\"name\":\"c\",\"uri\":\"PYRO:o@h:1\",\"metadata\":[\"t\"]}\n";
@@ -214,7 +215,7 @@ fn the_rule_for_conflicts_decides() {
 
 #[test]
 fn refused_entries_are_named_and_the_others_imported() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let input = "{\"name\":\"a\",\"uri\":\"PYRO:o@h:1\"}\n\
                  {\"name\":\"b\",\"uri\":\"http://h\"}\n\
                  \n\
@@ -247,8 +248,9 @@ fn refused_entries_are_named_and_the_others_imported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_import_is_repeated() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let folder = tempfile::tempdir().expect("a folder");
     let registry = registry();
     let count = registry.lines().count() as u64;
@@ -290,7 +292,7 @@ fn an_interrupted_import_is_repeated() {
 
 #[test]
 fn existing_files_and_unusable_places_are_refused() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let folder = tempfile::tempdir().expect("a folder");
     let server = RealServer::start(&python, "pyro4-ns");
     let file = path(&folder, "names");
@@ -333,8 +335,8 @@ fn the_original_tools_have_no_such_commands() {
 
 #[test]
 fn a_lab_moves_to_hearth_and_back() {
-    let Some(python) = Python::find() else { return };
-    let Some(node) = Node::start(&[]) else { return };
+    let python = Python::find();
+    let node = Node::start(&[]);
     let at_node = |arguments: &[&str], input: &str| at(&node.address, arguments, input);
     let registry = registry();
     let count = registry.lines().count() as u64;
@@ -363,12 +365,12 @@ pub(crate) struct Bench {
 
 impl Bench {
     /// Starts the server. `FOLDER` in an option stands for the directory.
-    pub(crate) fn start(options: &[&str]) -> Option<Self> {
+    pub(crate) fn start(options: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let in_folder = |option: &&str| option.replace("FOLDER", &path(&folder, ""));
         let options: Vec<String> = options.iter().map(in_folder).collect();
         let options: Vec<&str> = options.iter().map(String::as_str).collect();
-        let _node = Node::spawn(reserved_port(), &options)?;
+        let _node = Node::spawn(reserved_port(), &options);
         let bench = Self {
             port: _node.port.clone(),
             _node,
@@ -377,7 +379,7 @@ impl Bench {
         wait_until("hearthd answers", || {
             bench.sh("ns register --replace a PYRO:o@h:1").code == Some(0)
         });
-        Some(bench)
+        bench
     }
 
     /// Kills the server, and returns the directory.
@@ -403,9 +405,7 @@ impl Bench {
 
 #[test]
 fn an_import_waits_for_a_server_that_limits_calls() {
-    let Some(bench) = Bench::start(&["--limit-calls", "1000"]) else {
-        return;
-    };
+    let bench = Bench::start(&["--limit-calls", "1000"]);
     let lines = |uri: &str| -> String {
         let line = |number| json_line(&format!("n{number:04}"), uri, &[]) + "\n";
         (0..2000).map(line).collect()
@@ -423,9 +423,7 @@ fn an_import_waits_for_a_server_that_limits_calls() {
 
 #[test]
 fn a_snapshot_goes_through_standard_output_pipes_and_links() {
-    let Some(bench) = Bench::start(&[]) else {
-        return;
-    };
+    let bench = Bench::start(&[]);
     let holds_it = |file: &str| {
         let status = bench.sh(&format!("ns snapshot status - < {file}")).done();
         assert!(status.starts_with("Holds 1 name"), "{file}: {status}");
@@ -476,9 +474,7 @@ fn a_snapshot_goes_through_standard_output_pipes_and_links() {
 
 #[test]
 fn an_export_goes_through_pipes_and_links_and_keeps_the_mode() {
-    let Some(bench) = Bench::start(&[]) else {
-        return;
-    };
+    let bench = Bench::start(&[]);
     let lines = bench.sh("ns export").done();
     symlink("/dev/fd/1", bench.file("out")).expect("a link");
     assert_eq!(bench.sh("ns --yes export out").done(), lines);
@@ -511,9 +507,7 @@ fn an_export_goes_through_pipes_and_links_and_keeps_the_mode() {
 
 #[test]
 fn a_file_that_is_served_is_not_replaced() {
-    let Some(bench) = Bench::start(&["-s", "sql:FOLDER/names"]) else {
-        return;
-    };
+    let bench = Bench::start(&["-s", "sql:FOLDER/names"]);
     for command in ["export sql:names", "export names", "snapshot save names"] {
         let refused = bench.sh(&format!("ns --yes {command}"));
         assert_eq!(refused.code, Some(1), "{refused:?}");
@@ -530,9 +524,7 @@ fn a_file_that_is_served_is_not_replaced() {
 
 #[test]
 fn a_certificate_is_renewed_behind_its_link() {
-    let Some(bench) = Bench::start(&[]) else {
-        return;
-    };
+    let bench = Bench::start(&[]);
     let renewed = bench.sh(
         "ns certs init; ns certs node neptune; mv neptune.pem real; cp real old; chmod 640 real; ln -s real neptune.pem
          ns certs renew neptune.pem; test -L neptune.pem",
@@ -622,9 +614,7 @@ async fn a_server_that_refuses_every_list_is_given_up() {
 
 #[test]
 fn an_import_reads_lines_as_windows_and_python_save_them() {
-    let Some(bench) = Bench::start(&[]) else {
-        return;
-    };
+    let bench = Bench::start(&[]);
     let text = "\u{feff}{\"name\":\"büro\",\"uri\":\"PYRO:o@h:1\",\"metadata\":null}\r\n\r\n\
         {\"name\":\"\u{10a}\",\"uri\":\"PYRO:o@h:2\",\"metadata\":[\"t\"]}\r\n";
     let utf16 = |text: &str, bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {

@@ -28,15 +28,13 @@ fn a_wait_begins_before_the_server_and_outlasts_its_restart() {
     let never_up = std::thread::spawn(move || at(&nobody, &["wait", "a", "--timeout", "5"], ""));
     let waiting = Running::start(&address, &["-o", "json", "wait", "a", "--timeout", "0"]);
     waiting.says("Trying again");
-    let Some(node) = Node::spawn(port, &[]) else {
-        return;
-    };
+    let node = Node::spawn(port, &[]);
     let own = node.done(&["wait", "Pyro.NameServer", "--timeout", "60"]);
     assert!(own.starts_with("PYRO:Pyro.NameServer@"), "{own}");
     let absent = node.nsctl(&["wait", "a", "--timeout", "0.3"]);
     assert_fails(&absent, 124, " within 0.3 s");
     drop(node);
-    let node = Node::spawn(port, &[]).expect("hearthd");
+    let node = Node::spawn(port, &[]);
     node.wait_until_ready();
     node.done(&["register", "a", URI, "--meta", "t"]);
     let found = waiting.finish();
@@ -49,7 +47,7 @@ fn a_wait_begins_before_the_server_and_outlasts_its_restart() {
 
 #[test]
 fn a_server_of_pyro_is_polled_and_lacks_the_rest() {
-    let Some(python) = Python::find() else { return };
+    let python = Python::find();
     let server = RealServer::start(&python, "pyro4-ns");
     let address = format!("127.0.0.1:{}", server.port());
     let waiting = Running::start(&address, &["wait", "a", "--timeout", "60"]);
@@ -138,7 +136,7 @@ async fn an_older_hearth_is_named_as_the_cause() {
 
 #[test]
 fn a_watch_prints_each_change_on_one_harmless_line() {
-    let Some(node) = Node::start(&[]) else { return };
+    let node = Node::start(&[]);
     node.done(&["register", "lab.before", URI]);
     let since = node.json(&["get", "lab.before"])["revision"].clone();
     let watch = Running::start(&node.address, &["watch", "lab."]);
@@ -180,7 +178,7 @@ fn a_watch_prints_each_change_on_one_harmless_line() {
 
 #[test]
 fn a_watch_ends_when_its_reader_does_although_nothing_changes() {
-    let Some(node) = Node::start(&[]) else { return };
+    let node = Node::start(&[]);
     let mut watch = Running::spawn(&node.address, &["watch"]);
     let errors = BufReader::new(watch.0.stderr.take().expect("a pipe"));
     let mut errors = errors.lines().map_while(Result::ok);
@@ -193,9 +191,7 @@ fn a_watch_ends_when_its_reader_does_although_nothing_changes() {
 #[test]
 fn a_watch_reports_a_reset_and_says_where_it_gave_up() {
     let port = reserved_port();
-    let Some(node) = Node::spawn(port, &[]) else {
-        return;
-    };
+    let node = Node::spawn(port, &[]);
     node.wait_until_ready();
     let patient = Running::start(&node.address, &["watch", "--timeout", "0"]);
     let hasty = Running::start(&node.address, &["watch", "--timeout", "6"]);
@@ -212,7 +208,7 @@ fn a_watch_reports_a_reset_and_says_where_it_gave_up() {
         &format!("continue with --since {revision}\n"),
     );
     // A node in memory comes back with another registry.
-    let node = Node::spawn(port, &[]).expect("hearthd");
+    let node = Node::spawn(port, &[]);
     assert_eq!(change(&patient.line()), "reset");
     patient.says("list the names again");
     node.done(&["register", "b", URI]);
@@ -290,9 +286,7 @@ fn watch_wait_and_keep_alive_go_on_when_a_node_hangs_and_when_one_dies() {
         ];
         Node::spawn(reserved_port(), &options)
     };
-    let [Some(first), Some(second), Some(third)] = ["1", "2", "3"].map(start) else {
-        return;
-    };
+    let [first, second, third] = ["1", "2", "3"].map(start);
     let nodes = [&first, &second, &third];
     nodes.iter().for_each(|node| node.wait_until_ready());
     let endpoints = nodes.map(|node| node.address.as_str()).join(",");

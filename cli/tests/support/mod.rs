@@ -30,43 +30,10 @@ pub struct Python {
 }
 
 impl Python {
-    /// Returns the interpreter that `HEARTH_TEST_PYTHON` names, as `make test` does, or the one
-    /// that `scripts/setup.sh` made. If there is none, the test is reported as skipped.
-    pub fn find() -> Option<Self> {
-        if let Some(interpreter) = env::var_os("HEARTH_TEST_PYTHON") {
-            let python = Self {
-                interpreter: interpreter.into(),
-            };
-            assert!(
-                python.has_pyro(),
-                "HEARTH_TEST_PYTHON={} cannot import Pyro4 and Pyro5",
-                python.interpreter.display()
-            );
-            return Some(python);
+    pub fn find() -> Self {
+        Self {
+            interpreter: hearth_test_support::python().into(),
         }
-        let cache = env::var_os("XDG_CACHE_HOME")
-            .map(PathBuf::from)
-            .or_else(|| {
-                let home = env::var_os("HOME")?;
-                Some(Path::new(&home).join(".cache"))
-            })?;
-        let venv = env::var_os("HEARTH_VENV").map_or(cache.join("hearth/venv"), PathBuf::from);
-        let python = Self {
-            interpreter: venv.join("bin/python"),
-        };
-        if python.has_pyro() {
-            return Some(python);
-        }
-        hearth_test_support::skipped("HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5");
-        None
-    }
-
-    fn has_pyro(&self) -> bool {
-        let mut check = clean(Command::new(&self.interpreter));
-        check
-            .args(["-c", "import Pyro4, Pyro5"])
-            .stderr(Stdio::null());
-        check.status().is_ok_and(|status| status.success())
     }
 
     /// Runs a piece of Python code and returns its output.
@@ -199,7 +166,7 @@ pub fn run(
 
 /// Path of the `nsctl` program.
 pub fn nsctl() -> PathBuf {
-    env!("CARGO_BIN_EXE_nsctl").into()
+    hearth_test_support::programs().join("nsctl")
 }
 
 /// Removes all variables that have an effect on `nsctl` and on Pyro, and fixes those that change their output.

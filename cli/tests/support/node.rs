@@ -27,33 +27,29 @@ pub struct Node {
 
 impl Node {
     /// Starts the `hearthd` that was built beside `nsctl`, and waits until it answers.
-    pub fn start(options: &[&str]) -> Option<Self> {
+    pub fn start(options: &[&str]) -> Self {
         Self::start_on(reserved_port(), options)
     }
 
-    pub fn start_on(port: u16, options: &[&str]) -> Option<Self> {
-        let node = Self::spawn(port, options)?;
+    pub fn start_on(port: u16, options: &[&str]) -> Self {
+        let node = Self::spawn(port, options);
         node.wait_until_ready();
-        Some(node)
+        node
     }
 
-    pub fn spawn(port: u16, options: &[&str]) -> Option<Self> {
+    pub fn spawn(port: u16, options: &[&str]) -> Self {
         let program = nsctl().with_file_name("hearthd");
-        if !program.exists() {
-            hearth_test_support::skipped("hearthd has not been built");
-            return None;
-        }
         let child = clean(Command::new(program))
             .args(["-n", "127.0.0.1", "-p", &port.to_string(), "-x"])
             .args(options)
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
-        Some(Self {
+        Self {
             process: Process(child.expect("hearthd starts")),
             address: format!("127.0.0.1:{port}"),
             port: port.to_string(),
-        })
+        }
     }
 
     pub fn wait_until_ready(&self) {

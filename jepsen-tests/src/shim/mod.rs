@@ -231,14 +231,8 @@ mod tests {
     fn clocks_run_as_they_are_told_and_only_the_wall_clock_jumps() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
-        let shims = match Shims::compile(folder) {
-            Ok(shims) => shims,
-            // A compiler that rejects the sources is a bug in the sources and no reason to skip.
-            Err(reason) if reason.contains("cannot run") => {
-                return hearth_test_support::skipped(reason);
-            }
-            Err(reason) => panic!("{reason}"),
-        };
+        hearth_test_support::tool("test", "cc");
+        let shims = Shims::compile(folder).unwrap();
         let now = || {
             let since = SystemTime::UNIX_EPOCH.elapsed().unwrap();
             i128::try_from(since.as_nanos()).unwrap()
@@ -282,9 +276,8 @@ mod tests {
     fn waits_are_as_long_as_the_clocks_say() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
-        let Ok(shims) = Shims::compile(folder) else {
-            return hearth_test_support::skipped("there is no C compiler");
-        };
+        hearth_test_support::tool("test", "cc");
+        let shims = Shims::compile(folder).unwrap();
         let mut clocks = Clocks::default();
         // At a tenth of the rate a wait of 30 ms takes 300 ms of real time, or the shim does not cover the
         // call.
@@ -295,19 +288,14 @@ mod tests {
             "select.poll().poll(30)",
         ];
         for wait in waits {
-            let mut command = Command::new("python3");
+            let mut command = Command::new(hearth_test_support::python());
             shims.put_under(&mut command, folder, folder);
             let program = format!(
                 "import select, time\nbegin = time.monotonic()\n{wait}\n\
                  print(time.monotonic() - begin)"
             );
             let begin = Instant::now();
-            let output = match command.args(["-c", &program]).output() {
-                Ok(output) => output,
-                Err(error) => {
-                    return hearth_test_support::skipped(format_args!("python3: {error}"));
-                }
-            };
+            let output = command.args(["-c", &program]).output().unwrap();
             let took = begin.elapsed();
             let text = String::from_utf8(output.stdout).unwrap();
             let own: f64 = text.trim().parse().unwrap();
@@ -320,23 +308,19 @@ mod tests {
     fn a_jump_of_the_wall_clock_is_none_of_the_others() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
-        let Ok(shims) = Shims::compile(folder) else {
-            return hearth_test_support::skipped("there is no C compiler");
-        };
+        hearth_test_support::tool("test", "cc");
+        let shims = Shims::compile(folder).unwrap();
         let mut clocks = Clocks::default();
         clocks.set(folder, RIGHT_RATE, 3_600_000_000_000).unwrap();
         let monotonic = || {
             let now = clock_gettime(ClockId::Monotonic);
             now.tv_sec * 1_000_000_000 + now.tv_nsec
         };
-        let mut command = Command::new("python3");
+        let mut command = Command::new(hearth_test_support::python());
         shims.put_under(&mut command, folder, folder);
         let before = monotonic();
         let program = "import time; print(time.monotonic_ns())";
-        let output = match command.args(["-c", program]).output() {
-            Ok(output) => output,
-            Err(error) => return hearth_test_support::skipped(format_args!("python3: {error}")),
-        };
+        let output = command.args(["-c", program]).output().unwrap();
         let told = String::from_utf8(output.stdout).unwrap();
         let told: i64 = told.trim().parse().unwrap();
         assert!((before..=monotonic()).contains(&told), "{told}");

@@ -62,6 +62,7 @@ async fn wait_for(cluster: &Cluster, nodes: &[u64]) -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn each_node_answers_a_broadcast_unless_it_is_cut_off() {
     skip_if!(Net::why_not());
     let _alone = alone().await;

@@ -112,8 +112,8 @@ impl Program {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn programs_beside_a_learner_outlive_every_server() {
-    skip_if!(python().err());
     let _alone = alone().await;
     let on_net = Net::why_not().is_none();
     let settings = Settings::new().unwrap();
@@ -145,7 +145,7 @@ async fn programs_beside_a_learner_outlive_every_server() {
 
     let mut programs = ["Pyro4", "Pyro5"].map(|family| {
         let learner = cluster.node(LEARNER);
-        let mut command = learner.command_beside(python().unwrap());
+        let mut command = learner.command_beside(python());
         clear_environment(&mut command);
         command.args(["-c", PROGRAM, family]);
         if !on_net && let Address::Tcp { host, port } = learner.address() {

@@ -58,6 +58,7 @@ async fn fill(endpoints: &[(u64, Address)], count: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_member_joins_and_restarts_among_many_names() {
     let _alone = alone().await;
     let mut cluster = Cluster::found("many names", 3, Settings::new().unwrap())

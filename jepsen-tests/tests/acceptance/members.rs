@@ -64,6 +64,7 @@ async fn administer(cluster: &Cluster, node: u64, args: &[&str]) -> Ran {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn members_are_added_promoted_and_removed_under_load() {
     let _alone = alone().await;
     let mut cluster = Cluster::found("members", 3, steady()).await.unwrap();
@@ -149,6 +150,7 @@ async fn removed_node_stays_out(cluster: &mut Cluster, id: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_wiped_node_is_refused_under_its_old_number() {
     let _alone = alone().await;
     let mut cluster = Cluster::found("wiped", 3, steady()).await.unwrap();
@@ -173,6 +175,7 @@ async fn a_wiped_node_is_refused_under_its_old_number() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_removal_that_would_cost_the_majority_is_refused() {
     let _alone = alone().await;
     let mut cluster = Cluster::found("unsafe removal", 3, steady()).await.unwrap();

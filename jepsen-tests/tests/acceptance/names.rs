@@ -24,6 +24,7 @@ use crate::support::{
 const CHAINS: u64 = 24;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn no_look_up_at_another_node_is_stale() {
     let _alone = alone().await;
     let cluster = Cluster::found("stale", 3, Settings::new().unwrap())
@@ -68,6 +69,7 @@ async fn no_look_up_at_another_node_is_stale() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn of_three_safe_registrations_at_once_one_wins() {
     let _alone = alone().await;
     let cluster = Cluster::found("winners", 3, Settings::new().unwrap())
@@ -143,13 +145,12 @@ print("end", flush=True)
 
 #[tokio::test(flavor = "multi_thread")]
 async fn real_pyro_programs_at_three_nodes_agree_on_the_winners() {
-    skip_if!(python().err());
     let _alone = alone().await;
     let cluster = Cluster::found("python", 3, Settings::new().unwrap())
         .await
         .unwrap();
     const COUNT: usize = 200;
-    let python = python().unwrap();
+    let python = python();
     let mut programs: Vec<_> = ["Pyro4", "Pyro5", "Pyro4"]
         .into_iter()
         .zip(cluster.endpoints())

@@ -30,6 +30,7 @@ fn slow() -> Pattern {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_minority_acknowledges_nothing_and_shows_nothing_old() {
     skip_if!(Net::why_not());
     let _alone = alone().await;
@@ -124,6 +125,7 @@ async fn a_minority_acknowledges_nothing_and_shows_nothing_old() {
 const MOVES_ON_WITHIN: Duration = Duration::from_secs(15);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_connected_majority_goes_on_in_partial_partitions() {
     skip_if!(Net::why_not());
     let _alone = alone().await;

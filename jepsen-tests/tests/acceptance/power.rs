@@ -106,6 +106,7 @@ fn pattern() -> Pattern {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn nothing_acknowledged_is_lost_when_all_lose_power() {
     let _alone = alone().await;
     let mut settings = Settings::new().unwrap();
@@ -148,6 +149,7 @@ async fn nothing_acknowledged_is_lost_when_all_lose_power() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_alone_starts_whichever_pages_a_power_failure_took() {
     let _alone = alone().await;
     let mut settings = Settings::new().unwrap();

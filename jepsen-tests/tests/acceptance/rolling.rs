@@ -67,6 +67,7 @@ async fn restart_all(cluster: &mut Cluster, rounds: u64, new: Option<&Settings>)
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_rolling_restart_fails_no_call() {
     let _alone = alone().await;
     let mut cluster = Cluster::found("rolling restart", 5, Settings::new().unwrap())
@@ -76,12 +77,9 @@ async fn a_rolling_restart_fails_no_call() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_cluster_of_the_previous_build_is_upgraded_node_by_node() {
-    let previous = programs::previous_folders();
-    skip_if!(previous.is_empty().then(|| format!(
-        "{} names no folder with an earlier hearthd",
-        programs::PREVIOUS_BIN_DIR
-    )));
+    let previous = hearth_test_support::releases();
     let _alone = alone().await;
     let mut lease_release_count = 0;
     for folder in previous {

@@ -103,22 +103,7 @@ pub(crate) fn assert_linearizable(history: &[Operation]) {
     assert!(verdict.holds(), "{verdict:#?}");
 }
 
-/// Returns the Python interpreter that has the real Pyro4 and Pyro5.
-///
-/// # Errors
-/// The reason if there is none.
-pub(crate) fn python() -> Result<PathBuf, String> {
-    let python = std::env::var_os("HEARTH_TEST_PYTHON")
-        .map(PathBuf::from)
-        .ok_or("HEARTH_TEST_PYTHON names no Python that has Pyro4 and Pyro5")?;
-    let mut command = Command::new(&python);
-    clear_environment(&mut command);
-    match command.args(["-c", "import Pyro4, Pyro5"]).output() {
-        Ok(output) if output.status.success() => Ok(python),
-        Ok(output) => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
-        Err(error) => Err(format!("{}: {error}", python.display())),
-    }
-}
+pub(crate) use hearth_test_support::python;
 
 /// Sorts durations and formats them as a row of a table: shortest, median, longest.
 pub(crate) fn row(durations: &mut [Duration]) -> String {

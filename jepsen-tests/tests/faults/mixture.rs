@@ -113,6 +113,7 @@ async fn all_faults_show_no_anomaly_on_three_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn all_faults_show_no_anomaly_on_five_nodes() {
     all_faults_show_no_anomaly(5).await;
 }
@@ -148,8 +149,9 @@ fn installed(verdict: &Verdict) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn leases_elections_watches_and_health_checks_hold_under_faults() {
-    if let Some(reason) = Net::why_not().or_else(|| programs::python().err()) {
+    if let Some(reason) = Net::why_not() {
         return hearth_test_support::skipped(reason);
     }
     let _alone = alone().await;
@@ -178,8 +180,9 @@ async fn leases_elections_watches_and_health_checks_hold_under_faults() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn holders_keep_their_names_under_drawn_settings() {
-    if let Some(reason) = Net::why_not().or_else(|| programs::python().err()) {
+    if let Some(reason) = Net::why_not() {
         return hearth_test_support::skipped(reason);
     }
     let _alone = alone().await;
@@ -199,6 +202,7 @@ async fn holders_keep_their_names_under_drawn_settings() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn strangers_get_nothing_and_harm_nobody() {
     if let Some(reason) = Net::why_not() {
         return hearth_test_support::skipped(reason);
@@ -232,6 +236,7 @@ async fn strangers_get_nothing_and_harm_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn old_reads_are_seen_and_a_recorded_history_is_judged_the_same() {
     let _alone = alone().await;
     let valid = |verdict: &Verdict| -> BTreeMap<String, Valid> {
@@ -366,6 +371,7 @@ fn signal(id: u32, signal: Signal) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn an_interrupted_run_still_gives_a_verdict_and_a_killed_one_leaves_no_process() {
     let _alone = alone().await;
     programs::folder().unwrap();
@@ -404,6 +410,7 @@ async fn an_interrupted_run_still_gives_a_verdict_and_a_killed_one_leaves_no_pro
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_cannot_be_run_is_said_with_the_way_out() {
     let try_to = |words: &[&str]| {
         let output = Command::new(env!("CARGO_BIN_EXE_hearth-jepsen-tests"))

@@ -1,7 +1,6 @@
 //! Tests of the rig itself: nodes with an injected bug must be detected.
 //!
-//! `HEARTH_MUTANT_BIN_DIR` names a directory with a `hearthd` and a `hearth-jepsen-tests` that
-//! `scripts/test/mutants.sh` has built; `make test-full` makes one. Bugs that show only if a power failure hits the
+//! `scripts/test/mutants.sh` builds those nodes. Bugs that show only if a power failure hits the
 //! right microsecond are tested in the simulation alone (`simulation.rs`).
 
 // A panic in a helper fails its test, as it should.
@@ -46,15 +45,15 @@ const STEADY: Load = Load {
 };
 
 /// Returns the `hearthd` with injected bugs.
-fn mutant_hearthd() -> Result<PathBuf, String> {
-    Ok(programs::mutants()?.join("hearthd"))
+fn mutant_hearthd() -> PathBuf {
+    hearth_test_support::mutants().join("hearthd")
 }
 
 /// Returns the `hearthd` with injected bugs, on a machine whose network can be partitioned.
 fn mutant_on_a_network() -> Result<PathBuf, String> {
     match Net::why_not() {
         Some(reason) => Err(reason),
-        None => mutant_hearthd(),
+        None => Ok(mutant_hearthd()),
     }
 }
 
@@ -122,6 +121,7 @@ macro_rules! or_skip {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn reads_without_a_question_are_seen() {
     let hearthd = or_skip!(mutant_on_a_network());
     let nemeses = ["halves", "isolate-leader", "pause-one"];
@@ -130,6 +130,7 @@ async fn reads_without_a_question_are_seen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn commands_that_are_executed_twice_are_seen() {
     let hearthd = or_skip!(mutant_on_a_network());
     let nemeses = ["kill-leader", "isolate-leader", "pause-leader"];
@@ -144,6 +145,7 @@ async fn commands_that_are_executed_twice_are_seen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_snapshot_without_its_switch_is_seen() {
     let hearthd = or_skip!(mutant_on_a_network());
     // A paused node may find all entries in its socket, and need no snapshot.
@@ -154,8 +156,9 @@ async fn a_snapshot_without_its_switch_is_seen() {
 /// A voter that lost its data directory returns under its old node id while the only node that knows the
 /// acknowledged writes is down. Together with a lagging node it is a majority, which has lost those writes.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_number_that_is_used_again_is_seen() {
-    let hearthd = or_skip!(mutant_hearthd());
+    let hearthd = mutant_hearthd();
     let _alone = alone().await;
     let begin = Instant::now();
     let mut settings = Settings::new().unwrap();

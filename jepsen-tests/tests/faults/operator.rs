@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use crate::alone;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn no_step_of_an_operator_fools_health_or_loses_more_than_it_must() {
     if let Some(reason) = Net::why_not() {
         return hearth_test_support::skipped(reason);

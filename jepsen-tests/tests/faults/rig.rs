@@ -62,6 +62,7 @@ fn assert_unknown(operation: &Operation) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_is_killed_paused_stopped_and_restarted() {
     let mut cluster = singles("lives of a node", 1, false).await;
     let recorder = Arc::new(Recorder::default());
@@ -111,6 +112,7 @@ async fn a_node_is_killed_paused_stopped_and_restarted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_client_asks_everything_and_goes_on_to_the_next_node() {
     let mut cluster = singles("a client", 2, false).await;
     let recorder = Arc::new(Recorder::default());
@@ -209,6 +211,7 @@ fn reaches(cluster: &mut Cluster, from: u64, to: u64) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn what_is_cut_is_cut_and_heals() {
     if let Some(reason) = Net::why_not() {
         return hearth_test_support::skipped(reason);
@@ -263,6 +266,7 @@ async fn victim() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_is_left_behind() {
     let net = Net::why_not().is_none();
     for signal in [Signal::KILL, Signal::INT, Signal::TERM] {

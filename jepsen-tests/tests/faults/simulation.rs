@@ -23,6 +23,7 @@ fn seeds() -> Range<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_seed_is_the_same_each_time_and_no_other_is() {
     let mut traces: BTreeMap<String, u64> = BTreeMap::new();
     for seed in 1000..1008 {
@@ -36,6 +37,7 @@ fn a_seed_is_the_same_each_time_and_no_other_is() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn whatever_goes_wrong_it_holds() {
     let seeds = seeds();
     println!("seeds {seeds:?}");
@@ -79,11 +81,9 @@ fn whatever_goes_wrong_it_holds() {
 const MUTANT_SEEDS: Range<u64> = 0..400;
 
 #[test]
+#[ignore = "slow"]
 fn each_mutant_is_detected() {
-    let folder = match programs::mutants() {
-        Ok(folder) => folder,
-        Err(reason) => return hearth_test_support::skipped(reason),
-    };
+    let folder = hearth_test_support::mutants();
     let simulator = Simulator::new(folder.join("hearth-jepsen-tests"));
     for mutant in [
         "unsynced-acknowledgement",

@@ -27,12 +27,7 @@ fn lines(report: &str) -> Vec<String> {
 
 #[test]
 fn every_item_is_read_and_reported_as_by_pyro() {
-    let python = std::env::var("HEARTH_TEST_PYTHON").unwrap_or_default();
-    if python.is_empty() {
-        return hearth_test_support::skipped(
-            "HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it",
-        );
-    }
+    let python = hearth_test_support::python();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/configuration.py");
     let mut command = Command::new(python);
     for (name, _) in std::env::vars_os() {

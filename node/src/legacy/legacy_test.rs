@@ -40,13 +40,9 @@ fn outcome(family: Family, words: &[String]) -> (Value, Value) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn generated_command_lines_are_read_as_by_the_originals() {
-    let python = std::env::var("HEARTH_TEST_PYTHON").unwrap_or_default();
-    if python.is_empty() {
-        return hearth_test_support::skipped(
-            "HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it",
-        );
-    }
+    let python = hearth_test_support::python();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/originals/command_lines.py");
     let seed = std::env::var("HEARTH_TEST_SEED").unwrap_or_else(|_| std::process::id().to_string());
     println!("HEARTH_TEST_SEED={seed}");

@@ -174,6 +174,7 @@ fn a_restart_does_not_begin_the_schedule_anew() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_without_a_majority_keeps_its_older_snapshots() {
     let folder = tempfile::tempdir().unwrap();
     let dir: &str = folder.path().display().to_string().leak();

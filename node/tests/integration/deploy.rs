@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use crate::support::{hearthd, python};
+use hearth_test_support::{python_with, tool};
 
 /// The highest exposure of a unit that is accepted, in tenths on systemd's scale from 0 to 10.
 const EXPOSURE_MAX: &str = "--threshold=20";
@@ -38,25 +39,10 @@ fn succeeds(command: &mut Command) -> String {
     text
 }
 
-/// Reports the test as skipped if a program is missing.
-fn is_there(program: &str, path: &OsStr) -> bool {
-    let tried = Command::new(program)
-        .arg("--version")
-        .env("PATH", path)
-        .output();
-    let is_there = tried.is_ok_and(|output| output.status.success());
-    if !is_there {
-        hearth_test_support::skipped(format!("no {program}; scripts/setup.sh full installs it"));
-    }
-    is_there
-}
-
 #[test]
+#[ignore = "slow"]
 fn the_units_are_valid_and_confine_the_server() {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    if !is_there("systemd-analyze", &path) {
-        return;
-    }
+    tool("full", "systemd-analyze");
     let folder = tempfile::tempdir().unwrap();
     let program = env!("CARGO_BIN_EXE_hearthd");
     let units = ["hearthd.service", "hearthd-learner.service"].map(|name| {
@@ -80,11 +66,9 @@ fn the_units_are_valid_and_confine_the_server() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_units_do_not_hold_up_the_boot() {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    if !is_there("systemd-analyze", &path) {
-        return;
-    }
+    tool("full", "systemd-analyze");
     for name in ["hearthd.service", "hearthd-learner.service"] {
         let folder = tempfile::tempdir().unwrap();
         let text = read(&format!("deploy/systemd/{name}"));
@@ -147,10 +131,9 @@ fn the_configuration_of_the_package_is_valid_and_so_is_what_it_suggests() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_manifests_fit_their_schemas_and_the_server_accepts_their_settings() {
-    let Some(python) = python() else {
-        return hearth_test_support::skipped("HEARTH_TEST_PYTHON is not set; make test sets it");
-    };
+    let python = python_with(&["check_jsonschema", "kubernetes_validate"]);
     let module = |arguments: &[&str], file: &str| {
         let mut command = Command::new(&python);
         succeeds(command.arg("-m").args(arguments).arg(root().join(file)))
@@ -205,24 +188,15 @@ for item in yaml.safe_load_all(open(sys.argv[1])):
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_alerts_are_valid_and_fire_when_they_should() {
-    // scripts/setup.sh puts promtool there.
-    let cache = std::env::var("XDG_CACHE_HOME")
-        .or_else(|_| std::env::var("HOME").map(|home| format!("{home}/.cache")))
-        .unwrap_or_default();
-    let mut path = std::env::var_os("PATH").unwrap_or_default();
-    path.push(format!(":{cache}/hearth/prometheus"));
-    if !is_there("promtool", &path) {
-        return;
-    }
     for arguments in [
         ["check", "rules", "alerts.yml"],
         ["test", "rules", "alerts_test.yml"],
     ] {
         succeeds(
-            Command::new("promtool")
+            Command::new(tool("full", "promtool"))
                 .args(arguments)
-                .env("PATH", &path)
                 .current_dir(root().join("deploy")),
         );
     }

@@ -255,6 +255,7 @@ fn nothing_acknowledged_is_lost_while_a_disk_fills_under_load() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_disk_that_is_taken_away_at_once_loses_nothing_acknowledged() {
     on_each_disk(|disk| {
         let mut names = Vec::new();

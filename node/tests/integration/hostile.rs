@@ -230,6 +230,7 @@ fn duration() -> Duration {
 }
 
 #[test]
+#[ignore = "slow"]
 fn misbehaving_clients_harm_nobody_and_memory_stays_bounded() {
     allow_many_sockets();
     let seed = seed();
@@ -461,6 +462,7 @@ fn fill(port: u16, first: u64, step: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn whatever_is_called_a_full_cluster_serves_and_memory_stays_bounded() {
     let seed = seed();
     let mut cluster = Cluster::found(3);

@@ -33,14 +33,12 @@ fn namespaces() -> Option<String> {
         .args(["-m", "true"])
         .output()
         .is_ok_and(|output| output.status.success());
-    if python.is_none() {
-        skipped("HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5");
-    } else if !has_namespaces {
+    if !has_namespaces {
         skipped("a hosts file of its own takes root and unshare");
     } else if std::net::TcpListener::bind("[::1]:0").is_err() {
         skipped("this machine has no IPv6");
     } else {
-        return python;
+        return Some(python);
     }
     None
 }

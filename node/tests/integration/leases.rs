@@ -58,17 +58,6 @@ fn raised(result: Result<Value, String>, start: &str) -> String {
     error
 }
 
-/// Returns the Python of the tests, or reports the test as skipped.
-fn python_or_skip() -> Option<String> {
-    let python = python();
-    if python.is_none() {
-        hearth_test_support::skipped(
-            "HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it",
-        );
-    }
-    python
-}
-
 /// Lets `python` run a script of this directory, which must find no fault.
 fn run_script(mut python: Command, script: &str, args: &[String]) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/leases");
@@ -80,9 +69,7 @@ fn run_script(mut python: Command, script: &str, args: &[String]) {
 
 #[test]
 fn the_real_clients_call_a_single_node_with_every_serializer() {
-    let Some(python) = python_or_skip() else {
-        return;
-    };
+    let python = python();
     let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0"]);
     let serializers = "serpent,json,marshal,msgpack,pickle";
     command.env("PYRO_SERIALIZERS_ACCEPTED", serializers);
@@ -92,10 +79,9 @@ fn the_real_clients_call_a_single_node_with_every_serializer() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_real_clients_use_any_node_of_a_cluster() {
-    let Some(python) = python_or_skip() else {
-        return;
-    };
+    let python = python();
     let mut cluster = Cluster::found(3);
     cluster.join(4, &[]);
     let ports = (1..=4).map(|id| cluster.node(id).port().to_string());

@@ -23,20 +23,17 @@ struct Pair {
 }
 
 impl Pair {
-    fn new(name: &str) -> Option<Self> {
-        let Some(python) = python() else {
-            skipped("HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it");
-            return None;
-        };
+    fn new(name: &str) -> Self {
+        let python = python();
         let dir = tempfile::tempdir().unwrap();
         let ours = dir.path().join(name);
         std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_hearthd"), &ours).unwrap();
-        Some(Self {
+        Self {
             original: Path::new(&python).with_file_name(name),
             python,
             ours,
             dir,
-        })
+        }
     }
 
     /// Returns the commands of the original and of ours, in an environment with only these of Pyro's variables.
@@ -222,10 +219,9 @@ fn a_file_is_passed_on(pair: &Pair, kind: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pyro4_ns_ends_as_the_original() {
-    let Some(pair) = Pair::new("pyro4-ns") else {
-        return;
-    };
+    let pair = Pair::new("pyro4-ns");
     ends_are_equal(&pair);
     let key = [("PYRO_HMAC_KEY", "k")];
     pair.compare_ends(&["-k", "k"], &key);
@@ -236,10 +232,9 @@ fn pyro4_ns_ends_as_the_original() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pyro5_ns_ends_as_the_original() {
-    let Some(pair) = Pair::new("pyro5-ns") else {
-        return;
-    };
+    let pair = Pair::new("pyro5-ns");
     ends_are_equal(&pair);
     pair.compare_ends(&["-p", "0", "word"], &[]);
     pair.compare_ends(&["-s", "dbm:file"], &[]);
@@ -247,10 +242,9 @@ fn pyro5_ns_ends_as_the_original() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pyro4_ns_serves_as_the_original() {
-    let Some(pair) = Pair::new("pyro4-ns") else {
-        return;
-    };
+    let pair = Pair::new("pyro4-ns");
     starts_are_equal(&pair);
     let words = ["-n", "127.0.0.1", "-p", "0"];
     pair.compare_starts(&[&words[..], &["a", "stray", "word"]].concat(), &[]);
@@ -265,9 +259,7 @@ fn pyro4_ns_serves_as_the_original() {
 
 #[test]
 fn pyro5_ns_serves_as_the_original() {
-    let Some(pair) = Pair::new("pyro5-ns") else {
-        return;
-    };
+    let pair = Pair::new("pyro5-ns");
     starts_are_equal(&pair);
     a_file_is_passed_on(&pair, "sql");
 }
@@ -298,7 +290,7 @@ fn names_on_disk_and_ignored_signals_are_kept() {
 #[test]
 fn check_config_prints_the_configuration() {
     for name in ["pyro4-check-config", "pyro5-check-config"] {
-        let Some(pair) = Pair::new(name) else { return };
+        let pair = Pair::new(name);
         let variables = [
             ("PYRO_NS_PORT", "4711"),
             ("PYRO_SERIALIZERS_ACCEPTED", "json"),

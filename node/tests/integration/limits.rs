@@ -169,6 +169,7 @@ fn refused_registrations_leave_nothing_that_grows() {
 /// Regression test: the limit on steps must hold for all names together. A limit for each name alone lets one
 /// pattern stall all nodes, and again after a restart.
 #[test]
+#[ignore = "slow"]
 fn a_pattern_that_explodes_on_every_name_holds_up_nobody() {
     let mut cluster = Cluster::found(3);
     for number in 0..400 {
@@ -399,6 +400,7 @@ fn a_removal_by_pattern_is_one_step_while_names_come() {
 
 /// Regression test: clients that request the whole list and read nothing must not each hold a list in memory.
 #[test]
+#[ignore = "slow"]
 fn many_clients_that_ask_for_everything_take_the_memory_of_few() {
     const ENTRY_LEN: usize = 900_000;
     const COUNT: usize = 40;
@@ -434,6 +436,7 @@ fn many_clients_that_ask_for_everything_take_the_memory_of_few() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_clients_that_list_in_batches_take_the_memory_of_few() {
     const ENTRY_LEN: usize = 900_000;
     const COUNT: usize = 10;
@@ -464,6 +467,7 @@ fn many_clients_that_list_in_batches_take_the_memory_of_few() {
 
 /// Regression test: clients that look up large entries and read nothing must not each hold an answer in memory.
 #[test]
+#[ignore = "slow"]
 fn many_clients_that_look_up_much_take_the_memory_of_few() {
     const ENTRY_LEN: usize = 900_000;
     const CLIENT_COUNT: usize = 150;

@@ -14,6 +14,7 @@ use crate::support::authority::Authority;
 use crate::support::{hearthd, python};
 
 #[test]
+#[ignore = "slow"]
 fn daemons_of_every_kind_are_healthy_and_log_no_warning() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new(folder.path(), "lab");
@@ -48,6 +49,7 @@ fn a_daemon_is_checked_once_for_all_its_names_and_for_autoclean() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn busy_daemons_stay_alive_and_registered_and_take_a_client_afterwards() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new(folder.path(), "lab");
@@ -58,6 +60,7 @@ fn busy_daemons_stay_alive_and_registered_and_take_a_client_afterwards() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hung_daemon_with_a_full_queue_outlasts_a_restart_of_the_node() {
     run("single.py", &["restart".to_owned()]);
 }
@@ -84,11 +87,13 @@ fn a_daemon_that_only_a_follower_reaches_is_not_hidden() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cut_off_daemon_is_hidden_but_a_cut_off_node_hides_nothing() {
     run_on_two_machines("guard");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_missing_object_stays_hidden_while_a_follower_gets_no_answer_about_it() {
     run_on_two_machines("hesitation");
 }
@@ -126,11 +131,7 @@ fn run_on_two_machines(scenario: &str) {
 
 /// Runs a script, as the last argument of the command `launcher` if there is one.
 fn run_by(launcher: &[&str], script: &str, arguments: &[String]) {
-    let Some(python) = python() else {
-        return skipped(
-            "HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it",
-        );
-    };
+    let python = python();
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration");
     let words = [launcher, &[python.as_str()]].concat();
     let output = Command::new(words[0])

@@ -15,22 +15,20 @@ fn every_method_answers_as_the_originals_do() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_method_answers_from_a_sqlite_file_as_from_memory() {
     compare("sql", 100);
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_method_answers_from_a_dbm_file_as_the_original_does() {
     compare("dbm", 100);
 }
 
 /// Makes so many random calls in each format.
 fn compare(storage: &str, calls: u32) {
-    let Some(python) = python() else {
-        return hearth_test_support::skipped(
-            "HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it",
-        );
-    };
+    let python = python();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/originals/compare.py");
     let output = Command::new(python)
         .arg(script)
@@ -49,11 +47,7 @@ fn compare(storage: &str, calls: u32) {
 
 #[test]
 fn a_client_sees_the_same_effects_of_the_configuration() {
-    let Some(python) = python() else {
-        return hearth_test_support::skipped(
-            "HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it",
-        );
-    };
+    let python = python();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/originals/effects.py");
     for variables in [
         &[

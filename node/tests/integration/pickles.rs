@@ -9,13 +9,9 @@ use std::process::Command;
 use crate::support::{Server, hearthd, python};
 use hearth_test_support::skipped;
 
-/// Runs the clients with a server that accepts these serializers, and returns the server's log. `None`, with a
-/// message, if the test cannot run here.
-fn log_after(accepted: Option<&str>, part: &str, file: &Path) -> Option<String> {
-    let Some(python) = python() else {
-        skipped("HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it");
-        return None;
-    };
+/// Runs the clients with a server that accepts these serializers, and returns the server's log.
+fn log_after(accepted: Option<&str>, part: &str, file: &Path) -> String {
+    let python = python();
     let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0", "-x"]);
     command.envs(accepted.map(|list| ("PYRO_SERIALIZERS_ACCEPTED", list)));
     let server = Server::run(command);
@@ -34,23 +30,20 @@ fn log_after(accepted: Option<&str>, part: &str, file: &Path) -> Option<String> 
         String::from_utf8_lossy(&output.stderr)
     );
     assert!(status.success(), "{log}");
-    Some(log)
+    log
 }
 
 #[test]
 fn pickles_are_served_as_data_where_they_are_accepted() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("created");
-    if log_after(Some("pickle,cloudpickle,dill"), "served", &file).is_some() {
-        assert!(!file.exists(), "a pickle has run code");
-    }
+    log_after(Some("pickle,cloudpickle,dill"), "served", &file);
+    assert!(!file.exists(), "a pickle has run code");
 }
 
 #[test]
 fn refused_pickles_are_logged_with_the_setting_that_accepts_them() {
-    let Some(log) = log_after(None, "refused", Path::new("")) else {
-        return;
-    };
+    let log = log_after(None, "refused", Path::new(""));
     for name in ["pickle", "cloudpickle", "dill"] {
         let setting = format!("PYRO_SERIALIZERS_ACCEPTED=serpent,marshal,json,{name}");
         let lines: Vec<_> = log.lines().filter(|line| line.contains(&setting)).collect();

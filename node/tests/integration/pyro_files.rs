@@ -17,9 +17,6 @@ use rusqlite::Connection;
 
 type Names = BTreeMap<String, Entry>;
 
-const NO_PYTHON: &str =
-    "HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it";
-
 fn entry(uri: &str, tags: &[&str]) -> Entry {
     Entry {
         uri: uri.to_owned(),
@@ -112,9 +109,7 @@ fn check_integrity(file: &Path) {
 
 #[test]
 fn a_file_goes_from_server_to_server_and_back() {
-    let Some(python) = python() else {
-        return hearth_test_support::skipped(NO_PYTHON);
-    };
+    let python = python();
     for family in FAMILIES {
         let dir = tempfile::tempdir().unwrap();
         let (file, storage) = file_in(&dir);
@@ -202,16 +197,15 @@ fn a_file_of_the_first_schema_is_upgraded() {
     register(client(&server), &names);
     stop(server);
     check_integrity(&file);
-    if let Some(python) = python() {
-        // The real servers cannot list a name that is not text.
-        let repaired = Connection::open(&file).unwrap();
-        repaired
-            .execute("DELETE FROM pyro_names WHERE name = x'ff'", [])
-            .unwrap();
-        drop(repaired);
-        let original = Original::start(&python, Family::Pyro5, &storage);
-        assert_eq!(original.client().list().unwrap(), names);
-    }
+    let python = python();
+    // The real servers cannot list a name that is not text.
+    let repaired = Connection::open(&file).unwrap();
+    repaired
+        .execute("DELETE FROM pyro_names WHERE name = x'ff'", [])
+        .unwrap();
+    drop(repaired);
+    let original = Original::start(&python, Family::Pyro5, &storage);
+    assert_eq!(original.client().list().unwrap(), names);
 }
 
 #[test]
@@ -223,14 +217,11 @@ fn two_servers_never_share_a_file() {
     register(client(&server), &names);
 
     // The originals wait for the lock twice.
-    let start_original = |python: &String, family| {
-        let (python, storage) = (python.clone(), storage.clone());
+    let start_original = |family| {
+        let (python, storage) = (python(), storage.clone());
         std::thread::spawn(move || original::refused(&python, family, &storage))
     };
-    let originals: Vec<_> = python()
-        .iter()
-        .flat_map(|python| FAMILIES.map(|family| start_original(python, family)))
-        .collect();
+    let originals = FAMILIES.map(start_original);
     let began = Instant::now();
     let output = hearthd(&["-n", "127.0.0.1", "-p", "0", "-s", &storage])
         .output()
@@ -283,9 +274,7 @@ fn a_file_that_cannot_be_written_is_refused_at_the_start() {
 
 #[test]
 fn a_dbm_file_goes_to_the_real_server_and_back_without_metadata() {
-    let Some(python) = python() else {
-        return hearth_test_support::skipped(NO_PYTHON);
-    };
+    let python = python();
     let dir = tempfile::tempdir().unwrap();
     let storage = format!("dbm:{}", dir.path().join("names").display());
     let mut names = names();

@@ -54,9 +54,7 @@ fn line(args: &[&str], variables: &[(&str, &str)], client: impl FnOnce(u16)) -> 
 
 #[test]
 fn each_failure_of_a_pyro_client_has_one_line_with_its_fix() {
-    let Some(python) = python() else {
-        return skipped("HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5");
-    };
+    let python = python();
     let key = ("PYRO_HMAC_KEY", "right");
     let cases: [Case<'_>; 11] = [
         (

@@ -259,6 +259,7 @@ fn fill(pipe: &mut PipeWriter) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_pipes_are_full() {
     let (mut stdout, mut stdout_end) = std::io::pipe().unwrap();
     let (mut stderr, mut stderr_end) = std::io::pipe().unwrap();

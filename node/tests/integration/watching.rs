@@ -39,12 +39,9 @@ fn argument(server: &Server, http: u16) -> String {
     format!("{}:{http}:{}", server.port(), server.id())
 }
 
-/// Runs a case. Returns false, with a message, if it cannot run here.
-fn run(case: &str, arguments: &[String], variables: &[(&str, &str)]) -> bool {
-    let Some(python) = python() else {
-        skipped("HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it");
-        return false;
-    };
+/// Runs a case.
+fn run(case: &str, arguments: &[String], variables: &[(&str, &str)]) {
+    let python = python();
     let script =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/watching/clients.py");
     let mut command = Command::new(python);
@@ -53,7 +50,6 @@ fn run(case: &str, arguments: &[String], variables: &[(&str, &str)]) -> bool {
     let output = command.output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{case}: {errors}");
-    true
 }
 
 #[test]
@@ -107,6 +103,7 @@ fn a_stream_belongs_to_its_client_and_loses_no_item_in_silence() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn thousands_of_streams_are_small_and_have_limits() {
     let accepted = [("PYRO_SERIALIZERS_ACCEPTED", "serpent,marshal")];
     Node::start(&[], &accepted).run("many");
@@ -135,10 +132,9 @@ fn waits_and_streams_end_when_the_right_to_read_is_withdrawn() {
 #[test]
 fn waits_and_streams_do_not_delay_a_shutdown() {
     let node = Node::start(&["--lookup-wait", "60"], &[]);
-    if run("stop", &[node.argument()], &[]) {
-        let (status, _, log) = node.0.wait();
-        assert!(status.success() && !log.contains("did not finish"), "{log}");
-    }
+    run("stop", &[node.argument()], &[]);
+    let (status, _, log) = node.0.wait();
+    assert!(status.success() && !log.contains("did not finish"), "{log}");
 }
 
 #[test]

@@ -34,8 +34,6 @@ def node(nodes, tmp_path):
 
 def paste(command):
     """Runs a command in a shell that knows nothing about the server, and returns its output."""
-    if not os.path.exists(os.path.join(PROGRAMS, "nsctl")):
-        pytest.skip("nsctl has not been built")
     environment = {"PATH": f"{PROGRAMS}:{os.defpath}"}
     done = subprocess.run(["bash", "-c", command], env=environment, cwd="/",
                           capture_output=True, text=True, timeout=60, check=False)

@@ -18,6 +18,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use hearth_test_support::Process;
+pub use hearth_test_support::python;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 
 /// The longest time that a step may take on a loaded host before a test fails as hung.
@@ -49,21 +50,6 @@ pub fn hearthd_by(script: &str, args: &[&str]) -> Command {
         command.env_remove(name);
     }
     command
-}
-
-/// Returns a Python that has Pyro4, Pyro5 and msgpack, from `HEARTH_TEST_PYTHON`, which `make test` sets.
-pub fn python() -> Option<String> {
-    let python = std::env::var("HEARTH_TEST_PYTHON")
-        .ok()
-        .filter(|python| !python.is_empty())?;
-    let check = Command::new(&python)
-        .args(["-c", "import Pyro4, Pyro5.api, msgpack"])
-        .output();
-    assert!(
-        check.is_ok_and(|output| output.status.success()),
-        "HEARTH_TEST_PYTHON is {python}, which cannot import Pyro4, Pyro5 and msgpack"
-    );
-    Some(python)
 }
 
 /// Returns the variables with which a Python script can start `hearthd` as a `hearth.Server`.

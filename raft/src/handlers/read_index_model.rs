@@ -661,16 +661,19 @@ fn check(cluster: Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reads_are_linearizable_while_leaders_change() {
     check(Cluster::new(Without::Nothing));
 }
 
 #[test]
+#[ignore = "slow"]
 fn reads_are_linearizable_while_a_voter_comes_or_goes() {
     check(Cluster::changing(Changes::Single, 0b1111, 1));
 }
 
 #[test]
+#[ignore = "slow"]
 fn reads_are_linearizable_while_two_voters_come_or_go() {
     let two = Cluster::changing(Changes::Single, 0b1111, 2);
     check(Cluster {
@@ -680,6 +683,7 @@ fn reads_are_linearizable_while_two_voters_come_or_go() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reads_are_linearizable_in_a_joint_membership() {
     let joint = Cluster::changing(Changes::Joint, 0b1100, 2);
     check(Cluster {
@@ -705,6 +709,7 @@ fn find(cluster: Cluster, property: &'static str) -> Vec<Action> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_condition_is_necessary() {
     for without in [
         Without::Leadership,
@@ -727,6 +732,7 @@ fn each_condition_is_necessary() {
 /// The bug of single-server changes that Ongaro described in 2015: two leaders remove different voters, and the
 /// remaining majorities do not meet.
 #[test]
+#[ignore = "slow"]
 fn changes_by_a_leader_without_an_entry_of_its_own_are_unsafe() {
     let changing = Cluster::changing(Changes::Single, 0b1001, 2);
     let cluster = Cluster {

@@ -155,11 +155,13 @@ fn crash_everywhere(damage: impl Fn(&Path)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_is_killed_has_the_old_state_or_the_new_one() {
     crash_everywhere(|_| ());
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_power_failure_leaves_the_old_state_or_the_new_one() {
     crash_everywhere(|data_dir| {
         if record(data_dir).exists() {

@@ -401,6 +401,7 @@ fn a_restarted_receiver_begins_again() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_cancelled_send_stops_at_once_and_the_receiver_cleans_up() {
     let from = source(20_000, 70);
     let dir = tempfile::tempdir().unwrap();

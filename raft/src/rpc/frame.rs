@@ -439,6 +439,7 @@ mod tests {
 
     proptest! {
         #[test]
+        #[ignore = "slow"]
         fn what_was_written_is_read(
             id: u64,
             kind in 0..Kind::ALL.len(),

@@ -530,22 +530,26 @@ fn check(cluster: Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_command_that_is_tried_again_and_again_is_executed_once() {
     check(Cluster::persistent(Defect::None));
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_commands_of_one_node_do_not_disturb_each_other() {
     check(Cluster::new(Defect::None));
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_nodes_do_not_disturb_each_other() {
     check(Cluster::pair());
 }
 
 /// The check finds each injected fault, so it can fail.
 #[test]
+#[ignore = "slow"]
 fn each_defect_is_found() {
     let twice = "nothing is executed twice";
     for (cluster, broken) in [

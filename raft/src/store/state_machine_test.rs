@@ -398,6 +398,7 @@ async fn memory_and_disk_give_the_same_entries() {
 /// Replies that repeated the URI of a name, each up to the size of a message, made records that could be
 /// written and not be read.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_folder_with_a_record_of_more_than_256_mib_opens_and_gets_small() {
     const URI_LEN: usize = 8 << 20;
     let dir = tempfile::tempdir().unwrap();

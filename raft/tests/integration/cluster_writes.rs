@@ -112,6 +112,7 @@ fn others(cluster: &TestCluster, id: u64) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn what_one_node_was_told_any_other_reads() {
     let cluster = TestCluster::founded(3).await;
     let ids = cluster.ids();
@@ -138,6 +139,7 @@ async fn what_one_node_was_told_any_other_reads() {
 
 /// Leaders are shut down or killed while clients of the other nodes write.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn no_client_of_a_surviving_node_sees_its_leader_go() {
     let mut cluster = TestCluster::founded(3).await;
     let mut names = Vec::new();

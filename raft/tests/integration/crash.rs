@@ -188,6 +188,7 @@ const CRASHES: [&str; 21] = [
 ];
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_crash_at_any_step_of_the_storage_loses_nothing_acknowledged() {
     let dir = tempfile::tempdir().unwrap();
     let folder = dir.path();

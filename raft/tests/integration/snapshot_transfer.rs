@@ -132,6 +132,7 @@ async fn a_member_that_was_away_for_long_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_new_member_needs_one_snapshot_however_much_is_written() {
     let mut cluster = TestCluster::new(3);
     cluster.tuning = short_log();
@@ -172,6 +173,7 @@ async fn a_new_member_needs_one_snapshot_however_much_is_written() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_leader_that_dies_while_it_sends_is_replaced_by_one_that_sends() {
     let mut cluster = TestCluster::new(3);
     cluster.tuning = short_log();
@@ -203,6 +205,7 @@ async fn a_leader_that_dies_while_it_sends_is_replaced_by_one_that_sends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_log_stays_short_on_every_node_even_when_one_is_away() {
     let mut cluster = TestCluster::new(3);
     cluster.tuning = short_log();

@@ -161,8 +161,10 @@ fn open_and_keep_hidden(folder: &Path) -> RocksStore {
 /// a truncated log, and every kind of record, including a large removal that is not erased yet. Running it
 /// again would replace the bytes of the first version by those of the present one, and the test below would
 /// show nothing: a later format gets a generator and a directory of its own.
-#[test]
-#[ignore = "replaces the bytes that the first version of this format wrote"]
+#[expect(
+    dead_code,
+    reason = "as an ignored test, it would run among the slow ones"
+)]
 fn write_format_2() {
     assert_eq!(hearth_storage::format::FOLDER_FORMAT, 2);
     let folder = tempfile::tempdir().unwrap();

@@ -445,6 +445,7 @@ fn rounds(count: u64, damage: impl Fn(&Path, &mut Random)) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_killed_process_loses_nothing_it_acknowledged() {
     rounds(10, |_, _| ());
 }
@@ -457,6 +458,7 @@ fn a_power_failure_loses_nothing_that_was_acknowledged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_power_failure_may_keep_a_part_of_what_was_not_synced() {
     rounds(10, |folder, random| {
         let Some(wal) = files(folder, "log").pop() else {
@@ -477,6 +479,7 @@ fn a_power_failure_may_keep_a_part_of_what_was_not_synced() {
 const ROUNDS: &str = "HEARTH_TEST_POWER_FAILURES";
 
 #[test]
+#[ignore = "slow"]
 fn a_power_failure_may_lose_any_pages_of_what_was_not_synced() {
     let count = std::env::var(ROUNDS).map_or(40, |count| count.parse().unwrap());
     rounds(count, |folder, random| {
@@ -578,11 +581,13 @@ fn crash(folder: &Path, plan: &str, random: &mut Random) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_at_any_step_loses_nothing_acknowledged() {
     crash_everywhere(|_| ());
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_power_failure_at_any_step_loses_nothing_acknowledged() {
     crash_everywhere(|folder| {
         // There is no record before the first sync.

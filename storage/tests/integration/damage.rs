@@ -345,6 +345,7 @@ fn a_hole_in_what_was_not_synced_is_cut_off_and_kept_aside() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wal_cut_anywhere_leaves_a_beginning() {
     let original = memory_folder();
     written(original.path(), 4);

@@ -137,6 +137,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 12, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "slow"]
     fn a_sqlite_file_follows_the_registry(
         batches in proptest::collection::vec(proptest::collection::vec(command(), 1..12), 1..5),
     ) {
@@ -144,6 +145,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn dbm_files_follow_the_registry(
         batches in proptest::collection::vec(proptest::collection::vec(command(), 1..12), 1..5),
     ) {

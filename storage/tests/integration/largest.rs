@@ -59,6 +59,7 @@ fn assert_survives(registry: &Registry) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_largest_registration_is_read_again() {
     let (_store, registry) = open(&Location::Memory);
     let uri = "u".repeat(TEXT_LEN_MAX);

@@ -444,6 +444,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(150))]
 
     #[test]
+    #[ignore = "slow"]
     fn the_registry_follows_the_rules(steps in vec(step(), 1..25), late in any::<bool>()) {
         let registry = memory_that_erases(if late { LATE } else { Duration::ZERO });
         let mut rules = Rules::default();
@@ -499,6 +500,7 @@ proptest! {
     /// Replies and state do not depend on how the log is cut into batches, nor on the point in its
     /// past from which a node replays it.
     #[test]
+    #[ignore = "slow"]
     fn batches_and_replays_make_no_difference(
         commands in vec(command(), 1..60),
         cuts in vec(1..6usize, 60),

@@ -144,6 +144,7 @@ fn all(tag: &str) -> Filter {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_removal_of_200_000_names_is_one_small_batch_and_leaves_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path(), Duration::ZERO);

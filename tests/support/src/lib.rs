@@ -1,11 +1,16 @@
 //! What the tests of all crates share.
 
+mod find;
 mod ports;
 mod process;
 mod skipped;
 mod small_disk;
 
+pub use find::{
+    mutants, path_with_sbin, programs, python, python_with, release, releases, tool, try_programs,
+    try_python,
+};
 pub use ports::{close_listener, reserved_addr, reserved_addrs, reserved_port};
 pub use process::{Process, wait_until};
-pub use skipped::{LOG, skipped};
+pub use skipped::skipped;
 pub use small_disk::SmallDisk;

@@ -1,47 +1,52 @@
-//! Reports tests that a machine cannot run as skipped instead of passed.
+//! Makes it visible that a machine cannot run a test, for lack of root or of a feature of the system.
 //!
-//! Cargo's test runner has no tests that skip themselves at run time, and hides the output of tests that pass.
-//! A test that cannot run, or only in part, therefore calls [`skipped`], and `scripts/test/run.sh` reads the
-//! reasons from the file that [`LOG`] names.
+//! Rust's test runners know no tests that skip themselves at run time, and hide the output of tests that pass.
 
+use std::env;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::Write;
-use std::path::Path;
+use std::path::PathBuf;
 
-/// The environment variable with the path of the file. Each line holds the package, program and name of a test,
-/// a tab, and the reason.
-pub const LOG: &str = "HEARTH_SKIP_LOG";
+use crate::find::{python, tool};
 
 /// Reports that the running test is skipped, or a part of it. The test must call this in its own thread.
 ///
 /// # Panics
-/// If the file cannot be written, because the test would count as passed.
+/// If the set-up is incomplete, because that may be the real reason. With `CI=true`, because CI can run every test.
+#[track_caller]
 pub fn skipped(reason: impl Display) {
-    eprintln!("skipped: {reason}");
-    let Some(log) = std::env::var_os(LOG) else {
-        return;
-    };
+    python();
+    for name in ["cc", "ip", "mkfs.ext4", "nft", "openssl"] {
+        tool("test", name);
+    }
     let reason = reason.to_string().replace('\n', " ");
-    let line = format!("{}\t{reason}\n", test());
-    // A single write keeps the lines of several processes apart.
-    File::options()
-        .create(true)
-        .append(true)
-        .open(&log)
-        .and_then(|mut file| file.write_all(line.as_bytes()))
-        .unwrap_or_else(|error| panic!("{LOG}={}: {error}", Path::new(&log).display()));
+    let is_ci = env::var("CI").is_ok_and(|value| value == "true");
+    assert!(!is_ci, "with CI=true, no test may skip itself: {reason}");
+    let thread = std::thread::current();
+    let line = format!("skipped: {}: {reason}\n", thread.name().unwrap_or("?"));
+    // Unlike `eprintln!`, this is not captured by `cargo test`.
+    std::io::stderr()
+        .write_all(line.as_bytes())
+        .expect("standard error is open");
+    if let Some(list) = list() {
+        let append = |path| {
+            File::options()
+                .create(true)
+                .append(true)
+                .open(path)?
+                .write_all(line.as_bytes())
+        };
+        append(list).expect("the list of skipped tests can be written");
+        // A filter may leave out the test that prints the list, so nextest's own output gets the line too, if it can.
+        let _ = append(format!("/proc/{}/fd/2", std::os::unix::process::parent_id()).into());
+    }
 }
 
-/// Returns the running test as `PACKAGE PROGRAM TEST`.
-fn test() -> String {
-    let package = std::env::var("CARGO_PKG_NAME").unwrap_or_default();
-    let program = std::env::current_exe().unwrap_or_default();
-    let program = program.file_stem().unwrap_or_default().to_string_lossy();
-    // Cargo appends a hash to the name of the program.
-    let program = program.rsplit_once('-').map_or(&*program, |(name, _)| name);
-    let thread = std::thread::current();
-    format!("{package} {program} {}", thread.name().unwrap_or("?"))
+/// Returns the file that collects the lines of one run of nextest.
+fn list() -> Option<PathBuf> {
+    let run = env::var("NEXTEST_RUN_ID").ok()?;
+    Some(env::temp_dir().join(format!("hearth-skipped-{run}")))
 }
 
 #[cfg(test)]
@@ -49,34 +54,53 @@ mod tests {
     use super::*;
     use std::process::Command;
 
-    /// Skips itself if the next test starts it.
+    /// `.config/nextest.toml` runs this test last, and shows the list that it prints.
     #[test]
-    fn one_that_may_be_skipped() {
-        if std::env::var_os("HEARTH_SKIPPED_CHILD").is_some() {
-            skipped("the reason,\nin two lines");
+    fn skips_are_listed_and_fail_in_ci_or_without_the_set_up() {
+        if env::var_os("HEARTH_SKIPPED_CHILD").is_some() {
+            return skipped("the reason,\nin two lines");
         }
-    }
+        if let Some(list) = list().filter(|list| list.exists()) {
+            let text = std::fs::read_to_string(&list).expect("it is there");
+            eprint!("These tests count as passed, but skipped themselves:\n{text}");
+            std::fs::remove_file(list).expect("it is there");
+        }
 
-    #[test]
-    fn a_skip_is_a_line_with_the_test_and_the_reason() {
-        let log = std::env::temp_dir().join(format!("hearth-test-support-{}", std::process::id()));
-        let skip = |log: &Path| {
-            let program = std::env::current_exe().expect("this program");
-            // Its output must not count for this run.
-            let output = Command::new(program)
-                .args(["--exact", "skipped::tests::one_that_may_be_skipped"])
+        let thread = std::thread::current();
+        let name = thread.name().expect("that of the test");
+        let folder = tempfile::tempdir().expect("a folder");
+        let skip = |variable: &str, value: &str| {
+            // The shell takes the place of the runner.
+            let output = Command::new("sh")
+                .args(["-c", "exec 2>&1; \"$0\" --exact \"$1\"; exit"])
+                .arg(env::current_exe().expect("this program"))
+                .arg(name)
+                .env_remove("CI")
+                .env_remove("NEXTEST_RUN_ID")
                 .env("HEARTH_SKIPPED_CHILD", "yes")
-                .env("CARGO_PKG_NAME", "a-package")
-                .env(LOG, log)
-                .output();
-            output.expect("it starts").status.success()
+                .env("TMPDIR", folder.path())
+                .env(variable, value)
+                .output()
+                .expect("it starts");
+            (
+                output.status.success(),
+                String::from_utf8_lossy(&output.stdout).into_owned(),
+            )
         };
-        assert!(skip(&log) && skip(&log));
-        let text = std::fs::read_to_string(&log).expect("it is there");
-        std::fs::remove_file(&log).expect("it is there");
-        let line = "a-package hearth_test_support skipped::tests::one_that_may_be_skipped\tthe reason, in two lines\n";
-        assert_eq!(text, line.repeat(2));
-        // Without the file, the test would count as passed.
-        assert!(!skip(Path::new("/nowhere/at/all")));
+        let line = format!("skipped: {name}: the reason, in two lines\n");
+        for (variable, value, passes, expected) in [
+            ("CI", "false", true, &*line),
+            ("NEXTEST_RUN_ID", "1", true, &line.repeat(2)),
+            ("CI", "true", false, "no test may skip itself"),
+            ("HEARTH_TEST_PYTHON", "/nowhere", false, "pip install -r"),
+        ] {
+            let (has_passed, text) = skip(variable, value);
+            assert!(
+                has_passed == passes && text.contains(expected),
+                "{variable}={value}: {text}"
+            );
+        }
+        let listed = std::fs::read_to_string(folder.path().join("hearth-skipped-1"));
+        assert_eq!(listed.expect("a list"), line);
     }
 }

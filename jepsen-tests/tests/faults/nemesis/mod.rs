@@ -146,9 +146,10 @@ fn routes(net: &Net, node: u64) -> String {
 const ALL_LINKS: [(u64, u64); 6] = [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn packets_are_late_lost_doubled_and_out_of_order_while_a_shaper_runs() {
     skip_if!(Net::why_not());
-    skip_if!(programs::python().err());
+    programs::python().unwrap();
     let _alone = alone().await;
     let mut scene = Scene::found("shaper", &[]).await;
     let net = scene.net();
@@ -220,6 +221,7 @@ async fn packets_are_late_lost_doubled_and_out_of_order_while_a_shaper_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_whose_files_fail_stops_and_comes_back() {
     skip_if!(Net::why_not());
     let _alone = alone().await;
@@ -242,6 +244,7 @@ async fn a_node_whose_files_fail_stops_and_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn full_disks_are_told_and_there_is_room_again() {
     skip_if!(Net::why_not());
     let _alone = alone().await;
@@ -283,6 +286,7 @@ async fn full_disks_are_told_and_there_is_room_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn clocks_of_nodes_jump_and_run_at_another_pace() {
     skip_if!(Net::why_not());
     let _alone = alone().await;
@@ -330,6 +334,7 @@ fn utc_year() -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_with_an_altered_log_stops_and_is_replaced() {
     skip_if!(Net::why_not());
     let _alone = alone().await;
@@ -380,6 +385,7 @@ async fn a_node_with_an_altered_log_stops_and_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_learner_is_cut_off_and_two_faults_come_together() {
     skip_if!(Net::why_not());
     let _alone = alone().await;

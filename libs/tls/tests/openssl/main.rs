@@ -88,12 +88,13 @@ struct Lab {
 
 impl Lab {
     fn new() -> Option<Self> {
-        let version = Command::new("openssl").arg("version").output();
-        let has_openssl = version.is_ok_and(|output| output.stdout.starts_with(b"OpenSSL 3.0."));
-        let Some(python) = env::var_os("HEARTH_TEST_PYTHON").filter(|_| has_openssl) else {
-            skipped("it needs HEARTH_TEST_PYTHON and the program openssl 3.0");
+        let python = hearth_test_support::python();
+        let openssl = hearth_test_support::tool("test", "openssl");
+        let version = Command::new(openssl).arg("version").output().unwrap();
+        if !version.stdout.starts_with(b"OpenSSL 3.0.") {
+            skipped("it compares with OpenSSL 3.0, and this system has another version");
             return None;
-        };
+        }
         let common = tempfile::tempdir().unwrap();
         let recipe = r#"for it in ca mid me other judge; do key $it; done; root "$CA"
             sign judge judge /CN=judge ''; cp judge.pem own-trust"#;
@@ -262,11 +263,13 @@ async fn compare(table: &[(As, &str)]) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn certificates_are_judged_as_python_judges_them() {
     compare(table::LEAVES).await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn authorities_are_judged_as_python_judges_them() {
     compare(table::AUTHORITIES).await;
 }

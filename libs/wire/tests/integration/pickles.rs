@@ -1,33 +1,17 @@
 //! Tests that Hearth and Python's picklers read each other's pickles, with `pickles.py` as the Python side.
-//!
-//! They need a Python that has Pyro4, dill and cloudpickle, in `HEARTH_TEST_PYTHON`.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io::Write;
 use std::process::{Command, Stdio};
 
 use crate::support::{in_order, unhex};
+use hearth_test_support::python;
 use hearth_wire::uri::Location;
 use hearth_wire::{Dialect, Exception, Family, Limits, PyroClass, Serializer, Uri, Value, repr};
 use serde_json::{Value as Json, json};
 
 /// Number of random values. Each is pickled in 18 ways.
 const VALUE_COUNT: usize = 300;
-
-/// Returns the Python to test with, or notes that the test is skipped.
-fn python() -> Option<String> {
-    let python = std::env::var("HEARTH_TEST_PYTHON").unwrap_or_default();
-    let check = Command::new(&python)
-        .args(["-c", "import Pyro4, dill, cloudpickle"])
-        .output();
-    if check.is_ok_and(|output| output.status.success()) {
-        return Some(python);
-    }
-    hearth_test_support::skipped(
-        "HEARTH_TEST_PYTHON names no Python with Pyro4, dill and cloudpickle; `make test` sets it",
-    );
-    None
-}
 
 /// Runs `pickles.py` with this input, and returns the JSON objects that it prints.
 fn run(python: &str, arguments: &[&str], input: &[Json]) -> Vec<Json> {
@@ -87,7 +71,7 @@ fn request(name: &str, pickle_protocol: u8, value: &Value) -> Option<Json> {
 
 #[test]
 fn random_values_mean_the_same_to_python_and_hearth() {
-    let Some(python) = python() else { return };
+    let python = python();
     let seed = RandomState::new().hash_one(()) % 1_000_000;
     let arguments = ["write", &seed.to_string(), &VALUE_COUNT.to_string()];
     let written = run(&python, &arguments, &[]);
@@ -118,7 +102,7 @@ fn random_values_mean_the_same_to_python_and_hearth() {
 /// The results of all methods of the name server, and its exceptions.
 #[test]
 fn python_reads_every_kind_of_result() {
-    let Some(python) = python() else { return };
+    let python = python();
     let tags = || Value::List(vec!["t1".into(), "t2".into()]);
     let uri = || Value::Uri(Box::new(Uri::object("o", Location::tcp("h", 1))));
     let error = |class| Box::new(Exception::pyro(class, "unknown name: é"));

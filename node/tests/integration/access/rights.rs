@@ -462,6 +462,7 @@ fn play_all(door: Door, key: Key) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_protocol_decides_every_operation_of_every_caller_as_the_table_says() {
     let differences: Vec<String> = std::thread::scope(|scope| {
         let servers = [Door::Unix, Door::Tcp, Door::Tls]

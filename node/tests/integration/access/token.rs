@@ -111,9 +111,7 @@ for ns in (signed, Pyro4.Proxy(uri), Pyro5.api.Proxy(uri)):
 
 #[test]
 fn real_clients_with_and_without_the_key_share_a_server() {
-    let Some(python) = python() else {
-        return skipped("HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5");
-    };
+    let python = python();
     let rules = format!("{OPEN}[[rule]]\nwho = 'loopback'\nmay = 'read'\nwithout_key = true\n");
     let node = Plan::new().hmac_key().rules(&rules).start();
     let output = Command::new(python)

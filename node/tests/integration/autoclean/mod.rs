@@ -65,6 +65,7 @@ fn count(client: &mut Client, prefix: &str) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_dead_goes_and_what_answers_stays_when_the_leader_dies() {
     let dir = tempfile::tempdir().unwrap();
     let settings = dir.path().join("hearth.toml");
@@ -120,22 +121,20 @@ fn what_is_dead_goes_and_what_answers_stays_when_the_leader_dies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_goes_while_the_network_of_the_leader_is_cut() {
     run_on_two_machines("cut.py");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_localhost_of_another_machine_is_not_checked_here() {
     run_on_two_machines("spread.py");
 }
 
 /// Runs a script that connects two network namespaces.
 fn run_on_two_machines(script: &str) {
-    let Some(python) = python() else {
-        return skipped(
-            "HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it",
-        );
-    };
+    let python = python();
     // All processes of the script end with it.
     let unshared = |program: &str| {
         let mut command = Command::new("unshare");

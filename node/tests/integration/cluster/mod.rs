@@ -54,12 +54,9 @@ fn assert_all_is_well(output: &Output) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_real_clients_call_every_node() {
-    let Some(python) = python() else {
-        return hearth_test_support::skipped(
-            "HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it",
-        );
-    };
+    let python = python();
     let cluster = Cluster::found(3);
     let ports = cluster
         .ids()
@@ -76,11 +73,7 @@ fn the_real_clients_call_every_node() {
 
 #[test]
 fn strangers_change_no_cluster_and_those_who_prove_its_key_do() {
-    let Some(python) = python() else {
-        return hearth_test_support::skipped(
-            "HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5; `make test` sets it",
-        );
-    };
+    let python = python();
     // A network namespace in which this host has an address besides loopback.
     const NETWORK: &str = "ip link set lo up && ip address add 10.66.0.1/32 dev lo";
     let unshared = |script: &str| {

@@ -98,6 +98,7 @@ fn a_put_answers_with_its_own_entry_whatever_others_do() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_put_at_a_learner_answers_with_its_own_entry() {
     let (_cluster, http) = cluster();
     check_own_answers(http[3], http[0]);
@@ -344,12 +345,9 @@ fn a_condition_gives_no_right_to_the_name_of_another() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_a_change_that_needs_new_rules_waits_for_the_upgrade_of_all_nodes() {
-    let folders = std::env::var_os("HEARTH_PREVIOUS_BIN_DIR").unwrap_or_default();
-    let mut folders = std::env::split_paths(&folders);
-    let Some(release) = folders.find(|folder| folder.to_string_lossy().contains("f65d5bb")) else {
-        return hearth_test_support::skipped("HEARTH_PREVIOUS_BIN_DIR names no folder of f65d5bb");
-    };
+    let release = hearth_test_support::release("f65d5bb");
     let http = &*reserved_addr().leak();
     let mut cluster = Cluster::found_with(3, |id| {
         if id == 1 {

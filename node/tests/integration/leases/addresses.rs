@@ -6,7 +6,7 @@ use hearth_test_support::reserved_addrs;
 use serde_json::{Value, json};
 
 use super::http::listed;
-use super::{python_or_skip, run_script, server};
+use super::{python, run_script, server};
 use crate::http::client::{Request, get, put};
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, until};
@@ -93,9 +93,7 @@ fn the_real_clients_of_other_machines_get_their_addresses() {
     // Each address of 10.66.1.0/24 reaches this machine, and comes from itself, but no interface has it.
     const NETWORK: &str = "ip link set lo up && ip address add 10.66.0.1/32 dev lo && \
                            ip route add local 10.66.1.0/24 dev lo";
-    let Some(python) = python_or_skip() else {
-        return;
-    };
+    let python = python();
     let unshared = |script: &str| {
         let mut command = Command::new("unshare");
         command.args(["--user", "--map-root-user", "--net", "sh", "-ec", script]);

@@ -19,7 +19,6 @@ use rustix::process::Signal;
 
 const FAMILIES: [&str; 2] = ["Pyro4", "Pyro5"];
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
-const NO_PYTHON: &str = "HEARTH_TEST_PYTHON names no Python with Pyro4 and Pyro5";
 
 /// Returns the command of a real client that trusts `authority`, and presents `own` if it is given.
 fn client(python: &str, family: &str, authority: &Authority, own: Option<&Files>) -> Command {
@@ -54,9 +53,7 @@ fn server(files: &Files, options: &[&str]) -> Server {
 
 #[test]
 fn real_clients_call_a_server_with_its_certificate() {
-    let Some(python) = python() else {
-        return skipped(NO_PYTHON);
-    };
+    let python = python();
     let folder = tempfile::tempdir().unwrap();
     let lab = Authority::new(folder.path(), "lab");
     let files = lab.issue("server", YEAR);
@@ -94,9 +91,7 @@ fn real_clients_call_a_server_with_its_certificate() {
 
 #[test]
 fn a_server_that_demands_certificates_refuses_all_others() {
-    let Some(python) = python() else {
-        return skipped(NO_PYTHON);
-    };
+    let python = python();
     let folder = tempfile::tempdir().unwrap();
     let (lab, foreign) = (
         Authority::new(folder.path(), "lab"),
@@ -142,9 +137,7 @@ fn server_with_rules(folder: &Path, lab: &Authority, rules: &str) -> Server {
 
 #[test]
 fn a_certificate_gives_its_owner_rights() {
-    let Some(python) = python() else {
-        return skipped(NO_PYTHON);
-    };
+    let python = python();
     let folder = tempfile::tempdir().unwrap();
     let lab = Authority::new(folder.path(), "lab");
     let rules = "[[rule]]\nwho = 'cert:telescope'\nmay = ['read', 'write']\n[[rule]]\nwho = 'anyone'\nmay = 'read'\n";
@@ -170,9 +163,7 @@ fn a_certificate_gives_its_owner_rights() {
 
 #[test]
 fn a_certificate_keeps_a_name_for_its_owner() {
-    let Some(python) = python() else {
-        return skipped(NO_PYTHON);
-    };
+    let python = python();
     let folder = tempfile::tempdir().unwrap();
     let lab = Authority::new(folder.path(), "lab");
     let rules = "[[rule]]\nwho = 'anyone'\nmay = ['read', 'write:own']\n";
@@ -199,9 +190,7 @@ fn a_certificate_keeps_a_name_for_its_owner() {
 
 #[test]
 fn clients_with_and_without_tls_share_a_port_where_that_is_allowed() {
-    let Some(python) = python() else {
-        return skipped(NO_PYTHON);
-    };
+    let python = python();
     let folder = tempfile::tempdir().unwrap();
     let lab = Authority::new(folder.path(), "lab");
     let server = server(&lab.issue("server", YEAR), &["--tls", "optional"]);
@@ -217,9 +206,7 @@ fn clients_with_and_without_tls_share_a_port_where_that_is_allowed() {
 
 #[test]
 fn a_new_certificate_is_used_without_one_failed_call() {
-    let Some(python) = python() else {
-        return skipped(NO_PYTHON);
-    };
+    let python = python();
     let folder = tempfile::tempdir().unwrap();
     let lab = Authority::new(folder.path(), "lab");
     // It was made yesterday.
@@ -261,9 +248,7 @@ fn a_new_certificate_is_used_without_one_failed_call() {
 
 #[test]
 fn handshakes_that_never_end_delay_nobody() {
-    let Some(python) = python() else {
-        return skipped(NO_PYTHON);
-    };
+    let python = python();
     let folder = tempfile::tempdir().unwrap();
     let lab = Authority::new(folder.path(), "lab");
     let server = server(&lab.issue("server", YEAR), &[]);
@@ -293,10 +278,9 @@ fn lasting(options: &[&str]) -> Vec<&'static str> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_moves_to_tls_node_by_node() {
-    let Some(python) = python() else {
-        return skipped(NO_PYTHON);
-    };
+    let python = python();
     let folder = tempfile::tempdir().unwrap();
     let lab = Authority::new(folder.path(), "lab");
     let files = lab.issue("node", YEAR);

@@ -7,7 +7,7 @@ use hearth_test_support::skipped;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 use rustix::process::Signal;
 
-use super::{NO_PYTHON, YEAR, assert_all_is_well, client, lasting, server};
+use super::{YEAR, assert_all_is_well, client, lasting, server};
 use crate::support::authority::{Authority, Files};
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, item, until};
@@ -45,9 +45,7 @@ fn save(stem: &std::path::Path, certificate: &rcgen::Certificate, key: &KeyPair)
 
 #[test]
 fn neither_a_trusted_client_nor_an_expired_authority_admits_others() {
-    let Some(python) = python() else {
-        return skipped(NO_PYTHON);
-    };
+    let python = python();
     let folder = tempfile::tempdir().unwrap();
     let lab = Authority::new(folder.path(), "lab");
     let old = Authority::lasting(folder.path(), "old", DAY / 2);
