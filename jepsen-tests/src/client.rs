@@ -65,7 +65,13 @@ impl Recorder {
 
     /// Returns the time since the run began.
     pub fn now(&self) -> Nanos {
-        u64::try_from(self.begin.elapsed().as_nanos()).unwrap_or(Nanos::MAX)
+        self.time_of(Instant::now())
+    }
+
+    /// Returns a moment as the time since the run began, or 0 for an earlier one.
+    pub(crate) fn time_of(&self, moment: Instant) -> Nanos {
+        let time = moment.saturating_duration_since(self.begin);
+        u64::try_from(time.as_nanos()).unwrap_or(Nanos::MAX)
     }
 
     /// Records an operation.
@@ -141,7 +147,7 @@ impl Client {
     /// breaks.
     pub fn new(id: u32, endpoints: Vec<(u64, Address)>, recorder: &Arc<Recorder>) -> Self {
         let options = ConnectOptions {
-            timeout: Some(Duration::from_secs(30)),
+            timeout: Some(Duration::from_secs(60)),
             ..ConnectOptions::default()
         };
         Self {

@@ -4,13 +4,13 @@ use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::error::{Result, RigError};
-use crate::run::Run;
+use crate::run::{Life, Run};
 
 /// The interval at which a condition is polled.
 pub(crate) const POLL: Duration = Duration::from_millis(5);
@@ -44,6 +44,11 @@ impl Process {
             .append(true)
             .open(log)
             .map_err(RigError::system(log.display().to_string()))?;
+        let life = Arc::new(Life {
+            name: name.to_owned(),
+            start: Instant::now(),
+            exit: OnceLock::new(),
+        });
         // A process group of its own keeps an interrupt at the terminal from the nodes.
         let child = command
             .stdin(Stdio::null())
@@ -60,6 +65,15 @@ impl Process {
             log: log.to_owned(),
         };
         run.note_process(process.id(), name)?;
+        run.lives().push(Arc::clone(&life));
+        // Nobody else may be waiting for a process that exits by itself.
+        let id = Pid::from_child(&process.child);
+        std::thread::spawn(move || {
+            let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            // This fails only if the process has exited and was reaped.
+            let _ = rustix::io::retry_on_intr(|| waitid(WaitId::Pid(id), options));
+            life.exit.get_or_init(Instant::now);
+        });
         Ok(process)
     }
 

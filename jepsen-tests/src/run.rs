@@ -20,7 +20,8 @@ use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
 use parking_lot::{Mutex, MutexGuard};
 
@@ -97,6 +98,15 @@ pub struct Run {
     /// The pipe whose end the guardian waits for.
     alive: Option<ChildStdin>,
     processes: Mutex<BTreeMap<u32, String>>,
+    lives: Mutex<Vec<Arc<Life>>>,
+}
+
+/// The times at which a process started and exited.
+#[derive(Debug)]
+pub(crate) struct Life {
+    pub(crate) name: String,
+    pub(crate) start: Instant,
+    pub(crate) exit: OnceLock<Instant>,
 }
 
 impl Run {
@@ -135,6 +145,7 @@ impl Run {
             guardian,
             alive,
             processes: Mutex::default(),
+            lives: Mutex::default(),
         }))
     }
 
@@ -164,6 +175,11 @@ impl Run {
     /// Returns the recorded processes, with their names.
     pub(crate) fn processes(&self) -> MutexGuard<'_, BTreeMap<u32, String>> {
         self.processes.lock()
+    }
+
+    /// Returns the lives of all processes under test, in the order of their starts.
+    pub(crate) fn lives(&self) -> MutexGuard<'_, Vec<Arc<Life>>> {
+        self.lives.lock()
     }
 
     /// Removes the record of a process that has exited.

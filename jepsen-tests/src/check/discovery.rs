@@ -2,13 +2,13 @@
 //! address.
 //!
 //! Lookups at each node show when it could serve. An answer is wrong if all lookups at that node failed shortly
-//! before and after it. Without lookups on both sides, the answer is not judged. Nor is it if the node
-//! exited during the first lookup after its start.
+//! before and after it. Without lookups on both sides, the answer is not judged. Nor is it if the process
+//! that gave it started or exited within the tolerance: it may have served when no lookup reached it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Verdict, Violation};
-use crate::history::{Action, Answer, Nanos, Operation, Outcome};
+use crate::history::{Action, Answer, Nanos, Operation};
 
 /// The kind of an operation that sends a broadcast. Its answer has one line for each node that answered, with
 /// the number and the address of the node, and the URI that it returned.
@@ -20,6 +20,12 @@ pub const LOCATE: &str = "locate";
 /// The kind of the broadcast after all faults are healed. Its text contains the numbers of all nodes, which
 /// must answer.
 pub const LAST: &str = "last broadcast";
+
+/// The kind of an operation that gives the time at which a process of its node started.
+pub const START: &str = "process starts";
+
+/// The kind of an operation that gives the time at which that process exited. It follows its start in the history.
+pub const EXIT: &str = "process exits";
 
 /// The tolerance: the time until a node detects that it has lost the leader, and the duration of a lookup.
 pub const SLACK: Nanos = 5_000_000_000;
@@ -43,6 +49,7 @@ pub fn check(history: &[Operation]) -> (Verdict, Found) {
             probes.entry(operation.node).or_default().push(operation);
         }
     }
+    let lives = lives(history);
     let mut found = Found::default();
     let mut last = None;
     for operation in history {
@@ -65,7 +72,8 @@ pub fn check(history: &[Operation]) -> (Verdict, Found) {
             answered.insert(node);
             let of_node = probes.get(&node).map_or(&[][..], Vec::as_slice);
             let reason = reason.map(|reason| (reason, Vec::new()));
-            if let Some((reason, mut evidence)) = reason.or_else(|| wrong(operation, node, of_node))
+            if let Some((reason, mut evidence)) =
+                reason.or_else(|| wrong(operation, node, of_node, &lives))
             {
                 evidence.push(operation.clone());
                 evidence.sort_by_key(|one| one.call);
@@ -96,6 +104,32 @@ pub fn check(history: &[Operation]) -> (Verdict, Found) {
     (Verdict::Holds, found)
 }
 
+/// The time in which one process of a node ran.
+struct Life {
+    node: u64,
+    start: Nanos,
+    exit: Nanos,
+}
+
+fn lives(history: &[Operation]) -> Vec<Life> {
+    let mut lives = Vec::new();
+    for operation in history {
+        let (node, time) = (operation.node, operation.call);
+        if operation.action.text_of(START).is_some() {
+            lives.push(Life {
+                node,
+                start: time,
+                exit: Nanos::MAX,
+            });
+        } else if operation.action.text_of(EXIT).is_some()
+            && let Some(life) = lives.iter_mut().rfind(|life| life.node == node)
+        {
+            life.exit = time;
+        }
+    }
+    lives
+}
+
 /// Returns the number of the node that a line is about.
 ///
 /// # Errors
@@ -117,6 +151,7 @@ fn wrong(
     answered: &Operation,
     node: u64,
     probes: &[&Operation],
+    lives: &[Life],
 ) -> Option<(String, Vec<Operation>)> {
     let from = answered.call.saturating_sub(SLACK);
     let to = answered.end.saturating_add(SLACK);
@@ -127,14 +162,12 @@ fn wrong(
     let served = near.iter().any(|probe| probe.answer().is_some());
     let tried_before = near.iter().any(|probe| probe.end <= answered.call);
     let tried_after = near.iter().any(|probe| probe.call >= answered.end);
-    let is_refused = |probe: &Operation| matches!(&probe.outcome, Outcome::Failed(why) if why.contains("Connection refused"));
-    // The node started, answered, and exited during its first lookup, which so shows nothing.
-    let exited = near.windows(3).any(|three| {
-        (is_refused(three[0]) && three[0].call <= answered.end)
-            && matches!(&three[1].outcome, Outcome::Unknown(_))
-            && (is_refused(three[2]) && three[2].end >= answered.call)
+    let is_cut_short = lives.iter().any(|life| {
+        let may_have_answered =
+            life.node == node && life.start <= answered.end && answered.call <= life.exit;
+        may_have_answered && (from < life.start || life.exit < to)
     });
-    (!served && !exited && tried_before && tried_after).then(|| {
+    (!served && !is_cut_short && tried_before && tried_after).then(|| {
         let reason = format!(
             "node {node} answers a broadcast, but no lookup within {} s before or after",
             SLACK / 1_000_000_000
@@ -219,26 +252,23 @@ mod tests {
     }
 
     #[test]
-    fn a_lookup_that_an_exit_cuts_off_shows_nothing() {
-        let refused = Outcome::Failed("not sent: [Errno 111] Connection refused".into());
-        let cut = Outcome::Unknown("receiving: not enough data".into());
-        let holds = |second: Nanos, middle: [&Outcome; 2]| {
-            let outcomes = [&refused, &refused, middle[0], middle[1], &refused];
-            let probes = outcomes
-                .into_iter()
-                .zip(0..)
-                .map(|(outcome, at)| Operation {
-                    outcome: outcome.clone(),
-                    ..probe(1, at * SECOND, false)
-                });
-            let answer = asked(BROADCAST, "", second * SECOND + SECOND / 2, &answer_of(1));
-            check(&probes.chain([answer]).collect::<Vec<_>>()).0.holds()
+    fn a_process_is_not_judged_by_lookups_outside_its_life() {
+        // Node 1 answers at second 20, and all lookups fail.
+        let holds = |node, start: Nanos, exit: Nanos| {
+            let life = [(START, start), (EXIT, exit)].map(|(kind, second)| Operation {
+                node,
+                ..asked(kind, "", second * SECOND, "")
+            });
+            let probes = (0..40).map(|second| probe(1, second * SECOND, false));
+            let answer = asked(BROADCAST, "", 20 * SECOND, &answer_of(1));
+            check(&probes.chain([answer]).chain(life).collect::<Vec<_>>())
+                .0
+                .holds()
         };
-        let by_second = [0, 1, 2, 3].map(|second| holds(second, [&cut, &refused]));
-        assert_eq!(by_second, [false, true, true, false]);
-        assert!(!holds(2, [&refused, &refused]));
-        assert!(!holds(2, [&cut, &cut]));
-        assert!(!holds(2, [&Outcome::Failed("no leader".into()), &refused]));
+        assert!(holds(1, 19, 21) && holds(1, 0, 21) && holds(1, 19, 40));
+        assert!(!holds(1, 14, 26), "it ran for the whole tolerance");
+        assert!(!holds(1, 0, 19) && !holds(1, 21, 40), "it did not run");
+        assert!(!holds(2, 19, 21), "that is another node");
     }
 
     #[test]

@@ -23,7 +23,8 @@ use crate::shim::{self, Calls, Clocks};
 use crate::volume::Volume;
 
 pub(crate) use place::{
-    CLUSTER_KEY, key_file, log_path, logs, peer_addr, place, processes, socket_addr,
+    CLUSTER_KEY, is_alive, key_file, lives, log_path, logs, peer_addr, place, processes,
+    socket_addr,
 };
 pub use settings::{NODE_OPTIONS, Settings};
 

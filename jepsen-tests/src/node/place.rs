@@ -5,10 +5,11 @@ use std::io::Write;
 use std::net::{AddrParseError, SocketAddr};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::error::{Result, RigError};
 use crate::net::Net;
-use crate::run::Run;
+use crate::run::{Life, Run};
 
 /// The cluster key of all clusters of the rig. They need one because other hosts can reach their addresses.
 pub(crate) const CLUSTER_KEY: &[u8] = b"the key of the clusters under test";
@@ -52,6 +53,23 @@ pub(crate) fn processes(run: &Run) -> Vec<(u64, u32)> {
         .iter()
         .filter_map(|(&id, name)| Some((place(name)?, id)))
         .collect()
+}
+
+/// Returns the lives of all processes that the node at place `number` has had.
+pub(crate) fn lives(run: &Run, number: u64) -> Vec<Arc<Life>> {
+    let name = process_name(number);
+    run.lives()
+        .iter()
+        .filter(|life| life.name == name)
+        .cloned()
+        .collect()
+}
+
+/// Returns true if the last process of the node at place `number` has not exited.
+pub(crate) fn is_alive(run: &Run, number: u64) -> bool {
+    lives(run, number)
+        .last()
+        .is_some_and(|life| life.exit.get().is_none())
 }
 
 /// Parses an address of a node.

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use tokio::net::UdpSocket;
 
 use super::program::{FAMILIES, Finds, Program};
-use super::{FINAL_READ_TIMEOUT, Stage, Work, Workload, at_once, judged};
+use super::{CALL_TIMEOUT, FINAL_READ_TIMEOUT, Stage, Work, Workload, at_once, judged};
 use crate::artifacts::{CheckerVerdict, Network};
-use crate::check::discovery::{self, BROADCAST, LAST, LOCATE};
+use crate::check::discovery::{self, BROADCAST, EXIT, LAST, LOCATE, START};
 use crate::error::{Result, RigError};
 use crate::history::{Action, Answer, Operation, Outcome};
 use crate::net::Net;
@@ -56,7 +56,9 @@ impl Workload for Discovery {
                 all.push(Box::pin(locate(family, process, Arc::clone(&stage))));
             }
             all.push(Box::pin(broadcast(first, Arc::clone(&stage))));
-            at_once(all.into_iter()).await
+            let done = at_once(all.into_iter()).await;
+            record_lives(first + 3, &stage);
+            done
         })
     }
 
@@ -102,6 +104,26 @@ impl Workload for Discovery {
 /// Returns the number of a client, counted after the clients that probe the nodes.
 fn process(stage: &Stage, number: u32) -> u32 {
     stage.first_process + u32::try_from(stage.endpoints.len()).unwrap_or(0) + number
+}
+
+/// Adds the starts and exits of the nodes to the history.
+fn record_lives(client: u32, stage: &Stage) {
+    for &(node, _) in &stage.endpoints {
+        for life in crate::node::lives(&stage.run, node) {
+            let exit = life.exit.get().map(|&exit| (EXIT, exit));
+            for (kind, moment) in [(START, life.start)].into_iter().chain(exit) {
+                let time = stage.recorder.time_of(moment);
+                stage.recorder.add(Operation {
+                    client,
+                    node,
+                    call: time,
+                    end: time,
+                    action: Action::other(kind, ""),
+                    outcome: Outcome::Ok(Answer::Done),
+                });
+            }
+        }
+    }
 }
 
 /// Probes one node repeatedly.
@@ -189,7 +211,9 @@ async fn ask(process: u32, stage: &Stage, kind: &str, text: &str) -> Result<Oper
         .send_to(b"GET_NSURI", (net.broadcast_address(), 9091))
         .await
         .map_err(failed("send"))?;
-    let until = tokio::time::Instant::now() + ANSWERS;
+    // Silence counts against a node only in the last broadcast, which therefore waits for slow ones.
+    let sent = tokio::time::Instant::now();
+    let mut until = sent + if kind == LAST { CALL_TIMEOUT } else { ANSWERS };
     let mut lines: BTreeMap<String, String> = BTreeMap::new();
     let mut bytes = [0; 512];
     while let Ok(received) = tokio::time::timeout_at(until, socket.recv_from(&mut bytes)).await {
@@ -197,6 +221,9 @@ async fn ask(process: u32, stage: &Stage, kind: &str, text: &str) -> Result<Oper
         let uri = String::from_utf8_lossy(&bytes[..len]).into_owned();
         let host = from.ip().to_string();
         lines.insert(host.clone(), line(&host, &uri));
+        if lines.len() >= stage.endpoints.len() + stage.stale.len() {
+            until = sent + ANSWERS;
+        }
     }
     let lines: Vec<String> = lines.into_values().collect();
     Ok(Operation {
