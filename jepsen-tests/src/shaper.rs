@@ -23,7 +23,7 @@ use crate::run::Run;
 const SOURCE: &str = include_str!("../programs/shaper.py");
 
 /// Limit on the time until the program has started or ended.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = hearth_test_support::PATIENCE;
 
 /// The impairments of a network.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]

@@ -337,8 +337,7 @@ mod tests {
 
     use super::*;
 
-    /// The read timeout of a Pyro client.
-    const PATIENCE: Duration = Duration::from_millis(700);
+    use hearth_test_support::PATIENCE;
 
     struct Running {
         port: u16,
@@ -432,7 +431,9 @@ mod tests {
     async fn a_node_that_cannot_serve_is_silent() {
         let running = start(Some("neptune")).await;
         running.able.store(false, Ordering::Relaxed);
-        assert_eq!(ask(running.port, REQUEST).await, None);
+        // The read timeout of a Pyro client.
+        let asked = tokio::time::timeout(Duration::from_millis(700), ask(running.port, REQUEST));
+        assert!(asked.await.is_err());
         running.able.store(true, Ordering::Relaxed);
         assert!(ask(running.port, REQUEST).await.is_some());
     }

@@ -22,7 +22,7 @@ import hearth
 from hearth.channel import readable
 from hearth.pyro import Family
 
-PATIENCE = 60.0
+PATIENCE = 120.0
 URI = "PYRO:object@localhost:4001"
 OTHER_URI = "PYRO:other@localhost:4002"
 both_pyros = pytest.mark.parametrize("pyro", ["Pyro4", "Pyro5"])

@@ -16,7 +16,7 @@ from conftest import reserved_port, start_python
 
 import hearth
 
-PATIENCE = 30.0
+PATIENCE = 120.0
 FAMILIES = [("Pyro5", "Pyro5.api", "locate_ns", hearth.start_ns), ("Pyro4", "Pyro4", "locateNS", hearth.startNS)]
 
 
@@ -33,8 +33,10 @@ def answers(port: int) -> bool:
 
 
 @pytest.mark.parametrize("family, api, locate, start", FAMILIES)
-def test_it_returns_what_pyro_returns(family: str, api: str, locate: str, start: Any) -> None:
+def test_it_returns_what_pyro_returns(family: str, api: str, locate: str, start: Any, monkeypatch: Any) -> None:
     pyro = importlib.import_module(api)
+    # The shutdown must wake the loop.
+    monkeypatch.setattr(pyro.config, "POLLTIMEOUT", 3600.0)
     uri, daemon, broadcast_server = start(host="127.0.0.1", port=0)
     assert isinstance(uri, pyro.URI) and uri.host == "127.0.0.1"
     assert str(uri) == f"PYRO:Pyro.NameServer@{daemon.locationStr}"
@@ -49,10 +51,9 @@ def test_it_returns_what_pyro_returns(family: str, api: str, locate: str, start:
     with getattr(pyro, locate)("127.0.0.1", uri.port) as name_server:
         assert name_server.lookup("a.name") == uri
         assert name_server.count() == 3
-    began = time.monotonic()
     daemon.shutdown()
     loop.join(PATIENCE)
-    assert not loop.is_alive() and time.monotonic() - began < PATIENCE / 2
+    assert not loop.is_alive()
     assert daemon.nameserver is None
     assert not answers(uri.port)
 

@@ -19,7 +19,7 @@ try:
 except ImportError:
     sys.exit("this Python has no yaml; scripts/setup.sh test installs one that has it")
 
-PATIENCE = 40  # seconds until all services are healthy
+PATIENCE = 120  # seconds until all services are healthy
 IGNORED = {"image", "build", "pull_policy", "depends_on", "restart", "ports"}
 
 

@@ -38,7 +38,7 @@ from pathlib import Path
 
 import hosts
 
-PATIENCE = 40  # seconds for one command, on a busy machine
+PATIENCE = 120  # seconds for one command, on a busy machine
 
 # Names and addresses of the hosts that the guide speaks of: all of them are this namespace.
 HOSTS = {"neptune": "10.9.0.1", "alpha": "10.9.0.2", "beta": "10.9.0.3", "gamma": "10.9.0.4"}

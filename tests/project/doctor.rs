@@ -56,7 +56,7 @@ start() {
 }
 
 until_printed() {
-    for i in $(seq 300); do
+    for i in $(seq 1200); do
         if grep -q "$1" $log; then return; fi
         sleep 0.2
     done

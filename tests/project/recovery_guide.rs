@@ -109,7 +109,7 @@ start() {
 }
 
 answers() {
-    for i in $(seq 300); do
+    for i in $(seq 1200); do
         if nsctl -n "$1" --timeout 5 ping > /dev/null 2>&1; then return; fi
         sleep 0.2
     done
@@ -127,7 +127,7 @@ stop() {
 
 # Waits until this holds.
 until_true() {
-    for i in $(seq 300); do
+    for i in $(seq 1200); do
         if sh -c "$1" > /mnt/last 2>&1; then return; fi
         sleep 0.2
     done

@@ -18,7 +18,7 @@ import Pyro5.api
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("PYRO_", "HEARTH_", "NSCTL_"))}
 ENVIRONMENT["NSCTL_CONFIG"] = ""
 #: The longest time in seconds that a step may take on a busy machine.
-PATIENCE = 60
+PATIENCE = 120
 #: A data directory keeps the addresses of the members, so those of the stored clusters are fixed.
 PEERS = {node: f"127.0.0.1:{29090 + node}" for node in (1, 2, 3)}
 

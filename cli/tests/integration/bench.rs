@@ -56,6 +56,11 @@ async fn bench(endpoints: &[&str], arguments: &[&str]) -> Finished {
     finished.await.expect("nsctl was run")
 }
 
+/// Yields durations for a load, in seconds. A slow machine needs a longer one to get as far.
+fn durations() -> impl Iterator<Item = String> {
+    hearth_test_support::growing(Duration::from_secs(1)).map(|time| time.as_secs().to_string())
+}
+
 fn report(finished: &Finished) -> Json {
     serde_json::from_str(&finished.stdout).unwrap_or_else(|error| panic!("{error}: {finished:?}"))
 }
@@ -67,7 +72,15 @@ async fn connections_are_spread_over_the_servers() {
     let folder = tempfile::tempdir().expect("a folder");
     let log = folder.path().join("calls");
     let log_text = log.to_str().expect("a plain path");
-    let finished = bench(&[&a, &b], &["4", "--duration", "0.3", "--log", log_text]).await;
+    let mut durations = durations();
+    let finished = loop {
+        a_count.store(0, Ordering::Relaxed);
+        let seconds = durations.next().expect("endless");
+        let finished = bench(&[&a, &b], &["4", "--duration", &seconds, "--log", log_text]).await;
+        if b_count.load(Ordering::Relaxed) > 0 {
+            break finished;
+        }
+    };
     assert_eq!(finished.code, Some(0), "{finished:?}");
     let report = report(&finished);
     assert_eq!(report["errors"], json!(0));
@@ -86,7 +99,6 @@ async fn connections_are_spread_over_the_servers() {
     // The names of the load are removed at the first server, before and after the load.
     let sum = a_count.load(Ordering::Relaxed) + b_count.load(Ordering::Relaxed);
     assert_eq!(calls.len(), sum - 2);
-    assert!(b_count.load(Ordering::Relaxed) > 0);
 }
 
 #[tokio::test]
@@ -95,10 +107,16 @@ async fn a_load_can_outlive_a_server() {
         0..50 => answer(frame),
         _ => Reaction::Close,
     };
-    let (a, _) = server(dies).await;
-    let (b, b_count) = server(|_, frame| answer(frame)).await;
-    let arguments = ["4", "--seconds", "1", "--reconnect"];
-    let finished = bench(&[&a, &b], &arguments).await;
+    let mut durations = durations();
+    let (finished, b, b_count) = loop {
+        let (a, a_count) = server(dies).await;
+        let (b, b_count) = server(|_, frame| answer(frame)).await;
+        let seconds = durations.next().expect("endless");
+        let finished = bench(&[&a, &b], &["4", "--seconds", &seconds, "--reconnect"]).await;
+        if a_count.load(Ordering::Relaxed) >= 52 && b_count.load(Ordering::Relaxed) > 200 {
+            break (finished, b, b_count);
+        }
+    };
     assert_eq!(finished.code, Some(1), "errors happened: {finished:?}");
     let report = report(&finished);
     // Both connections to the first server ended in the middle of a call.
@@ -115,7 +133,7 @@ async fn a_load_can_outlive_a_server() {
     );
 
     let (a, _) = server(dies).await;
-    let finished = bench(&[&a, &b], &["4", "--seconds", "1"]).await;
+    let finished = bench(&[&a, &b], &["4", "--seconds", "60"]).await;
     assert_eq!(finished.code, Some(1), "{finished:?}");
     assert_eq!(finished.stdout, "", "the load ended with the server");
     assert!(finished.stderr.contains(&a), "{finished:?}");
@@ -123,22 +141,37 @@ async fn a_load_can_outlive_a_server() {
 
 #[tokio::test]
 async fn the_longest_time_without_an_answer_is_reported() {
+    assert!(longest_gap("1").await >= 400.0);
+    // A second connection may read its last answer at any time during the pause.
+    assert!(longest_gap("2").await > 0.0);
+}
+
+/// Lets the server pause under so many connections. Checks the longest gap of one of them, and returns that of all.
+async fn longest_gap(connections: &str) -> f64 {
     const PAUSE: Duration = Duration::from_millis(400);
-    let (a, _) = server(|count, frame| {
-        if count == 20 {
-            std::thread::sleep(PAUSE);
+    let mut durations = durations().skip(1);
+    let (finished, seconds) = loop {
+        let (a, count) = server(|count, frame| {
+            if count == 20 {
+                std::thread::sleep(PAUSE);
+            }
+            answer(frame)
+        })
+        .await;
+        let seconds = durations.next().expect("endless");
+        let finished = bench(&[&a], &[connections, "--seconds", &seconds]).await;
+        if count.load(Ordering::Relaxed) > 100 {
+            break (finished, seconds.parse::<f64>().expect("a number"));
         }
-        answer(frame)
-    })
-    .await;
-    let finished = bench(&[&a], &["2", "--seconds", "2"]).await;
+    };
     let report = report(&finished);
     let gap = |key: &str| report[key].as_f64().expect("milliseconds");
-    // The other connection may get its last answer a moment after the pause has begun.
-    assert!(gap("longest_gap_ms") >= 350.0, "{report}");
+    // A connection waits for its answer for the whole pause.
+    assert!(gap("longest_gap_of_one_ms") >= 400.0, "{report}");
     assert!(
         gap("longest_gap_of_one_ms") >= gap("longest_gap_ms"),
         "{report}"
     );
-    assert!(gap("longest_gap_of_one_ms") < 2000.0, "{report}");
+    assert!(gap("longest_gap_of_one_ms") < seconds * 1000.0, "{report}");
+    gap("longest_gap_ms")
 }

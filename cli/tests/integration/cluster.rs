@@ -378,10 +378,23 @@ async fn a_change_that_may_have_been_made_is_not_asked_for_again() {
     let silent = Scripted::start(|_| Reaction::Silence).await;
     for command in [&WRITE[..], &CHANGE] {
         for (bad, code) in [(&gone, 1), (&unsure, 1), (&silent, 124)] {
-            let mut all = vec!["--timeout", "1"];
-            all.extend(command);
             let calls = bad.call_count();
-            let finished = nsctl_at(&[&bad.endpoint, &good.endpoint], &all).await;
+            let mut limits = hearth_test_support::growing(std::time::Duration::from_secs(1));
+            let finished = loop {
+                let limit = limits.next().expect("endless").as_secs().to_string();
+                let all = [
+                    &["--timeout", if code == 124 { &limit } else { "3600" }],
+                    command,
+                ]
+                .concat();
+                let others = good.call_count();
+                let finished = nsctl_at(&[&bad.endpoint, &good.endpoint], &all).await;
+                // Otherwise the time was over before the call was sent.
+                if bad.call_count() > calls {
+                    assert_eq!(good.call_count(), others, "{command:?}");
+                    break finished;
+                }
+            };
             assert_eq!(finished.code, Some(code), "{command:?}: {finished:?}");
             assert!(
                 finished.stderr.contains("may or may not have been applied"),
@@ -390,8 +403,6 @@ async fn a_change_that_may_have_been_made_is_not_asked_for_again() {
             assert_eq!(bad.call_count(), calls + 1, "{command:?}");
         }
     }
-    assert_eq!(good.call_count(), 0);
-
     // A read may be requested any number of times.
     let finished = nsctl_at(&[&gone.endpoint, &good.endpoint], &READ).await;
     assert_eq!(finished.code, Some(0), "{finished:?}");

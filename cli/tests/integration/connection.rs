@@ -229,12 +229,13 @@ async fn a_late_reply_never_answers_the_next_call() {
     })
     .await;
     let options = ConnectOptions {
-        timeout: Some(Duration::from_millis(50)),
+        timeout: Some(Duration::from_secs(3600)),
         ..ConnectOptions::default()
     };
     let mut connection = Connection::connect(&address, NAME_SERVER, &options)
         .await
         .expect("a welcome");
+    tokio::time::pause();
     let error = call(&mut connection).await.expect_err("no reply");
     assert!(error.is_timeout(), "{error:?}");
     assert!(matches!(

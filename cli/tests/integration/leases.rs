@@ -169,7 +169,7 @@ fn an_import_neither_waits_for_free_names_nor_gives_them_its_own_address() {
     let line =
         |name| format!("{{\"name\":\"{name}\",\"uri\":\"PYRO:o@0.0.0.0:1\",\"metadata\":[]}}\n");
     let import = |options: &[&str], names: &str| {
-        let arguments = [&["--timeout", "20", "import", "-"], options].concat();
+        let arguments = [&["--timeout", "120", "import", "-"], options].concat();
         at(
             &node.address,
             &arguments,

@@ -266,7 +266,7 @@ fn real_servers_are_asked_over_tls() {
             let anonymous = nsctl(&["count"], &variables[..2]);
             let code = if demands { 6 } else { 0 };
             assert_eq!(anonymous.code, Some(code), "{anonymous:?}");
-            let plain = nsctl(&["--timeout", "5", "count"], &[]);
+            let plain = nsctl(&["--timeout", "120", "count"], &[]);
             assert_eq!(plain.code, Some(5), "{plain:?}");
         }
         let real = RealServer::start(&python, program);

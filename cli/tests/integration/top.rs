@@ -15,7 +15,7 @@ use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 use serde_json::{Value as Json, json};
 
 /// The longest time that a step may take, even on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = hearth_test_support::PATIENCE;
 
 const SIZE: (usize, usize) = (80, 24);
 

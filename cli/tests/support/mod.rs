@@ -22,7 +22,7 @@ use hearth_test_support::Process;
 
 /// The longest time that a real server may take to start, on a machine that compiles at the same
 /// time.
-const START_TIME_MAX: Duration = Duration::from_secs(60);
+const START_TIME_MAX: Duration = hearth_test_support::PATIENCE;
 
 /// A Python interpreter with Pyro4 and Pyro5.
 pub struct Python {

@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 use super::{Finished, clean, nsctl, run};
 
 /// The longest time for anything, on a machine that compiles at the same time.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = hearth_test_support::PATIENCE;
 
 #[track_caller]
 pub fn wait_until(what: &str, condition: impl FnMut() -> bool) {

@@ -19,7 +19,7 @@ pub use status::{SameState, summary};
 
 /// Limit on the time that a node or a cluster may take to start, stop or recover on a loaded machine. Beyond it, it
 /// counts as hung.
-pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+pub const RECOVERY_TIMEOUT: Duration = hearth_test_support::PATIENCE;
 
 /// The result of a run of `nsctl`.
 #[derive(Debug, Clone)]

@@ -17,11 +17,11 @@ use crate::error::Result;
 use crate::shim::Calls;
 use crate::volume::Volume;
 
-/// Limit on the time until a node detects a fault.
+/// The longest wait for a node to make the call that is to fail.
 const DETECTION_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Limit on the time until a node has ended after a failed call. Meanwhile its clients could use another node.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Limit on the time until a node has ended after a failed call. It only ends a hang.
+const EXIT_TIMEOUT: Duration = crate::cluster::RECOVERY_TIMEOUT;
 
 /// The free space that a full disk has left, in bytes. On the 512 MB of a run's volumes, a node reports less than
 /// 45 MB as low and less than 5 MB as full.
@@ -106,12 +106,21 @@ impl DiskFull {
         }
         let mut ended = Vec::new();
         for &place in &self.filled {
-            let raised = until("an alarm", DETECTION_TIMEOUT, || async {
+            let raised = until("an alarm", crate::cluster::RECOVERY_TIMEOUT, || async {
+                if !crate::node::is_alive(cluster.run(), place) {
+                    return Ok(false);
+                }
                 let alarms = alarms(cluster, place).await?;
                 let is_raised = !alarms.is_empty();
-                is_raised.then_some(()).ok_or_else(|| "no alarm".to_owned())
+                is_raised
+                    .then_some(true)
+                    .ok_or_else(|| "no alarm".to_owned())
             });
-            let Err(error) = raised.await else { continue };
+            let error = match raised.await {
+                Ok(true) => continue,
+                Ok(false) => "it has exited".to_owned(),
+                Err(error) => error.to_string(),
+            };
             let node = cluster.node(place);
             if node.is_running() {
                 return Ok(Outcome::Broken(format!(

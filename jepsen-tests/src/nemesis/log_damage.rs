@@ -29,7 +29,7 @@ const SECTOR_LEN: u64 = 512;
 const SPARED_LEN: u64 = 4_096;
 
 /// Limit on the time until a node has ended because of the damage.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
+const EXIT_TIMEOUT: Duration = crate::cluster::RECOVERY_TIMEOUT;
 
 /// Returns all nemeses of this family.
 pub(super) fn all() -> Vec<Box<dyn Nemesis>> {

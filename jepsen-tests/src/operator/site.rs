@@ -28,7 +28,7 @@ use crate::swarm::Swarm;
 pub(super) const POLL: Duration = Duration::from_millis(100);
 
 /// Limit on the time in which a node does what Hearth promises without the operator.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const PATIENCE: Duration = hearth_test_support::PATIENCE;
 
 /// The part of a command line that says where a node belongs.
 #[derive(Debug, Clone)]

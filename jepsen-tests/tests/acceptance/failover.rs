@@ -1,4 +1,4 @@
-//! Failover of the leader: the pause in writes is short, and clients of the other nodes see no error.
+//! Failover of the leader: nobody waits for an election timeout after its exit, and clients of the other nodes see no error.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,11 +6,11 @@ use std::time::Duration;
 use hearth_jepsen_tests::client::Recorder;
 use hearth_jepsen_tests::cluster::{Cluster, RECOVERY_TIMEOUT, until};
 use hearth_jepsen_tests::history::{Nanos, Operation};
-use hearth_jepsen_tests::load::{Load, Pattern, failures, longest_gap, quantile};
+use hearth_jepsen_tests::load::{Load, Pattern, failures, longest_gap};
 use hearth_jepsen_tests::net::{Cut, Net};
 use hearth_jepsen_tests::node::Settings;
 
-use crate::support::{alone, amount, assert_linearizable, figure, limit, row, skip_if};
+use crate::support::{alone, amount, assert_linearizable, figure, is_full, row, skip_if};
 
 /// Returns the endpoints of six clients, two at each of three nodes.
 fn six_clients(cluster: &Cluster) -> Vec<Vec<(u64, hearth_cli::Address)>> {
@@ -84,6 +84,13 @@ fn pattern() -> Pattern {
     }
 }
 
+/// Returns settings with which no call fails for a slow election.
+fn patient() -> Settings {
+    let mut settings = Settings::new().unwrap();
+    settings.options.push("--call-timeout=50".into());
+    settings
+}
+
 enum End {
     Kill,
     Terminate,
@@ -92,9 +99,16 @@ enum End {
 /// Ends the leader `rounds` times. Returns the gaps of the clients of the other nodes, and those of the
 /// leader's clients.
 async fn end_the_leader(rounds: u64, end: End) -> (Vec<Duration>, Vec<Duration>) {
-    let mut cluster = Cluster::found("failover", 3, Settings::new().unwrap())
-        .await
-        .unwrap();
+    let mut cluster = Cluster::found("failover", 3, patient()).await.unwrap();
+    // With the longest election timeout, a call that waited for one would fail. The benchmark keeps the default.
+    if !is_full() {
+        for node in cluster.nodes() {
+            node.settings
+                .options
+                .push("--election-timeout=59000-60000".into());
+            node.restart(RECOVERY_TIMEOUT).await.unwrap();
+        }
+    }
     let (mut gaps, mut gaps_of_the_others) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
         cluster
@@ -146,7 +160,7 @@ async fn end_the_leader(rounds: u64, end: End) -> (Vec<Duration>, Vec<Duration>)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_leader_is_a_short_pause() {
+async fn a_killed_leader_is_replaced_without_an_election_timeout() {
     let _alone = alone().await;
     let (mut gaps, mut of_its_clients) = end_the_leader(amount(3, 20), End::Kill).await;
     figure(format!(
@@ -157,14 +171,6 @@ async fn a_killed_leader_is_a_short_pause() {
         "  of its own clients, which go to another node: {}",
         row(&mut of_its_clients)
     ));
-    assert!(
-        quantile(&gaps, 0.5) < limit(Duration::from_millis(300)),
-        "{gaps:?}"
-    );
-    assert!(
-        quantile(&gaps, 1.0) < limit(Duration::from_millis(1500)),
-        "{gaps:?}"
-    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -179,20 +185,14 @@ async fn a_leader_that_stops_hands_over_first() {
         "  of its own clients, which go to another node: {}",
         row(&mut of_its_clients)
     ));
-    assert!(
-        quantile(&gaps, 0.5) < limit(Duration::from_millis(100)),
-        "{gaps:?}"
-    );
 }
 
-/// The longest election timeout of a node with the default settings.
-const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(2000);
-
+/// `sim/timing_test.rs` judges the length of the pause, in virtual time.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_is_cut_off_is_replaced() {
     skip_if!(Net::why_not());
     let _alone = alone().await;
-    let mut cluster = Cluster::found_on_net("cut off", 3, 0, Settings::new().unwrap())
+    let mut cluster = Cluster::found_on_net("cut off", 3, 0, patient())
         .await
         .unwrap();
     let mut gaps = Vec::new();
@@ -224,6 +224,4 @@ async fn a_leader_that_is_cut_off_is_replaced() {
         "leader cut off, no socket closed, longest gap in writes: {}",
         row(&mut gaps)
     ));
-    let promised = ELECTION_TIMEOUT_MAX + Duration::from_millis(500);
-    assert!(quantile(&gaps, 1.0) < limit(promised), "{gaps:?}");
 }

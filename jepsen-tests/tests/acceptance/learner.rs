@@ -12,7 +12,7 @@ use hearth_jepsen_tests::node::Settings;
 use hearth_jepsen_tests::programs::clear_environment;
 use hearth_test_support::Process;
 
-use crate::support::{alone, figure, python, skip_if};
+use crate::support::{alone, figure, python};
 
 /// A typical program: finds the name server as Pyro does, registers and looks up. It prints one line per
 /// failure, and every 50 rounds their number and the longest one. `sys.argv`: family.

@@ -14,7 +14,9 @@ use crate::support::{alone, assert_linearizable, figure, found, insist, lookup, 
 /// Returns settings with which a busy machine causes no election: these tests say who leads, and try each change once.
 fn steady() -> Settings {
     let mut settings = Settings::new().unwrap();
-    settings.options.push("--election-timeout=1000-2000".into());
+    settings
+        .options
+        .push("--election-timeout=5000-10000".into());
     settings
 }
 

@@ -17,7 +17,6 @@ use tokio::task::JoinSet;
 
 use crate::support::{
     alone, amount, assert_linearizable, figure, found, lookup, python, register, register_safe,
-    skip_if,
 };
 
 /// The number of chains that run at the same time. Each has one client per node.

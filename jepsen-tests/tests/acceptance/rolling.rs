@@ -8,9 +8,8 @@ use hearth_jepsen_tests::client::{Client, NO_ADDRESS, Recorder};
 use hearth_jepsen_tests::cluster::{Cluster, RECOVERY_TIMEOUT};
 use hearth_jepsen_tests::load::{Load, Pattern, failures, longest_gap};
 use hearth_jepsen_tests::node::Settings;
-use hearth_jepsen_tests::programs;
 
-use crate::support::{alone, amount, assert_linearizable, figure, skip_if};
+use crate::support::{alone, amount, assert_linearizable, figure};
 
 async fn restart_all(cluster: &mut Cluster, rounds: u64, new: Option<&Settings>) {
     let recorder = Arc::new(Recorder::default());

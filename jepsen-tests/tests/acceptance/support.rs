@@ -1,13 +1,10 @@
 //! Helpers of the acceptance tests.
 
-use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use hearth_jepsen_tests::check::name;
 use hearth_jepsen_tests::client::{Client, plain};
 use hearth_jepsen_tests::history::{Action, Entry, Operation, Outcome};
-use hearth_jepsen_tests::programs::clear_environment;
 use tokio::sync::{Mutex, MutexGuard};
 
 /// Runs one cluster at a time, because clusters would slow each other down.
@@ -24,16 +21,6 @@ pub(crate) fn is_full() -> bool {
 /// Returns the small number for a run on every commit, or the full one.
 pub(crate) fn amount(small: u64, full: u64) -> u64 {
     if is_full() { full } else { small }
-}
-
-/// Returns a time limit. In a full run it is the promised one. Otherwise it allows another 1.5 s for programs
-/// that are not optimised and for a busy machine.
-pub(crate) fn limit(promised: Duration) -> Duration {
-    if is_full() {
-        promised
-    } else {
-        promised + Duration::from_millis(1500)
-    }
 }
 
 /// Prints a figure.
@@ -86,7 +73,8 @@ pub(crate) fn is_ok(operation: &Operation) -> bool {
 
 /// Repeats an operation until it is answered, for the setup of a test.
 pub(crate) async fn insist(client: &mut Client, action: Action) -> Operation {
-    for _ in 0..100 {
+    let deadline = std::time::Instant::now() + hearth_test_support::PATIENCE;
+    while std::time::Instant::now() < deadline {
         let told = client.perform(action.clone()).await;
         if is_ok(&told) {
             return told;

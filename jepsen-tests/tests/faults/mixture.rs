@@ -94,6 +94,24 @@ async fn run(options: &Options) -> Verdict {
     campaign::run(options, interrupted).await.unwrap()
 }
 
+/// Repeats a run for longer if it found nothing wrong, but did too little for a verdict, as on a slow machine.
+async fn run_until_decided(mut options: Options) -> Verdict {
+    loop {
+        let verdict = run(&options).await;
+        let did_too_little = verdict.valid == Valid::Unknown
+            && verdict
+                .problems
+                .iter()
+                .all(|text| text.contains("too few for a meaningful"));
+        if !did_too_little || options.seconds >= 120 {
+            return verdict;
+        }
+        figures(&verdict);
+        std::fs::remove_dir_all(&options.folder).unwrap();
+        options.seconds *= 2;
+    }
+}
+
 fn figures(verdict: &Verdict) {
     for checker in &verdict.checkers {
         eprintln!(
@@ -124,7 +142,7 @@ async fn all_faults_show_no_anomaly(nodes: u64) {
     }
     let _alone = alone().await;
     let scratch = Scratch::new(&format!("all-faults-{nodes}"));
-    let verdict = run(&Options {
+    let verdict = run_until_decided(Options {
         nodes,
         ..options(&scratch.0)
     })
@@ -132,6 +150,8 @@ async fn all_faults_show_no_anomaly(nodes: u64) {
     figures(&verdict);
     assert_eq!(verdict.valid, Valid::True, "{verdict:#?}");
     assert!(installed(&verdict) >= 2, "{:?}", verdict.faults);
+    let history = std::fs::read_to_string(scratch.0.join("history.jsonl")).unwrap();
+    assert!(history.contains(hearth_jepsen_tests::check::discovery::START));
     for file in [
         "run.json",
         "history.jsonl",
@@ -162,7 +182,7 @@ async fn leases_elections_watches_and_health_checks_hold_under_faults() {
         "isolate-leader",
         "clock-jump",
     ];
-    let verdict = run(&Options {
+    let verdict = run_until_decided(Options {
         nodes: 3,
         rate: Some(100),
         workloads: names(workload::LIVE_NAMES.into_iter()),
@@ -188,7 +208,7 @@ async fn holders_keep_their_names_under_drawn_settings() {
     let _alone = alone().await;
     let scratch = Scratch::new("holders");
     let nemeses = ["pause-one", "halves", "client-address", "client-firewall"];
-    let verdict = run(&Options {
+    let verdict = run_until_decided(Options {
         nodes: 3,
         seconds: 45,
         workloads: names(workload::LEASE_HOLDERS.into_iter()),
@@ -211,7 +231,7 @@ async fn strangers_get_nothing_and_harm_nobody() {
     let scratch = Scratch::new("strangers");
     let workloads = campaign::BESIDE_STRANGERS.into_iter();
     let nemeses = ["kill-one", "kill-leader", "pause-one", "halves", "impostor"];
-    let verdict = run(&Options {
+    let verdict = run_until_decided(Options {
         nodes: 3,
         rate: Some(100),
         clients: 2,
@@ -270,7 +290,7 @@ async fn old_reads_are_seen_and_a_recorded_history_is_judged_the_same() {
         if checkers.iter().all(|name| found[*name] == Valid::False) {
             break (scratch, verdict);
         }
-        assert!(seconds < 45, "{found:?}");
+        assert!(seconds < 135, "{found:?}");
         seconds *= 3;
     };
     let evidence =
@@ -327,7 +347,7 @@ impl Program {
                 return status;
             }
             assert!(
-                begin.elapsed() < Duration::from_secs(120),
+                begin.elapsed() < hearth_test_support::PATIENCE,
                 "it does not end"
             );
             std::thread::sleep(Duration::from_millis(20));
@@ -338,7 +358,7 @@ impl Program {
         let begin = Instant::now();
         while let Some(node) = self.nodes.iter().find(|&&node| is_alive(node)) {
             assert!(
-                begin.elapsed() < Duration::from_secs(30),
+                begin.elapsed() < hearth_test_support::PATIENCE,
                 "process {node} is left"
             );
             std::thread::sleep(Duration::from_millis(20));
@@ -399,7 +419,10 @@ async fn an_interrupted_run_still_gives_a_verdict_and_a_killed_one_leaves_no_pro
     // The history is written while the run goes on.
     let has_history = || folder.history().is_ok_and(|history| !history.is_empty());
     while !has_history() {
-        assert!(begin.elapsed() < Duration::from_secs(30), "no history");
+        assert!(
+            begin.elapsed() < hearth_test_support::PATIENCE,
+            "no history"
+        );
         std::thread::sleep(Duration::from_millis(20));
     }
     signal(program.child.id(), Signal::KILL);

@@ -18,7 +18,6 @@ use hearth_jepsen_tests::cluster::{Cluster, RECOVERY_TIMEOUT as PATIENCE};
 use hearth_jepsen_tests::history::{Action, Outcome};
 use hearth_jepsen_tests::net::Net;
 use hearth_jepsen_tests::node::Settings;
-use hearth_jepsen_tests::programs;
 use tokio::sync::watch;
 
 use crate::alone;

@@ -61,13 +61,13 @@ fn assert_unknown(operation: &Operation) {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 #[ignore = "slow"]
 async fn a_node_is_killed_paused_stopped_and_restarted() {
     let mut cluster = singles("lives of a node", 1, false).await;
     let recorder = Arc::new(Recorder::default());
     let endpoints = cluster.endpoints();
-    let mut client = Client::new(1, endpoints, &recorder).with_timeout(Duration::from_millis(300));
+    let mut client = Client::new(1, endpoints, &recorder);
 
     let told = client.perform(register("a", "PYRO:a@h:1", true)).await;
     assert_eq!(told.answer(), Some(&Answer::Done));
@@ -75,7 +75,10 @@ async fn a_node_is_killed_paused_stopped_and_restarted() {
     assert_eq!(told.answer(), Some(&Answer::Taken));
 
     cluster.node(1).pause();
+    // The client's timeout passes in virtual time.
+    tokio::time::pause();
     assert_unknown(&client.perform(register("b", "PYRO:b@h:1", false)).await);
+    tokio::time::resume();
     cluster.node(1).resume();
     until("an answer", RECOVERY_TIMEOUT, || {
         let mut client = Client::new(2, cluster.endpoints(), &recorder);

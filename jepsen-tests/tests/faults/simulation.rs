@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Instant;
 
-use hearth_jepsen_tests::programs;
 use hearth_jepsen_tests::sim::{self, Report, Simulator};
 
 fn simulator() -> Simulator {

@@ -1,9 +1,8 @@
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::time::Instant;
 
 use super::*;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const PATIENCE: Duration = hearth_test_support::PATIENCE;
 
 /// A stream whose writes block until the test supplies their outcome.
 struct Gate {
@@ -71,9 +70,8 @@ fn a_stream_that_takes_nothing_keeps_nobody_waiting() {
     for _ in 0..3000 {
         gated.queue.push(&line);
     }
-    let began = Instant::now();
+    // It returns although the gate is closed.
     gated.queue.flush(Duration::from_millis(50));
-    assert!(began.elapsed() < PATIENCE);
     gated.open();
     assert_eq!(gated.written().len(), QUEUE_LEN_MAX / 1000 * 1000);
     let dropped_count = gated.told.recv_timeout(PATIENCE).unwrap();

@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpStream, UnixListener};
 
 use super::*;
 
-const PATIENCE: Duration = Duration::from_secs(5);
+const PATIENCE: Duration = hearth_test_support::PATIENCE;
 
 const CONNECT: Plan = Plan {
     shakes_hands: false,
@@ -130,9 +130,7 @@ async fn more_addresses_than_slots_are_all_tried_and_no_more_than_there_is_time_
         .map(|number| Address::Tcp(format!("127.0.{}.{}", number / 200, number % 200 + 1), port))
         .collect();
     let prober = Prober::new(None);
-    let found = prober
-        .check_all(addresses.clone(), CONNECT, 12 * PATIENCE)
-        .await;
+    let found = prober.check_all(addresses.clone(), CONNECT, PATIENCE).await;
     assert_eq!(found.len(), addresses.len());
     let found = prober.check_all(addresses, CONNECT, Duration::ZERO).await;
     assert!(found.is_empty());
@@ -215,7 +213,7 @@ async fn a_busy_daemon_gets_one_connection_under_all_its_names_and_stays_alive()
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(PATIENCE * 6, is_gone).await.unwrap();
+        tokio::time::timeout(PATIENCE, is_gone).await.unwrap();
     }
 }
 
@@ -230,7 +228,7 @@ async fn a_cancelled_check_leaves_its_tls_handshake_open() {
         stream
     };
     let plan = Plan {
-        patience: PATIENCE * 6,
+        patience: PATIENCE,
         ..SHAKE_HANDS
     };
     let mut stream = tokio::select! {

@@ -162,7 +162,7 @@ fn a_restart_does_not_begin_the_schedule_anew() {
     let draft = dir.join(".hearth-20260101T000000Z-node1.snapshot");
     std::fs::write(&draft, "HEARTHSN").unwrap();
     let node = Node::start(&data, &dir, every, 9);
-    until("a second snapshot", || snapshots(&dir).len() == 2);
+    until("a second snapshot", || snapshots(&dir).len() >= 2);
     node.stop();
     assert!(!draft.exists());
     let found = snapshots(&dir);

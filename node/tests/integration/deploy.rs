@@ -5,13 +5,12 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
-use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use crate::support::{hearthd, python};
+use crate::support::hearthd;
 use hearth_test_support::{python_with, tool};
 
 /// The highest exposure of a unit that is accepted, in tenths on systemd's scale from 0 to 10.

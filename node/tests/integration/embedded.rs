@@ -201,8 +201,8 @@ async fn autoclean_leaves_what_registers_the_same_uri_again() {
         let mut since = None;
         // Well beyond the time after which autoclean removes an entry that is not registered again.
         while since.is_none_or(|since: Instant| since.elapsed() < grace * 3) {
-            client.register("back", &entry).unwrap();
             let registered = Instant::now();
+            client.register("back", &entry).unwrap();
             assert!(began.elapsed() < PATIENCE, "the control stays");
             if since.is_none() && !client.list().unwrap().contains_key("control") {
                 since = Some(Instant::now());

@@ -21,9 +21,6 @@ use hearth_storage::store::rocks::lost_writes;
 const EIO: i32 = 5;
 const ENOSPC: i32 = 28;
 
-/// The longest time that a server may take to end, below the time that an orderly stop waits for clients.
-const END_DURATION_MAX: Duration = Duration::from_secs(4);
-
 fn server_on(folder: &Path) -> Command {
     let storage = format!("rocksdb:{}", folder.join("data").display());
     let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
@@ -56,13 +53,13 @@ fn fail_under_load(kind: &str, errno: i32, times: u32, reason: &str) -> Option<V
         assert!(Instant::now() < deadline, "nothing was written");
         std::thread::sleep(Duration::from_millis(2));
     }
-    let failed = Instant::now();
     println!("{:?}", shim.lines());
 
     let (status, _, log) = server.wait();
     // A client that waits for a server without a disk could use another server instead.
-    let took = failed.elapsed();
-    assert!(took < END_DURATION_MAX, "it ended only after {took:?}");
+    for wait in ["finish", "stopped", "closed", "transferred"] {
+        assert!(!log.contains(&format!("{wait} in time")), "{log}");
+    }
     assert!(
         status.code().is_some_and(|code| code != 0),
         "{status} {log}"

@@ -136,9 +136,10 @@ fn no_lease_expires_while_its_only_node_waits_for_a_slow_reader_to_stop() {
         .send_batch("lookup", vec!["large".into()], 15)
         .unwrap();
     reader.wait_for_bytes().unwrap();
-    let lease = grant(client, 4);
-    register(client, "leased", &lease).unwrap();
-    renew(client, &lease).unwrap();
+    until("the name has a fresh lease", || {
+        let lease = grant(client, 4);
+        register(client, "leased", &lease).is_ok() && renew(client, &lease).is_ok()
+    });
     let stopping = std::time::Instant::now();
     server.stop();
     assert!(stopping.elapsed().as_secs() >= 4, "it has not waited");

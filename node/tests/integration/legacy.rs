@@ -11,7 +11,6 @@ use std::process::Command;
 
 use crate::support;
 use crate::support::{Server, hearthd, hearthd_by, python};
-use hearth_test_support::skipped;
 use rustix::process::Signal;
 
 /// An original, and `hearthd` under its name.

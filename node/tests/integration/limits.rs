@@ -320,7 +320,7 @@ fn a_message_that_cannot_be_replicated_is_refused_whatever_pyro_allows() {
         let text = error.to_string();
         let is_late = text.contains("outcome unknown") || text.contains("no quorum");
         assert!(is_late, "{text}");
-        assert!(begin.elapsed() < 4 * PATIENCE, "{text}");
+        assert!(begin.elapsed() < 2 * PATIENCE, "{text}");
     }
     assert_all_serve(&cluster, "after");
     for id in cluster.ids() {

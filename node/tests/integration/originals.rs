@@ -51,7 +51,7 @@ fn a_client_sees_the_same_effects_of_the_configuration() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/originals/effects.py");
     for variables in [
         &[
-            ("PYRO_COMMTIMEOUT", "1"),
+            ("PYRO_COMMTIMEOUT", "5"),
             ("PYRO_COMPRESSION", "1"),
             ("PYRO_MAX_MESSAGE_SIZE", "20000"),
             ("PYRO_NS_PORT", "4711"),
@@ -72,7 +72,12 @@ fn a_client_sees_the_same_effects_of_the_configuration() {
                 .envs(variables.iter().copied());
             let server = Server::run(command);
             let port = server.port().to_string();
-            let output = Command::new(&python).arg(&script).arg(port).output();
+            let closes = variables.iter().any(|it| it.0 == "PYRO_COMMTIMEOUT");
+            let seconds = if closes { "120" } else { "1.5" };
+            let output = Command::new(&python)
+                .arg(&script)
+                .args([&port, seconds])
+                .output();
             let output = output.unwrap();
             assert!(output.status.success(), "{output:?}");
             String::from_utf8(output.stdout).unwrap()

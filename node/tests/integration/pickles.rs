@@ -7,7 +7,6 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::support::{Server, hearthd, python};
-use hearth_test_support::skipped;
 
 /// Runs the clients with a server that accepts these serializers, and returns the server's log.
 fn log_after(accepted: Option<&str>, part: &str, file: &Path) -> String {

@@ -10,7 +10,6 @@ use std::process::Command;
 
 use crate::support::client::Client;
 use crate::support::{PATIENCE, Server, hearthd, python};
-use hearth_test_support::skipped;
 
 const PYRO4: &str = "
 import os, Pyro4

@@ -365,6 +365,7 @@ fn a_second_signal_does_not_wait_for_clients() {
         client.register(&format!("long.{number}"), &entry).unwrap();
     }
     client.send("list").unwrap();
+    client.wait_for_bytes().unwrap();
     let began = Instant::now();
     // The test repeats the signal: two signals that arrive together count as one.
     while !server.has_ended() {
@@ -372,11 +373,10 @@ fn a_second_signal_does_not_wait_for_clients() {
         server.signal(Signal::TERM);
         std::thread::sleep(Duration::from_millis(5));
     }
-    let took = began.elapsed();
     let (status, printed, log) = server.wait();
     assert_eq!(status.code(), Some(1), "{log}");
     assert_ne!(printed.last().unwrap(), "NS shut down.");
-    assert!(took < Duration::from_secs(3), "it drained for {took:?}");
+    assert!(!log.contains("did not finish in time"), "{log}");
     assert!(!std::fs::exists(&socket).unwrap());
 }
 

@@ -8,7 +8,6 @@ use std::process::Command;
 use std::time::Duration;
 
 use hearth_test_support::reserved_port;
-use hearth_test_support::skipped;
 
 use crate::support::authority::Authority;
 use crate::support::cluster::Cluster;

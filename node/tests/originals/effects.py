@@ -1,10 +1,12 @@
 """What a Pyro4 client can see of the configuration of a name server. Prints one line for each observation.
 
-    effects.py PORT
+    effects.py PORT SECONDS
+
+SECONDS is the longest wait for the server to close an idle connection.
 """
 
+import select
 import sys
-import time
 
 import Pyro4
 
@@ -17,7 +19,7 @@ def attempt(call):
         return type(error).__name__
 
 
-def main(port):
+def main(port, seconds):
     ns = Pyro4.locateNS("127.0.0.1", port)
     ns._pyroBind()
     received = []
@@ -37,7 +39,7 @@ def main(port):
     ns.register("elsewhere", "PYRONAME:x@h")
     print("NS_PORT:", ns.lookup("elsewhere"))
 
-    time.sleep(1.5)
+    select.select([ns._pyroConnection.sock], [], [], seconds)
     print("COMMTIMEOUT:", attempt(ns.count))
 
     daemon = Pyro4.Proxy("PYRO:Pyro.Daemon@127.0.0.1:%d" % port)
@@ -53,4 +55,4 @@ def main(port):
 
 
 if __name__ == "__main__":
-    main(int(sys.argv[1]))
+    main(int(sys.argv[1]), float(sys.argv[2]))

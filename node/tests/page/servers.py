@@ -12,7 +12,7 @@ import urllib.request
 import hearth
 
 # The longest time in seconds that a node may take to start, on a busy machine.
-START_SECONDS_MAX = 30
+START_SECONDS_MAX = 120
 
 
 def reserved_port():
@@ -56,7 +56,7 @@ class Node(hearth.Server):
         request = urllib.request.Request(self.url + "api/v1/" + path, data, {"Content-Type": "application/json"}, method=method)
         if self.token:
             request.add_header("Authorization", "Bearer " + self.token.encode().decode("latin-1"))
-        with urllib.request.urlopen(request, timeout=30) as answer:
+        with urllib.request.urlopen(request, timeout=120) as answer:
             text = answer.read()
         return json.loads(text) if text else None
 

@@ -53,7 +53,7 @@ def test_the_filter_by_health_is_in_the_url_and_combines_with_the_search(visit, 
     visit.expected = ["status of 400"]
     page = visit.open(checked.url + "#health=unhealthy")
     names = page.locator("#rows a.name")
-    expect(names).to_have_text(DEAD, timeout=40_000)
+    expect(names).to_have_text(DEAD)
     expect(page.locator("#rows .health").first).to_have_text(re.compile(r"^✕ unhealthy \d+ (s|min) · .*refused", re.I))
     expect(page.locator("#filter [aria-pressed=true]")).to_have_text("unhealthy (29 daemons)")
     page.locator("#search").fill("worker.1")
@@ -81,12 +81,12 @@ def test_a_row_and_its_details_follow_health_without_a_change_of_the_name(visit,
     try:
         page = visit.open(checked.url + "#q=late&name=late", timezone_id="UTC")
         cell, details = page.locator("#rows .health"), page.locator("dialog dl")
-        expect(cell).to_contain_text("✕ unhealthy", timeout=40_000)
+        expect(cell).to_contain_text("✕ unhealthy")
         expect(details).to_contain_text(re.compile(r"✕ unhealthy since \d{4}-[\d: -]+ UTC: .*refused", re.I))
-        expect(page.locator("#down")).to_contain_text("late", timeout=40_000)
+        expect(page.locator("#down")).to_contain_text("late")
         with socket.create_server(("127.0.0.1", port)):
-            expect(page.locator("#recent li").first).to_contain_text("backlate", timeout=40_000)
-            expect(cell).to_contain_text("✓ healthy", timeout=40_000)
+            expect(page.locator("#recent li").first).to_contain_text("backlate")
+            expect(cell).to_contain_text("✓ healthy")
             expect(details).to_contain_text("✓ healthy")
     finally:
         checked.remove("late")
@@ -95,7 +95,7 @@ def test_a_row_and_its_details_follow_health_without_a_change_of_the_name(visit,
 @pytest.mark.parametrize("width", [1366, 390])
 def test_the_page_opens_with_the_names_that_are_down(visit, checked, width):
     page = visit.open(checked.url, viewport={"width": width, "height": 768})
-    expect(page.locator("#summary")).to_have_text("✕ 29 of 31 names unhealthy", timeout=40_000)
+    expect(page.locator("#summary")).to_have_text("✕ 29 of 31 names unhealthy")
     expect(page.locator("#down a")).to_have_text(DEAD)
     expect(page.locator("#down a").last).to_be_in_viewport()
     expect(page.locator("#node-1")).to_be_hidden()
@@ -106,7 +106,7 @@ def test_the_page_opens_with_the_names_that_are_down(visit, checked, width):
 def test_health_is_readable_on_a_phone(visit, checked):
     size = {"width": 390, "height": 800}
     page = visit.open(checked.url + "#q=worker.2", color_scheme="dark", bypass_csp=True, viewport=size)
-    expect(page.locator("#rows .health .why").first).to_be_visible(timeout=40_000)
+    expect(page.locator("#rows .health .why").first).to_be_visible()
     assert page.evaluate("document.documentElement.scrollWidth") <= 390
     violations = Axe().run(page).response["violations"]
     assert not [rule["id"] for rule in violations if rule["impact"] in ("serious", "critical")]
@@ -156,14 +156,14 @@ def test_loopback_uris_from_other_machines_are_reported_until_they_are_replaced(
     body = json.dumps({"uri": "PYRO:o@localhost:4001"}).encode()
     headers = {"Content-Type": "application/json", "X-Forwarded-For": "192.0.2.7"}
     request = urllib.request.Request(plain.url + "api/v1/names/remote", body, headers, method="PUT")
-    urllib.request.urlopen(request, timeout=30).close()
+    urllib.request.urlopen(request, timeout=120).close()
     report = page.locator("#loopback")
-    expect(report).to_contain_text("1 name from another machine has a loopback address", timeout=40_000)
+    expect(report).to_contain_text("1 name from another machine has a loopback address")
     expect(report).to_contain_text("PYRO_HOST")
     report.get_by_role("button", name="Show it").click()
     expect(page.locator("#rows a.name")).to_have_text(["remote"])
     expect(page.locator("#rows .host")).to_contain_text("from 192.0.2.7")
     plain.register("remote", "PYRO:o@neptune:4001")
-    expect(report).to_contain_text("No name from another machine", timeout=40_000)
+    expect(report).to_contain_text("No name from another machine")
     report.get_by_role("button", name="Show all names").click()
     expect(report).to_be_hidden()

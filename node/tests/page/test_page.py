@@ -302,7 +302,7 @@ def test_the_page_asks_for_the_token_and_works_with_it(visit, tmp_path: Path, pr
         node.kill()
         file.write_text("another token of this server\n")
         node.launch()
-        expect(field).to_be_visible(timeout=40_000)
+        expect(field).to_be_visible()
         assert not [url for url in [*visit.urls, page.url] if "0123456789abcdef" in url]
     finally:
         node.kill()

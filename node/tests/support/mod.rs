@@ -22,7 +22,7 @@ pub use hearth_test_support::python;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, waitid};
 
 /// The longest time that a step may take on a loaded host before a test fails as hung.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const PATIENCE: Duration = hearth_test_support::PATIENCE;
 
 /// Returns the command for `hearthd` with these arguments, in an environment without its settings.
 pub fn hearthd(args: &[&str]) -> Command {

@@ -29,7 +29,7 @@ mod crash;
 mod sync;
 
 /// The longest time that a test waits for a condition.
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = hearth_test_support::PATIENCE;
 
 /// Chunk length in bytes that splits even a small state into many chunks.
 const SMALL: usize = 1 << 10;

@@ -177,7 +177,7 @@ mod tests {
         let has_ipv6 = std::net::TcpListener::bind("[::1]:0").is_ok();
         for host in ["127.0.0.1"].into_iter().chain(has_ipv6.then_some("[::1]")) {
             let addr = format!("{host}:{}", bound.port());
-            let stream = connect(&addr, Duration::from_secs(10)).await.unwrap();
+            let stream = connect(&addr, hearth_test_support::PATIENCE).await.unwrap();
             let (_, from) = Listener::accept(&listener).await.unwrap();
             assert_eq!(from, stream.local_addr().unwrap());
         }

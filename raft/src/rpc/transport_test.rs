@@ -22,7 +22,7 @@ use super::socket::Tcp;
 use super::*;
 use crate::codec;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = hearth_test_support::PATIENCE;
 
 fn millis(count: u64) -> Duration {
     Duration::from_millis(count)
@@ -165,11 +165,11 @@ fn link_with(to: u64, addr: SocketAddr, credentials: Credentials, timing: Timing
 }
 
 /// Waits for a state that `fits`, and returns it with the time at which it was seen.
-async fn reach(link: &Link, what: &str, fits: impl Fn(&LinkState) -> bool) -> (LinkState, Instant) {
+async fn reach(link: &Link, what: &str, fits: impl Fn(&LinkState) -> bool) -> LinkState {
     let mut state = link.state();
     let reached = tokio::time::timeout(PATIENCE, state.wait_for(|state| fits(state)));
     match reached.await {
-        Ok(state) => (state.unwrap().clone(), Instant::now()),
+        Ok(state) => state.unwrap().clone(),
         Err(_) => panic!("it is not {what}, but {:?}", *link.state().borrow()),
     }
 }
@@ -239,33 +239,35 @@ impl Link {
 #[tokio::test]
 async fn an_ended_process_is_known_at_once_and_found_again() {
     let mut node = Node::start(credentials(2)).await;
-    let link = link(2, node.addr);
-    let mut times = Vec::new();
+    // Neither a ping nor silence can show the end, and the ordinary retries cannot find the node again.
+    let hour = Duration::from_secs(3600);
+    let timing = Timing {
+        ping: hour,
+        silence: 2 * hour,
+        connect: hour,
+        greeting: hour,
+        retry: (hour, hour),
+        retry_ended: (millis(50), hour),
+        ..Timing::default()
+    };
+    let link = link_with(2, node.addr, credentials(1), timing);
     for _ in 0..5 {
         up(&link).await;
-        let ended = Instant::now();
         let addr = node.end().await;
         let closed = |state: &LinkState| matches!(state, LinkState::Down { closed: true, .. });
-        let (_, at) = reach(&link, "closed", closed).await;
-        times.push(at - ended);
+        reach(&link, "closed", closed).await;
         let error = link.call(&say("x"), PATIENCE).await.unwrap_err();
         assert!(matches!(error, CallError::Unreachable(_)), "{error}");
         node = Node::start_at(&addr.to_string(), credentials(2), Limits::default()).await;
-        let back = Instant::now();
         up(&link).await;
-        assert!(back.elapsed() < millis(1000), "{:?}", back.elapsed());
     }
-    times.sort();
-    // A few milliseconds, usually less than one.
-    assert!(times[2] < millis(100), "{times:?}");
-    println!("known to have ended after {times:?}");
 }
 
 #[tokio::test]
 async fn a_node_that_was_never_there_has_not_ended() {
     let addr = Node::start(credentials(2)).await.end().await;
     let link = link(2, addr);
-    let (state, _) = reach(&link, "down", |state| *state != LinkState::Connecting).await;
+    let state = reach(&link, "down", |state| *state != LinkState::Connecting).await;
     assert!(
         matches!(&state, LinkState::Down { closed: false, reason } if reason.contains("refused")),
         "{state:?}"
@@ -338,11 +340,11 @@ async fn a_silent_connection_is_made_again() {
     let mut held = Vec::new();
     for _ in 0..2 {
         let (mut stream, _) = listener.accept().await.unwrap();
+        let since = Instant::now();
         handshake::answer(&mut stream, &credentials(2))
             .await
             .unwrap();
         up(&link).await;
-        let since = Instant::now();
         let lost = link.call(&say("x"), PATIENCE).await.unwrap_err();
         assert!(matches!(lost, CallError::Lost(_)), "{lost}");
         assert!(since.elapsed() >= millis(150), "{:?}", since.elapsed());
@@ -443,7 +445,7 @@ async fn another_node_at_the_address_is_not_taken_for_the_member() {
     let node = Node::start(credentials(3)).await;
     let link = link(2, node.addr);
     let rejected = |state: &LinkState| matches!(state, LinkState::Rejected { .. });
-    let (state, _) = reach(&link, "rejected", rejected).await;
+    let state = reach(&link, "rejected", rejected).await;
     let reason = state.to_string();
     assert!(reason.contains("expected node 2"), "{reason}");
     assert!(reason.contains("found node 3"), "{reason}");
@@ -501,7 +503,7 @@ async fn who_was_let_in_before_there_was_a_cluster_is_no_member_of_it() {
     blank.cluster_id = None;
     two.set_local(blank);
     let link = link(2, node.addr);
-    let (state, _) = reach(&link, "down", |state| *state != LinkState::Connecting).await;
+    let state = reach(&link, "down", |state| *state != LinkState::Connecting).await;
     assert!(matches!(state, LinkState::Down { .. }), "{state:?}");
 }
 
@@ -603,14 +605,13 @@ async fn whoever_greets_slowly_is_closed() {
     let mut stream = TcpStream::connect(node.addr).await.unwrap();
     let greeting = Message::new(Kind::Hello, 0, 0, |out| out.resize(out.len() + 1000, 0));
     let greeting = Sealer::Clear.seal(greeting.unwrap());
-    let start = Instant::now();
     for byte in greeting.as_slice() {
         if stream.write_all(&[*byte]).await.is_err() {
-            break;
+            return;
         }
         tokio::time::sleep(millis(20)).await;
     }
-    assert!(start.elapsed() < millis(5000), "{:?}", start.elapsed());
+    panic!("the whole greeting was taken, in a hundred times its time limit");
 }
 
 #[tokio::test]
@@ -869,9 +870,13 @@ async fn whoever_meddles_with_frames_ends_the_connection_and_nothing_is_done_twi
     ];
     for (what, mischief, sends_back) in cases {
         let node = Node::start(credentials(2)).await;
-        let began = Instant::now();
         let (addr, connection_count) = between(node.addr, mischief, sends_back).await;
-        let link = link(2, addr);
+        // Silence must end the wait for bytes that do not become a message.
+        let timing = Timing {
+            standstill: Duration::from_secs(3600),
+            ..Timing::default()
+        };
+        let link = link_with(2, addr, credentials(1), timing);
         up(&link).await;
         // The link reconnects when the first connection has ended, which may have been long ago.
         let ended = async {
@@ -882,9 +887,6 @@ async fn whoever_meddles_with_frames_ends_the_connection_and_nothing_is_done_twi
         let ended = tokio::time::timeout(PATIENCE, ended).await;
         assert!(ended.is_ok(), "{what}: the connection goes on");
         up(&link).await;
-        // A link never waits longer than the allowed silence for bytes that do not become a message.
-        let took = began.elapsed();
-        assert!(took < Timing::default().silence * 3, "{what}: {took:?}");
         link.call_text("and on").await;
         let begun = node.echo.begun.lock().unwrap();
         assert!(!begun.contains(&"forged".to_owned()), "{what}");
@@ -1049,7 +1051,7 @@ async fn a_key_is_changed_step_by_step_without_a_moment_without_a_connection() {
     // A node that has only the old key is refused.
     set(&ours, &["old"]);
     let late = start();
-    let (state, _) = reach(&late, "down", |state| *state != LinkState::Connecting).await;
+    let state = reach(&late, "down", |state| *state != LinkState::Connecting).await;
     assert!(state.to_string().contains("--cluster-key-file"), "{state}");
 }
 

@@ -2,7 +2,6 @@
 //! not cover.
 
 use std::sync::mpsc;
-use std::time::Duration;
 
 use futures::stream;
 use openraft::StorageError;
@@ -308,7 +307,11 @@ async fn callbacks_come_once_each_and_many_share_a_sync() {
         assert_eq!(read.len(), 1, "readable at once");
     }
     let mut seen: Vec<u64> = (0..COUNT)
-        .map(|_| receiver.recv_timeout(Duration::from_secs(20)).unwrap())
+        .map(|_| {
+            receiver
+                .recv_timeout(hearth_test_support::PATIENCE)
+                .unwrap()
+        })
         .collect();
     seen.sort_unstable();
     assert!(seen.into_iter().eq(0..COUNT));

@@ -27,7 +27,7 @@ fn config(storage: StorageLocation) -> ReplicaConfig {
 }
 
 fn soon() -> Instant {
-    Instant::now() + Duration::from_secs(20)
+    Instant::now() + hearth_test_support::PATIENCE
 }
 
 fn register(name: &str) -> Command {
@@ -214,7 +214,7 @@ async fn rounds_are_shared_by_all_who_wait() {
         .unwrap();
     // The path of a cluster of several, although the sole-voter fast path is open.
     let reads = &replica.shared.services.reads;
-    let barriers = (0..100).map(|_| reads.barrier(Duration::from_secs(10)));
+    let barriers = (0..100).map(|_| reads.barrier(hearth_test_support::PATIENCE));
     let results = futures::future::join_all(barriers).await;
     assert!(results.iter().all(Result::is_ok), "{results:?}");
     replica.shutdown().await;
@@ -237,7 +237,7 @@ async fn a_state_machine_that_fails_takes_the_replica_down() {
         matches!(written, Err(WriteError::Unknown(_))),
         "{written:?}"
     );
-    let reason = tokio::time::timeout(Duration::from_secs(10), replica.failed()).await;
+    let reason = tokio::time::timeout(hearth_test_support::PATIENCE, replica.failed()).await;
     assert!(reason.is_ok_and(|reason| reason.contains("could not be applied")));
     replica.shutdown().await;
 }
@@ -254,7 +254,7 @@ async fn a_state_machine_that_panics_takes_the_replica_down() {
         })
         .await;
     assert!(panics.is_err());
-    let reason = tokio::time::timeout(Duration::from_secs(10), replica.failed()).await;
+    let reason = tokio::time::timeout(hearth_test_support::PATIENCE, replica.failed()).await;
     assert!(reason.is_ok(), "nobody noticed");
     replica.shutdown().await;
 }

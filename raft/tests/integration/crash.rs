@@ -11,7 +11,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command as Process, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use hearth_raft::{Replica, ReplicaConfig, StartError, StorageLocation, Tuning};
 use hearth_storage::store::rocks::lost_writes;
@@ -68,7 +68,7 @@ fn registers_until_it_is_killed() {
                         name: name.clone(),
                         if_taken: IfTaken::Refuse,
                     };
-                    let deadline = Instant::now() + Duration::from_secs(20);
+                    let deadline = Instant::now() + hearth_test_support::PATIENCE;
                     assert_eq!(replica.write(command, deadline).await, Ok(Reply::Done));
                     let mut out = std::io::stdout().lock();
                     writeln!(out, "acknowledged {name}").unwrap();
@@ -154,7 +154,7 @@ async fn what_was_acknowledged_survives_the_loss_of_everything_unsynced() {
         let command = Command::Remove {
             name: names[0].clone(),
         };
-        let deadline = Instant::now() + Duration::from_secs(20);
+        let deadline = Instant::now() + hearth_test_support::PATIENCE;
         let removed = replica.write(command, deadline).await;
         assert_eq!(removed, Ok(Reply::Removed(1)));
         names.remove(0);

@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
 
 use crate::support;
 use crate::support::{TestCluster, quick, soon, until};
@@ -241,7 +240,7 @@ async fn the_log_stays_short_on_every_node_even_when_one_is_away() {
         })
         .await;
     }
-    tokio::time::timeout(Duration::from_secs(30), cluster.shutdown())
+    tokio::time::timeout(hearth_test_support::PATIENCE, cluster.shutdown())
         .await
         .unwrap();
 }

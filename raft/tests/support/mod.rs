@@ -19,7 +19,7 @@ use hearth_test_support::reserved_addr;
 use tokio::task::{JoinError, JoinHandle};
 
 /// The longest time that a test waits for anything.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const PATIENCE: Duration = hearth_test_support::PATIENCE;
 
 /// Returns the deadline of a wait that begins now.
 pub(crate) fn soon() -> Instant {
@@ -31,6 +31,13 @@ pub(crate) fn quick() -> Tuning {
     let mut tuning = Tuning::default();
     tuning.election_timeout = (Duration::from_millis(300), Duration::from_millis(600));
     tuning.heartbeat_interval = Duration::from_millis(50);
+    tuning
+}
+
+/// Returns settings with an election timeout of an hour. Whatever succeeds with them has waited for none.
+pub(crate) fn without_election_timeout() -> Tuning {
+    let mut tuning = quick();
+    tuning.election_timeout = (Duration::from_secs(3600), Duration::from_secs(7200));
     tuning
 }
 
@@ -103,6 +110,18 @@ impl TestCluster {
     pub(crate) async fn founded(count: u64) -> Self {
         let mut cluster = Self::new(count);
         cluster.start_all().await;
+        cluster
+    }
+
+    /// Starts `count` voters [without an election timeout](without_election_timeout), so that a slow leader stays.
+    pub(crate) async fn steady(count: u64) -> Self {
+        let mut cluster = Self::new(1);
+        cluster.tuning = without_election_timeout();
+        cluster.start(1).await;
+        for id in 2..=count {
+            cluster.join(Some(id), false).await;
+        }
+        cluster.voters(1, &cluster.ids()).await;
         cluster
     }
 

@@ -26,7 +26,7 @@ use hearth_storage::{
 /// More lines than a writer prints before any crash point.
 const LINES_MAX: usize = 200_000;
 /// The longest time to wait for each line of a writer.
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = hearth_test_support::PATIENCE;
 const FOLDER: &str = "HEARTH_TEST_FOLDER";
 const SEED: &str = "HEARTH_TEST_SEED";
 

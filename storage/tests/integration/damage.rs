@@ -7,7 +7,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc;
-use std::time::Duration;
 
 use crate::leftovers::{copy, files, flip, open};
 use hearth_storage::{
@@ -451,7 +450,7 @@ fn reading_a_damaged_table_stops_the_store() {
             stopped += 1;
             continue;
         }
-        let reason = told.recv_timeout(Duration::from_secs(20)).unwrap();
+        let reason = told.recv_timeout(hearth_test_support::PATIENCE).unwrap();
         assert_eq!(store.log().failure(), Some(reason));
         let late = store.log().save_vote(b"late");
         assert!(matches!(late, Err(StoreError::Stopped { .. })), "{late:?}");

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use hearth_storage::{Location, LogHome, RocksOptions, RocksStore, StoreError, SyncDone};
 
-const DEADLINE: Duration = Duration::from_secs(20);
+const DEADLINE: Duration = hearth_test_support::PATIENCE;
 
 fn memory() -> RocksStore {
     RocksStore::open(&Location::Memory, &RocksOptions::default()).unwrap()

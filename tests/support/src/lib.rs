@@ -11,6 +11,6 @@ pub use find::{
     try_python,
 };
 pub use ports::{close_listener, reserved_addr, reserved_addrs, reserved_port};
-pub use process::{Process, wait_until};
+pub use process::{PATIENCE, Process, growing, wait_until};
 pub use skipped::skipped;
 pub use small_disk::SmallDisk;

@@ -6,6 +6,19 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+/// The time after which a step of a test counts as hung. It is generous, because it says nothing about speed.
+pub const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Yields `first`, and then twice as much each time. It is for a time limit of the product that must pass during a test,
+/// but only after some work. The test takes the next limit if that work was not done, and never after a wrong result.
+///
+/// # Panics
+/// When the limit exceeds [`PATIENCE`].
+pub fn growing(first: Duration) -> impl Iterator<Item = Duration> {
+    let limits = std::iter::successors(Some(first), |limit| Some(*limit * 2));
+    limits.inspect(|limit| assert!(*limit <= PATIENCE, "no time limit was long enough"))
+}
+
 /// Polls `condition` until it is true.
 ///
 /// # Panics
@@ -35,10 +48,10 @@ impl Process {
     /// Waits until the process exits, and returns its exit code, or `None` if a signal killed it.
     ///
     /// # Panics
-    /// If it still runs after a minute.
+    /// If it still runs after [`PATIENCE`].
     #[track_caller]
     pub fn exit_code(&mut self) -> Option<i32> {
-        wait_until(Duration::from_secs(60), "the process exits", || {
+        wait_until(PATIENCE, "the process exits", || {
             self.try_wait().expect("a status").is_some()
         });
         self.wait().expect("a status").code()

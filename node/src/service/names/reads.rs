@@ -197,6 +197,33 @@ mod tests {
         assert_eq!(policy.cut.lock().warned, Some((later, 11)));
     }
 
+    #[tokio::test]
+    async fn a_node_that_is_cut_off_answers_without_waiting() {
+        use futures::FutureExt;
+        use hearth_raft::{ReplicaConfig, StorageLocation};
+
+        let config = ReplicaConfig {
+            node_id: None,
+            cluster_name: "hearth".to_owned(),
+            storage: StorageLocation::Memory,
+            cluster: None,
+        };
+        let replica = Replica::start(config).await.unwrap();
+        let policy = |mode| ReadPolicy::new(mode, Duration::from_secs(3600));
+        let at_once = |policy: &ReadPolicy| policy.admit(&replica).now_or_never().unwrap().unwrap();
+
+        let in_doubt = policy(ReadMode::Available);
+        in_doubt.note_unconfirmed(Instant::now());
+        in_doubt.doubt(Instant::now() + Duration::from_secs(3600));
+        at_once(&in_doubt);
+        assert_eq!(in_doubt.unconfirmed_count(), 2);
+
+        // From now on it is not ready, and a request for a confirmation would fail the read.
+        replica.shutdown().await;
+        at_once(&policy(ReadMode::Available));
+        at_once(&policy(ReadMode::Stale));
+    }
+
     #[test]
     fn texts_say_what_other_programs_go_by() {
         let text = |error| refusal(error).to_string();

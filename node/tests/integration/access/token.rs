@@ -3,7 +3,6 @@
 use std::process::Command;
 use std::time::Duration;
 
-use hearth_test_support::skipped;
 use hearth_wire::Family;
 
 use super::visitor::{Secret, Visitor, register};

@@ -123,6 +123,7 @@ fn a_leader_that_is_stopped_hands_over_first() {
     }
     slow.wait_for_bytes().unwrap();
     let stopping = cluster.take(leader);
+    let port = stopping.port();
     stopping.signal(Signal::TERM);
     // No client of the other nodes sees an error, during the stop or after it.
     let has_stopped = Arc::new(AtomicBool::new(false));
@@ -142,19 +143,17 @@ fn a_leader_that_is_stopped_hands_over_first() {
         }
         (count, longest)
     });
-    until("another one leads", || cluster.leader(others[0]) != leader);
-    let handed_over = Instant::now();
+    until("its port closes, with which the wait begins", || {
+        std::net::TcpStream::connect(("127.0.0.1", port)).is_err()
+    });
+    assert!(others.iter().any(|&id| cluster.leader(id) != leader));
     let (status, printed, log) = stopping.wait();
-    let waited = handed_over.elapsed();
     drop(slow);
     has_stopped.store(true, Ordering::Relaxed);
     let (count, longest) = writes.join().unwrap();
     assert_eq!(status.code(), Some(0), "{log}");
     assert_eq!(printed.last().unwrap(), "NS shut down.");
-    assert!(
-        waited > Duration::from_secs(3),
-        "it led until {waited:?} before its end"
-    );
+    assert!(log.contains("did not finish in time"), "{log}");
     assert!(others.contains(&cluster.leader(others[0])));
     println!("{count} registrations meanwhile, the longest took {longest:?}");
     let found = cluster.client(others[1]).count().unwrap();
@@ -315,7 +314,9 @@ fn each_mode_of_reading_does_what_it_says_when_the_majority_is_gone() {
     let mut cluster = Cluster::found(1);
     let modes = [(2, "linearizable"), (3, "available"), (4, "stale")];
     for (id, mode) in modes {
-        cluster.join(id, &["--reads", mode, "--call-timeout", "2"]);
+        // A read at the available node that waited for this timeout would hang.
+        let timeout = if mode == "available" { "3600" } else { "12" };
+        cluster.join(id, &["--reads", mode, "--call-timeout", timeout]);
     }
     let mut clients = modes.map(|(id, _)| cluster.client(id));
     for (number, writer) in [0, 1, 2].into_iter().enumerate() {
@@ -332,23 +333,19 @@ fn each_mode_of_reading_does_what_it_says_when_the_majority_is_gone() {
     }
     cluster.take(1).kill();
     let [linearizable, available, stale] = &mut clients;
-    // Every read of these two nodes is answered, and without delay once the loss is noticed.
+    // Every read of these two nodes is answered, before and after the loss is noticed.
     until("the loss is noticed", || {
-        let began = Instant::now();
         available.lookup("name.0").unwrap();
         stale.lookup("name.0").unwrap();
-        began.elapsed() < Duration::from_millis(200)
-            && *item(&cluster.ask(3, "health", vec![]).unwrap(), "ready") == Value::Bool(false)
+        *item(&cluster.ask(3, "health", vec![]).unwrap(), "ready") == Value::Bool(false)
     });
-    let began = Instant::now();
     for _ in 0..20 {
         available.lookup("name.1").unwrap();
         available.list().unwrap();
         stale.lookup("name.1").unwrap();
         stale.list().unwrap();
     }
-    let took = began.elapsed();
-    assert!(took < Duration::from_secs(5), "80 look-ups took {took:?}");
+
     let health = cluster.ask(3, "health", vec![]).unwrap();
     assert_eq!(*item(&health, "healthy"), Value::Bool(false));
     let Value::List(alarms) = item(&health, "alarms") else {
@@ -362,20 +359,23 @@ fn each_mode_of_reading_does_what_it_says_when_the_majority_is_gone() {
 
     // Both calls take until their deadline, so they run at the same time.
     let began = Instant::now();
+    let after_the_timeout = |error: String| {
+        // The default is ten seconds.
+        assert!(began.elapsed() >= Duration::from_secs(12), "{error}");
+        error
+    };
     let (read, write) = std::thread::scope(|scope| {
-        let read = scope.spawn(|| linearizable.lookup("name.0").unwrap_err().to_string());
+        let read = scope
+            .spawn(|| after_the_timeout(linearizable.lookup("name.0").unwrap_err().to_string()));
         let write = stale.register("more", &entry("PYRO:o@h:1"));
-        (read.join().unwrap(), write.unwrap_err().to_string())
+        let write = after_the_timeout(write.unwrap_err().to_string());
+        (read.join().unwrap(), write)
     });
     assert!(read.contains("NamingError"), "{read}");
     assert!(read.contains("\"no quorum: "), "{read}");
     assert!(write.contains("NamingError"), "{write}");
     let knows = write.contains("\"no quorum: ") || write.contains("\"outcome unknown: ");
     assert!(knows, "{write}");
-    let took = began.elapsed();
-    // The default timeout is ten seconds.
-    let meant = Duration::from_secs(2)..Duration::from_secs(8);
-    assert!(meant.contains(&took), "{took:?}");
 
     // Once the majority is back, all modes work as before.
     cluster.start(1, &[]);

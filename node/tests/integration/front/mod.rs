@@ -690,9 +690,7 @@ async fn a_client_that_does_not_read_stalls_only_itself() {
         let frame = deaf.invoke("list", vec![]);
         deaf.send(&frame).await;
     }
-    let began = Instant::now();
     assert_eq!(client.call("ping", vec![]).await, Value::None);
-    assert!(began.elapsed() < PATIENCE / 2);
     wait_for("the deaf client's end", || {
         server.front.connection_count() == 1
     })

@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 /// The longest time that a step may take, even on a loaded host.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const PATIENCE: Duration = hearth_test_support::PATIENCE;
 pub(crate) const FAMILIES: [Family; 2] = [Family::Pyro4, Family::Pyro5];
 pub(crate) const SERIALIZERS: [Serializer; 4] = [
     Serializer::Serpent,

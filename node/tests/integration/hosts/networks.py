@@ -23,7 +23,7 @@ from machines import ENVIRONMENT, inside, run, until
 
 HEARTHD = sys.argv[1]
 HOSTS = "127.0.0.1 localhost\n10.66.0.1 alpha\n10.66.0.2 beta\n"
-Pyro4.config.COMMTIMEOUT = 20
+Pyro4.config.COMMTIMEOUT = 120
 
 
 def set_hosts(text: str) -> None:

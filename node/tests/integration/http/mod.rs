@@ -15,12 +15,12 @@ use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::support::authority::{Authority, Files};
 use crate::support::client::{Client, Entry};
 use crate::support::cluster::{Cluster, until};
-use crate::support::{PATIENCE, Server, hearthd};
+use crate::support::{Server, hearthd};
 use client::{Events, Request, connect, encoded, get, put, reply};
 use hearth_test_support::{reserved_addr, reserved_addrs};
 use hearth_tls::rustls::pki_types::ServerName;
@@ -501,24 +501,33 @@ fn a_node_without_a_majority_is_not_ready() {
 #[test]
 fn clients_that_take_their_time_delay_nobody() {
     let (server, http) = server(&[]);
-    let silent: Vec<_> = (0..100).map(|_| connect(&http)).collect();
-    let mut slow = connect(&http);
-    slow.write_all(b"GET /livez HTTP/1.0\r\nHost").unwrap();
-    let body = Request::new(&http, "PUT", "/api/v1/names/slow")
-        .header("Content-Type", "application/json")
-        .header("Content-Length", "100");
-    let mut slow_body = connect(&http);
-    slow_body.write_all(body.text().as_bytes()).unwrap();
-
-    let began = Instant::now();
-    assert_eq!(get(&http, "/api/v1/names").status, 200);
-    assert!(began.elapsed() < Duration::from_secs(5));
+    let mut stalled = Vec::new();
+    until(
+        "an answer comes while all slow clients are still connected",
+        || {
+            stalled.clear();
+            stalled.extend((0..102).map(|_| connect(&http)));
+            stalled[0]
+                .write_all(b"GET /livez HTTP/1.0\r\nHost")
+                .unwrap();
+            let body = Request::new(&http, "PUT", "/api/v1/names/slow")
+                .header("Content-Type", "application/json")
+                .header("Content-Length", "100");
+            stalled[1].write_all(body.text().as_bytes()).unwrap();
+            assert_eq!(get(&http, "/api/v1/names").status, 200);
+            stalled.iter().all(|stream| {
+                stream.set_nonblocking(true).unwrap();
+                let peeked = stream.peek(&mut [0]);
+                stream.set_nonblocking(false).unwrap();
+                peeked.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
+            })
+        },
+    );
     Client::connect(server.port()).unwrap().count().unwrap();
 
-    assert_eq!(reply(&mut slow_body).status, 408);
+    assert_eq!(reply(&mut stalled[1]).status, 408);
     // Closed without an answer: nobody knows what it would have asked.
-    assert_eq!(slow.read(&mut [0; 64]).unwrap_or(0), 0);
-    drop(silent);
+    assert_eq!(stalled[0].read(&mut [0; 64]).unwrap_or(0), 0);
 }
 
 #[test]
@@ -585,17 +594,20 @@ fn streams_are_limited_and_end_with_the_node() {
         assert_eq!(events.next().data["name"], "news");
     }
     streams.pop();
+    let mut last = None;
     until("a place is free", || {
-        let mut asked = connect(&http);
-        asked.write_all(stream.text().as_bytes()).unwrap();
+        let asked = last.insert(connect(&http));
+        let chunked = stream.text().replace("HTTP/1.0", "HTTP/1.1");
+        asked.write_all(chunked.as_bytes()).unwrap();
         let mut start = [0; 12];
         asked.read_exact(&mut start).unwrap();
         start.ends_with(b"200")
     });
-    let began = Instant::now();
     let (status, _, log) = server.stop();
     assert!(status.success(), "{log}");
-    assert!(began.elapsed() < Duration::from_secs(4), "streams delay it");
+    // A stream that had delayed the stop would have been cut off before its last chunk.
+    let rest = std::io::read_to_string(last.unwrap()).unwrap();
+    assert!(rest.ends_with("\r\n0\r\n\r\n"), "{rest:?}");
 }
 
 /// Connects with TLS, as a client that trusts `authority` and may have a certificate.
@@ -647,11 +659,9 @@ fn a_port_in_use_and_a_missing_host_are_named() {
             "--http HOST:9093",
         ),
     ] {
-        let began = Instant::now();
         let output = hearthd(&options).output().unwrap();
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success());
         assert!(errors.contains(expected), "{errors}");
-        assert!(began.elapsed() < PATIENCE);
     }
 }

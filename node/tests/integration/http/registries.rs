@@ -51,7 +51,7 @@ fn the_run_changes_with_the_registry_and_not_with_the_process() {
 fn a_stream_ends_on_a_node_without_a_majority_unless_its_reads_may_be_stale() {
     let http: [&'static str; 2] = [(); 2].map(|()| &*reserved_addr().leak());
     let mut cluster = Cluster::found(1);
-    cluster.join(2, &["--http", http[0], "--call-timeout", "1"]);
+    cluster.join(2, &["--http", http[0], "--call-timeout", "5"]);
     cluster.join(3, &["--http", http[1], "--reads", "stale"]);
     let [(strict, _), (mut stale, _)] = http.map(|http| Events::open(&stream(http)));
 

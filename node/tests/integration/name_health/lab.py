@@ -21,7 +21,7 @@ import Pyro5.api
 import Pyro5.server
 
 HEARTHD, *ARGUMENTS = sys.argv[1:]
-PATIENCE = 60
+PATIENCE = 120
 # On a busy machine, a daemon is not hung and a leader is not lost.
 CHECKS = ("--health-check", "pyro", "--health-interval", "0.2", "--health-timeout", "4")
 TIMING = ("--election-timeout", "3000-5000", "--call-timeout", "30")

@@ -14,7 +14,6 @@ use std::time::Duration;
 use crate::support::authority::{Authority, Files};
 use crate::support::cluster::{Cluster, until};
 use crate::support::{PATIENCE, Server, hearthd, python};
-use hearth_test_support::skipped;
 use rustix::process::Signal;
 
 const FAMILIES: [&str; 2] = ["Pyro4", "Pyro5"];

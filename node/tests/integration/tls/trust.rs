@@ -3,7 +3,6 @@
 use std::fs;
 use std::time::Duration;
 
-use hearth_test_support::skipped;
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 use rustix::process::Signal;
 

@@ -17,7 +17,7 @@ import Pyro4
 import Pyro5.api
 import Pyro5.errors
 
-PATIENCE = 30
+PATIENCE = 120
 URI = "PYRO:o@h:1"
 NAMING = (Pyro4.errors.NamingError, Pyro5.errors.NamingError)
 PYRO = (Pyro4.errors.PyroError, Pyro5.errors.PyroError)
