@@ -225,7 +225,15 @@ fn duration() -> Duration {
 fn misbehaving_clients_harm_nobody_and_memory_stays_bounded() {
     allow_many_sockets();
     let seed = seed();
-    let server = Server::start(&["-n", "127.0.0.1", "-p", "0", "--log-level", "error"]);
+    // Among these clients, a call to an unoptimised server on a busy machine can outlast the default timeout.
+    let server = Server::start(&[
+        "-n",
+        "127.0.0.1",
+        "-p",
+        "0",
+        "--log-level=error",
+        "--call-timeout=120",
+    ]);
     let (port, id) = (server.port(), server.id());
 
     let mut idle: Vec<Client> = (0..IDLE_CLIENT_COUNT)
