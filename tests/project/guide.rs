@@ -44,6 +44,8 @@ fn run_page(page: &str, variables: &[(&str, &str)]) {
         .arg(root().join(page).canonicalize().unwrap())
         .arg(scratch.path())
         .env("PATH", path)
+        // Any user is root in there, and /tmp/pytest-of-root may belong to another.
+        .env("PYTEST_DEBUG_TEMPROOT", scratch.path())
         .envs(variables.iter().copied())
         .env("PYTHONUNBUFFERED", "1")
         // The Python package of this repository, as if it were installed.
