@@ -78,7 +78,7 @@ case $what in
     wheel) requirements=scripts/requirements/dist.txt ;;
     *) requirements=scripts/requirements/$what.txt ;;
 esac
-stamp=$venv/installed-$what-$(cat scripts/requirements/*.txt | cksum | cut -d ' ' -f 1)
+stamp=$venv/installed-$(basename "$requirements" .txt)-$(cat scripts/requirements/*.txt | cksum | cut -d ' ' -f 1)
 has_packages() { [ -e "$stamp" ] && "$venv/bin/python" -c 'import pip'; }
 
 # A browser for the tests of the web page, from PATH or as CHROMIUM names it.
