@@ -164,7 +164,7 @@ fn link_with(to: u64, addr: SocketAddr, credentials: Credentials, timing: Timing
     Link::start(to, addr.to_string(), Arc::new(Tcp), credentials, timing)
 }
 
-/// Waits for a state that `fits`, and returns it with the time at which it was seen.
+/// Waits for a state that `fits`, and returns it.
 async fn reach(link: &Link, what: &str, fits: impl Fn(&LinkState) -> bool) -> LinkState {
     let mut state = link.state();
     let reached = tokio::time::timeout(PATIENCE, state.wait_for(|state| fits(state)));
