@@ -110,36 +110,23 @@ pub(crate) fn write_float_repr(out: &mut Vec<u8>, value: f64) {
     } else if value.is_infinite() {
         push_str(out, if value > 0.0 { "inf" } else { "-inf" });
     } else {
-        let magnitude = value.abs();
-        if magnitude == 0.0 || (1e-4..1e16).contains(&magnitude) {
-            // Debug never writes an exponent in this range, and keeps the ".0".
-            write_infallible(out, format_args!("{value:?}"));
+        push_str(out, if value.is_sign_negative() { "-" } else { "" });
+        // Halfway between two shortest texts, Python and ryu choose the even one. `format!` chooses the greater.
+        let mut buffer = ryu::Buffer::new();
+        let text = buffer.format_finite(value.abs());
+        if let Some((digits, exponent)) = text.split_once("e-") {
+            write_infallible(out, format_args!("{digits}e-{exponent:0>2}"));
+        } else if let Some((digits, exponent)) = text.split_once('e') {
+            write_infallible(out, format_args!("{digits}e+{exponent}"));
+        } else if let Some(digits) = text.strip_prefix("0.0000") {
+            // ryu writes an exponent only below 1e-5.
+            let (first, rest) = digits.split_at(1);
+            let point = if rest.is_empty() { "" } else { "." };
+            write_infallible(out, format_args!("{first}{point}{rest}e-05"));
         } else {
-            let start = out.len();
-            write_infallible(out, format_args!("{value:e}"));
-            pad_exponent(out, start);
+            push_str(out, text);
         }
     }
-}
-
-/// Turns Rust's `1e5` or `1e-7` at `start` into Python's `1e+05` or `1e-07`.
-fn pad_exponent(out: &mut Vec<u8>, start: usize) {
-    let Some(e) = out
-        .get(start..)
-        .and_then(|text| text.iter().position(|byte| *byte == b'e'))
-    else {
-        return;
-    };
-    let exponent = out.split_off(start + e + 1);
-    let (sign, digits) = match exponent.split_first() {
-        Some((b'-', digits)) => (b'-', digits),
-        _ => (b'+', exponent.as_slice()),
-    };
-    out.push(sign);
-    if digits.len() < 2 {
-        out.push(b'0');
-    }
-    out.extend_from_slice(digits);
 }
 
 /// Appends an int of any size. Up to the size that CPython prints (4300 digits) it is decimal, which takes time
@@ -372,7 +359,13 @@ mod tests {
             (2.5e300, "2.5e+300"),
             (0.0001, "0.0001"),
             (0.00001, "1e-05"),
+            (-0.000_012_5, "-1.25e-05"),
             (1.5e-7, "1.5e-07"),
+            // Halfway between two texts. Below a power of two, the even text can mean another float.
+            (99_448_005_155_218.0 + 0.125, "99448005155218.12"),
+            (99_448_005_155_218.0 + 0.375, "99448005155218.38"),
+            (1.0 / 33_554_432.0, "2.9802322387695312e-08"),
+            (1.0 / 16_777_216.0, "5.960464477539063e-08"),
             (5e-324, "5e-324"),
             (f64::INFINITY, "inf"),
             (f64::NEG_INFINITY, "-inf"),
