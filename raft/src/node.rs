@@ -1,6 +1,7 @@
 //! This node as its services see it: its identity, its Raft, and its connections to the other members.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
@@ -52,5 +53,34 @@ impl Node {
     /// Returns true if this node leads, as far as it knows.
     pub(crate) fn leads(&self) -> bool {
         self.leader() == Some(self.id())
+    }
+
+    /// Tells `successor` to take over from this node, which leads in `term`. Returns the leader of a later term as
+    /// soon as this node knows one, or `None` if Raft has stopped. The caller limits the wait.
+    ///
+    /// openraft asks only once, and the successor refuses unless it has synced the whole log within
+    /// `election_timeout_min`, which can be little more than two heartbeats. So this repeats the request.
+    pub(crate) async fn hand_over_to(&self, successor: u64, term: u64) -> Option<u64> {
+        let interval = 2 * Duration::from_millis(self.raft.config().heartbeat_interval);
+        loop {
+            // A node that no longer leads ignores this.
+            self.raft.trigger().transfer_leader(successor).await.ok()?;
+            if let Ok(next) = tokio::time::timeout(interval, self.next_leader(term)).await {
+                return next;
+            }
+        }
+    }
+
+    async fn next_leader(&self, term: u64) -> Option<u64> {
+        let mut metrics = self.raft.metrics();
+        loop {
+            {
+                let now = metrics.borrow_watched();
+                if now.current_leader.is_some() && now.current_term > term {
+                    return now.current_leader;
+                }
+            }
+            metrics.changed().await.ok()?;
+        }
     }
 }

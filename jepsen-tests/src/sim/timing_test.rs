@@ -261,6 +261,26 @@ async fn check_slow_disks(cluster: Cluster) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_successor_with_a_slow_disk_takes_over_without_an_election_timeout() {
+    // A third voter could campaign by itself.
+    let cluster = Cluster::with(vec![with_timeout(10_000, 20_000); 2], LAN).await;
+    for disk in &cluster.disks {
+        disk.set_sync_duration(MILLIS(600), MILLIS(600));
+    }
+    let leads = |node: &&Replica| node.node_id() == cluster.leader();
+    let leader = cluster.nodes.iter().find(leads).unwrap();
+    let (successor, term) = (cluster.followers()[0].node_id(), leader.status().term);
+    let hand_over = async {
+        sleep(MILLIS(10)).await;
+        leader.hand_over(MILLIS(5000)).await;
+        assert_eq!(leader.status().leader, Some(successor));
+        assert_eq!(leader.status().term, term + 1);
+    };
+    tokio::join!(register(leader, "still syncing"), hand_over);
+    cluster.check_service("afterwards").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_leader_stays_when_all_syncs_turn_slow() {
     let cluster = Cluster::of(3, LAN).await;
     let slow = async {

@@ -26,6 +26,9 @@ const CALM_LOOKS: u32 = 4;
 /// shortest time between two attempts to hand over.
 const HAND_OVER_DURATION_MAX: Duration = Duration::from_secs(3);
 
+/// Limit on the wait for the successor in one attempt to hand over. Nobody looks at the disk meanwhile.
+const SUCCESSOR_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// Timeout of the request for a member's disk status.
 const DISK_NEWS_DURATION_MAX: Duration = Duration::from_secs(1);
 
@@ -190,8 +193,10 @@ impl Watch {
         };
         memory.handed_over_at = Some(now);
         tracing::warn!(successor, "disk nearly full: transferring leadership");
-        // An error means that Raft has stopped, which is noticed elsewhere.
-        let _ = self.node.raft.trigger().transfer_leader(successor).await;
+        let term = self.node.metrics().current_term;
+        let next = self.node.hand_over_to(successor, term);
+        // The next look finds out who leads.
+        let _ = tokio::time::timeout(SUCCESSOR_WAIT_MAX, next).await;
     }
 
     /// Shortens the log, and frees the disk space that only the purged entries needed.

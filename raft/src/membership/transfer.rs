@@ -2,7 +2,6 @@
 
 use super::{Admin, RETRY_DELAY, Stop, check_member, lag};
 use crate::status::{ClusterChange, ClusterError};
-use openraft::async_runtime::WatchReceiver;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 
@@ -57,24 +56,14 @@ impl Admin {
             }
             None => self.best_successor(&voters).await?,
         };
-        if self
-            .node
-            .raft
-            .trigger()
-            .transfer_leader(target)
-            .await
-            .is_err()
-        {
-            return Err(Stop::TryAgain("this node is stopping".to_owned()));
-        }
         let until = deadline.min(Instant::now() + self.silence_max * 4);
-        let next = tokio::time::timeout_at(until, self.next_leader(metrics.current_term)).await;
-        match next {
-            Ok(next) if to.is_none_or(|to| to == next) => Ok(next),
-            Ok(next) => Err(Stop::refused(format!(
+        let next = self.node.hand_over_to(target, metrics.current_term);
+        match tokio::time::timeout_at(until, next).await {
+            Ok(Some(next)) if to.is_none_or(|to| to == next) => Ok(next),
+            Ok(Some(next)) => Err(Stop::refused(format!(
                 "node {target} was not elected; node {next} leads now"
             ))),
-            Err(_) => Err(Stop::Failed(ClusterError::Unknown(format!(
+            Ok(None) | Err(_) => Err(Stop::Failed(ClusterError::Unknown(format!(
                 "node {target} was told to take over, and no new leader is known yet"
             )))),
         }
@@ -95,21 +84,5 @@ impl Admin {
         Err(Stop::refused(
             "no other voter can lead: none is reachable and has caught up",
         ))
-    }
-
-    /// Returns the leader of a later term as soon as this node knows one.
-    async fn next_leader(&self, term: u64) -> u64 {
-        let mut metrics = self.node.raft.metrics();
-        loop {
-            {
-                let now = metrics.borrow_watched();
-                if let (Some(leader), true) = (now.current_leader, now.current_term > term) {
-                    return leader;
-                }
-            }
-            if metrics.changed().await.is_err() {
-                std::future::pending::<()>().await;
-            }
-        }
     }
 }

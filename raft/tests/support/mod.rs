@@ -37,7 +37,7 @@ pub(crate) fn quick() -> Tuning {
 /// Returns settings with an election timeout of an hour. Whatever succeeds with them has waited for none.
 pub(crate) fn without_election_timeout() -> Tuning {
     let mut tuning = quick();
-    // The range is narrow. In a handover, the successor has the minimum less half the maximum to sync the last entry.
+    // The range is narrow: in a handover, the other followers wait only for the minimum less half the maximum.
     tuning.election_timeout = (Duration::from_secs(3600), Duration::from_secs(3601));
     tuning
 }
