@@ -160,7 +160,7 @@ certificates=${SSL_CERT_FILE:-/etc/ssl/certs/ca-certificates.crt}
 settings=()
 if [ -r "$certificates" ]; then
     cp -L "$certificates" "$folder/opt/certificates.pem"
-    for name in SSL_CERT_FILE CURL_CA_BUNDLE REQUESTS_CA_BUNDLE PIP_CERT GIT_SSL_CAINFO CARGO_HTTP_CAINFO; do
+    for name in SSL_CERT_FILE CURL_CA_BUNDLE REQUESTS_CA_BUNDLE PIP_CERT GIT_SSL_CAINFO CARGO_HTTP_CAINFO MAMBA_SSL_VERIFY; do
         settings+=("$name=/opt/certificates.pem")
     done
     echo 'Acquire::https::CaInfo "/opt/certificates.pem";' > "$folder/etc/apt/apt.conf.d/80machine"

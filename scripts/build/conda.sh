@@ -7,7 +7,7 @@ set -euo pipefail
 # In a user's shell these commands are often functions, and the two variables name their programs.
 for program in micromamba "${MAMBA_EXE:-}" mamba conda "${CONDA_EXE:-}"; do
     command -v "$program" > /dev/null || continue
-    timeout --foreground 300 "$program" create --quiet --yes --override-channels --channel conda-forge --prefix "$@" < /dev/null && exit
+    timeout --foreground 300 "$program" create --yes --override-channels --channel conda-forge --prefix "$@" < /dev/null && exit
     echo "${program##*/} cannot fetch it" >&2
     exit 1
 done
