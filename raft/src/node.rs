@@ -56,31 +56,27 @@ impl Node {
     }
 
     /// Tells `successor` to take over from this node, which leads in `term`. Returns the leader of a later term as
-    /// soon as this node knows one, or `None` if Raft has stopped. The caller limits the wait.
+    /// soon as this node knows one, or `None` if Raft stopped before anyone was told. The caller limits the wait.
     ///
     /// openraft asks only once, and the successor refuses unless it has synced the whole log within
     /// `election_timeout_min`, which can be little more than two heartbeats. So this repeats the request.
     pub(crate) async fn hand_over_to(&self, successor: u64, term: u64) -> Option<u64> {
         let interval = 2 * Duration::from_millis(self.raft.config().heartbeat_interval);
-        loop {
-            // A node that no longer leads ignores this.
-            self.raft.trigger().transfer_leader(successor).await.ok()?;
-            if let Ok(next) = tokio::time::timeout(interval, self.next_leader(term)).await {
-                return next;
+        let is_over =
+            |now: &RaftMetrics<TypeConfig>| now.current_leader.is_some() && now.current_term > term;
+        let (trigger, wait) = (self.raft.trigger(), self.raft.wait(None));
+        trigger.transfer_leader(successor).await.ok()?;
+        let repeat = async {
+            loop {
+                tokio::time::sleep(interval).await;
+                // A node that no longer leads ignores this. If Raft has stopped, an earlier request can still succeed.
+                let _ = trigger.transfer_leader(successor).await;
             }
-        }
-    }
-
-    async fn next_leader(&self, term: u64) -> Option<u64> {
-        let mut metrics = self.raft.metrics();
-        loop {
-            {
-                let now = metrics.borrow_watched();
-                if now.current_leader.is_some() && now.current_term > term {
-                    return now.current_leader;
-                }
-            }
-            metrics.changed().await.ok()?;
+        };
+        tokio::select! {
+            biased;
+            Ok(now) = wait.metrics(is_over, "the next leader") => now.current_leader,
+            never = repeat => never,
         }
     }
 }

@@ -63,7 +63,8 @@ impl Admin {
             Ok(Some(next)) => Err(Stop::refused(format!(
                 "node {target} was not elected; node {next} leads now"
             ))),
-            Ok(None) | Err(_) => Err(Stop::Failed(ClusterError::Unknown(format!(
+            Ok(None) => Err(Stop::TryAgain("this node is stopping".to_owned())),
+            Err(_) => Err(Stop::Failed(ClusterError::Unknown(format!(
                 "node {target} was told to take over, and no new leader is known yet"
             )))),
         }
