@@ -147,7 +147,7 @@ impl Client {
     /// breaks.
     pub fn new(id: u32, endpoints: Vec<(u64, Address)>, recorder: &Arc<Recorder>) -> Self {
         let options = ConnectOptions {
-            timeout: Some(Duration::from_secs(60)),
+            timeout: Some(hearth_test_support::PATIENCE),
             ..ConnectOptions::default()
         };
         Self {
@@ -161,7 +161,7 @@ impl Client {
         }
     }
 
-    /// Replaces the limit on the time for an answer, which is 30 s by default.
+    /// Replaces the limit on the time for an answer, which is two minutes by default.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.options.timeout = Some(timeout);

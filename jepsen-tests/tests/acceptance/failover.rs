@@ -8,9 +8,8 @@ use hearth_jepsen_tests::cluster::{Cluster, RECOVERY_TIMEOUT, until};
 use hearth_jepsen_tests::history::{Nanos, Operation};
 use hearth_jepsen_tests::load::{Load, Pattern, failures, longest_gap};
 use hearth_jepsen_tests::net::{Cut, Net};
-use hearth_jepsen_tests::node::Settings;
 
-use crate::support::{alone, amount, assert_linearizable, figure, is_full, row, skip_if};
+use crate::support::{alone, amount, assert_linearizable, figure, is_full, patient, row, skip_if};
 
 /// Returns the endpoints of six clients, two at each of three nodes.
 fn six_clients(cluster: &Cluster) -> Vec<Vec<(u64, hearth_cli::Address)>> {
@@ -84,13 +83,6 @@ fn pattern() -> Pattern {
     }
 }
 
-/// Returns settings with which no call fails for a slow election.
-fn patient() -> Settings {
-    let mut settings = Settings::new().unwrap();
-    settings.options.push("--call-timeout=50".into());
-    settings
-}
-
 enum End {
     Kill,
     Terminate,
@@ -103,9 +95,8 @@ async fn end_the_leader(rounds: u64, end: End) -> (Vec<Duration>, Vec<Duration>)
     // With the longest election timeout, a call that waited for one would fail. The benchmark keeps the default.
     if !is_full() {
         for node in cluster.nodes() {
-            node.settings
-                .options
-                .push("--election-timeout=59000-60000".into());
+            let options = ["--election-timeout=59000-60000", "--call-timeout=50"];
+            node.settings.options.extend(options.map(String::from));
             node.restart(RECOVERY_TIMEOUT).await.unwrap();
         }
     }

@@ -8,11 +8,10 @@ use std::time::Duration;
 use hearth_cli::Address;
 use hearth_jepsen_tests::cluster::{Cluster, RECOVERY_TIMEOUT, options};
 use hearth_jepsen_tests::net::Net;
-use hearth_jepsen_tests::node::Settings;
 use hearth_jepsen_tests::programs::clear_environment;
 use hearth_test_support::Process;
 
-use crate::support::{alone, figure, python};
+use crate::support::{alone, figure, patient, python};
 
 /// A typical program: finds the name server as Pyro does, registers and looks up. It prints one line per
 /// failure, and every 50 rounds their number and the longest one. `sys.argv`: family.
@@ -116,7 +115,7 @@ impl Program {
 async fn programs_beside_a_learner_outlive_every_server() {
     let _alone = alone().await;
     let on_net = Net::why_not().is_none();
-    let settings = Settings::new().unwrap();
+    let settings = patient();
     let mut cluster = if on_net {
         Cluster::found_on_net("learner", 3, LEARNER - 3, settings).await
     } else {

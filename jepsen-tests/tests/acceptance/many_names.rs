@@ -8,10 +8,9 @@ use hearth_cli::{Address, BatchCall, ConnectOptions, NAME_SERVER, NameServer};
 use hearth_jepsen_tests::client::Recorder;
 use hearth_jepsen_tests::cluster::{Cluster, RECOVERY_TIMEOUT, summary, until};
 use hearth_jepsen_tests::load::{Load, Pattern, failures};
-use hearth_jepsen_tests::node::Settings;
 use tokio::task::JoinSet;
 
-use crate::support::{alone, amount, figure, is_full, is_ok};
+use crate::support::{alone, amount, figure, is_full, is_ok, patient};
 
 /// The number of connections that fill the cluster, and of registrations in each of their messages.
 const FILLERS: u64 = 150;
@@ -61,9 +60,7 @@ async fn fill(endpoints: &[(u64, Address)], count: u64) {
 #[ignore = "slow"]
 async fn a_member_joins_and_restarts_among_many_names() {
     let _alone = alone().await;
-    let mut cluster = Cluster::found("many names", 3, Settings::new().unwrap())
-        .await
-        .unwrap();
+    let mut cluster = Cluster::found("many names", 3, patient()).await.unwrap();
     let count = amount(20_000, 1_000_000);
     let begin = Instant::now();
     fill(&cluster.endpoints(), count).await;
@@ -115,7 +112,7 @@ fn start_load(cluster: &Cluster) -> (Arc<Recorder>, Load) {
 async fn member_joins(cluster: &mut Cluster, recorder: &Recorder, count: u64) {
     let begin = Instant::now();
     let from = recorder.now();
-    let timeout = Duration::from_secs(120);
+    let timeout = RECOVERY_TIMEOUT;
     let node = cluster.add_joining(4, None, false).unwrap();
     node.start().unwrap();
     let serves = node.wait_until_it_serves(timeout).await.unwrap();

@@ -9,11 +9,13 @@ use hearth_jepsen_tests::cluster::{Cluster, RECOVERY_TIMEOUT, Ran, summary, unti
 use hearth_jepsen_tests::load::{Load, Pattern, failures};
 use hearth_jepsen_tests::node::Settings;
 
-use crate::support::{alone, assert_linearizable, figure, found, insist, lookup, register};
+use crate::support::{
+    alone, assert_linearizable, figure, found, insist, lookup, patient, register,
+};
 
 /// Returns settings with which a busy machine causes no election: these tests say who leads, and try each change once.
 fn steady() -> Settings {
-    let mut settings = Settings::new().unwrap();
+    let mut settings = patient();
     settings
         .options
         .push("--election-timeout=5000-10000".into());

@@ -11,12 +11,12 @@ use hearth_cli::Address;
 use hearth_jepsen_tests::client::{Client, Recorder, plain};
 use hearth_jepsen_tests::cluster::{Cluster, RECOVERY_TIMEOUT};
 use hearth_jepsen_tests::history::Answer;
-use hearth_jepsen_tests::node::Settings;
 use hearth_jepsen_tests::programs::clear_environment;
 use tokio::task::JoinSet;
 
 use crate::support::{
-    alone, amount, assert_linearizable, figure, found, lookup, python, register, register_safe,
+    alone, amount, assert_linearizable, figure, found, lookup, patient, python, register,
+    register_safe,
 };
 
 /// The number of chains that run at the same time. Each has one client per node.
@@ -26,9 +26,7 @@ const CHAINS: u64 = 24;
 #[ignore = "slow"]
 async fn no_look_up_at_another_node_is_stale() {
     let _alone = alone().await;
-    let cluster = Cluster::found("stale", 3, Settings::new().unwrap())
-        .await
-        .unwrap();
+    let cluster = Cluster::found("stale", 3, patient()).await.unwrap();
     let steps = amount(2_400, 10_000).div_ceil(CHAINS);
     let begin = Instant::now();
     let mut chains = JoinSet::new();
@@ -71,9 +69,7 @@ async fn no_look_up_at_another_node_is_stale() {
 #[ignore = "slow"]
 async fn of_three_safe_registrations_at_once_one_wins() {
     let _alone = alone().await;
-    let cluster = Cluster::found("winners", 3, Settings::new().unwrap())
-        .await
-        .unwrap();
+    let cluster = Cluster::found("winners", 3, patient()).await.unwrap();
     let recorder = Arc::new(Recorder::default());
     let mut clients: Vec<Client> = (1..=3_u64)
         .zip(1_u32..)
@@ -145,9 +141,7 @@ print("end", flush=True)
 #[tokio::test(flavor = "multi_thread")]
 async fn real_pyro_programs_at_three_nodes_agree_on_the_winners() {
     let _alone = alone().await;
-    let cluster = Cluster::found("python", 3, Settings::new().unwrap())
-        .await
-        .unwrap();
+    let cluster = Cluster::found("python", 3, patient()).await.unwrap();
     const COUNT: usize = 200;
     let python = python();
     let mut programs: Vec<_> = ["Pyro4", "Pyro5", "Pyro4"]

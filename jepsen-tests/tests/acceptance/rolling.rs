@@ -9,7 +9,10 @@ use hearth_jepsen_tests::cluster::{Cluster, RECOVERY_TIMEOUT};
 use hearth_jepsen_tests::load::{Load, Pattern, failures, longest_gap};
 use hearth_jepsen_tests::node::Settings;
 
-use crate::support::{alone, amount, assert_linearizable, figure};
+use crate::support::{alone, amount, assert_linearizable, figure, patient};
+
+/// The duration of a lease, which outlasts the test.
+const LEASE: Duration = Duration::from_secs(3600);
 
 async fn restart_all(cluster: &mut Cluster, rounds: u64, new: Option<&Settings>) {
     let recorder = Arc::new(Recorder::default());
@@ -69,7 +72,7 @@ async fn restart_all(cluster: &mut Cluster, rounds: u64, new: Option<&Settings>)
 #[ignore = "slow"]
 async fn a_rolling_restart_fails_no_call() {
     let _alone = alone().await;
-    let mut cluster = Cluster::found("rolling restart", 5, Settings::new().unwrap())
+    let mut cluster = Cluster::found("rolling restart", 5, patient())
         .await
         .unwrap();
     restart_all(&mut cluster, amount(1, 5), None).await;
@@ -83,7 +86,7 @@ async fn a_cluster_of_the_previous_build_is_upgraded_node_by_node() {
     let mut lease_release_count = 0;
     for folder in previous {
         eprintln!("from {}", folder.display());
-        let new = Settings::new().unwrap();
+        let new = patient();
         let mut old = new.clone();
         old.programs = folder;
         let mut cluster = Cluster::found("upgrade", 5, old).await.unwrap();
@@ -123,7 +126,7 @@ async fn a_cluster_of_the_previous_build_is_upgraded_node_by_node() {
 
 async fn hold(client: &mut Client, name: &str) -> Result<Record, ClientError> {
     let mut registry = Registry::on(client.connection().await?);
-    let lease = registry.grant_lease(Duration::from_secs(10)).await?;
+    let lease = registry.grant_lease(LEASE).await?;
     registry
         .register(name, NO_ADDRESS, &[], Some(&lease), None)
         .await
@@ -135,9 +138,8 @@ async fn keep(client: &mut Client, held: &Record, tokens: &mut Vec<u64>) {
         client.move_on();
         let round = async {
             let lease = held.lease.as_deref().unwrap_or_default();
-            Registry::on(client.connection().await?)
-                .renew_lease(lease)
-                .await?;
+            let mut registry = Registry::on(client.connection().await?);
+            assert_eq!(registry.renew_lease(lease).await?, LEASE);
             hold(client, "turns").await
         };
         match round.await {

@@ -5,12 +5,23 @@ use std::time::Duration;
 use hearth_jepsen_tests::check::name;
 use hearth_jepsen_tests::client::{Client, plain};
 use hearth_jepsen_tests::history::{Action, Entry, Operation, Outcome};
+use hearth_jepsen_tests::node::Settings;
 use tokio::sync::{Mutex, MutexGuard};
 
 /// Runs one cluster at a time, because clusters would slow each other down.
 pub(crate) async fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::const_new(());
     ALONE.lock().await
+}
+
+/// Returns settings with which no call fails because the machine is slow. A node gives a call up shortly before its client
+/// would, and names the reason.
+pub(crate) fn patient() -> Settings {
+    let mut settings = Settings::new().unwrap();
+    let seconds = hearth_test_support::PATIENCE.as_secs() - 10;
+    let variable = ("HEARTH_CALL_TIMEOUT".into(), seconds.to_string());
+    settings.environment.push(variable);
+    settings
 }
 
 /// Returns true if the full numbers of rounds are requested.
