@@ -48,6 +48,9 @@ pub enum RigError {
         /// The last observed state.
         seen: String,
     },
+    /// Nodes have different states at the same index. The text is their status.
+    #[error("different states at the same index: {0}")]
+    Diverged(String),
     /// A node did not answer a request of the rig, or refused it.
     #[error("{what}: {source}")]
     Node {

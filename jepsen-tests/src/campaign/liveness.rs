@@ -6,18 +6,15 @@ use std::time::{Duration, Instant};
 
 use crate::artifacts::{CheckerVerdict, Valid};
 use crate::client::{Client, NO_ADDRESS, Recorder, plain};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, RECOVERY_TIMEOUT};
 use crate::history::{Action, Outcome};
 use crate::node;
 
 /// The workload name of the operations of [`check`].
 pub const LIVENESS: &str = "liveness";
 
-/// Limit on the time until every node serves again. It allows for machines that are busy with other work; the verdict
-/// reports the actual time.
-pub const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
-
-/// Writes and reads through each node until both operations are answered.
+/// Writes and reads through each node until both operations are answered. The limit only ends a hang; the verdict reports
+/// the actual time.
 pub async fn check(
     cluster: &mut Cluster,
     recorder: &Arc<Recorder>,
@@ -29,8 +26,7 @@ pub async fn check(
     let count = endpoints.len();
     for (process, endpoint) in (first_process..).zip(endpoints) {
         let node = endpoint.0;
-        let mut client =
-            Client::new(process, vec![endpoint], recorder).with_timeout(Duration::from_secs(5));
+        let mut client = Client::new(process, vec![endpoint], recorder);
         let subject = format!("liveness.{node}");
         let register = Action::Register {
             name: subject.clone(),
@@ -41,10 +37,10 @@ pub async fn check(
             while let Outcome::Failed(error) | Outcome::Unknown(error) =
                 client.perform(action.clone()).await.outcome
             {
-                if begin.elapsed() > RECOVERY_LIMIT {
+                if begin.elapsed() > RECOVERY_TIMEOUT {
                     let node = cluster.node(node);
                     let text = format!(
-                        "node {} answers no {} {RECOVERY_LIMIT:?} after healing: {error}; its process {}; the end of \
+                        "node {} answers no {} {RECOVERY_TIMEOUT:?} after healing: {error}; its process {}; the end of \
                          its log: {}",
                         node.number(),
                         action.kind(),
@@ -64,7 +60,7 @@ pub async fn check(
     let text = format!(
         "all {count} nodes serve reads and writes {:.1} s after healing; the limit is {} s",
         begin.elapsed().as_secs_f64(),
-        RECOVERY_LIMIT.as_secs()
+        RECOVERY_TIMEOUT.as_secs()
     );
     CheckerVerdict::new(name, Valid::True, text)
 }
@@ -75,7 +71,7 @@ pub async fn same_state(cluster: &mut Cluster) -> CheckerVerdict {
     let Some(&node) = cluster.running().first() else {
         return CheckerVerdict::new(name, Valid::False, "no node runs");
     };
-    match cluster.same_state(node, RECOVERY_LIMIT).await {
+    match cluster.same_state(node, RECOVERY_TIMEOUT).await {
         Ok(state) => {
             let text = format!(
                 "{} nodes have state {} at index {}",

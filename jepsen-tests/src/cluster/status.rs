@@ -12,10 +12,6 @@ use crate::node;
 /// Limit on the time of a request for the status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The time after which nodes that have caught up and still differ have diverged. It allows for a write that a client
-/// has given up, and for an election.
-const DIVERGENCE_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// A state that several nodes have in common.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SameState {
@@ -160,7 +156,7 @@ impl Cluster {
     /// meanwhile.
     ///
     /// # Errors
-    /// [`RigError::Timeout`] if the indexes still differ after `timeout`, or the states some seconds later.
+    /// [`RigError::Timeout`] if the indexes still differ after `timeout`, [`RigError::Diverged`] if the states do.
     pub async fn same_state(&self, number: u64, timeout: Duration) -> Result<SameState> {
         let caught_up = || async {
             let status = self.try_status(number).await?;
@@ -170,20 +166,17 @@ impl Cluster {
                 _ => Err(summary(&status)),
             }
         };
-        until("equal applied indexes", timeout, caught_up).await?;
-        until("equal states", DIVERGENCE_TIMEOUT, || async {
-            let (applied, status) = caught_up().await?;
-            let hashes: BTreeSet<_> = status.members.iter().map(|m| &m.state_hash).collect();
-            match hashes.first() {
-                Some(Some(hash)) if hashes.len() == 1 => Ok(SameState {
-                    applied,
-                    hash: hash.clone(),
-                    nodes: status.members.len(),
-                }),
-                _ => Err(summary(&status)),
-            }
-        })
-        .await
+        let (applied, status) = until("equal applied indexes", timeout, caught_up).await?;
+        // A node reports its index and its hash from one view of its state.
+        let hashes: BTreeSet<_> = status.members.iter().map(|m| &m.state_hash).collect();
+        match hashes.first() {
+            Some(Some(hash)) if hashes.len() == 1 => Ok(SameState {
+                applied,
+                hash: hash.clone(),
+                nodes: status.members.len(),
+            }),
+            _ => Err(RigError::Diverged(summary(&status))),
+        }
     }
 
     /// Returns the member at a place from a status.
