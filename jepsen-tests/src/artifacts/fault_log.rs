@@ -29,6 +29,15 @@ pub struct FaultLine {
     pub end_ns: Nanos,
 }
 
+impl FaultLine {
+    /// Returns true if this line injects a fault of that nemesis, alone or in a pair.
+    pub fn injects(&self, nemesis: &str) -> bool {
+        // The text of a pair names both of its nemeses.
+        self.phase == FaultPhase::Inject
+            && (self.name == nemesis || self.what.contains(&format!("{nemesis}: ")))
+    }
+}
+
 impl fmt::Display for FaultLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(

@@ -4,11 +4,15 @@
 //! Lookups at each node show when it could serve. An answer is wrong if all lookups at that node failed shortly
 //! before and after it. Without lookups on both sides, the answer is not judged. Nor is it if the process
 //! that gave it started or exited within the tolerance: it may have served when no lookup reached it.
+//!
+//! Lookups also fail on a machine that is too slow for them. So they count against a node only if other nodes answered
+//! promptly in the same time, or if a nemesis had taken the majority away.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Verdict, Violation};
-use crate::history::{Action, Answer, Nanos, Operation};
+use crate::artifacts::{FaultLine, FaultOutcome, healing_of};
+use crate::history::{Action, Answer, Nanos, Operation, SECOND};
 
 /// The kind of an operation that sends a broadcast. Its answer has one line for each node that answered, with
 /// the number and the address of the node, and the URI that it returned.
@@ -28,7 +32,10 @@ pub const START: &str = "process starts";
 pub const EXIT: &str = "process exits";
 
 /// The tolerance: the time until a node detects that it has lost the leader, and the duration of a lookup.
-pub const SLACK: Nanos = 5_000_000_000;
+pub const SLACK: Nanos = 5 * SECOND;
+
+/// The longest lookup that counts as prompt: a tenth of the time after which the workload gives one up.
+const PROMPT: Nanos = SECOND / 5;
 
 /// The number of checked operations.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -39,10 +46,12 @@ pub struct Found {
     pub answers: u64,
     /// Broadcasts that a node did not answer, summed over the nodes.
     pub silent: u64,
+    /// Answers that are not judged, because all nodes were slow.
+    pub excused: u64,
 }
 
 /// Checks all broadcasts. The lookups in the same history show which nodes could serve.
-pub fn check(history: &[Operation]) -> (Verdict, Found) {
+pub fn check(history: &[Operation], faults: &[FaultLine]) -> (Verdict, Found) {
     let mut probes: BTreeMap<u64, Vec<&Operation>> = BTreeMap::new();
     for operation in history {
         if matches!(operation.action, Action::Lookup { .. }) {
@@ -71,10 +80,16 @@ pub fn check(history: &[Operation]) -> (Verdict, Found) {
             };
             answered.insert(node);
             let of_node = probes.get(&node).map_or(&[][..], Vec::as_slice);
-            let reason = reason.map(|reason| (reason, Vec::new()));
-            if let Some((reason, mut evidence)) =
-                reason.or_else(|| wrong(operation, node, of_node, &lives))
+            let mut unserved = wrong(operation, node, of_node, &lives);
+            if unserved.is_some()
+                && !any_was_prompt(operation, &probes)
+                && !lacked_majority(operation, faults)
             {
+                found.excused += 1;
+                unserved = None;
+            }
+            let reason = reason.map(|reason| (reason, Vec::new()));
+            if let Some((reason, mut evidence)) = reason.or(unserved) {
                 evidence.push(operation.clone());
                 evidence.sort_by_key(|one| one.call);
                 return (violated(node, reason, evidence), found);
@@ -170,12 +185,35 @@ fn wrong(
     (!served && !is_cut_short && tried_before && tried_after).then(|| {
         let reason = format!(
             "node {node} answers a broadcast, but no lookup within {} s before or after",
-            SLACK / 1_000_000_000
+            SLACK / SECOND
         );
         (
             reason,
             near.into_iter().map(|probe| (*probe).clone()).collect(),
         )
+    })
+}
+
+/// Returns true if most seconds of the tolerance before and after an answer had a prompt lookup, at any node.
+fn any_was_prompt(answered: &Operation, probes: &BTreeMap<u64, Vec<&Operation>>) -> bool {
+    let from = answered.call.saturating_sub(SLACK);
+    let is_prompt = |probe: &&&Operation| {
+        (from..from + 2 * SLACK).contains(&probe.call)
+            && probe.answer().is_some()
+            && probe.end - probe.call <= PROMPT
+    };
+    let prompt = probes.values().flatten().filter(is_prompt);
+    let seconds: BTreeSet<_> = prompt.map(|probe| (probe.call - from) / SECOND).collect();
+    seconds.len() as Nanos > SLACK / SECOND
+}
+
+/// Returns true if a majority was killed or paused for the whole tolerance before an answer.
+fn lacked_majority(answered: &Operation, faults: &[FaultLine]) -> bool {
+    faults.iter().any(|line| {
+        (line.injects("kill-majority") || line.injects("pause-majority"))
+            && line.outcome == FaultOutcome::Installed
+            && line.end_ns + SLACK <= answered.call
+            && healing_of(line, faults).is_some_and(|healing| answered.end <= healing.begin_ns)
     })
 }
 
@@ -190,9 +228,15 @@ fn violated(node: u64, reason: String, evidence: Vec<Operation>) -> Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::artifacts::FaultPhase;
     use crate::check::tests::{failed, ok};
 
-    const SECOND: Nanos = 1_000_000_000;
+    /// Checks a history without faults, beside node 3, which serves promptly.
+    fn check(history: &[Operation]) -> (Verdict, Found) {
+        let prompt = (0..40).map(|second| probe(3, second * SECOND, true));
+        let history: Vec<_> = history.iter().cloned().chain(prompt).collect();
+        super::check(&history, &[])
+    }
 
     fn asked(kind: &str, text: &str, at: Nanos, answer: &str) -> Operation {
         let action = Action::Other {
@@ -269,6 +313,47 @@ mod tests {
         assert!(!holds(1, 14, 26), "it ran for the whole tolerance");
         assert!(!holds(1, 0, 19) && !holds(1, 21, 40), "it did not run");
         assert!(!holds(2, 19, 21), "that is another node");
+    }
+
+    /// Node 1 answers at second 20, and all its lookups fail. Node 2 answers one every `step` seconds, in `time`.
+    fn beside(step: usize, time: Nanos, faults: &[FaultLine]) -> (bool, u64) {
+        let failing = (0..40).map(|second| probe(1, second * SECOND, false));
+        let others = (0..40).step_by(step).map(|second| Operation {
+            end: second * SECOND + time,
+            ..probe(2, second * SECOND, true)
+        });
+        let answer = asked(BROADCAST, "", 20 * SECOND, &answer_of(1));
+        let history: Vec<_> = failing.chain(others).chain([answer]).collect();
+        let (verdict, found) = super::check(&history, faults);
+        (verdict.holds(), found.excused)
+    }
+
+    #[test]
+    fn failed_lookups_count_only_beside_prompt_ones() {
+        assert_eq!(beside(1, PROMPT, &[]), (false, 0));
+        assert_eq!(beside(1, PROMPT + 1, &[]), (true, 1));
+        assert_eq!(beside(2, PROMPT, &[]), (true, 1));
+    }
+
+    #[test]
+    fn failed_lookups_count_on_a_slow_machine_if_the_majority_is_gone() {
+        let holds = |name: &str, from: Nanos, to: Nanos| {
+            let phases = [(FaultPhase::Inject, from), (FaultPhase::Heal, to)];
+            let faults = phases.map(|(phase, second)| FaultLine {
+                number: 1,
+                name: name.into(),
+                phase,
+                outcome: FaultOutcome::Installed,
+                what: String::new(),
+                nodes: Vec::new(),
+                begin_ns: second * SECOND,
+                end_ns: second * SECOND,
+            });
+            beside(1, SECOND, &faults).0
+        };
+        assert!(!holds("kill-majority", 15, 21) && !holds("pause-majority", 15, 21));
+        assert!(holds("kill-majority", 16, 21) && holds("kill-majority", 10, 19));
+        assert!(holds("kill-minority", 15, 21));
     }
 
     #[test]

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::artifacts::{FaultLine, FaultPhase, healing_of};
+use crate::artifacts::{FaultLine, healing_of};
 use crate::history::{Answer, Nanos, Operation, SECOND};
 
 /// The end of the name that the pulse registers.
@@ -29,11 +29,7 @@ pub struct WrongRates(Vec<(Nanos, Nanos)>);
 impl WrongRates {
     /// Reads them from a fault log.
     pub fn of(faults: &[FaultLine]) -> Self {
-        // The text of a pair names both of its nemeses.
-        let is_rate = |line: &&FaultLine| {
-            line.phase == FaultPhase::Inject
-                && (line.name == "clock-rate" || line.what.contains("clock-rate: "))
-        };
+        let is_rate = |line: &&FaultLine| line.injects("clock-rate");
         let span = |line: &FaultLine| {
             let healing = healing_of(line, faults).unwrap_or(line);
             (line.begin_ns, healing.end_ns)
@@ -110,7 +106,7 @@ pub(super) mod tests {
     use std::ops::Range;
 
     use super::*;
-    use crate::artifacts::FaultOutcome;
+    use crate::artifacts::{FaultOutcome, FaultPhase};
     use crate::check::tests::{MS, at, entry, ok};
     use crate::history::Action;
 

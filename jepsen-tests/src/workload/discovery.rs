@@ -10,7 +10,7 @@ use tokio::net::UdpSocket;
 
 use super::program::{FAMILIES, Finds, Program};
 use super::{CALL_TIMEOUT, FINAL_READ_TIMEOUT, Stage, Work, Workload, at_once, judged};
-use crate::artifacts::{CheckerVerdict, Network};
+use crate::artifacts::{CheckerVerdict, FaultLine, Network};
 use crate::check::discovery::{self, BROADCAST, EXIT, LAST, LOCATE, START};
 use crate::error::{Result, RigError};
 use crate::history::{Action, Answer, Operation, Outcome};
@@ -87,10 +87,15 @@ impl Workload for Discovery {
     }
 
     fn check(&self, history: &[Operation]) -> Vec<CheckerVerdict> {
-        let (verdict, found) = discovery::check(history);
+        self.check_under(history, &[])
+    }
+
+    fn check_under(&self, history: &[Operation], faults: &[FaultLine]) -> Vec<CheckerVerdict> {
+        let (verdict, found) = discovery::check(history, faults);
         let text = format!(
-            "{} broadcasts and searches had {} answers; {} times a node kept silent",
-            found.asked, found.answers, found.silent
+            "{} broadcasts and searches had {} answers, {} of them while the machine was too slow to judge them; {} \
+             times a node kept silent",
+            found.asked, found.answers, found.excused, found.silent
         );
         vec![judged(
             "only serving nodes answer broadcasts",
