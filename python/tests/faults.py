@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import importlib
+import inspect
 import os
 import re
 import signal
@@ -58,6 +60,44 @@ def patiently(call: Callable[[], Any]) -> Any:
             is_silence = re.search("no response|: timeout|: timed out", str(error))
             if not is_silence or "outcome unknown" in str(error) or time.monotonic() > deadline:
                 raise
+
+
+def allows_for_stalls(test: Callable[..., None]) -> Callable[..., None]:
+    """Marks a test whose lease must first last and then expire. A holder has a twentieth of that time to spare, so a
+    test that fails after a longer stall of the machine runs once more, with four times its parameter `ttl`."""
+
+    @functools.wraps(test)
+    def run(**arguments: Any) -> None:
+        first = inspect.signature(test).parameters["ttl"].default
+        for ttl in (first, 4 * first):
+            stalls = _Stalls()
+            try:
+                return test(**arguments, ttl=ttl)
+            except (Exception, pytest.fail.Exception):
+                if ttl > first or stalls.end() < ttl / 20:
+                    raise
+            finally:
+                stalls.end()
+
+    return run
+
+
+class _Stalls:
+    """Measures the longest time for which a thread of this process did not get to run."""
+
+    def __init__(self) -> None:
+        self._has_ended, self._times = threading.Event(), [time.monotonic()]
+        self._ticker = Background(self._tick)
+
+    def _tick(self) -> None:
+        while not self._has_ended.wait(0.01):
+            self._times.append(time.monotonic())
+        self._times.append(time.monotonic())
+
+    def end(self) -> float:
+        self._has_ended.set()
+        self._ticker.result()
+        return max(later - earlier for earlier, later in zip(self._times, self._times[1:]))
 
 
 @contextlib.contextmanager

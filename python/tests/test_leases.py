@@ -21,6 +21,7 @@ from faults import (
     URI,
     Background,
     Tap,
+    allows_for_stalls,
     both_pyros,
     endpoints,
     errors,
@@ -78,15 +79,16 @@ def test_a_published_name_returns_but_yields_to_a_successor(monkeypatch: pytest.
         assert str(ns.lookup("a")) == OTHER_URI
 
 
-def test_names_outlive_their_ttl_while_a_node_hangs(cluster: hearth.Cluster) -> None:
+@allows_for_stalls
+def test_names_outlive_their_ttl_while_a_node_hangs(cluster: hearth.Cluster, ttl: float = 15) -> None:
     first, second = followers(cluster)
     ns = hearth.connect(second.location, timeout=PATIENCE)
     with Tap(second) as tap:
         nodes = endpoints(first, tap)
-        with hearth.publish("kept.a", URI, ttl=15, ns=nodes), hearth.elect("kept.b", URI, ttl=15, ns=nodes) as term:
+        with hearth.publish("kept.a", URI, ttl=ttl, ns=nodes), hearth.elect("kept.b", URI, ttl=ttl, ns=nodes) as term:
             before = ns.history("kept.a"), ns.history("kept.b")
             with hung(first):
-                assert not term.lost.wait(15.5)
+                assert not term.lost.wait(ttl + 0.5)
                 assert (ns.history("kept.a"), ns.history("kept.b")) == before and tap.count(b"renew_lease") > 0
 
 

@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from faults import PATIENCE, URI, Tap
+from faults import PATIENCE, URI, Tap, allows_for_stalls
 
 import hearth
 
@@ -49,9 +49,11 @@ def test_signals_are_passed_on_and_nothing_of_the_group_stays(hearth_ns):
 
 
 @pytest.mark.parametrize("fault, code", [("SIGKILL", -9), ("SIGSTOP", 5), ("cut", 5)])
-def test_the_group_is_dead_before_another_gets_the_name(hearth_ns, fault, code):
+@allows_for_stalls
+def test_the_group_is_dead_before_another_gets_the_name(hearth_ns, fault, code, request, ttl=5):
     with Tap(hearth_ns) as tap:
-        holder = lock(STUBBORN, "--ttl", "5", "--endpoints", tap.location)
+        holder = lock(STUBBORN, "--ttl", str(ttl), "--endpoints", tap.location)
+        request.addfinalizer(holder.kill)
         pid = int(holder.stdout.readline())
         tap.swallow.append(b"PYRO") if fault == "cut" else os.kill(holder.pid, getattr(signal, fault))
         with hearth.elect("a", URI):

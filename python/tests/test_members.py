@@ -10,6 +10,7 @@ from faults import (
     URI,
     Background,
     Tap,
+    allows_for_stalls,
     both_pyros,
     endpoints,
     errors,
@@ -78,12 +79,14 @@ def test_each_address_of_a_name_and_each_item_of_ns_host_is_a_node(pyro, monkeyp
             assert subprocess.check_output([hearth.program("nsctl"), "count"]) == b"1\n"
 
 
-def test_an_unanswered_renewal_is_repeated_on_a_new_connection(hearth_ns):
-    with Tap(hearth_ns) as tap, hearth.publish("a", URI, ttl=15, ns=tap.location):
+@allows_for_stalls
+def test_an_unanswered_renewal_is_repeated_on_a_new_connection(hearth_ns, ttl=15):
+    name = f"a.{ttl}"
+    with Tap(hearth_ns) as tap, hearth.publish(name, URI, ttl=ttl, ns=tap.location):
         tap.swallow = [b"renew_lease"]
         wait_until(lambda: tap.count(b"renew_lease") >= 3)
         tap.swallow = []
-        assert len(hearth.connect().history("a")) == 1
+        assert len(hearth.connect().history(name)) == 1
 
 
 @pytest.mark.parametrize("reads", ["available", "stale"])

@@ -2,7 +2,7 @@
 
 import pytest
 from conftest import start_python
-from faults import PATIENCE, Background, both_pyros, errors, hung
+from faults import PATIENCE, Background, allows_for_stalls, both_pyros, errors, hung
 from test_start_ns import wait_until
 
 import hearth
@@ -18,7 +18,7 @@ class Thing:
         time.sleep(seconds)
         return os.getpid()
 
-hearth.serve({{Thing: "thing"}}, {options})
+hearth.serve({{Thing: {name!r}}}, {options})
 print("returned")
 """
 
@@ -27,8 +27,8 @@ print("returned")
 def start(hearth_ns, pyro):
     programs = []
 
-    def start(options):
-        programs.append(start_python(PROGRAM.format(module=pyro.replace("5", "5.api"), options=options)))
+    def start(options, name="thing"):
+        programs.append(start_python(PROGRAM.format(module=pyro.replace("5", "5.api"), name=name, options=options)))
         return programs[-1]
 
     yield start
@@ -53,15 +53,17 @@ def test_a_pool_has_a_name_for_each_worker_until_sigterm(start, pyro):
 
 @both_pyros
 @pytest.mark.parametrize("kind", ["thread", "multiplex"])
-def test_a_standby_that_was_paused_serves_no_old_connection_and_competes_again(start, pyro, kind, monkeypatch):
+@allows_for_stalls
+def test_a_standby_that_was_paused_serves_no_old_connection_and_competes_again(start, pyro, kind, monkeypatch, ttl=5):
     monkeypatch.setenv("PYRO_SERVERTYPE", kind)
-    first, ns = start("standby=True, ttl=5"), hearth.connect()
-    uri = ns.wait("thing", PATIENCE)["uri"]
+    name = f"thing.{ttl}"
+    first, ns = start(f"standby=True, ttl={ttl}", name), hearth.connect()
+    uri = ns.wait(name, PATIENCE)["uri"]
     proxy = Family(pyro).Proxy(uri)
     assert proxy.pid() == first.pid
-    second = start("standby=True, ttl=600")
+    second = start("standby=True, ttl=600", name)
     with hung(first):
-        wait_until(lambda: ns.wait("thing", PATIENCE)["uri"] != uri)
+        wait_until(lambda: ns.wait(name, PATIENCE)["uri"] != uri)
         # This call waits in the socket when the process continues.
         proxy._pyroOneway.add("pid")
         proxy.pid()
@@ -69,7 +71,7 @@ def test_a_standby_that_was_paused_serves_no_old_connection_and_competes_again(s
     for _ in range(2):
         pytest.raises(errors(pyro).CommunicationError, proxy.pid)
     second.terminate()
-    wait_until(lambda: ns.wait("thing", PATIENCE)["uri"] == uri)
+    wait_until(lambda: ns.wait(name, PATIENCE)["uri"] == uri)
     assert proxy.pid() == first.pid
     first.terminate()
     assert first.stdout.read().split() == ["called", "called", "returned"]

@@ -12,6 +12,7 @@ mod registry;
 use std::time::{Duration, Instant};
 
 use hearth_node::config::SerializerSet;
+use hearth_test_support::growing;
 use hearth_wire::frame::EncodeOptions;
 use hearth_wire::{Call, Family, Flags, Frame, MessageType, Serializer, Value};
 
@@ -642,35 +643,51 @@ async fn one_address_does_not_take_all_places() {
 
 #[tokio::test]
 async fn silent_and_slow_clients_lose_their_places() {
-    let server = Server::start_with(|config| {
-        config.clients.header_timeout = Duration::from_secs(1);
-        config.clients.idle_timeout = Some(Duration::from_secs(2));
-    })
-    .await;
-    let mut silent = server.peer(Family::Pyro4, Serializer::Serpent).await;
-    assert!(silent.is_closed().await, "it never said anything");
+    for limit in growing(Duration::from_secs(1)) {
+        let server = Server::start_with(|config| config.clients.header_timeout = limit).await;
+        let mut silent = server.peer(Family::Pyro4, Serializer::Serpent).await;
+        assert!(silent.is_closed().await, "it never said anything");
 
-    let mut slow = server.client(Family::Pyro5, Serializer::Serpent).await;
-    let frame = slow.invoke("ping", vec![]);
-    let bytes = slow.bytes(&frame);
-    let began = Instant::now();
-    slow.send_bytes(&bytes[..20]).await;
-    assert!(slow.is_closed().await, "its message was never whole");
-    assert!(began.elapsed() >= Duration::from_secs(1));
-
-    let mut idle = server.client(Family::Pyro5, Serializer::Serpent).await;
-    let mut heard = Instant::now();
-    for _ in 0..6 {
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        heard = Instant::now();
-        assert_eq!(
-            idle.call("ping", vec![]).await,
-            Value::None,
-            "it is not idle"
-        );
+        let mut began = Instant::now();
+        let mut slow = server.peer(Family::Pyro5, Serializer::Serpent).await;
+        let was_admitted = slow.connect("Pyro.NameServer").await.is_some();
+        if was_admitted {
+            let frame = slow.invoke("ping", vec![]);
+            let bytes = slow.bytes(&frame);
+            began = Instant::now();
+            slow.send_bytes(&bytes[..20]).await;
+            assert!(slow.is_closed().await, "its message was never whole");
+        }
+        assert!(began.elapsed() >= limit);
+        if was_admitted {
+            break;
+        }
     }
-    assert!(idle.is_closed().await);
-    assert!(heard.elapsed() >= Duration::from_secs(2));
+}
+
+#[tokio::test]
+async fn a_client_loses_its_place_only_when_it_is_idle() {
+    for limit in growing(Duration::from_secs(1)) {
+        let server = Server::start_with(|config| config.clients.idle_timeout = Some(limit)).await;
+        let mut heard = Instant::now();
+        let mut client = server.peer(Family::Pyro5, Serializer::Serpent).await;
+        let mut is_open = client.connect("Pyro.NameServer").await.is_some();
+        let end = Instant::now() + limit * 3 / 2;
+        while is_open && heard < end {
+            tokio::time::sleep(limit / 4).await;
+            let (sent, ping) = (Instant::now(), client.invoke("ping", vec![]));
+            client.send(&ping).await;
+            is_open = client.receive().await.is_some();
+            if is_open {
+                heard = sent;
+            }
+        }
+        assert!(client.is_closed().await);
+        assert!(heard.elapsed() >= limit, "it was not idle");
+        if is_open {
+            break;
+        }
+    }
 }
 
 #[tokio::test]

@@ -149,12 +149,31 @@ def cluster():
         assert nodes[number - 2].renew_lease(lease) == 600
         assert nodes[number - 3].revoke_lease(lease) == 1
         raises("NamingError: unknown lease: ", node.renew_lease, lease)
-    # Renewals at the learner keep a lease beyond the end of a longer one.
-    kept = nodes[0].grant_lease(9)
-    nodes[1].register("kept", URI, lease=kept)
-    nodes[2].register("dropped", URI, lease=nodes[3].grant_lease(10))
-    until(lambda: nodes[3].renew_lease(kept) and not names(nodes[0], "dropped"))
-    assert nodes[1].get("kept")["lease"] == kept
+    assert any(renewals_keep_a_lease(nodes, seconds) for seconds in (2, 8, 32))
+
+
+def renewals_keep_a_lease(nodes, seconds):
+    """Renews at the learner beyond the end of a longer lease. Returns false if a renewal came too late."""
+    renewed = time.monotonic()
+    try:
+        kept = nodes[0].grant_lease(seconds)
+        nodes[1].register("kept", URI, lease=kept)
+        nodes[2].register("dropped", URI, lease=nodes[3].grant_lease(seconds + 1))
+
+        def has_outlasted():
+            nonlocal renewed
+            sent = time.monotonic()
+            assert nodes[3].renew_lease(kept) == seconds
+            renewed = sent
+            return not names(nodes[0], "dropped")
+
+        until(has_outlasted)
+        assert nodes[1].get("kept")["lease"] == kept
+    except (Pyro4.errors.NamingError, Pyro5.errors.NamingError):
+        if time.monotonic() - renewed < seconds:
+            raise
+        return False
+    return True
 
 
 {"single": single, "cluster": cluster}[sys.argv[1]]()
