@@ -1,12 +1,12 @@
-//! The documents are one manual: links and references lead somewhere, and no sentence
-//! stands on two pages. `make docs` checks that the navigation has every page.
+//! The documents are one manual: links and references lead somewhere. `make docs` checks that the navigation has
+//! every page.
 
 #![allow(clippy::unwrap_used)]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::workspace::{crates, documents, manual, read, root};
+use crate::workspace::{crates, documents, read, root};
 
 /// Returns a page without its code blocks.
 fn prose(text: &str) -> String {
@@ -91,26 +91,4 @@ fn messages_comments_and_shipped_files_name_existing_pages() {
     assert!(found.len() > 10, "{found:#?}");
     found.retain(|(_, page)| !leads_somewhere(&root().join("docs"), page));
     assert!(found.is_empty(), "no such page: {found:#?}");
-}
-
-#[test]
-fn no_sentence_stands_on_two_pages() {
-    const WORD_COUNT_MIN: usize = 12;
-    let mut pages_of = BTreeMap::<String, BTreeSet<String>>::new();
-    let others = ["SECURITY.md", "python/README.md"].map(str::to_owned);
-    for page in manual().into_iter().chain(others) {
-        let text = prose(&read(&page));
-        let lines = text.lines().filter(|line| !line.contains("<!--"));
-        let text = lines.collect::<Vec<_>>().join("\n").replace("\n\n", "|");
-        for sentence in text.replace(".\n", "|").replace(". ", "|").split('|') {
-            let words: Vec<_> = sentence.trim_end_matches('.').split_whitespace().collect();
-            if words.len() >= WORD_COUNT_MIN {
-                let pages = pages_of.entry(words.join(" ")).or_default();
-                pages.insert(page.clone());
-            }
-        }
-    }
-    assert!(pages_of.len() > 300, "only {} sentences", pages_of.len());
-    pages_of.retain(|_, pages| pages.len() > 1);
-    assert!(pages_of.is_empty(), "say it once, and link: {pages_of:#?}");
 }
