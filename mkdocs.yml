@@ -82,6 +82,7 @@ nav:
       - stability.md
       - CHANGELOG.md
   - Background:
+      - concepts.md
       - testing.md
       - performance.md
       - SECURITY.md

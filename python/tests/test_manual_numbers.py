@@ -41,6 +41,11 @@ CLAIMS = {
         renewing…within {LIFETIME@AUTHORITY_LIFETIME}
     """,
     "docs/compatibility.md": "allows {max-connections} connections",
+    "docs/concepts.md": """
+        at most {VOTER_COUNT_MAX} voters
+        waits for up to {call-timeout}
+        removed after {AUTOCLEAN_GRACE} without
+    """,
     "docs/hearthd.md": "TLS files within {RELOAD_INTERVAL}",
     "docs/http.md": """
         `?wait=SECONDS`, up to {WAIT_SECONDS_MAX}
