@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -25,6 +26,12 @@ SILENCE_LIMITS = [
     "hearth.leases._REVOKE_TIMEOUT",
     "hearth.changes._CHECK_INTERVAL",
 ]
+
+
+def pytest_configure() -> None:
+    """Lets the programs of the tests get Ctrl-C. In the background of a script, they would inherit that it is ignored."""
+    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.fixture(autouse=True)
