@@ -8,8 +8,10 @@
 //! Pyro4 and Pyro5 send the same request and accept the same reply, so one responder serves both. The reply
 //! holds the location as given to `-n`, never the NAT location: a client that a broadcast reaches is on the
 //! inside of the NAT. A server on all interfaces replies with the address of the interface that routes to the
-//! client. A node that cannot serve stays silent and leaves the reply to other nodes.
+//! client. A node that cannot serve stays silent and leaves the reply to other nodes. While the cluster's floating
+//! address has a holder, the clients of its subnet get that address.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -20,6 +22,7 @@ use governor::clock::{Clock, MonotonicClock};
 use governor::middleware::NoOpMiddleware;
 use governor::state::{InMemoryState, NotKeyed};
 use governor::{Quota, RateLimiter};
+use ipnet::IpNet;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
@@ -117,6 +120,7 @@ pub struct Responder {
     routes: Routes,
     throttle: Throttle,
     metrics: Metrics,
+    floating: watch::Receiver<Option<(SocketAddr, IpNet)>>,
 }
 
 impl Responder {
@@ -165,12 +169,19 @@ impl Responder {
             routes: Routes::default(),
             throttle: Throttle::new(&MonotonicClock),
             metrics: Metrics::new(),
+            floating: watch::channel(None).1,
         })
     }
 
     /// Counts requests in `metrics` from now on.
     pub(crate) fn count_in(mut self, metrics: Metrics) -> Self {
         self.metrics = metrics;
+        self
+    }
+
+    /// From now on, gives the address in `floating` to the clients of the subnet beside it.
+    pub(crate) fn prefer(mut self, floating: watch::Receiver<Option<(SocketAddr, IpNet)>>) -> Self {
+        self.floating = floating;
         self
     }
 
@@ -218,13 +229,18 @@ impl Responder {
             self.metrics.broadcasts.add(Datagram::Throttled);
             return;
         }
-        let reply = match &self.reply.fixed {
-            Some(reply) => Ok(std::borrow::Cow::Borrowed(reply)),
-            None => self
+        let floating = *self.floating.borrow();
+        let floating = floating.filter(|(_, subnet)| subnet.contains(&asker.ip()));
+        let uri_at = |address: SocketAddr| {
+            Cow::Owned(format!("PYRO:Pyro.NameServer@{address}").into_bytes())
+        };
+        let reply = match (floating, &self.reply.fixed) {
+            (Some((address, _)), _) => Ok(uri_at(address)),
+            (None, Some(reply)) => Ok(Cow::Borrowed(reply)),
+            (None, None) => self
                 .routes
                 .local_address(asker.ip(), now)
-                .map(|host| format!("PYRO:Pyro.NameServer@{host}:{}", self.reply.port))
-                .map(|reply| std::borrow::Cow::Owned(reply.into_bytes())),
+                .map(|host| uri_at((host, self.reply.port).into())),
         };
         let sent = match reply {
             Ok(reply) => self.socket.send_to(&reply, asker).await.map(drop),
@@ -342,6 +358,7 @@ mod tests {
     struct Running {
         port: u16,
         able: Arc<AtomicBool>,
+        floating: watch::Sender<Option<(SocketAddr, IpNet)>>,
         stop: watch::Sender<bool>,
         task: tokio::task::JoinHandle<()>,
     }
@@ -361,10 +378,12 @@ mod tests {
             let able = Arc::clone(&able);
             move || able.load(Ordering::Relaxed)
         };
-        let task = tokio::spawn(responder.serve(can_serve, stopped));
+        let (floating, announced) = watch::channel(None);
+        let task = tokio::spawn(responder.prefer(announced).serve(can_serve, stopped));
         Running {
             port,
             able,
+            floating,
             stop,
             task,
         }
@@ -424,6 +443,22 @@ mod tests {
                 ask(running.port, REQUEST).await.as_deref(),
                 Some("PYRO:Pyro.NameServer@127.0.0.1:9090")
             );
+        }
+    }
+
+    #[tokio::test]
+    async fn only_the_clients_of_its_subnet_get_the_floating_address() {
+        let running = start(Some("neptune")).await;
+        for (subnet, host) in [
+            (Some("127.0.0.2/8"), "127.0.0.9"),
+            (Some("127.1.0.2/16"), "neptune"),
+            (None, "neptune"),
+        ] {
+            let floating =
+                subnet.map(|it| ("127.0.0.9:9090".parse().unwrap(), it.parse().unwrap()));
+            running.floating.send(floating).unwrap();
+            let expected = format!("PYRO:Pyro.NameServer@{host}:9090");
+            assert_eq!(ask(running.port, REQUEST).await, Some(expected));
         }
     }
 

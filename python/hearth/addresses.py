@@ -38,6 +38,10 @@ def own_address(nodes: Nodes, search: Search) -> str | None:
     for host in voters + others:
         for address in addresses_of(host):
             source = None if _is_local(address) else _source_towards(address)
+            if source == address and host not in voters:
+                # The name server's address may be a floating one, which this machine holds only for now. The route
+                # to its neighbour begins at the machine's own address.
+                source = _source_towards(_neighbour(address)) or source
             if source:
                 return source
             # A node of a cluster listens on all interfaces if its name is Debian's 127.0.1.1.
@@ -69,6 +73,12 @@ def _is_unspecified(address: str) -> bool:
 
 def _is_local(address: str) -> bool:
     return _is_unspecified(address) or ipaddress.ip_address(address.partition("%")[0]).is_loopback
+
+
+def _neighbour(address: str) -> str:
+    """Returns another address of the same subnet."""
+    own = ipaddress.ip_address(address.partition("%")[0])
+    return str(own + 1 if int(own) % 4 < 2 else own - 1)
 
 
 def _source_towards(address: str) -> str | None:

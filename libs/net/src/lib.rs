@@ -5,10 +5,12 @@
 
 mod address;
 mod connect;
+mod floating;
 mod listen;
 mod resolver;
 
 pub use address::{host_of, is_loopback_host, split};
 pub use connect::{connect, first_success, within};
+pub use floating::{floating_address, interface_name};
 pub use listen::Listeners;
 pub use resolver::{Policy, Resolved, Resolver, resolve_blocking};

@@ -2,7 +2,7 @@
 //!
 //! A question is a [`Question`] in JSON. The answer is [`Settings`], or a list with an [`Outcome`] for each daemon; it is
 //! empty if the question cannot be read. A replica has one handler of questions, so [`answer`] also serves those about
-//! loopback URIs and enforced settings.
+//! loopback URIs, enforced settings and the floating address.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -20,8 +20,9 @@ use super::alarms::Topic;
 use super::{Context, ROLE_INTERVAL};
 use crate::config::{HealthCheck, HealthConfig};
 use crate::probe::{CHECK_COUNT_MAX, Outcome, Plan, patiently};
+use crate::service::addresses;
+use crate::service::cluster::{enforced, floating};
 use crate::service::health::{Address, Health, object_target};
-use crate::service::{addresses, cluster::enforced};
 
 /// Time between two comparisons of the settings, and the longest time that one waits for an answer.
 const SETTINGS_INTERVAL: Duration = Duration::from_secs(2);
@@ -106,6 +107,9 @@ pub(super) fn answer(context: &Arc<Context>) {
                 }
                 (Some(context), _) if question == enforced::QUESTION => {
                     Ok(context.service.enforced_answer())
+                }
+                (Some(context), _) if question == floating::QUESTION => {
+                    Ok(context.service.floating_answer())
                 }
                 _ => Ok(Vec::new()),
             };

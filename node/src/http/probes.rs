@@ -1,5 +1,6 @@
 //! What monitors ask: `/livez`, `/readyz` and `/metrics`.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::extract::Extension;
@@ -19,24 +20,37 @@ pub(super) const ROUTES: [&str; 2] = ["/livez", "/readyz"];
 
 /// Answers as long as the node runs
 #[utoipa::path(method(get, options), path = "/livez", security(()),
-    params(("verbose" = Option<String>, Query, description = "More lines, for people")),
-    responses((status = 200, description = "The node runs", body = String)))]
-pub(super) async fn get_livez(uri: Uri) -> Result<Response, Problem> {
-    Parameters::parse(uri.query(), &["verbose"])?;
+    params(("verbose" = Option<String>, Query, description = "More lines, for people"),
+        ("floating" = Option<String>, Query, description = "For keepalived: the node must also take clients at this floating address")),
+    responses((status = 200, description = "The node runs", body = String),
+        (status = 503, description = "It takes no clients at that floating address", body = String)))]
+pub(super) async fn get_livez(
+    Extension(client): Extension<Arc<Client>>,
+    uri: Uri,
+) -> Result<Response, Problem> {
+    if let (_, Some(address)) = parameters(&uri)?
+        && let Some(reason) = why_not_floating(&client, address, false)
+    {
+        return Ok(unavailable(format!("alive\n{reason}\n")));
+    }
     Ok(text(StatusCode::OK, "text/plain; charset=utf-8", "alive\n"))
 }
 
 /// Tells whether the node can answer lookups as --reads promises
 #[utoipa::path(method(get, options), path = "/readyz", security(()),
-    params(("verbose" = Option<String>, Query, description = "More lines, for people")),
+    params(("verbose" = Option<String>, Query, description = "More lines, for people"),
+        ("floating" = Option<String>, Query, description = "For keepalived: the node must also take clients at this floating address, and have a majority")),
     responses((status = 200, description = "It can", body = String), (status = 503, description = "It cannot", body = String)))]
 pub(super) async fn get_readyz(
     Extension(client): Extension<Arc<Client>>,
     uri: Uri,
 ) -> Result<Response, Problem> {
-    let verbose = Parameters::parse(uri.query(), &["verbose"])?.one("verbose")?;
+    let (is_verbose, floating) = parameters(&uri)?;
+    if let Some(reason) = floating.and_then(|it| why_not_floating(&client, it, true)) {
+        return Ok(unavailable(format!("not ready\n{reason}\n")));
+    }
     let (is_ready, report) = match client.port.node() {
-        Ok(server) => readiness(&server, verbose.is_some()),
+        Ok(server) => readiness(&server, is_verbose),
         Err(reason) => (false, format!("not ready\n{reason}\n")),
     };
     let status = if is_ready {
@@ -47,6 +61,40 @@ pub(super) async fn get_readyz(
     Ok(text(status, "text/plain; charset=utf-8", report))
 }
 
+/// Returns the parameters of a probe: whether it is verbose, and the floating address.
+fn parameters(uri: &Uri) -> Result<(bool, Option<IpAddr>), Problem> {
+    let mut parameters = Parameters::parse(uri.query(), &["verbose", "floating"])?;
+    let floating = parameters.one("floating")?.map(|it| it.parse()).transpose();
+    let floating =
+        floating.map_err(|_| Problem::invalid("invalid floating: expected an IP address"))?;
+    Ok((!parameters.all("verbose").is_empty(), floating))
+}
+
+/// Returns the reason if keepalived should prefer another node for `address`.
+fn why_not_floating(
+    client: &Client,
+    address: IpAddr,
+    needs_majority: bool,
+) -> Option<&'static str> {
+    let Ok(server) = client.port.node() else {
+        return Some("floating: the node does not serve yet");
+    };
+    if !server.service.offers_floating(address) {
+        return Some("floating: the node is stopping, or does not have this floating-address");
+    }
+    // Reads from its own copy do not count, because another node may be able to write.
+    (needs_majority && !server.service.replica().is_ready())
+        .then_some("floating: the node cannot write")
+}
+
+fn unavailable(report: String) -> Response {
+    text(
+        StatusCode::SERVICE_UNAVAILABLE,
+        "text/plain; charset=utf-8",
+        report,
+    )
+}
+
 /// Returns whether a node that serves is ready, and the text that says so.
 fn readiness(server: &Server, is_verbose: bool) -> (bool, String) {
     let (replica, reads) = (server.service.replica(), server.service.read_mode());
@@ -55,7 +103,7 @@ fn readiness(server: &Server, is_verbose: bool) -> (bool, String) {
         has_majority || reads != ReadMode::Linearizable,
         reads.as_str(),
     );
-    let is_stopping = *server.stopping.borrow();
+    let is_stopping = *server.stopping.borrow() || server.service.is_leaving();
     let is_ready = can_read && !is_stopping;
     let mut report = if is_ready { "ready\n" } else { "not ready\n" }.to_owned();
     report.push_str(if has_majority {

@@ -119,6 +119,8 @@ pub(crate) struct Numbers {
     pub(crate) unhealthy_daemons: Gauge,
     /// The setting and the host of each member that differs from the others.
     pub(crate) differing: Mutex<std::collections::BTreeSet<(&'static str, String)>>,
+    /// The floating address, and true while this machine holds it.
+    pub(crate) floating: Mutex<Option<(std::net::IpAddr, bool)>>,
     is_guarded: AtomicBool,
     watchers: Gauge,
     waits: Gauge,

@@ -176,6 +176,12 @@ impl Scrape {
             "1 while the guard keeps names because most checks fail, otherwise 0",
             Some(u64::from(numbers.is_guarded.load(Ordering::Relaxed))),
         )?;
+        let floating = *numbers.floating.lock();
+        out.gauges(
+            "hearth_floating_address_held",
+            "1 while this machine holds the floating address, otherwise 0; only nodes with that setting have this",
+            floating.map(|(address, is_held)| ([("address", address.to_string())], u64::from(is_held))),
+        )?;
         let differing = numbers.differing.lock().clone().into_iter();
         out.gauges(
             "hearth_member_differs",

@@ -22,7 +22,8 @@ const SEARCH_DURATION_MAX: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Completes the configuration of a cluster node, once the address for clients is known: `nat_location` behind a
-/// NAT, otherwise the address of `bound`. Also returns the addresses of this machine that the result depends on.
+/// NAT, otherwise the address of `bound`. Also returns the addresses of this machine that the result depends on. None of
+/// them is the `floating` address, even while the machine holds it.
 ///
 /// # Errors
 /// [`NodeError::PeerAddr`] if the node has no peer address and finds none, or none that its certificate covers.
@@ -30,16 +31,17 @@ pub(crate) async fn complete(
     peers: &PeerConfig,
     bound: &Bound,
     nat_location: Option<&str>,
+    floating: Option<IpAddr>,
 ) -> Result<(ClusterConfig, Whereabouts), NodeError> {
-    let mut whereabouts = Whereabouts::default();
+    let mut whereabouts = Whereabouts::new(floating);
     let peer_addr = match (&peers.addr, &peers.bootstrap) {
         (Some(addr), _) => addr.clone(),
         // The address is in the data directory.
         (None, Bootstrap::Done | Bootstrap::Found { .. }) => String::new(),
         (None, Bootstrap::Join { seeds, .. }) => {
-            let ip = address_towards(seeds).await?;
+            let ip = address_towards(seeds, floating).await?;
             let host = match &peers.tls {
-                Some(tls) => covered_host(tls, ip, bound).await,
+                Some(tls) => covered_host(tls, ip, bound, floating).await,
                 None => None,
             };
             if host.is_none() {
@@ -82,7 +84,12 @@ pub(crate) async fn complete(
 
 /// Returns a host to announce if the certificate does not cover `ip`: that of `-n`, or else one in the certificate that
 /// leads to this machine. `None` if `ip` is covered, or nothing is.
-async fn covered_host(tls: &Tls, ip: IpAddr, bound: &Bound) -> Option<String> {
+async fn covered_host(
+    tls: &Tls,
+    ip: IpAddr,
+    bound: &Bound,
+    floating: Option<IpAddr>,
+) -> Option<String> {
     let identity = tls.identity();
     if identity.covers(&ip.to_string()) {
         return None;
@@ -100,7 +107,11 @@ async fn covered_host(tls: &Tls, ip: IpAddr, bound: &Bound) -> Option<String> {
     let hosts = hosts.chain(dns_lookup::get_hostname().ok());
     let resolved = hosts.filter(is_usable).map(async |host| {
         let found = hearth_raft::resolve(&location_text(&host, PEER_PORT)).await;
-        found.ok()?.into_iter().any(is_own).then_some(host)
+        let mut fixed = found
+            .ok()?
+            .into_iter()
+            .filter(|it| Some(it.ip()) != floating);
+        fixed.any(is_own).then_some(host)
     });
     let resolved: Vec<_> = resolved.collect();
     join_all(resolved).await.into_iter().flatten().next()
@@ -124,12 +135,12 @@ fn ns_addr(bound: &Bound, nat_location: Option<&str>, peer_addr: &str) -> String
 
 /// Returns this host's address on the route to the first of `seeds` that resolves. Retries, because names may
 /// resolve only some time after a host has started.
-async fn address_towards(seeds: &[String]) -> Result<IpAddr, NodeError> {
+async fn address_towards(seeds: &[String], floating: Option<IpAddr>) -> Result<IpAddr, NodeError> {
     let began = Instant::now();
     let mut reasons = vec![String::new(); seeds.len()];
     while began.elapsed() < SEARCH_DURATION_MAX {
         for (seed, last_reason) in seeds.iter().zip(&mut reasons) {
-            match route_to(seed).await {
+            match route_to(seed, floating).await {
                 Ok(address) => return Ok(address),
                 Err(reason) if reason == *last_reason => {}
                 Err(reason) => {
@@ -148,11 +159,14 @@ async fn address_towards(seeds: &[String]) -> Result<IpAddr, NodeError> {
     )))
 }
 
-async fn route_to(seed: &str) -> Result<IpAddr, String> {
+async fn route_to(seed: &str, floating: Option<IpAddr>) -> Result<IpAddr, String> {
     let failed = |error: std::io::Error| format!("{seed}: {error}");
     let mut last_reason = format!("{seed}: it has no address");
     for address in hearth_raft::resolve(seed).await.map_err(failed)? {
         match local_address_towards(address) {
+            Ok(own) if Some(own) == floating => {
+                last_reason = format!("{seed}: only the floating address leads there");
+            }
             Ok(address) => return Ok(address),
             Err(error) => last_reason = failed(error),
         }
@@ -209,7 +223,7 @@ mod tests {
             tls: None,
         };
         let bound = bound("localhost:9090", "127.0.0.1:9090");
-        let (config, _) = complete(&peers, &bound, None).await.unwrap();
+        let (config, _) = complete(&peers, &bound, None, None).await.unwrap();
         assert_eq!(config.peer_addr, "127.0.0.1:9092");
         assert_eq!(config.ns_addr, "localhost:9090");
     }

@@ -18,7 +18,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The addresses that a node depends on, each with its origin.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Whereabouts(Vec<(SocketAddr, Origin)>);
+pub(crate) struct Whereabouts {
+    watched: Vec<(SocketAddr, Origin)>,
+    /// The floating address, which never takes the place of one.
+    floating: Option<IpAddr>,
+}
 
 /// The way in which an address was found.
 #[derive(Debug, Clone)]
@@ -30,23 +34,28 @@ pub(crate) enum Origin {
 }
 
 impl Whereabouts {
+    pub(crate) fn new(floating: Option<IpAddr>) -> Self {
+        let watched = Vec::new();
+        Self { watched, floating }
+    }
+
     /// Watches `address`, unless it is a loopback address or that of all interfaces.
     pub(crate) fn watch(&mut self, address: SocketAddr, origin: Origin) {
         if !is_local(address.ip()) && !address.ip().is_unspecified() {
-            self.0.push((address, origin));
+            self.watched.push((address, origin));
         }
     }
 
     /// Resolves with [`NodeError::Moved`] when another address has taken the place of a watched one.
     pub(crate) async fn moved(&self) -> NodeError {
-        if self.0.is_empty() {
+        if self.watched.is_empty() {
             return std::future::pending().await;
         }
         let mut was_gone = false;
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let mut is_gone = false;
-            for (address, origin) in self.0.iter().filter(|(address, _)| !is_own(*address)) {
+            for (address, origin) in self.watched.iter().filter(|(address, _)| !is_own(*address)) {
                 let from = address.ip();
                 if !was_gone {
                     tracing::warn!(
@@ -56,7 +65,8 @@ impl Whereabouts {
                     );
                 }
                 is_gone = true;
-                if let Some(to) = origin.find().await.filter(|to| *to != from) {
+                let is_new = |to: &IpAddr| *to != from && Some(*to) != self.floating;
+                if let Some(to) = origin.find().await.filter(is_new) {
                     return NodeError::Moved { from, to };
                 }
             }

@@ -11,7 +11,7 @@ mod supervisor;
 mod tasks;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use hearth_raft::Replica;
@@ -27,11 +27,11 @@ use crate::credentials::tls;
 use crate::error::NodeError;
 use crate::http::HttpServer;
 use crate::metrics::Metrics;
-use crate::network::listen::{self, SocketFile, is_local};
+use crate::network::listen::{self, SocketFile, floating, is_local};
 use crate::network::whereabouts::Whereabouts;
 use crate::pyro::{Front, serve_as};
-use crate::service::Directions;
 use crate::service::audit::Audit;
+use crate::service::{Directions, Service};
 use crate::settings::paths::create_parents;
 
 /// The time that tasks have to end, beyond the front end's own time to drain, before they are aborted.
@@ -57,6 +57,8 @@ pub struct RunningNs {
     http: Option<HttpServer>,
     announcement: Vec<String>,
     replica: Replica,
+    /// The tasks own it, so that it ends before the storage closes.
+    service: Weak<Service>,
     whereabouts: Whereabouts,
     tasks: Tasks,
     /// Stops the broadcast responder, health checks and autoclean.
@@ -111,6 +113,8 @@ pub async fn start_ns(config: NodeConfig) -> Result<RunningNs, NodeError> {
 async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<RunningNs, NodeError> {
     let config = config.without_deprecated();
     let bound = listen::bind(&config.listen, config.cluster.peers.as_ref()).await?;
+    let floating_sockets = floating::bind(&config.listen, &bound)?;
+    let floating_address = floating::address(&config.listen, &bound);
     let (discovery, responder) = discovery(&config, &bound).await?;
     HttpServer::open(http, &config, &bound).await?;
     let http_address = http.as_ref().map(HttpServer::address);
@@ -156,7 +160,11 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
     }
     .lines();
     let at_localhost = listen::listen_at_localhost(&config, &bound);
-    let listeners = match bound.socket.listen() {
+    let listening = bound
+        .socket
+        .listen()
+        .and_then(|own| Ok((own, listen::listen(floating_sockets, floating::OPTION)?)));
+    let (listeners, at_floating) = match listening {
         Ok(listening) => listening,
         Err(error) => {
             replica.shutdown().await;
@@ -185,6 +193,10 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
     let front = Front::observed(front_config, replica.clone(), Metrics::new(), audit.clone());
     if let Some(addr) = peer_addr {
         front.service().set_peer_addr(addr);
+    }
+    if let Some(address) = floating_address {
+        let interface = config.listen.floating_interface.clone();
+        front.service().set_floating(address, interface);
     }
     front.service().set_directions(directions);
     front.service().set_health_check(config.health.check);
@@ -216,6 +228,10 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
         let task = Arc::clone(&front).serve(listener, stopped.clone());
         tasks.spawn("front end", task);
     }
+    for listener in at_floating.into_iter().map(listen::Listener::Tcp) {
+        let task = serve_as(Arc::clone(&front), listener, None, stopped.clone());
+        tasks.spawn("front end", task);
+    }
     for (listener, own) in at_localhost {
         // Callers at localhost administer by default. These get no more rights than they have at the host's name.
         let task = serve_as(Arc::clone(&front), listener, Some(own), stopped.clone());
@@ -235,6 +251,7 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
         http: None,
         announcement,
         replica,
+        service: Arc::downgrade(&front.service()),
         whereabouts,
         tasks,
         withdraw,
@@ -282,10 +299,18 @@ impl RunningNs {
         failure
     }
 
-    /// Stops the node. Discovery goes silent, another node takes over if this one leads, new clients are
+    /// Stops the node. The floating address moves away, discovery goes silent, another node takes over if this one
+    /// leads, new clients are
     /// refused, calls in progress are answered, and then the storage is synced and closed. Clients are served
     /// until another node leads. If the majority is gone, calls that wait for it fail at once.
     pub async fn shutdown(mut self) {
+        if let Some(service) = self
+            .service
+            .upgrade()
+            .filter(|_| !self.has_failed && !self.is_lost)
+        {
+            service.give_up_floating().await;
+        }
         // A send fails only if there are no tasks left to receive it.
         let _ = self.withdraw.send(true);
         let patience = self.drain_timeout + STOP_GRACE;

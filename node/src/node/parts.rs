@@ -31,7 +31,9 @@ pub(super) async fn start_replica(
     } = config;
     let (peers, whereabouts) = match &cluster.peers {
         Some(peers) => {
-            let (complete, whereabouts) = own_address::complete(peers, bound, nat_location).await?;
+            let floating = config.listen.floating_address;
+            let (complete, whereabouts) =
+                own_address::complete(peers, bound, nat_location, floating).await?;
             // A founder in memory would lose its names with a new start.
             let can_start_anew = matches!(storage.location, StorageLocation::Rocks(_))
                 || matches!(peers.bootstrap, Bootstrap::Join { .. });

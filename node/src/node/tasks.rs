@@ -8,6 +8,7 @@ use crate::health;
 use crate::probe::Prober;
 use crate::service::Service;
 use crate::service::audit::Audit;
+use crate::service::cluster::floating::Tracker;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,12 +71,9 @@ pub(super) fn spawn_helpers(
     audit: Audit,
     withdrawn: watch::Receiver<bool>,
 ) {
-    let (metrics, replica) = (service.metrics(), service.replica());
-    if let Some(responder) = responder {
-        let (reads, replica) = (config.clients.reads, replica.clone());
-        let can_serve = move || reads != ReadMode::Linearizable || replica.is_ready();
-        let responder = responder.count_in(metrics.clone());
-        let task = responder.serve(can_serve, withdrawn.clone());
+    let replica = service.replica();
+    if responder.is_some() || service.floating_address().is_some() {
+        let task = announce(responder, Arc::clone(service), withdrawn.clone());
         tasks.spawn("broadcast responder", task);
     }
     if let Some(backups) = config.backups.clone() {
@@ -90,4 +88,32 @@ pub(super) fn spawn_helpers(
     let service = Arc::clone(service);
     let task = health::run(config.health, config.autoclean, prober, service, withdrawn);
     tasks.spawn("health checks", task);
+}
+
+/// Follows the floating address and answers broadcasts, until `withdrawn` turns true.
+async fn announce(
+    responder: Option<Responder>,
+    service: Arc<Service>,
+    mut withdrawn: watch::Receiver<bool>,
+) {
+    let (announced, floating) = watch::channel(None);
+    let responder = responder.map(|it| it.count_in(service.metrics().clone()).prefer(floating));
+    let can_serve =
+        || service.read_mode() != ReadMode::Linearizable || service.replica().is_ready();
+    let until = withdrawn.clone();
+    let work = async {
+        // Broadcasts wait in the socket meanwhile. A program would keep the node's own address for good.
+        let tracker = Tracker::start(&service, announced).await;
+        match responder {
+            Some(responder) => tokio::select! {
+                () = responder.serve(can_serve, until) => {}
+                never = tracker.run() => match never {},
+            },
+            None => match tracker.run().await {},
+        }
+    };
+    tokio::select! {
+        _ = withdrawn.wait_for(|stop| *stop) => {}
+        () = work => {}
+    }
 }

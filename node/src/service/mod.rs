@@ -111,6 +111,7 @@ pub(crate) struct Service {
     directions: OnceLock<Directions>,
     /// The peer address that the node was started with, if any.
     peer_addr: OnceLock<String>,
+    floating: OnceLock<cluster::floating::Floating>,
     /// Found when a client first needs it.
     machine: OnceLock<Arc<Machine>>,
     metrics: Metrics,
@@ -148,6 +149,7 @@ impl Service {
             addresses: addresses::Addresses::default(),
             directions: OnceLock::new(),
             peer_addr: OnceLock::new(),
+            floating: OnceLock::new(),
             machine: OnceLock::new(),
             config,
             replica,

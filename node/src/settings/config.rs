@@ -5,6 +5,7 @@
 //! [`NodeConfig::default`] and change fields.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -165,6 +166,11 @@ groups! { sources:
         /// True if a socket at a network address gets a second one at localhost. A node of a cluster that is bound to a
         /// host name has that in any case.
         pub also_at_localhost: bool = sources.get(&LISTEN_LOCALHOST),
+        /// An address that keepalived moves between the voters of the cluster. The node listens there too, on the same port,
+        /// whether or not its machine holds the address.
+        pub floating_address: Option<IpAddr> = sources.given(&FLOATING_ADDRESS),
+        /// The interface to which keepalived adds that address. `None`: it is not checked.
+        pub floating_interface: Option<String> = sources.given(&FLOATING_INTERFACE),
         /// The file mode of a unix socket. `None`: the umask of the process decides.
         pub unixsocket_mode: Option<u32> = sources.given(&UNIXSOCKET_MODE),
         /// The address that clients outside of a NAT connect to.

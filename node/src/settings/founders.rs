@@ -16,7 +16,7 @@ use super::sources::Sources;
 use super::table::{HOST, INITIAL_CLUSTER, NODE_ID, PEER_ADDR, STORAGE};
 
 /// The longest time that the search waits for the resolver: enough for it to turn to its second DNS server.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
+pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The founders of a cluster: peer address by node id.
 pub(super) type Founders = BTreeMap<u64, String>;

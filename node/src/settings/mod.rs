@@ -2,8 +2,8 @@
 //! out.
 //!
 //! `table` has one row for each setting. `command_line` and `sources` read texts by it, `paths` resolves those that are
-//! paths, `parse` checks each text, `checks`, `cluster`, `founders` and `tls` check settings against each other, and `config`
-//! holds the result. `report` prints it.
+//! paths, `parse` checks each text, `checks`, `cluster`, `floating`, `founders` and `tls` check settings against each other,
+//! and `config` holds the result. `report` prints it.
 
 pub mod config;
 
@@ -11,6 +11,7 @@ mod checks;
 pub(crate) mod cluster;
 pub(crate) mod command_line;
 pub(crate) mod deprecated;
+pub(crate) mod floating;
 pub(crate) mod founders;
 mod links;
 pub(crate) mod machine;
@@ -174,6 +175,7 @@ fn read(
         check_tokens(&config, &mut sources);
     }
     tls::check_certificates(&config, only_check, &mut sources);
+    floating::check(&config, only_check, &mut sources);
     let mut sources = sources.finish()?;
     sources.notices.extend(config.protection().warnings());
     Ok((config, sources))

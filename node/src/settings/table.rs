@@ -4,6 +4,7 @@
 //! [`NodeConfig`](super::config::NodeConfig) name its rows. A new setting is a row here and a field there.
 //! `--help` and the reference in `docs/hearthd.md` are made from it.
 
+use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -248,6 +249,13 @@ table! {
     LISTEN_LOCALHOST: bool = Setting::new("listen-localhost", &["HEARTH_LISTEN_LOCALHOST"], truth,
         "Serve Pyro clients on localhost too, as a cluster node with a name in --host always does")
         .default("false");
+    FLOATING_ADDRESS: IpAddr = Setting::new("floating-address", &["HEARTH_FLOATING_ADDRESS"], hearth_net::floating_address,
+        "Address that keepalived moves between the voters. The node also serves Pyro clients there, and answers \
+         broadcasts from its subnet with it; use the same address and port on all voters")
+        .option(Text("IP"));
+    FLOATING_INTERFACE: String = Setting::new("floating-interface", &["HEARTH_FLOATING_INTERFACE"], hearth_net::interface_name,
+        "Interface that keepalived.conf names; the node checks that it is in the subnet of --floating-address")
+        .option(Text("NAME"));
     CLUSTER_KEY_FILE: String = Setting::new("cluster-key-file", &["HEARTH_CLUSTER_KEY_FILE"], text,
         "File with the secret that authenticates nodes and administrators. Of several keys, one per line, the first \
          is used and all are accepted")

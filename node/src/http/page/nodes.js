@@ -27,7 +27,8 @@ function stateOf(member) {
 
 function roleOf(member) {
   const vote = member.voter ? "voter" : member.promotes_itself ? "learner, becomes a voter" : "learner";
-  return !member.role || member.role === vote ? vote : `${member.role}, ${vote}`;
+  const role = !member.role || member.role === vote ? vote : `${member.role}, ${vote}`;
+  return member.floating?.held ? `${role}, holds ${member.floating.address}` : role;
 }
 
 /** Returns what an operator may want to do with a node: a label, and the command. */

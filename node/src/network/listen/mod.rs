@@ -10,6 +10,7 @@
 //! serve: until then clients are refused, and a client with several name servers tries the next one.
 
 mod dns;
+pub(crate) mod floating;
 mod tcp;
 mod unix;
 

@@ -110,7 +110,7 @@ pub(crate) async fn serve_as(
 ) {
     let seen = |peer| match (peer, source) {
         (Peer::Tcp(address), Some(ip)) => Peer::Tcp(SocketAddr::new(ip, address.port())),
-        _ => peer,
+        _ => front.service.without_floating(peer),
     };
     let mut stopping = pin!(stopped(shutdown.clone()));
     let listening = front.service.listening();

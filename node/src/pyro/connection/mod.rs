@@ -130,7 +130,12 @@ impl Connection {
         let config = &front.config;
         let mut decoder = FrameDecoder::new(config.clients.limits, config.clients.hmac_key.clone());
         decoder.accept(&[MessageType::Connect]);
-        let caller = Caller::new(peer, Via::Pyro4, false);
+        let mut caller = Caller::new(peer, Via::Pyro4, false);
+        if let Some(floating) = front.service.floating_address()
+            && socket.follow_floating(floating.ip())
+        {
+            caller.use_floating();
+        }
         Self {
             request: front.requests.share(),
             answer: front.answers.share(),

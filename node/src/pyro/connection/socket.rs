@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::io;
 use std::mem::MaybeUninit;
+use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -13,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
 use crate::credentials::tls::Tls;
+use crate::network::listen::floating::probe_often;
 use crate::service::Presence;
 
 /// Idle time after which TCP checks that the peer still exists. A peer that vanished without closing its
@@ -39,6 +41,17 @@ impl Socket {
         let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE_AFTER);
         socket2::SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
         Ok(Self::Tcp(stream))
+    }
+
+    /// Returns true if the client has connected to the `floating` address, and then probes the connection often.
+    pub(super) fn follow_floating(&self, floating: IpAddr) -> bool {
+        let is_there = |it: &&TcpStream| {
+            it.local_addr()
+                .is_ok_and(|own| own.ip().to_canonical() == floating)
+        };
+        let stream = self.tcp_stream().filter(is_there);
+        // This fails only for a connection that has ended.
+        stream.is_some_and(|it| probe_often(&SockRef::from(it)).is_ok())
     }
 
     /// Wraps a TCP stream that speaks TLS as `tls` says. The handshake happens while it is first read.

@@ -4,7 +4,8 @@
 //! family. It also adds the entry `Pyro.NameServer`, which every node answers for itself.
 
 use hearth_storage::{Entry, Filter, Name, Revision, Tags};
-use hearth_wire::{Exception, Family, NamingErrorKind, Value};
+use hearth_wire::uri::Location;
+use hearth_wire::{Exception, Family, NamingErrorKind, Uri, Value};
 
 use super::arguments::Arguments;
 use super::listing::{Form, Later};
@@ -77,8 +78,7 @@ impl NameServer<'_> {
         };
         let entry = if name == NAME_SERVER {
             if !with_tags {
-                let uri = self.front.config.ns_uri.clone();
-                return Ok(Outcome::Now(Value::Uri(Box::new(uri))));
+                return Ok(Outcome::Now(Value::Uri(Box::new(self.own_uri()))));
             }
             self.own_entry().1
         } else {
@@ -264,6 +264,15 @@ impl NameServer<'_> {
         }
     }
 
+    /// Returns the URI of the name server: at the floating address for a client that came by it, unless a NAT hides that.
+    fn own_uri(&self) -> Uri {
+        let (config, floating) = (&self.front.config, self.front.service.floating_address());
+        match floating.filter(|_| self.caller.uses_floating() && config.nat_location.is_none()) {
+            Some(it) => Uri::object(NAME_SERVER, Location::tcp(it.ip().to_string(), it.port())),
+            None => config.ns_uri.clone(),
+        }
+    }
+
     /// Returns this node's entry for itself, as clients of this family expect it.
     pub(super) fn own_entry(&self) -> (Name, Entry) {
         let class = match self.family {
@@ -271,7 +280,7 @@ impl NameServer<'_> {
             Family::Pyro5 => "class:Pyro5.nameserver.NameServer",
         };
         let entry = Entry {
-            uri: self.front.config.ns_uri.to_string(),
+            uri: self.own_uri().to_string(),
             tags: Tags::from_iter(self.front.config.has_metadata.then(|| class.to_owned())),
             revision: Revision::default(),
             created: Revision::default(),

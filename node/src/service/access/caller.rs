@@ -31,6 +31,8 @@ pub(crate) struct Caller {
     wrong_proof_count: u8,
     /// True if the URIs that it registers are those of other machines' daemons.
     keeps_addresses: bool,
+    /// True if it has connected to the floating address.
+    uses_floating: bool,
     presence: Presence,
 }
 
@@ -150,6 +152,7 @@ impl Caller {
             nonce: None,
             wrong_proof_count: 0,
             keeps_addresses: false,
+            uses_floating: false,
             presence: Presence::default(),
         }
     }
@@ -171,6 +174,15 @@ impl Caller {
 
     pub(in crate::service) const fn keeps_addresses(&self) -> bool {
         self.keeps_addresses
+    }
+
+    /// Records that the client has connected to the floating address.
+    pub(crate) const fn use_floating(&mut self) {
+        self.uses_floating = true;
+    }
+
+    pub(crate) const fn uses_floating(&self) -> bool {
+        self.uses_floating
     }
 
     pub(in crate::service) const fn via(&self) -> Via {

@@ -39,7 +39,7 @@ pub(in crate::service) struct Machine {
     cards: Vec<String>,
     /// [`NONE`] for a node alone.
     peer_addr: String,
-    /// The IP addresses of all its interfaces.
+    /// The IP addresses of all its interfaces, without the floating address.
     pub(in crate::service) addresses: Vec<IpAddr>,
 }
 
@@ -65,7 +65,8 @@ impl Service {
     }
 
     pub(in crate::service) fn machine(&self) -> &Arc<Machine> {
-        let find = || Machine::of(&self.replica, self.peer_addr.get()).into();
+        let floating = self.floating_address().map(|it| it.ip());
+        let find = || Machine::of(&self.replica, self.peer_addr.get(), floating).into();
         self.machine.get_or_init(find)
     }
 
@@ -121,7 +122,7 @@ impl Owner {
 }
 
 impl Machine {
-    fn of(replica: &Replica, given: Option<&String>) -> Self {
+    fn of(replica: &Replica, given: Option<&String>, floating: Option<IpAddr>) -> Self {
         let node_id = replica.node_id();
         let mut members = replica.members().unwrap_or_default().into_iter();
         let listed = members.find(|member| member.id == node_id);
@@ -129,7 +130,8 @@ impl Machine {
         let peer_addr = peer_addr.filter(|addr| !addr.is_empty());
         let peer_addr = peer_addr.unwrap_or_else(|| NONE.to_owned());
 
-        let interfaces: Vec<_> = getifaddrs().into_iter().flatten().collect();
+        let mut interfaces: Vec<_> = getifaddrs().into_iter().flatten().collect();
+        interfaces.retain(|it| floating.is_none() || it.address.ip_addr() != floating);
         let ip = host_of(&peer_addr).parse::<IpAddr>().ok();
         let mut in_use = interfaces.iter();
         let in_use = in_use.find(|it| ip.is_some() && it.address.ip_addr() == ip);

@@ -77,6 +77,18 @@ struct Member {
     reachable: bool,
     error: Option<String>,
     enforces: Option<Enforced>,
+    floating: Option<FloatingAddress>,
+}
+
+/// The floating address of a voter
+#[derive(Debug, Serialize, ToSchema)]
+struct FloatingAddress {
+    /// The IP address
+    address: String,
+    /// True if the voter's machine has the address now
+    held: bool,
+    /// True if keepalived checks the voter, so that the address can move to it
+    checked: bool,
 }
 
 /// A node, as the membership has it.
@@ -152,13 +164,15 @@ impl Reader<'_> {
     }
 
     async fn ask_all(self) -> Result<Survey, ServiceError> {
-        let (status, enforcers) = tokio::join!(
+        let (status, enforcers, floating) = tokio::join!(
             self.service.replica.cluster_status(STATUS_TIMEOUT),
-            self.service.enforcers(STATUS_TIMEOUT)
+            self.service.enforcers(STATUS_TIMEOUT),
+            self.service.floating_reports(STATUS_TIMEOUT)
         );
         Ok(Survey {
             status: status?,
             enforcers,
+            floating,
         })
     }
 }
@@ -172,8 +186,18 @@ impl Status {
             if let Some(enforced) = enforces.as_mut().filter(|_| !shows_keys) {
                 enforced.keys.clear();
             }
+            let told = survey
+                .floating
+                .iter()
+                .find(|(it, _)| it.id == status.member.id);
+            let floating = told.map(|(_, it)| FloatingAddress {
+                address: it.address.ip().to_string(),
+                held: it.is_held,
+                checked: it.is_checked,
+            });
             Member {
                 enforces,
+                floating,
                 ..status.into()
             }
         };
@@ -221,6 +245,7 @@ impl From<MemberStatus> for Member {
             reachable: report.is_some(),
             error: status.unreachable,
             enforces: None,
+            floating: None,
         }
     }
 }
@@ -246,6 +271,7 @@ mod tests {
             .map(|it| (it.member.clone(), same.clone()));
         Survey {
             enforcers: enforcers.collect(),
+            floating: Vec::new(),
             status: status.clone(),
         }
     }

@@ -5,6 +5,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::service::cluster::enforced::{Enforced, Enforcers, differences, label, labels};
+use crate::service::cluster::floating::{Reports, why_no_candidate};
 use crate::service::names::reads::ReadPolicy;
 
 /// The problems that this node knows of
@@ -27,6 +28,7 @@ pub(crate) struct Health {
 pub(in crate::service) struct Survey {
     pub(in crate::service) status: ClusterStatus,
     pub(in crate::service) enforcers: Enforcers,
+    pub(in crate::service) floating: Reports,
 }
 
 impl Survey {
@@ -82,6 +84,9 @@ impl Survey {
                 Some(report) if report.ready && self.enforced_by(id).is_none() => notes.push(format!(
                     "{node} does not report its access rules, TLS and keys: it is starting, or runs a version before 0.4.0"
                 )),
+                Some(report) if report.ready && member.voter => {
+ notes.extend(why_no_candidate(member, &self.floating));
+}
                 Some(_) => {}
             }
         }
