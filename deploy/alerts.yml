@@ -52,6 +52,20 @@ groups:
         annotations:
           summary: "{{ $labels.host }} differs from the other members in {{ $labels.setting }}"
 
+      - alert: HearthFloatingAddressHolders
+        expr: sum by (address) (hearth_floating_address_held) != 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The floating address {{ $labels.address }} has {{ $value }} holders"
+
+      - alert: HearthFloatingAddressImpaired
+        expr: hearth_alarms{source="floating"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot take the floating address, or sees no single holder"
+
       - alert: HearthNodeIsACopy
         expr: hearth_alarms{source="members"} > 0
         labels: {severity: critical}

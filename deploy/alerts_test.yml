@@ -88,3 +88,21 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, host: gamma, setting: access}
             exp_annotations: {summary: "gamma differs from the other members in access"}
+
+  - name: a floating address may move, but needs one holder
+    interval: 1m
+    input_series:
+      - {series: 'hearth_floating_address_held{instance="alpha:9093", address="10.0.0.9"}', values: "1x4 0x9 1x5"}
+      - {series: 'hearth_floating_address_held{instance="beta:9093", address="10.0.0.9"}', values: "0x5 1x3 0x4 1x5"}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: HearthFloatingAddressHolders, exp_alerts: []}
+      - eval_time: 13m
+        alertname: HearthFloatingAddressHolders
+        exp_alerts:
+          - exp_labels: {severity: critical, address: 10.0.0.9}
+            exp_annotations: {summary: "The floating address 10.0.0.9 has 0 holders"}
+      - eval_time: 19m
+        alertname: HearthFloatingAddressHolders
+        exp_alerts:
+          - exp_labels: {severity: critical, address: 10.0.0.9}
+            exp_annotations: {summary: "The floating address 10.0.0.9 has 2 holders"}
