@@ -8,6 +8,7 @@ mod draft;
 mod exit_code;
 mod failover;
 mod failure;
+mod floating;
 mod formats;
 mod interrupt;
 pub(crate) mod legacy;

@@ -203,3 +203,194 @@ fn it_warns_of_rules_and_keys_that_lock_someone_out() {
         ["another key\n".into(), key]
     );
 }
+
+/// Returns the hosts that a node's certificate covers.
+fn covered(out: &Out, host: &str) -> Vec<String> {
+    let file = out.path(&format!("{host}/node.pem"));
+    let mut all = hearth_cli::tls::Certificate::read(&file).unwrap();
+    all.remove(0).host_names
+}
+
+#[test]
+fn a_floating_address_comes_and_goes_and_reaches_only_voters() {
+    let out = Out::lab();
+    out.json(&["--add", "pc", "--learner"]);
+    out.applied();
+    let (plan, key) = (out.read(PLAN), out.read("a/node-key.pem"));
+    out.edit(
+        PLAN,
+        "client-tls",
+        "floating-address = '192.0.2.9'\nclient-tls",
+    );
+    out.edit(PLAN, "host = \"b\"", "host = \"b\"\ninterface = 'enp3s0'");
+    assert_eq!(out.applied(), "restart restart restart nothing");
+    out.json(&["--add", "d", "--floating-interface", "bond0"]);
+    assert_eq!(out.applied(), "nothing nothing nothing next-start nothing");
+    for (rank, (host, interface)) in [
+        ("a", "eth0"),
+        ("b", "enp3s0"),
+        ("c", "eth0"),
+        ("d", "bond0"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let (file, conf) = (
+            out.toml(&format!("{host}/hearthd.toml")),
+            out.read(&format!("{host}/keepalived.conf")),
+        );
+        assert_eq!(
+            json!([file["floating-address"], file["floating-interface"]]),
+            json!(["192.0.2.9", interface])
+        );
+        for line in [
+            format!("interface {interface}\n"),
+            format!("/dev/tcp/{host}/9093 "),
+            format!("down_timer_adverts {}\n", 6 + rank),
+        ] {
+            assert!(conf.contains(&line), "{line}\n{conf}");
+        }
+        let hosts = covered(&out, host);
+        assert!(
+            hosts[0] == host && hosts.contains(&"192.0.2.9".to_owned()),
+            "{hosts:?}"
+        );
+    }
+    assert_eq!(out.read("a/node-key.pem"), key);
+    assert!(!out.path("pc/keepalived.conf").exists());
+
+    fs::write(out.path(PLAN), plan).unwrap();
+    let steps = out.update(&[]).done();
+    assert!(
+        steps.contains("disable --now keepalived  # on a\n"),
+        "{steps}"
+    );
+    assert!(!out.read("a/hearthd.toml").contains("floating"));
+}
+
+#[test]
+fn edits_of_keepalived_conf_stay_until_its_settings_change() {
+    let out = Out::new();
+    out.json(&["a", "b", "c", "--floating-address", "192.0.2.9"]);
+    insta::assert_snapshot!("keepalived", out.read("b/keepalived.conf"));
+    out.edit("a/keepalived.conf", "advert_int 0.05", "advert_int 0.2");
+    let edited = out.read("a/keepalived.conf");
+    assert_eq!(out.applied(), "nothing nothing nothing");
+    assert_eq!(out.read("a/keepalived.conf"), edited);
+
+    out.edit(PLAN, "192.0.2.9", "192.0.2.10");
+    let steps = out.update(&[]).done();
+    assert!(
+        steps.contains("a/keepalived.conf was edited")
+            && steps.contains("use the floating address 192.0.2.9 fail"),
+        "{steps}"
+    );
+    assert_eq!(out.read("a/keepalived.conf.old"), edited);
+    assert!(
+        out.read("a/keepalived.conf").contains("192.0.2.10/32")
+            && !out.path("b/keepalived.conf.old").exists()
+    );
+}
+
+#[test]
+fn a_certificate_of_another_ca_is_not_replaced() {
+    let out = Out::lab();
+    let foreign = include_str!("../../../libs/tls/tests/data/self_signed.pem");
+    fs::write(out.path("a/node.pem"), foreign).unwrap();
+    out.edit(
+        PLAN,
+        "client-tls",
+        "floating-address = '192.0.2.9'\nclient-tls",
+    );
+    let steps = out.update(&[]).done();
+    assert!(
+        steps.contains("a/node.pem cannot be made to cover 192.0.2.9"),
+        "{steps}"
+    );
+    assert_eq!(out.read("a/node.pem"), foreign);
+}
+
+#[test]
+fn a_plan_whose_address_cannot_float_changes_nothing() {
+    for (old, new, expected) in [
+        (
+            "192.0.2.9",
+            "192.0.2.9/24",
+            "without a port or a prefix length",
+        ),
+        (
+            "192.0.2.9",
+            "192.0.2.1",
+            "is the address of the node 192.0.2.1",
+        ),
+        ("\"eth0\"", "\"eth0 }\"", "invalid interface"),
+        ("port = 9090", "port = 9190", "their ports differ"),
+        (
+            "port = 9090",
+            "port = 9090\nlocal = true",
+            "a voter needs a disk",
+        ),
+        (
+            "[[founder]]",
+            "[settings]\nfloating-address = '192.0.2.7'\n[[founder]]",
+            "belongs at the top",
+        ),
+    ] {
+        let out = Out::new();
+        out.json(&["192.0.2.1", "b", "c", "--floating-address", "192.0.2.9"]);
+        out.edit(PLAN, old, new);
+        let (before, finished) = (out.all(), out.update(&[]));
+        assert!(
+            finished.code == Some(1) && finished.stderr.contains(expected),
+            "{finished:?}"
+        );
+        assert!(out.all() == before);
+    }
+}
+
+#[test]
+fn a_local_learner_stays_one() {
+    let out = Out::lab();
+    let told = out.json(&["--add", "pc", "--learner", "--local"]);
+    assert_eq!(told["nodes"][0]["address"], "localhost:9090");
+    out.append(PLAN, "[[learner]]\nhost = '192.0.2.7'\nlocal = true\n");
+    out.applied();
+    assert_eq!(out.read(PLAN).matches("local = true").count(), 2);
+    for host in ["pc", "192.0.2.7"] {
+        let file = out.toml(&format!("{host}/hearthd.toml"));
+        assert_eq!(
+            json!([file["host"], file["learner"]]),
+            json!(["localhost", true])
+        );
+        assert!(file.get("storage").or(file.get("snapshot-dir")).is_none());
+    }
+    out.edit(PLAN, "local = true", "local = false");
+    assert!(out.update(&[]).stderr.contains("cannot change between"));
+}
+
+#[test]
+fn options_about_the_floating_address_must_fit_the_cluster() {
+    let (new, old) = (Out::new(), Out::lab());
+    for (out, words, reason) in [
+        (&new, "a --floating-address ns", "expected an IP address"),
+        (&new, "a --floating-interface eth1", "has no effect without"),
+        (
+            &new,
+            "localhost --floating-address 192.0.2.9",
+            "a loopback address",
+        ),
+        (
+            &new,
+            "a a:9190 --floating-address 192.0.2.9",
+            "their ports differ",
+        ),
+        (
+            &old,
+            "--add d --floating-address 192.0.2.9",
+            "this cluster has none",
+        ),
+        (&old, "--add d --local", "--learner"),
+    ] {
+        out.assert_refused(&Vec::from_iter(words.split(' ')), 2, reason);
+    }
+}

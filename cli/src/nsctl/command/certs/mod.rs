@@ -4,6 +4,7 @@ mod authority;
 mod files;
 mod show;
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -142,6 +143,31 @@ fn renew(file: &Path, dir: &Path, now: SystemTime) -> Result<Outcome, Failure> {
     pair.replace_certificate(&made)?;
     let lines = vec!["A running hearthd uses it within 30 seconds.".to_owned()];
     Ok(told(&made, &pair, lines))
+}
+
+/// Makes the certificate in `file` again, with `address` among its hosts. `None` if it is there already.
+///
+/// # Errors
+/// [`Failure::Explained`] unless the CA in `dir` has signed the certificate, and can sign another for its key.
+pub(super) fn widened(file: &Path, dir: &Path, address: IpAddr) -> Result<Option<Made>, Failure> {
+    let (ca, now) = (Pair::of_authority(dir), SystemTime::now());
+    let old = show::read(file)?.into_iter().next();
+    let (mut hosts, issuer) = old.map(|it| (it.host_names, it.issuer)).unwrap_or_default();
+    if hosts.iter().any(|it| it.parse() == Ok(address)) {
+        return Ok(None);
+    }
+    if show::read(&ca.certificate)?
+        .first()
+        .is_none_or(|it| it.subject != issuer)
+    {
+        let reason = format!("it was signed by {issuer}");
+        return Err(authority::refused(reason, "ask that CA for a new one"));
+    }
+    hosts.push(address.to_string());
+    let (authority, (_, pair)) = (Authority::read(&ca, now)?, show::subject(file)?);
+    authority
+        .issue_again(&Subject::Node(hosts), &pair.key, now)
+        .map(Some)
 }
 
 fn told(made: &Made, pair: &Pair, more: Vec<String>) -> Outcome {

@@ -91,7 +91,7 @@ pub(super) fn subject(file: &Path) -> Result<(Subject, Pair), Failure> {
     Ok((subject, Pair { certificate, key }))
 }
 
-fn read(file: &Path) -> Result<Vec<Certificate>, Failure> {
+pub(super) fn read(file: &Path) -> Result<Vec<Certificate>, Failure> {
     Certificate::read(file).map_err(|error| {
         refused(
             error.to_string(),

@@ -1,10 +1,13 @@
 //! The `cluster status` command.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use hearth_cli::{Cluster, ClusterStatus, MemberStatus};
 
 use super::cells::{label, leader_text, or_absent, yes_or_no};
 use crate::nsctl::failure::Failure;
+use crate::nsctl::floating;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::{Effect, Session};
 
@@ -79,7 +82,7 @@ fn row(member: &MemberStatus) -> Vec<String> {
     ]
 }
 
-/// Information that does not fit the columns: errors, alarms, pending promotions and differing
+/// Information that does not fit the columns: the holder of the floating address, errors, alarms, pending promotions and differing
 /// states.
 fn notes(status: &ClusterStatus) -> Vec<String> {
     let mut notes = Vec::new();
@@ -91,6 +94,22 @@ fn notes(status: &ClusterStatus) -> Vec<String> {
     if there <= all / 2 && status.leader.is_none() {
         notes.push(format!("no majority: {there} of {all} voters answer"));
     }
+    let mut holders = BTreeMap::<_, Vec<_>>::new();
+    for (member, floating) in floating::members(status) {
+        let holder = floating.held.then(|| label(member));
+        holders.entry(floating.address).or_default().extend(holder);
+    }
+    notes.extend(
+        holders
+            .iter()
+            .map(|(address, holders)| match holders.is_empty() {
+                true => format!("the floating address {address} has no holder"),
+                false => format!(
+                    "the floating address {address} is held by {}",
+                    holders.join(" and ")
+                ),
+            }),
+    );
     for member in &status.members {
         if !member.reachable {
             let reason = member.error.as_deref().unwrap_or("no reason given");

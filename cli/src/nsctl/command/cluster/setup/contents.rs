@@ -7,7 +7,8 @@ use hearth_text::{Secrets, TextFile};
 use toml::Value;
 
 use super::directory::{Directory, PUBLIC, SECRET};
-use super::document::FILE_LEN_MAX;
+use super::document::{Document, FILE_LEN_MAX};
+use super::keepalived::{self, KEEPALIVED};
 use super::node::{ADMIN, Node, failed};
 use super::plan::{PLAN, Plan, SETTINGS};
 use crate::nsctl::command::certs::Made;
@@ -102,13 +103,26 @@ impl Shared {
     }
 }
 
-pub(super) fn of_node(node: &Node, settings: String, shared: &Shared, made: &Made) -> Directory {
+/// Returns the directory of a new node. `rank` is its position among the voters.
+pub(super) fn of_node(
+    plan: &Plan,
+    node: &Node,
+    rank: usize,
+    settings: &Document,
+    shared: &Shared,
+    made: &Made,
+) -> Result<Directory, Failure> {
     let own = [
-        (SETTINGS, PUBLIC, settings),
+        (SETTINGS, PUBLIC, settings.text()),
         (CERTIFICATE, PUBLIC, made.certificate.clone()),
         (PRIVATE_KEY, SECRET, made.key.clone().unwrap_or_default()),
     ];
-    shared.directory(&node.name, own)
+    let mut directory = shared.directory(&node.name, own);
+    let file = keepalived::text(plan, node, settings, rank)?;
+    directory
+        .files
+        .extend(file.map(|text| (KEEPALIVED, PUBLIC, text.into())));
+    Ok(directory)
 }
 
 pub(super) fn of_admin(plan: &Plan, founders: &[Node], shared: &Shared, ca: &Made) -> Directory {

@@ -81,6 +81,18 @@ impl Hosts {
                 node.peer_port = listed.peer_port.map_or(node.peer_port, NonZeroU16::get);
                 node.http_port = listed.http_port.map_or(node.http_port, NonZeroU16::get);
                 node.is_learner = is_learner;
+                node.interface.clone_from(&listed.interface);
+                let is_local = listed.local.unwrap_or(node.serves_itself_only) && is_learner;
+                if settings.is_some() && is_local != node.serves_itself_only {
+                    return Err(failed(
+                        format!(
+                            "{PLAN}: {} cannot change between a node with a disk and a local learner",
+                            node.name
+                        ),
+                        "stop the node, remove it with `nsctl cluster remove`, and move its directory away to get a new one",
+                    ));
+                }
+                node.serves_itself_only = is_local;
                 let reads = listed.reads.or(plan.reads);
                 hosts.members.push(Member {
                     node,
@@ -91,7 +103,8 @@ impl Hosts {
                 });
             }
         }
-        for (node, settings) in found {
+        for (mut node, settings) in found {
+            node.interface.take_if(|it| it == plan.interface());
             if settings.get("join").is_some() && settings.marked(LISTED).is_empty() {
                 hosts.members.push(Member {
                     node,
@@ -119,6 +132,11 @@ impl Hosts {
 
     pub(super) fn voters(&self) -> impl Iterator<Item = &Node> {
         self.nodes().filter(|it| !it.is_learner)
+    }
+
+    /// Returns the position of `node` among the voters; for a new one, the next.
+    pub(super) fn rank(&self, node: &Node) -> usize {
+        self.voters().take_while(|it| !it.is_at(node)).count()
     }
 
     /// Returns the peer addresses through which `node` can join.
@@ -207,12 +225,18 @@ fn node_of(name: &str, settings: &Document) -> Option<Node> {
     let is_named = [&host, &format!("{host}-{port}")]
         .iter()
         .any(|it| it.eq_ignore_ascii_case(name));
+    let is_learner = settings.get("learner") == Some(&Value::Boolean(true));
+    let interface = settings.string("floating-interface");
     is_named.then(|| Node {
         name: name.to_owned(),
         host,
         port,
         peer_port,
         http_port: port_of(settings, "http").unwrap_or_default(),
-        is_learner: settings.get("learner") == Some(&Value::Boolean(true)),
+        is_learner,
+        serves_itself_only: is_learner
+            && settings.string("host") == Some("localhost")
+            && settings.get("storage").is_none(),
+        interface: interface.and_then(|it| hearth_net::interface_name(it).ok()),
     })
 }

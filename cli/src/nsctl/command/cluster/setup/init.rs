@@ -1,5 +1,6 @@
 //! The `cluster init` command: writes the files with which the nodes of a cluster start. It contacts no server.
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -10,7 +11,7 @@ use super::hosts::Hosts;
 use super::node::{ADMIN, Host, Node, invalid};
 use super::plan::{ClientTls, HealthCheck, PLAN, Plan, Reads};
 use super::steps::Steps;
-use super::{directory, settings};
+use super::{directory, keepalived, settings};
 use crate::nsctl::command::certs::{Authority, Pair};
 use crate::nsctl::exit_code::EXIT_CONFLICT;
 use crate::nsctl::failure::Failure;
@@ -22,8 +23,12 @@ Examples:
   nsctl cluster init alpha beta gamma --out lab
   nsctl cluster init alpha beta gamma --out lab --data-dir /var/lib/hearth
                                                for the Debian package
+  nsctl cluster init alpha beta gamma --out lab --floating-address 10.1.0.100
+                                               unchanged programs outlive any node
   nsctl cluster init localhost:9090 localhost:9190 localhost:9290 --out lab
   nsctl cluster init --add delta --out lab     one more node, which joins
+  nsctl cluster init --add pc --learner --local --out lab
+                                               a node for the programs of one machine
 
 Contacts no server and overwrites no file. Writes DIR/HOST for each node, with its settings, the cluster key and a \
 certificate, and DIR/admin with the CA and a configuration file for nsctl. Then prints the remaining steps.
@@ -34,7 +39,7 @@ other node on that host has. If a host has several nodes, their directories are 
 JSON: {\"nodes\": [{\"host\": \"alpha\", \"directory\": \"lab/alpha\", \"config\": \"lab/alpha/hearthd.toml\", \
 \"address\": \"alpha:9090\", \"peer_addr\": \"alpha:9092\", \"page\": \"http://alpha:9093/\", \"learner\": false}, ..], \
 \"admin_config\": \"lab/admin/nsctl.toml\", \"client_tls\": false, \"valid_until\": \"2029-03-25\", \
-\"tolerated_failures\": 1}; with --add, tolerated_failures is null.";
+\"floating_address\": null, \"tolerated_failures\": 1}; with --add, tolerated_failures is null.";
 
 /// Write the settings, keys and certificates for a new cluster, or for one more node
 #[derive(Debug, Args)]
@@ -71,6 +76,17 @@ pub(crate) struct Init {
     #[arg(long, value_name = "PATH", value_parser = data_dir)]
     data_dir: Option<String>,
 
+    /// An unused address of the voters' subnet, which keepalived moves to a node that serves
+    ///
+    /// Pyro programs that use this address, or find it by broadcast, outlive any one node. Each voter's directory gets a
+    /// keepalived.conf
+    #[arg(long, value_name = "IP", value_parser = hearth_net::floating_address)]
+    floating_address: Option<IpAddr>,
+
+    /// The voters' interface in that subnet; with --add, that of the new voter [default: eth0]
+    #[arg(long, value_name = "NAME", value_parser = hearth_net::interface_name, conflicts_with = "learner")]
+    floating_interface: Option<String>,
+
     /// Write the directory of one more node, which joins the cluster in DIR
     #[arg(long, value_name = "HOST[:PORT]", conflicts_with = "hosts")]
     add: Option<Host>,
@@ -78,6 +94,10 @@ pub(crate) struct Init {
     /// With --add: the node does not vote
     #[arg(long, requires = "add", conflicts_with = "hosts")]
     learner: bool,
+
+    /// With --learner: the node needs no disk, and serves only the programs of its own machine
+    #[arg(long, requires = "learner", conflicts_with_all = ["hosts", "data_dir"])]
+    local: bool,
 }
 
 impl Init {
@@ -93,11 +113,14 @@ impl Init {
         let plan = Plan {
             client_tls: self.client_tls.then_some(ClientTls::Required),
             data_dir: self.data_dir.clone(),
+            floating_address: self.floating_address,
+            floating_interface: self.floating_interface.clone(),
             health_check: self.health_check.or(Some(HealthCheck::Off)),
             reads: self.reads,
             ..Plan::default()
         };
         let nodes = &Node::founders(&self.hosts)?;
+        self.check_floating(&plan, &Vec::from_iter(nodes))?;
         for name in nodes.iter().map(|node| node.name.as_str()).chain([ADMIN]) {
             let hint = "no file is overwritten: use another --out for a new cluster, or --add HOST for one more node";
             check_free(&self.out.join(name), hint)?;
@@ -106,16 +129,17 @@ impl Init {
         let (authority, shared) = (Authority::of(&ca)?, Shared::new(&ca));
         let mut directories = vec![contents::of_admin(&plan, nodes, &shared, &ca)];
         let mut valid_until = now;
-        for node in nodes {
-            let made = authority.issue(&node.subject()?, now)?;
+        for (rank, node) in nodes.iter().enumerate() {
+            let made = authority.issue(&node.subject(plan.floating_address)?, now)?;
             let settings = settings::new(
                 &plan,
                 node,
                 "initial-cluster",
                 nodes.iter().map(Node::peer_addr).collect(),
-            )?
-            .text();
-            directories.push(contents::of_node(node, settings, &shared, &made));
+            )?;
+            directories.push(contents::of_node(
+                &plan, node, rank, &settings, &shared, &made,
+            )?);
             valid_until = made.not_after;
         }
         directory::write_all(&self.out, &directories)?;
@@ -133,6 +157,15 @@ impl Init {
             Some(format!(
                 "--health-check: this cluster has {}",
                 check.as_str()
+            ))
+        } else if self
+            .floating_address
+            .is_some_and(|it| Some(it) != plan.floating_address)
+        {
+            let known = plan.floating_address.map(|it| it.to_string());
+            Some(format!(
+                "--floating-address: this cluster has {}",
+                known.as_deref().unwrap_or("none")
             ))
         } else {
             self.reads
@@ -155,7 +188,15 @@ impl Init {
         }
         settings::check_tls(&plan, &hosts)?;
         let others: Vec<Node> = hosts.nodes().chain(&hosts.removed).cloned().collect();
-        let node = Node::added(host, self.learner, &others)?;
+        let mut node = Node::added(host, self.learner, &others)?;
+        node.serves_itself_only = self.local;
+        // A host that is listed already keeps the interface of its entry.
+        let listed = hosts.nodes().find(|it| it.is_at(&node));
+        node.interface = self
+            .floating_interface
+            .clone()
+            .or(listed.and_then(|it| it.interface.clone()));
+        self.check_floating(&plan, &Vec::from_iter(hosts.nodes().chain([&node])))?;
         let hint = "no file is overwritten: to replace that node, move its directory away and run this again";
         check_free(&self.out.join(&node.name), hint)?;
         let is_replacement = others.iter().any(|other| other.is_at(&node));
@@ -171,9 +212,10 @@ impl Init {
         }
         let shared = Shared::read(&admin)?;
         let authority = Authority::read(&Pair::of_authority(&admin), now)?;
-        let made = authority.issue(&node.subject()?, now)?;
-        let settings = settings::new(&plan, &node, "join", seeds)?.text();
-        let directory = contents::of_node(&node, settings, &shared, &made);
+        let made = authority.issue(&node.subject(plan.floating_address)?, now)?;
+        let settings = settings::new(&plan, &node, "join", seeds)?;
+        let directory =
+            contents::of_node(&plan, &node, hosts.rank(&node), &settings, &shared, &made)?;
         directory::write_all(&self.out, &[directory])?;
         let steps = Steps::new(
             &self.out,
@@ -182,6 +224,17 @@ impl Init {
             made.not_after,
         );
         Ok(steps.of_added_node(&node, is_replacement))
+    }
+
+    fn check_floating(&self, plan: &Plan, nodes: &[&Node]) -> Result<(), Failure> {
+        if self.floating_interface.is_some() && plan.floating_address.is_none() {
+            let hint = "leave it out, or give the cluster a floating address";
+            return Err(invalid(
+                "--floating-interface has no effect without a floating address",
+                hint,
+            ));
+        }
+        keepalived::check(plan, nodes).map_err(|(reason, hint)| invalid(reason, hint))
     }
 }
 

@@ -5,6 +5,7 @@ mod directory;
 mod document;
 mod hosts;
 mod init;
+mod keepalived;
 mod node;
 mod plan;
 mod rollout;

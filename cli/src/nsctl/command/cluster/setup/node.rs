@@ -73,6 +73,10 @@ pub(super) struct Node {
     pub(super) peer_port: u16,
     pub(super) http_port: u16,
     pub(super) is_learner: bool,
+    /// True for a learner without a disk that listens for clients at localhost.
+    pub(super) serves_itself_only: bool,
+    /// The interface of the floating address, if it is not the plan's.
+    pub(super) interface: Option<String>,
 }
 
 impl Node {
@@ -131,6 +135,8 @@ impl Node {
             peer_port: 0,
             http_port: 0,
             is_learner: false,
+            serves_itself_only: false,
+            interface: None,
         }
     }
 
@@ -212,9 +218,17 @@ impl Node {
         self.host.parse().ok()
     }
 
+    /// Returns the host at which it serves clients.
+    pub(super) fn client_host(&self) -> &str {
+        match self.serves_itself_only {
+            true => "localhost",
+            false => &self.host,
+        }
+    }
+
     /// Returns the address for clients.
     pub(super) fn address(&self) -> String {
-        Address::tcp(&self.host, self.port).to_string()
+        Address::tcp(self.client_host(), self.port).to_string()
     }
 
     pub(super) fn peer_addr(&self) -> String {
@@ -234,12 +248,26 @@ impl Node {
             0 => String::new(),
             _ => format!("http-port = {http_port}\n"),
         };
-        format!("\n[[{role}]]\nhost = {host}\nport = {port}\npeer-port = {peer_port}\n{http}")
+        let local = if self.serves_itself_only {
+            "local = true\n"
+        } else {
+            ""
+        };
+        let interface = self.interface.as_deref().map(toml::Value::from);
+        let interface = interface.map_or_else(String::new, |it| format!("interface = {it}\n"));
+        format!(
+            "\n[[{role}]]\nhost = {host}\nport = {port}\npeer-port = {peer_port}\n{http}{local}{interface}"
+        )
     }
 
-    /// Returns the owner of the node's certificate.
-    pub(super) fn subject(&self) -> Result<Subject, Failure> {
-        Subject::node(std::slice::from_ref(&self.host))
+    /// Returns the owner of the node's certificate. That of a voter covers the cluster's `floating` address.
+    pub(super) fn subject(&self, floating: Option<IpAddr>) -> Result<Subject, Failure> {
+        let floating = floating
+            .filter(|_| !self.is_learner)
+            .map(|it| it.to_string());
+        Subject::node(&Vec::from_iter(
+            [self.host.clone()].into_iter().chain(floating),
+        ))
     }
 }
 

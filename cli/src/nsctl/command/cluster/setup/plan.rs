@@ -1,10 +1,12 @@
 //! `cluster.toml`: the hosts of a cluster, and the choices that hold for all of them.
 
+use std::net::IpAddr;
 use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
-use serde::Deserialize;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer};
 use toml::{Table, Value};
 
 use super::node::{Node, failed};
@@ -21,8 +23,11 @@ pub(super) const SETTINGS: &str = "hearthd.toml";
 pub(super) const PACKAGE_DATA_DIR: &str = "/var/lib/hearth";
 
 /// The settings that `[settings]` cannot have, because they differ between hosts or follow from another key.
-const RESERVED: &str = "access cluster-key-file health-check host http initial-cluster join learner node-id \
-                        paths-relative-to peer-addr port reads storage tls";
+const RESERVED: &str = "access cluster-key-file floating-address floating-interface health-check host http \
+                        initial-cluster join learner node-id paths-relative-to peer-addr port reads storage tls";
+
+/// The interface of the floating address, unless the plan names another.
+const INTERFACE: &str = "eth0";
 
 /// The choices for a whole cluster. A choice that the file lacks leaves the hosts as they are.
 #[derive(Debug, Default, Deserialize)]
@@ -31,6 +36,10 @@ pub(super) struct Plan {
     pub(super) client_tls: Option<ClientTls>,
     /// `None` stands for each node's own directory.
     pub(super) data_dir: Option<String>,
+    #[serde(deserialize_with = "address")]
+    pub(super) floating_address: Option<IpAddr>,
+    #[serde(deserialize_with = "interface")]
+    pub(super) floating_interface: Option<String>,
     pub(super) health_check: Option<HealthCheck>,
     pub(super) reads: Option<Reads>,
     /// Further lines for each `hearthd.toml`.
@@ -50,6 +59,21 @@ pub(super) struct Listed {
     pub(super) http_port: Option<NonZeroU16>,
     /// Overrides [`Plan::reads`].
     pub(super) reads: Option<Reads>,
+    /// Overrides [`Plan::floating_interface`].
+    #[serde(default, deserialize_with = "interface")]
+    pub(super) interface: Option<String>,
+    /// True for a learner without a disk that serves only its own machine.
+    pub(super) local: Option<bool>,
+}
+
+fn address<'de, D: Deserializer<'de>>(from: D) -> Result<Option<IpAddr>, D::Error> {
+    let address = hearth_net::floating_address(&String::deserialize(from)?);
+    address.map(Some).map_err(Error::custom)
+}
+
+fn interface<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
+    let name = hearth_net::interface_name(&String::deserialize(from)?);
+    name.map(Some).map_err(Error::custom)
 }
 
 /// The values of `client-tls`.
@@ -148,6 +172,17 @@ impl Plan {
                 )));
             }
         }
+        if let Some(voter) = plan
+            .founder
+            .iter()
+            .chain(&plan.voter)
+            .find(|it| it.local == Some(true))
+        {
+            return Err(invalid(format!(
+                "{} cannot have local = true: a voter needs a disk, and serves other machines",
+                voter.host
+            )));
+        }
         Ok(plan)
     }
 
@@ -163,8 +198,25 @@ impl Plan {
         if let Some(dir) = &self.data_dir {
             text += &format!("data-dir = {}\n", Value::from(dir.as_str()));
         }
+        if let Some(address) = self.floating_address {
+            let interface = self.interface();
+            text += &format!(
+                "floating-address = \"{address}\"\nfloating-interface = \"{interface}\"\n"
+            );
+        }
         text.extend(founders.iter().map(|node| node.entry("founder")));
         text
+    }
+
+    /// Returns the interface of the hosts that name none.
+    pub(super) fn interface(&self) -> &str {
+        self.floating_interface.as_deref().unwrap_or(INTERFACE)
+    }
+
+    /// Returns the floating address and its interface, if the address can move to `node`.
+    pub(super) fn floating_of<'a>(&'a self, node: &'a Node) -> Option<(IpAddr, &'a str)> {
+        let interface = node.interface.as_deref().unwrap_or(self.interface());
+        (!node.is_learner).then_some((self.floating_address?, interface))
     }
 
     pub(super) fn requires_tls(&self) -> bool {
@@ -178,7 +230,8 @@ impl Plan {
 
     /// Returns true if the node can run as the service of the Debian package.
     pub(super) fn fits_package(&self, node: &Node) -> bool {
-        self.data_dir() == Path::new(PACKAGE_DATA_DIR) && !node.has_neighbours()
+        let has_place = node.serves_itself_only || self.data_dir() == Path::new(PACKAGE_DATA_DIR);
+        has_place && !node.has_neighbours()
     }
 
     /// Returns the node's data directory. It has the node's name wherever other nodes may see it, as in a shared home

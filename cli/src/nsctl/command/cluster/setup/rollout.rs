@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde_json::{Value as Json, json};
 
 use super::contents::NSCTL;
+use super::keepalived;
 use super::node::{ADMIN, Node};
 use super::plan::{Plan, SETTINGS};
 use super::steps::{copy_command, path_word, word};
@@ -38,6 +39,10 @@ pub(super) struct Rollout {
     /// The changes in the administrator's directory.
     pub(super) admin: Vec<String>,
     pub(super) removed: Vec<Node>,
+    /// The hosts with a new `keepalived.conf`.
+    pub(super) floating: Vec<Node>,
+    /// The hosts to which the floating address must no longer move.
+    pub(super) no_longer_floating: Vec<Node>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -124,6 +129,13 @@ impl Rollout {
                     .collect(),
             ),
             (
+                "Give keepalived its new file, after `sudo apt install keepalived`. Firewalls must pass VRRP (IP protocol 112):",
+                self.floating
+                    .iter()
+                    .flat_map(keepalived::install_commands)
+                    .collect(),
+            ),
+            (
                 "Start each new node. If it replaces a member at the same address, run `nsctl cluster remove` first:",
                 starts(Applied::Start),
             ),
@@ -134,6 +146,13 @@ impl Rollout {
             (
                 "Restart one node at a time, and wait until it prints its URI:",
                 starts(Applied::Restart),
+            ),
+            (
+                "Stop keepalived where the floating address no longer belongs:",
+                self.no_longer_floating
+                    .iter()
+                    .map(|it| format!("sudo systemctl disable --now keepalived  # on {}", it.host))
+                    .collect(),
             ),
         ]
     }

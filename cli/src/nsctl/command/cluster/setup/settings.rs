@@ -17,6 +17,9 @@ const SHARED: &str = "# from [settings] in cluster.toml";
 /// The comment after a `reads` that no person has added.
 const CHOSEN: &str = "# as in cluster.toml";
 
+/// The comment after the lines about the floating address, which go when the plan no longer has one.
+const FLOATING: &str = "# as in keepalived.conf";
+
 /// Returns the settings of a new node. `membership` is `initial-cluster` or `join`, and `peers` its value.
 pub(super) fn new(
     plan: &Plan,
@@ -29,24 +32,7 @@ pub(super) fn new(
         true => line(key, value),
         false => String::new(),
     };
-    let text = [
-        "# The settings of one node: hearthd --config FILE. `hearthd --help` describes all keys.\n"
-            .to_owned(),
-        line("paths-relative-to", "file".into()),
-        "\n# Clients, and the web page.\n".to_owned(),
-        line("host", node.host.as_str().into()),
-        line("port", i64::from(node.port).into()),
-        // A node with a host name does so anyway.
-        line_if(
-            node.ip().is_some() && !node.is_local(),
-            "listen-localhost",
-            true.into(),
-        ),
-        line("http", i64::from(node.http_port).into()),
-        line("access", ACCESS.into()),
-        "\n# With tcp or pyro, tag queries leave out names whose daemons do not answer.\n"
-            .to_owned(),
-        line("health-check", plan.check().as_str().into()),
+    let data = [
         "\n# Data, and a daily snapshot.\n".to_owned(),
         line(
             "storage",
@@ -57,6 +43,29 @@ pub(super) fn new(
             plan.snapshot_dir().display().to_string().into(),
         ),
         line_if(plan.data_dir.is_some(), "create-parents", true.into()),
+    ];
+    let text = [
+        "# The settings of one node: hearthd --config FILE. `hearthd --help` describes all keys.\n"
+            .to_owned(),
+        line("paths-relative-to", "file".into()),
+        "\n# Clients, and the web page.\n".to_owned(),
+        line("host", node.client_host().into()),
+        line("port", i64::from(node.port).into()),
+        // A node with a host name does so anyway.
+        line_if(
+            node.ip().is_some() && !node.is_local() && !node.serves_itself_only,
+            "listen-localhost",
+            true.into(),
+        ),
+        line("http", i64::from(node.http_port).into()),
+        line("access", ACCESS.into()),
+        "\n# With tcp or pyro, tag queries leave out names whose daemons do not answer.\n"
+            .to_owned(),
+        line("health-check", plan.check().as_str().into()),
+        match node.serves_itself_only {
+            true => String::new(),
+            false => data.concat(),
+        },
         "\n# The other nodes.\n".to_owned(),
         line("peer-addr", node.peer_addr().into()),
         line(membership, peers.into()),
@@ -69,6 +78,7 @@ pub(super) fn new(
     .concat();
     let mut settings = Document::parse(&text)?;
     apply_choices(&mut settings, plan, plan.reads);
+    apply_floating(&mut settings, plan, node);
     Ok(settings)
 }
 
@@ -82,6 +92,7 @@ pub(super) fn apply(
 ) {
     let node = &member.node;
     apply_choices(settings, plan, member.reads);
+    apply_floating(settings, plan, node);
     if port_of(settings, "port").unwrap_or(super::node::CLIENT_PORT) != node.port {
         settings.set("port", i64::from(node.port));
     }
@@ -112,6 +123,22 @@ pub(super) fn apply(
             seeds if seeds.is_empty() => settings.remove("join"),
             seeds => settings.set("join", seeds),
         }
+    }
+}
+
+fn apply_floating(settings: &mut Document, plan: &Plan, node: &Node) {
+    let Some((address, interface)) = plan.floating_of(node) else {
+        return settings
+            .marked(FLOATING)
+            .iter()
+            .for_each(|key| settings.remove(key));
+    };
+    for (key, value) in [
+        ("floating-address", &*address.to_string()),
+        ("floating-interface", interface),
+    ] {
+        settings.set(key, value);
+        settings.mark(key, FLOATING);
     }
 }
 

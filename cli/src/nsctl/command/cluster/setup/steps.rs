@@ -7,6 +7,7 @@ use hearth_cli::Address;
 use serde_json::{Value as Json, json};
 
 use super::contents::{CA, NSCTL};
+use super::keepalived;
 use super::node::{ADMIN, BROADCAST_PORT, CLIENT_PORT, Node};
 use super::plan::{PACKAGE_DATA_DIR, Plan, Reads, SETTINGS};
 use crate::nsctl::command::certs::date;
@@ -71,9 +72,11 @@ impl<'a> Steps<'a> {
         self.reads();
         self.health_checks();
         self.copy_and_start();
+        self.start_keepalived();
         self.step("Check the cluster. It forms when all nodes have started:");
         self.nsctl("cluster status");
         self.clients();
+        self.failover();
         self.outcome(Some(tolerated))
     }
 
@@ -85,22 +88,38 @@ impl<'a> Steps<'a> {
             self.nsctl(&format!("cluster remove {}", word(node.peer_addr())));
             let storage = Path::new(&node.name).join(self.plan.storage(node));
             let (host, storage) = (&node.host, storage.display());
-            self.say(format!(
-                "   If {host} still has that node's data in {storage}, move it away."
-            ));
+            if !node.serves_itself_only {
+                self.say(format!(
+                    "   If {host} still has that node's data in {storage}, move it away."
+                ));
+            }
         } else if !node.is_learner {
             self.step("If a node is dead, remove it. The new node gets no vote while a voter is unreachable:");
             self.nsctl("cluster remove HOST");
         }
         self.copy_and_start();
+        self.start_keepalived();
         self.step("Check that it has joined:");
         self.nsctl("cluster status");
         self.step(&format!(
             "Add \"{}\" to the endpoints and hosts in {}:",
-            node.address(),
+            Address::tcp(&node.host, node.port),
             self.out.join(ADMIN).display()
         ));
         self.command(format!("nsctl cluster update {}", path_word(self.out)));
+        if node.serves_itself_only {
+            self.say("");
+            self.say(format!(
+                "Programs on {} use this node as long as PYRO_NS_HOST is not set there.",
+                node.host
+            ));
+        } else if node.is_learner && self.plan.floating_address.is_none() {
+            self.say("");
+            self.say(format!(
+                "Programs on other machines may find this learner by broadcast, and then depend on {}. --local prevents that.",
+                node.host
+            ));
+        }
         self.outcome(None)
     }
 
@@ -168,6 +187,52 @@ impl<'a> Steps<'a> {
         }
     }
 
+    fn start_keepalived(&mut self) {
+        let Some((address, interface)) =
+            self.nodes.first().and_then(|it| self.plan.floating_of(it))
+        else {
+            return;
+        };
+        self.step(&format!(
+            "Install keepalived on each host (sudo apt install keepalived), and let it move {address} on {interface}:"
+        ));
+        for command in self.nodes.iter().flat_map(keepalived::install_commands) {
+            self.command(command);
+        }
+        self.say("   If a host uses keepalived already, merge the two files. Firewalls must pass VRRP (IP protocol 112).");
+    }
+
+    /// Says how unchanged programs outlive a node.
+    fn failover(&mut self) {
+        let nodes = self.nodes;
+        if nodes.iter().any(Node::is_local) {
+            return;
+        }
+        self.say("");
+        match self.plan.floating_address {
+            Some(address) => {
+                self.say(format!(
+                    "Programs that find the cluster by broadcast, or that name {address}, outlive any one node."
+                ));
+                self.say("Each sees one error when the address moves. Where no call may fail, run one of these on its machine:");
+            }
+            None => {
+                self.say("An unchanged program stays with the node that it first found, and fails while that node is away.");
+                self.say("If the nodes share a subnet, give them a floating address, which needs nothing on the clients' machines:");
+                self.say("  use --floating-address IP, or set floating-address in cluster.toml and run `nsctl cluster update`.");
+                self.say("In a cloud, across subnets, or where no call may fail, run one of these on each client machine:");
+            }
+        }
+        let endpoints: Vec<String> = nodes.iter().map(Node::address).collect();
+        self.say("  the proxy, which needs no key:");
+        self.command(format!("hearth-ns proxy {}", word(endpoints.join(","))));
+        self.say("  or a learner, which holds the cluster key, and also hides failures from TLS clients:");
+        self.command(format!(
+            "nsctl cluster init --add HOST --learner --local --out {}",
+            path_word(self.out)
+        ));
+    }
+
     /// Says how Pyro clients reach the cluster.
     fn clients(&mut self) {
         let Some(first) = self.nodes.first() else {
@@ -184,9 +249,11 @@ impl<'a> Steps<'a> {
             self.say("Pyro clients on this machine find the cluster at localhost.");
         } else {
             self.say("Pyro clients cannot find these addresses by broadcast. They need:");
+            let floating = self.plan.floating_address.map(|it| it.to_string());
             self.command(format!(
                 "export PYRO_NS_HOST={} PYRO_NS_PORT={}",
-                first.host, first.port
+                floating.as_ref().unwrap_or(&first.host),
+                first.port
             ));
         }
         if self.plan.requires_tls() {
@@ -220,6 +287,7 @@ impl<'a> Steps<'a> {
             "admin_config": self.admin_config().to_string_lossy(),
             "client_tls": self.plan.requires_tls(),
             "valid_until": self.valid_until,
+            "floating_address": self.plan.floating_address,
             "tolerated_failures": tolerated_failures,
         });
         Outcome::Report {
@@ -235,7 +303,10 @@ impl<'a> Steps<'a> {
         } else {
             "http"
         };
-        format!("{scheme}://{}/", Address::tcp(&node.host, node.http_port))
+        format!(
+            "{scheme}://{}/",
+            Address::tcp(node.client_host(), node.http_port)
+        )
     }
 
     fn admin_config(&self) -> PathBuf {

@@ -8,16 +8,17 @@ use clap::Args;
 use hearth_admin::access::{Access, Ask, Identity};
 use hearth_text::{Secrets, TextFile};
 
-use super::contents::{self, ACCESS, CA, CLUSTER_KEY, NSCTL, Shared, read_bytes};
+use super::contents::{self, ACCESS, CA, CERTIFICATE, CLUSTER_KEY, NSCTL, Shared, read_bytes};
 use super::directory::{self, Directory, Edit, PUBLIC};
 use super::document::{Document, FILE_LEN_MAX};
 use super::hosts::{Hosts, Member};
 use super::init::{check_free, check_offline};
+use super::keepalived::{self, KEEPALIVED};
 use super::node::{ADMIN, Node, VOTER_COUNT_MAX, failed};
 use super::plan::{ClientTls, PLAN, Plan, SETTINGS};
 use super::rollout::{Applied, Changed, Rollout, nsctl};
 use super::settings;
-use crate::nsctl::command::certs::{Authority, Pair};
+use crate::nsctl::command::certs::{self, Authority, Pair};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
@@ -34,9 +35,14 @@ DIR/admin/cluster.toml:
   reads = "available"        as for hearthd; also in the entry of one host
   health-check = "tcp"       as for hearthd
   data-dir = "/srv/hearth"   for new hosts
+  floating-address = "10.1.0.100"
+                             keepalived moves it between the voters
+  floating-interface = "eth0"
+                             their interface in its subnet; in the entry of one host, the key is interface
   [settings]                 any other lines for each hearthd.toml, such as autoclean = 30
   [[voter]]                  or [[learner]]; [[founder]] is a voter that `cluster init` has listed
   host = "delta"             optionally with port, peer-port and http-port
+  local = true               for a new learner: no disk, and only the programs of its machine
 
 JSON: {"nodes": [{"host": "alpha", "directory": "lab/alpha", "changes": ["access.toml"], "applied_by": "reload"}, ..], "admin": [], "removed": [], "warnings": [], "dry_run": false}; applied_by is nothing, next-start, reload, restart or start."#;
 
@@ -131,6 +137,26 @@ impl Work<'_> {
                 "list three or five hosts as [[voter]], and the others as [[learner]]",
             ));
         }
+        keepalived::check(plan, &Vec::from_iter(hosts.nodes()))
+            .map_err(|(reason, hint)| failed(format!("{PLAN}: {reason}"), hint))?;
+        if plan.floating_address.is_none() && plan.floating_interface.is_some() {
+            self.warn(format!(
+                "{PLAN}: floating-interface has no effect without floating-address"
+            ));
+        }
+        for node in hosts
+            .nodes()
+            .filter(|it| it.interface.is_some() && plan.floating_of(it).is_none())
+        {
+            self.warn(format!("{PLAN}: the interface of {} has no effect, because no floating address moves there", node.name));
+        }
+        let had_keepalived = |it: &&Node| self.out.join(&it.name).join(KEEPALIVED).exists();
+        self.rollout.no_longer_floating = hosts
+            .removed
+            .iter()
+            .filter(had_keepalived)
+            .cloned()
+            .collect();
         let access = read_rules(&self.out.join(ADMIN).join(ACCESS))?;
         access
             .warnings(None)
@@ -230,11 +256,21 @@ impl Work<'_> {
         let hint = "it lacks the hearthd.toml of this host: put that back, or move the directory away to get a new one";
         check_free(&self.out.join(&node.name), hint)?;
         let ca = Authority::read(&Pair::of_authority(&self.out.join(ADMIN)), now)?;
-        let made = ca.issue(&node.subject()?, now)?;
+        let made = ca.issue(&node.subject(self.plan.floating_address)?, now)?;
         let mut new = settings::new(self.plan, &node, "join", Vec::new())?;
         settings::apply(&mut new, self.plan, self.hosts, member, true);
-        self.directories
-            .push(contents::of_node(&node, new.text(), self.shared, &made));
+        let rank = self.hosts.rank(&node);
+        self.directories.push(contents::of_node(
+            self.plan,
+            &node,
+            rank,
+            &new,
+            self.shared,
+            &made,
+        )?);
+        if self.plan.floating_of(&node).is_some() {
+            self.rollout.floating.push(node.clone());
+        }
         Ok(Changed {
             node,
             changes: Vec::new(),
@@ -268,7 +304,18 @@ impl Work<'_> {
                 _ => Applied::Restart,
             });
         }
+        let files = self.update_floating(&node, old, &new)?;
+        if !files.is_empty() {
+            changes.extend(files.into_iter().map(str::to_owned));
+            applied = applied.max(Applied::Reload);
+        }
         self.check_settings(member, old, &new);
+        if rejoins && node.is_learner && new.get("storage").is_some() {
+            self.warn(format!(
+                "after a recovery or a restore, {} must start with an empty data directory too",
+                node.name
+            ));
+        }
         if new.text() != old.text() {
             self.write(dir.join(SETTINGS), PUBLIC, new.text());
         }
@@ -277,6 +324,54 @@ impl Work<'_> {
             changes,
             applied,
         })
+    }
+
+    /// Brings a host's `keepalived.conf` and its certificate in line with its new settings. Returns the files that change.
+    fn update_floating(
+        &mut self,
+        node: &Node,
+        old: &Document,
+        new: &Document,
+    ) -> Result<Vec<&'static str>, Failure> {
+        let (name, dir, mut files) = (&node.name, self.out.join(&node.name), Vec::new());
+        if let Some(before) = old.string("floating-address")
+            && new.string("floating-address") != Some(before)
+            && !node.is_learner
+        {
+            self.warn(format!("programs that use the floating address {before} fail until they look for the name server again"));
+        }
+        let text = keepalived::text(self.plan, node, new, self.hosts.rank(node))?;
+        let (Some(text), Some(address)) = (text, self.plan.floating_address) else {
+            if new.changed().contains(&"floating-address") {
+                self.rollout.no_longer_floating.push(node.clone());
+            }
+            return Ok(files);
+        };
+        let before = read_bytes(&dir.join(KEEPALIVED)).unwrap_or_default();
+        let lines = String::from_utf8_lossy(&before).into_owned();
+        if !keepalived::is_current(&lines, &text) {
+            if !before.is_empty() && keepalived::is_edited(&lines) {
+                self.warn(format!("{name}/{KEEPALIVED} was edited, and is kept as {name}/{KEEPALIVED}.old; repeat your edits"));
+                self.write(dir.join(format!("{KEEPALIVED}.old")), PUBLIC, before);
+            }
+            self.write(dir.join(KEEPALIVED), PUBLIC, text);
+            files.push(KEEPALIVED);
+        }
+        if !files.is_empty() || old.get("floating-address").is_none() {
+            self.rollout.floating.push(node.clone());
+        }
+        match certs::widened(&dir.join(CERTIFICATE), &self.out.join(ADMIN), address) {
+            Ok(None) => {}
+            Ok(Some(made)) => {
+                self.write(dir.join(CERTIFICATE), PUBLIC, made.certificate);
+                files.push(CERTIFICATE);
+            }
+            Err(Failure::Explained { reason, .. }) => {
+                self.warn(format!("{name}/{CERTIFICATE} cannot be made to cover {address}, which TLS clients need: {reason}"));
+            }
+            Err(other) => return Err(other),
+        }
+        Ok(files)
     }
 
     /// Warns if replacing a host's file loses an edit, or separates the node from the others.
