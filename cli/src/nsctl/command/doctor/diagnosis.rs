@@ -6,6 +6,7 @@ use hearth_cli::Address;
 use hearth_wire::Family;
 use hearth_wire::frame::Foreign;
 
+use super::failover;
 use super::finding::{Finding, excerpt, some_of};
 use super::hosts;
 use super::server::{Server, State, Trouble};
@@ -23,6 +24,7 @@ pub(super) fn findings(survey: &Survey, has_key: bool) -> Vec<Finding> {
     findings.extend(tls(survey));
     findings.extend(broadcast(survey));
     findings.extend(own_name(survey));
+    findings.extend(failover::findings(survey, first_found(survey)));
     findings.extend(nothing_found(survey, &findings));
     // Several places may be one server.
     let mut known = Vec::new();
@@ -473,16 +475,36 @@ fn broadcast(survey: &Survey) -> Vec<Finding> {
         }
     };
     let shared = survey.serving().find(|(_, server)| !server.is_local_only);
-    let Some((place, _)) = shared else {
+    // Programs beside a proxy or a learner need no broadcast, and PYRO_NS_HOST would lead them past it.
+    let has_helper = survey.serving().any(|(place, server)| {
+        survey.is_searched(place) && failover::helper(place, server).is_some()
+    });
+    let Some((place, server)) = shared.filter(|_| !has_helper) else {
         return Vec::new();
     };
-    let host = match &place.address {
-        Address::Tcp { host, .. } if !hosts::is_local(host) => host.as_str(),
+    let floating = failover::floating_address(server).map(|it| it.to_string());
+    let host = match (&floating, &place.address) {
+        (Some(floating), _) => floating.as_str(),
+        (None, Address::Tcp { host, .. }) if !hosts::is_local(host) => host.as_str(),
         _ => "HOST",
+    };
+    let is_one_of_several = floating.is_none()
+        && server
+            .status
+            .as_ref()
+            .is_some_and(|it| it.members.len() > 1);
+    let (start, proviso) = match is_one_of_several {
+        true => (
+            format!(
+                "Run `hearth-ns proxy {host}` on each machine with programs, and leave PYRO_NS_HOST unset. Or set"
+            ),
+            ", which makes them depend on that node",
+        ),
+        false => ("Set".to_owned(), ""),
     };
     let label = label(place);
     let fix = format!(
-        "Set PYRO_NS_HOST={host} for programs on other machines than the server's, or call locate_ns(\"{host}\"). For the \
+        "{start} PYRO_NS_HOST={host} for programs on other machines than the server's, or call locate_ns(\"{host}\"){proviso}. For the \
          broadcast to work, the server must run without -x, in the same network, and UDP port {port} must be open in \
          its firewall."
     );

@@ -11,6 +11,8 @@ use serde::Serialize;
 pub(super) enum Severity {
     /// Programs fail, or get another name server than their authors think.
     Problem,
+    /// Programs work, and will fail when a node does.
+    Warning,
     /// Nothing fails now.
     Note,
 }
@@ -41,6 +43,17 @@ impl Finding {
         }
     }
 
+    pub(super) fn warning(
+        cause: &'static str,
+        text: impl Into<String>,
+        fix: impl Into<String>,
+    ) -> Self {
+        Self {
+            severity: Severity::Warning,
+            ..Self::problem(cause, text, fix)
+        }
+    }
+
     pub(super) fn note(
         cause: &'static str,
         text: impl Into<String>,
@@ -61,6 +74,7 @@ impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let severity = match self.severity {
             Severity::Problem => "PROBLEM",
+            Severity::Warning => "warning",
             Severity::Note => "note",
         };
         write!(f, "{severity}: {}", self.text)

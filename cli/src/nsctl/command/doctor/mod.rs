@@ -1,11 +1,12 @@
 //! The `doctor` command: examines from where it runs what keeps Pyro programs from finding and using their name server.
 //!
-//! `survey` and `objects` collect the facts, `diagnosis` and `environment` judge them. The texts of the findings are
-//! the documentation of each cause.
+//! `survey` and `objects` collect the facts, `diagnosis`, `failover` and `environment` judge them. The texts of the findings
+//! are the documentation of each cause.
 
 mod certificates;
 mod diagnosis;
 mod environment;
+mod failover;
 mod finding;
 mod hosts;
 mod objects;
@@ -57,7 +58,7 @@ changes nothing. It usually takes three seconds.
 
 It looks for name servers on this machine, by broadcast, at PYRO_NS_HOST and at the hosts given; compares keys, \
 serializers, protocol versions and TLS; and checks the PYRO_ variables, the hosts file and the addresses of the \
-registered objects. Hearth also reports unhealthy names, and loopback addresses that other machines have registered. The exit code is 0 if there is no problem, and 1 if there is one; notes do not count.
+registered objects. Hearth also reports unhealthy names, and loopback addresses that other machines have registered. It warns if programs here would not survive the loss of a node. The exit code is 0 if there is no problem, and 1 if there is one; warnings and notes do not count.
 
 JSON: {\"healthy\": false, \"findings\": [{\"severity\": \"problem\", \"cause\": \"hmac_key\", \"text\": \"...\", \
 \"fix\": \"...\"}], \"places\": [...], \"objects\": [...]}";

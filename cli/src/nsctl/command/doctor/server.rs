@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use hearth_cli::{
-    Address, ClientError, Cluster, ClusterStatus, ConnectOptions, Connection, Health, NAME_SERVER,
-    NameServer, Protocol, TlsFault,
+    Address, ClientError, Cluster, ClusterStatus, ConnectOptions, Connection, Health, MemberStatus,
+    NAME_SERVER, NameServer, Protocol, TlsFault,
 };
 use hearth_wire::frame::Foreign;
 use hearth_wire::uri::Location;
@@ -55,6 +55,8 @@ pub(super) struct Server {
     pub(super) own_host: Option<String>,
     /// True if programs on other machines cannot reach it.
     pub(super) is_local_only: bool,
+    /// True if it is a proxy on this machine, through which another server answers.
+    pub(super) is_relayed: bool,
     /// Number of names, its own included.
     pub(super) name_count: Option<u64>,
     /// The state of the cluster, if the server is Hearth.
@@ -342,10 +344,28 @@ impl Server {
             self.own_host = Some(host.clone());
         }
         let host = self.own_host.as_deref().unwrap_or_default();
+        // A member listens on all interfaces if other machines know it by a name that means loopback here.
+        let peer_host = self
+            .member()
+            .and_then(|it| it.peer_addr.as_deref())
+            .map(hearth_net::host_of);
+        let is_known_so =
+            !hosts::is_local(host) && peer_host.is_some_and(|it| it.eq_ignore_ascii_case(host));
         self.is_local_only = match address {
             Address::Unix(_) => true,
-            Address::Tcp { .. } => is_here && hosts::is_local_everywhere(host).await,
+            Address::Tcp { .. } => {
+                is_here && !is_known_so && hosts::is_local_everywhere(host).await
+            }
         };
+        // The proxy puts its own address into the answer, unless that is signed or encrypted. A forwarded port does not.
+        let may_be_proxy =
+            hosts::is_local(host) || options.hmac_key.is_some() || options.tls.is_some();
+        if let Address::Tcp { port, .. } = address
+            && may_be_proxy
+            && ips.iter().all(IpAddr::is_loopback)
+        {
+            self.is_relayed = self.is_elsewhere(*port).await;
+        }
         let cluster_id = self
             .status
             .as_ref()
@@ -362,6 +382,26 @@ impl Server {
         Ok(())
     }
 
+    /// Returns the member that has answered.
+    pub(super) fn member(&self) -> Option<&MemberStatus> {
+        let status = self.status.as_ref()?;
+        status
+            .members
+            .iter()
+            .find(|it| Some(it.id) == status.answered_by)
+    }
+
+    /// Returns true if the member that has answered does not listen at `port` of this machine.
+    async fn is_elsewhere(&self, port: u16) -> bool {
+        let location = self.member().and_then(|it| it.ns_addr.as_deref());
+        let Some((host, own_port)) = location.and_then(|it| hearth_net::split(it).ok()) else {
+            return false;
+        };
+        own_port != port
+            || !hosts::is_wildcard(host)
+                && !hosts::resolve(host).await.into_iter().any(hosts::is_own)
+    }
+
     /// Returns true if this server belongs to the registry with this URI and these addresses.
     pub(super) fn is_part_of(&self, (uri, ips): &(String, Vec<IpAddr>)) -> bool {
         self.registry == *uri && self.registry_ips.iter().any(|ip| ips.contains(ip))
@@ -372,11 +412,7 @@ impl Server {
         let families: Vec<String> = self.families.iter().map(|f| format!("{f:?}")).collect();
         let mut text = match &self.status {
             Some(status) => {
-                let version = status
-                    .members
-                    .iter()
-                    .find(|m| Some(m.id) == status.answered_by);
-                let version = version.and_then(|member| member.version.as_deref());
+                let version = self.member().and_then(|member| member.version.as_deref());
                 let members = match status.members.len() {
                     0 | 1 => String::new(),
                     count => format!(", node of a cluster of {count}"),

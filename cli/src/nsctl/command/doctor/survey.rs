@@ -178,7 +178,12 @@ impl Plan<'_> {
         }
         // With -p, the first place has another port than the one that programs use.
         let is_elsewhere = !is_local || (port != config.ns_port && config.ns_port != NS_PORT);
-        if is_elsewhere && let Ok(address) = Address::from_host(&config.ns_host, config.ns_port) {
+        // Pyro cannot use a list, which has a finding of its own. Its hosts are among the endpoints.
+        let is_list = config.ns_host.contains(',');
+        if is_elsewhere
+            && !is_list
+            && let Ok(address) = Address::from_host(&config.ns_host, config.ns_port)
+        {
             add(&mut targets, Source::NsHost, address);
         }
         match self.place {
