@@ -44,9 +44,15 @@ fn the_units_are_valid_and_confine_the_server() {
     tool("full", "systemd-analyze");
     let folder = tempfile::tempdir().unwrap();
     let program = env!("CARGO_BIN_EXE_hearthd");
-    let units = ["hearthd.service", "hearthd-learner.service"].map(|name| {
+    let units = [
+        "hearthd.service",
+        "hearthd-learner.service",
+        "hearth-proxy.service",
+    ]
+    .map(|name| {
         let text = read(&format!("deploy/systemd/{name}"));
         let unit = folder.path().join(name);
+        let text = text.replace("/opt/hearth/bin/hearth-ns", program);
         fs::write(&unit, text.replace("/usr/bin/hearthd", program)).unwrap();
         unit
     });
@@ -86,13 +92,14 @@ fn the_units_do_not_hold_up_the_boot() {
 }
 
 #[test]
-fn both_services_are_confined_alike() {
+fn all_services_are_confined_alike() {
     let confinement = |name: &str| {
         let text = read(&format!("deploy/systemd/{name}.service"));
-        let (_, rest) = text.split_once("NoNewPrivileges").unwrap();
+        let (_, rest) = text.split_once("NoNewPrivileges=").unwrap();
         rest.to_owned()
     };
     assert_eq!(confinement("hearthd"), confinement("hearthd-learner"));
+    assert_eq!(confinement("hearthd"), confinement("hearth-proxy"));
 }
 
 #[test]
