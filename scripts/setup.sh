@@ -96,9 +96,10 @@ has_dbm() {
         "$scratch/names"
 }
 
-# For the network partitions and file systems that the tests create.
+# For the network partitions, floating addresses and file systems that the tests create.
 has_ip() { ip -V; }
 has_nft() { nft --version; }
+has_keepalived() { keepalived --version; }
 has_mkfs() { mkfs.ext4 -V; }
 # For the manual's examples.
 has_curl() { curl --version; }
@@ -153,6 +154,8 @@ look() {
         look_for has_dbm python3-gdbm "Python's dbm.gnu"
         look_for has_ip iproute2 ip
         look_for has_nft nftables nft
+        # Its service does not start without a configuration file.
+        look_for has_keepalived keepalived keepalived
         look_for has_mkfs e2fsprogs mkfs.ext4
         look_for has_curl curl curl
         look_for has_openssl openssl openssl

@@ -6,6 +6,7 @@ Each line of standard input is a JSON object. Standard output has one line with 
 
     {"do": "locate"}                                searches as Pyro does; the answer is the URI
     {"do": "locate", "host": h, "port": p}          connects to this name server
+    {"do": "locate", .., "keep": true}              and keeps the proxy after errors, as most programs do
     {"do": "register", "name": n, "uri": u, "tags": [..], "safe": false}
     {"do": "set_metadata", "name": n, "tags": [..]}
     {"do": "lookup", "name": n}                     the answer is [uri, [tags]]
@@ -40,17 +41,18 @@ config.COMMTIMEOUT = TIMEOUT
 config.MAX_RETRIES = 0
 
 proxy = None
+keeps = False
 
 
 def leave():
     global proxy
-    if proxy is not None:
+    if proxy is not None and not keeps:
         proxy._pyroRelease()
         proxy = None
 
 
-def locate(host=None, port=None):
-    global proxy
+def locate(host=None, port=None, keep=False):
+    global proxy, keeps
     leave()
     try:
         proxy = locate_ns() if host is None else locate_ns(host, port, broadcast=False)
@@ -58,6 +60,7 @@ def locate(host=None, port=None):
     except (errors.PyroError, OSError) as error:
         leave()
         return {"unsent": words(error)}
+    keeps = keep
     return {"ok": str(proxy._pyroUri)}
 
 
@@ -68,7 +71,13 @@ def has_ended():
 
 
 def call(do, **arguments):
-    if proxy is None or has_ended():
+    if keeps:
+        # Pyro would do this within the call, whose error would not tell whether the request was sent.
+        try:
+            proxy._pyroBind()
+        except (errors.CommunicationError, OSError) as error:
+            return {"unsent": words(error)}
+    elif proxy is None or has_ended():
         leave()
         return {"unsent": "there is no connection"}
     try:

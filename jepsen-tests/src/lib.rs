@@ -14,6 +14,7 @@ pub mod client;
 pub mod cluster;
 pub mod disk;
 mod error;
+mod floating;
 pub mod history;
 pub mod load;
 pub mod nemesis;

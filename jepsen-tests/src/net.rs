@@ -2,8 +2,8 @@
 //! messages between nodes.
 //!
 //! The bridge has an address too, so that clients in the run's process reach every node during any partition. A
-//! partition closes or refuses nothing: packets are lost, as if a cable were pulled. This requires root, `ip`
-//! and `nft`.
+//! partition closes or refuses nothing: packets are lost, as if a cable were pulled. This requires root, `ip`,
+//! `nft`, and `keepalived` for a floating address.
 //!
 //! ```text
 //! this process          hearth-7-1            hearth-7-2       namespaces of run 7
@@ -132,9 +132,9 @@ impl Net {
         if !rustix::process::geteuid().is_root() {
             return Some("network namespaces need root".into());
         }
-        for program in ["ip", "nft"] {
+        for program in ["ip", "nft", "keepalived"] {
             let found = Command::new(program)
-                .arg("-V")
+                .arg(if program == "ip" { "-V" } else { "--version" })
                 .stdout(Stdio::null())
                 .stderr(Stdio::null())
                 .status();

@@ -43,6 +43,8 @@ pub struct Swarm {
     pub tls: bool,
     /// True for a learner in memory, which clients use like any node.
     pub learner: bool,
+    /// True for a floating address, which programs use in place of a node.
+    pub floating: bool,
 }
 
 impl Swarm {
@@ -56,6 +58,7 @@ impl Swarm {
             access: random.random(),
             tls: random.random(),
             learner: random.random(),
+            floating: random.random(),
         }
     }
 
@@ -121,6 +124,7 @@ impl fmt::Display for Swarm {
             (self.access, "access rules"),
             (self.tls, "TLS"),
             (self.learner, "a learner"),
+            (self.floating, "a floating address"),
         ];
         all.iter()
             .filter(|it| it.0)
@@ -137,9 +141,9 @@ mod tests {
     #[test]
     fn a_seed_decides_the_settings_and_each_combination_occurs() {
         assert_eq!(Swarm::draw(7), Swarm::draw(7));
-        let drawn: BTreeSet<_> = (0..3000)
+        let drawn: BTreeSet<_> = (0..6000)
             .map(|seed| Swarm::draw(seed).to_string())
             .collect();
-        assert_eq!(drawn.len(), 3 * 3 * 2 * 2 * 2 * 2);
+        assert_eq!(drawn.len(), 3 * 3 * 2 * 2 * 2 * 2 * 2);
     }
 }

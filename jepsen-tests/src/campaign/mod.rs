@@ -34,12 +34,14 @@ use crate::artifacts::{
 use crate::client::Recorder;
 use crate::cluster::{Cluster, RECOVERY_TIMEOUT};
 use crate::error::{Result, RigError};
+use crate::floating;
 use crate::history::Nanos;
 use crate::nemesis::schedule::{self, Schedule};
 use crate::nemesis::{self, Nemesis};
 use crate::net::Net;
 use crate::node::{self, Node, Settings};
 use crate::preload;
+use crate::process::Process;
 use crate::run::Run;
 use crate::workload::seed_of;
 use clients::Clients;
@@ -99,6 +101,7 @@ struct Campaign<'a> {
     info: RunInfo,
     /// No nemesis stops it.
     learner: Option<Node>,
+    keepalived: Vec<Process>,
     cluster: Cluster,
     begin: Instant,
     history: Arc<JsonLines>,
@@ -122,7 +125,7 @@ impl<'a> Campaign<'a> {
 
         let run = Run::begin("campaign")?;
         nemesis::prepare(&mut settings, nemeses, &run, network);
-        let mut cluster = bootstrap(options, settings, &run, network).await?;
+        let (mut cluster, keepalived) = bootstrap(options, settings, &run, network).await?;
         let learner = start_learner(options, &mut cluster).await?;
         info.node_options = cluster.settings().all_options();
         eprintln!("settings: {}", options.drawn());
@@ -163,6 +166,7 @@ impl<'a> Campaign<'a> {
             dir,
             info,
             learner,
+            keepalived,
             cluster,
             begin,
             history,
@@ -247,7 +251,7 @@ impl<'a> Campaign<'a> {
             let to = self.dir.log_path(place);
             fs::copy(&log, &to).map_err(RigError::system(to.display().to_string()))?;
         }
-        drop((self.learner, self.cluster));
+        drop((self.keepalived, self.learner, self.cluster));
         self.info.ended_unix_ms = Some(unix_ms());
         self.dir.write_run_info(&self.info)?;
 
@@ -272,29 +276,36 @@ impl<'a> Campaign<'a> {
     }
 }
 
-/// Starts the nodes, and waits until all of them serve.
+/// Starts the nodes, and waits until all of them serve. Also returns the processes of keepalived.
 async fn bootstrap(
     options: &Options,
     mut settings: Settings,
     run: &Arc<Run>,
     network: Network,
-) -> Result<Cluster> {
+) -> Result<(Cluster, Vec<Process>)> {
     let size = options.nodes + SPARE_PLACES + EXTRA_PLACES;
     let net = match network {
         Network::Namespaces => Some(Net::build(run, size)?),
         Network::Loopback => None,
     };
     let hosts = (1..=size).map(|place| node::place(run, net.as_ref(), place).0);
+    let hosts = hosts.chain(net.as_ref().map(|it| floating::address(it).to_string()));
     options.drawn().apply(&mut settings, run, hosts)?;
-    let mut cluster = Cluster::new(Arc::clone(run), net, settings);
     let stale = options.stale_node();
+    // Reads at the floating address are judged as linearizable.
+    let places = Vec::from_iter((1..=options.nodes).filter(|&it| Some(it) != stale));
+    let keepalived = match net.as_ref().filter(|_| options.drawn().floating) {
+        Some(net) => floating::start(run, net, &mut settings, &places)?,
+        None => Vec::new(),
+    };
+    let mut cluster = Cluster::new(Arc::clone(run), net, settings);
     cluster
         .found_with_each(options.nodes, |number, settings| {
             settings.stale_reads = Some(number) == stale;
         })
         .await?;
     cluster.wait_until_healthy(1, RECOVERY_TIMEOUT).await?;
-    Ok(cluster)
+    Ok((cluster, keepalived))
 }
 
 /// Starts a learner in memory, if the run has drawn one.

@@ -124,13 +124,15 @@ impl Options {
         let has_only = |some: &[&str]| {
             self.names == 0 && self.workloads.iter().all(|it| some.contains(&it.as_str()))
         };
-        let drawn = Swarm::draw(self.seed);
+        let mut drawn = Swarm::draw(self.seed);
+        drawn.floating &= !self.loopback;
         if has_only(&LEASE_HOLDERS) {
             return drawn;
         }
         // The others register invented addresses, test the reads themselves, or remove names by patterns.
         Swarm {
             tls: drawn.tls,
+            floating: drawn.floating,
             access: drawn.access && has_only(&LIVE_NAMES),
             ..Swarm::default()
         }

@@ -148,13 +148,21 @@ fn lives(history: &[Operation]) -> Vec<Life> {
 /// Returns the number of the node that a line is about.
 ///
 /// # Errors
-/// The reason if the line is invalid, or if the URI is not that of the node.
+/// The reason if the line is invalid, or if the URI is neither that of the node nor that of the floating address.
 fn parse(line: &str) -> Result<u64, String> {
     let mut words = line.splitn(3, ' ');
     let (Some(node), Some(address), Some(uri)) = (words.next(), words.next(), words.next()) else {
         return Err(format!("invalid answer {line:?}"));
     };
-    if uri != format!("PYRO:Pyro.NameServer@{address}:9090") {
+    let subnet = address.rsplit_once('.').unwrap_or_default().0;
+    let hosts = [
+        address.to_owned(),
+        format!("{subnet}.{}", crate::floating::PLACE),
+    ];
+    if !hosts
+        .iter()
+        .any(|host| uri == format!("PYRO:Pyro.NameServer@{host}:9090"))
+    {
         return Err(format!("{address} answers a broadcast with {uri:?}"));
     }
     node.parse()

@@ -106,6 +106,7 @@ pub async fn run(options: &Options, interrupted: watch::Receiver<bool>) -> Resul
     let dir = RunDir::create(&options.folder)?;
     let swarm = Swarm {
         learner: true,
+        floating: false,
         ..Swarm::draw(options.seed)
     };
     eprintln!("settings: {swarm}");

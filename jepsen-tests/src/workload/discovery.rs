@@ -180,7 +180,13 @@ async fn locate(family: &'static str, process: u32, stage: Arc<Stage>) -> Result
                     .rsplit_once('@')
                     .and_then(|(_, place)| place.split_once(':'));
                 let host = host.map_or("?", |(host, _)| host);
-                Outcome::Ok(Answer::Text(line(host, &uri)))
+                // The floating address does not tell which node has answered.
+                let is_node = host != crate::floating::address(net).to_string();
+                Outcome::Ok(Answer::Text(if is_node {
+                    line(host, &uri)
+                } else {
+                    String::new()
+                }))
             }
             Err(seen) => Outcome::Failed(seen),
         };

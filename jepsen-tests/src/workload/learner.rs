@@ -133,8 +133,10 @@ fn program(stage: &Stage, number: u32) -> Result<Program> {
 }
 
 async fn work(number: u32, stage: Arc<Stage>, slots: Arc<Slots>) -> Result<()> {
-    let program = program(&stage, number)?;
-    pyro::use_names(NAME, number, program, &stage, &slots).await
+    let mut program = program(&stage, number)?;
+    pyro::use_names(NAME, number, &mut program, &stage, &slots).await?;
+    program.stop().await;
+    Ok(())
 }
 
 async fn insist(program: &mut Program, read: &Action) -> Result<()> {

@@ -8,6 +8,7 @@ pub mod discovery;
 pub mod elect;
 pub mod groups;
 pub mod health;
+pub mod kept;
 pub mod large;
 pub mod learner;
 pub mod leases;
@@ -120,6 +121,7 @@ pub fn all() -> Vec<Arc<dyn Workload>> {
         Arc::new(large::LargeValues),
         Arc::new(stale::StaleReads),
         Arc::new(pyro::PyroPrograms),
+        Arc::new(kept::KeptProxies),
         Arc::new(learner::Learner::default()),
         Arc::new(discovery::Discovery),
         Arc::new(leases::Leases),
@@ -199,11 +201,19 @@ impl Stage {
         *self.over.borrow()
     }
 
-    /// Returns a host name with a port that leads to node 1 alone, and the variables with which a program resolves it.
+    /// Returns the place at which programs look for the name server: that of the floating address, or else node 1.
+    fn entrance(&self) -> u64 {
+        match self.swarm.floating {
+            true => crate::floating::PLACE.into(),
+            false => 1,
+        }
+    }
+
+    /// Returns a host name with a port that leads to [`Self::entrance`] alone, and the variables with which a program resolves it.
     fn one_host_name(&self, user: &str) -> Result<(String, Vec<(String, String)>)> {
         let folder = self.run.folder().join(format!("{user}-resolver"));
         std::fs::create_dir(&folder).map_err(RigError::system(folder.display().to_string()))?;
-        let (host, port) = crate::node::place(&self.run, self.net.as_deref(), 1);
+        let (host, port) = crate::node::place(&self.run, self.net.as_deref(), self.entrance());
         let surroundings = Surroundings::compile(&folder)?;
         surroundings.publish("ns.test", host.parse().expect("places have IPv4 addresses"))?;
         Ok((format!("ns.test:{port}"), surroundings.environment()))

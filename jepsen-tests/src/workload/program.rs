@@ -37,6 +37,8 @@ pub enum Finds {
     Told(Vec<(u64, Address)>),
     /// The program searches as Pyro itself does, without an address. Its operations are recorded for this node.
     Itself(u64),
+    /// The program is told this address, and keeps its proxy whatever happens. Its operations are recorded for this place.
+    Once(u64, Address),
 }
 
 /// A running program. Dropping it kills it.
@@ -125,7 +127,7 @@ impl Program {
     pub fn node(&self) -> u64 {
         match &self.finds {
             Finds::Told(nodes) => nodes.get(self.at).map_or(0, |&(node, _)| node),
-            Finds::Itself(node) => *node,
+            Finds::Itself(node) | Finds::Once(node, _) => *node,
         }
     }
 
@@ -149,7 +151,8 @@ impl Program {
         let mut outcome = self.connected().await?;
         if outcome.is_none() {
             let told = self.ask(&request(&action)).await?;
-            self.is_connected = !matches!(told, Told::Unsent(_) | Told::Lost(_));
+            self.is_connected = matches!(self.finds, Finds::Once(..))
+                || !matches!(told, Told::Unsent(_) | Told::Lost(_));
             outcome = Some(
                 outcome_of(&action, told).map_err(|value| RigError::Unreadable {
                     what: format!("the {} program", self.family),
@@ -196,7 +199,7 @@ impl Program {
     async fn connected(&mut self) -> Result<Option<Outcome>> {
         let tries = match &self.finds {
             Finds::Told(nodes) => nodes.len(),
-            Finds::Itself(_) => 1,
+            Finds::Itself(_) | Finds::Once(..) => 1,
         };
         let mut seen = "there is no node".to_owned();
         for _ in 0..tries {
@@ -211,6 +214,10 @@ impl Program {
                     _ => continue,
                 },
                 Finds::Itself(_) => json!({"do": "locate"}),
+                Finds::Once(_, Address::Tcp { host, port }) => {
+                    json!({"do": "locate", "host": host, "port": port, "keep": true})
+                }
+                Finds::Once(..) => continue,
             };
             match self.ask(&request).await? {
                 Told::Ok(_) => self.is_connected = true,

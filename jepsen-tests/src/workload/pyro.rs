@@ -61,7 +61,7 @@ async fn work(number: u32, stage: Arc<Stage>, slots: Arc<Slots>) -> crate::Resul
     let at = usize::try_from(number).unwrap_or(0);
     let count = nodes.len().max(1);
     nodes.rotate_left(at % count);
-    let program = Program::start(
+    let mut program = Program::start(
         &stage.run,
         stage.first_process + number,
         FAMILIES[at % FAMILIES.len()],
@@ -70,14 +70,16 @@ async fn work(number: u32, stage: Arc<Stage>, slots: Arc<Slots>) -> crate::Resul
         &stage.recorder,
         |python| std::process::Command::new(python),
     )?;
-    use_names(NAME, number, program, &stage, &slots).await
+    use_names(NAME, number, &mut program, &stage, &slots).await?;
+    program.stop().await;
+    Ok(())
 }
 
 /// Makes a program use shared names of a workload until the work is over.
 pub(super) async fn use_names(
     workload: &str,
     number: u32,
-    mut program: Program,
+    program: &mut Program,
     stage: &Stage,
     slots: &Slots,
 ) -> crate::Result<()> {
@@ -103,7 +105,6 @@ pub(super) async fn use_names(
         }
         stage.rest_after(&told, &mut random).await;
     }
-    program.stop().await;
     Ok(())
 }
 

@@ -16,6 +16,7 @@ use hearth_jepsen_tests::artifacts::{Network, RunDir, Valid, Verdict};
 use hearth_jepsen_tests::campaign::{self, Options, verdict};
 use hearth_jepsen_tests::nemesis;
 use hearth_jepsen_tests::net::Net;
+use hearth_jepsen_tests::swarm::Swarm;
 use hearth_jepsen_tests::{programs, workload};
 use hearth_test_support::Process;
 use rustix::process::{Pid, Signal, kill_process};
@@ -214,6 +215,39 @@ async fn holders_keep_their_names_under_drawn_settings() {
         workloads: names(workload::LEASE_HOLDERS.into_iter()),
         nemeses: names(nemeses.into_iter()),
         ..options(&scratch.0)
+    })
+    .await;
+    figures(&verdict);
+    assert_eq!(verdict.valid, Valid::True, "{verdict:#?}");
+    assert!(installed(&verdict) >= 2, "{:?}", verdict.faults);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn histories_through_the_floating_address_are_linearizable() {
+    if let Some(reason) = Net::why_not() {
+        return hearth_test_support::skipped(reason);
+    }
+    let _alone = alone().await;
+    let scratch = Scratch::new("floating");
+    // Each side of a partition has a holder.
+    let nemeses = [
+        "halves",
+        "isolate-leader",
+        "kill-one",
+        "pause-one",
+        "restart",
+    ];
+    let mut options = options(&scratch.0);
+    while !Swarm::draw(options.seed).floating {
+        options.seed = options.seed.wrapping_add(1);
+    }
+    let verdict = run_until_decided(Options {
+        nodes: 3,
+        rate: Some(100),
+        workloads: names([workload::kept::NAME, workload::discovery::NAME].into_iter()),
+        nemeses: names(nemeses.into_iter()),
+        ..options
     })
     .await;
     figures(&verdict);

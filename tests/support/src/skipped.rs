@@ -17,7 +17,7 @@ use crate::find::{python, tool};
 #[track_caller]
 pub fn skipped(reason: impl Display) {
     python();
-    for name in ["cc", "ip", "mkfs.ext4", "nft", "openssl"] {
+    for name in ["cc", "ip", "keepalived", "mkfs.ext4", "nft", "openssl"] {
         tool("test", name);
     }
     let reason = reason.to_string().replace('\n', " ");
