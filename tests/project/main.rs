@@ -2,6 +2,7 @@
 
 mod arrows;
 mod doctor;
+mod failover;
 mod guide;
 mod imports;
 mod manual;

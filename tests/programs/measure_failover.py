@@ -1,0 +1,76 @@
+"""Measures what unchanged programs see when their node fails, and prints the tables of docs/failover.md. Needs root.
+
+usage: measure_failover.py DIRECTORY_OF_HEARTHD [ROUNDS]
+
+In each round, the failing node leads, holds the floating address, and is the one that the proxy uses.
+"""
+
+import contextlib
+import random
+import statistics
+import sys
+import time
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Any
+
+from lab import FLOATING, PROXY, VOTERS, Callers, Lab, isolated
+
+#: Each fault, and the seconds for which it lasts.
+FAULTS = {"stopped": 3, "unplugged": 3, "killed": 3, "cut off": 7, "cut off, VRRP passes": 7, "frozen": 7}
+NEVER = float("inf")
+Figures = tuple[float, int, int]
+
+
+def judge(calls: list[dict[str, Any]], end: float) -> Figures:
+    """Returns the longest time from a call to the next answer, and the numbers of failed calls in and after it."""
+    stretches, waiting = [], []
+    for call in calls:
+        waiting.append(call)
+        if call["error"] is None:
+            stretches.append((len(waiting) - 1, call["end"] - waiting[0]["begin"]))
+            waiting = []
+    failed_count = sum(call["error"] is not None for call in calls)
+    if waiting or not calls or calls[-1]["end"] < end - 1:
+        return NEVER, failed_count, 0
+    return max(pause for _, pause in stretches), failed_count, failed_count - max(stretches)[0]
+
+
+def measure(lab: Lab, fault: str) -> Iterator[tuple[str, str, Figures]]:
+    """Yields the set-up, the kind of program, and what `judge` returns, for each caller of one round."""
+    node = lab.settle()
+    lab.nsctl(f"cluster transfer-leader {VOTERS.index(node) + 1}", None)
+    assert f"leader node {VOTERS.index(node) + 1}" in lab.nsctl("cluster health")
+    proxy = lab.spawn("pc", "proxy", f"{PROXY} {','.join(sorted(VOTERS, key=lambda it: it != node))}")
+    lab.wait_for("pc", "proxy", "URI = ")
+    ways = ["kept", "retry", "name", *(f"{kind}@{FLOATING}" for kind in ("kept", "retry", "name")), f"kept@{node}"]
+    with contextlib.ExitStack() as stack:
+        groups = {"floating address": Callers(lab, "bench", ways)}
+        groups |= {"proxy": Callers(lab, "pc", ["kept", "name"]), "learner": Callers(lab, "desk", ["kept", "name"])}
+        for callers in groups.values():
+            stack.enter_context(callers).go()
+        time.sleep(1 + random.random())
+        with lab.fault(node, fault):
+            time.sleep(FAULTS[fault])
+            end, seen = time.monotonic(), {setup: callers.calls() for setup, callers in groups.items()}
+    proxy.terminate()
+    proxy.wait()
+    for setup, ways in seen.items():
+        for way, calls in ways.items():
+            kind, _, host = way.split()[1].partition("@")
+            yield ("nothing" if host == node else setup), kind, judge(calls, end)
+
+
+with isolated(sys.argv[1]) as lab:
+    lab.found()
+    lab.add_learner("desk", "--local")
+    results = defaultdict(list)
+    for _ in range(int(sys.argv[2]) if sys.argv[2:] else 10):
+        for fault in FAULTS:
+            for setup, kind, result in measure(lab, fault):
+                results[setup, kind, fault].append(result)
+    print("| set-up | program | the node is | pause, s: median | worst | failed calls: most | after the pause |")
+    for (setup, kind, fault), rows in sorted(results.items(), key=lambda item: item[0][:2]):
+        pauses, failed, later = zip(*rows, strict=True)
+        figures = f"{statistics.median(pauses):.2f} | {max(pauses):.2f} | {max(failed)} | {max(later)}"
+        print(f"| {setup} | {kind} | {fault} | {figures} |")
