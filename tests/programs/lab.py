@@ -19,12 +19,10 @@ VOTERS = ["alpha", "beta", "gamma"]
 FLOATING = "10.9.0.100"
 PROXY = "python -c 'import hearth.links; hearth.links.main()' proxy"
 
-#: The faults in which a host drops packets, each with its rule for nft. The others are in `Lab.fault`.
-DROPS = {
-    "cut off": "ip saddr { 10.9.0.2-10.9.0.4 } iif eth0 drop",
-    "cut off, VRRP passes": "ip saddr { 10.9.0.2-10.9.0.4 } iif eth0 meta l4proto tcp drop",
-    "no VRRP": "meta l4proto 112 drop",
-}
+#: The faults in which a host drops packets, each with its rules for nft. The others are in `Lab.fault`.
+_PEERS = "ip saddr 10.9.0.2-10.9.0.4 ip daddr 10.9.0.2-10.9.0.4 meta l4proto tcp drop"
+_VRRP = "meta l4proto 112 drop"
+DROPS = {"cut off": f"{_PEERS}; {_VRRP}", "cut off, VRRP passes": _PEERS, "no VRRP": _VRRP}
 
 
 def until(what, condition):
@@ -159,8 +157,9 @@ class Lab:
 
     def drop(self, host, what):
         """Lets a host drop the packets in `DROPS`; with None, none."""
-        chain = f"table ip cut {{ chain in {{ type filter hook input priority 0; {DROPS[what]}; }}; }}" if what else ""
-        self.run(host, f"nft -f - <<< 'flush ruleset; {chain}'")
+        hooks = ["input", "output"] if what else []
+        chains = [f"chain {it} {{ type filter hook {it} priority 0; {DROPS[what]}; }};" for it in hooks]
+        self.run(host, f"nft -f - <<< 'flush ruleset; table ip cut {{ {' '.join(chains)} }}'")
 
     @contextlib.contextmanager
     def fault(self, host, kind):

@@ -1,4 +1,4 @@
-"""Measures what unchanged programs see when their node fails, and prints the tables of docs/failover.md. Needs root.
+"""Measures what unchanged programs see when their node fails, and prints the figures of docs/failover.md. Needs root.
 
 usage: measure_failover.py DIRECTORY_OF_HEARTHD [ROUNDS]
 
@@ -39,8 +39,10 @@ def judge(calls: list[dict[str, Any]], end: float) -> Figures:
 def measure(lab: Lab, fault: str) -> Iterator[tuple[str, str, Figures]]:
     """Yields the set-up, the kind of program, and what `judge` returns, for each caller of one round."""
     node = lab.settle()
-    lab.nsctl(f"cluster transfer-leader {VOTERS.index(node) + 1}", None)
-    assert f"leader node {VOTERS.index(node) + 1}" in lab.nsctl("cluster health")
+    number = VOTERS.index(node) + 1
+    while f"healthy, leader node {number}" not in lab.nsctl("cluster health", None):
+        lab.nsctl(f"cluster transfer-leader {number}", None)
+        time.sleep(0.5)
     proxy = lab.spawn("pc", "proxy", f"{PROXY} {','.join(sorted(VOTERS, key=lambda it: it != node))}")
     lab.wait_for("pc", "proxy", "URI = ")
     ways = ["kept", "retry", "name", *(f"{kind}@{FLOATING}" for kind in ("kept", "retry", "name")), f"kept@{node}"]
