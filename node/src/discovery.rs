@@ -230,7 +230,7 @@ impl Responder {
             return;
         }
         let floating = *self.floating.borrow();
-        let floating = floating.filter(|(_, subnet)| subnet.contains(&asker.ip()));
+        let floating = floating.filter(|(_, subnet)| is_in(subnet, asker.ip()));
         let uri_at = |address: SocketAddr| {
             Cow::Owned(format!("PYRO:Pyro.NameServer@{address}").into_bytes())
         };
@@ -257,6 +257,12 @@ impl Responder {
             }
         }
     }
+}
+
+/// Returns true if the machine of `asker` is in `subnet`, as this one is. Pyro also sends its request to `0.0.0.0`, which
+/// arrives at the program's own machine from loopback.
+fn is_in(subnet: &IpNet, asker: IpAddr) -> bool {
+    subnet.contains(&asker) || subnet.addr().is_ipv4() && asker.is_loopback()
 }
 
 fn bind_udp(address: SocketAddr, reuse: bool) -> io::Result<UdpSocket> {
@@ -358,7 +364,6 @@ mod tests {
     struct Running {
         port: u16,
         able: Arc<AtomicBool>,
-        floating: watch::Sender<Option<(SocketAddr, IpNet)>>,
         stop: watch::Sender<bool>,
         task: tokio::task::JoinHandle<()>,
     }
@@ -378,12 +383,10 @@ mod tests {
             let able = Arc::clone(&able);
             move || able.load(Ordering::Relaxed)
         };
-        let (floating, announced) = watch::channel(None);
-        let task = tokio::spawn(responder.prefer(announced).serve(can_serve, stopped));
+        let task = tokio::spawn(responder.serve(can_serve, stopped));
         Running {
             port,
             able,
-            floating,
             stop,
             task,
         }
@@ -446,19 +449,19 @@ mod tests {
         }
     }
 
-    #[tokio::test]
-    async fn only_the_clients_of_its_subnet_get_the_floating_address() {
-        let running = start(Some("neptune")).await;
-        for (subnet, host) in [
-            (Some("127.0.0.2/8"), "127.0.0.9"),
-            (Some("127.1.0.2/16"), "neptune"),
-            (None, "neptune"),
+    #[test]
+    fn only_the_clients_of_its_subnet_get_the_floating_address() {
+        for (subnet, asker, expected) in [
+            ("10.0.0.2/24", "10.0.0.7", true),
+            ("10.0.0.2/24", "127.0.0.1", true),
+            ("10.0.0.2/24", "10.0.1.7", false),
+            ("fd00::2/64", "127.0.0.1", false),
         ] {
-            let floating =
-                subnet.map(|it| ("127.0.0.9:9090".parse().unwrap(), it.parse().unwrap()));
-            running.floating.send(floating).unwrap();
-            let expected = format!("PYRO:Pyro.NameServer@{host}:9090");
-            assert_eq!(ask(running.port, REQUEST).await, Some(expected));
+            assert_eq!(
+                is_in(&subnet.parse().unwrap(), asker.parse().unwrap()),
+                expected,
+                "{asker} in {subnet}"
+            );
         }
     }
 

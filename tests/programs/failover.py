@@ -154,6 +154,10 @@ def without_keepalived_broadcasts_lead_to_the_nodes():
     lab.add_learner("desk")
     members, floating = [*VOTERS, "desk"], f"{FLOATING}:9090"
     announces(members, *[floating] * 4)
+    assert lab.python("alpha", EVERY_ANSWER.format("0.0.0.0")) == floating
+    lab.run("alpha", "ip address add 10.8.0.2/24 dev eth0")
+    lab.run("pc", "ip address add 10.8.0.7/24 dev eth0")
+    announces(["10.8.0.2"], "alpha:9090")
     own = "import Pyro4; ns = Pyro4.locateNS({!r}); print(ns.lookup(n := 'Pyro.NameServer').location, ns.list()[n])"
     for host in FLOATING, "beta":
         assert lab.python("bench", own.format(host)) == f"{host}:9090 PYRO:Pyro.NameServer@{host}:9090"
