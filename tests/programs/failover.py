@@ -52,10 +52,10 @@ def others(host):
     return [other for other in VOTERS if other != host]
 
 
-def outlive(fault, ways=WAYS, **keywords):
-    """Lets programs make their first call after a fault of the holder. Returns their errors."""
+def outlive(fault, ways=WAYS, is_beside=False):
+    """Lets programs on another machine, or beside the holder, make their first call after its fault. Returns errors."""
     holder = lab.settle()
-    with Callers(lab, "bench", ways, **keywords) as callers, lab.fault(holder, fault):
+    with Callers(lab, holder if is_beside else "bench", ways) as callers, lab.fault(holder, fault):
         if fault == "stopped":
             assert lab.nodes[holder].wait(PATIENCE) == 0
         errors = callers.recover()
@@ -74,6 +74,7 @@ def programs_outlive_a_holder_that_is_stopped_killed_or_frozen():
     assert_one_error_at_most(outlive("stopped"))
     outlive("killed")
     outlive("frozen")
+    outlive("frozen", [f"kept@{FLOATING}"], is_beside=True)
 
 
 def programs_outlive_a_holder_that_is_cut_off_or_unplugged():
@@ -81,6 +82,7 @@ def programs_outlive_a_holder_that_is_cut_off_or_unplugged():
     for fault in "cut off", "cut off, VRRP passes":
         outlive(fault)
     assert_one_error_at_most(outlive("unplugged"))
+    assert_one_error_at_most(outlive("stopped", [f"kept@{FLOATING}", f"retry@{FLOATING}"], is_beside=True))
     holder = lab.settle()
     with Callers(lab, "bench", WAYS) as callers:
         lab.stop(lab.keepers, holder)
@@ -278,6 +280,7 @@ def the_address_may_be_ipv6():
     lab.found("--floating-address fd09::100", PATIENT)
     for fault in "frozen", "stopped", "killed":
         outlive(fault, ["kept@fd09::100"])
+    outlive("frozen", ["kept@fd09::100"], is_beside=True)
     announces(["beta"], "beta:9090")
 
 

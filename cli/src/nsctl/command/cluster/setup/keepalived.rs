@@ -110,11 +110,15 @@ pub(super) fn text(
         )
     };
     let (serves, runs, id, silence) = (ask("readyz"), ask("livez"), router_id(address), 6 + rank);
-    let (prefix_len, parting) = match address {
-        IpAddr::V4(_) => (32, parting(address)),
-        // A socket may send from an IPv6 address that its machine no longer has.
-        IpAddr::V6(_) => (128, String::new()),
+    let alone = format!("{address}/{}", if address.is_ipv4() { 32 } else { 128 });
+    // A socket may always send from an IPv6 address that its machine no longer has.
+    let parking = match address {
+        IpAddr::V4(_) => format!(
+            "ip address replace {alone} dev lo valid_lft 4 preferred_lft 4 && ip route flush table local {alone} dev lo; "
+        ),
+        IpAddr::V6(_) => String::new(),
     };
+    let parting = format!("/bin/sh -c '{parking}ss -K src {alone} dst {alone} > /dev/null'");
     let text = format!(
         r#"# keepalived moves {address} to a voter of Hearth that serves. This is /etc/keepalived/keepalived.conf of {name}.
 
@@ -155,30 +159,23 @@ vrrp_instance hearth_{id} {{
     down_timer_adverts {silence}
     higher_prio_send_advert true
     virtual_ipaddress {{
-        {address}/{prefix_len}
+        {alone}
     }}
     track_script {{
         hearth_{id}_serves
         hearth_{id}_runs
     }}
-{parting}}}
+    # No client may be left waiting when the address has gone. Those on other machines learn of it from the packets that this
+    # machine may still send from the address, for 4 s. The connections of those on this machine are closed.
+    notify_backup "{parting}"
+    notify_fault "{parting}"
+    notify_stop "{parting}"
+}}
 
 "#,
         name = node.name,
     );
     Ok(Some(format!("{text}{}\n", seal(&text))))
-}
-
-/// Returns the lines that let a former holder send its last packets.
-fn parting(address: IpAddr) -> String {
-    let script = format!(
-        "\"/bin/sh -c 'ip address replace {address}/32 dev lo valid_lft 4 preferred_lft 4 && \
-         ip route flush table local {address} dev lo'\""
-    );
-    format!(
-        "    # After the address has left, this machine may send from it for 4 s, but does not receive there. Without that, a\n    \
-         # client whose call had arrived here would wait forever.\n    notify_backup {script}\n    notify_stop {script}\n"
-    )
 }
 
 /// Returns a VRRP id from 1 to 255. It differs for any two addresses that are less than 255 apart.
