@@ -9,7 +9,6 @@ serves an old connection after another has begun. After each 100 calls the progr
 import contextlib
 import importlib
 import logging
-import os
 import signal
 import sys
 import threading
@@ -42,7 +41,8 @@ def call() -> None:
                 for _ in range(100):
                     proxy.work()
                     time.sleep(0.1)
-                os.kill(os.getpid(), signal.SIGSTOP)
+                # After os.kill, this thread could begin one more call before the main thread stops the process.
+                signal.raise_signal(signal.SIGSTOP)
 
 
 threading.Thread(target=call, daemon=True).start()
