@@ -62,6 +62,7 @@ nav:
       - pytest.md
   - Operate:
       - cluster.md
+      - failover.md
       - changing.md
       - deployment.md
       - tls.md

@@ -21,7 +21,8 @@ runs a command that no reader needs, with the page itself in `$PAGE`: `stop` end
 All hosts are one machine, until `<!-- test: hosts alpha beta -->` makes these separate machines (see `hosts.py`). From
 then on, a command after `alpha$ ` runs on that host, also in a comment; files are saved on all hosts; `stop alpha` ends
 only the servers there, and `crash alpha` kills them. `start alpha beta` runs each host's directory from `cluster init`,
-and `restart alpha beta` stops and starts them in turn.
+and `restart alpha beta` stops and starts them in turn. `keepalived alpha beta` runs it with each host's file; in a user
+namespace it runs no checks, so `failover.py` tests those.
 """
 
 import itertools
@@ -180,6 +181,12 @@ class Page:
             for host in rest.split():
                 self.stop(host)
                 self.control(f"start {host}")
+        elif word == "keepalived":
+            for host in rest.split():
+                # Unless real root runs the page, root does not own the shell here.
+                self.command(f"grep -v enable_script_security {host}/keepalived.conf > keepalived.conf", [], host)
+                options = "--dont-fork --vrrp -l -G -f ~/keepalived.conf -p ~/parent.pid -r ~/vrrp.pid"
+                self.serve(f"exec keepalived {options}", ["…", "…Entering BACKUP STATE…"], host)()
         elif word == "hosts":
             self.hosts = hosts.separate(rest.split(), Path("programs"))
             self.terminals |= {name: Terminal(host.enter()) for name, host in self.hosts.items()}

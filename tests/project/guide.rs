@@ -83,6 +83,7 @@ pages! {
     pytest: "docs/pytest.md",
     migration: "docs/migration.md",
     cluster: "docs/cluster.md",
+    failover: "docs/failover.md",
     deployment: "docs/deployment.md",
     tls: "docs/tls.md",
     access: "docs/access.md",
