@@ -300,9 +300,8 @@ impl RunningNs {
     }
 
     /// Stops the node. The floating address moves away, discovery goes silent, another node takes over if this one
-    /// leads, new clients are
-    /// refused, calls in progress are answered, and then the storage is synced and closed. Clients are served
-    /// until another node leads. If the majority is gone, calls that wait for it fail at once.
+    /// leads, new clients are refused, calls in progress are answered, and then the storage is synced and closed.
+    /// Clients are served until another node leads. If the majority is gone, calls that wait for it fail at once.
     pub async fn shutdown(mut self) {
         if let Some(service) = self
             .service
