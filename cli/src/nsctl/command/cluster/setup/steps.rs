@@ -214,13 +214,13 @@ impl<'a> Steps<'a> {
                 self.say(format!(
                     "Programs that find the cluster by broadcast, or that name {address}, outlive any one node."
                 ));
-                self.say("Each sees one error when the address moves. Where no call may fail, run one of these on its machine:");
+                self.say("Calls can fail while the address moves. Where no lookup may fail, run one of these on its machine:");
             }
             None => {
                 self.say("An unchanged program stays with the node that it first found, and fails while that node is away.");
                 self.say("If the nodes share a subnet, give them a floating address, which needs nothing on the clients' machines:");
                 self.say("  use --floating-address IP, or set floating-address in cluster.toml and run `nsctl cluster update`.");
-                self.say("In a cloud, across subnets, or where no call may fail, run one of these on each client machine:");
+                self.say("In a cloud, across subnets, or where no lookup may fail, run one of these on each client machine:");
             }
         }
         let endpoints: Vec<String> = nodes.iter().map(Node::address).collect();
