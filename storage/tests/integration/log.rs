@@ -7,6 +7,7 @@
     reason = "a test that waits has a deadline"
 )]
 
+use std::cell::Cell;
 use std::path::Path;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -474,17 +475,25 @@ fn everything_queued_is_done_before_a_close_or_a_drop() {
 
 #[test]
 fn a_callback_may_hold_the_last_handle() {
+    thread_local! {
+        static UNTIL_THREAD_ENDS: Cell<Option<mpsc::Sender<bool>>> = const { Cell::new(None) };
+    }
     let folder = tempfile::tempdir().unwrap();
     let store = on_disk(folder.path());
     let (tell, told) = mpsc::channel();
-    let last = store.clone();
+    let (hand_over, last) = mpsc::channel();
     let done: SyncDone = Box::new(move |result| {
-        drop(last);
+        drop(last.recv_timeout(DEADLINE).unwrap());
         tell.send(result.is_ok()).unwrap();
+        UNTIL_THREAD_ENDS.set(Some(tell));
     });
     store.log().append([entry(1)], done).unwrap();
-    drop(store);
+    hand_over.send(store).unwrap();
     assert!(told.recv_timeout(DEADLINE).unwrap());
+    // The sync thread now closes RocksDB, which can abort a process that exits meanwhile.
+    let ended = told.recv_timeout(DEADLINE);
+    assert_eq!(ended, Err(mpsc::RecvTimeoutError::Disconnected));
+    assert_eq!(indexes(&on_disk(folder.path()).log()), [1]);
 }
 
 #[test]
