@@ -20,7 +20,19 @@ const EXIT_FAILURE: u8 = 1;
 /// Exit code of a node that the cluster has removed: a restart does not help.
 const EXIT_REMOVED: u8 = 3;
 
-fn main() -> ExitCode {
+/// Exits without running the destructors of C++ libraries. After a second signal, or on a disk that hangs, a thread
+/// may still be inside RocksDB, which aborts the process if its global objects are gone.
+///
+/// Standard output is not flushed, because a thread that waits for its reader may hold the lock. Whole lines are never
+/// left in its buffer.
+fn main() {
+    let code = run();
+    // `ExitCode` does not tell its number.
+    let number = (0..=u8::MAX).find(|&it| ExitCode::from(it) == code);
+    signal_hook::low_level::exit(number.unwrap_or(EXIT_FAILURE).into())
+}
+
+fn run() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
     let only_prints = |word: &OsString| {
         ["-h", "--help", "-V", "--version"]

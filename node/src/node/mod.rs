@@ -47,7 +47,7 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A name server that runs inside this process. Dropping it without [`RunningNs::shutdown`] disconnects its
-/// clients.
+/// clients, and closes the store in the background. If the process exits meanwhile, RocksDB may abort it.
 #[derive(Debug)]
 pub struct RunningNs {
     uri: String,

@@ -47,10 +47,8 @@ pub fn start_ns_loop(config: NodeConfig) -> Result<(), NodeError> {
         .map_err(NodeError::Process)?;
     let result = runtime.block_on(run(config, &output));
     output.flush(PRINT_TIMEOUT);
-    match result {
-        Ok(()) => runtime.shutdown_timeout(RUNTIME_GRACE),
-        Err(_) => runtime.shutdown_background(),
-    }
+    // After an error, the runtime's threads close the store. A process that exits meanwhile aborts in RocksDB.
+    runtime.shutdown_timeout(RUNTIME_GRACE);
     result
 }
 

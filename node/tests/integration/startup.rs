@@ -380,6 +380,34 @@ fn a_second_signal_does_not_wait_for_clients() {
     assert!(!std::fs::exists(&socket).unwrap());
 }
 
+/// RocksDB's global objects must outlive a thread that still waits for the disk. The destructor here stands for theirs.
+#[test]
+fn it_exits_without_running_the_destructors_of_libraries() {
+    let dir = tempfile::tempdir().unwrap();
+    let (source, library) = (dir.path().join("last.c"), dir.path().join("last.so"));
+    let code =
+        "#include <unistd.h>\n__attribute__((destructor)) static void last(void) { _exit(99); }\n";
+    std::fs::write(&source, code).unwrap();
+    let mut compiler = Command::new("cc");
+    compiler.args(["-shared", "-fPIC", "-o"]);
+    let compiled = compiler.args([&library, &source]).status().unwrap();
+    assert!(compiled.success());
+    let with_library = |mut command: Command| {
+        command.env("LD_PRELOAD", &library);
+        command
+    };
+    let ordinary = with_library(Command::new("true")).status().unwrap();
+    assert_eq!(ordinary.code(), Some(99));
+
+    let storage = format!("rocksdb:{}", dir.path().join("data").display());
+    let node = || with_library(hearthd(&["-p", "0", "-s", &storage]));
+    let server = Server::run(node());
+    assert_eq!(node().output().unwrap().status.code(), Some(1));
+    let (status, printed, log) = server.stop();
+    assert_eq!(status.code(), Some(0), "{log}");
+    assert_eq!(printed.last().unwrap(), "NS shut down.");
+}
+
 #[test]
 fn a_unix_socket_left_by_a_crash_is_replaced_and_removed_at_the_end() {
     let dir = tempfile::tempdir().unwrap();
