@@ -9,6 +9,7 @@ import threading
 import time
 from typing import Any, Callable, cast
 
+from . import threads
 from .addresses import warn_if_unusable
 from .changes import Watch, current_revision
 from .client import ABSENT, NameServer, nodes_of, seconds, tag_list, uri_text
@@ -298,8 +299,7 @@ class _Claim:
 
     def start(self, work: Callable[[], None]) -> threading.Thread:
         """Runs a function in a thread, which :meth:`close` waits for."""
-        thread = threading.Thread(target=work, name=f"hearth-{self.name}", daemon=True)
-        thread.start()
+        thread = threads.start(self.name, work)
         self._threads.append(thread)
         return thread
 

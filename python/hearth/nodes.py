@@ -15,7 +15,8 @@ from .connection import THROTTLED, Connection
 from .endpoints import Endpoint, parse_endpoints
 from .failover import OUTCOME_UNKNOWN, PATIENCE, Declined, NodeFailure, Search
 from .pyro import Family
-from .rotation import MAJORITY_CHECKS, NAME_SERVER, REGISTRY, Rotation, in_thread
+from .rotation import MAJORITY_CHECKS, NAME_SERVER, REGISTRY, Rotation
+from .threads import in_thread
 
 __all__ = ["FIXTURES", "NAME_SERVER", "PATIENCE", "REGISTRY", "Connection", "Nodes"]
 

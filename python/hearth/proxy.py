@@ -16,7 +16,7 @@ from .channel import readable
 from .endpoints import Endpoint, parse_endpoints
 from .failover import log
 from .relay import Relay
-from .rotation import in_thread
+from .threads import in_thread
 from .upstream import Upstream
 
 #: The port at which Pyro looks for a name server.

@@ -13,6 +13,7 @@ from typing import Any, Callable, Iterator
 
 from .endpoints import Endpoint, parse_endpoints
 from .failover import PATIENCE, NodeFailure, log
+from .threads import in_thread
 
 NAME_SERVER = "Pyro.NameServer"
 REGISTRY = "Hearth.Registry"
@@ -30,16 +31,6 @@ _LEARN_INTERVAL, _REFUSED_INTERVAL = 10.0, 600.0
 _FAILURE_AGE_MAX = 30.0
 #: Seconds that a call gives a thread whose result it can do without.
 _MOMENT = 0.1
-
-
-def in_thread(name: str, work: Callable[[], object]) -> threading.Thread | None:
-    """Starts a thread, unless the interpreter is exiting or has too many."""
-    thread = threading.Thread(target=work, name=f"hearth-{name}", daemon=True)
-    try:
-        thread.start()
-    except RuntimeError:
-        return None
-    return thread
 
 
 def addresses_of(host: str) -> list[str]:

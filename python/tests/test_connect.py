@@ -170,6 +170,31 @@ def test_a_forked_child_leaves_the_connections_of_its_parent_alone(hearth_ns: he
         assert tap.count(b"'handshake'") == 1
 
 
+@pytest.mark.parametrize("work", ["hearth.connect().ping()", f"hearth.publish('a', {URI!r}).start().close()"])
+def test_a_fork_waits_for_the_destructors_of_finished_threads(hearth_ns, work):
+    # greenlet's destructor holds a lock that a child needs. This one sleeps, and so cannot be missed.
+    program = start_python(
+        f"""import ctypes, os, sys, threading, hearth
+{PATIENT}
+hearth.threads._EXIT_TIMEOUT = {PATIENCE}
+libc, key, started = ctypes.CDLL(None), ctypes.c_uint(), []
+libc.pthread_key_create(ctypes.byref(key), libc.sleep)
+def at_start(*_):
+    sys.setprofile(None)
+    started.append(libc.pthread_setspecific(key, ctypes.c_void_p(2)))
+threading.setprofile(at_start)
+{work}
+while threading.active_count() > 1:
+    libc.usleep(1000)
+if os.fork():
+    print(set(started), len(os.listdir("/proc/self/task")), os.wait()[1])
+else:
+    {work}
+"""
+    )
+    assert program.communicate(timeout=4 * PATIENCE) == ("{0} 1 0\n", "")
+
+
 @both_pyros
 def test_the_error_names_each_node_and_the_log_stays_quiet(pyro: str, caplog: pytest.LogCaptureFixture) -> None:
     Family(pyro)

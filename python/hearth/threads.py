@@ -1,0 +1,77 @@
+"""The package's background threads, whose end does not disturb a fork.
+
+A thread runs the destructors of C libraries after :meth:`threading.Thread.join` has returned. That of greenlet, which
+Pyro5 uses if it is installed, holds a lock. A child that is forked at that moment hangs when it exits. So a fork waits
+until the finished threads have exited, which only Linux tells.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+import time
+from typing import Callable
+
+#: Seconds that a fork waits at most.
+_EXIT_TIMEOUT = 5.0
+
+#: Held during a fork, so that no thread finishes meanwhile.
+_gate = threading.RLock()
+#: The system's ids of the threads that have finished, and may not have exited.
+_finished: list[int] = []
+
+
+def start(name: str, work: Callable[[], object]) -> threading.Thread:
+    """Runs a function in a daemon thread."""
+    starter = _native_id()
+
+    def run() -> None:
+        try:
+            work()
+        finally:
+            # A green thread of gevent or eventlet is no thread of the system.
+            if _native_id() != starter:
+                with _gate:
+                    _finished[:] = [*filter(_exists, _finished), _native_id()]
+
+    thread = threading.Thread(target=run, name=f"hearth-{name}", daemon=True)
+    thread.start()
+    return thread
+
+
+def in_thread(name: str, work: Callable[[], object]) -> threading.Thread | None:
+    """Starts a thread, unless the interpreter is exiting or has too many."""
+    try:
+        return start(name, work)
+    except RuntimeError:
+        return None
+
+
+def _native_id() -> int:
+    return threading.get_native_id() if sys.platform == "linux" else 0
+
+
+def _exists(native_id: int) -> bool:
+    return os.path.exists(f"/proc/self/task/{native_id}")
+
+
+def _before_fork() -> None:
+    _gate.acquire()
+    deadline = time.monotonic() + _EXIT_TIMEOUT
+    while any(map(_exists, _finished)) and time.monotonic() < deadline:
+        time.sleep(0.001)
+    _finished.clear()
+
+
+def _after_fork_in_parent() -> None:
+    _gate.release()
+
+
+def _after_fork_in_child() -> None:
+    global _gate
+    _gate = threading.RLock()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent, after_in_child=_after_fork_in_child)
