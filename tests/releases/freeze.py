@@ -48,6 +48,9 @@ def store(release: Installation, facts: set[str], folder: Path) -> None:
             release.nsctl(server, "snapshot", "save", f"{folder}/names.snapshot")
         if "command nsctl export" in facts:
             release.nsctl(server, "export", f"{folder}/export.jsonl")
+        # This option came with the export as CSV.
+        if "option nsctl import --tag-separators" in facts:
+            release.nsctl(server, "export", f"{folder}/export.csv")
         if release.has_http:
             with server.proxy("Hearth.Registry") as registry:
                 (folder / "events.json").write_text(json.dumps(registry.events("0.0"), indent=1))

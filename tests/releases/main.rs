@@ -27,6 +27,11 @@ mod release_c15e71a {
 }
 
 #[allow(warnings, clippy::all)]
+mod release_c7fc9d8 {
+    include!("c7fc9d8/api.rs");
+}
+
+#[allow(warnings, clippy::all)]
 #[rustfmt::skip]
 #[path = "f65d5bb/own_event_loop.rs"]
 mod own_event_loop_f65d5bb;

@@ -110,6 +110,13 @@ def test_an_export_is_imported(data):
         assert sorted(server.names()) == sorted(names(data))
 
 
+@releases_with("export.csv")
+def test_an_export_as_csv_is_imported(data):
+    with TODAY.server() as server:
+        TODAY.nsctl(server, "import", f"{data}/export.csv")
+        assert sorted(server.names()) == sorted(names(data))
+
+
 @releases_with("leases.json")
 @pytest.mark.parametrize("directory", ["leases", "restored"])
 def test_leases_and_health_marks_stay_and_tokens_grow(data, directory):
@@ -124,6 +131,7 @@ def test_leases_and_health_marks_stay_and_tokens_grow(data, directory):
         lease = stored[0]["lease"]
         assert registry.renew_lease(lease) == 3600
         index, position = map(int, stored[2]["revision"].split("."))
-        assert int(registry.register("new", "PYRONAME:a", None, lease)["token"]) > index * 1000 + position
+        latest = max(index * 1000 + position, *(int(it.get("token") or 0) for it in stored))
+        assert int(registry.register("new", "PYRONAME:a", None, lease)["token"]) > latest
         assert registry.revoke_lease(lease) == 3
     TODAY.run("hearthd", "verify", *storage, check=True)

@@ -1,0 +1,55 @@
+"""The Python packages and the cluster directories of earlier releases, with today's programs."""
+
+import subprocess
+import sys
+
+import pytest
+from faults import PATIENCE, both_pyros, endpoints
+from prerequisites import ROOT, release
+
+import hearth
+
+pytestmark = pytest.mark.slow
+
+PROGRAM = """
+import os, sys, threading, hearth
+assert hearth.__file__.startswith(os.environ["PYTHONPATH"])
+pyro, nodes, name = sys.argv[1:]
+ns = hearth.connect(nodes, pyro=pyro, timeout=120)
+changes, tokens = hearth.watch(name, ns=ns), []
+with hearth.publish(name, "PYRO:a@localhost:1", {"x"}, ttl=600, ns=ns):
+    assert hearth.wait_for(name, ns=ns)["metadata"] == ["x"]
+for _ in range(2):
+    with hearth.elect(name, "PYRO:a@localhost:1", ttl=600, ns=ns) as term:
+        assert not term.lost.is_set()
+        tokens.append(term.token)
+assert tokens[0] < tokens[1] and [next(changes)["event"] for _ in range(6)] == ["register", "remove"] * 3
+if hasattr(hearth, "serve"):
+    api = __import__(pyro.replace("5", "5.api"), fromlist=["expose"])
+    thing = api.expose(type("Thing", (), {"answer": lambda self: 42}))
+    threading.Thread(target=lambda: hearth.serve({thing: name}, standby=True, ttl=600, ns=ns), daemon=True).start()
+    assert api.Proxy(hearth.wait_for(name, ns=ns)["uri"]).answer() == 42
+"""
+
+
+@both_pyros
+@pytest.mark.parametrize("commit", ["c15e71a", "c7fc9d8"])
+def test_the_package_of_a_release_works(cluster, commit, pyro, tmp_path, monkeypatch):
+    archive = subprocess.check_output(["git", "archive", f"{commit}:python", "hearth"], cwd=ROOT)
+    subprocess.run(["tar", "--extract"], input=archive, cwd=tmp_path, check=True)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    command = [sys.executable, "-c", PROGRAM, pyro, endpoints(*cluster.nodes), f"earlier.{commit}.{pyro}"]
+    subprocess.run(command, cwd=tmp_path, check=True, timeout=2 * PATIENCE)
+
+
+def test_the_first_cluster_toml_is_read_and_its_directories_are_accepted(tmp_path):
+    def run(*command):
+        subprocess.run(command, cwd=tmp_path, check=True)
+
+    hosts = ["127.0.0.2", "127.0.0.3", "127.0.0.4"]
+    run(f"{release('c7fc9d8')}/nsctl", "cluster", "init", *hosts, "--out", "lab")
+    run(hearth.program("hearthd"), "--config", "lab/127.0.0.2/hearthd.toml", "--check-config")
+    secrets = {file: file.read_bytes() for pattern in ("*/*.key", "*/*.pem") for file in tmp_path.glob(f"lab/{pattern}")}
+    run(hearth.program("nsctl"), "cluster", "update", "lab")
+    run(hearth.program("hearthd"), "--config", "lab/127.0.0.2/hearthd.toml", "--check-config")
+    assert len(secrets) > 9 and all(file.read_bytes() == content for file, content in secrets.items())
