@@ -5,8 +5,9 @@
 //! 3. A broadcast on the local network.
 //! 4. `NS_HOST` and `NS_PORT`.
 //!
-//! There is one difference: if the network refuses to carry broadcasts, only step 3 ends; Pyro's own clients
-//! fail with a bare `OSError`.
+//! There are two differences. If the network refuses to carry broadcasts, only step 3 ends; Pyro's own clients
+//! fail with a bare `OSError`. And anybody can answer a broadcast, and relay a proof of the cluster key. So that
+//! server gets none, and with a cluster key step 2 applies to any `NS_HOST`.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -43,7 +44,8 @@ const OWN_NAME_ADDRESS: &str = "127.0.1.1";
 /// Finds a name server. `host` may be `./u:path`. `port` is the port of direct connections and of broadcasts; 0
 /// means none given.
 ///
-/// A name server found by broadcast is connected on first use; all others are connected already.
+/// A name server found by broadcast is connected on first use, and gets no proof of a cluster key. All others are
+/// connected already.
 ///
 /// # Errors
 /// [`ClientError::NotLocated`] with all places that were tried; [`ClientError::Uri`] or
@@ -65,7 +67,7 @@ pub async fn locate_ns(
     if let Some(endpoints) = config.endpoints(port) {
         return first_of(endpoints?, config).await;
     }
-    if is_this_machine(&config.ns_host) {
+    if is_this_machine(&config.ns_host) || !config.connect.cluster_keys.is_empty() {
         let port = port.unwrap_or(config.ns_port);
         if let Some(found) = try_ns_host(port, config, &mut attempts).await {
             return Ok(found);
@@ -167,7 +169,7 @@ async fn first_of(endpoints: Vec<Address>, config: &Config) -> Result<NameServer
 }
 
 /// Pyro's own test, which decides where it looks.
-fn is_this_machine(host: &str) -> bool {
+pub(super) fn is_this_machine(host: &str) -> bool {
     host == "localhost" || host == "::1" || host.starts_with("127.")
 }
 
@@ -212,7 +214,9 @@ fn at_uri(text: &str, config: &Config) -> Result<NameServer, ClientError> {
     let uri = Uri::parse(text, config.ns_port)?;
     let location = uri.location.as_ref().ok_or(UriError::Shape)?;
     let address = Address::from_location(location)?;
-    Ok(NameServer::new(address, config.connect.clone()))
+    let mut options = config.connect.clone();
+    options.cluster_keys.clear();
+    Ok(NameServer::new(address, options))
 }
 
 /// An answer to a broadcast.

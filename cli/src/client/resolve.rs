@@ -21,6 +21,9 @@ const LOOKUP_PAUSE: Duration = Duration::from_millis(100);
 /// location, or the one that [`locate_ns`] finds; as in Pyro, a unix socket in the URI counts as no location.
 /// An unknown name is looked up again until [`Config::lookup_delay`] has elapsed.
 ///
+/// The server at the URI's location gets a proof of the cluster keys in `config`, and could relay it. Clear them for a
+/// URI that others could choose, such as a registered one.
+///
 /// # Errors
 /// [`ClientError::Uri`] and [`ClientError::Address`]; those of [`locate_ns`]; the name server's `NamingError`
 /// for an unknown name; [`ClientError::NoCandidate`].

@@ -9,8 +9,8 @@ use std::time::Duration;
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use hearth_cli::{
-    Address, Attempt, ClientError, Cluster, Config, ConfigError, NameServer, Protocol, Registry,
-    TlsFiles, hmac_key, is_pickle, locate_ns, locate_ns_at_port, variable,
+    Address, Attempt, ClientError, Cluster, Config, ConfigError, ConnectOptions, NameServer,
+    Protocol, Registry, TlsFiles, hmac_key, is_pickle, locate_ns, locate_ns_at_port, variable,
 };
 use hearth_text::{Secrets, TextFile};
 use hearth_wire::{Family, admin};
@@ -324,6 +324,42 @@ impl Session {
         Ok(outcome.exit_code())
     }
 
+    /// Returns true if the user has named this server. Without an option or a setting, that is Pyro's `NS_HOST`.
+    pub(crate) fn names(&self, address: &Address) -> bool {
+        let (host, port) = match &self.place {
+            Place::Endpoints(endpoints) => return endpoints.contains(address),
+            Place::Pyro { host, port } => (host.as_deref(), port.filter(|it| *it > 0)),
+        };
+        let ns_host = self.config.ns_host.as_str();
+        let is_local = host.is_none() && (ns_host == "localhost" || ns_host.starts_with("127."));
+        // Pyro takes Debian's second loopback address for this machine, too.
+        let mut hosts = [host.unwrap_or(ns_host)]
+            .into_iter()
+            .chain(is_local.then_some("127.0.1.1"));
+        let port = port.unwrap_or(self.config.ns_port);
+        hosts.any(|host| Address::from_host(host, port).is_ok_and(|it| it == *address))
+    }
+
+    /// Returns the options for a connection. Only a server that the user has named gets a proof of the cluster key,
+    /// because it could relay the proof and act as administrator.
+    pub(crate) fn options_for(&self, address: &Address) -> ConnectOptions {
+        let mut options = self.config.connect.clone();
+        if !self.names(address) {
+            options.cluster_keys.clear();
+        }
+        options
+    }
+
+    /// Warns if the cluster key is of no use at this server.
+    pub(crate) fn warn_of_unnamed(&self, address: &Address) {
+        if !self.config.connect.cluster_keys.is_empty() && !self.names(address) {
+            eprintln!(
+                "warning: the cluster key is not used, because {address} was found by broadcast; if that server is \
+                 yours, name it with --endpoints"
+            );
+        }
+    }
+
     /// Finds the name server and connects to it.
     pub(crate) async fn locate(&self) -> Result<NameServer, Failure> {
         self.on_name_server(Effect::Reads, async |_| Ok(()))
@@ -346,6 +382,7 @@ impl Session {
                 self.say(&format!("Name server found: {}", name_server.uri()))?;
                 // A name server found by broadcast is not connected yet.
                 name_server.connection().await?;
+                self.warn_of_unnamed(name_server.address());
                 warn_of_key(&name_server);
                 let done = work(&mut name_server).await;
                 return match done.map_err(|failure| effect.judge(failure)) {
@@ -487,11 +524,14 @@ impl Session {
         &self,
         mut work: impl AsyncFnMut(&mut Cluster<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let work = async |cluster: &mut Cluster<'_>| {
-            cluster.prove(&self.config.connect.cluster_keys).await?;
-            work(cluster).await
+        let work = async |name_server: &mut NameServer| {
+            let keys = self.options_for(name_server.address()).cluster_keys;
+            let mut cluster = Cluster::on(name_server.connection().await?);
+            cluster.prove(&keys).await?;
+            work(&mut cluster).await
         };
-        self.on_cluster(Effect::Reads, work).await
+        let (_, done) = self.on_name_server(Effect::Reads, work).await?;
+        Ok(done)
     }
 
     /// The form of confirmation for a command that removes many entries. A question on standard output would

@@ -127,7 +127,11 @@ impl Bench {
         let plan = self.plan(session, family, serializer);
         let progress = Arc::new(Progress::default());
         let bar = ProgressTask::start(Arc::clone(&progress), &plan);
-        let keys = &session.config.connect.cluster_keys;
+        let is_named = addresses.iter().all(|address| session.names(address));
+        let keys = match is_named {
+            true => session.config.connect.cluster_keys.as_slice(),
+            false => &[],
+        };
         let report = hearth_cli::bench::run_with_keys(&endpoints, &plan, keys, progress).await;
         bar.stop();
         Ok(outcome(&report?))

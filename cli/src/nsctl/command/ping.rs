@@ -61,8 +61,8 @@ impl Ping {
 async fn object_uri(name: &str, session: &Session) -> Result<Uri, Failure> {
     let parsed = Uri::parse(name, session.config.ns_port);
     let mut uri = parsed.unwrap_or_else(|_| Uri::name(name, None));
-    for _ in 0..LOOKUP_COUNT_MAX {
-        uri = resolved(&uri, session).await?;
+    for count in 0..LOOKUP_COUNT_MAX {
+        uri = resolved(&uri, count == 0, session).await?;
         if matches!(uri.target, Target::Object(_)) {
             return Ok(uri);
         }

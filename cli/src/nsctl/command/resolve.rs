@@ -1,7 +1,7 @@
 //! The `resolve` command.
 
 use clap::Args;
-use hearth_cli::{NameServer, resolve, resolve_at};
+use hearth_cli::{Address, NameServer, resolve, resolve_at};
 use hearth_wire::Uri;
 use hearth_wire::uri::{Location, Target};
 use serde_json::json;
@@ -9,7 +9,7 @@ use serde_json::json;
 use super::uri_hint;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
-use crate::nsctl::session::{Effect, Session};
+use crate::nsctl::session::{Effect, Place, Session};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -34,19 +34,27 @@ impl Resolve {
                 error: error.into(),
                 hint: uri_hint::for_resolve(&self.uri),
             })?;
-        let text = resolved(&uri, session).await?.to_string();
+        let text = resolved(&uri, true, session).await?.to_string();
         Ok(Outcome::done(text.clone(), json!({"uri": text})))
     }
 }
 
-/// Resolves a URI at the name server that it names, or else at the name server of the session.
-pub(super) async fn resolved(uri: &Uri, session: &Session) -> Result<Uri, Failure> {
+/// Resolves a URI at the name server that it names, or else at the name server of the session. `is_typed` is false
+/// for a registered URI, which any client may have chosen.
+pub(super) async fn resolved(uri: &Uri, is_typed: bool, session: &Session) -> Result<Uri, Failure> {
     let config = &session.config;
     if matches!(uri.target, Target::Object(_)) {
         return Ok(uri.clone());
     }
-    if matches!(uri.location, Some(Location::Tcp { .. })) {
-        return resolve(&uri.to_string(), config)
+    if let Some(location @ Location::Tcp { .. }) = &uri.location {
+        // The cluster key belongs to the servers of the options, if there are any.
+        let is_named = is_typed && matches!(session.place, Place::Pyro { host: None, .. })
+            || Address::from_location(location).is_ok_and(|it| session.names(&it));
+        let mut config = config.clone();
+        if !is_named {
+            config.connect.cluster_keys.clear();
+        }
+        return resolve(&uri.to_string(), &config)
             .await
             .map_err(Failure::located);
     }

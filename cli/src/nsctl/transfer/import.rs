@@ -56,9 +56,10 @@ pub(crate) async fn import(
     let entry_count = content.count();
     let keeps_order = matches!(&content, Content::File(file) if file.is_ordered())
         && entry_count <= Some(ORDERED_COUNT_MAX);
+    let options = session.options_for(target.address());
     let targets = match keeps_order {
         true => vec![target],
-        false => connect(target, entry_count, &session.config.connect).await?,
+        false => connect(target, entry_count, &options).await?,
     };
     let tally = Arc::new(Tally::new(entry_count, session.is_verbose()));
     let (stop, stopped) = watch::channel(false);

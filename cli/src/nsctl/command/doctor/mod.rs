@@ -95,7 +95,7 @@ impl Doctor {
         };
         let plan = Plan {
             config: &config,
-            place: &session.place,
+            session,
             pickle: value("PYRO_SERIALIZER")
                 .and_then(pickle)
                 .filter(|_| !config.connect.serpent_fallbacks.is_empty()),

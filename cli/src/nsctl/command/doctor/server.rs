@@ -125,6 +125,8 @@ pub(super) async fn examine(
     }
     let plain = ConnectOptions {
         tls: None,
+        // Without its certificate, this may be any server.
+        cluster_keys: Vec::new(),
         ..options.clone()
     };
     match examine_with(address, ips, &plain, pickle).await {

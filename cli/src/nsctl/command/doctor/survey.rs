@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::finding::system_text;
 use super::hosts::{self, OwnName};
 use super::server::{Server, State, Trouble, examine};
-use crate::nsctl::session;
+use crate::nsctl::session::{self, Session};
 
 /// Maximum number of servers that answer a broadcast and are examined.
 const ANSWERER_COUNT_MAX: usize = 16;
@@ -80,7 +80,7 @@ pub(super) struct Survey {
 #[derive(Debug)]
 pub(super) struct Plan<'a> {
     pub(super) config: &'a Config,
-    pub(super) place: &'a session::Place,
+    pub(super) session: &'a Session,
     /// The serializer of Pyro4 programs, if it is one of the pickle family.
     pub(super) pickle: Option<Serializer>,
     pub(super) tls_mistake: Option<&'a str>,
@@ -136,7 +136,7 @@ impl Plan<'_> {
 
     /// Returns the port of the command line if there is no host: it is that of this machine's name server.
     fn port(&self) -> Option<u16> {
-        match self.place {
+        match &self.session.place {
             session::Place::Pyro { host: None, port } => port.filter(|port| *port != 0),
             _ => None,
         }
@@ -186,7 +186,7 @@ impl Plan<'_> {
         {
             add(&mut targets, Source::NsHost, address);
         }
-        match self.place {
+        match &self.session.place {
             session::Place::Endpoints(endpoints) => {
                 for address in endpoints {
                     add(&mut targets, Source::Given, address.clone());
@@ -208,7 +208,8 @@ impl Plan<'_> {
     async fn examine_all(&self, targets: Vec<(Vec<Source>, Address)>) -> Vec<Place> {
         let mut tasks = JoinSet::new();
         for (index, (sources, address)) in targets.into_iter().enumerate() {
-            let (options, pickle) = (self.config.connect.clone(), self.pickle);
+            let (mut options, pickle) = (self.config.connect.clone(), self.pickle);
+            options.cluster_keys = self.session.options_for(&address).cluster_keys;
             tasks.spawn(async move {
                 let ips = match &address {
                     Address::Tcp { host, .. } => hosts::resolve(host).await,

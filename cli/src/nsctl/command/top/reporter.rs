@@ -195,7 +195,7 @@ impl Reporter {
             let (before, after) = endpoints.split_at(at.unwrap_or(0));
             others.extend(after.iter().skip(1).chain(before).cloned());
         }
-        let mut options = session.config.connect.clone();
+        let mut options = session.options_for(found);
         let timeout = options.timeout.unwrap_or(CALL_TIMEOUT);
         options.timeout = Some(timeout.min(CALL_TIMEOUT));
         Self {
