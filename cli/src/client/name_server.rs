@@ -119,6 +119,11 @@ impl NameServer {
         self.is_key_refused
     }
 
+    /// Returns true if this server gets a proof of a cluster key.
+    pub(super) fn gets_proof(&self) -> bool {
+        !self.options.cluster_keys.is_empty()
+    }
+
     /// The name server's own URI.
     pub fn uri(&self) -> Uri {
         Uri::object(NAME_SERVER, self.address.to_location())

@@ -12,8 +12,8 @@ use super::address::Address;
 use super::cluster::Cluster;
 use super::config::{Config, ConnectOptions};
 use super::error::{Attempt, ClientError};
-use super::locate::{locate_ns, locate_ns_at_port};
-use super::members::{Learned, learn, run_of};
+use super::locate::{is_this_machine, locate_ns, locate_ns_at_port};
+use super::members::{Learned, Offer, learn_offer, learn_voters};
 use super::name_server::NameServer;
 use super::registry::Registry;
 use super::stream;
@@ -36,7 +36,10 @@ const FAILURE_AGE_MAX: Duration = Duration::from_secs(30);
 /// Interval at which the members are learned again.
 const LEARN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The nodes of one name server: each address of the given endpoints, and then the other members of their cluster.
+/// The nodes of one name server: each address of the given endpoints, and then the other voters of their cluster.
+///
+/// A node that was not given must serve the same registry, read no more weakly, and not deny this client. That also
+/// holds for an address that is located once the registry is known.
 ///
 /// It decides which node is next and how long a node may be silent. The caller decides what may be repeated, and ends
 /// a wait by dropping it.
@@ -61,13 +64,18 @@ pub struct Nodes {
     given: Vec<Address>,
     /// Present if the name server is located as Pyro does it, with the port if one is given.
     locate: Option<Option<u16>>,
+    /// The address that was located last, if it is not among the given ones.
+    found: Option<Address>,
     /// The node in use comes first.
     nodes: Vec<Node>,
+    /// False if the given node was found by broadcast. Neither it nor its members get a proof of the cluster key.
+    proves: bool,
     /// The connection of [`Self::call`].
     server: Option<NameServer>,
     learned: Arc<Mutex<Learned>>,
-    /// The time from which the members are learned again; `None` for never.
-    learning_due: Option<Instant>,
+    learns_voters: bool,
+    /// The time from which the registry and its voters are learned again.
+    learning_due: Instant,
     learning: JoinSet<()>,
     timeout: (Duration, Duration),
     /// The time of the first failure since a node has served, and the number of failures.
@@ -90,10 +98,13 @@ impl Nodes {
             config: config.clone(),
             given: endpoints,
             locate: None,
+            found: None,
             nodes: Vec::new(),
+            proves: true,
             server: None,
             learned: Arc::default(),
-            learning_due: Some(Instant::now()),
+            learns_voters: true,
+            learning_due: Instant::now(),
             learning: JoinSet::new(),
             timeout: TIMEOUT,
             outage: None,
@@ -116,7 +127,7 @@ impl Nodes {
     /// With false, no other members are learned, for tunnels and NAT.
     #[must_use]
     pub fn learn(mut self, learns: bool) -> Self {
-        self.learning_due = learns.then(Instant::now);
+        self.learns_voters = learns;
         self
     }
 
@@ -230,7 +241,8 @@ impl Nodes {
     /// Awaits a call that the node in use may hold for the time `wait`.
     ///
     /// # Errors
-    /// Its error, or [`ClientError::TimedOut`] if the node is silent.
+    /// Its error, or [`ClientError::TimedOut`] if the node is silent. The denial of a node that was not given becomes
+    /// an error that [may pass](ClientError::may_pass).
     pub async fn within<T>(
         &self,
         wait: Duration,
@@ -244,10 +256,29 @@ impl Nodes {
                 .saturating_mul(2_u32.saturating_pow(rounds))
                 .min(self.timeout.1),
         );
-        timeout(waited, call).await.unwrap_or_else(|_| {
-            let address = self.address();
-            Err(ClientError::TimedOut { address, waited })
-        })
+        let is_learned = || {
+            self.nodes
+                .first()
+                .is_some_and(|it| !self.given.contains(&it.address))
+        };
+        match timeout(waited, call).await {
+            Ok(Err(error)) if error.is_denied() && is_learned() => {
+                Err(self.unfit(error.to_string()))
+            }
+            Ok(result) => result,
+            Err(_) => {
+                let address = self.address();
+                Err(ClientError::TimedOut { address, waited })
+            }
+        }
+    }
+
+    /// Returns the error of a node in use that cannot replace the given ones.
+    fn unfit(&self, reason: String) -> ClientError {
+        ClientError::Connect {
+            address: self.address(),
+            source: std::io::Error::other(reason),
+        }
     }
 
     /// Returns the address of the node in use; before the first connection, Pyro's `NS_HOST`.
@@ -308,7 +339,14 @@ impl Nodes {
                     .await
             }
         };
-        self.given = vec![found?.address().clone()];
+        let (found, host) = (found?, &self.config.ns_host);
+        let address = found.address().clone();
+        let is_named = !is_this_machine(host) && address == Address::tcp(host, self.config.ns_port);
+        if self.learned.lock().offer.is_some() && !is_named {
+            self.found = Some(address);
+        } else {
+            (self.given, self.proves) = (vec![address], found.gets_proof());
+        }
         Ok(())
     }
 
@@ -319,7 +357,8 @@ impl Nodes {
             .given
             .iter()
             .cloned()
-            .chain(learned.into_iter().map(|it| it.1));
+            .chain(learned.into_iter().map(|it| it.1))
+            .chain(self.found.clone());
         let lookups = all.enumerate().map(|(rank, address)| {
             let options = self.config.connect.clone();
             async move {
@@ -356,39 +395,57 @@ impl Nodes {
     }
 
     fn server_of(&self, node: &Node) -> NameServer {
-        let options = ConnectOptions {
+        let mut options = ConnectOptions {
             socket_addr: node.socket_addr,
             ..self.config.connect.clone()
         };
+        let is_member = || {
+            self.learned
+                .lock()
+                .addresses
+                .iter()
+                .any(|it| it.1 == node.address)
+        };
+        if !self.proves || !(self.given.contains(&node.address) || is_member()) {
+            options.cluster_keys.clear();
+        }
         NameServer::new(node.address.clone(), options)
     }
 
     async fn open(&self) -> Result<NameServer, ClientError> {
-        let (mut server, run) = (
-            self.server_of(&self.nodes[0]),
-            self.learned.lock().run.clone(),
-        );
+        let mut server = self.server_of(&self.nodes[0]);
         server.connection().await?;
-        if !self.given.contains(server.address()) && run_of(&mut server).await? != run {
-            let source = std::io::Error::other("it belongs to another cluster");
-            return Err(ClientError::Connect {
-                address: server.address().clone(),
-                source,
-            });
+        if !self.given.contains(server.address()) {
+            let offer = Offer::of(&mut server).await?;
+            if let Some(reason) = offer.shortfall(self.learned.lock().offer.as_ref()) {
+                return Err(self.unfit(reason.to_owned()));
+            }
+        } else if self.locate.is_some() && self.learned.lock().offer.is_none() {
+            // Before the first call, because after a failure any server may be located.
+            match learn_offer(&mut server, true, &self.learned).await {
+                Err(error) if error.may_pass() => return Err(error),
+                _ => {}
+            }
         }
         Ok(server)
     }
 
     fn begin_learning(&mut self) {
-        let is_due = self.learning_due.is_some_and(|due| due <= Instant::now());
+        let learns_voters = self.learns_voters;
+        let is_due =
+            (learns_voters || self.locate.is_some()) && self.learning_due <= Instant::now();
         let Some(node) = self.nodes.first().filter(|_| is_due) else {
             return;
         };
-        let (server, is_given) = (self.server_of(node), self.given.contains(&node.address));
+        let (mut server, is_given) = (self.server_of(node), self.given.contains(&node.address));
         let learned = Arc::clone(&self.learned);
-        self.learning_due = Some(Instant::now() + LEARN_INTERVAL);
+        self.learning_due = Instant::now() + LEARN_INTERVAL;
         // The server may be Pyro's own, or deny it. This also ends an earlier try that hangs.
-        self.learning =
-            JoinSet::from_iter([async move { drop(learn(server, is_given, &learned).await) }]);
+        self.learning = JoinSet::from_iter([async move {
+            let is_of_registry = learn_offer(&mut server, is_given, &learned).await;
+            if is_of_registry.unwrap_or(false) && learns_voters {
+                drop(learn_voters(&mut server, &learned).await);
+            }
+        }]);
     }
 }

@@ -209,6 +209,18 @@ impl<'c> Registry<'c> {
         ask(self.connection, REGISTRY, "events", arguments).await
     }
 
+    /// Returns the text that identifies the registry. A restore changes it, and so does a restart without RocksDB.
+    ///
+    /// # Errors
+    /// Those of [`Registry`].
+    pub async fn run(&mut self) -> Result<String, ClientError> {
+        #[derive(Deserialize)]
+        struct Page {
+            run: String,
+        }
+        Ok(self.ask::<Page>("events", vec![]).await?.run)
+    }
+
     /// Returns the record of a name.
     ///
     /// # Errors

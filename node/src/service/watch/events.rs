@@ -45,6 +45,8 @@ pub(crate) struct EventPage {
     pub(crate) revision: String,
     /// The same text on all nodes of a registry.
     pub(crate) run: String,
+    /// The `--reads` of this node. With `run`, it tells a client whether this node can replace another.
+    pub(crate) reads: &'static str,
     /// True if the changes up to `revision` are not known, so that the client must list the names again.
     pub(crate) reset: bool,
     pub(crate) events: Vec<EventRecord>,
@@ -142,6 +144,7 @@ impl Reader<'_> {
         Ok(EventPage {
             revision: revisions.id(upto),
             run: revisions.run(),
+            reads: service.read_mode().as_str(),
             reset,
             events: service.event_records(events),
         })
