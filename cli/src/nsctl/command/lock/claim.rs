@@ -2,13 +2,17 @@
 
 use std::time::Duration;
 
-use hearth_cli::{ABSENT, ClientError, Nodes, Record};
+use hearth_cli::{ABSENT, ClientError, Nodes, Record, Registry};
 use hearth_wire::NamingErrorKind::{Conflict, UnknownLease, UnknownName};
 use hearth_wire::repr::str_repr;
 use tokio::time::{sleep, timeout};
 
-use super::group::{Guard, now};
+use super::last_holder::LastHolder;
+use super::link::{Order, Sender};
+use super::processes::now;
+use crate::nsctl::exit_code::EXIT_CONFLICT;
 use crate::nsctl::failover;
+use crate::nsctl::failure::Failure;
 use crate::nsctl::output::error_line;
 use crate::nsctl::session::Session;
 
@@ -18,13 +22,21 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// The longest time for revoking the lease, which otherwise expires.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The result of one attempt to take the name.
+enum Try {
+    Won(Record, Duration),
+    Held(Record),
+    Again,
+}
+
 pub(super) struct Claim<'a> {
     name: &'a str,
     ttl: Duration,
     session: &'a Session,
     nodes: Nodes,
     lease: Option<String>,
-    has_told_holder: bool,
+    last_holder: LastHolder,
+    has_reached_node: bool,
     has_told_outage: bool,
 }
 
@@ -41,52 +53,80 @@ impl<'a> Claim<'a> {
             session,
             nodes,
             lease: None,
-            has_told_holder: false,
+            last_holder: LastHolder::new(ttl),
+            has_reached_node: false,
             has_told_outage: false,
         })
     }
 
-    /// Waits until it holds the name. Returns its record, and the time at which the latest renewal was sent.
-    pub(super) async fn win(&mut self) -> Result<(Record, Duration), ClientError> {
+    /// Takes the name, and if `waits` waits for it and for the name server. Returns its record, and the time at which
+    /// the latest renewal was sent.
+    pub(super) async fn win(&mut self, waits: bool) -> Result<(Record, Duration), Failure> {
+        let mut has_told_holder = false;
         loop {
             match self.try_to_win().await {
-                Ok(Some(won)) => return Ok(won),
-                Ok(None) => sleep(INTERVAL).await,
+                Ok(Try::Won(record, sent)) => return Ok((record, sent)),
+                Ok(Try::Held(record)) => {
+                    let (name, holder) = (str_repr(self.name), holder(&record));
+                    if !waits {
+                        return Err(Failure::Explained {
+                            reason: format!("conflict: {name} is {holder}"),
+                            hint: "without --no-wait, nsctl waits for the name".into(),
+                            exit_code: EXIT_CONFLICT,
+                        });
+                    }
+                    if !std::mem::replace(&mut has_told_holder, true) {
+                        error_line(&format!("Waiting for {name}: {holder}"));
+                    }
+                    sleep(INTERVAL).await;
+                }
+                Ok(Try::Again) => sleep(INTERVAL).await,
                 Err(error) => match error.naming_kind() {
                     Some(UnknownLease) => self.lease = None,
                     Some(Conflict) => self.release().await,
-                    _ => self.retry(error).await?,
+                    _ if !waits && (self.nodes.outage().is_some() || is_refusal(&error)) => {
+                        return Err(Failure::located(error));
+                    }
+                    _ => self.retry(error).await.map_err(Failure::located)?,
                 },
             }
         }
     }
 
-    async fn try_to_win(&mut self) -> Result<Option<(Record, Duration)>, ClientError> {
-        let record = match self.look().await? {
-            Some(record) => record,
+    async fn try_to_win(&mut self) -> Result<Try, ClientError> {
+        let (name, last) = (self.name, &mut self.last_holder);
+        let looking = async |it: &mut Registry<'_>| {
+            last.follow(it.run().await?, name);
+            let record = get(it, name).await?;
+            last.note(it, record.as_ref()).await?;
+            Ok(record)
+        };
+        let found = self.nodes.call_with_majority(looking).await?;
+        if !std::mem::replace(&mut self.has_reached_node, true) {
+            self.session.warn_of_unnamed(&self.nodes.address());
+        }
+        // It may be this claim's own registration, whose response was lost.
+        let record = match found {
+            Some(record) if self.lease.is_none() || record.lease != self.lease => {
+                return Ok(Try::Held(record));
+            }
+            _ if self.last_holder.may_still_run() => None,
+            Some(record) => Some(record),
             None => self.register().await?,
         };
-        // It may also be this claim's own registration, whose response was lost.
-        let Some(lease) = self.lease.as_ref().filter(|_| record.lease == self.lease) else {
-            if !std::mem::replace(&mut self.has_told_holder, true) {
-                let note = record.lease.map_or(
-                    " without a lease; remove the name if its program has exited",
-                    |_| "",
-                );
-                error_line(&format!(
-                    "Waiting for {}: held by {}{note}",
-                    str_repr(self.name),
-                    str_repr(&record.uri)
-                ));
-            }
-            return Ok(None);
+        let (Some(record), Some(lease)) = (record, &self.lease) else {
+            return Ok(Try::Again);
         };
         let sent = now();
         self.nodes.renew_lease(lease).await?;
-        Ok((now() < sent + self.ttl / 3).then_some((record, sent)))
+        Ok(match now() < sent + self.ttl / 3 {
+            true => Try::Won(record, sent),
+            false => Try::Again,
+        })
     }
 
-    async fn register(&mut self) -> Result<Record, ClientError> {
+    /// Returns `None` if the registry is no longer the one in which the name was free.
+    async fn register(&mut self) -> Result<Option<Record>, ClientError> {
         if self.lease.is_none() {
             self.lease = Some(
                 self.nodes
@@ -99,25 +139,33 @@ impl<'a> Claim<'a> {
             .unwrap_or_default()
             .replace([' ', '@'], "-");
         let uri = format!("PYRONAME:nsctl-lock.{host}.{}", std::process::id());
-        let lease = self.lease.as_deref();
-        self.nodes
-            .call_with_majority(async |it| {
-                it.register(self.name, &uri, &[], lease, Some(ABSENT)).await
-            })
-            .await
+        let (name, lease, last) = (self.name, self.lease.as_deref(), &mut self.last_holder);
+        let registering = async |it: &mut Registry<'_>| {
+            last.follow(it.run().await?, name);
+            if last.may_still_run() {
+                return Ok(None);
+            }
+            it.register(name, &uri, &[], lease, Some(ABSENT))
+                .await
+                .map(Some)
+        };
+        self.nodes.call_with_majority(registering).await
     }
 
     /// Renews the lease, and tells `guard` of each renewal. Returns the reason once the name is lost.
-    pub(super) async fn keep(&mut self, record: &Record, guard: &mut Guard) -> String {
+    pub(super) async fn keep(&mut self, record: &Record, guard: &Sender<Order>) -> String {
         loop {
             let sent = now();
             let renewal = async {
                 self.nodes
                     .renew_lease(record.lease.as_deref().unwrap_or_default())
                     .await?;
-                guard.renewed(sent).await;
+                guard.send(&Order::Renewed(sent));
                 self.has_told_outage = false;
-                self.look().await
+                let name = self.name;
+                self.nodes
+                    .call_with_majority(async |it| get(it, name).await)
+                    .await
             };
             match renewal.await {
                 // A restore keeps the lease, but not the revisions.
@@ -161,15 +209,9 @@ impl<'a> Claim<'a> {
         }
     }
 
-    async fn look(&mut self) -> Result<Option<Record>, ClientError> {
-        match self
-            .nodes
-            .call_with_majority(async |it| it.get(self.name).await)
-            .await
-        {
-            Err(error) if error.naming_kind() == Some(UnknownName) => Ok(None),
-            found => found.map(Some),
-        }
+    /// Keeps the next holder waiting for as long as the lease lasts.
+    pub(super) fn leave_to_expire(&mut self) {
+        self.lease = None;
     }
 
     async fn retry(&mut self, error: ClientError) -> Result<(), ClientError> {
@@ -183,4 +225,24 @@ impl<'a> Claim<'a> {
         }
         Ok(())
     }
+}
+
+async fn get(registry: &mut Registry<'_>, name: &str) -> Result<Option<Record>, ClientError> {
+    match registry.get(name).await {
+        Err(error) if error.naming_kind() == Some(UnknownName) => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+/// Returns true if a node that serves has said no, as for a full table of leases.
+fn is_refusal(error: &ClientError) -> bool {
+    error.exception().is_some() && !error.is_unserved() && !error.is_outcome_unknown()
+}
+
+fn holder(record: &Record) -> String {
+    let note = match record.lease {
+        Some(_) => "",
+        None => " without a lease; remove the name if its program has exited",
+    };
+    format!("held by {}{note}", str_repr(&record.uri))
 }

@@ -1,0 +1,177 @@
+//! The descendants of this process, as `/proc` shows them.
+
+use std::collections::HashMap;
+use std::time::Duration;
+use std::{fmt, fs, io};
+
+use hearth_wire::repr::str_repr;
+use rustix::process::{self as sys, Pid, Signal};
+use rustix::time::{ClockId, clock_gettime};
+
+/// The unit of the times in `/proc`.
+const TICK: Duration = Duration::from_millis(10);
+
+/// Number of looks in a row that must find nothing to kill. One can miss a process whose parent is just exiting.
+const QUIET_LOOK_COUNT: usize = 3;
+
+/// Returns the time of a clock that all processes share, and that goes on while the machine sleeps.
+pub(super) fn now() -> Duration {
+    clock_gettime(ClockId::Boottime)
+        .try_into()
+        .unwrap_or_default()
+}
+
+/// The id and the start time of a process, which no later one has.
+pub(super) type Identity = (i32, u64);
+
+#[derive(Debug, Clone)]
+pub(super) struct Process {
+    pub(super) id: i32,
+    pub(super) name: String,
+    pub(super) parent: i32,
+    pub(super) group: i32,
+    pub(super) session: i32,
+    /// The process group in the foreground of its terminal.
+    pub(super) foreground: i32,
+    pub(super) is_stopped: bool,
+    start: u64,
+    ignored: u64,
+    caught: u64,
+    has_exited: bool,
+}
+
+impl Process {
+    /// Returns this process.
+    pub(super) fn own() -> io::Result<Self> {
+        let own = Self::read("self").filter(|it| it.id == sys::getpid().as_raw_pid());
+        own.ok_or_else(|| {
+            io::Error::other(
+                "cannot follow the command's processes: mount the /proc of this PID namespace",
+            )
+        })
+    }
+
+    fn read(directory: &str) -> Option<Self> {
+        Self::parse(&String::from_utf8_lossy(
+            &fs::read(format!("/proc/{directory}/stat")).ok()?,
+        ))
+    }
+
+    fn parse(line: &str) -> Option<Self> {
+        let (id, rest) = line.split_once(" (")?;
+        let (name, rest) = rest.rsplit_once(") ")?;
+        let fields: Vec<&str> = rest.split(' ').collect();
+        // The numbers are those of proc_pid_stat(5).
+        let field = |number: usize| fields.get(number - 3);
+        Some(Self {
+            id: id.parse().ok()?,
+            name: name.to_owned(),
+            parent: field(4)?.parse().ok()?,
+            group: field(5)?.parse().ok()?,
+            session: field(6)?.parse().ok()?,
+            foreground: field(8)?.parse().ok()?,
+            is_stopped: *field(3)? == "T",
+            start: field(22)?.parse().ok()?,
+            ignored: field(33)?.parse().ok()?,
+            caught: field(34)?.parse().ok()?,
+            // A zombie with more threads has only lost its first.
+            has_exited: matches!(*field(3)?, "Z" | "X") && matches!(*field(20)?, "0" | "1"),
+        })
+    }
+
+    pub(super) fn identity(&self) -> Identity {
+        (self.id, self.start)
+    }
+
+    /// Returns true if it certainly ran a moment before this value of [`now`].
+    pub(super) fn is_older_than(&self, time: Duration) -> bool {
+        u128::from(self.start + 2) * TICK.as_millis() <= time.as_millis()
+    }
+
+    pub(super) fn ignores(&self, signal: Signal) -> bool {
+        self.ignored & bit(signal) != 0
+    }
+
+    pub(super) fn catches(&self, signal: Signal) -> bool {
+        self.caught & bit(signal) != 0
+    }
+
+    /// Returns false if it has exited, or belongs to another user.
+    pub(super) fn signal(&self, signal: Signal) -> bool {
+        Pid::from_raw(self.id).is_some_and(|id| sys::kill_process(id, signal).is_ok())
+    }
+}
+
+impl fmt::Display for Process {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "process {} ({})", self.id, str_repr(&self.name))
+    }
+}
+
+/// Returns the place of a signal in a set of signals.
+pub(super) fn bit(signal: Signal) -> u64 {
+    1 << (signal.as_raw() - 1)
+}
+
+/// Returns the children that `chooses` accepts and all their descendants, parents first.
+pub(super) fn descendants(chooses: impl Fn(&Process) -> bool) -> Vec<Process> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    let mut children: HashMap<i32, Vec<Process>> = HashMap::new();
+    let ids = names.filter(|name| name.starts_with(|it: char| it.is_ascii_digit()));
+    for process in ids.filter_map(|id| Process::read(&id)) {
+        children.entry(process.parent).or_default().push(process);
+    }
+    let own = sys::getpid().as_raw_pid();
+    let mut found = children.remove(&own).unwrap_or_default();
+    found.retain(chooses);
+    let mut index = 0;
+    while let Some(parent) = found.get(index) {
+        found.extend(children.remove(&parent.id).unwrap_or_default());
+        index += 1;
+    }
+    found.retain(|process| !process.has_exited);
+    found
+}
+
+/// Kills the [`descendants`], and waits until they have exited. Returns those that may not be signalled.
+pub(super) fn kill_all(chooses: impl Fn(&Process) -> bool) -> Vec<Process> {
+    let mut quiet_count = 0;
+    loop {
+        let left = descendants(&chooses);
+        let killed_count = left.iter().filter(|it| it.signal(Signal::KILL)).count();
+        quiet_count = if killed_count == 0 {
+            quiet_count + 1
+        } else {
+            0
+        };
+        if quiet_count == QUIET_LOOK_COUNT {
+            return left;
+        }
+        std::thread::sleep(TICK / 2);
+    }
+}
+
+/// Names some processes in a message.
+pub(super) fn listed(processes: &[Process]) -> String {
+    match processes {
+        [] => "a process that /proc hides".to_owned(),
+        [only] => only.to_string(),
+        [first, others @ ..] => format!("{first} and {} more", others.len()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_pose_as_other_fields() {
+        let own = fs::read_to_string("/proc/self/stat").unwrap();
+        let (_, fields) = own.rsplit_once(") ").unwrap();
+        let process = Process::parse(&format!("7 (a) Z 1 (b) {fields}")).unwrap();
+        assert_eq!(process.to_string(), "process 7 ('a) Z 1 (b')");
+        assert_eq!(process.parent, Process::own().unwrap().parent);
+        assert!(process.ignores(Signal::PIPE) && !process.has_exited);
+    }
+}
