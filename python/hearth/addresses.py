@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import ipaddress
 import socket
 import struct
@@ -37,7 +38,7 @@ def own_address(nodes: Nodes, search: Search) -> str | None:
     is_everywhere = False
     for host in voters + others:
         for address in addresses_of(host):
-            source = None if _is_local(address) else _source_towards(address)
+            source = None if is_local(address) else _source_towards(address)
             if source == address and host not in voters:
                 # The name server's address may be a floating one, which this machine holds only for now. The route
                 # to its neighbour begins at the machine's own address.
@@ -46,12 +47,22 @@ def own_address(nodes: Nodes, search: Search) -> str | None:
                 return source
             # A node of a cluster listens on all interfaces if its name is Debian's 127.0.1.1.
             is_everywhere |= _is_unspecified(address) or (host in voters and address == "127.0.1.1" != host)
-    return next((address for address in _own_addresses() if not _is_local(address)), None) if is_everywhere else None
+    return next((address for address in _own_addresses() if not is_local(address)), None) if is_everywhere else None
 
 
 def is_own(address: str) -> bool:
     """Returns false once this machine has lost an address."""
-    return _source_towards(address) == address
+    # The route to a secondary IPv4 address begins at the primary one. With `ip_nonlocal_bind`, only connecting fails.
+    return _source_towards(address, None if ":" in address else address) == address
+
+
+def repaired_host(nodes: Nodes, sent: str, registered: str) -> str | None:
+    """Returns the address of this machine that the name server has put into a URI, if it has."""
+    host = None if sent == registered else nodes.pyro.URI(registered).host
+    with contextlib.suppress(ValueError):
+        if host and is_own(str(ipaddress.ip_address(host))):
+            return str(host)
+    return None
 
 
 def warn_if_unusable(nodes: Nodes, name: str, uri: str) -> None:
@@ -59,19 +70,31 @@ def warn_if_unusable(nodes: Nodes, name: str, uri: str) -> None:
     with contextlib.suppress(nodes.pyro.errors.PyroError):
         parsed = nodes.pyro.URI(uri)
         found = addresses_of(parsed.host) if parsed.protocol == "PYRO" and parsed.host else []
-        better = found and _is_local(found[0]) and own_address(nodes, nodes.search(0))
-        if better:
+        better = found and is_local(found[0]) and own_address(nodes, nodes.search(0))
+        # A name such as Debian's may mean the right address to the others.
+        is_name = better and parsed.host not in ("localhost", *found)
+        if better and not (is_name and _is_taken(better, parsed.port)):
             log.warning(
                 "other machines cannot call %s at %s, which is %s here: use hearth.serve, or set PYRO_HOST=%s",
                 *(name, parsed.location, found[0], better),
             )
 
 
+def _is_taken(address: str, port: int) -> bool:
+    with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as sock:
+        try:
+            sock.bind((address, port))
+        except OSError as error:
+            return error.errno == errno.EADDRINUSE
+    return False
+
+
 def _is_unspecified(address: str) -> bool:
     return address in ("0.0.0.0", "::")
 
 
-def _is_local(address: str) -> bool:
+def is_local(address: str) -> bool:
+    """Returns true for an address that means another machine to each machine."""
     return _is_unspecified(address) or ipaddress.ip_address(address.partition("%")[0]).is_loopback
 
 
@@ -81,10 +104,12 @@ def _neighbour(address: str) -> str:
     return str(own + 1 if int(own) % 4 < 2 else own - 1)
 
 
-def _source_towards(address: str) -> str | None:
+def _source_towards(address: str, source: str | None = None) -> str | None:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     # Connecting a UDP socket only chooses the route.
     with contextlib.suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as sock:
+        if source:
+            sock.bind((source, 0))
         sock.connect((address, 9))
         return str(sock.getsockname()[0])
     return None

@@ -9,8 +9,9 @@ from typing import Any, Iterator, cast
 
 from .endpoints import Endpoint
 from .failover import NodeFailure, Search, log
+from .interruptions import reraise_interruption
 from .nodes import REGISTRY, Connection, Nodes
-from .records import Change
+from .records import Change, ChangePage
 
 #: Seconds without a change after which a node must show that it has a majority, and that it has to do so.
 _CHECK_INTERVAL = 2.0
@@ -18,14 +19,14 @@ _CHECK_INTERVAL = 2.0
 _PAUSE = 0.1
 
 
-def current_revision(nodes: Nodes, search: Search) -> str:
-    """Returns the revision of the latest change."""
+def present(nodes: Nodes, search: Search) -> ChangePage:
+    """Returns a page without changes, which has the registry and the revision of its latest change."""
 
-    def attempt(endpoint: Endpoint) -> str:
+    def attempt(endpoint: Endpoint) -> ChangePage:
         # A node reports its revision even if it lags. If none has a majority, its read mode decides.
         check = nodes.check if endpoint in search.failures else nodes.confirm
         check(endpoint, search.patience)
-        return str(nodes.call(search, endpoint, REGISTRY, "events")["revision"])
+        return cast(ChangePage, nodes.call(search, endpoint, REGISTRY, "events"))
 
     return nodes.run(search, attempt)
 
@@ -70,6 +71,7 @@ class Watch(Iterator[Change]):
                     raise _TimeIsUp
         except BaseException as error:
             self._drop()
+            reraise_interruption(error)
             if self._is_closed.is_set() and isinstance(error, Exception):
                 raise StopIteration from None
             if isinstance(error, _TimeIsUp):

@@ -9,6 +9,7 @@ import sys
 from typing import Callable
 
 from .endpoints import Endpoint
+from .interruptions import reraise_interruption
 
 _CHUNK_LEN_MAX = 1 << 18
 #: The most seconds for which the packets of a connection may vanish.
@@ -94,6 +95,7 @@ class Channel:
         return b"".join(chunks)
 
     def _wait_on(self, error: OSError) -> None:
+        reraise_interruption(error)
         # With a number, it is the system that has given up the connection.
         if error.errno is not None:
             raise error

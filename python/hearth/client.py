@@ -6,7 +6,7 @@ import math
 import time
 from typing import Any, Iterable, List, Tuple, Union, cast, overload
 
-from .changes import Watch, current_revision
+from .changes import Watch, present
 from .cluster import Cluster
 from .endpoints import Endpoint, parse_endpoints
 from .failover import log
@@ -230,7 +230,7 @@ class Client:
         """Returns an iterator of the changes after the revision ``since``, or after this call."""
         timeout = None if timeout is None else seconds("timeout", timeout, 0)
         if since is None:
-            since = current_revision(self._nodes, self._nodes.search())
+            since = present(self._nodes, self._nodes.search())["revision"]
         return Watch(self._nodes, prefix, since, timeout)
 
     def grant_lease(self, seconds: float) -> str:
@@ -282,7 +282,7 @@ def connect(
         timeout: Seconds that a call keeps trying while no node serves it. A slow call at a working node has no limit.
         pyro: ``"Pyro4"`` or ``"Pyro5"``. By default the one that the program has imported; Pyro5 if both or neither.
         hmac_key: The HMAC key. It selects Pyro4.
-        learn: Also uses the other members of the cluster, so one host is enough. Turn it off behind a tunnel or NAT.
+        learn: Also uses the other voters of the cluster, so one host is enough. Turn it off behind a tunnel or NAT.
     """
     if pyro not in (None, "Pyro4", "Pyro5"):
         raise ValueError(f"invalid pyro {pyro!r}: expected 'Pyro4' or 'Pyro5'")

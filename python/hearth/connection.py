@@ -10,6 +10,7 @@ from typing import Any, Callable, Mapping, Sequence
 from .channel import Channel, give_up, open_socket, readable
 from .endpoints import Endpoint
 from .failover import TRY_ELSEWHERE, Declined, NodeFailure, refusal
+from .interruptions import reraise_interruption
 from .pyro import Family
 from .rotation import NAME_SERVER
 
@@ -46,6 +47,7 @@ class Connection:
         except (OSError, pyro.errors.PyroError) as error:
             if transport is not None:
                 transport.sock.close()
+            reraise_interruption(error)
             kind = refusal(str(error)) if any(part in str(error) for part in _REFUSALS) else NodeFailure
             raise kind(str(error)) from error
         self._proxy._pyroConnection = transport
@@ -78,6 +80,7 @@ class Connection:
         # Before Python 3.11.8, serpent raises SystemError if two threads parse during a garbage collection.
         except (OSError, NodeFailure, SystemError) as error:
             self.close()
+            reraise_interruption(error)
             raise NodeFailure(str(error)) from error
         except BaseException:
             # After an interruption, the response may still come.

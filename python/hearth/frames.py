@@ -125,14 +125,14 @@ class Frame(NamedTuple):
         length = match["fixed"][0] & 0x1F if match["fixed"] else (match["short"] or match["long"])[0]
         return match["target"], head[match.end() : match.end() + length]
 
-    def declining(self) -> str | None:
+    def declining(self, starts: tuple[str, ...] = TRY_ELSEWHERE) -> str | None:
         """Returns the start of the error, if this response says that the node did nothing and another may serve."""
         if not self.header.flags & _EXCEPTION:
             return None
         # Only the first prefix is the node's. A later one may be part of a name.
         _, _, rest = self._head().partition(b"NamingError")
         end = re.search(rb"[a-z]: ", rest)
-        return next((start for start in TRY_ELSEWHERE if end and rest[: end.end()].endswith(start.encode())), None)
+        return next((start for start in starts if end and rest[: end.end()].endswith(start.encode())), None)
 
     @classmethod
     def handshake(cls) -> Frame:

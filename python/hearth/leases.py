@@ -10,13 +10,15 @@ import time
 from typing import Any, Callable, cast
 
 from . import threads
-from .addresses import warn_if_unusable
-from .changes import Watch, current_revision
+from .addresses import is_own, repaired_host, warn_if_unusable
+from .changes import Watch, present
 from .client import ABSENT, NameServer, nodes_of, seconds, tag_list, uri_text
 from .connection import THROTTLED
 from .endpoints import Endpoint
 from .failover import OUTCOME_UNKNOWN, PATIENCE, TRY_ELSEWHERE, Search, log
 from .handle import Handle
+from .interruptions import reraise_interruption
+from .last_holder import LastHolder
 from .nodes import REGISTRY, Nodes
 from .records import URI, Change, Record, Tags
 
@@ -40,8 +42,9 @@ class Term:
 
     - before the lease can expire: when 95 % of ``ttl`` have passed on ``time.monotonic()`` since the last successful
       renewal was sent. An outage or an election of more than half of ``ttl`` can therefore end a term;
-    - as soon as the program learns that the name was removed, overwritten, or lost by the name server. Another program
-      may then already hold it. That can also happen after a suspend, which the monotonic clock may not count.
+    - as soon as the program learns that the name was removed, overwritten, or lost by a name server without RocksDB.
+      Another program may then already hold it. That can also happen after a suspend, which the monotonic clock may not
+      count.
 
     Tokens are below 2^63, and grow within one registry whatever the clocks say. After a restore, a new cluster, or the
     restart of a single node without RocksDB, they keep growing unless the server's clock was set back.
@@ -72,7 +75,8 @@ class _Holder(Handle):
         try:
             record = self._take(claim)
             claim.start(lambda: warn_if_unusable(claim.nodes, claim.name, record["uri"])).join(_PAUSE)
-        except Exception:
+        except Exception as error:
+            reraise_interruption(error)
             if not self._is_closed.is_set():
                 raise
         if self._is_closed.is_set():
@@ -128,7 +132,7 @@ def publish(name: str, uri: URI, metadata: Tags | None = None, ttl: float = 10, 
     - A thread renews the lease every third of ``ttl``, and at least every 10 seconds. It registers the name again
       whenever it is absent.
     - If another program has overwritten the name, that registration stays, also when the block ends.
-    - Leaving the block revokes the lease. If that fails, the name expires.
+    - Leaving the block revokes the lease. If that fails, or a signal kills the program, the name expires.
     - After a fork, the name remains the parent's. A daemon must fork before it enters the block.
     """
     return Publication(name, uri, metadata, ttl, ns)
@@ -178,9 +182,13 @@ class _Claim:
         self.is_closed = is_closed
         self.refusal: str | None = None
         """The error of the latest registration, if the table of leases was full."""
+        self.has_moved = False
+        """True from the time at which it registers its name again for a new address."""
+        #: The address of this machine that ``--repair-addresses`` has put into the URI.
+        self._address: str | None = None
         self._changes: Watch | None = None
         self._entry = (name, uri_text(uri), tag_list(metadata))
-        self._ttl = ttl
+        self.ttl = ttl
         #: The time at which the latest successful grant or renewal was sent.
         self._sent_at = -math.inf
         self._threads: list[threading.Thread] = []
@@ -189,12 +197,12 @@ class _Claim:
     @property
     def valid_until(self) -> float:
         """The value of :func:`time.monotonic` before which the lease does not expire."""
-        return self._sent_at + _TRUSTED_SHARE * self._ttl
+        return self._sent_at + _TRUSTED_SHARE * self.ttl
 
     def _search(self, timeout: float, stop: threading.Event | None) -> Search:
         # A silent node or connection must leave time for at least two more tries.
-        search = Search(self.nodes.rotation, timeout, min(PATIENCE, self._ttl / 8), stop=stop)
-        return search.hurried(min(search.patience_max, max(self._ttl / 6, _TTL_MIN / 5)))
+        search = Search(self.nodes.rotation, timeout, min(PATIENCE, self.ttl / 8), stop=stop)
+        return search.hurried(min(search.patience_max, max(self.ttl / 6, _TTL_MIN / 5)))
 
     def watch(self, since: str) -> Watch:
         """Returns the changes of the name and of longer ones, until :meth:`close`."""
@@ -209,11 +217,25 @@ class _Claim:
 
     def register(self, if_revision: str | None, timeout: float) -> Record | None:
         """Registers the name and returns its record, or ``None`` if it is worth another try."""
+        record = self._register(if_revision, timeout)
+        if record is not None:
+            self._address = repaired_host(self.nodes, self._entry[1], record["uri"])
+        return record
+
+    def follow_address(self, record: Record, timeout: float) -> None:
+        """Registers the name again under its lease, if this machine has lost the address in its URI."""
+        if self._address is not None and not is_own(self._address):
+            self.has_moved, search = True, self._search(timeout, self.is_closed)
+            uri = self._write(search, "register", *self._entry, self.lease, record["revision"])["uri"]
+            log.warning("this machine no longer has the address %s, so %s is now %s", self._address, self.name, uri)
+            self._address = repaired_host(self.nodes, self._entry[1], uri)
+
+    def _register(self, if_revision: str | None, timeout: float) -> Record | None:
         refusal, self.refusal = self.refusal, None
         try:
             if self.lease is None:
                 sent_at = time.monotonic()
-                self.lease = self._write(self._search(timeout, self.is_closed), "grant_lease", self._ttl)
+                self.lease = self._write(self._search(timeout, self.is_closed), "grant_lease", self.ttl)
                 self._sent_at = sent_at
             # If the block ends after this test, it sees the lease and revokes it.
             if self.is_closed.is_set():
@@ -247,10 +269,10 @@ class _Claim:
                 raise
             return None
 
-    def has(self, record: Record, timeout: float) -> bool:
-        """Returns true if the name is still this registration. A restore keeps its lease, but not its revisions."""
+    def still(self, record: Record, timeout: float) -> Record | None:
+        """Returns the name's record if it is still this registration. A restore keeps its lease, but no revisions."""
         now = self.look(timeout)
-        return now is not None and (now["lease"], now["created"]) == (record["lease"], record["created"])
+        return now if now and (now["lease"], now["created"]) == (record["lease"], record["created"]) else None
 
     def renew(self, timeout: float) -> bool:
         """Renews the lease. Returns false if it has ended."""
@@ -272,7 +294,7 @@ class _Claim:
 
     def revoke(self) -> None:
         """Ends the lease, which removes the name only if it is still under that lease. A failure is only logged."""
-        lease, deadline = self.lease, time.monotonic() + min(self._ttl, _REVOKE_TIMEOUT)
+        lease, deadline = self.lease, time.monotonic() + min(self.ttl, _REVOKE_TIMEOUT)
         while lease is not None:
             left = deadline - time.monotonic()
             try:
@@ -293,7 +315,7 @@ class _Claim:
             log.warning(
                 "the lease of %s (ttl %g s) was not renewed for %.0f s: the process was paused, or a call held the GIL "
                 "or blocked the event loop; use a longer ttl, or make that call in another process",
-                *(self.name, self._ttl, time.monotonic() - self._sent_at),
+                *(self.name, self.ttl, time.monotonic() - self._sent_at),
             )
         return True
 
@@ -327,6 +349,8 @@ def _keep_published(claim: _Claim) -> None:
                     log.warning("%s was absent and is registered again", claim.name)
             elif claim.lease is None or record["lease"] != claim.lease:
                 problem = f"it is now registered as {record['uri']} outside of this block"
+            else:
+                claim.follow_address(record, claim.interval)
         except Exception as error:
             problem = str(error)
         if problem and not reported and not claim.is_closed.is_set():
@@ -339,29 +363,40 @@ def _keep_published(claim: _Claim) -> None:
 def _win(claim: _Claim, timeout: float) -> Record:
     """Waits until the name is registered under a fresh lease. Returns its record."""
     nodes, deadline, reason = claim.nodes, time.monotonic() + timeout, ""
+    last = LastHolder(claim.name, claim.ttl)
 
     def left() -> float:
         return max(deadline - time.monotonic(), 0)
 
+    def search() -> Search:
+        return nodes.search(left(), deadline, claim.is_closed).hurried()
+
     def attempt() -> Record | None:
         nonlocal reason
         # From before the attempt, so that no removal after a conflict is missed.
-        since = current_revision(nodes, nodes.search(left(), deadline, claim.is_closed).hurried())
+        page = present(nodes, search())
+        if (delay := last.follow(page["run"])) > 0:
+            reason = "another registry answers, and its last holder may still run"
+            claim.is_closed.wait(min(delay, left()))
+            return None
         try:
             record = claim.register(ABSENT, left())
         except claim.errors.NamingError as error:
             if not str(error).startswith("conflict: "):
                 raise
             claim.revoke()
-            reason = reason or _log_holder(claim.look(left()))
-            with claim.watch(since) as changes:
+            holder = claim.look(left())
+            reason = reason or _log_holder(holder)
+            last.note(nodes, search(), holder)
+            with claim.watch(page["revision"]) as changes:
                 changes.timeout = left()
                 while _event_of(claim.name, next(changes)) not in ("remove", "reset") and left():
                     changes.timeout = left()
             return None
         if record is not None:
-            # The steps so far may have taken most of the lease.
-            if claim.renew(left()) and time.monotonic() < claim.valid_until:
+            # The steps so far may have led to another registry, or taken most of the lease.
+            is_free = last.follow(present(nodes, search())["run"]) <= 0
+            if is_free and claim.renew(left()) and time.monotonic() < claim.valid_until:
                 return record
             claim.revoke()
         claim.is_closed.wait(_PAUSE)
@@ -399,7 +434,9 @@ def _keep_elected(claim: _Claim, record: Record, lost: _Lost) -> None:
                 return
             lost.postpone(claim.valid_until)
             # The watch is quicker, but a node may refuse it.
-            if not claim.has(record, claim.interval):
+            if now := claim.still(record, claim.interval):
+                claim.follow_address(now, claim.interval)
+            else:
                 lost.set()
         except Exception as error:
             if not claim.is_closed.is_set():
@@ -410,7 +447,8 @@ def _watch_elected(claim: _Claim, record: Record, changes: Watch, lost: _Lost) -
     try:
         for change in changes:
             event = _event_of(claim.name, change)
-            if event in ("register", "remove") or (event == "reset" and not claim.has(record, math.inf)):
+            is_in_doubt = event == "reset" or (event == "register" and claim.has_moved)
+            if not claim.still(record, math.inf) if is_in_doubt else event in ("register", "remove"):
                 lost.set()
                 return
     except Exception as error:

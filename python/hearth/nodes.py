@@ -15,7 +15,7 @@ from .connection import THROTTLED, Connection
 from .endpoints import Endpoint, parse_endpoints
 from .failover import OUTCOME_UNKNOWN, PATIENCE, Declined, NodeFailure, Search
 from .pyro import Family
-from .rotation import MAJORITY_CHECKS, NAME_SERVER, REGISTRY, Rotation
+from .rotation import DENIED, MAJORITY_CHECKS, NAME_SERVER, REGISTRY, Rotation
 from .threads import in_thread
 
 __all__ = ["FIXTURES", "NAME_SERVER", "PATIENCE", "REGISTRY", "Connection", "Nodes"]
@@ -48,8 +48,11 @@ class Nodes:
         endpoints = endpoints or (parse_endpoints(host, port) if "," in host else FIXTURES.get(Endpoint(host, port)))
         # Without a cycle, a client that is dropped closes its connections at once.
         weak = weakref.proxy(self)
-        ask = (lambda *call: weak._ask(*call)) if learn else None
-        self.rotation = Rotation(endpoints, ask) if endpoints else _Located(pyro, settings.get("_pyroHmacKey"), ask)
+        # A client that locates its node must know its registry, even if it learns no members.
+        ask = (lambda *call: weak._ask(*call)) if learn or not endpoints else None
+        #: The key with which Pyro4 signs the messages.
+        self.hmac_key: str | bytes | None = settings.get("_pyroHmacKey")
+        self.rotation = Rotation(endpoints, ask) if endpoints else _Located(pyro, self.hmac_key, ask, learn)
         self._settings = settings
         # The operations of a deque are atomic. A lock could be held at the moment of a fork.
         self._idle: dict[Endpoint, collections.deque[Connection]] = {}
@@ -103,6 +106,10 @@ class Nodes:
                 if isinstance(failure, Declined):
                     self.rotation.learn_from(endpoint)
             except self.pyro.errors.NamingError as error:
+                # Rights depend on the way: the given node may know this client as `loopback`.
+                if str(error).startswith(DENIED) and self.rotation.is_learned(endpoint):
+                    search.failed(endpoint, NodeFailure(str(error)))
+                    continue
                 if not str(error).startswith(OUTCOME_UNKNOWN):
                     self.rotation.served(endpoint)
                 raise
@@ -183,6 +190,10 @@ class Nodes:
         connection = Connection(self.pyro, endpoint, self._settings, patience, self.timeout)
         if self.rotation.is_learned(endpoint):
             self.rotation.verify(lambda target, method: connection.call(target, method, (), {}, patience))
+        elif self.rotation.run is None and isinstance(self.rotation, _Located):
+            # Before the first call, because after a failure Pyro may locate any server.
+            with contextlib.suppress(self.pyro.errors.NamingError):
+                self.rotation.follow(endpoint, connection.call(REGISTRY, "events", (), {}, patience))
         return connection
 
     @contextlib.contextmanager
@@ -205,10 +216,13 @@ class Nodes:
 
 
 class _Located(Rotation):
-    """The node that Pyro has located last and its cluster, and when those fail, the one that Pyro locates next."""
+    """The node that Pyro has located and its cluster, and when those fail, the one that Pyro locates next.
 
-    def __init__(self, pyro: Family, hmac_key: str | bytes | None, ask: Callable[..., Any] | None) -> None:
-        super().__init__([], ask)
+    Once the registry is known, that one counts as learned, unless ``NS_HOST`` names it.
+    """
+
+    def __init__(self, pyro: Family, hmac_key: str | bytes | None, ask: Callable[..., Any] | None, learn: bool) -> None:
+        super().__init__([], ask, learn)
         self._pyro = pyro
         self._hmac_key = hmac_key
         self._locator: threading.Thread | None = None
@@ -228,7 +242,13 @@ class _Located(Rotation):
     def _locate(self) -> None:
         pyro = self._pyro
         with contextlib.suppress(pyro.errors.PyroError, OSError), _QUIET, pyro.locate(self._hmac_key) as proxy:
-            self.given = parse_endpoints(proxy._pyroUri.location, pyro.config.NS_PORT)
+            host, port = pyro.config.NS_HOST, pyro.config.NS_PORT
+            found = parse_endpoints(proxy._pyroUri.location, port)
+            is_named = found == [Endpoint(host, port)] and not host.startswith(("localhost", "127.", "::1"))
+            if self.run is None or is_named:
+                self.given = found
+            else:
+                self.found = found
 
 
 class _Quiet(threading.local):

@@ -94,6 +94,8 @@ class ChangePage(TypedDict):
     """The ``since`` of the next page."""
     run: str
     """Identifies the registry; a restore or a recovery changes it."""
+    reads: str
+    """The ``--reads`` of the node that has answered. Releases before 0.5.0 leave it out."""
     reset: bool
     """True if changes are missing: list the names again."""
     events: list[Change]

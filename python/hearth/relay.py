@@ -12,7 +12,7 @@ from .channel import Channel, readable
 from .endpoints import Endpoint
 from .failover import OUTCOME_UNKNOWN, PATIENCE, Declined, NodeFailure, Search, log, refusal
 from .frames import Frame
-from .rotation import MAJORITY_CHECKS
+from .rotation import DENIED, MAJORITY_CHECKS
 from .upstream import SMALL_LEN_MAX, Disconnect, Upstream, as_node_failure
 
 #: Seconds that a client may take for its handshake, and may stall within a message.
@@ -197,6 +197,8 @@ class Relay:
         if declining is not None:
             self._refusal = response
             raise Declined(declining.rstrip(": "))
+        if response.declining((DENIED,)) and self._upstream.rotation.is_learned(endpoint):
+            raise Declined("it denies this call, and was not among the given nodes")
         return response
 
     @contextlib.contextmanager

@@ -1,4 +1,4 @@
-"""The nodes of one name server, for the client and the proxy: each address of the given endpoints, and the members that
+"""The nodes of one name server, for the client and the proxy: each address of the given endpoints, and the voters that
 a node has told of. Lookups and learning run in threads, so that neither can hold up a call."""
 
 from __future__ import annotations
@@ -9,10 +9,11 @@ import math
 import socket
 import threading
 import time
-from typing import Any, Callable, Iterator
+from typing import Any, Callable, Iterator, Mapping
 
 from .endpoints import Endpoint, parse_endpoints
 from .failover import PATIENCE, NodeFailure, log
+from .interruptions import ignoring, reraise_interruption
 from .threads import in_thread
 
 NAME_SERVER = "Pyro.NameServer"
@@ -23,7 +24,12 @@ CLUSTER = "Hearth.Cluster"
 #: refuse: an earlier release needs a majority to say that a lease is unknown, and Pyro's own server can only count.
 MAJORITY_CHECKS = [(CLUSTER, "ping", ()), (REGISTRY, "renew_lease", ("0" * 32,)), (NAME_SERVER, "count", ())]
 
-#: The members that are learned at most, voters first.
+#: The start of the error for a client that lacks a right.
+DENIED = "denied: "
+
+#: The values of ``--reads``, strongest first.
+_READ_MODES = ("linearizable", "available", "stale")
+#: The voters that are learned at most.
 _LEARNED_COUNT_MAX = 16
 #: Seconds between two looks at the members, and after one that the server has refused.
 _LEARN_INTERVAL, _REFUSED_INTERVAL = 10.0, 600.0
@@ -35,10 +41,9 @@ _MOMENT = 0.1
 
 def addresses_of(host: str) -> list[str]:
     """Returns the IP addresses of a host, IPv4 first; none if it does not resolve. Blocks."""
-    try:
+    found = []
+    with ignoring(OSError, UnicodeError):
         found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):
-        return []
     return sorted(dict.fromkeys(str(item[4][0]) for item in found), key=lambda address: ":" in address)
 
 
@@ -46,18 +51,25 @@ class Rotation:
     """Yields the node that has served last, and then the others. Threads share it without a lock, which a fork could
     leave held.
 
-    ``ask`` calls a method without arguments at a node. Without it, no members are learned.
+    ``ask`` calls a method without arguments at a node. Without it, nothing is learned.
     """
 
-    def __init__(self, endpoints: list[Endpoint], ask: Callable[[Endpoint, str, str], Any] | None) -> None:
+    def __init__(
+        self, endpoints: list[Endpoint], ask: Callable[[Endpoint, str, str], Any] | None, learns_voters: bool = True
+    ) -> None:
         self.given = endpoints
-        #: Identifies the cluster of the learned members.
+        #: Addresses that were located once the registry was known.
+        self.found: list[Endpoint] = []
+        #: Identifies the registry of the given nodes.
         self.run: str | None = None
+        #: The ``--reads`` of the given node that has answered last, if its release tells it.
+        self._reads: str | None = None
+        self._learns_voters = learns_voters
         #: The position in :data:`MAJORITY_CHECKS` of the call that each node has accepted.
         self.check_levels: dict[Endpoint, int] = {}
         self._ask = ask
         self._learned: dict[int, Endpoint] = {}
-        #: The membership, once each of its voters has reported its address.
+        #: The voters, once each has reported its address.
         self._complete: object = None
         self._learning_due = -math.inf
         self._current: Endpoint | None = None
@@ -76,7 +88,7 @@ class Rotation:
                 yield node
 
     def _candidates(self) -> Iterator[Endpoint]:
-        endpoints = [*self.given, *self._learned.values()]
+        endpoints = [*self.given, *self._learned.values(), *self.found]
         hosts = [endpoint.host for endpoint in endpoints if endpoint.port is not None]
         for host in hosts:
             self._look_up(host)
@@ -142,13 +154,24 @@ class Rotation:
         return self.run is not None and endpoint._replace(address="") not in self.given
 
     def verify(self, ask: Callable[[str, str], Any]) -> None:
-        """Raises :exc:`NodeFailure` unless the node that ``ask`` calls is in the cluster."""
+        """Raises :exc:`NodeFailure` unless the node that ``ask`` calls can replace the given ones."""
         try:
-            run = ask(REGISTRY, "events")["run"]
+            page = ask(REGISTRY, "events")
+            run, reads = page["run"], page.get("reads")
         except Exception as error:
+            reraise_interruption(error)
             raise NodeFailure(f"it does not tell its cluster: {error}") from None
         if run != self.run:
             raise NodeFailure("it belongs to another cluster")
+        if self._reads in _READ_MODES and reads in _READ_MODES[_READ_MODES.index(self._reads) + 1 :]:
+            raise NodeFailure("its --reads is weaker than that of the given node")
+
+    def follow(self, endpoint: Endpoint, page: Mapping[str, Any]) -> None:
+        """Takes note of what a given node serves, from its answer to ``events``."""
+        if self.run not in (None, page["run"]):
+            log.warning("another registry answers at %s, and is used from now on", endpoint)
+            self._learned, self._complete = {}, None
+        self.run, self._reads = page["run"], page.get("reads")
 
     def _try_to_learn(self, endpoint: Endpoint) -> None:
         try:
@@ -161,9 +184,17 @@ class Rotation:
 
     def _learn(self, endpoint: Endpoint) -> None:
         assert self._ask is not None
-        run, members = self._ask(endpoint, REGISTRY, "events")["run"], self._ask(endpoint, CLUSTER, "members")
-        members = sorted(members, key=lambda member: not member["voter"])[:_LEARNED_COUNT_MAX]
-        if (run, members) == self._complete or (run != self.run and self.is_learned(endpoint)):
+        page = self._ask(endpoint, REGISTRY, "events")
+        if not self.is_learned(endpoint):
+            self.follow(endpoint, page)
+        if page["run"] == self.run and self._learns_voters:
+            self._learn_voters(endpoint)
+
+    def _learn_voters(self, endpoint: Endpoint) -> None:
+        assert self._ask is not None
+        # A learner often serves only its own machine, under rules of its own.
+        members = [member for member in self._ask(endpoint, CLUSTER, "members") if member["voter"]][:_LEARNED_COUNT_MAX]
+        if members == self._complete:
             return
         # The status takes seconds while a member is silent, and lacks its address. Most members share one port.
         port = endpoint.port or 9090
@@ -172,7 +203,7 @@ class Rotation:
             for member in members
             if member["peer_addr"]
         }
-        self.run, self._learned = run, dict(learned)
+        self._learned = dict(learned)
         reports = self._ask(endpoint, CLUSTER, "status")["members"] if learned else []
         for report in reports:
             with contextlib.suppress(ValueError):
@@ -183,7 +214,7 @@ class Rotation:
         for member in learned.values():
             self._look_up(member.host)
         if all(report["reachable"] or not report["voter"] for report in reports):
-            self._complete = (run, members)
+            self._complete = members
 
 
 def host_of(location: str) -> str:

@@ -3,34 +3,37 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import importlib
 import math
 import os
 import secrets
-import signal
-import socket
 import sys
 import threading
 import time
-from typing import Any, Iterator, Mapping
+from typing import Any, Callable, Mapping
 
-from . import exits
+from . import threads
 from .addresses import is_own, own_address
+from .certificate import Certificate
 from .channel import shut_down
 from .client import Client, NameServer, nodes_of, tag_list
 from .failover import log
-from .leases import elect, publish
-from .pyro import Family
+from .gate import Gate
+from .leases import Election, Publication, elect, publish
+from .nodes import Nodes
+from .pyro import Family, family_name_of
 from .records import Tags
+from .stop import Stop
 
-#: Seconds between two looks at the daemon and its address. Windows notices Ctrl-C only between two waits.
+#: Seconds between two looks at this machine's address.
 _TICK = 0.5
-#: Seconds that a standby lets a new client wait, which may have found the name a moment before the standby knows.
-_OPENING_TIMEOUT = 2.0
+#: Seconds that the end waits for a standby's thread.
+_RESIGN_TIMEOUT = 10.0
 
 
 def serve(
-    objects: Mapping[Any, str],
+    objects: Mapping[Any, str | None],
     *,
     metadata: Tags | None = None,
     unique: bool = False,
@@ -39,159 +42,178 @@ def serve(
     port: int = 0,
     ttl: float = 10,
     ns: NameServer = None,
+    daemon: Any = None,
 ) -> None:
-    """Serves classes or objects under their names until Ctrl-C or SIGTERM, then removes the names and returns.
+    """Serves classes or objects under their names, as Pyro's ``serve`` does, and keeps the names registered.
 
-    Running calls get up to ``ttl`` seconds to finish.
+    It runs the daemon's request loop until Ctrl-C, SIGTERM or the daemon's ``shutdown``. It then removes the names,
+    gives running calls up to ``ttl`` seconds to finish, closes the daemon and returns.
 
     Args:
-        objects: Maps each Pyro4 or Pyro5 class or object to its name.
+        objects: Maps each Pyro4 or Pyro5 class or object to its name, or to ``None`` for no name.
         metadata: Tags for all names.
         unique: Each name is a prefix, and gets 16 random digits: a pool, which clients find by its tag.
         standby: Waits for its one name as :func:`hearth.elect` does, and serves only while it holds it. After a loss it
-            closes every connection and waits again; a call that is already running goes on.
+            begins no call, closes every connection and waits again; a call that is already running goes on.
         host: Where it listens. By default ``PYRO_HOST``, or else the address by which this machine reaches the name
-            server's voters; the daemon moves if that address changes.
+            server's voters; the daemon moves if that address changes. With TLS, it publishes a name of this machine
+            that the certificate covers, and raises ``DaemonError`` if there is none.
         port: The daemon's port; 0 picks a free one.
         ttl: Seconds after which the names of a dead program expire; 2 or more.
-        ns: As for :func:`hearth.wait_for`.
+        ns: As for :func:`hearth.wait_for`. Its HMAC key also becomes the daemon's, unless you pass ``daemon``.
+        daemon: A Pyro daemon of your own, in place of ``host`` and ``port``.
     """
-    names, tags, nodes = _names(objects, unique, standby), tag_list(metadata), nodes_of(ns)
-    client, config = Client(nodes), nodes.pyro.config
-    if host is None and ("PYRO_HOST" in os.environ or config.HOST != "localhost"):
-        host = config.HOST
-    timeout = math.inf if standby else nodes.timeout
-    with _until_interrupted(), contextlib.ExitStack() as running:
+    names, tags = _names(objects, unique, standby), tag_list(metadata)
+    if daemon is not None and not (family_name_of(daemon) and hasattr(type(daemon), "requestLoop")):
+        raise TypeError(f"invalid daemon {daemon!r}: expected a Daemon of Pyro4 or Pyro5")
+    if daemon is not None and (host is not None or port):
+        raise ValueError("host and port have no effect on a daemon of your own: pass them to its constructor")
+    nodes, stop, thread = nodes_of(ns, daemon), Stop(ttl), threading.get_ident()
+    pyro = nodes.pyro if daemon is None else Family(str(family_name_of(daemon)))
+    client, timeout = Client(nodes), math.inf if standby else nodes.timeout
+    kind = pyro.config.SERVERTYPE if daemon is None else type(daemon.transportServer).__name__
+    with stop.handling_signals("multiplex" in kind.lower()), contextlib.ExitStack() as running:
         while True:
-            found = own_address(nodes, nodes.search(timeout)) if host is None else None
+            found, place = (None, {}) if daemon is not None else _place(nodes, host, timeout)
             # After a change of address, the new registrations replace the old ones without a gap.
             with running.pop_all():
-                station = _Station(nodes.pyro, found or host, port, found, ttl)
+                station = _Station(pyro, daemon or _new_daemon(nodes, port, place), found, ttl)
                 running.callback(station.close)
-                uris = {name: station.daemon.register(thing, force=True) for thing, name in names}
-                if not standby:
-                    station.open(threading.Event(), ", ".join(uris))
-                    for name, uri in uris.items():
-                        running.enter_context(publish(name, uri, tags, ttl, client))
-            while station.is_reachable():
+                uris = [(name, station.daemon.register(thing, force=True)) for thing, name in names]
+                named = {name: uri for name, uri in uris if name}
                 if standby:
-                    ((name, uri),) = uris.items()
-                    with elect(name, uri, ttl, client, tags) as term:
-                        station.serve_term(term.lost, name)
+                    station.stand_by(functools.partial(elect, *named.popitem(), ttl, client, tags))
                 else:
-                    time.sleep(_TICK)
+                    station.open(threading.Event(), ", ".join(named))
+                    handles = [running.enter_context(publish(*it, tags, ttl, client)) for it in named.items()]
+                    stop.withdraw = functools.partial(_close_all, handles)
+            stop.is_in_call = functools.partial(station.gate.busy.__contains__, thread)
+            if station.run(lambda: not stop.is_requested):
+                return
             log.warning("this machine no longer has the address %s", found)
             timeout = math.inf
 
 
-def _names(objects: Mapping[Any, str], unique: bool, standby: bool) -> list[tuple[Any, str]]:
-    if not isinstance(objects, Mapping) or not all(isinstance(name, str) for name in objects.values()):
+def _names(objects: Mapping[Any, str | None], unique: bool, standby: bool) -> list[tuple[Any, str | None]]:
+    if not isinstance(objects, Mapping) or not all(isinstance(name, (str, type(None))) for name in objects.values()):
         raise TypeError(f"invalid objects {objects!r}: expected a dict such as {{Thermometer: 'lab.thermometer'}}")
-    names = [(thing, name + secrets.token_hex(8) if unique else name) for thing, name in objects.items()]
-    if not names or len({name for _, name in names if name}) < len(names):
-        raise ValueError(f"invalid objects {objects!r}: expected one or more, each with a name of its own")
-    if standby and (unique or len(names) > 1):
-        raise ValueError("standby=True competes for one name: pass one object, without unique=True")
+    names = [(it, name + secrets.token_hex(8) if unique and name is not None else name) for it, name in objects.items()]
+    given = [name for _, name in names if name is not None]
+    if not names or len(set(filter(None, given))) < len(given):
+        raise ValueError(f"invalid objects {objects!r}: expected one or more, each with a name of its own or None")
+    if standby and (unique or len(given) != 1):
+        raise ValueError("standby=True competes for one name: pass one name, without unique=True")
     return names
 
 
-@contextlib.contextmanager
-def _until_interrupted() -> Iterator[None]:
-    """Lets SIGTERM end the block as Ctrl-C does, unless the program handles it, or this is not the main thread."""
-    with contextlib.suppress(KeyboardInterrupt), contextlib.ExitStack() as stack:
-        if signal.getsignal(signal.SIGTERM) in (signal.SIG_DFL, exits.on_signal):
-            pid = os.getpid()
+def _close_all(handles: list[Publication]) -> None:
+    for handle in handles:
+        handle.close()
 
-            def interrupt(number: int, _frame: object) -> None:
-                signal.signal(number, signal.SIG_DFL)
-                # A worker that a method has forked must die as usual.
-                if os.getpid() != pid:
-                    os.kill(os.getpid(), number)
-                raise KeyboardInterrupt
 
-            with contextlib.suppress(ValueError):
-                stack.callback(signal.signal, signal.SIGTERM, signal.signal(signal.SIGTERM, interrupt))
-        yield
+def _certificate(pyro: Family) -> Certificate | None:
+    # Pyro reports a file that cannot be read.
+    with contextlib.suppress(OSError, AttributeError):
+        if pyro.config.SSL:
+            return Certificate(pyro.config.SSL_SERVERCERT)
+    return None
+
+
+def _place(nodes: Nodes, host: str | None, timeout: float) -> tuple[str | None, dict[str, Any]]:
+    """Returns the address that was found for this machine, if any, and the daemon's arguments for its place."""
+    config = nodes.pyro.config
+    if host is not None or "PYRO_HOST" in os.environ or config.HOST != "localhost":
+        return None, {"host": host}
+    found, certificate = own_address(nodes, nodes.search(timeout)), _certificate(nodes.pyro)
+    if certificate is None or config.NATHOST:
+        return found, {"host": found}
+    place = certificate.place(found or "localhost")
+    if place is None:
+        raise nodes.pyro.errors.DaemonError(certificate.complaint(found or "localhost"))
+    # As the NAT address, the name is also in the proxies that methods return.
+    listened, published = place
+    return found, {"host": listened, **({} if published == listened else {"nathost": published, "natport": 0})}
+
+
+def _new_daemon(nodes: Nodes, port: int, place: Mapping[str, Any]) -> Any:
+    module = importlib.import_module("Pyro4.core" if nodes.pyro.name == "Pyro4" else "Pyro5.server")
+    daemon = module.Daemon(port=port, **place)
+    if nodes.hmac_key:
+        daemon._pyroHmacKey = nodes.hmac_key
+    return daemon
 
 
 class _Station:
-    """A running daemon that takes calls only while it is open. ``found`` is its address, unless that was given."""
+    """A daemon behind its gate. ``found`` is this machine's address, unless the daemon's was given."""
 
-    def __init__(self, pyro: Family, host: str | None, port: int, found: str | None, ttl: float) -> None:
-        module = importlib.import_module("Pyro4.core" if pyro.name == "Pyro4" else "Pyro5.server")
-        self.daemon = module.Daemon(host=host, port=port)
-        self._errors, self._found, self._ttl = pyro.errors, found, ttl
-        self._connections: set[Any] = set()
-        self._is_open, self._lost = threading.Event(), threading.Event()
-        self.daemon.validateHandshake, self.daemon.clientDisconnect = self._admit, self._connections.discard
-        self._loop = threading.Thread(target=self.daemon.requestLoop, name="hearth-serve", daemon=True)
-        self._loop.start()
+    def __init__(self, pyro: Family, daemon: Any, found: str | None, ttl: float) -> None:
+        self.daemon, self.gate = daemon, Gate(pyro, daemon, ttl)
+        self._listener, self._found = daemon.sock, found
+        self._has_address, self._looked_at = True, time.monotonic()
+        self._is_closed = threading.Event()
+        #: The standby's thread, its latest election, and the error that has ended it.
+        self._standby: threading.Thread | None = None
+        self._election: Election | None = None
+        self._error: Exception | None = None
+        uri, certificate = daemon.uriFor("any"), _certificate(pyro)
+        self._location = uri.location
+        if certificate is not None and uri.host and not certificate.covers(uri.host):
+            log.warning("%s", certificate.complaint(uri.host))
 
     def open(self, lost: threading.Event, names: str) -> None:
-        self._lost = lost
-        self._is_open.set()
-        log.info("serving %s at %s", names, self.daemon.locationStr)
+        self.gate.open(lost)
+        log.info("serving %s at %s", names, self._location)
         if not log.hasHandlers():
-            print(f"serving {names} at {self.daemon.locationStr}", file=sys.stderr)
+            print(f"serving {names} at {self._location}", file=sys.stderr)
 
-    def serve_term(self, lost: threading.Event, name: str) -> None:
-        self.open(lost, name)
-        try:
-            while self.is_reachable() and not lost.wait(_TICK):
-                pass
-            log.warning("lost %s: closing all connections, and standing by", name)
-        finally:
-            # Before the name is given up.
-            self._dismiss()
+    def run(self, goes_on: Callable[[], bool]) -> bool:
+        """Runs the request loop. Returns false if it has ended because the address is gone."""
 
-    def is_reachable(self) -> bool:
-        if not self._loop.is_alive():
-            raise self._errors.DaemonError("the request loop of the daemon has failed")
-        return self._found is None or is_own(self._found)
+        def condition() -> bool:
+            if self._found is not None and time.monotonic() > self._looked_at + _TICK:
+                self._has_address, self._looked_at = is_own(self._found), time.monotonic()
+            return self._has_address and self._error is None and goes_on()
+
+        self.daemon.requestLoop(condition)
+        if self._error is not None:
+            raise self._error
+        return self._has_address or not goes_on()
+
+    def stand_by(self, election: Callable[[], Election]) -> None:
+        """Opens the gate for each term that it wins, in a thread."""
+
+        def compete() -> None:
+            try:
+                while True:
+                    self._election = election()
+                    if self._is_closed.is_set():
+                        return self._election.close()
+                    with self._election as term:
+                        self.open(term.lost, term.name)
+                        term.lost.wait()
+                        self.gate.close()
+                        if not self._is_closed.is_set():
+                            log.warning("lost %s: closed all connections, and standing by", term.name)
+            except Exception as error:
+                self._error = error
+
+        self._standby = threads.start("serve", compete)
 
     def close(self) -> None:
-        try:
-            self._dismiss()
-        finally:
-            # Pyro's shutdown connects to the daemon, which hangs at an address that is gone.
-            closing = threading.Thread(target=self.daemon.shutdown, name="hearth-serve", daemon=True)
-            closing.start()
-            closing.join(2 * _TICK)
+        """Lets running calls finish, and only then gives up a standby's name."""
+        self._is_closed.set()
+        with contextlib.ExitStack() as steps:
+            steps.callback(self.daemon.close)
+            steps.callback(self._resign)
+            # Nothing accepts connections any more, so new clients must not wait.
+            shut_down(self._listener)
+            self.gate.close()
 
-    def _admit(self, connection: Any, _data: object) -> str:
-        self._is_open.wait(_OPENING_TIMEOUT)
-        receive, lost = connection.recv, self._lost
-
-        def check() -> None:
-            if lost.is_set() or not self._is_open.is_set():
-                self._connections.discard(connection)
-                raise self._errors.ConnectionClosedError("this server does not hold its name")
-
-        def receive_while_open(size: int) -> Any:
-            # A process that was paused finds calls waiting, before any other thread could close their connections.
-            data = receive(size)
-            check()
-            return data
-
-        # Pyro tells of no disconnection if the rest of a handshake fails.
-        self._connections.difference_update([other for other in list(self._connections) if other.sock.fileno() < 0])
-        self._connections.add(connection)
-        check()
-        connection.recv = receive_while_open
-        return "hello"
-
-    def _dismiss(self) -> None:
-        """Closes all connections. While the name is held, calls that are running may finish within the ttl."""
-        self._is_open.clear()
-        deadline = time.monotonic() + self._ttl
-        try:
-            for connection in list(self._connections):
-                shut_down(connection.sock, socket.SHUT_RD)
-            while self._is_in_use() and time.monotonic() < deadline and not self._lost.wait(0.01):
-                pass
-        finally:
-            for connection in list(self._connections):
-                shut_down(connection.sock)
-
-    def _is_in_use(self) -> bool:
-        return any(connection.sock.fileno() >= 0 for connection in list(self._connections))
+    def _resign(self) -> None:
+        election = self._election
+        if self._standby is not None and election is not None:
+            # Its own thread gives up a name that it holds.
+            if hasattr(election, "lost"):
+                election.lost.set()
+                self._standby.join(_RESIGN_TIMEOUT)
+            election.close()

@@ -1,4 +1,4 @@
-"""The package's background threads, whose end does not disturb a fork.
+"""The package's background threads, which take none of the program's signals, and whose end does not disturb a fork.
 
 A thread runs the destructors of C libraries after :meth:`threading.Thread.join` has returned. That of greenlet, which
 Pyro5 uses if it is installed, holds a lock. A child that is forked at that moment hangs when it exits. So a fork waits
@@ -8,7 +8,7 @@ until the finished threads have exited, which only Linux tells.
 from __future__ import annotations
 
 import os
-import sys
+import signal
 import threading
 import time
 from typing import Callable
@@ -27,13 +27,19 @@ def start(name: str, work: Callable[[], object]) -> threading.Thread:
     starter = _native_id()
 
     def run() -> None:
+        # A green thread of gevent or eventlet is no thread of the system.
+        if _native_id() == starter:
+            work()
+            return
+        # Otherwise a signal that the program has blocked, for `sigwait` for example, would kill it through this thread.
+        if hasattr(signal, "pthread_sigmask"):
+            faults = {signal.SIGSEGV, signal.SIGBUS, signal.SIGFPE, signal.SIGILL}
+            signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals() - faults)
         try:
             work()
         finally:
-            # A green thread of gevent or eventlet is no thread of the system.
-            if _native_id() != starter:
-                with _gate:
-                    _finished[:] = [*filter(_exists, _finished), _native_id()]
+            with _gate:
+                _finished[:] = [*filter(_exists, _finished), _native_id()]
 
     thread = threading.Thread(target=run, name=f"hearth-{name}", daemon=True)
     thread.start()
@@ -49,7 +55,7 @@ def in_thread(name: str, work: Callable[[], object]) -> threading.Thread | None:
 
 
 def _native_id() -> int:
-    return threading.get_native_id() if sys.platform == "linux" else 0
+    return threading.get_native_id() if hasattr(threading, "get_native_id") else 0
 
 
 def _exists(native_id: int) -> bool:

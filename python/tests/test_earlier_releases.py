@@ -49,7 +49,7 @@ def test_the_first_cluster_toml_is_read_and_its_directories_are_accepted(tmp_pat
     hosts = ["127.0.0.2", "127.0.0.3", "127.0.0.4"]
     run(f"{release('c7fc9d8')}/nsctl", "cluster", "init", *hosts, "--out", "lab")
     run(hearth.program("hearthd"), "--config", "lab/127.0.0.2/hearthd.toml", "--check-config")
-    secrets = {file: file.read_bytes() for pattern in ("*/*.key", "*/*.pem") for file in tmp_path.glob(f"lab/{pattern}")}
+    secrets = {file: file.read_bytes() for kind in ("key", "pem") for file in tmp_path.glob(f"lab/*/*.{kind}")}
     run(hearth.program("nsctl"), "cluster", "update", "lab")
     run(hearth.program("hearthd"), "--config", "lab/127.0.0.2/hearthd.toml", "--check-config")
     assert len(secrets) > 9 and all(file.read_bytes() == content for file, content in secrets.items())

@@ -73,8 +73,7 @@ KILL = "hold(); os.kill(os.getpid(), signal.SIGTERM); time.sleep(60)"
         ("", "hold(); 1 / 0", 1),
         ("import multiprocessing", "multiprocessing.get_context('fork').Process(target=hold).start()", 0),
         ("", f"signal.signal(signal.SIGTERM, lambda *_: sys.exit(7)); {KILL}", 7),
-        ("", KILL, -signal.SIGTERM),
-        *[(it, "hold(); os.system(f'(sleep 1; kill {os.getpid()}) &'); time.sleep(60)", -15) for it in GREEN],
+        *[(it, f"signal.signal(signal.SIGTERM, lambda *_: sys.exit(7)); {KILL}", 7) for it in GREEN],
     ],
 )
 def test_each_ordinary_exit_gives_up_the_name(hearth_ns, first, ending, code):

@@ -1,8 +1,10 @@
 """`hearth.serve`."""
 
+import Pyro5.api
 import pytest
 from conftest import start_python
-from faults import PATIENCE, Background, allows_for_stalls, both_pyros, errors, hung
+from faults import PATIENCE, Background, allows_for_stalls, both_pyros, errors, hung, single_node
+from test_handles import GREEN
 from test_start_ns import wait_until
 
 import hearth
@@ -34,7 +36,7 @@ def start(hearth_ns, pyro):
     yield start
     for program in programs:
         program.kill()
-        print(program.communicate())
+        print(program.communicate(), program.returncode)
 
 
 @both_pyros
@@ -77,10 +79,63 @@ def test_a_standby_that_was_paused_serves_no_old_connection_and_competes_again(s
     assert first.stdout.read().split() == ["called", "called", "returned"]
 
 
+@pytest.mark.parametrize("ns", ["hearth.connect('{}:{}', hmac_key='secret')", "pyro.locateNS({!r}, {}, 0, 'secret')"])
+def test_only_clients_with_the_hmac_key_of_ns_are_served(ns):
+    with single_node("-k", "secret") as node:
+        ns = ns.format(node.host, node.port)
+        program = start_python(PROGRAM.format(module="Pyro4", name="thing", options=f"ns={ns}"))
+        try:
+            stranger = Family("Pyro4").Proxy(hearth.connect(node, hmac_key="secret").wait("thing", PATIENCE)["uri"])
+            pytest.raises(errors("Pyro4").CommunicationError, stranger._pyroBind)
+            member = Family("Pyro4").Proxy(f"PYRONAME:thing@{node.location}")
+            member._pyroHmacKey = "secret"
+            assert member.pid() == program.pid
+        finally:
+            program.kill()
+
+
+def test_an_idle_client_does_not_delay_a_stop_where_shutdown_wakes_no_thread(hearth_ns):
+    """As on Windows."""
+    text = PROGRAM.format(module="Pyro5.api", name="thing", options="standby=True, ttl=600")
+    program = start_python(f"import socket; socket.socket.shutdown = lambda *_: None{text}")
+    try:
+        proxy = Family("Pyro5").Proxy(hearth.wait_for("thing", PATIENCE)["uri"])
+        proxy.pid()
+        program.terminate()
+        assert program.wait(PATIENCE) == 0
+    finally:
+        program.kill()
+
+
+@pytest.mark.parametrize("kind", ["thread", "multiplex"])
+@pytest.mark.parametrize("patch", GREEN)
+def test_it_serves_and_stops_among_green_threads(hearth_ns, patch, kind, monkeypatch):
+    monkeypatch.setenv("PYRO_SERVERTYPE", kind)
+    program = start_python(patch + PROGRAM.format(module="Pyro5.api", name="thing", options="standby=True, ttl=600"))
+    try:
+        assert Family("Pyro5").Proxy(hearth.wait_for("thing", PATIENCE)["uri"]).pid() == program.pid
+        program.terminate()
+        output, log = program.communicate(timeout=PATIENCE)
+        assert (output, program.returncode, hearth.connect().count()) == ("called\nreturned\n", 0, 1), log
+    finally:
+        program.kill()
+
+
 @pytest.mark.parametrize(
     "objects, options",
-    [({}, {}), ({"a": int}, {}), ({int: "a", str: "a"}, {}), ({int: "a", str: "b"}, {"standby": True})],
+    [
+        ({}, {}),
+        ({"a": int}, {}),
+        ({int: "a", str: "a"}, {}),
+        ({int: "a", str: "b"}, {"standby": True}),
+        ({int: "a"}, {"daemon": True}),
+    ],
 )
 def test_a_mistake_is_named(hearth_ns, objects, options):
-    with pytest.raises((ValueError, TypeError), match="invalid objects|one name"):
+    with pytest.raises((ValueError, TypeError), match="invalid objects|one name|invalid daemon"):
         hearth.serve(objects, **options)
+
+
+def test_a_port_beside_a_daemon_is_not_ignored(hearth_ns):
+    with Pyro5.api.Daemon() as daemon, pytest.raises(ValueError, match="its constructor"):
+        hearth.serve({int: "a"}, port=4000, daemon=daemon)

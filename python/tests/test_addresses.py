@@ -1,0 +1,110 @@
+"""The address under which a name is published stays one that clients can use."""
+
+import contextlib
+import subprocess
+import time
+
+import pytest
+from conftest import start_python
+from faults import PATIENCE, both_pyros, single_node
+from machines import ADDRESS, ip, on_own_machine, set_hosts
+from test_start_ns import wait_until
+
+import hearth
+from hearth.addresses import is_own
+
+SERVER = """
+import hearth, {module} as pyro
+
+@pyro.expose
+class Thing:
+    def child(self):
+        self._pyroDaemon.register(child := Thing())
+        return child
+
+hearth.serve({{Thing(): "thing"}}, ns={ns!r}, ttl=600, {options})
+"""
+
+
+@contextlib.contextmanager
+def serving(pyro, ns, options=""):
+    program = start_python(SERVER.format(module=pyro.replace("5", "5.api"), ns=ns, options=options))
+    try:
+        yield program
+    finally:
+        program.kill()
+
+
+def lab(folder, monkeypatch, certified):
+    """Returns a name server with TLS at this machine's address, and gives programs a certificate for `certified`."""
+    for arguments in (["init"], ["node", "ns", ADDRESS], ["node", certified]):
+        subprocess.run([hearth.program("nsctl"), "certs", *arguments], cwd=folder, check=True, capture_output=True)
+    files = {"CACERTS": "ca", "SERVERCERT": certified, "SERVERKEY": f"{certified}-key"}
+    for item, name in files.items():
+        monkeypatch.setenv(f"PYRO_SSL_{item}", f"{folder}/{name}.pem")
+    monkeypatch.setenv("PYRO_SSL", "true")
+    return single_node("-n", ADDRESS, "--tls-cert", f"{folder}/ns.pem", "--tls-key", f"{folder}/ns-key.pem")
+
+
+@both_pyros
+@pytest.mark.parametrize("own", [ADDRESS, "127.0.1.1"])
+@on_own_machine
+def test_with_tls_serve_publishes_a_name_that_its_certificate_covers(pyro, own, tmp_path, monkeypatch):
+    set_hosts(tmp_path, f"{own} bench")
+    with lab(tmp_path, monkeypatch, "bench") as node, serving(pyro, node.location) as program:
+        assert program.stderr.readline().startswith("serving thing at bench:")
+        client = start_python(
+            f"import hearth, socket, {pyro.replace('5', '5.api')} as pyro\n"
+            f"uri = pyro.URI(hearth.wait_for('thing', {PATIENCE}, {node.location!r})['uri'])\n"
+            f"socket.create_connection(({ADDRESS!r}, uri.port)).close()\n"
+            "print(pyro.Proxy(uri).child().child()._pyroUri.host)"
+        )
+        assert client.communicate() == ("bench\n", "")
+        program.terminate()
+        assert "cannot call" not in program.communicate()[1]
+
+
+@on_own_machine
+def test_serve_says_so_if_its_certificate_is_another_machine_s(tmp_path, monkeypatch):
+    set_hosts(tmp_path, f"{ADDRESS} bench\n10.7.0.9 dome")
+    with lab(tmp_path, monkeypatch, "dome") as node:
+        with serving("Pyro5", node.location) as program:
+            assert "covers only dome" in program.communicate(timeout=PATIENCE)[1] and program.returncode == 1
+        with serving("Pyro5", node.location, "host='bench'") as program:
+            assert "nsctl certs node" in program.stderr.readline() and "serving" in program.stderr.readline()
+
+
+@on_own_machine
+def test_serve_stays_at_a_secondary_address_and_moves_when_that_is_gone(tmp_path):
+    ip("address add 10.7.0.3/24 dev lan")
+    ip("address add 10.8.0.1/32 dev switch")
+    ip("route replace table local local 10.8.0.1 dev lo src 10.7.0.3")
+    with single_node("-n", "10.8.0.1") as node, serving("Pyro5", node.location):
+        ns = hearth.connect(node)
+        assert "@10.7.0.3:" in ns.wait("thing", PATIENCE)["uri"]
+        time.sleep(3)
+        assert len(ns.history("thing")) == 1
+        ip(f"route replace table local local 10.8.0.1 dev lo src {ADDRESS}")
+        ip("address del 10.7.0.3/24 dev lan")
+        wait_until(lambda: ADDRESS in hearth.connect(node).get("thing")["uri"])
+    with open("/proc/sys/net/ipv4/ip_nonlocal_bind", "w") as setting:
+        setting.write("1")
+    assert not is_own("10.7.0.3")
+
+
+@pytest.mark.parametrize("hold", [hearth.publish, hearth.elect])
+@on_own_machine
+def test_a_repaired_address_follows_the_machine(hold, tmp_path):
+    ip("address add 10.8.0.1/32 dev switch")
+    ip("address add 10.9.0.2/32 dev lan")
+    ip("route replace table local local 10.8.0.1 dev lo src 10.9.0.2")
+    with single_node("-n", "10.8.0.1", "--repair-addresses") as node:
+        with hold("a", "PYRO:a@0.0.0.0:4000", ttl=30, ns=node) as handle:
+            before = hearth.connect(node).get("a")
+            ip(f"route replace table local local 10.8.0.1 dev lo src {ADDRESS}")
+            ip("address del 10.9.0.2/32 dev lan")
+            ns = hearth.connect(node)
+            wait_until(lambda: ns.get("a")["uri"] == f"PYRO:a@{ADDRESS}:4000")
+            assert (before["uri"], before["lease"]) == ("PYRO:a@10.9.0.2:4000", ns.get("a")["lease"])
+            assert hold is hearth.publish or not handle.lost.wait(1)
+        assert ns.count() == 1
