@@ -12,6 +12,7 @@ pub mod kept;
 pub mod large;
 pub mod learner;
 pub mod leases;
+mod locks;
 pub mod names;
 mod observers;
 pub mod once;

@@ -2,13 +2,13 @@
 //! appends a number of its term to a file again and again. The numbers there must never fall.
 
 use std::fs;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rand::Rng;
 use rustix::process::Signal;
 
+use super::locks::Locks;
 use super::observers::PAUSE;
 use super::program::FAMILIES;
 use super::{Stage, Work, Workload, judged};
@@ -17,7 +17,6 @@ use crate::check::steady::WrongRates;
 use crate::check::{Verdict, Violation};
 use crate::error::Result;
 use crate::history::{Action, Answer, Nanos, Operation, Outcome, SECOND};
-use crate::process::Process;
 use crate::programs;
 use crate::script::{self, Script};
 
@@ -26,7 +25,7 @@ use crate::script::{self, Script};
 pub enum Standby {
     /// Two programs in `hearth.serve` (`programs/serving_standby.py`), which stop themselves now and then.
     Serve,
-    /// Three of `nsctl lock`, which are stopped or killed now and then.
+    /// Three of `nsctl lock` ([`Locks`]), which are stopped, terminated or killed now and then.
     Lock,
 }
 
@@ -37,8 +36,6 @@ pub const SERVE: &str = "standby";
 pub const LOCK: &str = "lock";
 
 const STANDBY: Script = Script(include_str!("../../programs/serving_standby.py"));
-const LOCKED: &str =
-    r#"trap '' TERM; for _ in $(seq 100); do echo "$FENCING_TOKEN" >> "$0"; sleep 0.2; done"#;
 
 /// The interval at which stopped programs are continued. It exceeds the `ttl`.
 const WAKE_INTERVAL: Nanos = 25 * SECOND;
@@ -113,6 +110,7 @@ impl Standby {
             .to_string();
         let (server, environment) = stage.one_host_name(self.name())?;
         let place = stage.net.as_deref().map(|it| (it, it.place_of_programs()));
+        let locks = Locks::new(&stage, &server, &environment, &path);
         let start = |number: usize| {
             let name = format!("{}-{number}", self.name());
             if self == Self::Serve {
@@ -125,26 +123,7 @@ impl Standby {
                 ];
                 return STANDBY.start_with(&stage.run, place, &name, &args, environment.clone());
             }
-            let nsctl = stage.settings.programs.join("nsctl");
-            let mut command =
-                place.map_or_else(|| Command::new(&nsctl), |(net, at)| net.command(at, &nsctl));
-            programs::clear_environment(&mut command);
-            command
-                .envs(environment.clone())
-                .envs(stage.swarm.client_environment(&stage.run));
-            command.args([
-                "--endpoints",
-                &server,
-                "lock",
-                LOCK,
-                "--",
-                "sh",
-                "-c",
-                LOCKED,
-                &path,
-            ]);
-            let file = |kind| stage.run.folder().join(format!("{name}-{kind}"));
-            Process::spawn(&stage.run, &name, command, &file("printed"), &file("log"))
+            locks.start(number, &name)
         };
         let count = if self == Self::Serve { 2 } else { 3 };
         let mut all = (0..count).map(start).collect::<Result<Vec<_>>>()?;
@@ -155,7 +134,8 @@ impl Standby {
             for (number, process) in all.iter_mut().enumerate() {
                 match process.ended() {
                     Some(status)
-                        if self == Self::Lock && matches!(status.code(), None | Some(0 | 5)) =>
+                        if self == Self::Lock
+                            && matches!(status.code(), None | Some(0 | 5 | 143)) =>
                     {
                         *process = start(number)?
                     }
@@ -167,14 +147,12 @@ impl Standby {
                 woken = stage.recorder.now();
                 all.iter_mut().for_each(|it| it.signal(Signal::CONT));
                 if self == Self::Lock {
-                    let signal = if random.random() {
-                        Signal::STOP
-                    } else {
-                        Signal::KILL
-                    };
+                    let signal =
+                        [Signal::STOP, Signal::KILL, Signal::TERM][random.random_range(0..3)];
                     all[random.random_range(0..count)].signal(signal);
                 }
             }
+            locks.tend_stray(&all[0]);
             record(&fs::read_to_string(&path).unwrap_or_default(), &stage);
         }
         Ok(())
