@@ -282,7 +282,7 @@ def connect(
         timeout: Seconds that a call keeps trying while no node serves it. A slow call at a working node has no limit.
         pyro: ``"Pyro4"`` or ``"Pyro5"``. By default the one that the program has imported; Pyro5 if both or neither.
         hmac_key: The HMAC key. It selects Pyro4.
-        learn: Also uses the other voters of the cluster, so one host is enough. Turn it off behind a tunnel or NAT.
+        learn: Also uses the other members of the cluster, so one host is enough. Turn it off behind a tunnel or NAT.
     """
     if pyro not in (None, "Pyro4", "Pyro5"):
         raise ValueError(f"invalid pyro {pyro!r}: expected 'Pyro4' or 'Pyro5'")

@@ -15,12 +15,13 @@ from .changes import Watch, present
 from .client import ABSENT, NameServer, nodes_of, seconds, tag_list, uri_text
 from .connection import THROTTLED
 from .endpoints import Endpoint
-from .failover import OUTCOME_UNKNOWN, PATIENCE, TRY_ELSEWHERE, Search, log
+from .failover import OUTCOME_UNKNOWN, PATIENCE, TRY_ELSEWHERE, NodeFailure, Search, log
 from .handle import Handle
 from .interruptions import reraise_interruption
 from .last_holder import LastHolder
 from .nodes import REGISTRY, Nodes
 from .records import URI, Change, Record, Tags
+from .rotation import DENIED
 
 _TTL_MIN, _TTL_MAX = 2, 604_800
 #: The part of a lease that a holder relies on. The rest allows for clocks that run at different rates.
@@ -150,7 +151,8 @@ def elect(
 
     It waits through outages of the name server, and for the removal of a name that has no lease. The wait raises a
     ``NamingError`` that starts with ``timed out: `` after ``timeout`` seconds, or with ``cancelled: `` if another
-    thread calls ``close()``. ``ns`` is as for :func:`hearth.wait_for`.
+    thread calls ``close()``. ``ns`` is as for :func:`hearth.wait_for`. If the name server comes back with another
+    registry, it first lets the last holder's lease run out.
 
     The program must stop acting as the holder once its :class:`Term` is lost. To compete again, it leaves the block and
     calls ``elect`` again. Leaving ``requestLoop`` closes no connection, so a server should use :func:`hearth.serve`
@@ -280,7 +282,13 @@ class _Claim:
 
         def attempt(endpoint: Endpoint) -> None:
             sent_at = time.monotonic()
-            self.nodes.call(search, endpoint, REGISTRY, "renew_lease", [lease])
+            try:
+                self.nodes.call(search, endpoint, REGISTRY, "renew_lease", [lease])
+            except self.errors.NamingError as error:
+                # A lease from a learned node belongs to this machine's address, and not to `loopback` at the given one.
+                if str(error).startswith(DENIED):
+                    raise NodeFailure(str(error)) from None
+                raise
             self._sent_at = sent_at
 
         try:

@@ -225,6 +225,8 @@ class _Located(Rotation):
         super().__init__([], ask, learn)
         self._pyro = pyro
         self._hmac_key = hmac_key
+        #: ``NS_HOST`` and ``NS_PORT`` at the time when the given node was located.
+        self._setting = (pyro.config.NS_HOST, pyro.config.NS_PORT)
         self._locator: threading.Thread | None = None
 
     def _candidates(self) -> Iterator[Endpoint]:
@@ -244,9 +246,10 @@ class _Located(Rotation):
         with contextlib.suppress(pyro.errors.PyroError, OSError), _QUIET, pyro.locate(self._hmac_key) as proxy:
             host, port = pyro.config.NS_HOST, pyro.config.NS_PORT
             found = parse_endpoints(proxy._pyroUri.location, port)
-            is_named = found == [Endpoint(host, port)] and not host.startswith(("localhost", "127.", "::1"))
-            if self.run is None or is_named:
-                self.given = found
+            # Pyro looks on this machine without being told to.
+            is_chosen = (host, port) != self._setting or not host.startswith(("localhost", "127.", "::1"))
+            if self.run is None or (is_chosen and found == [Endpoint(host, port)]):
+                self.given, self._setting = found, (host, port)
             else:
                 self.found = found
 

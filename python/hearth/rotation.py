@@ -1,4 +1,4 @@
-"""The nodes of one name server, for the client and the proxy: each address of the given endpoints, and the voters that
+"""The nodes of one name server, for the client and the proxy: each address of the given endpoints, and the members that
 a node has told of. Lookups and learning run in threads, so that neither can hold up a call."""
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ DENIED = "denied: "
 
 #: The values of ``--reads``, strongest first.
 _READ_MODES = ("linearizable", "available", "stale")
-#: The voters that are learned at most.
+#: The members that are learned at most, voters first.
 _LEARNED_COUNT_MAX = 16
 #: Seconds between two looks at the members, and after one that the server has refused.
 _LEARN_INTERVAL, _REFUSED_INTERVAL = 10.0, 600.0
@@ -55,7 +55,7 @@ class Rotation:
     """
 
     def __init__(
-        self, endpoints: list[Endpoint], ask: Callable[[Endpoint, str, str], Any] | None, learns_voters: bool = True
+        self, endpoints: list[Endpoint], ask: Callable[[Endpoint, str, str], Any] | None, learns_members: bool = True
     ) -> None:
         self.given = endpoints
         #: Addresses that were located once the registry was known.
@@ -64,12 +64,12 @@ class Rotation:
         self.run: str | None = None
         #: The ``--reads`` of the given node that has answered last, if its release tells it.
         self._reads: str | None = None
-        self._learns_voters = learns_voters
+        self._learns_members = learns_members
         #: The position in :data:`MAJORITY_CHECKS` of the call that each node has accepted.
         self.check_levels: dict[Endpoint, int] = {}
         self._ask = ask
         self._learned: dict[int, Endpoint] = {}
-        #: The voters, once each has reported its address.
+        #: The membership, once each of its voters has reported its address.
         self._complete: object = None
         self._learning_due = -math.inf
         self._current: Endpoint | None = None
@@ -187,13 +187,14 @@ class Rotation:
         page = self._ask(endpoint, REGISTRY, "events")
         if not self.is_learned(endpoint):
             self.follow(endpoint, page)
-        if page["run"] == self.run and self._learns_voters:
-            self._learn_voters(endpoint)
+        if page["run"] == self.run and self._learns_members:
+            self._learn_members(endpoint)
 
-    def _learn_voters(self, endpoint: Endpoint) -> None:
+    def _learn_members(self, endpoint: Endpoint) -> None:
         assert self._ask is not None
-        # A learner often serves only its own machine, under rules of its own.
-        members = [member for member in self._ask(endpoint, CLUSTER, "members") if member["voter"]][:_LEARNED_COUNT_MAX]
+        # A learner often reads more weakly than the voters, which earlier releases do not tell.
+        members = [member for member in self._ask(endpoint, CLUSTER, "members") if member["voter"] or self._reads]
+        members = sorted(members, key=lambda member: not member["voter"])[:_LEARNED_COUNT_MAX]
         if members == self._complete:
             return
         # The status takes seconds while a member is silent, and lacks its address. Most members share one port.

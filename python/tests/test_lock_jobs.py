@@ -178,6 +178,14 @@ def test_no_process_outlives_a_lost_name(hearth_ns, tmp_path, job, fault):
     assert wrapper.returncode == (5 if fault in ("removed", "guard killed") else -9)
 
 
+def test_a_process_that_keeps_forking_does_not_escape(hearth_ns, tmp_path):
+    place = Place("nsctl", tmp_path)
+    code = "import os, signal, time\nsignal.signal(15, signal.SIG_IGN); os.setsid(); end = time.time() + 100\n"
+    code += "while time.time() < end and not os.fork(): pass"
+    wrapper = place.popen([*place.words()[:4], "30", "--", sys.executable, "-c", code], stdout=subprocess.PIPE)
+    assert (wrapper.communicate(timeout=PATIENCE / 2)[0], wrapper.returncode) == (b"", 0)
+
+
 def test_what_the_command_leaves_behind(both):
     def scene(place):
         wrapper = place.popen([*place.words(), "sh", "-c", "setsid sleep 300 & echo $!"], stdout=subprocess.PIPE)

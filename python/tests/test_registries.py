@@ -10,7 +10,18 @@ import time
 import Pyro5.api
 import pytest
 from conftest import reserved_port
-from faults import PATIENCE, URI, Background, Tap, errors, proxy_for, single_node, stock_proxy
+from faults import (
+    PATIENCE,
+    URI,
+    Background,
+    Tap,
+    allows_for_stalls,
+    endpoints,
+    errors,
+    proxy_for,
+    single_node,
+    stock_proxy,
+)
 from test_members import learned
 from test_start_ns import wait_until
 
@@ -143,6 +154,23 @@ def test_a_learned_node_that_denies_a_client_is_left(hearth_cluster, changed, pr
         assert sorted(ns.list(regex="[a-z]")) == ["b", "c"]
 
 
+@allows_for_stalls
+def test_a_renewal_that_one_node_denies_goes_to_another(hearth_cluster, programs, tmp_path, ttl=12):
+    """`write:own` has this effect if only one of them knows the holder as `loopback`."""
+    first, second, _ = hearth_cluster.nodes
+    (tmp_path / "access.toml").write_text('[[rule]]\nwho = "anyone"\nmay = ["read"]\n')
+    second.kill()
+    second._arguments += ["--access", f"{tmp_path}/access.toml"] * ("--access" not in second._arguments)
+    second.start()
+    with Tap(first) as one, Tap(first) as other:
+        options = ["--endpoints", endpoints(one, second), "--no-learn"]
+        programs.append(nsctl(*options, "lock", f"a{ttl}", "--ttl", ttl, "--", "cat"))
+        with hearth.elect(f"b{ttl}", URI, ttl, hearth.connect(endpoints(other, second), learn=False)) as term:
+            wait_until(lambda: one.count(b"renew_lease") > 1)
+            one.lose_request = other.lose_request = b"renew_lease"
+            assert not term.lost.wait(ttl) and programs[-1].poll() is None
+
+
 def test_a_learned_node_that_reads_more_weakly_is_not_used(hearth_cluster, changed, programs):
     with changed("--reads", "stale") as tap, proxy_for(tap.location, "--timeout", "2") as proxy:
         ns = learned(hearth.connect(tap.location, timeout=2, pyro="Pyro5"))
@@ -156,6 +184,30 @@ def test_a_learned_node_that_reads_more_weakly_is_not_used(hearth_cluster, chang
         assert programs[0].poll() is None
         hearth_cluster.nodes[0].start()
         assert programs[0].wait(PATIENCE) == 0
+
+
+@pytest.mark.parametrize("reads, is_used", [("available", True), ("linearizable", False)])
+def test_a_learner_stands_in_for_a_voter_that_reads_as_it_does(reads, is_used):
+    with hearth.Cluster(2, {"HEARTH_READS": reads}) as pair:
+        voter = pair.nodes[0]
+        own, seed = f"127.0.0.1:{reserved_port()}", voter._arguments[-1].rpartition("=")[2]
+        with single_node("--reads", "available", "--learner", "--peer-addr", own, "--join", seed):
+            ns = learned(hearth.connect(voter, timeout=PATIENCE if is_used else 3, pyro="Pyro5"))
+            for node in pair.nodes:
+                node.kill()
+            if is_used:
+                assert ns.count() == 1
+            else:
+                pytest.raises(errors("Pyro5").CommunicationError, ns.count)
+
+
+def test_a_client_follows_the_settings_of_its_program():
+    config, ns = Pyro5.api.config, hearth.connect(pyro="Pyro5")
+    for _ in range(2):
+        with single_node() as node, pytest.MonkeyPatch.context() as patch:
+            patch.setattr(config, "NS_HOST", node.host)
+            patch.setattr(config, "NS_PORT", node.port)
+            assert ns.count() == 1
 
 
 def test_no_wait_tells_a_held_name_from_a_dead_server(hearth_ns):

@@ -1,4 +1,4 @@
-//! Learns the registry and its voters from one node, and tells whether another node can stand in for it.
+//! Learns the registry and its members from one node, and tells whether another node can stand in for it.
 
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -10,7 +10,7 @@ use super::error::ClientError;
 use super::name_server::NameServer;
 use super::object_ids::REGISTRY;
 
-/// Maximum number of voters that are learned.
+/// Maximum number of members that are learned, voters first.
 const COUNT_MAX: usize = 16;
 
 /// The values of `--reads`, strongest first.
@@ -52,10 +52,19 @@ impl Offer {
 pub(super) struct Learned {
     /// The offer of the given node that has answered last.
     pub(super) offer: Option<Offer>,
-    /// The id and the client address of each voter.
+    /// The id and the client address of each member.
     pub(super) addresses: Vec<(u64, Address)>,
-    /// The voters, once each has reported its address.
+    voter_ids: Vec<u64>,
+    /// The membership, once each of its voters has reported its address.
     complete: Vec<Member>,
+}
+
+impl Learned {
+    /// A learner may report `localhost`, where any user of the client's machine can listen.
+    pub(super) fn has_voter_at(&self, address: &Address) -> bool {
+        let is_it = |it: &(u64, Address)| it.1 == *address && self.voter_ids.contains(&it.0);
+        self.addresses.iter().any(is_it)
+    }
 }
 
 /// Brings the offer up to date, which only a given node may change. Returns false if the node has no part in it.
@@ -77,8 +86,8 @@ pub(super) async fn learn_offer(
     Ok(true)
 }
 
-/// Brings the voters up to date. A learner often serves only its own machine, under rules of its own.
-pub(super) async fn learn_voters(
+/// Brings the members up to date.
+pub(super) async fn learn_members(
     server: &mut NameServer,
     learned: &Mutex<Learned>,
 ) -> Result<(), ClientError> {
@@ -87,12 +96,15 @@ pub(super) async fn learn_voters(
         Address::Unix(_) => NS_PORT,
     };
     let mut cluster = Cluster::on(server.connection().await?);
-    let mut voters = cluster.members().await?;
-    voters.retain(|member| member.voter);
-    voters.truncate(COUNT_MAX);
+    let mut members = cluster.members().await?;
     {
         let mut learned = learned.lock();
-        if learned.complete == voters {
+        // A learner often reads more weakly than the voters, which earlier releases do not tell.
+        let tells_reads = learned.offer.as_ref().is_some_and(|it| it.reads.is_some());
+        members.retain(|member| member.voter || tells_reads);
+        members.sort_by_key(|member| !member.voter);
+        members.truncate(COUNT_MAX);
+        if learned.complete == members {
             return Ok(());
         }
         // The status takes seconds while a member is silent, and lacks its address. Most members share one port.
@@ -105,7 +117,9 @@ pub(super) async fn learn_voters(
             let host = hearth_net::host_of(member.peer_addr.as_deref()?);
             known.or((!host.is_empty()).then(|| (member.id, Address::tcp(host, port))))
         };
-        learned.addresses = voters.iter().filter_map(guess).collect();
+        learned.addresses = members.iter().filter_map(guess).collect();
+        let voters = members.iter().filter(|member| member.voter);
+        learned.voter_ids = voters.map(|member| member.id).collect();
     }
     let status = cluster.status().await?.members;
     let mut learned = learned.lock();
@@ -121,7 +135,7 @@ pub(super) async fn learn_voters(
         }
     }
     if status.iter().all(|it| it.reachable || !it.voter) {
-        learned.complete = voters;
+        learned.complete = members;
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use super::cluster::Cluster;
 use super::config::{Config, ConnectOptions};
 use super::error::{Attempt, ClientError};
 use super::locate::{is_this_machine, locate_ns, locate_ns_at_port};
-use super::members::{Learned, Offer, learn_offer, learn_voters};
+use super::members::{Learned, Offer, learn_members, learn_offer};
 use super::name_server::NameServer;
 use super::registry::Registry;
 use super::stream;
@@ -36,7 +36,7 @@ const FAILURE_AGE_MAX: Duration = Duration::from_secs(30);
 /// Interval at which the members are learned again.
 const LEARN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The nodes of one name server: each address of the given endpoints, and then the other voters of their cluster.
+/// The nodes of one name server: each address of the given endpoints, and then the other members of their cluster.
 ///
 /// A node that was not given must serve the same registry, read no more weakly, and not deny this client. That also
 /// holds for an address that is located once the registry is known.
@@ -73,8 +73,8 @@ pub struct Nodes {
     /// The connection of [`Self::call`].
     server: Option<NameServer>,
     learned: Arc<Mutex<Learned>>,
-    learns_voters: bool,
-    /// The time from which the registry and its voters are learned again.
+    learns_members: bool,
+    /// The time from which the registry and its members are learned again.
     learning_due: Instant,
     learning: JoinSet<()>,
     timeout: (Duration, Duration),
@@ -103,7 +103,7 @@ impl Nodes {
             proves: true,
             server: None,
             learned: Arc::default(),
-            learns_voters: true,
+            learns_members: true,
             learning_due: Instant::now(),
             learning: JoinSet::new(),
             timeout: TIMEOUT,
@@ -127,7 +127,7 @@ impl Nodes {
     /// With false, no other members are learned, for tunnels and NAT.
     #[must_use]
     pub fn learn(mut self, learns: bool) -> Self {
-        self.learns_voters = learns;
+        self.learns_members = learns;
         self
     }
 
@@ -399,14 +399,8 @@ impl Nodes {
             socket_addr: node.socket_addr,
             ..self.config.connect.clone()
         };
-        let is_member = || {
-            self.learned
-                .lock()
-                .addresses
-                .iter()
-                .any(|it| it.1 == node.address)
-        };
-        if !self.proves || !(self.given.contains(&node.address) || is_member()) {
+        let is_voter = || self.learned.lock().has_voter_at(&node.address);
+        if !self.proves || !(self.given.contains(&node.address) || is_voter()) {
             options.cluster_keys.clear();
         }
         NameServer::new(node.address.clone(), options)
@@ -431,9 +425,9 @@ impl Nodes {
     }
 
     fn begin_learning(&mut self) {
-        let learns_voters = self.learns_voters;
+        let learns_members = self.learns_members;
         let is_due =
-            (learns_voters || self.locate.is_some()) && self.learning_due <= Instant::now();
+            (learns_members || self.locate.is_some()) && self.learning_due <= Instant::now();
         let Some(node) = self.nodes.first().filter(|_| is_due) else {
             return;
         };
@@ -443,8 +437,8 @@ impl Nodes {
         // The server may be Pyro's own, or deny it. This also ends an earlier try that hangs.
         self.learning = JoinSet::from_iter([async move {
             let is_of_registry = learn_offer(&mut server, is_given, &learned).await;
-            if is_of_registry.unwrap_or(false) && learns_voters {
-                drop(learn_voters(&mut server, &learned).await);
+            if is_of_registry.unwrap_or(false) && learns_members {
+                drop(learn_members(&mut server, &learned).await);
             }
         }]);
     }

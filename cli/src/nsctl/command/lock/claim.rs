@@ -177,6 +177,8 @@ impl<'a> Claim<'a> {
                         .to_owned();
                 }
                 Ok(None) => return "it was removed".to_owned(),
+                // A lease from a learned node belongs to this machine's address, and not to `loopback` at the given one.
+                Err(error) if error.is_denied() => self.move_on(&error).await,
                 Err(error) => {
                     if let Err(error) = self.retry(error).await {
                         return error.to_string();
@@ -218,12 +220,16 @@ impl<'a> Claim<'a> {
         if !error.may_pass() {
             return Err(error);
         }
-        failover::leave(&mut self.nodes, self.session, &error).await;
+        self.move_on(&error).await;
+        Ok(())
+    }
+
+    async fn move_on(&mut self, error: &ClientError) {
+        failover::leave(&mut self.nodes, self.session, error).await;
         let is_telling = self.nodes.outage().is_some() || error.exception().is_some();
         if is_telling && !std::mem::replace(&mut self.has_told_outage, true) {
             error_line(&format!("Waiting for the name server: {error}"));
         }
-        Ok(())
     }
 }
 

@@ -33,6 +33,9 @@ const GRACE_MAX: Duration = Duration::from_secs(10);
 /// Interval at which the guard reads the clock, because timers stand still while the machine sleeps.
 const TICK: Duration = Duration::from_millis(50);
 
+/// Number of tries to find a process that is left, and that `/proc` may hide.
+const KILL_TRY_COUNT: usize = 100;
+
 const LATE: &str = "its lease was not renewed in time";
 
 /// Runs the guard, if this process is one.
@@ -351,11 +354,23 @@ impl Guard {
         }
     }
 
+    /// Returns the processes that may not be signalled.
+    fn kill(&mut self) -> Vec<Process> {
+        // A process that keeps forking and exiting can escape many looks.
+        for _ in 0..KILL_TRY_COUNT {
+            let left = processes::kill_all(|_| true);
+            if !left.is_empty() || !self.reap() {
+                return left;
+            }
+        }
+        Vec::new()
+    }
+
     /// Kills the job, unless it is stopping on request. Returns the processes that outlive a loss.
     fn end_grace(&mut self) -> Option<String> {
         let left = match self.loss.is_none() && self.asked & self.stop_signals() != 0 {
             true => descendants(|_| true),
-            false => processes::kill_all(|_| true),
+            false => self.kill(),
         };
         let left = self.reap().then(|| processes::listed(&left))?;
         if self.loss.is_none() {
