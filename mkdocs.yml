@@ -57,6 +57,7 @@ nav:
   - Write programs:
       - names.md
       - living.md
+      - wrappers.md
       - liveness.md
       - autoclean.md
       - pytest.md
