@@ -394,8 +394,8 @@ def _win(claim: _Claim, timeout: float) -> Record:
                 raise
             claim.revoke()
             holder = claim.look(left())
-            reason = reason or _log_holder(holder)
             last.note(nodes, search(), holder)
+            reason = reason or _log_holder(holder)
             with claim.watch(page["revision"]) as changes:
                 changes.timeout = left()
                 while _event_of(claim.name, next(changes)) not in ("remove", "reset") and left():

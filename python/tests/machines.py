@@ -2,6 +2,7 @@
 
 import functools
 import os
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -28,7 +29,7 @@ def on_own_machine(test):
     @functools.wraps(test)
     def run(**arguments):
         if _INSIDE in os.environ:
-            subprocess.run(["hostname", "bench"], check=True)
+            socket.sethostname("bench")
             for line in ("link set lo up", "link add lan type veth peer name switch", "link set switch up"):
                 ip(line)
             for line in ("link set lan up", f"address add {ADDRESS}/24 brd + dev lan", "route add default dev lan"):

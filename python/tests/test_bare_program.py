@@ -115,8 +115,10 @@ def test_the_exception_of_a_handler_ends_a_wait(hearth_ns, pyro, wait, state):
             before = signal.signal(signal.SIGALRM, handler)
             try:
                 with pytest.raises(type(error)) as raised:
-                    signal.setitimer(signal.ITIMER_REAL, 0.3)
+                    # Python itself drops an exception in a destructor, so it is repeated.
+                    signal.setitimer(signal.ITIMER_REAL, 0.3, 10)
                     WAITS[wait](ns)
                 assert raised.value is error
             finally:
+                signal.setitimer(signal.ITIMER_REAL, 0)
                 signal.signal(signal.SIGALRM, before)

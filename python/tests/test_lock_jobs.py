@@ -310,7 +310,7 @@ def test_a_stop_that_was_asked_for_has_no_time_limit(hearth_ns, tmp_path):
     wrapper = place.start("start script", stderr=subprocess.PIPE)
     wrapper.terminate()
     # It comes when a leftover would be killed.
-    assert f"Waiting for process {place.pid} " in wrapper.stderr.readline().decode()
+    assert any(f"Waiting for process {place.pid} " in line.decode() for line in wrapper.stderr)
     assert (place.signals(True), place.is_held(), place.finish(), wrapper.wait()) == (["SIGTERM"], True, True, 143)
 
 

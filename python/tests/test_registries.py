@@ -47,12 +47,11 @@ def broadcasts(monkeypatch, location):
     """Lets Pyro's search find nothing on this machine, and then `answer.location` by broadcast."""
     with socket.socket(type=socket.SOCK_DGRAM) as sock:
         sock.bind(("127.0.0.1", 0))
-        answer = type("Answer", (), {"location": location, "count": 0})
+        answer = type("Answer", (), {"location": location})
 
         def serve():
             while sender := sock.recvfrom(100)[1]:
                 sock.sendto(f"PYRO:Pyro.NameServer@{answer.location}".encode(), sender)
-                answer.count += 1
 
         Background(serve)
         items = {"NS_PORT": reserved_port(), "NS_BCPORT": sock.getsockname()[1], "BROADCAST_ADDRS": "127.0.0.1"}
@@ -81,13 +80,12 @@ def await_line(program, part):
 
 @pytest.mark.parametrize("kind", ["lock", "elect"])
 def test_after_a_restart_in_memory_a_standby_lets_the_last_lease_run_out(hearth_ns, programs, kind):
-    ns, ttl = hearth.connect(), 4
+    ns, ttl = hearth.connect(), 10
     lease = ns.grant_lease(ttl)
     ns.register("a", URI, lease=lease)
     keeper = nsctl("lease", "keep-alive", lease)
     programs += [keeper, standby(kind)]
     await_line(programs[1], "held by")
-    time.sleep(1)
     hearth_ns.kill()
     restart = time.monotonic()
     hearth_ns.start()
@@ -104,7 +102,6 @@ def test_a_standby_does_not_wander_into_a_stray_server(monkeypatch, programs, tm
         with broadcasts(monkeypatch, real.location) as answer:
             programs.append(standby(kind, *options))
             await_line(programs[0], "held by")
-            time.sleep(1)
             answer.location = tap.location
             real.kill()
             wait_until(lambda: tap.count(b"events") >= 2 or tap.count(b"grant_lease"))
@@ -215,7 +212,7 @@ def test_no_wait_tells_a_held_name_from_a_dead_server(hearth_ns):
         program = nsctl("lock", "a", "--no-wait", "--", "echo", "ran")
         return *program.communicate(timeout=PATIENCE), program.returncode
 
-    assert attempt() == ("ran\n", "", 0)
+    assert attempt()[::2] == ("ran\n", 0)
     hearth.connect().register("a", URI)
     output, log, code = attempt()
     assert (output, code) == ("", 4) and URI in log

@@ -48,10 +48,10 @@ class Program:
     def end(self, number=None):
         """Returns the rest of the output and the exit code. Pyro's multiplex loops can swallow a signal's exception."""
         output = Background(self.process.stdout.read)
-        for count in range(int(PATIENCE / 2)):
+        for count in range(int(PATIENCE / 5)):
             if number and (count == 0 or self.tool == "pyro"):
                 self.process.send_signal(number)
-            output.thread.join(2)
+            output.thread.join(5)
             if not output.thread.is_alive():
                 break
         return output.result(), self.process.wait()

@@ -150,6 +150,12 @@ impl Guard {
         mut orders: Receiver<Order>,
     ) -> io::Result<End> {
         let (mut signals, mut exits) = (Signals::new()?, unix::signal(SignalKind::child())?);
+        // A command that reads the terminal from the background stops its whole group, which the guard has not left yet.
+        for signal in [Signal::TSTP, Signal::TTIN, Signal::TTOU] {
+            if !self.origin.ignores(signal) {
+                drop(unix::signal(SignalKind::from_raw(signal.as_raw()))?);
+            }
+        }
         // Such a signal has missed the command.
         if let Ok(signal) = timeout(Duration::ZERO, signals.next()).await {
             self.code = Some(code_of_signal(signal.as_raw()));
@@ -317,12 +323,12 @@ impl Guard {
     }
 
     /// Sends SIGTERM to the processes that got none of a set of signals.
-    fn terminate(&mut self, mut processes: Vec<Process>, signals: u64) {
-        let all = processes.clone();
-        processes.retain(|it| !self.has_got(it, signals));
-        self.signal(&processes, Signal::TERM, |_| false);
+    fn terminate(&mut self, processes: &[Process], signals: u64) {
+        let unasked = processes.iter().filter(|it| !self.has_got(it, signals));
+        let unasked: Vec<Process> = unasked.cloned().collect();
+        self.signal(&unasked, Signal::TERM, |_| false);
         // A stopped process could not clean up.
-        for process in all.iter().filter(|it| it.is_stopped) {
+        for process in processes.iter().filter(|it| it.is_stopped) {
             process.signal(Signal::CONT);
         }
     }
@@ -343,14 +349,14 @@ impl Guard {
     /// Terminates the orphans that nobody has asked to stop. The helpers of those that clean up are left alone.
     fn stop_leftovers(&mut self) {
         let signals = self.stop_signals();
-        self.terminate(descendants(|child| !self.has_got(child, signals)), signals);
+        self.terminate(&descendants(|child| !self.has_got(child, signals)), signals);
     }
 
     fn lose(&mut self, reason: &'static str) {
         let end = (now() + self.grace()).min(self.renewed + self.ttl.mul_f64(KILL_SHARE));
         (self.loss, self.grace_end) = (Some(reason), Some(end));
         if now() < end {
-            self.terminate(descendants(|_| true), bit(Signal::TERM));
+            self.terminate(&descendants(|_| true), bit(Signal::TERM));
         }
     }
 
