@@ -82,6 +82,8 @@ def warn_if_unusable(nodes: Nodes, name: str, uri: str) -> None:
 
 def _is_taken(address: str, port: int) -> bool:
     with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as sock:
+        # So it is in the way of no daemon that is just starting.
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             sock.bind((address, port))
         except OSError as error:
@@ -94,7 +96,7 @@ def _is_unspecified(address: str) -> bool:
 
 
 def is_local(address: str) -> bool:
-    """Returns true for an address that means another machine to each machine."""
+    """Returns true for a loopback or unspecified address, which other machines cannot use."""
     return _is_unspecified(address) or ipaddress.ip_address(address.partition("%")[0]).is_loopback
 
 
