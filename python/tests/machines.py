@@ -40,7 +40,7 @@ def on_own_machine(test):
         name = os.environ["PYTEST_CURRENT_TEST"].rpartition(" ")[0]
         command = ["unshare", "--map-root-user", "--net", "--uts", "--mount", sys.executable, "-B", "-m", "pytest"]
         environment = {**ENVIRONMENT, "HEARTH_BIN_DIR": str(Path(os.environ["HEARTH_BIN_DIR"]).resolve()), _INSIDE: ""}
-        options = ["-q", "-p", "no:cacheprovider", "--basetemp", arguments["tmp_path"] / "inside"]
+        options = ["-q", "-m", "", "-p", "no:cacheprovider", "--basetemp", arguments["tmp_path"] / "inside"]
         subprocess.run([*command, *options, name], cwd=ROOT, env=environment, check=True)
 
     return run

@@ -13,6 +13,8 @@ from test_start_ns import wait_until
 import hearth
 from hearth.addresses import is_own
 
+pytestmark = pytest.mark.slow
+
 SERVER = """
 import hearth, {module} as pyro
 

@@ -21,6 +21,8 @@ from test_start_ns import wait_until
 import hearth
 from hearth.channel import readable
 
+pytestmark = pytest.mark.slow
+
 LINES = (ROOT / "jepsen-tests/programs/jobs.txt").read_text().splitlines()
 JOBS = dict(line.split(": ", 1) for line in LINES if not line.startswith("#"))
 #: Their program is in another process group than the wrapper.
@@ -238,7 +240,7 @@ class Terminal:
         self.place, self.unread = place, ""
         self.master, slave = pty.openpty()
         command = ["setsid", "--ctty", "bash", "--norc", "--noediting", "+o", "history", "-b", "-i"]
-        place.popen(command, stdin=slave, stdout=slave, stderr=slave, start_new_session=False)
+        self.shell = place.popen(command, stdin=slave, stdout=slave, stderr=slave, start_new_session=False)
         os.close(slave)
         self.expect("ready> ")
 
@@ -250,6 +252,10 @@ class Terminal:
             assert readable([self.master], PATIENCE), f"no {pattern!r} in {self.unread!r}"
             self.unread += os.read(self.master, 4096).decode()
         self.unread = self.unread[found.end() :]
+        if pattern == "Stopped":
+            # The shell knows only of the wrapper. Until the command has stopped too, it could read what is typed.
+            stats = [Path(f"/proc/{pid}/stat") for pid in tree(self.shell.pid)]
+            wait_until(lambda: any(" (sh) T " in stat.read_text() for stat in stats))
         return found[0]
 
     def converse(self, *steps):

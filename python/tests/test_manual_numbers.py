@@ -112,7 +112,6 @@ CLAIMS = {
         clients | {_CLIENT_COUNT_MAX}
     """,
     "docs/liveness.md": "each daemon every {health-interval}",
-    "docs/living.md": "SIGTERM at {TERM_SHARE} of that time and SIGKILL at {KILL_SHARE}",
     "docs/metrics.md": "the first {SERIES_COUNT_MAX} unhealthy",
     "docs/monitoring.md": "expires within {EXPIRY_NOTICE}",
     "docs/nsctl.md": "`PYRO_COMMTIMEOUT`, or else {DEFAULT_TIMEOUT@ENDPOINT_TIMEOUT}",
@@ -121,6 +120,10 @@ CLAIMS = {
         batch above {WAITING_LEN_MAX}
     """,
     "docs/recovery.md": "an alarm for {ALARM_DURATION}",
+    "docs/wrappers.md": """
+        SIGTERM at {TERM_SHARE} of `--ttl` and SIGKILL at {KILL_SHARE}
+        or {GRACE_MAX@TERM_SHARE} if that is less
+    """,
     "docs/tls.md": """
         last {LIFETIME@AUTHORITY_LIFETIME}…an alarm {EXPIRY_NOTICE} before
         RSA with {RSA_BITS_MIN} to {RSA_BITS_MAX} bits

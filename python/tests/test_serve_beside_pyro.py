@@ -16,6 +16,7 @@ from test_start_ns import wait_until
 import hearth
 
 pytestmark = [
+    pytest.mark.slow,
     pytest.mark.parametrize("pyro", ["Pyro4", "Pyro5"]),
     pytest.mark.parametrize("kind", ["thread", "multiplex"]),
 ]
