@@ -25,7 +25,7 @@ use crate::script::{self, Script};
 pub enum Standby {
     /// Two programs in `hearth.serve` (`programs/serving_standby.py`), which stop themselves now and then.
     Serve,
-    /// Three of `nsctl lock` ([`Locks`]), which are stopped, terminated or killed now and then.
+    /// Three of `nsctl lock`, which are stopped, terminated or killed now and then.
     Lock,
 }
 
