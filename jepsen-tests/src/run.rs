@@ -8,7 +8,7 @@
 //!
 //! ```text
 //! $TMPDIR/hearth-rig-UID/lock          held while a number is assigned
-//! $TMPDIR/hearth-rig-UID/NUMBER/owner  process id and start time of the run
+//! $TMPDIR/hearth-rig-UID/NUMBER/owner  process id and start time of the run, and of its guardian
 //!                              /pid-N  a process, with its start time (ids are reused, start times are not)
 //!                              /made   what to remove, one per line: `netns NAME`, `link NAME` or `mount PATH`
 //!                              /...    data and logs of the nodes
@@ -129,14 +129,14 @@ impl Run {
                 what: "another run".into(),
                 reason: format!("all numbers {NUMBERS:?} in {} are taken", base.display()),
             })?;
-        let own = std::process::id();
-        let owner = format!("{own} {}\n", start_of(own).unwrap_or_default());
-        fs::write(folder.join("owner"), owner).map_err(RigError::system("owner"))?;
         let mut guardian = clean_up(&folder)
             .stdin(Stdio::piped())
             .process_group(0)
             .spawn()
             .map_err(RigError::system("cannot start the guardian (sh)"))?;
+        let owners = [std::process::id(), guardian.id()]
+            .map(|id| format!("{id} {}\n", start_of(id).unwrap_or_default()));
+        fs::write(folder.join("owner"), owners.concat()).map_err(RigError::system("owner"))?;
         let alive = guardian.stdin.take();
         Ok(Arc::new(Self {
             name: name.to_owned(),
@@ -237,10 +237,15 @@ fn clear_dead_runs(base: &Path) -> Result<()> {
         let Ok(owner) = fs::read_to_string(folder.join("owner")) else {
             continue;
         };
-        let mut words = owner.split_whitespace();
-        let id = words.next().and_then(|id| id.parse().ok());
-        let is_alive = id.is_some_and(|id| start_of(id).as_deref() == words.next());
-        if !is_alive {
+        let is_alive = |(id, start): (&str, &str)| {
+            id.parse().ok().and_then(start_of).as_deref() == Some(start)
+        };
+        // A guardian that is still at work would go on to remove the next run with this number.
+        if !owner
+            .lines()
+            .filter_map(|line| line.split_once(' '))
+            .any(is_alive)
+        {
             clean_up(&folder)
                 .stdin(Stdio::null())
                 .status()

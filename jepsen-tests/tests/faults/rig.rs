@@ -190,7 +190,7 @@ async fn a_client_asks_everything_and_goes_on_to_the_next_node() {
 }
 
 /// Returns true if `nsctl ping` at the place of node `from` reaches node `to`.
-fn reaches(cluster: &mut Cluster, from: u64, to: u64) -> bool {
+fn reaches(cluster: &mut Cluster, from: u64, to: u64, seconds: &str) -> bool {
     let hearth_cli::Address::Tcp { host, port } = cluster.node(to).address() else {
         unreachable!("nodes have TCP addresses")
     };
@@ -205,7 +205,7 @@ fn reaches(cluster: &mut Cluster, from: u64, to: u64) -> bool {
             "-p",
             &port.to_string(),
             "--timeout",
-            "0.4",
+            seconds,
             "ping",
         ])
         .output()
@@ -239,8 +239,10 @@ async fn what_is_cut_is_cut_and_heals() {
                 .is_some_and(|cut| cut.drops(a, b) || cut.drops(b, a))
         };
         for (from, to) in [(1, 2), (1, 3), (2, 3), (3, 1)] {
+            // Only the wait for an answer that must not come can be short on a busy machine.
+            let seconds = if drops(from, to) { "0.4" } else { "120" };
             assert_eq!(
-                reaches(&mut cluster, from, to),
+                reaches(&mut cluster, from, to, seconds),
                 !drops(from, to),
                 "{cut:?}: {from} to {to}"
             );
@@ -297,7 +299,14 @@ fn nothing_is_left_behind() {
         rustix::process::kill_process(id, signal).unwrap();
         assert_eq!(victim.wait().unwrap().signal(), Some(signal.as_raw()));
         let deadline = Instant::now() + RECOVERY_TIMEOUT;
-        while node.exists() || folder.exists() || namespace.exists() {
+        // The run of another test can take the number as soon as the folder is gone, which goes last.
+        let is_taken = || {
+            let owner = std::fs::read_to_string(folder.join("owner")).unwrap_or_default();
+            owner
+                .split_once(' ')
+                .is_some_and(|(id, _)| id != victim.id().to_string())
+        };
+        while node.exists() || (folder.exists() || namespace.exists()) && !is_taken() {
             assert!(Instant::now() < deadline, "left behind: {line}");
             std::thread::sleep(Duration::from_millis(10));
         }
