@@ -9,6 +9,7 @@ x-node: &node
   pull_policy: never
   restart: unless-stopped
   # hearthd accepts a key of root that only its group can read. Older engines fail to give a secret to the image's user.
+  # Compose 2.26 warns that it ignores `mode`, but applies it to a secret from the environment, as this one is.
   secrets: [{source: cluster-key, mode: 0440}]
   group_add: ["0"]
 

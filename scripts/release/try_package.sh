@@ -93,6 +93,7 @@ on_the_machine() {
     has /usr/share/man/man1/nsctl.1.gz
     has /usr/share/bash-completion/completions/nsctl
     hearthd --config /etc/hearth/hearthd.toml --check-config
+    [ -z "$(dpkg-query --show --showformat '${Conffiles}' hearth)" ] || fail "an upgrade would offer to replace the settings"
 
     say "use"
     mkdir -p "$(dirname $enabled)"

@@ -98,6 +98,7 @@ pages! {
     compatibility: "docs/compatibility.md",
     readme_programs: "tests/project/readme_programs.md",
     cluster_key: "tests/project/cluster_init/key.md",
+    package_settings: "tests/project/package_settings.md",
     python: "python/README.md",
     #[ignore = "slow"]
     cluster_init_on_separate_hosts: "tests/project/cluster_init/hosts.md",
