@@ -4,8 +4,9 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 use hearth_raft::NODE_ID_MAX;
+use hearth_settings::values::Storage;
 
-use crate::config::{HttpAddress, StorageLocation};
+use crate::config::HttpAddress;
 use crate::settings::cluster::cluster_name;
 use crate::settings::parse::{http_address, number, storage};
 
@@ -82,7 +83,7 @@ pub(super) struct Target {
 
 fn data_dir(text: &str) -> Result<PathBuf, String> {
     match storage(text)? {
-        StorageLocation::Rocks(dir) => Ok(dir),
+        Storage::Rocks(dir) => Ok(dir),
         _ => Err(format!(
             "{text} has no data directory; expected rocksdb:DIR"
         )),

@@ -1,22 +1,16 @@
-//! The rules between settings: values that several settings decide together, and the mistakes that only show when
-//! they are seen together.
+//! The values of a configuration that several settings decide together.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use hearth_raft::{COMMAND_LEN_MAX, StorageLocation};
+use hearth_settings::table::*;
+use hearth_settings::values::Storage;
+use hearth_settings::{Given, MESSAGE_LEN_MAX, Origin, Sources};
 use hearth_wire::Limits;
 
-use super::config::{
-    AuditConfig, AutocleanConfig, BackupConfig, Bind, Broadcast, HealthCheck, Nat,
-};
-use super::sources::{Given, Origin, Sources};
-use super::table::*;
+use super::config::{AuditConfig, AutocleanConfig, BackupConfig, Broadcast, HealthCheck};
 use crate::credentials::access::{self, AccessRules};
-
-/// Maximum length of a client's message in bytes, whatever `max-message-size` says: its content must fit into one
-/// command. A command also holds the lengths of its texts, of up to [`TEXT_OVERHEAD`] bytes each.
-const MESSAGE_LEN_MAX: usize = 64 << 20;
 
 /// Maximum number of bytes that a command needs for a text besides the text itself.
 const TEXT_OVERHEAD: usize = 9;
@@ -41,222 +35,186 @@ const AUTOCLEAN_GRACE: Duration = Duration::from_secs(20);
 /// The same time while most objects are unreachable: long enough for a switch or a host to start again.
 const AUTOCLEAN_GUARD_PATIENCE: Duration = Duration::from_secs(600);
 
-impl Sources {
-    pub(super) fn bind(&self) -> Bind {
-        match self.given(&UNIXSOCKET) {
-            Some(path) if !path.as_os_str().is_empty() => Bind::Unix(path.display().to_string()),
-            _ => Bind::tcp(self.get(&HOST), self.get(&PORT)),
+pub(super) fn broadcast(sources: &Sources) -> Option<Broadcast> {
+    (!sources.get(&NOBC)).then(|| Broadcast {
+        host: sources.get(&BCHOST),
+        port: sources.get(&BCPORT),
+    })
+}
+
+pub(super) fn backups(sources: &Sources) -> Option<BackupConfig> {
+    Some(BackupConfig {
+        dir: sources.given(&SNAPSHOT_DIR)?,
+        every: sources.get(&SNAPSHOT_EVERY),
+        keep_count: sources.get(&SNAPSHOT_KEEP),
+    })
+}
+
+pub(super) fn audit(sources: &Sources) -> Option<AuditConfig> {
+    Some(AuditConfig {
+        file: sources.given(&AUDIT_LOG)?,
+        len_max: sources.get(&AUDIT_LOG_SIZE),
+        keep_count: sources.get(&AUDIT_LOG_KEEP),
+    })
+}
+
+/// Returns the port of other name servers: the one that Pyro is configured with, whatever port this server has.
+pub(super) fn ns_port(sources: &Sources) -> u16 {
+    let configured = sources
+        .variable("PYRO_NS_PORT")
+        .and_then(|text| PORT.parse(text).ok())
+        .filter(|port| *port != 0);
+    configured.unwrap_or_else(|| Sources::default().get(&PORT))
+}
+
+pub(super) fn hmac_key(sources: &mut Sources) -> Option<Box<[u8]>> {
+    let Given { text, origin } = sources.text(&KEY)?.clone();
+    if text.is_empty() {
+        return None;
+    }
+    if matches!(origin, Origin::Option(_)) {
+        if sources.variable("PYRO_HMAC_KEY").is_some() {
+            // Pyro refuses this even if the variable is empty.
+            sources
+                .mistakes
+                .push("don't use -k and PYRO_HMAC_KEY at the same time".to_owned());
         }
+        sources.notice(
+            "using -k to supply HMAC key on the command line is a security problem; set PYRO_HMAC_KEY in the \
+             environment instead",
+        );
     }
+    Some(text.into_bytes().into())
+}
 
-    pub(super) fn nat(&mut self) -> Option<Nat> {
-        // NATPORT=0 in the environment is Pyro's own way to say that there is none.
-        let port = self.given(&NATPORT).filter(|port| *port != 0);
-        if port.is_some() && !self.is_given(&NATHOST) {
-            self.mistake(&NATPORT, "must provide nathost with natport");
-        }
-        let host = self.given(&NATHOST).filter(|host| !host.is_empty())?;
-        if matches!(self.bind(), Bind::Unix(_)) {
-            self.mistake(&NATHOST, "cannot use nathost together with unixsocket");
-        }
-        Some(Nat { host, port })
+/// Reads the access file. Without one, or if it has mistakes, the default rules are returned.
+pub(super) fn access(sources: &mut Sources) -> AccessRules {
+    let storage = location(sources.get(&STORAGE));
+    let read = sources
+        .given(&ACCESS)
+        .map(|file| access::read(&file, &storage));
+    let proxies = sources.given(&HTTP_TRUSTED_PROXY).unwrap_or_default();
+    if !proxies.is_empty() && !sources.is_given(&HTTP) {
+        sources.notice("--http-trusted-proxy has no effect without --http");
     }
-
-    pub(super) fn broadcast(&self) -> Option<Broadcast> {
-        (!self.get(&NOBC)).then(|| Broadcast {
-            host: self.get(&BCHOST),
-            port: self.get(&BCPORT),
-        })
-    }
-
-    pub(super) fn backups(&self) -> Option<BackupConfig> {
-        Some(BackupConfig {
-            dir: self.given(&SNAPSHOT_DIR)?,
-            every: self.get(&SNAPSHOT_EVERY),
-            keep_count: self.get(&SNAPSHOT_KEEP),
-        })
-    }
-
-    pub(super) fn audit(&self) -> Option<AuditConfig> {
-        Some(AuditConfig {
-            file: self.given(&AUDIT_LOG)?,
-            len_max: self.get(&AUDIT_LOG_SIZE),
-            keep_count: self.get(&AUDIT_LOG_KEEP),
-        })
-    }
-
-    /// Returns the port of other name servers: the one that Pyro is configured with, whatever port this server has.
-    pub(super) fn ns_port(&self) -> u16 {
-        let configured = self
-            .variable("PYRO_NS_PORT")
-            .and_then(|text| PORT.parse(text).ok())
-            .filter(|port| *port != 0);
-        configured.unwrap_or_else(|| Self::default().get(&PORT))
-    }
-
-    pub(super) fn hmac_key(&mut self) -> Option<Box<[u8]>> {
-        let Given { text, origin } = self.text(&KEY)?.clone();
-        if text.is_empty() {
-            return None;
-        }
-        if matches!(origin, Origin::Option(_)) {
-            if self.variable("PYRO_HMAC_KEY").is_some() {
-                // Pyro refuses this even if the variable is empty.
-                self.mistakes
-                    .push("don't use -k and PYRO_HMAC_KEY at the same time".to_owned());
+    let rules = match read {
+        None => AccessRules::default(),
+        Some(Ok(access)) => AccessRules::new(access),
+        Some(Err(reasons)) => {
+            for reason in reasons {
+                sources.mistake(&ACCESS, reason);
             }
-            self.notice(
-                "using -k to supply HMAC key on the command line is a security problem; set PYRO_HMAC_KEY in the \
-                 environment instead",
-            );
+            AccessRules::default()
         }
-        Some(text.into_bytes().into())
-    }
+    };
+    rules.with_trusted_proxies(proxies)
+}
 
-    /// Reads the access file. Without one, or if it has mistakes, the default rules are returned.
-    pub(super) fn access(&mut self) -> AccessRules {
-        let storage = self.get(&STORAGE);
-        let read = self
-            .given(&ACCESS)
-            .map(|file| access::read(&file, &storage));
-        let proxies = self.given(&HTTP_TRUSTED_PROXY).unwrap_or_default();
-        if !proxies.is_empty() && !self.is_given(&HTTP) {
-            self.notice("--http-trusted-proxy has no effect without --http");
-        }
-        let rules = match read {
-            None => AccessRules::default(),
-            Some(Ok(access)) => AccessRules::new(access),
-            Some(Err(reasons)) => {
-                for reason in reasons {
-                    self.mistake(&ACCESS, reason);
-                }
-                AccessRules::default()
-            }
-        };
-        rules.with_trusted_proxies(proxies)
-    }
+pub(super) fn comm_timeout(sources: &Sources) -> Option<Duration> {
+    Some(sources.get(&COMMTIMEOUT)).filter(|timeout| !timeout.is_zero())
+}
 
-    pub(super) fn comm_timeout(&self) -> Option<Duration> {
-        Some(self.get(&COMMTIMEOUT)).filter(|timeout| !timeout.is_zero())
+pub(super) fn message_limits(sources: &mut Sources) -> Limits {
+    let message_len_max = sources.message_len_max();
+    match sources.given(&MAX_MESSAGE_SIZE) {
+        Some(0) => sources.notice(format!(
+            "PYRO_MAX_MESSAGE_SIZE=0 means no limit in Pyro4; here, messages of clients are limited to \
+             {message_len_max} bytes"
+        )),
+        Some(size) if size > message_len_max => sources.notice(format!(
+            "PYRO_MAX_MESSAGE_SIZE={size} exceeds what nodes can send each other in one message; messages of \
+             clients are limited to {message_len_max} bytes"
+        )),
+        _ => {}
     }
-
-    pub(super) fn message_limits(&mut self) -> Limits {
-        let message_len_max = self.message_len_max();
-        match self.given(&MAX_MESSAGE_SIZE) {
-            Some(0) => self.notice(format!(
-                "PYRO_MAX_MESSAGE_SIZE=0 means no limit in Pyro4; here, messages of clients are limited to \
-                 {message_len_max} bytes"
-            )),
-            Some(size) if size > message_len_max => self.notice(format!(
-                "PYRO_MAX_MESSAGE_SIZE={size} exceeds what nodes can send each other in one message; messages of \
-                 clients are limited to {message_len_max} bytes"
-            )),
-            _ => {}
-        }
-        Limits {
-            message_len_max,
-            inflated_len_max: message_len_max,
-            depth_max: DEPTH_MAX,
-            value_count_max: VALUE_COUNT_MAX,
-        }
+    Limits {
+        message_len_max,
+        inflated_len_max: message_len_max,
+        depth_max: DEPTH_MAX,
+        value_count_max: VALUE_COUNT_MAX,
     }
+}
 
-    /// Returns the maximum length of a message in bytes. "No limit" in Pyro4's sense would let any client exhaust
-    /// the memory.
-    fn message_len_max(&self) -> usize {
-        match self.get(&MAX_MESSAGE_SIZE) {
-            0 => Self::default().get(&MAX_MESSAGE_SIZE),
-            size => size.min(MESSAGE_LEN_MAX),
-        }
+pub(super) fn storage(sources: &mut Sources) -> StorageLocation {
+    let storage = location(sources.get(&STORAGE));
+    let (kind, path) = match &storage {
+        StorageLocation::Rocks(dir) => ("rocksdb", dir),
+        StorageLocation::Sql(file) => ("sql", file),
+        StorageLocation::Dbm(file) => ("dbm", file),
+        StorageLocation::Memory | StorageLocation::Custom(_) => return storage,
+    };
+    if path.to_string_lossy().starts_with('~') {
+        let origin = sources.origin(&STORAGE);
+        sources.notice(format!(
+            "{origin}: the shell does not expand the ~ in {kind}:{path}, so the names are stored below the \
+             working directory; write \"{kind}:$HOME/...\"",
+            path = path.display()
+        ));
     }
+    storage
+}
 
-    pub(super) fn registration_len_max(&mut self) -> usize {
-        let message_len_max = self.message_len_max();
-        if let Some(len) = self.given(&MAX_REGISTRATION_SIZE)
-            && len > message_len_max
-        {
-            self.mistake(
-                &MAX_REGISTRATION_SIZE,
-                format!(
-                    "a registration of {len} bytes does not fit into a message of {message_len_max} bytes \
-                     (max-message-size, at most {MESSAGE_LEN_MAX})"
-                ),
-            );
-        }
-        self.get(&MAX_REGISTRATION_SIZE).min(message_len_max)
+pub(super) fn autoclean(sources: &Sources) -> Option<AutocleanConfig> {
+    let period = sources.get(&AUTOCLEAN);
+    (!period.is_zero()).then(|| AutocleanConfig {
+        period,
+        probe_timeout: comm_timeout(sources).unwrap_or(PROBE_TIMEOUT),
+        grace: AUTOCLEAN_GRACE,
+        guard: sources
+            .get(&AUTOCLEAN_GUARD)
+            .then_some(AUTOCLEAN_GUARD_PATIENCE),
+    })
+}
+
+pub(super) fn health_check(sources: &mut Sources) -> Option<HealthCheck> {
+    let check = sources.get(&HEALTH_CHECK);
+    let interval = sources
+        .is_given(&HEALTH_INTERVAL)
+        .then(|| sources.origin(&HEALTH_INTERVAL));
+    let timeout = sources
+        .is_given(&HEALTH_TIMEOUT)
+        .then(|| sources.origin(&HEALTH_TIMEOUT));
+    for origin in interval
+        .into_iter()
+        .chain(timeout)
+        .filter(|_| check.is_none())
+    {
+        sources.notice(format!(
+            "{origin} has no effect while health checks are off; add --health-check tcp or --health-check pyro"
+        ));
     }
+    check
+}
 
-    pub(super) fn storage(&mut self) -> StorageLocation {
-        let storage = self.get(&STORAGE);
-        let (kind, path) = match &storage {
-            StorageLocation::Rocks(dir) => ("rocksdb", dir),
-            StorageLocation::Sql(file) => ("sql", file),
-            StorageLocation::Dbm(file) => ("dbm", file),
-            StorageLocation::Memory | StorageLocation::Custom(_) => return storage,
-        };
-        if path.to_string_lossy().starts_with('~') {
-            let origin = self.origin(&STORAGE);
-            self.notice(format!(
-                "{origin}: the shell does not expand the ~ in {kind}:{path}, so the names are stored below the \
-                 working directory; write \"{kind}:$HOME/...\"",
-                path = path.display()
-            ));
-        }
-        storage
+/// Returns the option or the variable that gives the log filter, and so hides that of the file of settings.
+pub(super) fn log_filter_origin(sources: &Sources) -> Option<String> {
+    match &sources.text(&LOG_LEVEL)?.origin {
+        Origin::File(..) => None,
+        origin => Some(origin.to_string()),
     }
+}
 
-    pub(super) fn autoclean(&self) -> Option<AutocleanConfig> {
-        let period = self.get(&AUTOCLEAN);
-        (!period.is_zero()).then(|| AutocleanConfig {
-            period,
-            probe_timeout: self.comm_timeout().unwrap_or(PROBE_TIMEOUT),
-            grace: AUTOCLEAN_GRACE,
-            guard: self
-                .get(&AUTOCLEAN_GUARD)
-                .then_some(AUTOCLEAN_GUARD_PATIENCE),
-        })
-    }
+pub(super) fn log_file(sources: &Sources) -> Option<PathBuf> {
+    let file = match sources.given(&LOG_FILE) {
+        Some(file) => file,
+        None if sources.text(&LOG_LEVEL).is_some_and(Given::is_from_pyro) => PYRO_LOG_FILE.into(),
+        None => return None,
+    };
+    (!file.as_os_str().is_empty()).then_some(file)
+}
 
-    pub(super) fn health_check(&mut self) -> Option<HealthCheck> {
-        let check = self.get(&HEALTH_CHECK);
-        let interval = self
-            .is_given(&HEALTH_INTERVAL)
-            .then(|| self.origin(&HEALTH_INTERVAL));
-        let timeout = self
-            .is_given(&HEALTH_TIMEOUT)
-            .then(|| self.origin(&HEALTH_TIMEOUT));
-        for origin in interval
-            .into_iter()
-            .chain(timeout)
-            .filter(|_| check.is_none())
-        {
-            self.notice(format!(
-                "{origin} has no effect while health checks are off; add --health-check tcp or --health-check pyro"
-            ));
-        }
-        check
-    }
+/// Returns true if Pyro's own variables name the log file. It may be one that cannot be written, as in Pyro4.
+pub(super) fn log_may_fall_back(sources: &Sources) -> bool {
+    let decisive = sources.text(&LOG_FILE).or_else(|| sources.text(&LOG_LEVEL));
+    decisive.is_some_and(Given::is_from_pyro)
+}
 
-    /// Returns the option or the variable that gives the log filter, and so hides that of the file of settings.
-    pub(super) fn log_filter_origin(&self) -> Option<String> {
-        match &self.text(&LOG_LEVEL)?.origin {
-            Origin::File(..) => None,
-            origin => Some(origin.to_string()),
-        }
-    }
-
-    pub(super) fn log_file(&self) -> Option<PathBuf> {
-        let file = match self.given(&LOG_FILE) {
-            Some(file) => file,
-            None if self.text(&LOG_LEVEL).is_some_and(Given::is_from_pyro) => PYRO_LOG_FILE.into(),
-            None => return None,
-        };
-        (!file.as_os_str().is_empty()).then_some(file)
-    }
-
-    /// Returns true if Pyro's own variables name the log file. It may be one that cannot be written, as in Pyro4.
-    pub(super) fn log_may_fall_back(&self) -> bool {
-        let decisive = self.text(&LOG_FILE).or_else(|| self.text(&LOG_LEVEL));
-        decisive.is_some_and(Given::is_from_pyro)
+/// Returns the location that a value of `storage` stands for.
+pub(crate) fn location(storage: Storage) -> StorageLocation {
+    match storage {
+        Storage::Memory => StorageLocation::Memory,
+        Storage::Rocks(dir) => StorageLocation::Rocks(dir),
+        Storage::Sql(file) => StorageLocation::Sql(file),
+        Storage::Dbm(file) => StorageLocation::Dbm(file),
     }
 }

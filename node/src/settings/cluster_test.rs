@@ -1,6 +1,7 @@
 //! The settings of a cluster: accepted, or refused with the value and the way out.
 
 use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
 
 use super::super::config::{NodeConfig, ReadMode};
 use super::super::tests::run;
@@ -402,4 +403,13 @@ fn timing_is_checked() {
         config.cluster.election_timeout.0,
         Duration::from_millis(300)
     );
+}
+
+#[test]
+fn the_table_has_the_limits_of_raft() {
+    assert_eq!(checked::NODE_ID_MAX, hearth_raft::NODE_ID_MAX);
+    assert_eq!(checked::VOTER_COUNT_MAX, hearth_raft::VOTER_COUNT_MAX);
+    assert_eq!(checked::PEER_ADDR_LEN_MAX, hearth_raft::PEER_ADDR_LEN_MAX);
+    let tuning = hearth_raft::Tuning::default();
+    assert_eq!(checked::ELECTION_TIMEOUT_AUTO, tuning.election_timeout);
 }

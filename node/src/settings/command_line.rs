@@ -6,8 +6,8 @@ use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
-
-use super::table::{Argument, CONFIG, Row, SECTIONS, TABLE};
+use hearth_settings::Options;
+use hearth_settings::table::{Argument, Row, SECTIONS, TABLE};
 
 const ABOUT: &str = "A replicated name server for Pyro4 and Pyro5.";
 
@@ -46,27 +46,6 @@ pub(crate) enum Parsed {
     Text(String),
     /// The options.
     Options(Options),
-}
-
-/// The options of a command line.
-#[derive(Debug, Default)]
-pub(crate) struct Options {
-    /// The settings that were given: name and text.
-    pub(crate) given: Vec<(&'static str, String)>,
-    /// Words that are no options, and options without their argument.
-    pub(crate) mistakes: Vec<String>,
-    /// True if the settings are to be checked and printed, and no node is to run.
-    pub(crate) only_check: bool,
-}
-
-impl Options {
-    /// Returns the options of a command line that has only `--config file`.
-    pub(super) fn with_file(file: &str) -> Self {
-        Self {
-            given: vec![(CONFIG.row.name, file.to_owned())],
-            ..Self::default()
-        }
-    }
 }
 
 /// The option that sets [`Options::only_check`].

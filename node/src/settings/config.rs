@@ -13,12 +13,18 @@ use std::time::Duration;
 use hearth_admin::access::Entrances;
 use hearth_raft::Tuning;
 pub use hearth_raft::{Bootstrap, ClusterKeys, CustomStore, StorageLocation};
+use hearth_settings::Sources;
+use hearth_settings::parse::{HEALTH_TIMEOUT_MAX, HEALTH_TIMEOUT_MIN};
+use hearth_settings::table::*;
+pub use hearth_settings::values::{
+    Bind, HealthCheck, HttpAddress, IpPreference, LogFormat, Nat, ReadMode, SerializerSet,
+    ServerType,
+};
 pub use hearth_tls::Mode as TlsMode;
 pub use hearth_wire::Family;
-use hearth_wire::{Limits, Serializer};
+use hearth_wire::Limits;
 
-use super::sources::Sources;
-use super::table::*;
+use super::checks;
 pub use super::{ConfigError, Request, load};
 use crate::credentials::access::AccessRules;
 use crate::credentials::protection::Protection;
@@ -79,21 +85,21 @@ groups! { sources:
         /// The rights and limits of clients.
         pub clients: ClientConfig = ClientConfig::read(sources),
         /// The responder for broadcasts. `None`: broadcasts stay unanswered.
-        pub discovery: Option<Broadcast> = sources.broadcast(),
+        pub discovery: Option<Broadcast> = checks::broadcast(sources),
         /// The location of the names, and the length of their log.
         pub storage: StorageConfig = StorageConfig::read(sources),
         /// The identity of the node, and its part in a cluster.
         pub cluster: ClusterConfig = ClusterConfig::read(sources),
         /// Removal of entries whose objects are gone. `None`: entries stay until they are removed.
-        pub autoclean: Option<AutocleanConfig> = sources.autoclean(),
+        pub autoclean: Option<AutocleanConfig> = checks::autoclean(sources),
         /// Health checks of the daemons behind the names.
         pub health: HealthConfig = HealthConfig::read(sources),
         /// The web page, the HTTP API, metrics and probes.
         pub http: HttpConfig = HttpConfig::read(sources),
         /// Snapshots on a schedule. `None`: there are none.
-        pub backups: Option<BackupConfig> = sources.backups(),
+        pub backups: Option<BackupConfig> = checks::backups(sources),
         /// The log of changes that clients ask for. `None`: there is none.
-        pub audit: Option<AuditConfig> = sources.audit(),
+        pub audit: Option<AuditConfig> = checks::audit(sources),
         /// True if [`start_ns_loop`](crate::start_ns_loop) also stops when standard input ends.
         pub exits_with_stdin: bool = sources.get(&EXIT_WITH_STDIN),
         /// The log of `hearthd`. [`start_ns`](crate::start_ns) leaves logging to its caller.
@@ -115,7 +121,7 @@ groups! { sources:
         #[doc(hidden)] #[deprecated = "use `listen.prefer_ip_version`"]
         pub prefer_ip_version: IpPreference = DEFAULTS.prefer_ip_version,
         #[doc(hidden)] #[deprecated = "use `discovery`"]
-        pub broadcast: Option<Broadcast> = Sources::default().broadcast(),
+        pub broadcast: Option<Broadcast> = checks::broadcast(&Sources::default()),
         #[doc(hidden)] #[deprecated = "use `storage.sync_record`"]
         pub sync_record: Option<PathBuf> = None,
         #[doc(hidden)] #[deprecated = "use `storage.log_len_max`"]
@@ -186,9 +192,9 @@ groups! { sources:
     pub struct ClientConfig {
         /// The HMAC key. If it is set, a client must sign with it (Pyro4), send the token (HTTP) or have a certificate,
         /// unless an access rule has `without_key`.
-        pub hmac_key: Option<Box<[u8]>> = sources.hmac_key(),
+        pub hmac_key: Option<Box<[u8]>> = checks::hmac_key(sources),
         /// The rules about who may do what.
-        pub access: AccessRules = sources.access(),
+        pub access: AccessRules = checks::access(sources),
         /// The file of [`Self::access`], which is read again on SIGHUP.
         pub access_file: Option<String> = sources.given(&ACCESS),
         /// TLS over TCP. `None`: clients connect without it. Unix sockets never have it.
@@ -202,9 +208,9 @@ groups! { sources:
         /// measured from the accept.
         pub header_timeout: Duration = sources.get(&HEADER_TIMEOUT),
         /// `COMMTIMEOUT`: a connection is closed after this long without data from the client. `None`: never.
-        pub idle_timeout: Option<Duration> = sources.comm_timeout(),
+        pub idle_timeout: Option<Duration> = checks::comm_timeout(sources),
         /// Limits on the content of one message, which has at most 64 MiB.
-        pub limits: Limits = sources.message_limits(),
+        pub limits: Limits = checks::message_limits(sources),
         /// Maximum length of the name, URI and tags of a registration together, in bytes.
         pub registration_len_max: usize = sources.registration_len_max(),
         /// Maximum number of connections. When all are in use, the longest idle one is closed for a new client.
@@ -241,14 +247,14 @@ groups! { sources:
         /// The server type that `info()` reports.
         pub server_type: ServerType = sources.get(&SERVERTYPE),
         /// `NS_PORT`: the port of `PYRONAME:` and `PYROMETA:` URIs whose location has none.
-        pub ns_port: u16 = sources.ns_port(),
+        pub ns_port: u16 = checks::ns_port(sources),
     }
 
     /// Health checks of the daemons behind the names.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct HealthConfig {
         /// The kind of check. `None`: nothing is checked, and the health of all names is unknown.
-        pub check: Option<HealthCheck> = sources.health_check(),
+        pub check: Option<HealthCheck> = checks::health_check(sources),
         /// Time between two checks of a daemon.
         pub interval: Duration = sources.get(&HEALTH_INTERVAL),
         /// Time that a daemon has for each step of a check. `None`: it follows from the interval.
@@ -272,7 +278,7 @@ groups! { sources:
     #[derive(Debug, Clone)]
     pub struct StorageConfig {
         /// The location of the names.
-        pub location: StorageLocation = sources.storage(),
+        pub location: StorageLocation = checks::storage(sources),
         /// True if the missing parents of the data directory and of the directory of snapshots are created.
         pub creates_parents: bool = sources.get(&CREATE_PARENTS),
         /// Length of the replicated log in bytes beyond which it is shortened to half of it. A node that was away
@@ -309,15 +315,15 @@ groups! { sources:
         /// Checked directives of `tracing_subscriber`'s `EnvFilter`.
         pub filter: String = sources.get(&LOG_LEVEL),
         /// The option or the variable that gives `filter`. `None`: the file of settings, or nothing.
-        pub filter_origin: Option<String> = sources.log_filter_origin(),
+        pub filter_origin: Option<String> = checks::log_filter_origin(sources),
         /// The file of settings, whose filter is read again on SIGHUP.
         pub config_file: Option<String> = sources.given(&CONFIG).filter(|file| !file.is_empty()),
         /// Format of a line.
         pub format: LogFormat = sources.get(&LOG_FORMAT),
         /// The file that lines are appended to. `None`: standard error.
-        pub file: Option<PathBuf> = sources.log_file(),
+        pub file: Option<PathBuf> = checks::log_file(sources),
         /// True if the log goes to standard error when `file` cannot be opened, as with Pyro's own settings.
-        pub may_fall_back: bool = sources.log_may_fall_back(),
+        pub may_fall_back: bool = checks::log_may_fall_back(sources),
     }
 }
 
@@ -386,37 +392,6 @@ impl fmt::Debug for ClientConfig {
     }
 }
 
-/// The address that clients connect to.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Bind {
-    /// A TCP socket.
-    Tcp {
-        /// Host name or address, IPv6 without brackets; empty for all interfaces (IPv4).
-        host: String,
-        /// The port, 0 for a free one.
-        port: u16,
-    },
-    /// A unix socket at this path, which has no colons.
-    Unix(String),
-}
-
-impl Bind {
-    /// Returns the address of a TCP socket.
-    pub fn tcp(host: impl Into<String>, port: u16) -> Self {
-        let host = host.into();
-        Self::Tcp { host, port }
-    }
-}
-
-/// The address of a name server outside of its NAT.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Nat {
-    /// Host name or address.
-    pub host: String,
-    /// The port. `None`: the port of the socket.
-    pub port: Option<u16>,
-}
-
 /// The socket of the broadcast responder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Broadcast {
@@ -424,18 +399,6 @@ pub struct Broadcast {
     pub host: String,
     /// The port, 0 for a free one.
     pub port: u16,
-}
-
-/// `PREFER_IP_VERSION`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum IpPreference {
-    /// IPv4 if the host has such an address, otherwise IPv6.
-    V4,
-    /// IPv6 only.
-    V6,
-    /// The address of [`Self::V4`], where Pyro4 programs look, and the first one that the system's resolver
-    /// returns, where Pyro5 programs look.
-    Any,
 }
 
 /// The connection of a node to the other nodes of its cluster.
@@ -453,16 +416,6 @@ pub struct PeerConfig {
     pub key_file: Option<String>,
     /// TLS between the nodes.
     pub tls: Option<Tls>,
-}
-
-/// The address of the HTTP server.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HttpAddress {
-    /// Host name or address, IPv6 without brackets; empty for all interfaces. `None`: the host that clients of the name
-    /// server connect to.
-    pub host: Option<String>,
-    /// The port, 0 for a free one.
-    pub port: u16,
 }
 
 /// Snapshots on a schedule.
@@ -503,118 +456,12 @@ pub struct AutocleanConfig {
 
 impl HealthConfig {
     /// Bounds of the timeout of a check.
-    pub(crate) const TIMEOUT_MIN: Duration = Duration::from_secs(1);
-    pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(5);
+    pub(crate) const TIMEOUT_MIN: Duration = HEALTH_TIMEOUT_MIN;
+    pub(crate) const TIMEOUT_MAX: Duration = HEALTH_TIMEOUT_MAX;
 
     /// Returns the timeout of a check.
     pub(crate) fn patience(&self) -> Duration {
         let derived = (self.interval / 2).clamp(Self::TIMEOUT_MIN, Self::TIMEOUT_MAX);
         self.timeout.unwrap_or(derived)
-    }
-}
-
-/// The kind of a health check.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[non_exhaustive]
-pub enum HealthCheck {
-    /// Connects to the daemon.
-    Tcp,
-    /// Also shakes hands in the daemon's protocol, and asks for its objects.
-    Pyro,
-}
-
-impl HealthCheck {
-    /// Returns the value of `--health-check`.
-    pub(crate) const fn word(check: Option<Self>) -> &'static str {
-        match check {
-            None => "off",
-            Some(Self::Tcp) => "tcp",
-            Some(Self::Pyro) => "pyro",
-        }
-    }
-}
-
-/// Format of a log line.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum LogFormat {
-    /// Text for operators.
-    #[default]
-    Text,
-    /// One JSON object per line.
-    Json,
-}
-
-/// `SERVERTYPE`. It affects only the text of `info()`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum ServerType {
-    /// `thread`.
-    #[default]
-    Thread,
-    /// `multiplex`.
-    Multiplex,
-}
-
-/// The consistency of lookups, counts and lists.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum ReadMode {
-    /// A read sees every write that was acknowledged anywhere before the read began. A node that is cut off
-    /// from the majority answers with an error.
-    #[default]
-    Linearizable,
-    /// Like `Linearizable`, but a node that is cut off answers from its own copy.
-    Available,
-    /// A read is answered from the node's own copy at once. It never goes back in time, but may be stale.
-    Stale,
-}
-
-impl ReadMode {
-    /// Returns the value of `--reads`.
-    pub(crate) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Linearizable => "linearizable",
-            Self::Available => "available",
-            Self::Stale => "stale",
-        }
-    }
-}
-
-/// A set of serializers that clients may use.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SerializerSet(u8);
-
-impl SerializerSet {
-    /// No serializer.
-    pub const EMPTY: Self = Self(0);
-    /// All serializers, pickles included.
-    pub const ALL: Self = Self::EMPTY
-        .with(Serializer::Serpent)
-        .with(Serializer::Json)
-        .with(Serializer::Marshal)
-        .with(Serializer::Msgpack)
-        .with(Serializer::Pickle)
-        .with(Serializer::Dill)
-        .with(Serializer::Cloudpickle);
-
-    /// Returns this set with `serializer` added.
-    #[must_use]
-    pub const fn with(self, serializer: Serializer) -> Self {
-        Self(self.0 | Self::bit(serializer))
-    }
-
-    /// Returns true if `serializer` is in the set.
-    pub const fn contains(self, serializer: Serializer) -> bool {
-        self.0 & Self::bit(serializer) != 0
-    }
-
-    const fn bit(serializer: Serializer) -> u8 {
-        match serializer {
-            Serializer::Serpent => 1,
-            Serializer::Json => 2,
-            Serializer::Marshal => 4,
-            Serializer::Msgpack => 8,
-            Serializer::Pickle => 16,
-            Serializer::Dill => 32,
-            Serializer::Cloudpickle => 64,
-        }
     }
 }

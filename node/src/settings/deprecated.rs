@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use hearth_wire::{Limits, Serializer};
+use hearth_wire::Limits;
 
-use super::config::{Bootstrap, IpPreference, SerializerSet};
+use super::config::{Bootstrap, IpPreference};
 
 /// The action for a data directory without a cluster.
 #[deprecated(note = "use `Bootstrap`")]
@@ -61,20 +61,4 @@ pub struct Defaults {
     pub autoclean_grace: Duration,
     pub prefer_ip_version: IpPreference,
     pub log_filter: &'static str,
-}
-
-impl IpPreference {
-    /// The first address that the system's resolver returns is among those of [`Self::Any`].
-    #[deprecated(note = "use `IpPreference::Any`")]
-    #[allow(non_upper_case_globals, reason = "it was a variant")]
-    pub const System: Self = Self::Any;
-}
-
-impl SerializerSet {
-    /// What Pyro4 accepts by default.
-    #[deprecated(note = "use `ClientConfig::default().pyro4_serializers`")]
-    pub const PYRO4_DEFAULT: Self = Self::EMPTY
-        .with(Serializer::Serpent)
-        .with(Serializer::Json)
-        .with(Serializer::Marshal);
 }

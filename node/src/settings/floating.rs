@@ -3,15 +3,14 @@
 use std::net::IpAddr;
 
 use getifaddrs::{InterfaceFlags, getifaddrs};
-use hearth_raft::Bootstrap;
+use hearth_settings::Sources;
+use hearth_settings::table::FLOATING_ADDRESS;
 use ipnet::IpNet;
 
-use super::cluster::has_data;
+use super::cluster::{has_data, named_peers};
 use super::config::{Bind, NodeConfig};
 use super::founders::LOOKUP_TIMEOUT;
 use super::machine::{self, host_of};
-use super::sources::Sources;
-use super::table::{FLOATING_ADDRESS, FLOATING_INTERFACE};
 
 /// The addresses of this machine with their prefix lengths, each with the name of its interface.
 ///
@@ -116,17 +115,11 @@ fn stands_for(address: IpAddr, net: &IpNet) -> bool {
 /// Checks the floating address against the other settings and against this machine.
 pub(super) fn check(config: &NodeConfig, only_check: bool, sources: &mut Sources) {
     let listen = &config.listen;
-    if !sources.is_given(&FLOATING_ADDRESS) && sources.is_given(&FLOATING_INTERFACE) {
-        let reason = "has no effect without --floating-address";
-        sources.mistake(&FLOATING_INTERFACE, reason);
-    }
-    let Some(address) = listen.floating_address else {
+    let has_peers = config.cluster.peers.is_some();
+    sources.check_floating(has_peers);
+    let Some(address) = listen.floating_address.filter(|_| has_peers) else {
         return;
     };
-    if config.cluster.peers.is_none() {
-        let reason = "needs a cluster, between whose voters the address moves; give a single server its address with -n";
-        return sources.mistake(&FLOATING_ADDRESS, reason);
-    }
     if let Some(host) = host_at(config, address) {
         let reason = format!(
             "{address} is the address of the node {host}; choose one of the same subnet that no machine uses"
@@ -155,13 +148,8 @@ pub(super) fn check(config: &NodeConfig, only_check: bool, sources: &mut Sources
 /// Returns the host of a node in the settings that has `address`.
 fn host_at(config: &NodeConfig, address: IpAddr) -> Option<&str> {
     let peers = config.cluster.peers.as_ref()?;
-    let mut addrs: Vec<&String> = peers.addr.iter().collect();
-    match &peers.bootstrap {
-        Bootstrap::Found { founders } => addrs.extend(founders.values()),
-        Bootstrap::Join { seeds, .. } => addrs.extend(seeds),
-        Bootstrap::Done => {}
-    }
-    let mut hosts: Vec<&str> = addrs.into_iter().map(|addr| host_of(addr)).collect();
+    let addrs = peers.addr.iter().chain(named_peers(&peers.bootstrap));
+    let mut hosts: Vec<&str> = addrs.map(|addr| host_of(addr)).collect();
     if let Bind::Tcp { host, .. } = &config.listen.bind {
         hosts.extend(Some(host.as_str()).filter(|it| !it.is_empty()));
     }

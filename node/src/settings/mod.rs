@@ -1,43 +1,30 @@
 //! The settings of a node: command line, environment and file in, a checked [`NodeConfig`]
 //! out.
 //!
-//! `table` has one row for each setting. `command_line` and `sources` read texts by it, `paths` resolves those that are
-//! paths, `parse` checks each text, `checks`, `cluster`, `floating`, `founders` and `tls` check settings against each other,
-//! and `config` holds the result. `report` prints it.
+//! `hearth_settings` has the table of settings, reads their texts, and checks what needs no host. Here, `command_line` makes
+//! the options, `checks`, `cluster`, `floating` and `tls` read what needs this machine, and `config` holds the result. `report`
+//! prints it.
 
 pub mod config;
 
-mod checks;
+pub(crate) mod checks;
 pub(crate) mod cluster;
 pub(crate) mod command_line;
 pub(crate) mod deprecated;
 pub(crate) mod floating;
-pub(crate) mod founders;
-mod links;
-pub(crate) mod machine;
-pub(crate) mod parse;
 pub(crate) mod paths;
-mod pyro_items;
 mod report;
-mod setting;
-mod sources;
-mod table;
 mod tls;
 
 use std::ffi::OsString;
 
-use self::command_line::{Options, Parsed};
-use self::config::{Bind, HttpAddress, NodeConfig, StorageLocation};
-use self::sources::Sources;
-use crate::credentials::cluster_keys::{self, Purpose};
+pub use hearth_settings::ConfigError;
+use hearth_settings::{Options, Sources, table};
+pub(crate) use hearth_settings::{founders, machine, parse};
 
-/// All mistakes in a configuration.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}", mistakes.join("\n"))]
-pub struct ConfigError {
-    /// One sentence for each mistake, with the origin of the setting in front.
-    pub mistakes: Vec<String>,
-}
+use self::command_line::Parsed;
+use self::config::{Bind, HttpAddress, NodeConfig, StorageLocation};
+use crate::credentials::cluster_keys::{self, Purpose};
 
 /// The request of a command line.
 #[derive(Debug)]
@@ -128,7 +115,7 @@ pub(crate) fn load_offline(
     let hints = sources.hints.clone();
     let sources = sources.finish()?;
     Ok(OfflineSettings {
-        storage: sources.get(&table::STORAGE),
+        storage: checks::location(sources.get(&table::STORAGE)),
         creates_parents: sources.get(&table::CREATE_PARENTS),
         node_id: sources.given(&table::NODE_ID),
         cluster_name: sources.get(&table::CLUSTER_NAME),
@@ -181,6 +168,8 @@ fn read(
     Ok((config, sources))
 }
 
+#[cfg(test)]
+mod pyro_items_test;
 #[cfg(test)]
 mod reference_test;
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use hearth_originals::items;
 use hearth_wire::Family;
 
-use super::super::*;
+use super::*;
 
 /// What `--check-config` says about an item.
 enum Fate {

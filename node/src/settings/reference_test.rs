@@ -2,10 +2,10 @@
 
 use std::fmt::Write;
 
-use super::table::{Argument, CONFIG, Row, SECTIONS};
+use hearth_settings::table::{Argument, CONFIG, Row, SECTIONS};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/hearthd.md");
-const BEGIN: &str = "<!-- Generated from node/src/settings/table.rs; do not edit. -->\n";
+const BEGIN: &str = "<!-- Generated from libs/settings/src/table.rs; do not edit. -->\n";
 const END: &str = "<!-- End of the generated part. -->\n";
 const RENEW: &str = "UPDATE_DOCS=1 cargo test -p hearth-node --lib settings::reference";
 

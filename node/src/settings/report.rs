@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use super::sources::Sources;
-use super::table::{CONFIG, PATHS_RELATIVE_TO, TABLE};
+use hearth_settings::Sources;
+use hearth_settings::table::{CONFIG, PATHS_RELATIVE_TO, TABLE};
 
 /// Width of the column of settings. A longer one moves its origin to the right.
 const COLUMN_WIDTH: usize = 48;

@@ -3,39 +3,41 @@
 use std::any::Any;
 use std::path::PathBuf;
 
-use hearth_raft::StorageLocation;
+use super::values::Storage;
 
 /// A setting whose value is a `T`.
-pub(crate) struct Setting<T> {
-    pub(super) row: Row,
+pub struct Setting<T> {
+    /// The columns that do not depend on `T`.
+    pub row: Row,
     parse: fn(&str) -> Result<T, String>,
 }
 
 /// The columns of the table that do not depend on the type of the value.
-pub(super) struct Row {
+pub struct Row {
     /// The key in the file. With two dashes, the long option.
-    pub(super) name: &'static str,
+    pub name: &'static str,
     /// Environment variables, the strongest first. `PYRO_*` variables are those that Pyro4 and Pyro5 read, with
     /// their meaning there.
-    pub(super) variables: &'static [&'static str],
-    pub(super) help: &'static str,
+    pub variables: &'static [&'static str],
+    /// The text of `--help`.
+    pub help: &'static str,
     /// The text that applies where none is given.
-    pub(super) default: Option<&'static str>,
+    pub default: Option<&'static str>,
     /// The argument of the option. `None`: the setting has no option.
-    pub(super) argument: Option<Argument>,
+    pub argument: Option<Argument>,
     /// The letter of the option.
-    pub(super) short: Option<char>,
+    pub short: Option<char>,
     /// Describes what applies if neither a text nor [`Self::default`] is there.
-    pub(super) otherwise: Option<&'static str>,
+    pub otherwise: Option<&'static str>,
     /// The effect of SIGHUP, which `node/reload.rs` carries out. `None`: a change needs a restart.
-    pub(super) reload: Option<Reload>,
+    pub reload: Option<Reload>,
     /// True if the value must not be printed.
-    pub(super) is_secret: bool,
+    pub is_secret: bool,
 }
 
 /// The argument of an option.
 #[derive(Clone, Copy)]
-pub(super) enum Argument {
+pub enum Argument {
     /// No argument: the option sets the value to true.
     None,
     /// A text, by its name in the help. It may begin with a hyphen.
@@ -46,7 +48,7 @@ pub(super) enum Argument {
 
 /// The effect of SIGHUP on a setting.
 #[derive(Clone, Copy)]
-pub(super) enum Reload {
+pub enum Reload {
     /// The value is read again from the file of settings.
     Value,
     /// The file that the value names is read again.
@@ -57,7 +59,7 @@ pub(super) enum Reload {
 
 impl Reload {
     /// Returns the effect in the words of the help.
-    pub(super) const fn as_str(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Value => "reloads the value",
             Self::Contents => "reloads the file",
@@ -67,7 +69,7 @@ impl Reload {
 }
 
 impl<T> Setting<T> {
-    pub(super) const fn new(
+    pub(crate) const fn new(
         name: &'static str,
         variables: &'static [&'static str],
         parse: fn(&str) -> Result<T, String>,
@@ -87,32 +89,32 @@ impl<T> Setting<T> {
         Self { row, parse }
     }
 
-    pub(super) const fn default(mut self, text: &'static str) -> Self {
+    pub(crate) const fn default(mut self, text: &'static str) -> Self {
         self.row.default = Some(text);
         self
     }
 
-    pub(super) const fn option(mut self, argument: Argument) -> Self {
+    pub(crate) const fn option(mut self, argument: Argument) -> Self {
         self.row.argument = Some(argument);
         self
     }
 
-    pub(super) const fn short(mut self, short: char) -> Self {
+    pub(crate) const fn short(mut self, short: char) -> Self {
         self.row.short = Some(short);
         self
     }
 
-    pub(super) const fn otherwise(mut self, description: &'static str) -> Self {
+    pub(crate) const fn otherwise(mut self, description: &'static str) -> Self {
         self.row.otherwise = Some(description);
         self
     }
 
-    pub(super) const fn reloads(mut self, reload: Reload) -> Self {
+    pub(crate) const fn reloads(mut self, reload: Reload) -> Self {
         self.row.reload = Some(reload);
         self
     }
 
-    pub(super) const fn secret(mut self) -> Self {
+    pub(crate) const fn secret(mut self) -> Self {
         self.row.is_secret = true;
         self
     }
@@ -121,13 +123,14 @@ impl<T> Setting<T> {
     ///
     /// # Errors
     /// The reason for which `text` is not valid, for operators.
-    pub(super) fn parse(&self, text: &str) -> Result<T, String> {
+    pub fn parse(&self, text: &str) -> Result<T, String> {
         (self.parse)(text)
     }
 }
 
 /// A setting without the type of its value.
-pub(super) trait AnySetting: Sync {
+pub trait AnySetting: Sync {
+    /// Returns the columns of the table.
     fn row(&self) -> &Row;
 
     /// Checks that `text` is valid.
@@ -152,7 +155,7 @@ impl<T: 'static> AnySetting for Setting<T> {
     /// The type of the value or of the argument decides, so a new setting needs no mark.
     fn path_in<'a>(&self, text: &'a str) -> Option<(&'a str, &'a str)> {
         let value: &dyn Any = &self.parse(text).ok()?;
-        if value.is::<StorageLocation>() {
+        if value.is::<Storage>() {
             return text.split_at_checked(text.find(':')? + 1);
         }
         let is_path = value.is::<PathBuf>() || matches!(self.row.argument, Some(Argument::Path(_)));

@@ -151,7 +151,3 @@ fn check(default: &Value, text: &str) -> Result<(), String> {
         _ => Ok(()),
     }
 }
-
-#[cfg(test)]
-#[path = "pyro_items_test.rs"]
-mod tests;

@@ -7,7 +7,7 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hearth_raft::StorageLocation;
+use hearth_tls::Mode as TlsMode;
 use hearth_wire::Serializer;
 use hearth_wire::serializer::pickle::{PROTOCOL_MAX, PROTOCOL_MIN};
 use tracing_subscriber::EnvFilter;
@@ -15,9 +15,8 @@ use tracing_subscriber::EnvFilter;
 pub(super) use super::cluster::{
     cluster_name, election_timeout, heartbeat_interval, peer_addr, peer_addrs,
 };
-use super::config::{
-    HealthCheck, HealthConfig, HttpAddress, IpPreference, LogFormat, ReadMode, SerializerSet,
-    ServerType, TlsMode,
+use super::values::{
+    HealthCheck, HttpAddress, IpPreference, LogFormat, ReadMode, SerializerSet, ServerType, Storage,
 };
 
 /// Maximum length of a unix socket's path in bytes: kernels take 107 and a terminator.
@@ -32,6 +31,12 @@ const AUTOCLEAN_PERIOD_MIN: Duration = Duration::from_secs(3);
 /// The shortest and the longest time between two health checks of a daemon.
 const HEALTH_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const HEALTH_INTERVAL_MAX: Duration = Duration::from_secs(86_400);
+
+/// The shortest timeout of a health check.
+pub const HEALTH_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
+/// The longest timeout of a health check.
+pub const HEALTH_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 /// The shortest time between two scheduled snapshots.
 const SNAPSHOT_INTERVAL_MIN: Duration = Duration::from_secs(10);
@@ -58,8 +63,10 @@ pub(super) fn path_or_none(text: &str) -> Result<PathBuf, String> {
 
 /// The directory that the relative paths in the file of settings start from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PathBase {
+pub enum PathBase {
+    /// The directory of the file.
     File,
+    /// That of the process.
     WorkingDirectory,
 }
 
@@ -72,7 +79,7 @@ pub(super) fn path_base(text: &str) -> Result<PathBase, String> {
 }
 
 /// Parses a truth value as Pyro does in the environment.
-pub(super) fn truth(text: &str) -> Result<bool, String> {
+pub fn truth(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "0" | "off" | "no" | "false" => Ok(false),
         "1" | "yes" | "on" | "true" => Ok(true),
@@ -83,7 +90,7 @@ pub(super) fn truth(text: &str) -> Result<bool, String> {
 }
 
 /// Parses a whole number from `MIN` to `MAX`.
-pub(crate) fn number<const MIN: u64, const MAX: u64>(text: &str) -> Result<u64, String> {
+pub fn number<const MIN: u64, const MAX: u64>(text: &str) -> Result<u64, String> {
     match text.trim().parse() {
         Ok(number) if (MIN..=MAX).contains(&number) => Ok(number),
         _ if MAX == u64::MAX => Err(format!("invalid number '{text}': expected {MIN} or more")),
@@ -147,21 +154,22 @@ pub(super) fn unix_path(text: &str) -> Result<PathBuf, String> {
     Ok(text.into())
 }
 
-pub(crate) fn storage(text: &str) -> Result<StorageLocation, String> {
+/// Parses `memory`, `rocksdb:DIR`, `sql:FILE` or `dbm:FILE`.
+pub fn storage(text: &str) -> Result<Storage, String> {
     let (kind, rest) = text.split_once(':').unwrap_or((text, ""));
     match (kind, rest) {
-        ("" | "memory", "") => Ok(StorageLocation::Memory),
+        ("" | "memory", "") => Ok(Storage::Memory),
         ("rocksdb", "") => {
             Err("rocksdb needs a data directory, as in rocksdb:/var/lib/hearth".to_owned())
         }
-        ("rocksdb", dir) => Ok(StorageLocation::Rocks(PathBuf::from(dir))),
+        ("rocksdb", dir) => Ok(Storage::Rocks(PathBuf::from(dir))),
         ("sql", ":memory:") => Err(
             "the sqlite :memory: database is not supported; use memory, the default, which is volatile too"
                 .to_owned(),
         ),
         ("sql" | "dbm", "") => Err(format!("{kind} needs a file, as in {kind}:names.db")),
-        ("sql", file) => Ok(StorageLocation::Sql(PathBuf::from(file))),
-        ("dbm", file) => Ok(StorageLocation::Dbm(PathBuf::from(file))),
+        ("sql", file) => Ok(Storage::Sql(PathBuf::from(file))),
+        ("dbm", file) => Ok(Storage::Dbm(PathBuf::from(file))),
         _ => Err(format!(
             "invalid storage type '{text}': expected memory, rocksdb:DIR, sql:FILE or dbm:FILE"
         )),
@@ -226,7 +234,7 @@ pub(super) fn health_interval(text: &str) -> Result<Duration, String> {
 
 /// Parses seconds, or `auto`, which is `None`.
 pub(super) fn health_timeout(text: &str) -> Result<Option<Duration>, String> {
-    let (min, max) = (HealthConfig::TIMEOUT_MIN, HealthConfig::TIMEOUT_MAX);
+    let (min, max) = (HEALTH_TIMEOUT_MIN, HEALTH_TIMEOUT_MAX);
     match seconds(text) {
         _ if text == "auto" => Ok(None),
         Ok(timeout) if (min..=max).contains(&timeout) => Ok(Some(timeout)),
@@ -251,7 +259,7 @@ pub(super) fn snapshot_interval(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses `[HOST:]PORT`, with an IPv6 address in brackets.
-pub(crate) fn http_address(text: &str) -> Result<HttpAddress, String> {
+pub fn http_address(text: &str) -> Result<HttpAddress, String> {
     let text = text.trim();
     let (host, port) = match text.rsplit_once(':') {
         Some((host, port)) => (Some(host), port),

@@ -2,21 +2,21 @@
 
 use std::net::IpAddr;
 
-pub(crate) use hearth_net::{Resolved, host_of, resolve_blocking as resolve};
+pub use hearth_net::{Resolved, host_of, resolve_blocking as resolve};
 
 /// Returns the host name of this machine.
-pub(crate) fn name() -> Option<String> {
+pub fn name() -> Option<String> {
     dns_lookup::get_hostname().ok().filter(|it| !it.is_empty())
 }
 
 /// Returns the addresses of this machine's interfaces.
-pub(crate) fn addresses() -> Vec<IpAddr> {
+pub fn addresses() -> Vec<IpAddr> {
     let interfaces = getifaddrs::getifaddrs().into_iter().flatten();
     interfaces.filter_map(|it| it.address.ip_addr()).collect()
 }
 
 /// Returns a host name without its domain, and an IP address as it is.
-pub(crate) fn short_name(host: &str) -> &str {
+pub fn short_name(host: &str) -> &str {
     match host.split_once('.') {
         Some((short, _)) if host.parse::<IpAddr>().is_err() => short,
         _ => host,

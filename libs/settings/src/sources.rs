@@ -10,8 +10,6 @@ use std::fmt;
 
 use hearth_text::TextFile;
 
-use super::ConfigError;
-use super::command_line::Options;
 use super::links;
 use super::parse::truth;
 use super::pyro_items::{self, Meaning};
@@ -20,9 +18,38 @@ use super::table::{AnySetting, CONFIG, LOG_LEVEL, Row, Setting, TABLE};
 /// Maximum length of the file of settings in bytes.
 const FILE_LEN_MAX: u64 = 1 << 20;
 
+/// All mistakes in a configuration.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}", mistakes.join("\n"))]
+pub struct ConfigError {
+    /// One sentence for each mistake, with the origin of the setting in front.
+    pub mistakes: Vec<String>,
+}
+
+/// The options of a command line.
+#[derive(Debug, Default)]
+pub struct Options {
+    /// The settings that were given: name and text.
+    pub given: Vec<(&'static str, String)>,
+    /// Words that are no options, and options without their argument.
+    pub mistakes: Vec<String>,
+    /// True if the settings are to be checked and printed, and no node is to run.
+    pub only_check: bool,
+}
+
+impl Options {
+    /// Returns the options of a command line that has only `--config file`.
+    pub fn with_file(file: &str) -> Self {
+        Self {
+            given: vec![(CONFIG.row.name, file.to_owned())],
+            ..Self::default()
+        }
+    }
+}
+
 /// The place where a text was given. Printed in front of a mistake in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Origin {
+pub enum Origin {
     /// The option, as in `-n/--host`.
     Option(String),
     /// The environment variable.
@@ -54,37 +81,41 @@ impl fmt::Display for Origin {
 
 /// A text and its origin.
 #[derive(Debug, Clone)]
-pub(super) struct Given {
-    pub(super) text: String,
-    pub(super) origin: Origin,
+pub struct Given {
+    /// The text, before it is parsed.
+    pub text: String,
+    /// The place where it was given.
+    pub origin: Origin,
 }
 
 impl Given {
     /// Returns true if the text comes from one of Pyro's own environment variables.
-    pub(super) fn is_from_pyro(&self) -> bool {
+    pub fn is_from_pyro(&self) -> bool {
         matches!(self.origin, Origin::Environment(name) if name.starts_with("PYRO_"))
     }
 }
 
 /// The settings that were given, and what is wrong with them. The default has no source.
 #[derive(Debug, Default)]
-pub(super) struct Sources {
+pub struct Sources {
     given: BTreeMap<&'static str, Given>,
     /// All `HEARTH_*` and `PYRO_*` variables.
     environment: BTreeMap<String, String>,
     /// Mistakes, each with the origin in front.
-    pub(super) mistakes: Vec<String>,
+    pub mistakes: Vec<String>,
     /// Warnings about settings that do not have the effect that one might expect.
-    pub(super) notices: Vec<String>,
+    pub notices: Vec<String>,
     /// Ways out of likely mistakes: printed with the mistakes if there are any, otherwise as warnings.
-    pub(super) hints: Vec<String>,
+    pub hints: Vec<String>,
     /// Facts about variables that need no warning.
-    pub(super) remarks: Vec<String>,
+    pub remarks: Vec<String>,
+    /// True if the settings are those of another machine, whose files cannot be seen.
+    pub(crate) is_for_another_host: bool,
 }
 
 impl Sources {
     /// Reads all sources and checks every text on its own.
-    pub(super) fn read(
+    pub fn read(
         options: Options,
         environment: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Self {
@@ -102,14 +133,29 @@ impl Sources {
             sources.read_file(&file);
             sources.resolve_paths(&file);
         }
+        sources.check_texts();
+        sources
+    }
+
+    /// Reads `text` as another machine would read it in `file`, without its options and variables. Paths stay as they are.
+    pub fn of_another_host(file: &str, text: &str) -> Self {
+        let mut sources = Self {
+            is_for_another_host: true,
+            ..Self::default()
+        };
+        sources.read_toml(file, text);
+        sources.check_texts();
+        sources
+    }
+
+    fn check_texts(&mut self) {
         for setting in TABLE {
-            if let Some(given) = sources.given.get(setting.row().name)
+            if let Some(given) = self.given.get(setting.row().name)
                 && let Err(reason) = setting.check(&given.text)
             {
-                sources.mistakes.push(format!("{}: {reason}", given.origin));
+                self.mistakes.push(format!("{}: {reason}", given.origin));
             }
         }
-        sources
     }
 
     /// Takes a text for a setting, unless a stronger source has given one.
@@ -118,7 +164,7 @@ impl Sources {
     }
 
     /// Replaces the text that was given for a setting.
-    pub(super) fn replace(&mut self, setting: &dyn AnySetting, text: String) {
+    pub(crate) fn replace(&mut self, setting: &dyn AnySetting, text: String) {
         if let Some(given) = self.given.get_mut(setting.row().name) {
             given.text = text;
         }
@@ -128,7 +174,7 @@ impl Sources {
     ///
     /// # Errors
     /// [`ConfigError`] with every mistake that was recorded.
-    pub(super) fn finish(mut self) -> Result<Self, ConfigError> {
+    pub fn finish(mut self) -> Result<Self, ConfigError> {
         if !self.mistakes.is_empty() {
             let mistakes = [self.mistakes, self.hints].concat();
             return Err(ConfigError { mistakes });
@@ -202,10 +248,13 @@ impl Sources {
     }
 
     fn read_file(&mut self, file: &str) {
-        let text = match TextFile::new(file, FILE_LEN_MAX).read() {
-            Ok(text) => text,
-            Err(error) => return self.mistake(&CONFIG, error),
-        };
+        match TextFile::new(file, FILE_LEN_MAX).read() {
+            Ok(text) => self.read_toml(file, &text),
+            Err(error) => self.mistake(&CONFIG, error),
+        }
+    }
+
+    fn read_toml(&mut self, file: &str, text: &str) {
         let table: toml::Table = match text.parse() {
             Ok(table) => table,
             Err(error) => {
@@ -236,40 +285,40 @@ impl Sources {
     }
 
     /// Returns the value of a setting that has a default. A text that is not valid counts as not given.
-    pub(super) fn get<T: 'static>(&self, setting: &Setting<T>) -> T {
+    pub fn get<T: 'static>(&self, setting: &Setting<T>) -> T {
         self.given(setting)
             .or_else(|| setting.parse(setting.row.default?).ok())
             .expect("a setting that is read this way has a valid default, which a test checks")
     }
 
     /// Returns the value that was given for a setting. `None` if there is none or it is not valid.
-    pub(super) fn given<T: 'static>(&self, setting: &Setting<T>) -> Option<T> {
+    pub fn given<T: 'static>(&self, setting: &Setting<T>) -> Option<T> {
         setting.parse(&self.text(setting)?.text).ok()
     }
 
     /// Returns the text that was given for a setting.
-    pub(super) fn text(&self, setting: &dyn AnySetting) -> Option<&Given> {
+    pub fn text(&self, setting: &dyn AnySetting) -> Option<&Given> {
         self.given.get(setting.row().name)
     }
 
     /// Returns true if a text was given for a setting, valid or not.
-    pub(super) fn is_given(&self, setting: &dyn AnySetting) -> bool {
+    pub fn is_given(&self, setting: &dyn AnySetting) -> bool {
         self.text(setting).is_some()
     }
 
     /// Returns false if a text was given for a setting that is not valid.
-    pub(super) fn is_valid(&self, setting: &dyn AnySetting) -> bool {
+    pub fn is_valid(&self, setting: &dyn AnySetting) -> bool {
         self.text(setting)
             .is_none_or(|given| setting.check(&given.text).is_ok())
     }
 
     /// Returns the value of an environment variable, which a stronger source may hide.
-    pub(super) fn variable(&self, name: &str) -> Option<&str> {
+    pub fn variable(&self, name: &str) -> Option<&str> {
         self.environment.get(name).map(String::as_str)
     }
 
     /// Returns the place where a setting was given, or where it can be given.
-    pub(super) fn origin(&self, setting: &dyn AnySetting) -> Origin {
+    pub fn origin(&self, setting: &dyn AnySetting) -> Origin {
         match self.text(setting) {
             Some(given) => given.origin.clone(),
             None => Origin::preferred(setting.row()),
@@ -277,13 +326,13 @@ impl Sources {
     }
 
     /// Records a mistake in a setting.
-    pub(super) fn mistake(&mut self, setting: &dyn AnySetting, reason: impl fmt::Display) {
+    pub fn mistake(&mut self, setting: &dyn AnySetting, reason: impl fmt::Display) {
         let origin = self.origin(setting);
         self.mistakes.push(format!("{origin}: {reason}"));
     }
 
     /// Records a warning.
-    pub(super) fn notice(&mut self, notice: impl Into<String>) {
+    pub fn notice(&mut self, notice: impl Into<String>) {
         self.notices.push(notice.into());
     }
 }

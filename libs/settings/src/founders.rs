@@ -7,19 +7,17 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use hearth_raft::{NODE_ID_MAX, VOTER_COUNT_MAX};
-
-use super::cluster::{has_data, peer_addr};
+use super::cluster::{NODE_ID_MAX, VOTER_COUNT_MAX, peer_addr};
 use super::machine::{self, host_of, short_name};
 use super::parse::number;
 use super::sources::Sources;
-use super::table::{HOST, INITIAL_CLUSTER, NODE_ID, PEER_ADDR, STORAGE};
+use super::table::{HOST, INITIAL_CLUSTER, NODE_ID, PEER_ADDR};
 
 /// The longest time that the search waits for the resolver: enough for it to turn to its second DNS server.
-pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
+pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The founders of a cluster: peer address by node id.
-pub(super) type Founders = BTreeMap<u64, String>;
+pub type Founders = BTreeMap<u64, String>;
 
 /// Parses `HOST[:PORT],HOST[:PORT]` or `1=HOST[:PORT],2=HOST[:PORT]`.
 pub(super) fn founders(text: &str) -> Result<Founders, String> {
@@ -72,7 +70,7 @@ pub(super) fn own_addr(sources: &mut Sources, founders: &Founders) -> Option<Str
     if sources.is_given(&NODE_ID) {
         return by_id(sources, founders);
     }
-    let restarts = has_data(&sources.get(&STORAGE));
+    let restarts = sources.has_data();
     let found = if sources.is_given(&PEER_ADDR) {
         let addr = sources.given(&PEER_ADDR)?;
         let found = founders.iter().find(|(_, it)| is_same_addr(it, &addr));
@@ -261,7 +259,7 @@ fn is_same_host(one: &str, other: &str) -> bool {
 }
 
 /// Returns true if two hosts are the same, or one is the other without its domain.
-pub(crate) fn is_same_machine(one: &str, other: &str) -> bool {
+pub fn is_same_machine(one: &str, other: &str) -> bool {
     is_same_host(one, other)
         || is_same_host(short_name(one), other)
         || is_same_host(one, short_name(other))

@@ -1,7 +1,7 @@
 //! The table of settings: one row for each, with its names, option, help, default and parser.
 //!
 //! The command line, the environment and the file are read by this table, and the fields of
-//! [`NodeConfig`](super::config::NodeConfig) name its rows. A new setting is a row here and a field there.
+//! `NodeConfig` name its rows. A new setting is a row here and a field there.
 //! `--help` and the reference in `docs/hearthd.md` are made from it.
 
 use std::net::IpAddr;
@@ -9,25 +9,26 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hearth_raft::{NODE_ID_MAX, StorageLocation};
+use hearth_tls::Mode as TlsMode;
 
-use super::config::{
-    HealthCheck, HttpAddress, IpPreference, LogFormat, ReadMode, SerializerSet, ServerType, TlsMode,
-};
+use super::cluster::NODE_ID_MAX;
 use super::founders::{Founders, founders};
 use super::parse::*;
-pub(super) use super::setting::{AnySetting, Argument, Reload, Row, Setting};
+pub use super::setting::{AnySetting, Argument, Reload, Row, Setting};
+use super::values::{
+    HealthCheck, HttpAddress, IpPreference, LogFormat, ReadMode, SerializerSet, ServerType, Storage,
+};
 
 /// Defines each setting as a static, and the lists of all of them.
 macro_rules! table {
     ($($heading:literal { $($name:ident: $type:ty = $setting:expr;)* })*) => {
-        $($(pub(crate) static $name: Setting<$type> = $setting;)*)*
+        $($(#[allow(missing_docs, reason = "its help describes it")] pub static $name: Setting<$type> = $setting;)*)*
 
         /// All settings, in the order of the help.
-        pub(super) static TABLE: &[&dyn AnySetting] = &[$($(&$name,)*)*];
+        pub static TABLE: &[&dyn AnySetting] = &[$($(&$name,)*)*];
 
         /// The same settings under their headings.
-        pub(super) static SECTIONS: &[(&str, &[&dyn AnySetting])] = &[$(($heading, &[$(&$name),*])),*];
+        pub static SECTIONS: &[(&str, &[&dyn AnySetting])] = &[$(($heading, &[$(&$name),*])),*];
     };
 }
 
@@ -55,7 +56,7 @@ table! {
         },
         "File mode of the Unix socket, in octal; it decides who may connect")
         .option(Text("MODE")).otherwise("set by the umask");
-    STORAGE: StorageLocation = Setting::new("storage", &["HEARTH_STORAGE"], storage,
+    STORAGE: Storage = Setting::new("storage", &["HEARTH_STORAGE"], storage,
         "Where the names are stored: memory, rocksdb:DIR, sql:FILE or dbm:FILE")
         .option(Text("STORAGE")).short('s').default("memory");
     BCHOST: String = Setting::new("bchost", &["HEARTH_BCHOST", "PYRO_NS_BCHOST"], host,

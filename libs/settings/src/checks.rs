@@ -1,0 +1,86 @@
+//! The rules between settings: values that several settings decide together, and the mistakes that only show when
+//! they are seen together.
+
+use super::sources::Sources;
+use super::table::*;
+use super::values::{Bind, Nat};
+use super::{cluster, tls};
+
+/// Maximum length of a client's message in bytes, whatever `max-message-size` says: its content must fit into one
+/// command.
+pub const MESSAGE_LEN_MAX: usize = 64 << 20;
+
+impl Sources {
+    /// Records the mistakes between settings that a start would find without its machine and its files.
+    pub fn check_without_host(&mut self) {
+        self.nat();
+        tls::clients(self);
+        self.registration_len_max();
+        let has_peers = cluster::membership(self).is_some();
+        if has_peers {
+            tls::peers(self);
+        }
+        self.election_timeout();
+        self.check_floating(has_peers);
+    }
+
+    /// Checks that the settings of the floating address have an effect.
+    pub fn check_floating(&mut self, has_peers: bool) {
+        if !self.is_given(&FLOATING_ADDRESS) && self.is_given(&FLOATING_INTERFACE) {
+            let reason = "has no effect without --floating-address";
+            self.mistake(&FLOATING_INTERFACE, reason);
+        }
+        if self.given(&FLOATING_ADDRESS).is_some() && !has_peers {
+            let reason = "needs a cluster, between whose voters the address moves; give a single server its address with -n";
+            self.mistake(&FLOATING_ADDRESS, reason);
+        }
+    }
+
+    /// Returns the address that clients connect to.
+    pub fn bind(&self) -> Bind {
+        match self.given(&UNIXSOCKET) {
+            Some(path) if !path.as_os_str().is_empty() => Bind::Unix(path.display().to_string()),
+            _ => Bind::tcp(self.get(&HOST), self.get(&PORT)),
+        }
+    }
+
+    /// Returns the address outside of a NAT.
+    pub fn nat(&mut self) -> Option<Nat> {
+        // NATPORT=0 in the environment is Pyro's own way to say that there is none.
+        let port = self.given(&NATPORT).filter(|port| *port != 0);
+        if port.is_some() && !self.is_given(&NATHOST) {
+            self.mistake(&NATPORT, "must provide nathost with natport");
+        }
+        let host = self.given(&NATHOST).filter(|host| !host.is_empty())?;
+        if matches!(self.bind(), Bind::Unix(_)) {
+            self.mistake(&NATHOST, "cannot use nathost together with unixsocket");
+        }
+        Some(Nat { host, port })
+    }
+
+    /// Returns the maximum length of a message in bytes. "No limit" in Pyro4's sense would let any client exhaust
+    /// the memory.
+    pub fn message_len_max(&self) -> usize {
+        match self.get(&MAX_MESSAGE_SIZE) {
+            0 => Self::default().get(&MAX_MESSAGE_SIZE),
+            size => size.min(MESSAGE_LEN_MAX),
+        }
+    }
+
+    /// Returns the maximum length of a registration in bytes.
+    pub fn registration_len_max(&mut self) -> usize {
+        let message_len_max = self.message_len_max();
+        if let Some(len) = self.given(&MAX_REGISTRATION_SIZE)
+            && len > message_len_max
+        {
+            self.mistake(
+                &MAX_REGISTRATION_SIZE,
+                format!(
+                    "a registration of {len} bytes does not fit into a message of {message_len_max} bytes \
+                     (max-message-size, at most {MESSAGE_LEN_MAX})"
+                ),
+            );
+        }
+        self.get(&MAX_REGISTRATION_SIZE).min(message_len_max)
+    }
+}
