@@ -106,6 +106,13 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.instance }} expires within 30 days, has expired, or is unfit for its use"
 
+      - alert: HearthCertificateExpires
+        expr: min by (instance) (hearth_certificate_expiry_timestamp_seconds) - time() < 7 * 86400
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires within 7 days, or has expired"
+
       - alert: HearthNodeLags
         expr: max by (node) (hearth_raft_peer_lag_entries) > 10000
         for: 10m

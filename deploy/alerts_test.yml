@@ -89,6 +89,19 @@ tests:
           - exp_labels: {severity: critical, host: gamma, setting: access}
             exp_annotations: {summary: "gamma differs from the other members in access"}
 
+  - name: only the certificate that is about to expire
+    interval: 1m
+    input_series:
+      - {series: 'hearth_certificate_expiry_timestamp_seconds{instance="alpha:9093",use="peers"}', values: "500000x20"}
+      - {series: 'hearth_certificate_expiry_timestamp_seconds{instance="alpha:9093",use="clients"}', values: "9000000x20"}
+      - {series: 'hearth_certificate_expiry_timestamp_seconds{instance="beta:9093",use="peers"}', values: "700000x20"}
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: HearthCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: "alpha:9093"}
+            exp_annotations: {summary: "A certificate of alpha:9093 expires within 7 days, or has expired"}
+
   - name: a floating address may move, but needs one holder
     interval: 1m
     input_series:

@@ -77,8 +77,8 @@ const CLI: &Arrows = &[
 /// The front ends `health`, `http` and `pyro` stand side by side on `service`, and only `node` knows them all.
 const NODE: &Arrows = &[
     ("error", ""),
-    ("metrics", ""),
     ("credentials", ""),
+    ("metrics", "credentials"),
     ("settings", "credentials"),
     ("process", "settings"),
     ("logging", "process settings"),

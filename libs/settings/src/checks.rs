@@ -3,7 +3,7 @@
 
 use super::sources::Sources;
 use super::table::*;
-use super::values::{Bind, Nat};
+use super::values::{Bind, HealthCheck, Nat};
 use super::{cluster, tls};
 
 /// Maximum length of a client's message in bytes, whatever `max-message-size` says: its content must fit into one
@@ -21,7 +21,29 @@ impl Sources {
             tls::peers(self);
         }
         self.election_timeout();
+        self.health_check();
         self.check_floating(has_peers);
+    }
+
+    /// Returns the kind of health checks.
+    pub fn health_check(&mut self) -> Option<HealthCheck> {
+        let check = self.get(&HEALTH_CHECK);
+        let interval = self
+            .is_given(&HEALTH_INTERVAL)
+            .then(|| self.origin(&HEALTH_INTERVAL));
+        let timeout = self
+            .is_given(&HEALTH_TIMEOUT)
+            .then(|| self.origin(&HEALTH_TIMEOUT));
+        for origin in interval
+            .into_iter()
+            .chain(timeout)
+            .filter(|_| check.is_none())
+        {
+            self.notice(format!(
+            "{origin} has no effect while health checks are off; add --health-check tcp or --health-check pyro"
+        ));
+        }
+        check
     }
 
     /// Checks that the settings of the floating address have an effect.

@@ -99,6 +99,8 @@ impl Given {
 #[derive(Debug, Default)]
 pub struct Sources {
     given: BTreeMap<&'static str, Given>,
+    /// The texts of the file as they are written, also those that a stronger source hides.
+    pub(crate) in_file: BTreeMap<&'static str, String>,
     /// All `HEARTH_*` and `PYRO_*` variables.
     environment: BTreeMap<String, String>,
     /// Mistakes, each with the origin in front.
@@ -276,7 +278,10 @@ impl Sources {
             };
             let row = setting.row();
             match text_of(&value) {
-                Some(text) => self.offer(row, text, Origin::File(file.to_owned(), row.name)),
+                Some(text) => {
+                    self.in_file.insert(row.name, text.clone());
+                    self.offer(row, text, Origin::File(file.to_owned(), row.name));
+                }
                 None => self.mistakes.push(format!(
                     "{file}: {key}: expected a string, a number, a boolean or a list of strings"
                 )),

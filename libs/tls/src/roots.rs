@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::files::Pem;
 use crate::identity::read_certificates;
 use crate::verify::Link;
-use crate::{TlsError, files};
+use crate::{Certificate, TlsError, files};
 
 /// The certificates that are trusted: those of authorities, and those of single peers, which sign nobody.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -140,6 +140,12 @@ impl Roots {
     pub fn as_python(mut self) -> Self {
         self.rules = Rules::Python;
         self
+    }
+
+    /// Describes the certificates.
+    #[doc(hidden)]
+    pub fn certificates(&self) -> Vec<Certificate> {
+        self.links().map(|link| link.description.clone()).collect()
     }
 
     /// Returns true if nobody is trusted.

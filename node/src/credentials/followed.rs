@@ -9,6 +9,7 @@
 use std::convert::Infallible;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 /// The time between two looks at a file.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest time that a file may take.
 const READ_DURATION_MAX: Duration = Duration::from_secs(10);
@@ -71,7 +72,7 @@ struct Reading {
 
 /// What changes when the content of a file does, or the right to use it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+pub(super) enum State {
     File {
         identity: (u64, u64),
         len: u64,
@@ -84,7 +85,7 @@ enum State {
 
 impl State {
     /// Blocks.
-    fn of(file: &str) -> Self {
+    pub(super) fn of(file: impl AsRef<Path>) -> Self {
         match fs::metadata(file) {
             Ok(found) if found.is_file() => Self::File {
                 identity: (found.dev(), found.ino()),

@@ -1,23 +1,26 @@
 //! TLS of a running node: the certificate and the authorities in use, and the files that they are read from.
 
+use std::convert::Infallible;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use hearth_raft::Replica;
 use hearth_tls::rustls::{ClientConfig, ServerConfig};
 use hearth_tls::{
-    Identity, Mode, Part, Purpose, Roots, ServerStream, TlsError, client_config, server_config,
-    server_config_for_anonymous_clients,
+    Certificate, Identity, Mode, Part, Purpose, Roots, ServerStream, TlsError, client_config,
+    server_config, server_config_for_anonymous_clients,
 };
 use parking_lot::RwLock;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 
-/// Interval at which the files are read again.
+use super::followed::{LOOK_INTERVAL, State};
+
+/// Interval at which the files are read again although they look the same, as a directory of authorities does.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The files of TLS, in PEM format.
@@ -237,6 +240,81 @@ impl Tls {
         self.loaded.read().identity.clone()
     }
 
+    /// Returns the certificates that are trusted.
+    pub(crate) fn authorities(&self) -> Vec<Certificate> {
+        let loaded = self.loaded.read();
+        loaded.roots.iter().flat_map(Roots::certificates).collect()
+    }
+
+    /// Returns the time at which the node's certificate expires, or a CA above it if that is earlier.
+    pub(crate) fn expiry(&self) -> Option<SystemTime> {
+        let Loaded {
+            identity,
+            roots,
+            issuers,
+            ..
+        } = self.loaded.read().clone();
+        let above = roots
+            .unwrap_or_default()
+            .and(issuers)
+            .above(&identity, SystemTime::now());
+        let all = above
+            .certificates()
+            .into_iter()
+            .chain(identity.certificate());
+        all.map(|it| it.not_after).min()
+    }
+
+    /// Returns true if it is used between nodes.
+    pub(crate) const fn is_for_peers(&self) -> bool {
+        self.is_for_peers
+    }
+
+    /// Returns the states of the files. Blocks.
+    fn states(&self) -> Vec<State> {
+        let TlsFiles {
+            certificate,
+            key,
+            authorities,
+            ..
+        } = &*self.files;
+        let others = [key, authorities, &self.background.password_file];
+        others
+            .into_iter()
+            .flatten()
+            .chain([certificate])
+            .map(State::of)
+            .collect()
+    }
+
+    /// Reads the files again once a change has stayed from one look to the next.
+    async fn follow(&self) -> Infallible {
+        let (mut before, mut read, mut last_read) = (None, None, Instant::now());
+        // The last error, so that it is logged once.
+        let mut failure = None;
+        loop {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            let tls = self.clone();
+            let Ok(states) = tokio::task::spawn_blocking(move || tls.states()).await else {
+                continue;
+            };
+            // Files may have changed before the first look. A pipe is not read again that early.
+            if before.is_none() && states.contains(&State::Other) {
+                read = Some(states.clone());
+            }
+            let is_steady = before.replace(states) == before;
+            if !is_steady || read == before && last_read.elapsed() < RELOAD_INTERVAL {
+                continue;
+            }
+            (read, last_read) = (before.clone(), Instant::now());
+            let found = reload(self).await.err();
+            if let Some(reason) = found.as_ref().filter(|_| failure != found) {
+                tracing::error!(reason, "the certificate stays as it was");
+            }
+            failure = found;
+        }
+    }
+
     /// Returns what is demanded of clients and peers.
     pub(crate) const fn mode(&self) -> Mode {
         self.mode
@@ -294,11 +372,19 @@ impl Tls {
     }
 }
 
-/// Reads the files of each of `all` again when they have changed, and reports certificates that need attention, also in
-/// the log, once a day. Ends when `stopped` turns true.
+/// Reads the files of each of `all` again when they have changed.
+pub(crate) async fn follow(all: &[Tls]) -> Infallible {
+    let mut each: FuturesUnordered<_> = all.iter().map(Tls::follow).collect();
+    match each.next().await {
+        Some(never) => never,
+        None => std::future::pending().await,
+    }
+}
+
+/// Follows the files of `all`, and reports certificates that need attention, also in the log, once a day. Ends when `stopped`
+/// turns true.
 pub(crate) async fn keep(all: Vec<Tls>, replica: Replica, mut stopped: watch::Receiver<bool>) {
-    // The last error of each, so that it is logged once.
-    let mut failures = vec![None; all.len()];
+    let mut following = std::pin::pin!(follow(&all));
     let mut logged = Vec::new();
     loop {
         let mut alarms = Vec::new();
@@ -318,17 +404,9 @@ pub(crate) async fn keep(all: Vec<Tls>, replica: Replica, mut stopped: watch::Re
         let mut changes: FuturesUnordered<_> = changes.collect();
         tokio::select! {
             _ = stopped.wait_for(|&stops| stops) => return,
-            Some(()) = changes.next() => continue,
+            never = &mut following => match never {},
+            Some(()) = changes.next() => {}
             () = tokio::time::sleep(RELOAD_INTERVAL) => {}
-        }
-        for (tls, failure) in all.iter().zip(&mut failures) {
-            let found = reload(tls).await.err();
-            if let Some(reason) = &found
-                && *failure != found
-            {
-                tracing::error!(reason, "the certificate stays as it was");
-            }
-            *failure = found;
         }
     }
 }

@@ -62,6 +62,11 @@ impl Tokens {
         }
     }
 
+    /// Returns the tokens. They go on following the file.
+    pub(crate) fn valid(&self) -> ClusterKeys {
+        self.valid.clone()
+    }
+
     /// Returns true if there is no token, because there is no file.
     pub(crate) fn is_empty(&self) -> bool {
         self.valid.is_empty()

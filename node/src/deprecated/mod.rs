@@ -70,6 +70,7 @@ impl NodeConfig {
             logging: self.logging,
             banner: self.banner,
             has_own_banner: self.has_own_banner,
+            provenance: self.provenance,
             ..unset
         }
     }

@@ -21,7 +21,7 @@ use super::{Context, ROLE_INTERVAL};
 use crate::config::{HealthCheck, HealthConfig};
 use crate::probe::{CHECK_COUNT_MAX, Outcome, Plan, patiently};
 use crate::service::addresses;
-use crate::service::cluster::{enforced, floating};
+use crate::service::cluster::{enforced, floating, running};
 use crate::service::health::{Address, Health, object_target};
 
 /// Time between two comparisons of the settings, and the longest time that one waits for an answer.
@@ -107,6 +107,9 @@ pub(super) fn answer(context: &Arc<Context>) {
                 }
                 (Some(context), _) if question == enforced::QUESTION => {
                     Ok(context.service.enforced_answer())
+                }
+                (Some(context), _) if question == running::QUESTION => {
+                    Ok(context.service.running_answer().await)
                 }
                 (Some(context), _) if question == floating::QUESTION => {
                     Ok(context.service.floating_answer())

@@ -152,6 +152,7 @@ impl HttpServer {
             Some(file) => Tokens::follow(file).map_err(NodeError::HttpToken)?,
             None => Tokens::default(),
         };
+        config.provenance.set_tokens(tokens.valid());
         let (sockets, address) = listen::bind_resolved(wanted, &config.listen, OPTION)?;
         // The system does not object, because the name server does not listen yet.
         if bound.overlaps(address) {

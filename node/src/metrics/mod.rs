@@ -23,6 +23,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use self::calls::Calls;
 pub(crate) use self::calls::{CallKind, CallResult};
 use self::counts::{Count, Counts, label};
+use crate::credentials::tls::Tls;
 
 label! {
     /// The reason why a client was not served at all.
@@ -119,6 +120,8 @@ pub(crate) struct Numbers {
     pub(crate) unhealthy_daemons: Gauge,
     /// The setting and the host of each member that differs from the others.
     pub(crate) differing: Mutex<std::collections::BTreeSet<(&'static str, String)>>,
+    /// TLS towards clients and peers.
+    pub(crate) certificates: OnceLock<Vec<Tls>>,
     /// The floating address, and true while this machine holds it.
     pub(crate) floating: Mutex<Option<(std::net::IpAddr, bool)>>,
     is_guarded: AtomicBool,
@@ -168,8 +171,11 @@ impl Metrics {
     }
 
     /// Returns the metrics of a node that has no replica yet: it is not ready, and its process runs.
-    pub(crate) fn scrape_before_the_start() -> String {
-        text::encode(text::Starting(process::ProcessNumbers::read()))
+    pub(crate) fn scrape_before_the_start(&self) -> String {
+        text::encode(text::Starting(
+            self.clone(),
+            process::ProcessNumbers::read(),
+        ))
     }
 
     /// Counts a request over HTTP. `route` is the pattern that the request matched, and not its path.

@@ -4,6 +4,7 @@
 
 use std::fmt;
 use std::sync::atomic::Ordering;
+use std::time::UNIX_EPOCH;
 
 use hearth_raft::{ReplicaMetrics, Role};
 use hearth_storage::Histogram;
@@ -48,13 +49,14 @@ pub(super) fn encode(numbers: impl Collector) -> String {
 
 /// The numbers of a node that has no replica yet.
 #[derive(Debug)]
-pub(super) struct Starting(pub(super) Option<ProcessNumbers>);
+pub(super) struct Starting(pub(super) Metrics, pub(super) Option<ProcessNumbers>);
 
 impl Collector for Starting {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut out = Writer(encoder);
         readiness(&mut out, false)?;
-        Scrape::process(self.0.as_ref(), &mut out)
+        certificates(&mut out, &self.0)?;
+        Scrape::process(self.1.as_ref(), &mut out)
     }
 }
 
@@ -68,6 +70,19 @@ fn readiness(out: &mut Writer<'_>, is_ready: bool) -> fmt::Result {
         "hearth_ready",
         "1 if linearizable reads and writes can be served now, otherwise 0",
         Some(u64::from(is_ready)),
+    )
+}
+
+fn certificates(out: &mut Writer<'_>, metrics: &Metrics) -> fmt::Result {
+    let all = metrics.certificates.get().into_iter().flatten();
+    out.gauges(
+        "hearth_certificate_expiry_timestamp_seconds",
+        "Time since unix epoch at which the node's certificate for clients or peers expires, or its CA if that is earlier",
+        all.filter_map(|tls| {
+            let since = tls.expiry()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+            let side = if tls.is_for_peers() { "peers" } else { "clients" };
+            Some(([("use", side)], since.as_secs()))
+        }),
     )
 }
 
@@ -103,6 +118,7 @@ impl Scrape {
         let numbers = &self.metrics;
         let front = numbers.front();
         readiness(out, self.replica.is_ready)?;
+        certificates(out, numbers)?;
         out.gauge(
             "hearth_names",
             "Registered names, without the name server's own",
@@ -185,7 +201,7 @@ impl Scrape {
         let differing = numbers.differing.lock().clone().into_iter();
         out.gauges(
             "hearth_member_differs",
-            "1 for each host whose access rules, client TLS or cluster keys differ from the others'; only voters have this",
+            "1 for each host whose access rules, client TLS or keys differ from the others'; only voters have this",
             differing.map(|(setting, host)| ([("host", host), ("setting", setting.to_owned())], 1_u64)),
         )?;
         let alarms = self.replica.alarm_counts.iter();

@@ -199,6 +199,7 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
         front.service().set_floating(address, interface);
     }
     front.service().set_directions(directions);
+    front.service().set_sources(&config);
     front.service().set_health_check(config.health.check);
     if let hearth_raft::StorageLocation::Rocks(data_dir) = &config.storage.location {
         front.service().keep_timeline_in(data_dir);

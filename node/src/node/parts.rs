@@ -2,6 +2,7 @@
 
 use super::announce::Discovery;
 use crate::config::{Bind, Nat, NodeConfig, ReadMode, StorageLocation};
+use crate::credentials::tls;
 use crate::discovery::{Reply, Responder};
 use crate::error::NodeError;
 use crate::network::listen::{Bound, is_local, location_text};
@@ -65,7 +66,10 @@ pub(super) async fn start_replica(
     let environment = peer_tls.map_or_else(Environment::default, |tls| {
         Environment::with_sockets(Arc::new(TlsSockets::new(tls)))
     });
+    let certificates = config.certificates();
     let replica = tokio::select! {
+        // An expired certificate may be what it waits for.
+        never = tls::follow(&certificates) => match never {},
         started = Replica::start_on(replica_config, tuning, environment) => started?,
         moved = whereabouts.moved() => return Err(moved),
     };

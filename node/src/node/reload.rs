@@ -17,6 +17,7 @@ use crate::node::service_manager::ServiceManager;
 use crate::process::{IgnoredSignals, Listened};
 use crate::settings;
 use crate::settings::FoundFilter;
+use crate::settings::provenance::Provenance;
 
 /// The reaction to SIGHUP, and to changes of files.
 #[derive(Debug)]
@@ -36,6 +37,7 @@ struct Files {
     has_tokens: bool,
     certificates: Vec<Tls>,
     logging: LogConfig,
+    provenance: Provenance,
     /// True if there is a log file that other programs may rename.
     has_log_file: bool,
 }
@@ -122,6 +124,7 @@ impl Files {
             has_tokens: config.http.bind.is_some() && config.http.token_file.is_some(),
             certificates: config.certificates(),
             logging,
+            provenance: config.provenance.clone(),
             has_log_file: has_log || config.audit.is_some(),
         }
     }
@@ -172,6 +175,7 @@ impl Files {
         let found = read(file, settings::log_filter_in).await;
         match found.and_then(|found| logging::set_filter(&found.filter).map(|()| found)) {
             Ok(FoundFilter { filter, mistakes }) => {
+                self.provenance.note_log_level().await;
                 tracing::warn!(
                     level = filter,
                     file,

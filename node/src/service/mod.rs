@@ -30,7 +30,7 @@ mod side_file;
 
 use std::convert::Infallible;
 use std::path::Path;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
@@ -61,6 +61,7 @@ use self::names::reads::ReadPolicy;
 use self::watch::timeline::Timeline;
 use crate::config::{ClientConfig, ReadMode};
 use crate::metrics::Metrics;
+use crate::settings::provenance::Provenance;
 
 /// The name that each node answers for itself. It is not in the registry, and no change affects it.
 pub(crate) const NAME_SERVER: &str = "Pyro.NameServer";
@@ -112,6 +113,9 @@ pub(crate) struct Service {
     /// The peer address that the node was started with, if any.
     peer_addr: OnceLock<String>,
     floating: OnceLock<cluster::floating::Floating>,
+    provenance: OnceLock<Provenance>,
+    /// True if this node has no access rules, and a voter had some when it was last asked.
+    lacks_rules: AtomicBool,
     /// Found when a client first needs it.
     machine: OnceLock<Arc<Machine>>,
     metrics: Metrics,
@@ -150,6 +154,8 @@ impl Service {
             directions: OnceLock::new(),
             peer_addr: OnceLock::new(),
             floating: OnceLock::new(),
+            provenance: OnceLock::new(),
+            lacks_rules: AtomicBool::new(false),
             machine: OnceLock::new(),
             config,
             replica,

@@ -9,7 +9,7 @@ use hearth_settings::values::Storage;
 use hearth_settings::{Given, MESSAGE_LEN_MAX, Origin, Sources};
 use hearth_wire::Limits;
 
-use super::config::{AuditConfig, AutocleanConfig, BackupConfig, Broadcast, HealthCheck};
+use super::config::{AuditConfig, AutocleanConfig, BackupConfig, Broadcast};
 use crate::credentials::access::{self, AccessRules};
 
 /// Maximum number of bytes that a command needs for a text besides the text itself.
@@ -164,26 +164,6 @@ pub(super) fn autoclean(sources: &Sources) -> Option<AutocleanConfig> {
             .get(&AUTOCLEAN_GUARD)
             .then_some(AUTOCLEAN_GUARD_PATIENCE),
     })
-}
-
-pub(super) fn health_check(sources: &mut Sources) -> Option<HealthCheck> {
-    let check = sources.get(&HEALTH_CHECK);
-    let interval = sources
-        .is_given(&HEALTH_INTERVAL)
-        .then(|| sources.origin(&HEALTH_INTERVAL));
-    let timeout = sources
-        .is_given(&HEALTH_TIMEOUT)
-        .then(|| sources.origin(&HEALTH_TIMEOUT));
-    for origin in interval
-        .into_iter()
-        .chain(timeout)
-        .filter(|_| check.is_none())
-    {
-        sources.notice(format!(
-            "{origin} has no effect while health checks are off; add --health-check tcp or --health-check pyro"
-        ));
-    }
-    check
 }
 
 /// Returns the option or the variable that gives the log filter, and so hides that of the file of settings.

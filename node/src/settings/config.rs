@@ -25,6 +25,7 @@ pub use hearth_wire::Family;
 use hearth_wire::Limits;
 
 use super::checks;
+use super::provenance::Provenance;
 pub use super::{ConfigError, Request, load};
 use crate::credentials::access::AccessRules;
 use crate::credentials::protection::Protection;
@@ -110,6 +111,9 @@ groups! { sources:
         /// True if the lines are those of `hearthd`: with the URL of the web page, and with a warning only if other
         /// machines can change names without any check.
         pub has_own_banner: bool = false,
+        /// The sources of these settings, for `nsctl cluster verify`.
+        #[doc(hidden)]
+        pub provenance: Provenance = Provenance::of(sources),
 
         // The fields of the first release; `crate::deprecated` moves their values into the groups.
         #[doc(hidden)] #[deprecated = "use `listen.bind`"]
@@ -254,7 +258,7 @@ groups! { sources:
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct HealthConfig {
         /// The kind of check. `None`: nothing is checked, and the health of all names is unknown.
-        pub check: Option<HealthCheck> = checks::health_check(sources),
+        pub check: Option<HealthCheck> = sources.health_check(),
         /// Time between two checks of a daemon.
         pub interval: Duration = sources.get(&HEALTH_INTERVAL),
         /// Time that a daemon has for each step of a check. `None`: it follows from the interval.

@@ -13,6 +13,7 @@ pub(crate) mod command_line;
 pub(crate) mod deprecated;
 pub(crate) mod floating;
 pub(crate) mod paths;
+pub(crate) mod provenance;
 mod report;
 mod tls;
 

@@ -42,7 +42,9 @@ impl Gate {
     pub(crate) fn before_the_start(config: &NodeConfig) -> Self {
         let mut clients = config.clients.clone();
         clients.hmac_key.take_if(|key| key.is_empty());
-        Self::new(clients, Metrics::new())
+        let metrics = Metrics::new();
+        let _ = metrics.certificates.set(config.certificates());
+        Self::new(clients, metrics)
     }
 
     /// Returns the metrics of a node that has no service yet.
@@ -53,7 +55,7 @@ impl Gate {
         if !self.verdict(caller, Ask::Read).0 {
             return Err(self.refusal(caller, Ask::Read));
         }
-        Ok(Metrics::scrape_before_the_start())
+        Ok(self.metrics.scrape_before_the_start())
     }
 
     /// Returns the proxies that may say for which client they ask.
@@ -296,6 +298,16 @@ impl Service {
             let (_, who) = decision.by.filter(|_| decision.is_allowed)?;
             Some(who.clone())
         });
+        if right.is_some() && self.lacks_the_clusters_rules() {
+            if caller.identity().has_cluster_key {
+                return Ok(Who::ClusterKey);
+            }
+            self.gate.denials.note_denial(&caller.peer(), call, None);
+            return Err(ServiceError::Denied(format!(
+                "{what} requires proof of the cluster key (nsctl --cluster-key-file FILE) at this node, because it lacks \
+                 the access rules of its cluster (--access)"
+            )));
+        }
         right.ok_or_else(|| {
             self.gate.denials.note_denial(&caller.peer(), call, None);
             if self.gate.lacks_only_key(caller, Ask::Admin) {

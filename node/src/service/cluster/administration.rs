@@ -4,11 +4,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hearth_admin::access::Who;
+use hearth_admin::access::{Ask, Who};
 use hearth_raft::{ClusterChange, ClusterReply};
 use serde_json::{Map, Value};
 
 use crate::service::access::caller::ProofError;
+use crate::service::access::permission::Reach;
 use crate::service::{AuditRecord, Caller, Service, ServiceError};
 
 /// The longest time that a change may take before its client gets an error.
@@ -49,6 +50,7 @@ impl Service {
         let call = format!("{method}({})", node.unwrap_or_default());
         let mut audited = self.audited(caller, || AuditRecord::of_cluster(&change));
         let changing = async {
+            self.prepare_to_permit(caller).await;
             let right = self.permit_administrator(caller, &call, "changing the cluster")?;
             audited.by(&right);
             tracing::warn!(peer = %caller.peer(), %right, %call, "an administrator changes the cluster");
@@ -70,6 +72,7 @@ impl Service {
     ) -> Result<Map<String, Value>, ServiceError> {
         let mut audited = self.audited(caller, || AuditRecord::new("save_snapshot"));
         let beginning = async {
+            self.prepare_to_permit(caller).await;
             let right = self.check_snapshots(caller)?;
             audited.by(&right);
             tracing::info!(peer = %caller.peer(), %right, "an administrator saves a snapshot");
@@ -99,6 +102,16 @@ impl Service {
         self.check_snapshots(caller)?;
         self.snapshots.end(id);
         Ok(())
+    }
+
+    /// Learns whether the cluster has access rules, so that a node without them grants nothing just after its start. A client
+    /// that may not administer anyway causes no question to the other nodes.
+    async fn prepare_to_permit(&self, caller: &Caller) {
+        let may_administer = self.reach(caller, Ask::Admin) == Reach::All;
+        if may_administer && !caller.identity().has_cluster_key && !self.lacks_the_clusters_rules()
+        {
+            self.look_for_rules().await;
+        }
     }
 
     fn check_snapshots(&self, caller: &Caller) -> Result<Who, ServiceError> {

@@ -1,9 +1,10 @@
-//! Compares what the members enforce: access rules, client TLS and cluster keys.
+//! Compares what the members enforce: access rules, client TLS, cluster keys and the HMAC key.
 //!
 //! A node answers [`QUESTION`] with [`Enforced`] in JSON. Nodes of earlier releases give an empty answer, or none.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -11,21 +12,27 @@ use hearth_admin::access::Access;
 use hearth_admin::proof::fingerprint;
 use hearth_raft::MemberInfo;
 use hearth_tls::Mode;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::config::Tls;
 use crate::service::Service;
+use crate::service::watch::timeline::rfc3339;
 
 pub(crate) const QUESTION: &[u8] = b"enforced";
 
 /// Time between two comparisons for the metric and the log.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The longest time that a change of the cluster waits for the voters to tell whether they have access rules.
+const RULES_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Maximum number of members that one list in a message names.
 const NAMED_COUNT_MAX: usize = 12;
 
 /// The security settings that a node has in force
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(in crate::service) struct Enforced {
     /// A digest of its access rules
     pub(in crate::service) access: String,
@@ -33,6 +40,13 @@ pub(in crate::service) struct Enforced {
     pub(in crate::service) client_tls: String,
     /// Fingerprints of its cluster keys, the one that it uses first. Empty unless the caller has proved a key
     pub(in crate::service) keys: Vec<String>,
+    /// The fingerprint of its HMAC key, or an empty text if it has none. Absent unless the caller has proved a cluster key
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::service) hmac_key: Option<String>,
+    /// The time at which the first of its certificates expires, or a CA above them. Absent without TLS
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(format = DateTime)]
+    pub(in crate::service) certificate_expires: Option<String>,
 }
 
 /// The members that have told what they enforce.
@@ -70,10 +84,17 @@ impl Service {
         let listed = all.iter().take_while(|key| Some(*key) != fallback.as_ref());
         let mut keys: Vec<String> = listed.map(|key| fingerprint(key, &cluster_id)).collect();
         keys.get_mut(1..).unwrap_or_default().sort();
+        let hmac_key = clients
+            .hmac_key
+            .as_ref()
+            .map(|key| fingerprint(key, &cluster_id));
+        let expiry = self.certificates().iter().filter_map(Tls::expiry).min();
         Enforced {
             access: clients.access.with(Access::digest),
             client_tls,
             keys,
+            hmac_key: Some(hmac_key.unwrap_or_default()),
+            certificate_expires: expiry.map(rfc3339),
         }
     }
 
@@ -84,16 +105,31 @@ impl Service {
 
     /// Asks all members what they enforce.
     pub(in crate::service) async fn enforcers(&self, timeout: Duration) -> Enforcers {
-        let ask = |member: MemberInfo| async move {
-            if member.id == self.replica.node_id() {
-                return Some((member, self.enforced()));
-            }
-            let answer = self
-                .replica
-                .ask_member(member.id, QUESTION.to_vec(), timeout);
-            Some((member, serde_json::from_slice(&answer.await.ok()?).ok()?))
-        };
         let members = self.replica.members().unwrap_or_default();
+        self.ask_each(members, QUESTION, async || self.enforced_answer(), timeout)
+            .await
+    }
+
+    /// Returns the answers of those `members` that give one in JSON. `own` gives that of this node.
+    pub(super) async fn ask_each<T: DeserializeOwned, F: Future<Output = Vec<u8>>>(
+        &self,
+        members: Vec<MemberInfo>,
+        question: &[u8],
+        own: impl Fn() -> F,
+        timeout: Duration,
+    ) -> Vec<(MemberInfo, T)> {
+        let own = &own;
+        let ask = |member: MemberInfo| async move {
+            let answer = match member.id == self.replica.node_id() {
+                true => own().await,
+                false => self
+                    .replica
+                    .ask_member(member.id, question.to_vec(), timeout)
+                    .await
+                    .ok()?,
+            };
+            Some((member, serde_json::from_slice(&answer).ok()?))
+        };
         join_all(members.into_iter().map(ask))
             .await
             .into_iter()
@@ -101,10 +137,45 @@ impl Service {
             .collect()
     }
 
+    /// Returns true if this node has no access rules, although its cluster has.
+    pub(in crate::service) fn lacks_the_clusters_rules(&self) -> bool {
+        self.lacks_rules.load(Ordering::Relaxed)
+            && self.config.clients.access.with(Access::is_built_in)
+    }
+
+    /// Brings [`Self::lacks_the_clusters_rules`] up to date, and logs when it turns true. A voter that does not answer may still
+    /// have its rules.
+    pub(super) async fn look_for_rules(&self) {
+        if !self.config.clients.access.with(Access::is_built_in) {
+            return;
+        }
+        let mut voters = self.replica.members().unwrap_or_default();
+        voters.retain(|it| it.voter);
+        let (count, none) = (voters.len(), Access::default().digest());
+        let own = async || self.enforced_answer();
+        let told: Enforcers = self.ask_each(voters, QUESTION, own, RULES_TIMEOUT).await;
+        let ruled: Vec<_> = told
+            .iter()
+            .filter(|it| it.1.access != none)
+            .map(|it| &it.0)
+            .collect();
+        if ruled.is_empty() {
+            self.lacks_rules
+                .fetch_and(told.len() < count, Ordering::Relaxed);
+        } else if !self.lacks_rules.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                "this node has no access rules, unlike {}: its clients may read and change all names, and only the cluster \
+                 key gives administrator rights here. Give it the cluster's access.toml with the setting access, and restart it",
+                labels(&ruled)
+            );
+        }
+    }
+
     /// Keeps the metric of differing members up to date while this node votes, and logs each new difference.
     pub(crate) async fn compare_members(&self) -> Infallible {
         let mut known = Vec::new();
         loop {
+            self.look_for_rules().await;
             tokio::time::sleep(COMPARE_INTERVAL).await;
             let members = self.replica.members().unwrap_or_default();
             let votes = members
@@ -132,16 +203,19 @@ impl Service {
 
 /// Returns the settings in which members differ.
 pub(in crate::service) fn differences(all: &Enforcers) -> Vec<Difference> {
-    const COPY: &str = "Give each host its directory from `nsctl cluster update`, or the same file";
-    const RESTART: &str = "Restart each node with its directory from `nsctl cluster update`, or with the same TLS settings";
-    let rules = groups(all, |it| it.access.clone());
-    let tls = groups(all, |it| it.client_tls.clone());
-    let keys = groups(all, |it| it.keys.join(","));
+    const COPY: &str = "Give each host the same file; `nsctl cluster verify DIR` prints the steps";
+    const RESTART: &str =
+        "Restart each node with the same settings; `nsctl cluster verify DIR` prints the steps";
+    let rules = groups(all, |it| Some(it.access.clone()));
+    let tls = groups(all, |it| Some(it.client_tls.clone()));
+    let keys = groups(all, |it| Some(it.keys.join(",")));
+    let hmac_keys = groups(all, |it| it.hmac_key.clone());
     let mut found = Vec::new();
     for (setting, subject, groups, advice) in [
         ("access", "the access rules differ", rules, COPY),
         ("client_tls", "client TLS differs", tls, RESTART),
         ("cluster_keys", "the cluster keys differ", keys, COPY),
+        ("hmac_key", "the HMAC key differs", hmac_keys, RESTART),
     ] {
         let [odd @ .., second, largest] = groups.as_slice() else {
             continue;
@@ -150,6 +224,7 @@ pub(in crate::service) fn differences(all: &Enforcers) -> Vec<Difference> {
         let odd = odd.iter().chain([second]).chain(is_tie.then_some(largest));
         let with = |who: String, value: &str| match setting {
             "client_tls" => format!("{who} with TLS {value}"),
+            "hmac_key" if value.is_empty() => format!("{who} without one"),
             _ => who,
         };
         let mut sides: Vec<_> = odd
@@ -171,11 +246,16 @@ pub(in crate::service) fn differences(all: &Enforcers) -> Vec<Difference> {
     found
 }
 
-/// Groups the members by a value, the largest group last. The order tells nothing about the values.
-fn groups(all: &Enforcers, value: fn(&Enforced) -> String) -> Vec<(String, Vec<&MemberInfo>)> {
+/// Groups the members by a value, the largest group last, without those that tell none. The order tells nothing about the values.
+fn groups(
+    all: &Enforcers,
+    value: fn(&Enforced) -> Option<String>,
+) -> Vec<(String, Vec<&MemberInfo>)> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for (member, enforced) in all {
-        groups.entry(value(enforced)).or_default().push(member);
+        if let Some(value) = value(enforced) {
+            groups.entry(value).or_default().push(member);
+        }
     }
     let mut groups = Vec::from_iter(groups);
     groups.sort_by_key(|(_, group)| (group.len(), group.first().map(|it| it.id)));
@@ -223,6 +303,7 @@ mod tests {
                     access: (*access).into(),
                     client_tls: (*tls).into(),
                     keys,
+                    ..Enforced::default()
                 },
             )
         };

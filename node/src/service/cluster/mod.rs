@@ -4,6 +4,7 @@ pub(super) mod administration;
 pub(super) mod directions;
 pub(crate) mod enforced;
 pub(crate) mod floating;
+pub(crate) mod running;
 pub(crate) mod snapshot_file;
 pub(super) mod snapshots;
 pub(super) mod status;

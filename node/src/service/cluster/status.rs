@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use futures::future::OptionFuture;
 use hearth_raft::MemberStatus;
+use hearth_settings::running::Running;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -78,6 +80,10 @@ struct Member {
     error: Option<String>,
     enforces: Option<Enforced>,
     floating: Option<FloatingAddress>,
+    /// Only for a caller that has proved a cluster key, which HTTP clients cannot.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(ignore, value_type = Option<Object>)]
+    settings: Option<Running>,
 }
 
 /// The floating address of a voter
@@ -115,15 +121,15 @@ impl Reader<'_> {
 
     /// Asks all nodes for their status.
     pub(crate) async fn status(self) -> Result<Status, ServiceError> {
-        let (survey, shows_keys) = (
-            self.ask_all().await?,
-            self.caller.identity().has_cluster_key,
-        );
-        Ok(Status::new(
-            &survey,
-            self.service.health_summary(),
-            shows_keys,
-        ))
+        let shows_keys = self.caller.identity().has_cluster_key;
+        let running = OptionFuture::from(shows_keys.then(|| self.service.running(STATUS_TIMEOUT)));
+        let (survey, running) = tokio::join!(self.ask_all(), running);
+        let mut status = Status::new(&survey?, self.service.health_summary(), shows_keys);
+        let mut running = running.unwrap_or_default();
+        for member in &mut status.members {
+            member.settings = running.remove(&member.id);
+        }
+        Ok(status)
     }
 
     /// Asks all nodes for their status, and judges it.
@@ -185,6 +191,7 @@ impl Status {
             let mut enforces = survey.enforced_by(status.member.id).cloned();
             if let Some(enforced) = enforces.as_mut().filter(|_| !shows_keys) {
                 enforced.keys.clear();
+                enforced.hmac_key = None;
             }
             let told = survey
                 .floating
@@ -246,6 +253,7 @@ impl From<MemberStatus> for Member {
             error: status.unreachable,
             enforces: None,
             floating: None,
+            settings: None,
         }
     }
 }
@@ -264,6 +272,8 @@ mod tests {
             access: "a".into(),
             client_tls: "off".into(),
             keys: vec!["k".into()],
+            hmac_key: Some("h".into()),
+            certificate_expires: None,
         };
         let enforcers = status
             .members
