@@ -308,8 +308,14 @@ pub(super) fn doubt_about(text: &str) -> Option<String> {
     let is_several = rest.contains([',', ';'])
         || ["write:", "cert:"].iter().any(|word| rest.contains(word))
         || rest.starts_with("own:");
+    let is_plain_prefix = |stem: &str| {
+        !stem.trim_matches('.').is_empty()
+            && !stem.contains(|char| PATTERN_CHARACTERS.contains(char))
+    };
     let advice = if is_several {
         "give each item a string of its own, in a list"
+    } else if text.starts_with("write:") && rest.strip_suffix('*').is_some_and(is_plain_prefix) {
+        "there are no wildcards, and a prefix needs none, so remove the star"
     } else if rest.contains(|char| PATTERN_CHARACTERS.contains(char)) || rest.ends_with("...") {
         "there are no wildcards or patterns"
     } else if rest != rest.trim() || inner.contains(is_unseen) {
@@ -322,7 +328,7 @@ pub(super) fn doubt_about(text: &str) -> Option<String> {
         return None;
     };
     Some(format!(
-        "{text:?} is for {meaning} {rest:?}: {advice}; if that is meant, write {{ literal = {text:?} }}"
+        "{text:?} is for {meaning} {rest:?}: {advice}; if it is meant as it stands, write {{ literal = {text:?} }}"
     ))
 }
 

@@ -20,7 +20,8 @@ fn warnings(rules: &[&str], entrances: Option<&Entrances>) -> String {
 #[test]
 fn a_text_that_is_unlikely_to_be_meant_has_a_warning_unless_it_is_literal() {
     for (key, text, advice) in [
-        ("may_not", "write:telescope.*", "no wildcards"),
+        ("may_not", "write:telescope.*", "remove the star"),
+        ("may_not", "write:.*", "no wildcards or patterns"),
         ("may_not", "write:*", "no wildcards"),
         ("may_not", r"write:^telescope\.", "no wildcards"),
         ("may_not", "write:dome[0-9]", "no wildcards"),
