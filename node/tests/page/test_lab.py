@@ -94,6 +94,18 @@ def test_changes_and_ages_are_there_after_a_restart(node, visit):
     expect(page.locator("#recent .name").nth(1)).to_have_text("logbook")
 
 
+def test_repeated_registrations_do_not_displace_other_changes(node, visit):
+    page = visit.open(node.url)
+    expect(page.locator("#live")).to_have_text("live")
+    node.register("once")
+    for number in range(60):
+        node.register(f"often.{number % 2}", f"PYRO:obj_{number}@h:1")
+    lines = page.locator("#recent li")
+    expect(lines.first).to_contain_text("often.1×30")
+    expect(lines.nth(1)).to_contain_text("often.0×30")
+    expect(lines.nth(2)).to_contain_text("once")
+
+
 def test_the_details_of_any_name_work_in_python_and_in_a_shell(node, visit):
     port = node.pyro_port
     for name, has_uri in [("it's\"\\$HOME", True), ("-ü\U000e0001", True), ("a@b", False), ("a b\n", False)]:

@@ -55,7 +55,7 @@ def test_the_filter_by_health_is_in_the_url_and_combines_with_the_search(visit, 
     names = page.locator("#rows a.name")
     expect(names).to_have_text(DEAD)
     expect(page.locator("#rows .health").first).to_have_text(re.compile(r"^✕ unhealthy \d+ (s|min) · .*refused", re.I))
-    expect(page.locator("#filter [aria-pressed=true]")).to_have_text("unhealthy (29 daemons)")
+    expect(page.locator("#filter [aria-pressed=true]")).to_have_text("unhealthy (29 names)")
     page.locator("#search").fill("worker.1")
     expect(names).to_have_text(DEAD[10:20])
     page.locator("#search").fill("")
@@ -73,6 +73,16 @@ def test_the_filter_by_health_is_in_the_url_and_combines_with_the_search(visit, 
     choose(page, "all")
     expect(page.locator("#wrong")).to_be_hidden()
     expect(names).to_have_count(31)
+
+
+def test_the_filter_counts_names_as_the_headline_does(visit, checked):
+    checked.register("twin", checked.request("GET", f"names/{DEAD[0]}")["uri"])
+    try:
+        page = visit.open(checked.url)
+        expect(page.locator("#summary")).to_have_text("✕ 30 of 32 names unhealthy")
+        expect(page.locator("#unhealthy-count")).to_have_text("(30 names)")
+    finally:
+        checked.remove("twin")
 
 
 def test_a_row_and_its_details_follow_health_without_a_change_of_the_name(visit, checked):

@@ -29,7 +29,10 @@ export function isAfter(one, other) {
 /** Takes a change. `isEarlier` is true for one that the first list already had. */
 export function heard(kind, message, isEarlier) {
   const change = {...JSON.parse(message.data), kind};
-  recent.push({kind, name: change.name, at: Date.parse(change.changed_at), isEarlier});
+  // A change that is repeated keeps one line, so that it does not displace all others.
+  const index = recent.findIndex((it) => it.kind === kind && it.name === change.name);
+  const times = index < 0 ? 1 : recent.splice(index, 1)[0].times + 1;
+  recent.push({kind, name: change.name, at: Date.parse(change.changed_at), isEarlier, times});
   if (isEarlier) return;
   link.last = message.lastEventId || change.revision;
   rate.count++;
@@ -93,10 +96,11 @@ export function showRecent() {
   if (!$("changes").open || !isDue || showRecent.last === recent.at(-1)) return;
   showRecent.at = now;
   showRecent.last = recent.at(-1);
-  const lines = recent.slice(-RECENT_MAX).reverse().map(({kind, name, at, note}) => {
+  const lines = recent.slice(-RECENT_MAX).reverse().map(({kind, name, at, note, times}) => {
+    const repeats = times > 1 ? [element("span", {class: "muted", title: "Repeats that this page has seen"}, `×${number(times)}`)] : [];
     const time = timeOfChange(at);
     return note ? element("li", {}, element("span", {class: "warn"}, note), time) :
-      element("li", {}, element("span", {class: "what"}, KINDS[kind] ?? kind), nameLink(name, kind === "remove" ? "name gone-text" : "name"), time);
+      element("li", {}, element("span", {class: "what"}, KINDS[kind] ?? kind), nameLink(name, kind === "remove" ? "name gone-text" : "name"), ...repeats, time);
   });
   $("recent").replaceChildren(...lines);
   const newest = recent.at(-1);

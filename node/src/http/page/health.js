@@ -69,7 +69,8 @@ export function showHealth() {
   $("list").classList.toggle("checked", isShown);
   set($("filter"), "hidden", !isShown);
   for (const button of $("filter").children) set(button, "ariaPressed", String(button.value === view.health));
-  put($("unhealthy-count"), checks?.unhealthy_daemons ? `(${unhealthyDaemons()})` : "");
+  const count = areChecksOn() ? down.count : 0;
+  put($("unhealthy-count"), count ? `(${number(count)}${down.isExact ? "" : "+"} ${count === 1 ? "name" : "names"})` : "");
 }
 
 /** Explains why a filter by health may have found nothing. */

@@ -123,7 +123,7 @@ export function showNodes() {
   const hidden = members.filter((member) => !isListed(member));
   const silent = hidden.filter((member) => !member.reachable).length;
   set($("more-nodes"), "hidden", hidden.length === 0);
-  put($("more-nodes"), `Show ${hidden.length} learners${silent ? `, of which ${silent} do not answer` : ""}`);
+  put($("more-nodes"), `Show ${hidden.length} ${hidden.length === 1 ? "learner" : "learners"}${silent ? `, of which ${silent} ${silent === 1 ? "does" : "do"} not answer` : ""}`);
 }
 
 export function showAllNodes() {
