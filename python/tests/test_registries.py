@@ -168,6 +168,37 @@ def test_a_renewal_that_one_node_denies_goes_to_another(hearth_cluster, programs
             assert not term.lost.wait(ttl) and programs[-1].poll() is None
 
 
+class Tunnel(Tap):
+    """Closes the next `break_count` connections that send a request."""
+
+    break_count = 0
+
+    def _forward(self, request, node):
+        if self.break_count > 0:
+            self.break_count -= 1
+            return False
+        return super()._forward(request, node)
+
+
+@allows_for_stalls
+def test_lock_keeps_its_name_over_a_break_of_a_tunnel_beyond_which_all_members_are_silent(programs, ttl=10):
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(hearth.Cluster(3))
+        for node in cluster.nodes:
+            silent = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+            node.kill()
+            node._arguments += ["--nathost", "127.0.0.1", "--natport", str(silent.getsockname()[1])]
+            node.start()
+        tunnel = stack.enter_context(Tunnel(cluster.nodes[0]))
+        programs.append(nsctl("--endpoints", tunnel.location, "lock", "a", "--ttl", ttl, "--", "cat"))
+        wait_until(lambda: tunnel.count(b"'status'") and tunnel.count(b"renew_lease") > 3)
+        # The renewal, and one attempt to connect, which tries both protocols.
+        tunnel.break_count = 3
+        pytest.raises(subprocess.TimeoutExpired, programs[-1].wait, ttl)
+        assert tunnel.break_count == 0
+        assert programs[-1].communicate("ran", PATIENCE)[0] == "ran" and programs[-1].returncode == 0
+
+
 def test_a_learned_node_that_reads_more_weakly_is_not_used(hearth_cluster, changed, programs):
     with changed("--reads", "stale") as tap, proxy_for(tap.location, "--timeout", "2") as proxy:
         ns = learned(hearth.connect(tap.location, timeout=2, pyro="Pyro5"))

@@ -81,6 +81,8 @@ pub struct Nodes {
     /// The time of the first failure since a node has served, and the number of failures.
     outage: Option<(Instant, u32)>,
     has_left: bool,
+    /// A given node that has refused or closed a connection since a node has served. Another try there costs no time.
+    hung_up: Option<Address>,
 }
 
 #[derive(Debug, Clone)]
@@ -109,6 +111,7 @@ impl Nodes {
             timeout: TIMEOUT,
             outage: None,
             has_left: false,
+            hung_up: None,
         }
     }
 
@@ -156,11 +159,19 @@ impl Nodes {
                 }
                 // A learned node that refuses this client must not end its wait for the given ones.
                 Err(error) if self.given.contains(&address) => {
+                    self.note(&error);
                     attempts.retain(|it| !matches!(it, Attempt::Connect { address: other, error } if *other == address && error.may_pass()));
                     attempts.push(Attempt::Connect {
                         address,
                         error: Box::new(error),
                     });
+                }
+                Err(ClientError::TimedOut { .. }) => {
+                    self.fail();
+                    match self.reopen_hung_up().await {
+                        Some(server) => return Ok(server),
+                        None => continue,
+                    }
                 }
                 Err(_) => {}
             }
@@ -194,6 +205,8 @@ impl Nodes {
         if !result.as_ref().is_err_and(ClientError::may_pass) {
             self.served();
             self.server = Some(server);
+        } else if let Err(error) = &result {
+            self.note(error);
         }
         result
     }
@@ -289,7 +302,7 @@ impl Nodes {
 
     /// Records that the node in use serves.
     pub fn served(&mut self) {
-        (self.outage, self.has_left) = (None, false);
+        (self.outage, self.has_left, self.hung_up) = (None, false, None);
         if let Some(node) = self.nodes.first_mut() {
             node.failed = None;
         }
@@ -324,6 +337,32 @@ impl Nodes {
         if let Some(node) = self.nodes.first_mut() {
             node.failed = Some(Instant::now());
             self.nodes.rotate_left(1);
+        }
+    }
+
+    /// Records whether the node in use is a given one that has hung up.
+    fn note(&mut self, error: &ClientError) {
+        let address = self.address();
+        self.hung_up.take_if(|it| *it == address);
+        let is_silent = matches!(error, ClientError::TimedOut { .. });
+        if error.is_communication() && !is_silent && self.given.contains(&address) {
+            self.hung_up = Some(address);
+        }
+    }
+
+    /// Tries the given node that has hung up, out of turn. Behind a tunnel all learned nodes may be silent, and a lease
+    /// does not outlast a wait for each of them.
+    async fn reopen_hung_up(&mut self) -> Option<NameServer> {
+        let address = self.hung_up.as_ref()?;
+        let index = self.nodes.iter().position(|it| it.address == *address)?;
+        self.nodes[..=index].rotate_right(1);
+        match self.within(Duration::ZERO, self.open()).await {
+            Ok(server) => Some(server),
+            Err(error) => {
+                self.note(&error);
+                self.nodes[..=index].rotate_left(1);
+                None
+            }
         }
     }
 
