@@ -297,7 +297,7 @@ pub(crate) fn tls_hint(fault: &TlsFault) -> String {
         }
         TlsFault::Refused(_) => {
             "use a certificate from a CA that the server trusts (hearthd --tls-client-ca, PYRO_SSL_CACERTS); \
-             if you do, the server's log has the reason, such as an expired CA"
+             if you do, the server's log has the reason, such as an expired CA or a wrong clock"
                 .into()
         }
         TlsFault::NotTls => {

@@ -25,14 +25,13 @@ impl Identity {
         let file = file.display();
         let mut concerns = Vec::new();
         if let Some(state) = lapse(leaf, now) {
-            concerns.push(format!(
-                "the certificate in {file} {state}; replace the file"
-            ));
+            let advice = advice(leaf, now, "replace the file");
+            concerns.push(format!("the certificate in {file} {state}; {advice}"));
         }
         for link in others.iter().filter(|link| !is_renewed(link, others, now)) {
             concerns.extend(lapse(link, now).map(|state| {
-                let name = link.name();
-                format!("the CA {name} in {file} {state}; replace it in the file")
+                let (name, advice) = (link.name(), advice(link, now, "replace it in the file"));
+                format!("the CA {name} in {file} {state}; {advice}")
             }));
         }
         let mut chain = issuers(leaf, &others.iter().collect::<Vec<_>>(), now);
@@ -105,16 +104,26 @@ impl Roots {
             let distance = end
                 .duration_since(now)
                 .unwrap_or_else(|past| past.duration());
-            let text = format!(
-                "the {kind} {name} in {file} {state}; replace it in the file, or remove it if nobody needs it"
+            let advice = advice(
+                link,
+                now,
+                "replace it in the file, or remove it if nobody needs it",
             );
+            let text = format!("the {kind} {name} in {file} {state}; {advice}");
             found.push((distance, text));
         }
         found.sort();
         let more = found.len().saturating_sub(NAMED_COUNT_MAX);
         let named = found.into_iter().take(NAMED_COUNT_MAX);
         let more = (more > 0).then(|| {
-            format!("{more} more trusted certificates need attention; look at their file with nsctl certs show")
+            let subject = if more == 1 {
+                "certificate needs"
+            } else {
+                "certificates need"
+            };
+            format!(
+                "{more} more trusted {subject} attention; look at the file with nsctl certs show"
+            )
         });
         named.map(|(_, text)| text).chain(more).collect()
     }
@@ -126,8 +135,23 @@ fn lapse(link: &Link, now: SystemTime) -> Option<String> {
     match until.duration_since(now) {
         _ if now < from => Some(format!("is refused until it is valid, on {}", date(from))),
         Ok(left) if left > EXPIRY_NOTICE => None,
-        Ok(left) => Some(format!("ends in {} days", left.as_secs() / DAY_SECONDS)),
+        Ok(left) => Some(match left.as_secs() / DAY_SECONDS {
+            1 => "ends in 1 day".to_owned(),
+            days => format!("ends in {days} days"),
+        }),
         Err(_) => Some(format!("has expired on {}, and is refused", date(until))),
+    }
+}
+
+/// Returns the way out of a lapse. A certificate from the future is usually fine, and the clock is not.
+fn advice(link: &Link, now: SystemTime, replacement: &str) -> String {
+    if now < link.description.not_before {
+        format!(
+            "check the clock of this machine, by which today is {}",
+            date(now)
+        )
+    } else {
+        replacement.to_owned()
     }
 }
 

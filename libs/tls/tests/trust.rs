@@ -448,6 +448,21 @@ fn of_many_old_authorities_those_that_matter_now_are_named() {
 }
 
 #[test]
+fn a_certificate_from_the_future_points_to_the_clock() {
+    let from = SystemTime::now() - DAY;
+    let lab = Authority::with(|params| params.not_before = from.into());
+    let node = lab.sign(&["alpha"], |params| params.not_before = from.into());
+    let then = SystemTime::UNIX_EPOCH;
+    let mut concerns = node.concerns("node.pem".as_ref(), &[], then);
+    concerns.extend(lab.roots().concerns(&[], then));
+    assert_eq!(concerns.len(), 2, "{concerns:?}");
+    for concern in concerns {
+        let advice = "; check the clock of this machine, by which today is 1970-01-01";
+        assert!(concern.ends_with(advice), "{concern}");
+    }
+}
+
+#[test]
 fn a_password_file_is_read_however_it_was_saved() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("password");

@@ -5,13 +5,16 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use hearth_net::{Listeners, host_of};
 use hearth_raft::{Connection, Listener, Pending, Reader, Sockets, Writer, connect};
+use hearth_tls::rustls::{AlertDescription, Error as TlsError};
 use hearth_tls::{ClientStream, Mode, Refusal};
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite, join, split};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, join, split};
 
 use crate::credentials::tls::Tls;
 
@@ -104,7 +107,36 @@ impl Listener for TlsListener {
 
 fn halves(stream: impl AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static) -> Connection {
     let (reader, writer) = split(stream);
-    join::<Reader, Writer>(Box::new(reader), Box::new(writer))
+    join::<Reader, Writer>(Box::new(Explained(reader)), Box::new(writer))
+}
+
+/// A reader whose errors explain a peer's refusal of this node's certificate. In TLS 1.3 that arrives after the handshake.
+struct Explained<R>(R);
+
+impl<R: AsyncRead + Unpin> AsyncRead for Explained<R> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(cx, buf).map_err(explain)
+    }
+}
+
+/// Adds the usual causes to the alerts that a certificate outside of its time leads to.
+fn explain(error: io::Error) -> io::Error {
+    match error.get_ref().and_then(|source| source.downcast_ref()) {
+        Some(TlsError::AlertReceived(
+            alert @ (AlertDescription::CertificateUnknown | AlertDescription::CertificateExpired),
+        )) => {
+            let text = format!(
+                "it refuses this node's certificate ({alert:?}); check its clock and the dates of the certificates, \
+                 or see its log"
+            );
+            io::Error::new(error.kind(), text)
+        }
+        _ => error,
+    }
 }
 
 #[cfg(test)]

@@ -200,3 +200,38 @@ fn a_node_names_what_its_certificate_lacks_before_it_has_a_cluster() {
     let reason = "extended key usage for client authentication";
     until(reason, || servers[0].log_so_far().contains(reason));
 }
+
+#[test]
+fn a_peer_to_which_the_authority_is_from_the_future_is_reported_with_its_clock() {
+    let folder = tempfile::tempdir().unwrap();
+    let present = Authority::new(folder.path(), "present");
+    let (mut params, key) = (named("future"), KeyPair::generate().unwrap());
+    params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    params.not_before = (std::time::SystemTime::now() + YEAR).into();
+    let future = save(
+        &folder.path().join("future"),
+        &params.self_signed(&key).unwrap(),
+        &key,
+    );
+    join(&present.file, &[&present.file, &future.certificate]);
+    let own_key = KeyPair::generate().unwrap();
+    let early = named("early").signed_by(&own_key, &Issuer::new(params, key));
+    let early = save(&folder.path().join("early"), &early.unwrap(), &own_key);
+    let founders = crate::support::cluster::founders(&hearth_test_support::reserved_addrs(2));
+    let servers = [("1", early), ("2", present.issue("node", YEAR))].map(|(id, files)| {
+        let mut command = hearthd(&["-p", "0", "--node-id", id, "--initial-cluster", &founders]);
+        command.args(["-s", &format!("rocksdb:{}/{id}", folder.path().display())]);
+        command.args([
+            "--peer-tls-cert",
+            &files.certificate,
+            "--peer-tls-key",
+            &files.key,
+        ]);
+        command
+            .args(["--peer-tls-ca", &present.file])
+            .env("HEARTH_LOG", "info");
+        Server::spawn(command)
+    });
+    let reason = "it refuses this node's certificate (CertificateUnknown); check its clock";
+    until(reason, || servers[0].log_so_far().contains(reason));
+}
