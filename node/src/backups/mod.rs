@@ -133,6 +133,7 @@ pub(crate) fn keep(
         every: config.every,
         replica,
         started: SystemTime::now(),
+        anchor: (SystemTime::now(), Instant::now()),
         latest: None,
         early: Early::default(),
         seen: None,
@@ -205,6 +206,9 @@ struct Backups {
     every: Duration,
     replica: Replica,
     started: SystemTime,
+    /// The start, or the beginning of the last snapshot that was saved, on both clocks. Ages are measured from here on the
+    /// monotonic one, as the schedule is, so that setting the clock makes no snapshot overdue.
+    anchor: (SystemTime, Instant),
     /// The time of the newest complete snapshot.
     latest: Option<SystemTime>,
     early: Early,
@@ -234,6 +238,9 @@ impl Backups {
             let taken = SystemTime::now();
             self.seen = self.replica.latest_event().ok();
             let saved = self.save(taken, &mut stopped).await;
+            if saved.is_ok() {
+                self.anchor = (taken, begun);
+            }
             wait = match self.end(taken, saved) {
                 true => self.every.saturating_sub(begun.elapsed()),
                 false => self.every.min(RETRY_INTERVAL_MAX),
@@ -376,8 +383,8 @@ impl Backups {
     }
 
     fn report(&self) {
-        self.replica
-            .set_alarms(SOURCE, self.alarms(SystemTime::now()));
+        let now = self.anchor.0 + self.anchor.1.elapsed();
+        self.replica.set_alarms(SOURCE, self.alarms(now));
     }
 
     fn alarms(&self, now: SystemTime) -> Vec<String> {

@@ -372,3 +372,45 @@ fn learners_in_memory_leave_no_more_files_than_one_of_them() {
         std::fs::rename(&saved, dir.join(format!("hearth-20200101T000000Z-{node}"))).unwrap();
     }
 }
+
+/// A library that sets the wall clock of a process a day ahead at each reading.
+const JUMPING_CLOCK: &str = "
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+int clock_gettime(clockid_t clock, struct timespec *time) {
+    static _Atomic long days;
+    int result = syscall(SYS_clock_gettime, clock, time);
+    if (clock == CLOCK_REALTIME) time->tv_sec += 86400 * ++days;
+    return result;
+}
+";
+
+#[test]
+fn a_jump_of_the_clock_makes_no_snapshot_overdue() {
+    let dir = tempfile::tempdir().unwrap();
+    let (source, library) = (dir.path().join("clock.c"), dir.path().join("clock.so"));
+    std::fs::write(&source, JUMPING_CLOCK).unwrap();
+    let mut compiler = std::process::Command::new("cc");
+    compiler.args(["-shared", "-fPIC", "-o"]);
+    assert!(
+        compiler
+            .args([&library, &source])
+            .status()
+            .unwrap()
+            .success()
+    );
+    let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0", "--snapshot-every", "1h"]);
+    command.arg("--snapshot-dir").arg(dir.path().join("saved"));
+    command
+        .env("LD_PRELOAD", &library)
+        .env("HEARTH_LOG", "info");
+    let server = Server::run(command);
+    until("a snapshot", || {
+        server.log_so_far().contains("a snapshot was saved")
+    });
+    let mut client = Client::connect(server.port()).unwrap();
+    let health = client.call_object("Hearth.Cluster", "health", vec![], vec![]);
+    let alarms = format!("{:?}", item(&health.unwrap(), "alarms"));
+    assert!(!alarms.contains("snapshot"), "{alarms}");
+}
