@@ -7,7 +7,7 @@ use futures::future::select_all;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::address::{is_loopback_host, split};
+use crate::address::{host_of, is_loopback_host, split};
 
 /// Maximum number of connections that wait to be accepted.
 const BACKLOG: u32 = 128;
@@ -96,11 +96,14 @@ fn bind_everywhere(addr: &str, port: u16, found: &[SocketAddr]) -> io::Result<Tc
         ),
         Some(found) => format!("{} is not an address of this machine", found.ip()),
     };
-    tracing::warn!(
-        peer_addr = addr,
-        reason,
-        "listening for peers on all interfaces"
-    );
+    // The name of a new pod has no address yet, or still that of its predecessor. There is nothing to mend then.
+    let is_name = host_of(addr).parse::<IpAddr>().is_err();
+    let message = "listening for peers on all interfaces";
+    if is_name && !found.first().is_some_and(|it| it.ip().is_loopback()) {
+        tracing::info!(peer_addr = addr, reason, "{message}");
+    } else {
+        tracing::warn!(peer_addr = addr, reason, "{message}");
+    }
     bind((Ipv6Addr::UNSPECIFIED, port).into()).or_else(|error| {
         let listener = bind((Ipv4Addr::UNSPECIFIED, port).into())?;
         // Any other error means that this machine has no IPv6.

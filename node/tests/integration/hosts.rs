@@ -74,7 +74,7 @@ fn a_name_that_leads_only_here_is_reported_with_the_way_out() {
     let (_, _, log) = start(&hosts, &["-n", "neptune", "-p", "0"], &[]).stop();
     assert!(log.contains("other machines cannot reach"), "{log}");
     assert!(
-        log.contains("start it with -n and this machine's address"),
+        log.contains("set host (-n) to this machine's IP address"),
         "{log}"
     );
 }

@@ -259,8 +259,8 @@ pub(crate) async fn bind(
                 tracing::warn!(
                     host,
                     address = %address.ip(),
-                    fix = "start it with -n and this machine's address in the network, or give the name that address \
-                           in /etc/hosts",
+                    fix = "set host (-n) to this machine's IP address in the network instead of its name, or to 0.0.0.0 \
+                           for all interfaces; or give the name that address in /etc/hosts",
                     "the host name resolves to an address that other machines cannot reach"
                 );
             }

@@ -136,8 +136,11 @@ def both_versions() -> None:
     # The nodes' names appear after their start, with IPv6 addresses only.
     for number in (1, 2):
         options = f"-n 0.0.0.0 -x -p 700{number} --http 710{number} "
-        start(f"n{number}", options + founder(number, "1=one:8001,2=two:8002"))
+        start(f"n{number}", options + founder(number, "1=one:8001,2=two:8002"), HEARTH_LOG="info")
         wait_for(f"n{number}", "peers on all interfaces")
+        # Every pod of Kubernetes starts like this.
+        (line,) = [it for it in log(f"n{number}").splitlines() if "peers on all interfaces" in it]
+        assert " INFO " in line, line
     run("ip", "address", "add", "fd66::1/64", "dev", "lo", "nodad")
     set_hosts(HOSTS + "fd66::1 one two\n")
     wait_for("n1")
@@ -207,7 +210,7 @@ def founders_by_name() -> None:
         node.wait()
 
         set_hosts("127.0.0.1 localhost\n")
-        node = start("alpha", options)
+        node = start("alpha", options, HEARTH_LOG="warn,hearth_net=info")
         wait_for("alpha", "own name to resolve" if host == "alpha" else "peers on all interfaces")
         set_hosts(debian_hosts)
         wait_for("alpha")
