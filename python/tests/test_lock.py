@@ -67,3 +67,10 @@ def test_a_removed_name_ends_the_command(hearth_ns):
     holder.stdout.readline()
     hearth.connect().remove("a")
     assert "it was removed" in holder.communicate(timeout=PATIENCE)[1] and holder.returncode == 5
+
+
+@pytest.mark.parametrize("before", ["a", "a --", "a --ttl 600", "a --ttl 600 --", "--no-wait a"])
+def test_all_words_from_the_command_on_are_its_own(hearth_ns, before):
+    words = ["-n", "x", "--", "--ttl", "--help"]
+    command = [hearth.program("nsctl"), "lock", *before.split(), "printf", "%s\\n", *words]
+    assert subprocess.check_output(command, text=True).split() == words

@@ -339,6 +339,21 @@ def test_a_helper_that_ignores_ctrl_c_is_terminated_after_its_script(hearth_ns, 
     assert (place.signals(True), place.finish(), wrapper.wait()) == (["SIGTERM"], True, 130)
 
 
+@pytest.mark.skipif(os.getuid() != 0, reason="only root can use su without a password")
+def test_a_child_of_su_gets_sigterm_and_keeps_the_lock_until_it_ends(hearth_ns, tmp_path):
+    """`su` starts a new session, and passes a signal on to its shell only."""
+    place = Place("nsctl", tmp_path)
+    wrapper = place.popen([*place.words(), "su", "-s", "/bin/sh", "-c", '"$WORK"; :'])
+    place.await_work()
+    try:
+        wrapper.terminate()
+        observed = place.signals(True), place.is_held()
+    finally:
+        has_saved = place.finish()
+        wrapper.wait(PATIENCE)
+    assert (*observed, has_saved) == (["SIGTERM"], True, True)
+
+
 @pytest.mark.skipif(os.getuid() != 0, reason="only root can start another user's process")
 def test_a_process_that_may_not_be_signalled_is_reported(hearth_ns, tmp_path):
     place = Place("nsctl", tmp_path)

@@ -53,8 +53,8 @@ pub(crate) struct Lock {
     /// Try once, and exit with code 4 if the name is held
     #[arg(long)]
     no_wait: bool,
-    /// The program and its arguments
-    #[arg(last = true, required = true)]
+    /// The program and its arguments; options of nsctl come before it
+    #[arg(trailing_var_arg = true, required = true)]
     command: Vec<OsString>,
 }
 
