@@ -36,7 +36,7 @@ pub(crate) enum Discovery {
 #[derive(Debug)]
 pub(crate) struct Announcement<'a> {
     pub(crate) discovery: Discovery,
-    /// Number of names, the server's own included.
+    /// Number of names in a persistent store, the server's own included. 0 for a store in memory.
     pub(crate) name_count: u64,
     /// The location of the socket, with the host as given.
     pub(crate) location: &'a str,

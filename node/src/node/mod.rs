@@ -138,6 +138,8 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
     let (replica, whereabouts, peer_addr) =
         start_replica(&config, &bound, nat_location.as_deref()).await?;
     let name_count = match count_names(&replica) {
+        // A learner without a disk has its names from the cluster.
+        Ok(_) if config.storage.location == StorageLocation::Memory => 0,
         Ok(count) => count,
         Err(error) => {
             replica.shutdown().await;

@@ -680,3 +680,23 @@ fn the_last_node_to_stop_answers_its_writers_and_waits_for_no_majority() {
         assert!(error.contains("this node is stopping"), "{error}");
     }
 }
+
+#[test]
+fn a_learner_without_a_disk_claims_no_persistent_store() {
+    let mut cluster = crate::support::cluster::Cluster::found(1);
+    let entry = crate::support::load::entry("a");
+    cluster.client(1).register("a", &entry).unwrap();
+    cluster.join(2, &[]);
+    assert_eq!(cluster.client(2).lookup("a").unwrap(), entry.uri);
+    let printed = cluster.node(2).printed.join("\n");
+    assert!(!printed.contains("Persistent store"), "{printed}");
+}
+
+#[test]
+fn a_host_with_a_port_is_refused_with_the_option_for_the_port() {
+    let (status, _, log) = Server::spawn(hearthd(&["-n", "127.0.0.1:0", "-p", "0"])).wait();
+    assert!(
+        !status.success() && log.contains("the port with -p"),
+        "{log}"
+    );
+}

@@ -55,6 +55,9 @@ pub(crate) async fn resolve(
             host: host.to_owned(),
             option: "-n/--host",
             reason: match preference {
+                _ if host.matches(':').count() == 1 => {
+                    "give the host alone, and the port with -p/--port".to_owned()
+                }
                 IpPreference::V6 if !is_ipv6_address => {
                     format!("PYRO_PREFER_IP_VERSION=6 is set, and it has no IPv6 address: {error}")
                 }
