@@ -19,6 +19,7 @@
 use std::time::{Duration, Instant};
 
 use crate::probe::{FEW, Finding, Verdict};
+use crate::service::counted;
 
 const REMOVE_NOW: &str =
     "to remove them now, use nsctl remove, or start the nodes with --autoclean-guard off";
@@ -135,12 +136,12 @@ impl Tallies {
             _ => format!("Names that stay unreachable go after {patience:?}; {REMOVE_NOW}"),
         };
         Some(format!(
-            "autoclean removes {kept}, because {failed} of {} addresses{place} fail ({}), with {} of {} names: \
+            "autoclean removes {kept}, because {failed} of {} addresses{place} fail ({}), with {} of {}: \
              check the network, the name resolution and the limit of open files of this node. {way_out}",
             failed + tally.alive,
             causes.join(", "),
             tally.failed_name_count,
-            tally.name_count,
+            counted(tally.name_count, "name"),
         ))
     }
 }

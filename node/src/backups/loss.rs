@@ -11,6 +11,7 @@ use std::path::PathBuf;
 
 use super::folder::writable;
 use super::retention::Saved;
+use crate::service::counted;
 
 /// A registry counts as new if it begins with less than one in this many names of its predecessor. In a cluster, clients
 /// of other nodes may register some names before this node counts them.
@@ -28,10 +29,10 @@ impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "this registry began without the {} names in {}, which is of an earlier one, and saves no snapshot while it \
+            "this registry began without the {} in {}, which is of an earlier one, and saves no snapshot while it \
              is empty; start the node on its old storage (-s), or restore that file (hearthd restore); if the names are \
              not needed, remove {}",
-            self.snapshot.name_count,
+            counted(self.snapshot.name_count, "name"),
             self.snapshot.path.display(),
             self.note.display()
         )

@@ -73,9 +73,7 @@ impl DropLog {
             return;
         };
         let what = cause.what();
-        if suppressed_count > 0 {
-            tracing::warn!("{suppressed_count} more connections were {what}");
-        }
+        tell_suppressed(suppressed_count, "connection", what);
         let text = excerpt(reason);
         tracing::warn!(%peer, reason = &*text, fix, "connection {what}");
     }
@@ -85,9 +83,7 @@ impl DropLog {
         let Some(suppressed_count) = self.take_line(Cause::Denied, Instant::now()) else {
             return;
         };
-        if suppressed_count > 0 {
-            tracing::warn!("{suppressed_count} more calls were denied");
-        }
+        tell_suppressed(suppressed_count, "call", "denied");
         let name = name.map(excerpt);
         tracing::warn!(%peer, call, name = name.as_deref(), "denied");
     }
@@ -103,9 +99,7 @@ impl DropLog {
         let Some(suppressed_count) = self.take_line(Cause::Slow, Instant::now()) else {
             return;
         };
-        if suppressed_count > 0 {
-            tracing::warn!("{suppressed_count} more calls were slow");
-        }
+        tell_suppressed(suppressed_count, "call", "slow");
         tracing::warn!(%peer, call, name, ?duration, "slow call");
     }
 
@@ -124,6 +118,15 @@ impl DropLog {
         }
         window.line_count += 1;
         Some(std::mem::take(&mut window.suppressed_count))
+    }
+}
+
+/// Logs the number of lines that were left out, if any.
+fn tell_suppressed(count: u64, noun: &str, what: &str) {
+    match count {
+        0 => {}
+        1 => tracing::warn!("1 more {noun} was {what}"),
+        _ => tracing::warn!("{count} more {noun}s were {what}"),
     }
 }
 

@@ -19,7 +19,9 @@ use hearth_raft::Replica;
 use hearth_storage::{Answer, Query};
 use sd_notify::NotifyState;
 
+use crate::error::NodeError;
 use crate::logging::line_queue::LineQueue;
+use crate::service::counted;
 
 /// Interval at which the status is told again if it has changed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(10);
@@ -127,8 +129,12 @@ impl ServiceManager {
         self.tell(&[NotifyState::Status(text)]);
     }
 
-    /// Waits until all messages are sent, but not for long.
-    pub(crate) fn flush(&self) {
+    /// Leaves the status of a node that has stopped, which the manager shows until the next start. Waits until all
+    /// messages are sent, but not for long.
+    pub(crate) fn stopped(&self, failure: Option<&NodeError>) {
+        let reason = failure.map(|it| format!(": {it}")).unwrap_or_default();
+        // A line break would end the status.
+        self.status(&format!("stopped{}", reason.replace('\n', " ")));
         if let Some(messages) = &self.messages {
             messages.flush(LAST_MESSAGES_TIMEOUT);
         }
@@ -182,7 +188,11 @@ fn status(replica: &Replica) -> String {
         None => "no leader is known".to_owned(),
     };
     match replica.answer(&Query::Count) {
-        Ok(Answer::Count(count)) => format!("node {}: {role}, {count} names", status.node_id),
+        Ok(Answer::Count(count)) => format!(
+            "node {}: {role}, {}",
+            status.node_id,
+            counted(count, "name")
+        ),
         _ => format!("node {}: {role}", status.node_id),
     }
 }

@@ -13,6 +13,7 @@ use crate::process::{self, IgnoredSignals, StopSignals, Unstopping};
 use crate::settings::cluster::has_data;
 use crate::settings::founders::is_same_machine;
 use crate::settings::machine::host_of;
+use hearth_raft::Bootstrap;
 use std::time::Duration;
 
 /// The longest time that the runtime waits for blocking work after all tasks have stopped.
@@ -53,16 +54,26 @@ pub fn start_ns_loop(config: NodeConfig) -> Result<(), NodeError> {
 }
 
 pub(super) async fn run(config: NodeConfig, output: &LineQueue) -> Result<(), NodeError> {
+    let manager = ServiceManager::find().map_err(NodeError::Process)?;
+    let result = serve(config, output, &manager).await;
+    manager.stopped(result.as_ref().err());
+    result
+}
+
+async fn serve(
+    config: NodeConfig,
+    output: &LineQueue,
+    manager: &ServiceManager,
+) -> Result<(), NodeError> {
     let ignored = IgnoredSignals::at_start();
     let mut signals =
         StopSignals::new(ignored, config.exits_with_stdin).map_err(NodeError::Process)?;
-    let manager = ServiceManager::find().map_err(NodeError::Process)?;
     let reload = Reload::new(&config, ignored, manager.clone());
     let mut reload = reload.map_err(NodeError::Process)?;
     let mut reload = std::pin::pin!(reload.run());
     let (mut printed, mut http) = (Vec::new(), None);
     let failure = loop {
-        manager.status("starting: opens the storage, and waits for a majority of its cluster");
+        manager.status(&starting_status(&config));
         let mut ns = tokio::select! {
             started = start_where_it_is(&config, &mut http) => started?,
             signal = signals.next() => {
@@ -108,12 +119,30 @@ pub(super) async fn run(config: NodeConfig, output: &LineQueue) -> Result<(), No
             never = &mut attendance => match never {},
         }
     };
-    manager.flush();
     if let Some(failure) = failure {
         return Err(failure);
     }
     output.push(format!("{SHUT_DOWN}\n").as_bytes());
     Ok(())
+}
+
+/// Describes a start for the service manager. Only the log knows which nodes have answered so far.
+fn starting_status(config: &NodeConfig) -> String {
+    let status = "starting: opens the storage, and waits for a majority of its cluster";
+    let cluster = &config.cluster;
+    match cluster.peers.as_ref().map(|peers| &peers.bootstrap) {
+        Some(Bootstrap::Found { founders }) if founders.len() > 1 => {
+            let others = founders
+                .iter()
+                .filter(|(id, _)| Some(**id) != cluster.node_id);
+            let others: Vec<&str> = others.map(|(_, addr)| addr.as_str()).collect();
+            format!(
+                "{status}; a new cluster waits for all other founders: {}",
+                others.join(", ")
+            )
+        }
+        _ => status.to_owned(),
+    }
 }
 
 /// Starts a name server, and begins again if the address of this machine changes during the start, or if a member's own

@@ -22,6 +22,7 @@ use hearth_storage::StoreError;
 
 use self::args::{Command, Line, Target};
 use crate::config::{ConfigError, StorageLocation};
+use crate::service::counted;
 use crate::settings::command_line::COMMANDS;
 use crate::settings::{self, OfflineSettings};
 
@@ -195,11 +196,11 @@ fn tell(cluster: &NewCluster) -> Result<(), OfflineError> {
     let mut out = io::stdout().lock();
     writeln!(
         out,
-        "node {} is the only member of the cluster {:?}, {}\n{} names, state hash {}\n{NEXT_STEPS}",
+        "node {} is the only member of the cluster {:?}, {}\n{}, state hash {}\n{NEXT_STEPS}",
         cluster.node_id,
         cluster.cluster_name,
         cluster.cluster_id,
-        cluster.name_count,
+        counted(cluster.name_count, "name"),
         cluster.state_hash
     )
     .map_err(on_stdout)

@@ -26,6 +26,7 @@ mod access;
 mod error;
 mod limits;
 mod names;
+mod plural;
 mod side_file;
 
 use std::convert::Infallible;
@@ -52,6 +53,7 @@ pub(crate) use self::names::pages::{NamePage, NameRecord, PageRequest};
 pub(crate) use self::names::reader::Reader;
 pub(crate) use self::names::revisions::Revisions;
 pub(crate) use self::names::upkeep::Registered;
+pub(crate) use self::plural::counted;
 pub(crate) use self::watch::events::EventRecord;
 
 use self::access::owners::Machine;

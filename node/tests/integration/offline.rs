@@ -208,7 +208,7 @@ fn a_restore_reads_standard_input() {
         let text = restore(&bytes[..len], 1);
         assert!(text.contains("standard input: "), "{text}");
     }
-    assert!(restore(&bytes, 0).contains("1 names"));
+    assert!(restore(&bytes, 0).contains("\n1 name, "));
     assert_serves_kept(on(&dir, &[]));
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use hearth_storage::{Entry, FolderCopy, LeaseId, Registry, RocksStore, StoreError};
 
 use super::alone::log_end;
-use super::{OfflineError, describe_end, index};
+use super::{OfflineError, counted, describe_end, index};
 use crate::codec::{self, OwnerRecord};
 use crate::store::snapshot::Position;
 
@@ -68,8 +68,11 @@ fn verify_store(
     }
     let summary = findings.summary;
     lines.push(format!(
-        "{} names with {} tags, {} records beside them, state hash {}",
-        summary.entry_count, findings.tag_count, summary.extra_count, summary.hash
+        "{} with {}, {} beside them, state hash {}",
+        counted(summary.entry_count, "name"),
+        counted(findings.tag_count, "tag"),
+        counted(summary.extra_count, "record"),
+        summary.hash
     ));
     let registry = Registry::new(std::sync::Arc::new(store.clone()));
     // Records that cannot be read are among the findings.
@@ -77,13 +80,14 @@ fn verify_store(
         match registry.verify_leases() {
             Ok((0, _)) => {}
             Ok((count, name_count)) => {
-                lines.push(format!("{count} leases with {name_count} names"))
+                let (leases, names) = (counted(count, "lease"), counted(name_count, "name"));
+                lines.push(format!("{leases} with {names}"));
             }
             Err(error) => problem(error),
         }
         match registry.health_marks() {
             Ok(marks) if marks.is_empty() => {}
-            Ok(marks) => lines.push(format!("{} health marks", marks.len())),
+            Ok(marks) => lines.push(counted(marks.len(), "health mark")),
             Err(error) => problem(error),
         }
     }

@@ -9,7 +9,7 @@ mod look;
 mod recover;
 mod restore;
 
-use std::io;
+use std::{fmt, io};
 
 use hearth_storage::StoreError;
 
@@ -82,4 +82,10 @@ fn describe_end(last: LogId) -> String {
         "term {}, leader {}, index {}",
         leader.term, leader.node_id, last.index
     )
+}
+
+/// Returns a number with its noun: `1 name`, `2 names`.
+fn counted<N: fmt::Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
+    let ending = if count == N::from(1) { "" } else { "s" };
+    format!("{count} {noun}{ending}")
 }

@@ -9,7 +9,7 @@ use hearth_storage::{
 };
 
 use super::alone::{INTERRUPTED, last_membership, log_end, stand_alone};
-use super::{NewCluster, OfflineError, describe_end, index};
+use super::{NewCluster, OfflineError, counted, describe_end, index};
 use crate::codec::{self, Identity, OwnerRecord};
 use crate::store::snapshot::Position;
 use crate::types::{LogId, Membership};
@@ -100,12 +100,17 @@ impl Recovery {
         others.retain(|&id| id != me);
         let mut lines = vec![
             format!(
-                "This is node {me} of the cluster {:?} with the voters {voters:?}. It holds {} \
-                 names, as of entry {} of the log.",
-                survivor.identity.cluster_name, survivor.name_count, survivor.applied
+                "This is node {me} of the cluster {:?} with the voters {voters:?}. It holds {}, \
+                 as of entry {} of the log.",
+                survivor.identity.cluster_name,
+                counted(survivor.name_count, "name"),
+                survivor.applied
             ),
             match survivor.last.index.saturating_sub(survivor.applied) {
                 0 => "All entries of its log are applied.".to_owned(),
+                1 => "1 later entry of its log is kept as well: it may have been acknowledged to \
+                      clients, or its outcome is unknown to them."
+                    .to_owned(),
                 more => format!(
                     "{more} later entries of its log are kept as well: they may have been \
                      acknowledged to clients, or their outcome is unknown to them."

@@ -226,7 +226,7 @@ async fn leases_outlive_snapshots_a_recovery_and_a_restore_and_marks_all_but_the
     let survivor = folder(&config);
     let verified = offline::verify(&survivor).unwrap();
     assert_eq!(verified.problems, Vec::<String>::new());
-    for line in ["1 leases with 1 names", "1 health marks"] {
+    for line in ["1 lease with 1 name", "1 health mark"] {
         assert!(verified.lines.iter().any(|it| it == line), "{verified:?}");
     }
     let mut dumped = Vec::new();

@@ -20,7 +20,7 @@ use super::{Connection, End, log_end};
 use crate::metrics::Dropped;
 use crate::network::listen::Listener;
 use crate::pyro::Front;
-use crate::service::Peer;
+use crate::service::{Peer, counted};
 
 /// Pause after the first accept that failed for lack of resources. It doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -238,7 +238,8 @@ async fn drain(front: &Front, served: &mut Served) {
         }
     };
     if timeout(front.config.drain_timeout, all_done).await.is_err() {
-        tracing::warn!("{} connections did not finish in time", served.len());
+        let late = counted(served.len(), "connection");
+        tracing::warn!("{late} did not finish in time");
         served.shutdown().await;
     }
 }

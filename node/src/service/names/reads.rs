@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::config::ReadMode;
-use crate::service::ServiceError;
+use crate::service::{ServiceError, counted};
 
 /// The longest time that a read in [`ReadMode::Available`] waits for a majority that appears to be reachable.
 const CONFIRMATION_DURATION_MAX: Duration = Duration::from_secs(1);
@@ -118,13 +118,13 @@ impl ReadPolicy {
         let mut cut = self.cut.lock();
         let since = match cut.warned {
             Some((warned, _)) if now.duration_since(warned) < WARN_INTERVAL => return,
-            Some((_, counted)) => counted,
+            Some((_, earlier)) => earlier,
             None => count - 1,
         };
         cut.warned = Some((now, count));
         tracing::warn!(
-            "this node reaches no majority: {} lookups were answered from its own copy",
-            count - since
+            "this node reaches no majority: {} answered from its own copy",
+            counted(count - since, "lookup")
         );
     }
 
@@ -135,8 +135,8 @@ impl ReadPolicy {
         let mut cut = self.cut.lock();
         *cut = Cut::default();
         tracing::warn!(
-            "this node reaches a majority again; since its start {} lookups were answered from its own copy",
-            self.unconfirmed_count()
+            "this node reaches a majority again: {} answered from its own copy since its start",
+            counted(self.unconfirmed_count(), "lookup")
         );
     }
 }
