@@ -1,12 +1,22 @@
-# shellcheck shell=bash disable=SC2154 # the page sets $hosts
-# The cluster and the checks behind docs/changing.md. INIT is the nsctl that sets it up. With FORGET, each change first
-# misses one host.
+# shellcheck shell=bash
+# The cluster and the checks behind docs/changing.md. INIT is the nsctl that sets it up, with the options in DATA_DIR. With
+# FORGET, each change first misses a step.
 
-"$INIT" cluster init alpha beta gamma --out lab
+# shellcheck source=tests/programs/steps.sh
+. "$PROGRAMS/steps.sh"
+
+hosts="alpha beta gamma bench"
+"$INIT" cluster init alpha beta gamma --out lab ${DATA_DIR:+--data-dir "$DATA_DIR"}
 "$INIT" cluster init --add bench --learner --out lab
 cp lab/admin/access.toml first-rules.toml
-# shellcheck disable=SC2218 # The manual defines it first.
-copy
+for host in $hosts; do
+    scp -rp "lab/$host" "$host:"
+    if [ -n "$DATA_DIR" ]; then
+        ssh "$host" "sudo install -m 600 $host/* /etc/hearth/ && sudo systemctl restart --no-block hearthd"
+    else
+        ssh "$host" run-node --no-block hearthd --config "$host/hearthd.toml"
+    fi
+done
 
 choose() { sed -i "s/^$1 = .*/$1 = \"$2\"/" lab/admin/cluster.toml; }
 
@@ -14,38 +24,60 @@ healthy() { until nsctl cluster health > health.txt && ! grep alarm health.txt; 
 
 # Waits until the cluster is not healthy because of this host alone.
 names() { # HOST TEXT
-    [ -n "$FORGET" ] || return 0
     until ! nsctl cluster health > health.txt && grep "$2" health.txt | grep -Eq "^[^(]*\($1\)( does not|.* the other)"; do sleep 0.2; done
 }
 
-# Leaves the shell, which fails the page.
-must() { "$@" > /dev/null || { echo "failed: $*" && exit 1; }; }
+# What each kind of printed command matches.
+# shellcheck disable=SC2034 # The page uses them.
+copy=' scp ' install=' install ' start='systemctl restart|^hearthd ' remove=' cluster remove '
 
-copy() {
-    local late='' text host
-    if [ -n "$FORGET" ] && ! cmp -s {lab,homes/beta}/beta/access.toml; then
-        late=beta text='access rules differ'
-    elif [ -n "$FORGET" ] && ! cmp -s {lab,homes/bench}/bench/cluster.key; then
-        late=bench text='cluster keys differ'
+# Follows the printed steps. With FORGET it leaves out one kind of command for some hosts, runs CHECK, and then follows the
+# steps that `verify` prints.
+follow() { # KIND 'HOST...' [CHECK...]
+    if [ -n "$FORGET" ] && commands | grep -Eq -- "$1"; then
+        run_steps "$1" "${2// /|}"
+        # shellcheck disable=SC2086 # several hosts
+        unverified $2
+        cp printed remaining
+        "${@:3}"
+        cp remaining printed
     fi
-    for host in $hosts; do [ "$host" = "$late" ] || scp -rp "lab/$host" "$host:"; done
-    [ -n "$late" ] || return 0
-    names "$late" "$text"
-    if [ "$late" = bench ]; then
-        must grep 'waiting for node 4 (bench), [^;]*$' <<< "$(nsctl cluster rotate-key lab 2>&1)"
-        must cmp lab/admin/cluster.key homes/alpha/alpha/cluster.key
-    else
-        must grep -F '(beta)' <<< "$(nsctl doctor)"
-        until curl -s http://alpha:9093/metrics | grep -qx 'hearth_member_differs{host="beta",setting="access"} 1'; do sleep 0.5; done
-    fi
-    scp -rp "lab/$late" "$late:"
+    run_steps
+    verified
+    [ ! -e registered ] || for host in $hosts; do must nsctl -n "$host" lookup telescope.dome; done
+}
+
+# Changes a setting twice, and leaves out one kind of command: on one host, and on all.
+forget_each_step() {
+    local late
+    [ -n "$FORGET" ] || return 0
+    for late in beta "$hosts"; do
+        sed -i "s/^autoclean = .*/autoclean = $((3600 + ++change_count))/" lab/admin/cluster.toml
+        must nsctl cluster update lab
+        follow "$1" "$late"
+    done
+}
+
+everything_names_beta() {
+    names beta 'access rules differ'
+    must grep -F '(beta)' <<< "$(nsctl doctor)"
+    until curl -s http://alpha:9093/metrics | grep -qx 'hearth_member_differs{host="beta",setting="access"} 1'; do sleep 0.5; done
+}
+
+rotation_waits_for_bench() {
+    names bench 'cluster keys differ'
+    must grep 'waiting for node 4 (bench), [^;]*$' <<< "$(nsctl cluster rotate-key lab 2>&1)"
+    must cmp lab/admin/cluster.key homes/alpha/alpha/cluster.key
 }
 
 # Gives a new host the rules from before the change, for a moment.
 outdate() {
-    [ -z "$FORGET" ] || cp first-rules.toml "homes/$1/$1/access.toml"
+    [ -n "$FORGET" ] || return 0
+    cp first-rules.toml "homes/$1/$([ -n "$DATA_DIR" ] && echo etc || echo "$1")/access.toml"
     names "$1" 'access rules differ'
-    copy
+    unverified "$1"
+    run_steps
+    verified
 }
 
 is_denied_everywhere() { # OPTION...

@@ -17,6 +17,13 @@ host=${{target%:*}}
 exec cp -rp "${{@:1:$#-1}}" "{homes}/${{host//[][]/}}/${{target##*:}}"
 """
 
+# Stands in for `ssh [OPTIONS] HOST COMMAND...`.
+SSH = """#!/bin/bash
+while [[ $1 == -* ]]; do shift; done
+home={homes}/$1
+exec nsenter --target "$(< "$home/.holder")" --net --mount --uts env --chdir="$home" HOME="$home" sh -c "${{*:2}}"
+"""
+
 
 def run(*calls: str, before: list[str] | None = None) -> None:
     for call in calls:
@@ -33,6 +40,7 @@ class Host:
         holder = ["unshare", "--net", "--mount", "--uts", "sh", "-c", "echo; exec sleep infinity"]
         self.holder = subprocess.Popen(holder, stdout=subprocess.PIPE)
         assert self.holder.stdout is not None and self.holder.stdout.readline(), "unshare failed"
+        (self.home / ".holder").write_text(str(self.holder.pid))
         run(f"ip link add {name} type veth peer name eth0 netns {self.holder.pid}", f"ip link set {name} master lan up")
         hosts = write_hosts(homes / f"{name}.hosts", addresses | {name: "127.0.1.1"})
         run(
@@ -58,7 +66,7 @@ def write_hosts(path: Path, addresses: dict[str, str]) -> Path:
 
 
 def separate(names: list[str], programs: Path) -> dict[str, Host]:
-    """Replaces the network of the page by one with these hosts, at 10.9.0.2 and up. Puts `scp` into `programs`."""
+    """Replaces the page's network by one with these hosts, at 10.9.0.2 and up. `programs` gets `scp` and `ssh`."""
     homes = Path("homes").resolve()
     addresses = {name: f"10.9.0.{number}" for number, name in enumerate([OWN_NAME, *names], 1)}
     write_hosts(Path("hosts"), addresses)
@@ -68,6 +76,7 @@ def separate(names: list[str], programs: Path) -> dict[str, Host]:
         f"ip address add {addresses[OWN_NAME]}/24 brd + dev lan",
         "ip route add default via 10.9.0.254",
     )
-    (programs / "scp").write_text(SCP.format(homes=homes))
-    (programs / "scp").chmod(0o755)
+    for name, text in ("scp", SCP), ("ssh", SSH):
+        (programs / name).write_text(text.format(homes=homes))
+        (programs / name).chmod(0o755)
     return {name: Host(name, addresses, homes) for name in names}

@@ -103,19 +103,24 @@ pages! {
     #[ignore = "slow"]
     cluster_init_on_separate_hosts: "tests/project/cluster_init/hosts.md",
     #[ignore = "slow"]
+    cluster_changes_are_checked: "tests/project/cluster_init/checked.md",
+    #[ignore = "slow"]
+    cluster_members_are_verified: "tests/project/cluster_init/verified.md",
+    #[ignore = "slow"]
     cluster_init_on_one_machine: "tests/project/cluster_init/one_machine.md",
 }
 
 const CHANGING: &str = "docs/changing.md";
 
-/// Walks through that page on a cluster that c15e71a has set up. `programs/changing.sh` describes `forget`.
-fn change_a_released_cluster(forget: &str) {
+/// Walks through that page on a cluster that c15e71a has set up. `programs/changing.sh` describes the arguments.
+fn change_a_released_cluster(forget: &str, data_dir: &str) {
     let release = hearth_test_support::release("c15e71a");
     run_page(
         CHANGING,
         &[
             ("INIT", release.join("nsctl").to_str().unwrap()),
             ("FORGET", forget),
+            ("DATA_DIR", data_dir),
         ],
     );
 }
@@ -123,13 +128,19 @@ fn change_a_released_cluster(forget: &str) {
 #[test]
 #[ignore = "slow"]
 fn changing_fails_no_call() {
-    change_a_released_cluster("");
+    change_a_released_cluster("", "");
 }
 
 #[test]
 #[ignore = "slow"]
 fn changing_names_each_forgotten_host() {
-    change_a_released_cluster("yes");
+    change_a_released_cluster("yes", "");
+}
+
+#[test]
+#[ignore = "slow"]
+fn changing_names_each_forgotten_host_of_the_package() {
+    change_a_released_cluster("yes", "/var/lib/hearth");
 }
 
 #[test]

@@ -43,9 +43,13 @@ fn guide() -> BTreeMap<String, Vec<String>> {
                     "systemctl start hearthd" => writeln!(script, "start {host}"),
                     "systemctl stop hearthd" => writeln!(script, "stop {host}"),
                     // The hosts share a working directory, and have one user.
-                    command if command.starts_with("scp -rp ") => {
-                        let (source, _) = command.rsplit_once(' ').unwrap();
-                        writeln!(script, "{} .", &source[1..])
+                    command if command.starts_with("ssh ") => {
+                        let (files, target) = command.rsplit_once(' ').unwrap();
+                        let (host, dir) = target.split_once(':').unwrap();
+                        let local = files
+                            .replace(&format!("ssh {host} "), "")
+                            .replace("scp", "cp");
+                        writeln!(script, "{local} {dir}")
                     }
                     command if command.starts_with("install ") => {
                         writeln!(
@@ -242,7 +246,7 @@ fn a_majority_is_lost() {
     run_case(
         "founders; crash alpha; crash beta; crash gamma; rm -r /mnt/beta/hearth/names /mnt/gamma/hearth/names",
         &(steps("A majority is lost") + &joining("gamma")),
-        "healthy 3; all_there beta; all_there gamma",
+        "healthy 3; all_there beta; all_there gamma; until_true 'nsctl cluster verify lab'",
     );
 }
 

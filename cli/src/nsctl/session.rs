@@ -136,11 +136,12 @@ fn is_offline(matches: &ArgMatches) -> bool {
     }
 }
 
-/// Returns the configuration file in the directory of `cluster rotate-key`, unless the command line names another.
+/// Returns the configuration file in the directory of `cluster rotate-key` or `verify`, unless the command line names another.
 fn implied_config(matches: &ArgMatches) -> Option<OsString> {
-    let command = matches
+    let (_, command) = matches
         .subcommand_matches("cluster")?
-        .subcommand_matches("rotate-key")?;
+        .subcommand()
+        .filter(|(name, _)| ["rotate-key", "verify"].contains(name))?;
     let file = command.get_one::<PathBuf>("dir")?.join("admin/nsctl.toml");
     (matches.value_source("config") != Some(ValueSource::CommandLine)).then(|| file.into())
 }

@@ -247,7 +247,7 @@ fn an_added_node_takes_the_choices_and_the_current_files_of_the_cluster() {
     assert!(
         printed
             .done()
-            .contains("install -m 600 -o hearth l/* /etc/hearth/")
+            .contains("ssh -t l 'cd l && sudo install -m 600 -o hearth hearthd.toml access.toml node.pem node-key.pem cluster.key ca.pem /etc/hearth/'")
     );
     let file = out.toml("l/hearthd.toml");
     assert_eq!(file["health-check"], "off");

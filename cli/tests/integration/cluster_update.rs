@@ -262,7 +262,7 @@ fn a_floating_address_comes_and_goes_and_reaches_only_voters() {
     fs::write(out.path(PLAN), plan).unwrap();
     let steps = out.update(&[]).done();
     assert!(
-        steps.contains("disable --now keepalived  # on a\n"),
+        steps.contains("ssh -t a sudo systemctl disable --now keepalived\n"),
         "{steps}"
     );
     assert!(!out.read("a/hearthd.toml").contains("floating"));
@@ -297,6 +297,13 @@ fn a_certificate_of_another_ca_is_not_replaced() {
     let out = Out::lab();
     let foreign = include_str!("../../../libs/tls/tests/data/self_signed.pem");
     fs::write(out.path("a/node.pem"), foreign).unwrap();
+    fs::remove_file(out.path("a/node-key.pem")).unwrap();
+    let (before, told) = (out.all(), out.update(&["--renew-certificates"]));
+    assert!(
+        told.stderr.contains("a/node.pem cannot be renewed"),
+        "{told:?}"
+    );
+    assert!(out.all() == before);
     out.edit(
         PLAN,
         "client-tls",
@@ -308,6 +315,50 @@ fn a_certificate_of_another_ca_is_not_replaced() {
         "{steps}"
     );
     assert_eq!(out.read("a/node.pem"), foreign);
+}
+
+#[test]
+fn a_renewal_changes_only_the_certificates() {
+    let out = Out::lab();
+    let (before, hosts) = (out.all(), covered(&out, "b"));
+    out.update(&["--renew-certificates"]).done();
+    for (path, content) in out.all() {
+        assert_eq!(
+            content != before[&path],
+            path.ends_with("node.pem"),
+            "{path:?}"
+        );
+    }
+    assert_eq!(covered(&out, "b"), hosts);
+}
+
+#[test]
+fn the_steps_name_single_files_and_follow_each_hosts_own_data_directory() {
+    let out = Out::lab();
+    out.json(&[
+        "--add",
+        "[fd00::7]",
+        "--learner",
+        "--data-dir",
+        "/var/lib/hearth",
+    ]);
+    out.append(PLAN, "[settings]\nhttp-token-file = \"-it's\"\n");
+    fs::write(out.path("a/-it's"), "token").unwrap();
+    fs::create_dir(out.path("a/names")).unwrap();
+    let printed = out
+        .update(&[])
+        .done()
+        .replace(out.path("").to_str().unwrap(), "lab/");
+    insta::assert_snapshot!("steps", printed);
+}
+
+#[test]
+fn it_warns_if_the_voters_that_stay_are_no_majority() {
+    let out = Out::lab();
+    out.edit(PLAN, "\"c\"", "\"d\"");
+    assert!(!out.update(&["--dry-run"]).done().contains("voters stay"));
+    out.edit(PLAN, "\"b\"", "\"e\"");
+    assert!(out.update(&[]).done().contains("only 1 of 3 voters stay"));
 }
 
 #[test]

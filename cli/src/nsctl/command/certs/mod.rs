@@ -13,6 +13,7 @@ use serde_json::json;
 
 pub(super) use self::authority::{Authority, Subject, date};
 pub(super) use self::files::{Made, Pair};
+use crate::nsctl::exit_code::EXIT_USAGE;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 
@@ -30,6 +31,9 @@ do not need it.
 
 JSON: {\"certificate\": \"neptune.pem\", \"key\": \"neptune-key.pem\", \"names\": [\"neptune\", ..], \
 \"valid_until\": \"2029-03-25\"}";
+
+const RENEW_ALL: &str =
+    "`nsctl cluster update DIR --renew-certificates` renews those of all nodes of a cluster";
 
 /// Make certificates for TLS, and explain existing ones
 #[derive(Debug, Args)]
@@ -65,6 +69,8 @@ enum Task {
     Renew {
         /// The certificate, which `certs node` or `certs client` made
         file: PathBuf,
+        #[arg(hide = true)]
+        more: Vec<PathBuf>,
         /// Directory of the CA [default: that of the certificate]
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
@@ -98,7 +104,15 @@ impl CertsCommand {
                 let (made, pair) = make(&place.dir, &Subject::client(&name)?, now)?;
                 Ok(told(&made, &pair, client_lines(&place.dir, &pair)))
             }
-            Task::Renew { file, dir } => {
+            Task::Renew { more, .. } if !more.is_empty() => Err(Failure::Explained {
+                reason: format!(
+                    "{} files were given, but `certs renew` takes one",
+                    more.len() + 1
+                ),
+                hint: RENEW_ALL.to_owned(),
+                exit_code: EXIT_USAGE,
+            }),
+            Task::Renew { file, dir, .. } => {
                 let own_dir = file.parent().unwrap_or(Path::new("."));
                 renew(&file, dir.as_deref().unwrap_or(own_dir), now)
             }
@@ -137,23 +151,39 @@ fn make(dir: &Path, subject: &Subject, now: SystemTime) -> Result<(Made, Pair), 
 }
 
 fn renew(file: &Path, dir: &Path, now: SystemTime) -> Result<Outcome, Failure> {
-    let authority = Authority::read(&Pair::of_authority(dir), now)?;
+    let ca = Pair::of_authority(dir);
+    if ca.certificate.exists() && !ca.key.exists() {
+        return Err(authority::refused(
+            format!(
+                "the key of the CA is not here: {} does not exist",
+                ca.key.display()
+            ),
+            &format!("--dir DIR names the directory that has it. {RENEW_ALL}"),
+        ));
+    }
+    let authority = Authority::read(&ca, now)?;
     let (subject, pair) = show::subject(file)?;
     let made = authority.issue_again(&subject, &pair.key, now)?;
     pair.replace_certificate(&made)?;
-    let lines = vec!["A running hearthd uses it within 30 seconds.".to_owned()];
+    let lines = vec!["A running hearthd that reads this file uses it within seconds. If it has a copy, replace that too.".to_owned()];
     Ok(told(&made, &pair, lines))
 }
 
-/// Makes the certificate in `file` again, with `address` among its hosts. `None` if it is there already.
+/// Makes the certificate in `file` again, with `address` among its hosts. `None` if it is there already, unless it `renews`.
 ///
 /// # Errors
 /// [`Failure::Explained`] unless the CA in `dir` has signed the certificate, and can sign another for its key.
-pub(super) fn widened(file: &Path, dir: &Path, address: IpAddr) -> Result<Option<Made>, Failure> {
+pub(super) fn reissued(
+    file: &Path,
+    dir: &Path,
+    address: Option<IpAddr>,
+    renews: bool,
+) -> Result<Option<Made>, Failure> {
     let (ca, now) = (Pair::of_authority(dir), SystemTime::now());
     let old = show::read(file)?.into_iter().next();
     let (mut hosts, issuer) = old.map(|it| (it.host_names, it.issuer)).unwrap_or_default();
-    if hosts.iter().any(|it| it.parse() == Ok(address)) {
+    let missing = address.filter(|address| !hosts.iter().any(|it| it.parse() == Ok(*address)));
+    if missing.is_none() && !renews {
         return Ok(None);
     }
     if show::read(&ca.certificate)?
@@ -163,7 +193,7 @@ pub(super) fn widened(file: &Path, dir: &Path, address: IpAddr) -> Result<Option
         let reason = format!("it was signed by {issuer}");
         return Err(authority::refused(reason, "ask that CA for a new one"));
     }
-    hosts.push(address.to_string());
+    hosts.extend(missing.map(|it| it.to_string()));
     let (authority, (_, pair)) = (Authority::read(&ca, now)?, show::subject(file)?);
     authority
         .issue_again(&Subject::Node(hosts), &pair.key, now)

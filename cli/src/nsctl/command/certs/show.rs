@@ -10,6 +10,7 @@ use super::authority::{Subject, date, refused};
 use super::files::Pair;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
+use crate::nsctl::output::counted;
 
 const DAY_SECONDS: u64 = 24 * 3600;
 
@@ -138,7 +139,10 @@ fn validity(certificate: &Certificate, now: SystemTime) -> String {
     let (from, until) = (date(certificate.not_before), date(certificate.not_after));
     match certificate.not_after.duration_since(now) {
         _ if now < certificate.not_before => format!("from {from} until {until}"),
-        Ok(left) => format!("until {until}, {} days", left.as_secs() / DAY_SECONDS),
+        Ok(left) => format!(
+            "until {until}, {}",
+            counted(left.as_secs() / DAY_SECONDS, "day")
+        ),
         Err(_) => format!("until {until}, which is over"),
     }
 }

@@ -2,6 +2,7 @@
 
 mod add;
 mod cells;
+mod enforced;
 mod health;
 mod members;
 mod promote;
@@ -22,6 +23,7 @@ const EXAMPLES: &str = "\
 Examples:
   nsctl cluster init a b c --out lab           the files for a new cluster
   nsctl cluster update lab                     the same after a change in lab/admin
+  nsctl cluster verify lab                     succeeds if the nodes run what is in lab
   nsctl cluster status                         role and state of every node
   nsctl --endpoints a,b,c cluster health       succeeds if one of the nodes is healthy
   nsctl help cluster add                       details of one command
@@ -30,7 +32,7 @@ Every node answers for the whole cluster. Exit codes: 1 the change may or may no
 3 unknown member, 4 refused (the reason is printed), 5 no node reached or no quorum, 6 denied.
 
 Reading is open to every client. Changes require the cluster key (--config FILE or --cluster-key-file FILE). \
-A node without access rules also accepts its HMAC key, and connections to localhost unless it was started with -n NAME.";
+A node without access rules also accepts its HMAC key, and connections to localhost unless it was started with -n NAME or the voters have rules.";
 
 /// Set up, inspect and change a cluster
 #[derive(Debug, Args)]
@@ -45,6 +47,7 @@ enum Subject {
     Init(setup::Init),
     Update(setup::Update),
     RotateKey(setup::RotateKey),
+    Verify(setup::Verify),
     Status(status::Status),
     Health(health::Health),
     Members(members::Members),
@@ -60,6 +63,7 @@ impl ClusterCommand {
             Subject::Init(command) => command.run(session),
             Subject::Update(command) => command.run(session),
             Subject::RotateKey(command) => command.run(session).await,
+            Subject::Verify(command) => command.run(session).await,
             Subject::Status(command) => command.run(session).await,
             Subject::Health(command) => command.run(session).await,
             Subject::Members(command) => command.run(session).await,

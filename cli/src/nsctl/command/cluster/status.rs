@@ -6,6 +6,7 @@ use clap::Args;
 use hearth_cli::{Cluster, ClusterStatus, MemberStatus};
 
 use super::cells::{label, leader_text, or_absent, yes_or_no};
+use super::enforced::Enforced;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::floating;
 use crate::nsctl::outcome::Outcome;
@@ -82,7 +83,7 @@ fn row(member: &MemberStatus) -> Vec<String> {
     ]
 }
 
-/// Information that does not fit the columns: the holder of the floating address, errors, alarms, pending promotions and differing
+/// Information that does not fit the columns: the holder of the floating address, the expiry of certificates, errors, alarms, pending promotions and differing
 /// states.
 fn notes(status: &ClusterStatus) -> Vec<String> {
     let mut notes = Vec::new();
@@ -110,6 +111,7 @@ fn notes(status: &ClusterStatus) -> Vec<String> {
                 ),
             }),
     );
+    notes.extend(expiry(status));
     for member in &status.members {
         if !member.reachable {
             let reason = member.error.as_deref().unwrap_or("no reason given");
@@ -137,6 +139,25 @@ fn notes(status: &ClusterStatus) -> Vec<String> {
         }
     }
     notes
+}
+
+/// Says when the first certificate expires, and whose it is unless all expire on that day.
+fn expiry(status: &ClusterStatus) -> Option<String> {
+    let mut days = BTreeMap::<_, Vec<_>>::new();
+    for member in &status.members {
+        let time = Enforced::of(member).and_then(|it| it.certificate_expires);
+        if let Some((day, _)) = time.as_ref().and_then(|it| it.split_once('T')) {
+            days.entry(day.to_owned()).or_default().push(label(member));
+        }
+    }
+    let (day, members) = days.pop_first()?;
+    Some(match members.len() == status.members.len() {
+        true => format!("the certificates are valid until {day}"),
+        false => format!(
+            "the first certificate is valid until {day}: {}",
+            members.join(", ")
+        ),
+    })
 }
 
 /// Returns the last applied log entry of both members if their state hashes differ after it.

@@ -18,7 +18,7 @@ pub(super) const ACCESS: &str = "access.toml";
 pub(super) const CA: &str = "ca.pem";
 pub(super) const CLUSTER_KEY: &str = "cluster.key";
 pub(super) const NSCTL: &str = "nsctl.toml";
-const CA_KEY: &str = "ca-key.pem";
+pub(super) const CA_KEY: &str = "ca-key.pem";
 pub(super) const CERTIFICATE: &str = "node.pem";
 pub(super) const PRIVATE_KEY: &str = "node-key.pem";
 

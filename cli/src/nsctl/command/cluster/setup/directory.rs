@@ -24,6 +24,12 @@ pub(super) struct Directory {
     pub(super) files: Vec<(&'static str, u32, Vec<u8>)>,
 }
 
+impl Directory {
+    pub(super) fn has(&self, file: &str) -> bool {
+        self.files.iter().any(|(name, ..)| *name == file)
+    }
+}
+
 /// The new content of a file. `mode` applies if the file does not exist.
 pub(super) struct Edit {
     pub(super) path: PathBuf,

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use hearth_settings::table::TABLE;
 use hearth_text::TextFile;
 use toml::{Table, Value};
 use toml_edit::{DocumentMut, Item};
@@ -125,11 +126,16 @@ impl Document {
         set.chain(gone).map(String::as_str).collect()
     }
 
-    /// Describes the change of a key. The value of `key` is a secret.
+    /// Describes the change of a key, without the value of a secret.
     pub(super) fn change(&self, key: &str) -> String {
         match (self.before.get(key), self.get(key)) {
             (_, None) => format!("{key} removed"),
-            _ if key == "key" => "key set".to_owned(),
+            _ if TABLE
+                .iter()
+                .any(|it| it.row().name == key && it.row().is_secret) =>
+            {
+                format!("{key} set")
+            }
             (Some(old), Some(new)) if !old.is_array() => format!("{key} = {new} (was {old})"),
             (_, Some(new)) => format!("{key} = {new}"),
         }

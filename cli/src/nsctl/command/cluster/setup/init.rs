@@ -6,11 +6,13 @@ use std::time::SystemTime;
 
 use clap::Args;
 
+use super::check::Checked;
 use super::contents::{self, Shared};
 use super::hosts::Hosts;
 use super::node::{ADMIN, Host, Node, invalid};
 use super::plan::{ClientTls, HealthCheck, PLAN, Plan, Reads};
 use super::steps::Steps;
+use super::target::Target;
 use super::{directory, keepalived, settings};
 use crate::nsctl::command::certs::{Authority, Pair};
 use crate::nsctl::exit_code::EXIT_CONFLICT;
@@ -128,7 +130,7 @@ impl Init {
         let ca = Authority::create(&dns_lookup::get_hostname().unwrap_or_default(), now)?;
         let (authority, shared) = (Authority::of(&ca)?, Shared::new(&ca));
         let mut directories = vec![contents::of_admin(&plan, nodes, &shared, &ca)];
-        let mut valid_until = now;
+        let (mut valid_until, mut targets, mut checked) = (now, Vec::new(), Checked::default());
         for (rank, node) in nodes.iter().enumerate() {
             let made = authority.issue(&node.subject(plan.floating_address)?, now)?;
             let settings = settings::new(
@@ -137,13 +139,16 @@ impl Init {
                 "initial-cluster",
                 nodes.iter().map(Node::peer_addr).collect(),
             )?;
-            directories.push(contents::of_node(
-                &plan, node, rank, &settings, &shared, &made,
-            )?);
+            let directory = contents::of_node(&plan, node, rank, &settings, &shared, &made)?;
+            let target = Target::new(node, &settings, |file| directory.has(file));
+            checked.add_settings(&target, None, &settings);
+            targets.push(target);
+            directories.push(directory);
             valid_until = made.not_after;
         }
+        checked.finish()?;
         directory::write_all(&self.out, &directories)?;
-        Ok(Steps::new(&self.out, &plan, nodes, valid_until).of_new_cluster())
+        Ok(Steps::new(&self.out, &plan, nodes, &targets, valid_until).of_new_cluster())
     }
 
     fn add(&self, host: &Host, now: SystemTime) -> Result<Outcome, Failure> {
@@ -216,11 +221,18 @@ impl Init {
         let settings = settings::new(&plan, &node, "join", seeds)?;
         let directory =
             contents::of_node(&plan, &node, hosts.rank(&node), &settings, &shared, &made)?;
+        let mut checked = Checked::default();
+        let targets = [Target::new(&node, &settings, |file| directory.has(file))];
+        checked.add_settings(&targets[0], None, &settings);
+        for warning in checked.finish()? {
+            eprintln!("warning: {warning}");
+        }
         directory::write_all(&self.out, &[directory])?;
         let steps = Steps::new(
             &self.out,
             &plan,
             std::slice::from_ref(&node),
+            &targets,
             made.not_after,
         );
         Ok(steps.of_added_node(&node, is_replacement))

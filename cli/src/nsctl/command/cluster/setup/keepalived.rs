@@ -203,32 +203,3 @@ pub(super) fn is_edited(text: &str) -> bool {
     let lines = text.split(SEAL).next().unwrap_or_default();
     text != format!("{lines}{}\n", seal(lines))
 }
-
-/// Returns the commands that put the file in a node's directory into force. They run on its host.
-pub(super) fn install_commands(node: &Node) -> [String; 2] {
-    [
-        format!(
-            "sudo install -b -m 644 {}/{KEEPALIVED} /etc/keepalived/  # on {}",
-            node.name, node.host
-        ),
-        "sudo systemctl enable keepalived && sudo systemctl reload-or-restart keepalived"
-            .to_owned(),
-    ]
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-    use std::net::Ipv4Addr;
-
-    use super::*;
-
-    #[test]
-    fn the_addresses_of_a_subnet_have_different_router_ids() {
-        let id = |third, last| router_id(Ipv4Addr::new(10, 1, third, last).into());
-        let ids: BTreeSet<_> = (1..255).map(|last| id(7, last)).collect();
-        assert_eq!(ids.len(), 254);
-        assert!(ids.iter().all(|it| (1..=255).contains(it)));
-        assert_ne!(id(6, 100), id(7, 100));
-    }
-}

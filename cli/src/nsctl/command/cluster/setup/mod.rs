@@ -1,8 +1,11 @@
-//! The commands that write the directories of a cluster's hosts from the administrator's directory.
+//! The commands that write the directories of a cluster's hosts from the administrator's directory, and compare them with the nodes.
 
+mod check;
+mod comparison;
 mod contents;
 mod directory;
 mod document;
+mod expiry;
 mod hosts;
 mod init;
 mod keepalived;
@@ -12,8 +15,11 @@ mod rollout;
 mod rotate_key;
 mod settings;
 mod steps;
+mod target;
 mod update;
+mod verify;
 
 pub(super) use self::init::Init;
 pub(super) use self::rotate_key::RotateKey;
 pub(super) use self::update::Update;
+pub(super) use self::verify::Verify;

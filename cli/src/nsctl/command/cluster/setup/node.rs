@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use hearth_cli::Address;
 use hearth_cli::tls::rustls::pki_types::DnsName;
+use hearth_settings::cluster::VOTER_COUNT_MAX;
 
 use crate::nsctl::command::certs::Subject;
 use crate::nsctl::exit_code::{EXIT_FAILED, EXIT_USAGE};
@@ -21,9 +22,6 @@ pub(super) const BROADCAST_PORT: u16 = 9091;
 
 /// The distance from the port for clients to that for peers, as from 9090 to 9092. The port for HTTP follows.
 const PEER_PORT_OFFSET: u16 = 2;
-
-/// Maximum number of voters that `hearthd` accepts.
-pub(super) const VOTER_COUNT_MAX: usize = 9;
 
 /// `HOST[:PORT]` of the command line.
 #[derive(Debug, Clone)]

@@ -229,7 +229,7 @@ impl Plan {
     }
 
     /// Returns true if the node can run as the service of the Debian package.
-    pub(super) fn fits_package(&self, node: &Node) -> bool {
+    fn fits_package(&self, node: &Node) -> bool {
         let has_place = node.serves_itself_only || self.data_dir() == Path::new(PACKAGE_DATA_DIR);
         has_place && !node.has_neighbours()
     }

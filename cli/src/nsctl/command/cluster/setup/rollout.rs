@@ -1,15 +1,13 @@
-//! The output of `cluster update` and `rotate-key`: what changed for each host, and an order that keeps clients served.
+//! What changes for each host, and the steps that put it into force in an order that keeps clients served.
 
 use std::path::Path;
 
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 
-use super::contents::NSCTL;
-use super::keepalived;
 use super::node::{ADMIN, Node};
-use super::plan::{Plan, SETTINGS};
-use super::steps::{copy_command, path_word, word};
+use super::plan::SETTINGS;
+use super::target::{Target, WITHOUT_PACKAGE, cluster_command, nsctl, restart_services, word};
 
 /// What puts a change into force, the least disruptive first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -27,9 +25,11 @@ pub(super) enum Applied {
 
 /// The changes in one host's directory.
 pub(super) struct Changed {
-    pub(super) node: Node,
+    pub(super) target: Target,
     pub(super) changes: Vec<String>,
     pub(super) applied: Applied,
+    /// True if the host has the files already.
+    pub(super) is_copied: bool,
 }
 
 /// All changes of one command.
@@ -46,14 +46,51 @@ pub(super) struct Rollout {
     pub(super) warnings: Vec<String>,
 }
 
+/// A step for a person.
+pub(super) struct Step {
+    text: &'static str,
+    commands: Vec<String>,
+    remark: Option<&'static str>,
+}
+
+impl Step {
+    pub(super) fn new(text: &'static str, commands: impl IntoIterator<Item = String>) -> Self {
+        Self {
+            text,
+            commands: commands.into_iter().collect(),
+            remark: None,
+        }
+    }
+
+    /// Returns the step with which every change ends.
+    pub(super) fn verify(out: &Path) -> Self {
+        Self::new(
+            "Check that every node runs what its directory has:",
+            [cluster_command("verify", out)],
+        )
+    }
+
+    /// Returns the lines of those steps that have a command.
+    pub(super) fn lines(steps: impl IntoIterator<Item = Self>) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (number, step) in (1..).zip(steps.into_iter().filter(|it| !it.commands.is_empty())) {
+            lines.extend([String::new(), format!("{number}. {}", step.text)]);
+            lines.extend(step.commands.iter().map(|it| format!("     {it}")));
+            lines.extend(step.remark.map(|it| format!("   {it}")));
+        }
+        lines
+    }
+}
+
 impl Rollout {
-    /// Returns the changes and the steps. `last` is the final step and its command.
-    pub(super) fn lines(&self, out: &Path, plan: &Plan, last: (&str, String)) -> Vec<String> {
+    /// Returns the changes and the steps, which end with `last`.
+    pub(super) fn lines(&self, out: &Path, last: Step) -> Vec<String> {
         let mut lines = Vec::new();
         for Changed {
-            node,
+            target,
             changes,
             applied,
+            ..
         } in &self.hosts
         {
             let how = match applied {
@@ -65,7 +102,7 @@ impl Rollout {
                 Applied::Restart => "changed; needs a restart",
                 Applied::Start => "new",
             };
-            lines.push(format!("{}: {how}", node.name));
+            lines.push(format!("{}: {how}", target.node.name));
             lines.extend(changes.iter().map(|it| format!("  {it}")));
         }
         lines.extend(self.removed.iter().map(|it| {
@@ -79,88 +116,123 @@ impl Rollout {
             lines.extend(self.admin.iter().map(|it| format!("  {it}")));
         }
         lines.extend(self.warnings.iter().map(|it| format!("warning: {it}")));
-        let mut steps = self.steps(out, plan);
-        steps.retain(|(_, commands)| !commands.is_empty());
-        steps.push((last.0, vec![last.1]));
-        for (number, (text, commands)) in (1..).zip(steps) {
-            lines.extend([String::new(), format!("{number}. {text}")]);
-            lines.extend(commands.iter().map(|it| format!("     {it}")));
-        }
+        lines.extend(Step::lines(self.steps(out).into_iter().chain([last])));
         lines
     }
 
-    fn steps(&self, out: &Path, plan: &Plan) -> Vec<(&str, Vec<String>)> {
-        let copied = self
+    pub(super) fn steps(&self, out: &Path) -> Vec<Step> {
+        let changed = self
             .hosts
             .iter()
-            .filter(|it| it.applied != Applied::Nothing && !it.node.is_local());
-        let copied = copied.map(|it| &it.node);
-        let packaged = copied.clone().filter(|it| plan.fits_package(it));
-        let starts = |applied| {
-            let mut nodes: Vec<_> = self
-                .hosts
-                .iter()
-                .filter(|it| it.applied == applied)
-                .map(|it| &it.node)
-                .collect();
-            // A mistake in the settings shows first where no majority depends on it.
-            nodes.sort_by_key(|it| !it.is_learner);
-            let start = |node: &Node| match (plan.fits_package(node), node.is_local()) {
-                (true, _) => format!("sudo systemctl restart hearthd  # on {}", node.host),
-                (_, true) => format!(
-                    "hearthd --config {}",
-                    path_word(&out.join(&node.name).join(SETTINGS))
-                ),
-                _ => format!("hearthd --config {}/{SETTINGS}", node.name),
-            };
-            nodes.into_iter().map(start).collect()
-        };
+            .filter(|it| it.applied != Applied::Nothing && !it.is_copied);
+        let copied = changed
+            .map(|it| &it.target)
+            .filter(|it| !it.node.is_local());
+        let floating = self
+            .hosts
+            .iter()
+            .map(|it| &it.target)
+            .filter(|it| self.floating.contains(&it.node));
+        let mut steps = vec![
+            Step::new(
+                "Copy the files to each host. This replaces edits that were made only there, and touches no data:",
+                copied.clone().map(|it| it.copy(out)),
+            ),
+            Step::new(
+                "With the Debian package, install them there:",
+                copied.filter(|it| it.fits_package).map(Target::install),
+            ),
+            Step::new(
+                "Give keepalived its new file, after `sudo apt install keepalived`. Firewalls must pass VRRP (IP protocol 112):",
+                floating.map(Target::start_keepalived),
+            ),
+        ];
         let remove =
             |node: &Node| nsctl(out, &format!("cluster remove {}", word(node.peer_addr())));
-        vec![
-            (
-                "Copy each changed directory to its host. This overwrites edits that were made only there:",
-                copied.map(|it| copy_command(out, it)).collect(),
-            ),
-            (
-                "With the Debian package, install it there:",
-                packaged
-                    .map(|it| format!("sudo install -m 600 -o hearth {}/* /etc/hearth/", it.name))
-                    .collect(),
-            ),
-            (
-                "Give keepalived its new file, after `sudo apt install keepalived`. Firewalls must pass VRRP (IP protocol 112):",
-                self.floating
-                    .iter()
-                    .flat_map(keepalived::install_commands)
-                    .collect(),
-            ),
-            (
-                "Start each new node. If it replaces a member at the same address, run `nsctl cluster remove` first:",
-                starts(Applied::Start),
-            ),
-            (
-                "Remove each node that has left, if it is still a member, and then delete its directory:",
-                self.removed.iter().map(remove).collect(),
-            ),
-            (
-                "Restart one node at a time, and wait until it prints its URI:",
-                starts(Applied::Restart),
-            ),
-            (
+        let mut voters = self.hosts.iter().filter(|it| !it.target.node.is_learner);
+        let has_no_cluster =
+            !self.removed.is_empty() && voters.clone().all(|it| it.applied == Applied::Start);
+        match voters.next().filter(|_| has_no_cluster) {
+            Some(first) => steps.extend([
+                Step {
+                    remark: Some(
+                        "Writes that this node has missed are lost: docs/recovery.md says how to choose it, and how to restore a snapshot instead.",
+                    ),
+                    ..Step::new(
+                        "No voter stays, so the new nodes have no cluster to join. Stop all nodes, move the data directory of one to where \
+                         this host's settings name it, and make a new cluster of it. Empty the data directories of all others:",
+                        [recover(out, &first.target)],
+                    )
+                },
+                self.start(out, "Start that node, and then the others:"),
+            ]),
+            None => steps.extend([
+                self.start(out, "Start each new node. If it replaces a member at the same address, run `nsctl cluster remove` first:"),
+                Step::new(
+                    "Remove each node that has left, if it is still a member, and then delete its directory:",
+                    self.removed.iter().map(remove),
+                ),
+            ]),
+        }
+        let stop =
+            |it: &Node| format!("ssh -t {} sudo systemctl disable --now keepalived", it.host);
+        steps.extend([
+            self.restart(out),
+            Step::new(
                 "Stop keepalived where the floating address no longer belongs:",
-                self.no_longer_floating
-                    .iter()
-                    .map(|it| format!("sudo systemctl disable --now keepalived  # on {}", it.host))
-                    .collect(),
+                self.no_longer_floating.iter().map(stop),
             ),
-        ]
+        ]);
+        steps
+    }
+
+    fn targets(&self, applied: Applied) -> impl Iterator<Item = &Target> {
+        self.hosts
+            .iter()
+            .filter(move |it| it.applied == applied)
+            .map(|it| &it.target)
+    }
+
+    fn start(&self, out: &Path, text: &'static str) -> Step {
+        let start = |it: &Target| match it.fits_package {
+            true => it.start_service(),
+            false => it.hearthd(out, ""),
+        };
+        Step {
+            remark: self
+                .targets(Applied::Start)
+                .any(|it| it.fits_package)
+                .then_some(WITHOUT_PACKAGE),
+            ..Step::new(text, self.targets(Applied::Start).map(start))
+        }
+    }
+
+    fn restart(&self, out: &Path) -> Step {
+        let mut targets = Vec::from_iter(self.targets(Applied::Restart));
+        // A mistake in the settings shows first where no majority depends on it.
+        targets.sort_by_key(|it| !it.node.is_learner);
+        let commands = targets
+            .chunk_by(|one, next| one.fits_package && next.fits_package)
+            .map(|some| match some {
+                [one] if !one.fits_package => one.hearthd(out, ""),
+                _ => restart_services(some),
+            });
+        Step {
+            remark: targets
+                .iter()
+                .any(|it| it.fits_package)
+                .then_some(WITHOUT_PACKAGE),
+            ..Step::new(
+                "Restart one node at a time, and wait until it serves again:",
+                commands,
+            )
+        }
     }
 
     pub(super) fn json(&self, out: &Path) -> Json {
         let host = |it: &Changed| {
-            let directory = out.join(&it.node.name);
-            json!({"host": it.node.host, "directory": directory.to_string_lossy(), "changes": it.changes, "applied_by": it.applied})
+            let (node, directory) = (&it.target.node, out.join(&it.target.node.name));
+            json!({"host": node.host, "directory": directory.to_string_lossy(), "changes": it.changes, "applied_by": it.applied})
         };
         json!({
             "nodes": self.hosts.iter().map(host).collect::<Json>(),
@@ -171,10 +243,13 @@ impl Rollout {
     }
 }
 
-/// Returns a command for the cluster in `out`.
-pub(super) fn nsctl(out: &Path, words: &str) -> String {
-    format!(
-        "nsctl --config {} {words}",
-        path_word(&out.join(ADMIN).join(NSCTL))
-    )
+/// Returns the command that makes a new cluster of a node's data. It asks before it changes anything.
+fn recover(out: &Path, target: &Target) -> String {
+    const RECOVER: &str = "recover --force-new-cluster ";
+    match target.fits_package {
+        true => target.on_host(&format!(
+            "sudo hearthd {RECOVER}--config /etc/hearth/{SETTINGS}"
+        )),
+        false => target.hearthd(out, RECOVER),
+    }
 }

@@ -3,7 +3,6 @@
 //! [`ROTATION`] holds the fingerprint of the new key, and the place of that key in `cluster.key` tells the next step. A
 //! comment in the key file could not: earlier releases accept it as a key.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -17,9 +16,10 @@ use super::directory::{self, Edit, SECRET};
 use super::hosts::Hosts;
 use super::node::{ADMIN, failed};
 use super::plan::Plan;
-use super::rollout::{Applied, Changed, Rollout, nsctl};
-use super::steps::path_word;
+use super::rollout::{Applied, Changed, Rollout, Step};
+use super::target::{Target, cluster_command};
 use crate::nsctl::command::cluster::cells::label;
+use crate::nsctl::command::cluster::enforced::Enforced;
 use crate::nsctl::exit_code::EXIT_CONFLICT;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
@@ -29,11 +29,11 @@ use crate::nsctl::session::Session;
 const ROTATION: &str = "key-rotation";
 
 /// The time in which a node notices a file that was just copied.
-const RELOAD_TIMEOUT: Duration = Duration::from_secs(6);
+pub(super) const RELOAD_TIMEOUT: Duration = Duration::from_secs(6);
 
 const EXAMPLES: &str = "\
 Examples:
-  nsctl cluster rotate-key lab    three times; after each, copy the directories to their hosts
+  nsctl cluster rotate-key lab    three times; after each, follow the steps that it prints
 
 The steps are: add a new key, use it, and drop the old one. No node needs a restart. A step is made only when every member, \
 learners too, has the keys of the step before. Otherwise the command names the hosts that it waits for, changes nothing, \
@@ -79,22 +79,26 @@ impl RotateKey {
             edit(admin.join(CLUSTER_KEY), &content),
         ];
         let mut rollout = Rollout::default();
-        for member in hosts.members.iter().filter(|it| it.settings.is_some()) {
+        for member in &hosts.members {
+            let Some(settings) = &member.settings else {
+                continue;
+            };
             edits.push(edit(
                 out.join(&member.node.name).join(CLUSTER_KEY),
                 &content,
             ));
             rollout.hosts.push(Changed {
-                node: member.node.clone(),
+                target: Target::read(out, &member.node, settings),
                 changes: vec![CLUSTER_KEY.to_owned()],
                 applied: Applied::Reload,
+                is_copied: false,
             });
         }
         for member in &status.members {
             if !rollout
                 .hosts
                 .iter()
-                .any(|it| Some(it.node.peer_addr()) == member.peer_addr)
+                .any(|it| Some(it.target.node.peer_addr()) == member.peer_addr)
             {
                 rollout.warnings.push(format!(
                     "{} has no directory here: give it {ADMIN}/{CLUSTER_KEY} yourself",
@@ -104,20 +108,17 @@ impl RotateKey {
         }
         directory::change(out, &edits, &[])?;
         let last = if step < 3 {
-            (
-                "Make the next step:",
-                format!("nsctl cluster rotate-key {}", path_word(out)),
-            )
+            Step::new("Make the next step:", [cluster_command("rotate-key", out)])
         } else {
             // Beside a single key, the file means nothing.
             let _ = std::fs::remove_file(admin.join(ROTATION));
-            (
+            Step::new(
                 "Check that no host still accepts the old key:",
-                nsctl(out, "cluster health"),
+                [cluster_command("verify", out)],
             )
         };
         let mut lines = vec![format!("Step {step} of 3: {done}.")];
-        lines.extend(rollout.lines(out, &plan, last));
+        lines.extend(rollout.lines(out, last));
         let mut json = rollout.json(out);
         json["step"] = step.into();
         Ok(Outcome::Report {
@@ -150,9 +151,9 @@ impl RotateKey {
                 return Err(Failure::Explained {
                     reason: format!("waiting for {}", late.join("; ")),
                     hint: format!(
-                        "nothing was changed. Run `nsctl cluster update {}`, copy the directories to these hosts, and try again. \
+                        "nothing was changed. Follow the steps that `{}` prints, and try again. \
                          A member that is permanently gone needs `nsctl cluster remove`",
-                        path_word(&self.dir)
+                        cluster_command("verify", &self.dir)
                     ),
                     exit_code: EXIT_CONFLICT,
                 });
@@ -165,17 +166,11 @@ impl RotateKey {
 
 /// Says why a member is not known to have the keys with these fingerprints.
 fn lack(member: &MemberStatus, expected: &[String]) -> Option<&'static str> {
-    let keys = member.more.get("enforces").map(|it| it["keys"].clone());
-    match serde_json::from_value::<Vec<String>>(keys.unwrap_or_default()) {
+    match Enforced::of(member) {
         _ if !member.reachable => Some("does not answer"),
-        Err(_) => Some("does not report its keys: it is starting, or runs a version before 0.4.0"),
-        Ok(keys)
-            if keys.first() == expected.first()
-                && BTreeSet::from_iter(&keys) == BTreeSet::from_iter(expected) =>
-        {
-            None
-        }
-        Ok(_) => Some("does not have the keys of admin/cluster.key"),
+        None => Some("does not report its keys: it is starting, or runs a version before 0.4.0"),
+        Some(enforced) if enforced.has_keys(expected) => None,
+        Some(_) => Some("does not have the keys of admin/cluster.key"),
     }
 }
 

@@ -198,6 +198,23 @@ fn apply_choices(settings: &mut Document, plan: &Plan, reads: Option<Reads>) {
     }
 }
 
+/// Gives the administrator's `nsctl.toml` the HMAC key of `[settings]`, without which the nodes refuse `nsctl`.
+pub(super) fn apply_hmac_key(config: &mut Document, plan: &Plan) {
+    match plan.settings.get("key") {
+        Some(key) => {
+            config.set(
+                "key",
+                key.as_str().map_or_else(|| key.to_string(), str::to_owned),
+            );
+            config.mark("key", SHARED);
+        }
+        None => config
+            .marked(SHARED)
+            .iter()
+            .for_each(|key| config.remove(key)),
+    }
+}
+
 /// Returns the mode that a node's settings give.
 pub(super) fn client_tls(settings: &Document) -> ClientTls {
     match (settings.get("tls-cert"), settings.string("tls")) {

@@ -7,9 +7,9 @@ use hearth_cli::Address;
 use serde_json::{Value as Json, json};
 
 use super::contents::{CA, NSCTL};
-use super::keepalived;
 use super::node::{ADMIN, BROADCAST_PORT, CLIENT_PORT, Node};
 use super::plan::{PACKAGE_DATA_DIR, Plan, Reads, SETTINGS};
+use super::target::{Target, WITHOUT_PACKAGE, cluster_command, nsctl, path_word, word};
 use crate::nsctl::command::certs::date;
 use crate::nsctl::outcome::Outcome;
 
@@ -18,6 +18,7 @@ pub(super) struct Steps<'a> {
     out: &'a Path,
     plan: &'a Plan,
     nodes: &'a [Node],
+    targets: &'a [Target],
     valid_until: String,
     lines: Vec<String>,
     step_count: usize,
@@ -28,12 +29,14 @@ impl<'a> Steps<'a> {
         out: &'a Path,
         plan: &'a Plan,
         nodes: &'a [Node],
+        targets: &'a [Target],
         valid_until: SystemTime,
     ) -> Self {
         let mut steps = Self {
             out,
             plan,
             nodes,
+            targets,
             valid_until: date(valid_until),
             lines: Vec::new(),
             step_count: 0,
@@ -74,7 +77,7 @@ impl<'a> Steps<'a> {
         self.copy_and_start();
         self.start_keepalived();
         self.step("Check the cluster. It forms when all nodes have started:");
-        self.nsctl("cluster status");
+        self.command(cluster_command("verify", self.out));
         self.clients();
         self.failover();
         self.outcome(Some(tolerated))
@@ -99,14 +102,14 @@ impl<'a> Steps<'a> {
         }
         self.copy_and_start();
         self.start_keepalived();
-        self.step("Check that it has joined:");
-        self.nsctl("cluster status");
         self.step(&format!(
-            "Add \"{}\" to the endpoints and hosts in {}:",
+            "Add \"{}\" to the endpoints and hosts in {}, and follow any steps that this prints:",
             Address::tcp(&node.host, node.port),
             self.out.join(ADMIN).display()
         ));
-        self.command(format!("nsctl cluster update {}", path_word(self.out)));
+        self.command(cluster_command("update", self.out));
+        self.step("Check that it has joined:");
+        self.command(cluster_command("verify", self.out));
         if node.serves_itself_only {
             self.say("");
             self.say(format!(
@@ -151,36 +154,29 @@ impl<'a> Steps<'a> {
     }
 
     fn copy_and_start(&mut self) {
-        let (nodes, plan) = (self.nodes, self.plan);
-        if nodes.iter().all(Node::is_local) {
+        let (targets, out) = (self.targets, self.out);
+        if self.nodes.iter().all(Node::is_local) {
             self.step("Start each node, in a terminal of its own:");
-            for node in nodes {
-                let config = self.out.join(&node.name).join(SETTINGS);
-                self.command(format!("hearthd --config {}", path_word(&config)));
-            }
-            return;
+            return targets
+                .iter()
+                .for_each(|it| self.command(it.hearthd(out, "")));
         }
         self.step("Copy each directory to its host:");
-        for node in nodes {
-            self.command(copy_command(self.out, node));
-        }
+        targets.iter().for_each(|it| self.command(it.copy_new(out)));
         self.say("   If a copy loses the file modes, as from a zip file, run chmod -R go= on it.");
-        self.step("Start each node on its host:");
-        for node in nodes {
-            self.command(format!("hearthd --config {}/{SETTINGS}", node.name));
-        }
-        if nodes.iter().all(|node| plan.fits_package(node)) {
-            self.say("   With the Debian package, run this there instead:");
-            for node in nodes {
-                self.command(format!(
-                    "sudo install -m 600 -o hearth {}/* /etc/hearth/",
-                    node.name
-                ));
+        if targets.iter().all(|it| it.fits_package) {
+            self.step("With the Debian package, install the files, and start each node:");
+            for target in targets {
+                self.command(target.install());
+                self.command(target.start_service());
             }
-            self.command(
-                "sudo systemctl enable hearthd && sudo systemctl restart --no-block hearthd",
-            );
-        } else if !nodes.iter().any(Node::has_neighbours) {
+            return self.say(format!("   {WITHOUT_PACKAGE}"));
+        }
+        self.step("Start each node on its host:");
+        targets
+            .iter()
+            .for_each(|it| self.command(it.hearthd(out, "")));
+        if !self.nodes.iter().any(Node::has_neighbours) {
             self.say(format!(
                 "   For the service of the Debian package, write the directories with --data-dir {PACKAGE_DATA_DIR}."
             ));
@@ -196,7 +192,7 @@ impl<'a> Steps<'a> {
         self.step(&format!(
             "Install keepalived on each host (sudo apt install keepalived), and let it move {address} on {interface}:"
         ));
-        for command in self.nodes.iter().flat_map(keepalived::install_commands) {
+        for command in self.targets.iter().map(Target::start_keepalived) {
             self.command(command);
         }
         self.say("   If a host uses keepalived already, merge the two files. Firewalls must pass VRRP (IP protocol 112).");
@@ -328,40 +324,6 @@ impl<'a> Steps<'a> {
     }
 
     fn nsctl(&mut self, words: &str) {
-        let config = path_word(&self.admin_config());
-        self.command(format!("nsctl --config {config} {words}"));
-    }
-}
-
-/// Returns the command that copies a node's directory to its host.
-pub(super) fn copy_command(out: &Path, node: &Node) -> String {
-    let target = match node.host.contains(':') {
-        true => format!("[{}]:", node.host),
-        false => format!("{}:", node.host),
-    };
-    format!(
-        "scp -rp {} {}",
-        path_word(&out.join(&node.name)),
-        word(target)
-    )
-}
-
-/// Returns a text as one word for a shell.
-pub(super) fn word(text: String) -> String {
-    // Only a zero byte cannot be quoted, and no argument has one.
-    let quoted = shlex::try_quote(&text).map(String::from);
-    quoted.unwrap_or(text)
-}
-
-/// Returns a path as a word that no program takes for an option, nor `scp` for a host.
-pub(super) fn path_word(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    let has_host = text
-        .split('/')
-        .next()
-        .is_some_and(|first| first.contains(':'));
-    match has_host || text.starts_with('-') {
-        true => word(format!("./{text}")),
-        false => word(text.into_owned()),
+        self.command(nsctl(self.out, words));
     }
 }

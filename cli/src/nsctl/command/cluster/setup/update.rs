@@ -6,18 +6,22 @@ use std::time::SystemTime;
 
 use clap::Args;
 use hearth_admin::access::{Access, Ask, Identity};
+use hearth_settings::cluster::VOTER_COUNT_MAX;
+use hearth_settings::running::is_for_first_start;
 use hearth_text::{Secrets, TextFile};
 
+use super::check::Checked;
 use super::contents::{self, ACCESS, CA, CERTIFICATE, CLUSTER_KEY, NSCTL, Shared, read_bytes};
 use super::directory::{self, Directory, Edit, PUBLIC};
 use super::document::{Document, FILE_LEN_MAX};
 use super::hosts::{Hosts, Member};
 use super::init::{check_free, check_offline};
 use super::keepalived::{self, KEEPALIVED};
-use super::node::{ADMIN, Node, VOTER_COUNT_MAX, failed};
+use super::node::{ADMIN, Node, failed};
 use super::plan::{ClientTls, PLAN, Plan, SETTINGS};
-use super::rollout::{Applied, Changed, Rollout, nsctl};
-use super::settings;
+use super::rollout::{Applied, Changed, Rollout, Step};
+use super::target::Target;
+use super::{expiry, settings};
 use crate::nsctl::command::certs::{self, Authority, Pair};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
@@ -27,8 +31,9 @@ const EXAMPLES: &str = r#"Examples:
   nsctl cluster update lab --dry-run    shows what would change
   nsctl cluster update lab              after an edit of lab/admin/access.toml or cluster.toml
   nsctl cluster update lab --rejoin     before a node starts with an empty data directory
+  nsctl cluster update lab --renew-certificates
 
-Contacts no server, keeps the lines that you added, never touches data, and writes all or nothing. Then prints the remaining steps.
+Contacts no server, keeps the lines that you added, and never touches data. Writes all or nothing, and nothing if hearthd would refuse the settings. Then prints the remaining steps, which end with `nsctl cluster verify`.
 
 DIR/admin/cluster.toml:
   client-tls = "optional"    "off", "optional" or "required" (also: true)
@@ -60,48 +65,59 @@ pub(crate) struct Update {
     /// Give the founders settings that join the other voters: after a lost disk, a recovery or a restore
     #[arg(long)]
     rejoin: bool,
+
+    /// Give each host's certificate a new lifetime. Keys and names stay, and no node needs a restart
+    #[arg(long)]
+    renew_certificates: bool,
+}
+
+/// What a cluster's directory has.
+pub(super) struct Lab {
+    plan: Plan,
+    pub(super) hosts: Hosts,
+    pub(super) shared: Shared,
+}
+
+impl Lab {
+    pub(super) fn read(out: &Path) -> Result<Self, Failure> {
+        let admin = out.join(ADMIN);
+        let plan = Plan::read(&admin)?;
+        let hosts = Hosts::read(out, &plan)?.complete()?;
+        let shared = Shared::read(&admin)?;
+        Ok(Self {
+            plan,
+            hosts,
+            shared,
+        })
+    }
+
+    /// Returns what `cluster update` would change.
+    pub(super) fn pending(&self, out: &Path) -> Result<Rollout, Failure> {
+        let options = Update {
+            dir: out.to_owned(),
+            dry_run: true,
+            rejoin: false,
+            renew_certificates: false,
+        };
+        Ok(Work::collect(&options, self)?.rollout)
+    }
 }
 
 impl Update {
     pub(crate) fn run(&self, session: &Session) -> Result<Outcome, Failure> {
         check_offline(session)?;
-        let (out, admin) = (self.dir.as_path(), self.dir.join(ADMIN));
+        let out = self.dir.as_path();
         let _lock = directory::lock(out)?;
-        let plan = &Plan::read(&admin)?;
-        let hosts = &Hosts::read(out, plan)?.complete()?;
-        let shared = &Shared::read(&admin)?;
-        let mut work = Work {
-            out,
-            plan,
-            hosts,
-            shared,
-            edits: Vec::new(),
-            directories: Vec::new(),
-            rollout: Rollout::default(),
-        };
-        work.check()?;
-        // First, so that a crash leaves no host marked as listed that is not.
-        work.update_admin(&admin)?;
-        for member in &hosts.members {
-            let changed = match &member.settings {
-                Some(old) => work.update_host(member, old, self.rejoin)?,
-                None => work.add_host(member)?,
-            };
-            work.rollout.hosts.push(changed);
-        }
-        work.check_restarts();
+        let lab = Lab::read(out)?;
+        let work = Work::collect(self, &lab)?;
         if !self.dry_run {
             directory::change(out, &work.edits, &work.directories)?;
         }
-        let last = (
-            "Check the cluster. This names each host whose rules, TLS or keys differ:",
-            nsctl(out, "cluster health"),
-        );
         let mut lines = Vec::from_iter(
             self.dry_run
                 .then(|| "Dry run, nothing was written.".to_owned()),
         );
-        lines.extend(work.rollout.lines(out, plan, last));
+        lines.extend(work.rollout.lines(out, Step::verify(out)));
         let mut json = work.rollout.json(out);
         json["dry_run"] = self.dry_run.into();
         Ok(Outcome::Report {
@@ -121,9 +137,53 @@ struct Work<'a> {
     edits: Vec<Edit>,
     directories: Vec<Directory>,
     rollout: Rollout,
+    checked: Checked,
+    /// The end of the certificates that were made again.
+    renewed_until: Option<SystemTime>,
 }
 
-impl Work<'_> {
+impl<'a> Work<'a> {
+    fn collect(options: &'a Update, lab: &'a Lab) -> Result<Self, Failure> {
+        let (out, hosts) = (options.dir.as_path(), &lab.hosts);
+        let mut work = Self {
+            out,
+            plan: &lab.plan,
+            hosts,
+            shared: &lab.shared,
+            edits: Vec::new(),
+            directories: Vec::new(),
+            rollout: Rollout::default(),
+            checked: Checked::default(),
+            renewed_until: None,
+        };
+        work.check()?;
+        // First, so that a crash leaves no host marked as listed that is not.
+        work.update_admin(&out.join(ADMIN))?;
+        for member in &hosts.members {
+            let changed = match &member.settings {
+                Some(old) => work.update_host(member, old, options)?,
+                None => work.add_host(member)?,
+            };
+            work.rollout.hosts.push(changed);
+        }
+        work.check_restarts();
+        work.check_majority();
+        let unrenewed = work
+            .rollout
+            .hosts
+            .iter()
+            .filter(|it| !it.changes.iter().any(|it| it == CERTIFICATE));
+        let ending = [
+            expiry::of_hosts(out, unrenewed.map(|it| &it.target.node)),
+            expiry::of_authority(out, work.renewed_until),
+        ];
+        let warnings = std::mem::take(&mut work.checked).finish()?;
+        work.rollout
+            .warnings
+            .extend(warnings.into_iter().chain(ending.into_iter().flatten()));
+        Ok(work)
+    }
+
     /// Refuses what no node would accept, and warns of what is probably not meant.
     fn check(&mut self) -> Result<(), Failure> {
         let (plan, hosts) = (self.plan, self.hosts);
@@ -204,9 +264,32 @@ impl Work<'_> {
             .rollout
             .hosts
             .iter()
-            .any(|it| it.applied == Applied::Restart && !it.node.is_learner);
+            .any(|it| it.applied == Applied::Restart && !it.target.node.is_learner);
         if restarts && self.hosts.voters().count() < 3 {
             self.warn("with fewer than three voters, the service pauses during each restart");
+        }
+    }
+
+    /// Warns if the voters that stay cannot admit or remove a node by themselves.
+    fn check_majority(&mut self) {
+        let staying = self
+            .hosts
+            .members
+            .iter()
+            .filter(|it| it.settings.is_some() && !it.node.is_learner)
+            .count();
+        let leaving = self
+            .hosts
+            .removed
+            .iter()
+            .filter(|it| !it.is_learner)
+            .count();
+        if staying > 0 && staying <= leaving {
+            self.warn(format!(
+                "only {staying} of {} voters stay. Unless the others were removed before, the steps work only while they still run; \
+                 if they are gone, see \"A majority is lost\" in docs/recovery.md",
+                staying + leaving
+            ));
         }
     }
 
@@ -240,6 +323,7 @@ impl Work<'_> {
             (Some(ClientTls::Off), Some(_)) => config.remove("tls-ca"),
             _ => {}
         }
+        settings::apply_hmac_key(&mut config, plan);
         if !config.changed().is_empty() {
             let changes = config
                 .changed()
@@ -260,21 +344,18 @@ impl Work<'_> {
         let mut new = settings::new(self.plan, &node, "join", Vec::new())?;
         settings::apply(&mut new, self.plan, self.hosts, member, true);
         let rank = self.hosts.rank(&node);
-        self.directories.push(contents::of_node(
-            self.plan,
-            &node,
-            rank,
-            &new,
-            self.shared,
-            &made,
-        )?);
+        let directory = contents::of_node(self.plan, &node, rank, &new, self.shared, &made)?;
+        let target = Target::new(&node, &new, |file| directory.has(file));
+        self.checked.add_settings(&target, None, &new);
+        self.directories.push(directory);
         if self.plan.floating_of(&node).is_some() {
             self.rollout.floating.push(node.clone());
         }
         Ok(Changed {
-            node,
+            target,
             changes: Vec::new(),
             applied: Applied::Start,
+            is_copied: false,
         })
     }
 
@@ -282,8 +363,9 @@ impl Work<'_> {
         &mut self,
         member: &Member,
         old: &Document,
-        rejoins: bool,
+        options: &Update,
     ) -> Result<Changed, Failure> {
+        let rejoins = options.rejoin;
         let (node, mut new) = (member.node.clone(), old.clone());
         let (mut changes, mut applied) = (Vec::new(), Applied::Nothing);
         let dir = self.out.join(&node.name);
@@ -299,12 +381,13 @@ impl Work<'_> {
         settings::apply(&mut new, self.plan, self.hosts, member, rejoins);
         for key in new.changed() {
             changes.push(new.change(key));
-            applied = applied.max(match key {
-                "initial-cluster" | "join" | "learner" | "node-id" => Applied::NextStart,
-                _ => Applied::Restart,
+            applied = applied.max(match is_for_first_start(key) {
+                true => Applied::NextStart,
+                false => Applied::Restart,
             });
         }
-        let files = self.update_floating(&node, old, &new)?;
+        let mut files = self.update_floating(&node, old, &new)?;
+        files.extend(self.update_certificate(&node, options.renew_certificates)?);
         if !files.is_empty() {
             changes.extend(files.into_iter().map(str::to_owned));
             applied = applied.max(Applied::Reload);
@@ -319,14 +402,19 @@ impl Work<'_> {
         if new.text() != old.text() {
             self.write(dir.join(SETTINGS), PUBLIC, new.text());
         }
+        let has = |file: &str| dir.join(file).is_file() || changes.iter().any(|it| it == file);
+        let target = Target::new(&node, &new, has);
+        self.checked.add_settings(&target, Some(old), &new);
+        self.checked.add_files(self.out, &node, &new);
         Ok(Changed {
-            node,
+            target,
             changes,
             applied,
+            is_copied: false,
         })
     }
 
-    /// Brings a host's `keepalived.conf` and its certificate in line with its new settings. Returns the files that change.
+    /// Brings a host's `keepalived.conf` in line with its new settings. Returns the files that change.
     fn update_floating(
         &mut self,
         node: &Node,
@@ -341,7 +429,7 @@ impl Work<'_> {
             self.warn(format!("programs that use the floating address {before} fail until they look for the name server again"));
         }
         let text = keepalived::text(self.plan, node, new, self.hosts.rank(node))?;
-        let (Some(text), Some(address)) = (text, self.plan.floating_address) else {
+        let Some(text) = text else {
             if new.changed().contains(&"floating-address") {
                 self.rollout.no_longer_floating.push(node.clone());
             }
@@ -360,18 +448,39 @@ impl Work<'_> {
         if !files.is_empty() || old.get("floating-address").is_none() {
             self.rollout.floating.push(node.clone());
         }
-        match certs::widened(&dir.join(CERTIFICATE), &self.out.join(ADMIN), address) {
-            Ok(None) => {}
-            Ok(Some(made)) => {
-                self.write(dir.join(CERTIFICATE), PUBLIC, made.certificate);
-                files.push(CERTIFICATE);
-            }
-            Err(Failure::Explained { reason, .. }) => {
-                self.warn(format!("{name}/{CERTIFICATE} cannot be made to cover {address}, which TLS clients need: {reason}"));
-            }
-            Err(other) => return Err(other),
-        }
         Ok(files)
+    }
+
+    /// Makes a host's certificate again if it `renews`, or if that lacks the floating address. Returns the file if it changes.
+    fn update_certificate(
+        &mut self,
+        node: &Node,
+        renews: bool,
+    ) -> Result<Option<&'static str>, Failure> {
+        let (name, file) = (&node.name, self.out.join(&node.name).join(CERTIFICATE));
+        let address = self.plan.floating_of(node).map(|(address, _)| address);
+        if address.is_none() && !renews {
+            return Ok(None);
+        }
+        match (certs::reissued(&file, &self.out.join(ADMIN), address, renews), address) {
+            (Ok(None), _) => Ok(None),
+            (Ok(Some(made)), _) => {
+                self.renewed_until = Some(made.not_after);
+                self.write(file, PUBLIC, made.certificate);
+                Ok(Some(CERTIFICATE))
+            }
+            (Err(Failure::Explained { reason, hint, .. }), _) if renews => Err(failed(
+                format!("{name}/{CERTIFICATE} cannot be renewed: {reason}"),
+                &expiry::of_authority(self.out, None).unwrap_or(format!(
+                    "{hint}. Nothing was written; `nsctl certs renew FILE --dir DIR/{ADMIN}` renews a single certificate"
+                )),
+            )),
+            (Err(Failure::Explained { reason, .. }), Some(address)) => {
+                self.warn(format!("{name}/{CERTIFICATE} cannot be made to cover {address}, which TLS clients need: {reason}"));
+                Ok(None)
+            }
+            (Err(other), _) => Err(other),
+        }
     }
 
     /// Warns if replacing a host's file loses an edit, or separates the node from the others.
@@ -455,7 +564,7 @@ impl Work<'_> {
     }
 }
 
-fn read_rules(path: &Path) -> Result<Access, Failure> {
+pub(super) fn read_rules(path: &Path) -> Result<Access, Failure> {
     let invalid = |reason| failed(reason, "correct the access file; nothing was changed");
     let text = TextFile::new(path, FILE_LEN_MAX)
         .read()

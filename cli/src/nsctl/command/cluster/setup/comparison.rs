@@ -1,0 +1,186 @@
+//! Compares one running member with its directory.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use hearth_admin::access::Access;
+use hearth_admin::proof::{KEY_COUNT_MAX, fingerprint};
+use hearth_cli::MemberStatus;
+use hearth_settings::Sources;
+use hearth_settings::running::{Digests, Running, digest_of_file, is_for_first_start};
+use hearth_text::Secrets;
+use serde::Deserialize;
+
+use super::contents::{ACCESS, CLUSTER_KEY, read_bytes};
+use super::document::Document;
+use super::node::Node;
+use super::plan::SETTINGS;
+use super::update::read_rules;
+use crate::nsctl::command::cluster::enforced::Enforced;
+
+/// How a member differs from its directory.
+#[derive(Default)]
+pub(super) struct Comparison {
+    /// The files of which its host has other contents.
+    pub(super) uncopied: BTreeSet<String>,
+    /// The settings that it has not put into force.
+    pub(super) pending: Vec<String>,
+    /// What neither a copy nor a restart mends.
+    pub(super) problems: Vec<String>,
+    /// What is no difference, but could hide one.
+    pub(super) warnings: Vec<String>,
+}
+
+impl Comparison {
+    /// Compares a member that has no directory with the rules and keys in `admin`.
+    pub(super) fn with_admin(member: &MemberStatus, admin: &Path, cluster_id: &str) -> Self {
+        let mut found = Self::default();
+        if let Some(enforced) = found.enforced(member) {
+            let differing = [
+                (!has_rules(&enforced, &admin.join(ACCESS))).then_some(ACCESS),
+                (!has_keys(&enforced, &admin.join(CLUSTER_KEY), cluster_id)).then_some(CLUSTER_KEY),
+            ];
+            let lack = |file| {
+                format!(
+                    "does not have {}, and has no directory here: give it that file yourself",
+                    admin.join(file).display()
+                )
+            };
+            found
+                .problems
+                .extend(differing.into_iter().flatten().map(lack));
+        }
+        found
+    }
+
+    /// Compares a member with `dir`, which has these `settings`.
+    pub(super) fn with_directory(
+        member: &MemberStatus,
+        node: &Node,
+        dir: &Path,
+        settings: &Document,
+        cluster_id: &str,
+    ) -> Self {
+        let mut found = Self::default();
+        let Some(enforced) = found.enforced(member) else {
+            return found;
+        };
+        found.compare_role(member, node);
+        let sources = Sources::of_another_host(SETTINGS, &settings.text());
+        let running = running(member);
+        match &running {
+            Some(running) => found.compare_settings(running, &sources.digests()),
+            None => found.problems.push("does not report its settings and certificates: it is starting, or runs a version before 0.5.0".to_owned()),
+        }
+        for (key, file) in sources.named_files() {
+            let path: PathBuf = dir.join(file);
+            if Path::new(file).is_absolute() || !path.exists() {
+                found.warnings.push(format!(
+                    "{file} ({key}) is not in its directory, and was not compared"
+                ));
+                continue;
+            }
+            let in_use = running.as_ref().and_then(|it| it.contents.get(key));
+            let is_same = match key {
+                "access" => has_rules(&enforced, &path),
+                "cluster-key-file" => has_keys(&enforced, &path, cluster_id),
+                _ => in_use.is_none_or(|it| digest_of_file(key, &path).as_ref() == Some(it)),
+            };
+            // Before its restart, a node has the file of its earlier settings.
+            if !is_same && !found.pending.iter().any(|it| it == key) {
+                found.uncopied.insert(file.to_owned());
+            }
+        }
+        found
+    }
+
+    pub(super) fn is_same(&self) -> bool {
+        self.uncopied.is_empty() && self.pending.is_empty() && self.problems.is_empty()
+    }
+
+    /// Describes the differences.
+    pub(super) fn texts(&self) -> Vec<String> {
+        let uncopied = Vec::from_iter(self.uncopied.iter().map(String::as_str));
+        let needs = [
+            ("a copy of", uncopied.join(", ")),
+            ("a restart for", self.pending.join(", ")),
+        ];
+        let needs = needs.into_iter().filter(|(_, list)| !list.is_empty());
+        needs
+            .map(|(what, list)| format!("needs {what} {list}"))
+            .chain(self.problems.clone())
+            .collect()
+    }
+
+    fn enforced(&mut self, member: &MemberStatus) -> Option<Enforced> {
+        let enforced = Enforced::of(member).filter(|_| member.reachable);
+        if !member.reachable {
+            let reason = member.error.as_deref().unwrap_or("no reason given");
+            self.problems.push(format!("does not answer: {reason}"));
+        } else if enforced.is_none() {
+            self.problems.push("does not report its rules and keys: it is starting, or runs a version before 0.4.0".to_owned());
+        } else if member.ready == Some(false) {
+            self.problems
+                .push("runs, but cannot serve; `nsctl cluster health` says why".to_owned());
+        }
+        enforced
+    }
+
+    fn compare_role(&mut self, member: &MemberStatus, node: &Node) {
+        let problem = match (member.voter, node.is_learner) {
+            (true, true) => {
+                "is listed as a learner, but votes: remove it, and start it with an empty data directory"
+            }
+            (false, false) if member.promotes_itself => {
+                "has no vote yet: it gets one when it has caught up and every voter answers"
+            }
+            (false, false) => "is listed as a voter, but has no vote: run `nsctl cluster promote`",
+            _ => return,
+        };
+        self.problems.push(problem.to_owned());
+    }
+
+    fn compare_settings(&mut self, running: &Running, wanted: &Digests) {
+        let Some(started) = &running.started else {
+            return self.problems.push(format!(
+                "was started without its {SETTINGS}: restart it with --config"
+            ));
+        };
+        if running.on_disk.as_ref() != Some(wanted) {
+            self.uncopied.insert(SETTINGS.to_owned());
+        }
+        let keys = BTreeSet::from_iter(started.keys().chain(wanted.keys()));
+        let is_pending =
+            |key: &&String| started.get(*key) != wanted.get(*key) && !is_for_first_start(key);
+        self.pending = keys.into_iter().filter(is_pending).cloned().collect();
+        for (key, origin) in &running.overridden {
+            match wanted.contains_key(key) {
+                true => self.problems.push(format!(
+                    "{origin} overrides {key} in its {SETTINGS}: restart it without that"
+                )),
+                false => self.warnings.push(format!(
+                    "{origin} sets {key}, which its directory does not have"
+                )),
+            }
+        }
+    }
+}
+
+/// Returns what a member tells of its settings.
+pub(super) fn running(member: &MemberStatus) -> Option<Running> {
+    Running::deserialize(member.more.get("settings")?).ok()
+}
+
+fn has_rules(enforced: &Enforced, file: &Path) -> bool {
+    read_rules(file).is_ok_and(|it| Access::digest(&it) == enforced.access)
+}
+
+fn has_keys(enforced: &Enforced, file: &Path, cluster_id: &str) -> bool {
+    let secrets = read_bytes(file)
+        .ok()
+        .and_then(|it| Secrets::parse(&it, KEY_COUNT_MAX).ok());
+    let keys = secrets.into_iter().flat_map(|it| it.listed);
+    enforced.has_keys(&Vec::from_iter(
+        keys.map(|key| fingerprint(&key, cluster_id)),
+    ))
+}

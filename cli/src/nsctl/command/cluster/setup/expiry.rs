@@ -1,0 +1,51 @@
+//! Warnings about the certificates in a cluster's directory that expire.
+
+use std::path::Path;
+use std::time::SystemTime;
+
+use hearth_cli::tls::{Certificate, EXPIRY_NOTICE};
+
+use super::contents::{CA, CA_KEY, CERTIFICATE};
+use super::node::{ADMIN, Node};
+use super::target::{cluster_command, path_word};
+use crate::nsctl::command::certs::date;
+
+/// Names the hosts whose certificates have expired, or will soon.
+pub(super) fn of_hosts<'a>(out: &Path, nodes: impl Iterator<Item = &'a Node>) -> Option<String> {
+    let ending = |node: &Node| {
+        let end = end_of(&out.join(&node.name).join(CERTIFICATE))?;
+        is_near(end).then(|| format!("{}/{CERTIFICATE} {}", node.name, expires(end)))
+    };
+    let all = Vec::from_iter(nodes.filter_map(ending)).join(", ");
+    let command = cluster_command("update", out);
+    (!all.is_empty()).then(|| format!("{all}; run {command} --renew-certificates"))
+}
+
+/// Warns if the CA expires soon, or has cut short a certificate that is valid until `renewed`.
+pub(super) fn of_authority(out: &Path, renewed: Option<SystemTime>) -> Option<String> {
+    let admin = out.join(ADMIN);
+    let end = end_of(&admin.join(CA)).filter(|end| is_near(*end) || Some(*end) == renewed)?;
+    Some(format!(
+        "the CA in {ADMIN}/{CA} {}, and no certificate outlasts it. Extend it, renew the certificates, and give TLS clients the \
+         new {CA}: (cd {} && openssl x509 -in {CA} -signkey {CA_KEY} -days 3650 -out new.pem && mv new.pem {CA})",
+        expires(end),
+        path_word(&admin)
+    ))
+}
+
+fn end_of(file: &Path) -> Option<SystemTime> {
+    Some(Certificate::read(file).ok()?.first()?.not_after)
+}
+
+fn is_near(end: SystemTime) -> bool {
+    end < SystemTime::now() + EXPIRY_NOTICE
+}
+
+fn expires(end: SystemTime) -> String {
+    let verb = if end < SystemTime::now() {
+        "expired"
+    } else {
+        "expires"
+    };
+    format!("{verb} on {}", date(end))
+}

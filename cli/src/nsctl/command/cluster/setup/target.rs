@@ -1,0 +1,190 @@
+//! A host as the printed steps see it, and the shell commands for it.
+//!
+//! Each command is one line that works as it is on the administrator's machine, unless a comment names another one. A
+//! directory that a node has used may hold its data, so the commands name single files.
+
+use std::path::{Component, Path};
+
+use hearth_settings::Sources;
+
+use super::contents::NSCTL;
+use super::document::Document;
+use super::keepalived::KEEPALIVED;
+use super::node::{ADMIN, Node};
+use super::plan::{PACKAGE_DATA_DIR, SETTINGS};
+
+/// The remark below commands for the service of the Debian package.
+pub(super) const WITHOUT_PACKAGE: &str =
+    "Without the package, run hearthd --config HOST/hearthd.toml on each host instead.";
+
+/// A node, and what its host needs of its directory.
+#[derive(Clone)]
+pub(super) struct Target {
+    pub(super) node: Node,
+    /// The files that the node reads.
+    files: Vec<String>,
+    has_keepalived: bool,
+    /// True if the node can run as the service of the Debian package.
+    pub(super) fits_package: bool,
+}
+
+impl Target {
+    /// Creates the target of a node with these settings. `has` tells if its directory has a file.
+    pub(super) fn new(node: &Node, settings: &Document, has: impl Fn(&str) -> bool) -> Self {
+        let sources = Sources::of_another_host(SETTINGS, &settings.text());
+        let mut files = vec![SETTINGS.to_owned()];
+        for name in sources
+            .named_files()
+            .into_iter()
+            .filter_map(|it| file_name(it.1))
+        {
+            if has(name) && !files.iter().any(|it| it == name) {
+                files.push(name.to_owned());
+            }
+        }
+        let data_dir = settings
+            .string("storage")
+            .and_then(|it| it.strip_prefix("rocksdb:"));
+        let has_place = data_dir.is_none_or(|it| Path::new(it).starts_with(PACKAGE_DATA_DIR));
+        Self {
+            node: node.clone(),
+            files,
+            has_keepalived: settings.get("floating-address").is_some() && has(KEEPALIVED),
+            fits_package: has_place && !node.has_neighbours(),
+        }
+    }
+
+    /// Creates the target of a node whose directory is in `out`.
+    pub(super) fn read(out: &Path, node: &Node, settings: &Document) -> Self {
+        Self::new(node, settings, |file| {
+            out.join(&node.name).join(file).is_file()
+        })
+    }
+
+    /// Returns true if the commands copy the file that the settings name by this path.
+    pub(super) fn copies(&self, path: &str) -> bool {
+        self.files
+            .iter()
+            .any(|it| Some(it.as_str()) == file_name(path))
+    }
+
+    /// Copies a directory that was just written, and so has no data.
+    pub(super) fn copy_new(&self, out: &Path) -> String {
+        let dir = path_word(&out.join(&self.node.name));
+        format!("scp -rp {dir} {}", self.scp_target(""))
+    }
+
+    /// Copies the files that the host needs.
+    pub(super) fn copy(&self, out: &Path) -> String {
+        let Node { host, name, .. } = &self.node;
+        let (dir, target) = (
+            path_word(&out.join(name)),
+            self.scp_target(&format!("{name}/")),
+        );
+        let mut files = self.file_words();
+        if self.has_keepalived {
+            files += &format!(" {KEEPALIVED}");
+        }
+        format!("ssh -n {host} mkdir -p -m 700 {name} && (cd {dir} && scp -p {files} {target})")
+    }
+
+    /// Gives the copied files to the service of the Debian package.
+    pub(super) fn install(&self) -> String {
+        let (name, files) = (&self.node.name, self.file_words());
+        self.on_host(&format!(
+            "cd {name} && sudo install -m 600 -o hearth {files} /etc/hearth/"
+        ))
+    }
+
+    /// Starts the service, now and at every boot. It does not wait: the node may need others that are started after it.
+    pub(super) fn start_service(&self) -> String {
+        self.on_host("sudo systemctl enable hearthd && sudo systemctl restart --no-block hearthd")
+    }
+
+    /// Runs `hearthd`, after the words of `command`, without the package.
+    pub(super) fn hearthd(&self, out: &Path, command: &str) -> String {
+        let Node { host, name, .. } = &self.node;
+        match self.node.is_local() {
+            true => format!(
+                "hearthd {command}--config {}",
+                path_word(&out.join(name).join(SETTINGS))
+            ),
+            false => format!("hearthd {command}--config {name}/{SETTINGS}  # on {host}"),
+        }
+    }
+
+    /// Puts the copied `keepalived.conf` into force.
+    pub(super) fn start_keepalived(&self) -> String {
+        self.on_host(&format!(
+            "sudo install -b -m 644 {}/{KEEPALIVED} /etc/keepalived/ && sudo systemctl enable keepalived && \
+             sudo systemctl reload-or-restart keepalived",
+            self.node.name
+        ))
+    }
+
+    /// Runs a command on the host, where `sudo` may ask for a password.
+    pub(super) fn on_host(&self, command: &str) -> String {
+        format!("ssh -t {} {}", self.node.host, word(command.to_owned()))
+    }
+
+    fn file_words(&self) -> String {
+        Vec::from_iter(self.files.iter().map(|it| path_word(Path::new(it)))).join(" ")
+    }
+
+    fn scp_target(&self, path: &str) -> String {
+        word(match self.node.host.contains(':') {
+            true => format!("[{}]:{path}", self.node.host),
+            false => format!("{}:{path}", self.node.host),
+        })
+    }
+}
+
+/// Restarts the service on each host. `systemctl` returns when the node serves, and a failure leaves the others running.
+pub(super) fn restart_services(targets: &[&Target]) -> String {
+    let hosts = Vec::from_iter(targets.iter().map(|it| it.node.host.as_str())).join(" ");
+    format!("for host in {hosts}; do ssh -t $host sudo systemctl restart hearthd || break; done")
+}
+
+/// Returns a command for the cluster in `out`.
+pub(super) fn nsctl(out: &Path, words: &str) -> String {
+    format!(
+        "nsctl --config {} {words}",
+        path_word(&out.join(ADMIN).join(NSCTL))
+    )
+}
+
+/// Returns a command such as `cluster verify`, which takes the cluster's directory.
+pub(super) fn cluster_command(name: &str, out: &Path) -> String {
+    format!("nsctl cluster {name} {}", path_word(out))
+}
+
+/// Returns the name of the file if `path` leads to one directly in the directory of the settings.
+pub(super) fn file_name(path: &str) -> Option<&str> {
+    let mut parts = Path::new(path)
+        .components()
+        .filter(|it| *it != Component::CurDir);
+    match (parts.next(), parts.next()) {
+        (Some(Component::Normal(name)), None) => name.to_str(),
+        _ => None,
+    }
+}
+
+/// Returns a text as one word for a shell.
+pub(super) fn word(text: String) -> String {
+    // Only a zero byte cannot be quoted, and no argument has one.
+    let quoted = shlex::try_quote(&text).map(String::from);
+    quoted.unwrap_or(text)
+}
+
+/// Returns a path as a word that no program takes for an option, nor `scp` for a host.
+pub(super) fn path_word(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    let has_host = text
+        .split('/')
+        .next()
+        .is_some_and(|first| first.contains(':'));
+    match has_host || text.starts_with('-') {
+        true => word(format!("./{text}")),
+        false => word(text.into_owned()),
+    }
+}

@@ -1,0 +1,270 @@
+//! The `cluster verify` command: compares each running member with its directory, and prints the steps that remain.
+
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use clap::Args;
+use hearth_cli::{Cluster, ClusterStatus, MemberStatus};
+use serde_json::{Value as Json, json};
+
+use super::comparison::{Comparison, running};
+use super::node::{ADMIN, Node};
+use super::rollout::{Applied, Changed, Rollout, Step};
+use super::rotate_key::RELOAD_TIMEOUT;
+use super::target::{Target, cluster_command};
+use super::update::Lab;
+use crate::nsctl::command::cluster::cells::label;
+use crate::nsctl::command::cluster::enforced::Enforced;
+use crate::nsctl::exit_code::EXIT_CONFLICT;
+use crate::nsctl::failure::Failure;
+use crate::nsctl::floating;
+use crate::nsctl::outcome::Outcome;
+use crate::nsctl::session::Session;
+
+const EXAMPLES: &str = r#"Examples:
+  nsctl cluster verify lab    the last step of every change
+
+Compares the settings, access rules, keys and certificates that each member runs with its directory in DIR, and the directories with DIR/admin. Names each host that needs a copy or a restart, or does not answer, and prints the steps that remain. Changes nothing. It reaches the cluster through DIR/admin/nsctl.toml, and gives the nodes a few seconds to notice their files.
+
+Exit codes: 0 every member runs what DIR has, 4 a host differs or does not answer, 5 no node was reached, 6 denied.
+
+JSON: {"verified": false, "nodes": [{"host": "alpha", "verified": false, "problems": ["needs a copy of access.toml"]}, ..], "warnings": []}"#;
+
+/// Check that the nodes run what is in their directories
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Verify {
+    /// The directory that `cluster init` wrote
+    dir: PathBuf,
+}
+
+impl Verify {
+    pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
+        let out = self.dir.as_path();
+        let lab = Lab::read(out)?;
+        let pending = lab.pending(out)?;
+        if let Some(report) = Report::of_unwritten(out, &pending) {
+            return Ok(report.outcome(EXIT_CONFLICT));
+        }
+        let deadline = Instant::now() + RELOAD_TIMEOUT;
+        loop {
+            let work = async |cluster: &mut Cluster<'_>| Ok(cluster.status().await?);
+            let (mut report, exit_code) = match session.on_cluster_as_admin(work).await {
+                Ok(status) => (Report::of_running(out, &lab, &status), EXIT_CONFLICT),
+                Err(failure) => (Report::of_silent(&lab, &failure), failure.exit_code()),
+            };
+            if report.is_verified() || !report.may_pass || Instant::now() > deadline {
+                report.warnings.extend(pending.warnings);
+                return Ok(report.outcome(exit_code));
+            }
+            tokio::time::sleep(RELOAD_TIMEOUT / 20).await;
+        }
+    }
+}
+
+/// The result of one comparison of all hosts.
+#[derive(Default)]
+struct Report {
+    /// Each host with its problems.
+    hosts: Vec<(String, Vec<String>)>,
+    warnings: Vec<String>,
+    steps: Vec<Step>,
+    /// True if a problem may go away by itself: a node notices a copied file, or has just been started.
+    may_pass: bool,
+}
+
+impl Report {
+    /// Returns the report if the directories are not what `cluster update` would write.
+    fn of_unwritten(out: &Path, pending: &Rollout) -> Option<Self> {
+        let changed = pending
+            .hosts
+            .iter()
+            .filter(|it| it.applied != Applied::Nothing);
+        let changed = changed.map(|it| (it.target.node.name.as_str(), it.changes.join(", ")));
+        let admin = (!pending.admin.is_empty()).then(|| (ADMIN, pending.admin.join(", ")));
+        let host = |(name, changes): (&str, String)| {
+            let problem = match changes.is_empty() {
+                true => "has no directory yet".to_owned(),
+                false => format!("its directory is out of date: {changes}"),
+            };
+            (name.to_owned(), vec![problem])
+        };
+        let step = Step::new(
+            "Write the directories, and follow the steps that this prints:",
+            [cluster_command("update", out)],
+        );
+        let report = Self {
+            hosts: changed.chain(admin).map(host).collect(),
+            steps: vec![step],
+            ..Self::default()
+        };
+        (!report.is_verified()).then_some(report)
+    }
+
+    /// Returns the report if no node has told the status of the cluster.
+    fn of_silent(lab: &Lab, failure: &Failure) -> Self {
+        let host = |node: &Node| (node.name.clone(), vec!["could not be asked".to_owned()]);
+        let reason = failure.line();
+        let reason = reason.strip_prefix("Error: ").unwrap_or(&reason);
+        Self {
+            hosts: lab.hosts.nodes().map(host).collect(),
+            warnings: vec![
+format!("no voter answers the administrator: {reason}; {}", failure.hint()),
+"after a change of client TLS or of the HMAC key, a node answers only once it has its files and was restarted".to_owned(),
+],
+            may_pass: true,
+            ..Self::default()
+        }
+    }
+
+    fn of_running(out: &Path, lab: &Lab, status: &ClusterStatus) -> Self {
+        let cluster_id = status.cluster_id.as_deref().unwrap_or_default();
+        let (mut report, mut rollout) = (Self::default(), Rollout::default());
+        // A key in the directories is compared with the other settings.
+        let has_outside_key = status
+            .members
+            .iter()
+            .filter_map(running)
+            .any(|it| it.overridden.contains_key("key"));
+        let mut unmatched = Vec::from_iter(&status.members);
+        for (node, settings) in lab
+            .hosts
+            .members
+            .iter()
+            .filter_map(|it| Some((&it.node, it.settings.as_ref()?)))
+        {
+            let (mut found, mut applied) = (Comparison::default(), Applied::Start);
+            if let Some(member) = take(&mut unmatched, node) {
+                found = Comparison::with_directory(
+                    member,
+                    node,
+                    &out.join(&node.name),
+                    settings,
+                    cluster_id,
+                );
+                if floating::members(status)
+                    .any(|(it, floating)| it.id == member.id && !floating.checked)
+                    && !found.pending.iter().any(|it| it == "floating-address")
+                {
+                    found.problems.push(
+                        "keepalived does not check it, so the floating address cannot move there"
+                            .to_owned(),
+                    );
+                    rollout.floating.push(node.clone());
+                }
+                if has_outside_key {
+                    found.problems.extend(hmac_problem(status, member));
+                }
+                applied = match (found.pending.is_empty(), found.uncopied.is_empty()) {
+                    (false, _) => Applied::Restart,
+                    (true, false) => Applied::Reload,
+                    (true, true) => Applied::Nothing,
+                };
+            } else {
+                found.problems.push(
+                    "is not a member: it does not run, or its log says why it cannot join"
+                        .to_owned(),
+                );
+            }
+            let is_copied = applied != Applied::Start && found.uncopied.is_empty();
+            let target = Target::read(out, node, settings);
+            rollout.hosts.push(Changed {
+                target,
+                changes: Vec::new(),
+                applied,
+                is_copied,
+            });
+            report.add(&node.name, found);
+        }
+        for node in &lab.hosts.removed {
+            if take(&mut unmatched, node).is_some() {
+                report.hosts.push((
+                    node.name.clone(),
+                    vec!["is not in cluster.toml, but still a member".to_owned()],
+                ));
+                rollout.removed.push(node.clone());
+            }
+        }
+        for member in unmatched {
+            let mut found = Comparison::with_admin(member, &out.join(ADMIN), cluster_id);
+            found.problems.extend(hmac_problem(status, member));
+            if member.voter {
+                found.problems.push("votes, but is not in cluster.toml: list it there, or run `nsctl cluster remove`".to_owned());
+            } else if found.is_same() {
+                found.warnings.push(
+                    "it has no directory, so only its rules and keys were compared".to_owned(),
+                );
+            }
+            report.add(&label(member), found);
+        }
+        report.steps = rollout.steps(out);
+        report.steps.push(Step::verify(out));
+        report
+    }
+
+    fn add(&mut self, name: &str, found: Comparison) {
+        self.may_pass |= !found.uncopied.is_empty() || !found.problems.is_empty();
+        self.warnings
+            .extend(found.warnings.iter().map(|it| format!("{name}: {it}")));
+        self.hosts.push((name.to_owned(), found.texts()));
+    }
+
+    fn is_verified(&self) -> bool {
+        self.hosts.iter().all(|(_, problems)| problems.is_empty())
+    }
+
+    /// `exit_code` applies unless all hosts are verified.
+    fn outcome(self, exit_code: u8) -> Outcome {
+        let is_verified = self.is_verified();
+        let host = |(host, problems): &(String, Vec<String>)| json!({"host": host, "verified": problems.is_empty(), "problems": problems});
+        let json = json!({"verified": is_verified, "nodes": self.hosts.iter().map(host).collect::<Json>(), "warnings": self.warnings});
+        let mut lines = Vec::new();
+        for (host, problems) in &self.hosts {
+            lines.push(match problems.is_empty() {
+                true => format!("{host}: up to date"),
+                false => format!("{host}: {}", problems.join("; ")),
+            });
+        }
+        lines.extend(self.warnings.iter().map(|it| format!("warning: {it}")));
+        if !is_verified {
+            lines.extend(Step::lines(self.steps));
+        }
+        Outcome::Report {
+            lines,
+            json,
+            exit_code: if is_verified { 0 } else { exit_code },
+        }
+    }
+}
+
+/// Takes the member that runs as `node`. Until its restart, the only node of a host may have another port.
+fn take<'a>(members: &mut Vec<&'a MemberStatus>, node: &Node) -> Option<&'a MemberStatus> {
+    let addr = |it: &MemberStatus| it.peer_addr.clone().unwrap_or_default();
+    let is_here =
+        |it: &&MemberStatus| hearth_net::host_of(&addr(it)).eq_ignore_ascii_case(&node.host);
+    let is_it = |it: &&MemberStatus| addr(it).eq_ignore_ascii_case(&node.peer_addr());
+    // A learner without a disk may have left an earlier id behind.
+    let exact = members
+        .iter()
+        .position(|it| is_it(it) && it.reachable)
+        .or_else(|| members.iter().position(is_it));
+    let index = exact.or_else(|| {
+        members
+            .iter()
+            .position(is_here)
+            .filter(|_| !node.has_neighbours())
+    })?;
+    Some(members.remove(index))
+}
+
+/// Reports a member that lacks an HMAC key of the others. Such a key may come from outside the directories.
+fn hmac_problem(status: &ClusterStatus, member: &MemberStatus) -> Option<String> {
+    let key = |it: &MemberStatus| Enforced::of(it)?.hmac_key;
+    let own = key(member)?;
+    let all = Vec::from_iter(status.members.iter().filter_map(key));
+    let count = |key: &String| all.iter().filter(|it| *it == key).count();
+    let is_odd = all
+        .iter()
+        .any(|it| *it != own && !it.is_empty() && (own.is_empty() || count(it) >= count(&own)));
+    is_odd.then(|| "does not have the HMAC key of the others: restart it with that key".to_owned())
+}
