@@ -12,7 +12,7 @@ use anyhow::Context;
 use clap::{CommandFactory, FromArgMatches};
 use hearth_originals::ProgramName;
 
-use crate::nsctl::command::{Cli, lock};
+use crate::nsctl::command::{Cli, lock, tips};
 use crate::nsctl::legacy;
 
 fn main() -> ExitCode {
@@ -26,7 +26,9 @@ fn main() -> ExitCode {
     let outcome = match original {
         Some(tool) => run(legacy::run(tool, arguments.get(1..).unwrap_or_default())),
         None => {
-            let matches = Cli::command().get_matches_from(arguments);
+            let matches = Cli::command()
+                .try_get_matches_from(&arguments)
+                .unwrap_or_else(|error| tips::improve(error, Cli::command(), &arguments).exit());
             match Cli::from_arg_matches(&matches) {
                 Ok(cli) => run(cli.run(&matches)),
                 Err(error) => error.exit(),

@@ -14,7 +14,7 @@ use hearth_wire::{Family, Serializer};
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Server and output")]
 pub(crate) struct Global {
-    /// Host of the name server [default: the first that Pyro's clients would find]
+    /// HOST or HOST:PORT of the name server [default: the first that Pyro's clients would find]
     #[arg(short = 'n', long, global = true, value_name = "HOST")]
     pub(crate) host: Option<String>,
 

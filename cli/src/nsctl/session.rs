@@ -171,6 +171,22 @@ fn endpoints(global: &Global, file: &ConfigFile) -> Vec<Address> {
     Vec::new()
 }
 
+/// Returns the host and the port of `-n` and `-p`. The port 0 means none, as in Pyro.
+fn host_and_port(global: &Global) -> Result<(Option<String>, Option<u16>), String> {
+    let Some(text) = &global.host else {
+        return Ok((None, global.port));
+    };
+    let given = global.port.unwrap_or(0);
+    match Address::parse(text, given).map_err(|error| format!("-n: {error}"))? {
+        Address::Tcp { port, .. } if given != 0 && port != given => Err(format!(
+            "-n {text} and -p {given} name different ports; give only one of them"
+        )),
+        Address::Tcp { host, port: 0 } => Ok((Some(host), global.port)),
+        Address::Tcp { host, port } => Ok((Some(host), Some(port))),
+        Address::Unix(_) => Ok((global.host.clone(), global.port)),
+    }
+}
+
 impl Session {
     /// Checks the options against each other and adds the settings of the environment and of the configuration file.
     /// With `ignores_bad_variables`, variables with an invalid value count as unset.
@@ -253,9 +269,13 @@ impl Session {
         let place = if endpoints.is_empty() {
             let socket = global.unixsocket.as_ref();
             let socket = socket.map(|path| format!("{UNIX_PREFIX}{path}"));
+            let (host, port) = host_and_port(global).unwrap_or_else(|mistake| {
+                mistakes.push(mistake);
+                (None, None)
+            });
             Place::Pyro {
-                host: socket.or_else(|| global.host.clone()),
-                port: global.port,
+                host: socket.or(host),
+                port,
             }
         } else {
             Place::Endpoints(endpoints)

@@ -629,3 +629,96 @@ fn a_name_is_raw_in_a_pipe_and_does_not_control_a_terminal() {
         );
     }
 }
+
+#[test]
+fn the_host_may_have_a_port() {
+    let python = Python::find();
+    let server = RealServer::start(&python, "pyro5-ns");
+    let (port, other) = (server.port(), reserved_port().to_string());
+    let place = format!("127.0.0.1:{port}");
+    assert_eq!(
+        alone(&["-n", &place, "count"], &[("PYRO_NS_PORT", &other)]).done(),
+        "1\n"
+    );
+    assert_eq!(
+        alone(&["-n", &place, "-p", &port, "count"], &[]).done(),
+        "1\n"
+    );
+    let (bracketed, conflict) = (
+        format!("[::1]:{other}"),
+        format!("-n {place} and -p {other}"),
+    );
+    for (options, code, text) in [
+        (
+            &["-n", bracketed.as_str()][..],
+            5,
+            format!("tried {bracketed}"),
+        ),
+        (
+            &["-n", "[::1]", "-p", &other],
+            5,
+            format!("tried {bracketed}"),
+        ),
+        (
+            &["-n", "::1", "-p", &other],
+            5,
+            format!("tried {bracketed}"),
+        ),
+        (&["-n", &place, "-p", &other], 2, conflict),
+        (
+            &["-n", "127.0.0.1:x"],
+            2,
+            "-n: invalid address '127.0.0.1:x'".into(),
+        ),
+    ] {
+        let failed = alone(&[options, &["count"]].concat(), &[]);
+        assert!(
+            failed.code == Some(code) && failed.stderr.contains(&text),
+            "{failed:?}"
+        );
+    }
+}
+
+#[test]
+fn a_mistaken_command_line_gets_a_tip_with_the_command_that_was_meant() {
+    for (words, tip, misleading) in [
+        ("health", "'cluster health'", "watch"),
+        ("-o json members", "'cluster members'", "setmeta"),
+        ("lokup a", "'lookup'", "cluster"),
+        (
+            "snapshot health",
+            "unrecognized subcommand 'health'",
+            "cluster",
+        ),
+        (
+            "remove --prefix lab.",
+            "nsctl removematching",
+            "-- --prefix",
+        ),
+        (
+            "remove --prefix=lab.",
+            "nsctl removematching",
+            "-- --prefix",
+        ),
+    ] {
+        let failed = alone(&words.split(' ').collect::<Vec<_>>(), &[]);
+        assert_eq!(failed.code, Some(2), "{failed:?}");
+        assert!(
+            failed.stderr.contains(tip) && !failed.stderr.contains(misleading),
+            "{failed:?}"
+        );
+    }
+}
+
+#[test]
+fn an_export_of_one_name_counts_it_in_the_singular() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let file = folder.path().join("names.jsonl").display().to_string();
+    let server = RealServer::start(&Python::find(), "pyro5-ns");
+    let setup = Setup { server };
+    setup.done(&["register", "a", "PYRO:o@h:1"]);
+    assert_eq!(
+        setup.done(&["export", &file]),
+        format!("Exported 1 name to {file}\n")
+    );
+}

@@ -133,7 +133,8 @@ impl Export {
         if leased_count > 0 {
             json["leased"] = json!(leased_count);
         }
-        let text = format!("Exported {} names to {file}", listing.len());
+        let names = counted(listing.len() as u64, "name");
+        let text = format!("Exported {names} to {file}");
         Ok(Outcome::done(text, json))
     }
 }

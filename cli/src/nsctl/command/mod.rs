@@ -24,6 +24,7 @@ mod resolve;
 mod set_metadata;
 mod snapshot;
 mod status;
+pub(crate) mod tips;
 mod top;
 mod uri_hint;
 mod wait;

@@ -185,8 +185,8 @@ impl Objects {
         self.dead.sort_unstable();
         if self.checked_count < self.address_count {
             self.incomplete = Some(format!(
-                "of the {} addresses of its objects, {} were tried",
-                self.address_count, self.checked_count
+                "the check covered {} of its objects' addresses, out of {}",
+                self.checked_count, self.address_count
             ));
         }
     }

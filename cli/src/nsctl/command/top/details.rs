@@ -94,7 +94,13 @@ pub(super) fn of_node(survey: &Survey, node: &MemberStatus, nsctl: &[String]) ->
         node.last_applied.map(|index| format!("log entry {index}")),
     );
     let lag = node.lag.filter(|_| node.reachable);
-    add("lag", lag.map(|lag| format!("{lag} log entries")));
+    add(
+        "lag",
+        lag.map(|lag| match lag {
+            1 => "1 log entry".to_owned(),
+            _ => format!("{lag} log entries"),
+        }),
+    );
     add("names", node.name_count.map(|count| count.to_string()));
     add("version", node.version.clone());
     add("no answer", node.error.clone());
