@@ -3,7 +3,8 @@
 SHELL := /bin/bash
 
 # Arguments that `make run` passes to hearthd, such as ARGS="-n 0.0.0.0 -s rocksdb:/var/lib/hearth".
-# `make compare` passes them to scripts/measure/compare.py, such as ARGS="--only targets".
+# `make compare` passes them to scripts/measure/compare.py, such as ARGS="--only targets", and `make test-deploy`
+# to scripts/deploy/run.py.
 ARGS ?=
 # The port of the first node of `make cluster`.
 PORT := 9090
@@ -12,7 +13,7 @@ ARCH := $(shell uname -m)
 # `make install` copies the programs into PREFIX/bin.
 PREFIX := /usr/local
 
-.PHONY: run cluster build install test test-full test-repeat lint docs compare wheel dist help
+.PHONY: run cluster build install test test-full test-repeat test-deploy lint docs compare wheel dist help
 
 # Both packages also for one program, so that their dependencies are compiled with the same features, once.
 BUILD := scripts/cargo.sh build --release --locked --package hearth-node --package hearth-cli
@@ -45,6 +46,10 @@ test-full: ## What make test leaves out: docs, mutants, long simulations, browse
 test-repeat: ## Look for flaky tests: run them TIMES=10 times; TESTS=FILTER picks some, BUSY=2 adds load
 	scripts/setup.sh repeat
 	scripts/test/run.sh repeat
+
+test-deploy: ## Follow the manual under systemd, Docker and Kubernetes in an emulated machine; needs root; ARGS=docker runs one part
+	scripts/setup.sh deploy
+	@exec scripts/deploy/run.py $(ARGS)
 
 lint: ## rustfmt, clippy, ruff, mypy, shellcheck, ESLint and actionlint
 	scripts/setup.sh lint

@@ -5,9 +5,10 @@
 # Each prerequisite is tried in the way in which it will be used. If some are missing and cannot be installed from
 # here, one line names them and the command to run, and the exit code is 1.
 #
-# usage: scripts/setup.sh build|test|repeat|full|lint|docs|wheel|dist|compare [x86_64|aarch64] [--no-sudo]
+# usage: scripts/setup.sh build|test|repeat|full|lint|docs|wheel|dist|compare|deploy [x86_64|aarch64] [--no-sudo]
 #
-# `repeat` is for `make test-repeat`, and `full` for `make test-full`. The processor is that of `wheel` and `dist`.
+# `repeat` is for `make test-repeat`, `full` for `make test-full`, and `deploy` for `make test-deploy`. The processor is
+# that of `wheel` and `dist`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -16,7 +17,7 @@ arch=$(uname -m)
 may_sudo=yes
 for word in "$@"; do
     case $word in
-        build | test | repeat | full | lint | docs | wheel | dist | compare) what=$word ;;
+        build | test | repeat | full | lint | docs | wheel | dist | compare | deploy) what=$word ;;
         x86_64 | aarch64 | "$(uname -m)") arch=$word ;;
         --no-sudo) may_sudo=no ;;
         *)
@@ -29,6 +30,10 @@ done
 is_for() { [[ " $* " = *" $what "* ]]; }
 
 is_for docs || [ "$(uname)" = Linux ] || { echo "setup: Hearth's server is for Linux, and this is $(uname)" >&2; exit 1; }
+if is_for deploy && [ "$(id -u) $(uname -m)" != "0 x86_64" ]; then
+    echo "setup: make test-deploy needs root on x86-64, to make a Debian's disk and network namespaces" >&2
+    exit 1
+fi
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth
 venv=${HEARTH_VENV:-$cache/venv}
 # Debian has nft and mkfs here, which is not in the PATH of ordinary users.
@@ -75,7 +80,7 @@ has_make() { make --version; }
 # The Python packages of each step, and a file that says which of them are installed.
 case $what in
     repeat) requirements=scripts/requirements/test.txt ;;
-    wheel) requirements=scripts/requirements/dist.txt ;;
+    wheel | deploy) requirements=scripts/requirements/dist.txt ;;
     *) requirements=scripts/requirements/$what.txt ;;
 esac
 stamp=$venv/installed-$(basename "$requirements" .txt)-$(cat scripts/requirements/*.txt | cksum | cut -d ' ' -f 1)
@@ -118,6 +123,8 @@ has_java() { java --version; }
 has_zookeeper() { [ -e /usr/share/java/zookeeper.jar ]; }
 has_protoc() { "${PROTOC:-protoc}" --version; }
 is_recent_etcd() { "$1" --version | grep -E '^etcd Version: (3\.([5-9]|[1-9][0-9])|[4-9])\.'; }
+# For the disk of the emulated machine.
+has_mmdebstrap() { mmdebstrap --version && [ -e /usr/share/keyrings/debian-archive-keyring.gpg ] && xz --version; }
 # For the programs of another processor: to run them, and to strip them.
 has_emulator() { "qemu-$arch" --version && [ -d "/usr/$arch-linux-gnu/lib" ] && "$arch-linux-gnu-strip" --version; }
 [ "$arch" = aarch64 ] && debian_arch=arm64 || debian_arch=amd64
@@ -144,7 +151,7 @@ look() {
     look_for has_make make make
     look_for has_libclang libclang-dev "libclang with its headers"
     ! is_for compare lint || look_for has_protoc protobuf-compiler protoc
-    ! is_for lint full wheel dist || look_for has_git git git
+    ! is_for lint full wheel dist deploy || look_for has_git git git
     if is_for compare; then
         look_for has_java default-jre-headless Java
         # The jars alone, without a service.
@@ -167,6 +174,12 @@ look() {
     if is_for full; then
         look_for has_patch patch patch
         look_for has_systemd_analyze systemd systemd-analyze
+    fi
+    if is_for deploy; then
+        look_for has_mmdebstrap "mmdebstrap debian-archive-keyring xz-utils" mmdebstrap
+        look_for has_mkfs e2fsprogs mkfs.ext4
+        look_for has_ip iproute2 ip
+        look_for has_openssl openssl openssl
     fi
     if is_for wheel dist && [ "$arch" != "$(uname -m)" ]; then
         look_for has_emulator "qemu-user libc6-$debian_arch-cross binutils-${arch/_/-}-linux-gnu" "qemu-user for $arch"
@@ -297,7 +310,7 @@ fi
 if is_for repeat && ! cargo nextest show-config version > /dev/null 2>&1; then
     cargo_tool cargo-nextest 0.9.132
 fi
-if is_for dist full; then
+if is_for dist full deploy; then
     cargo_tool cargo-deb 3.8.0
 fi
 if is_for wheel dist; then
