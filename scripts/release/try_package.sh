@@ -136,7 +136,9 @@ on_the_machine() {
     mv /var/lib/hearth /var/lib/hearth.grown
     nsctl cluster init alpha beta gamma --out /lab --data-dir /var/lib/hearth | tee /init.log
     # alpha follows the printed step. The other two share its machine, so they need other directories.
-    (cd /lab && eval "$(sed -n 's|sudo \(install .* alpha/\)|\1|p' /init.log)")
+    local step
+    step=$(sed -n "s|^ *ssh -t alpha '\(cd alpha && \)sudo \(install .*\)'$|\1\2|p" /init.log)
+    (cd /lab && eval "${step:?it prints no step that installs the files}")
     launch alpha
     local host
     for host in beta gamma; do
