@@ -118,7 +118,9 @@ pub(super) fn text(
         ),
         IpAddr::V6(_) => String::new(),
     };
-    let parting = format!("/bin/sh -c '{parking}ss -K src {alone} dst {alone} > /dev/null'");
+    // keepalived 2.3 refuses a program whose path leads through a link, as /bin is on most systems.
+    let parting =
+        format!("/usr/bin/env sh -c '{parking}ss -K src {alone} dst {alone} > /dev/null'");
     let text = format!(
         r#"# keepalived moves {address} to a voter of Hearth that serves. This is /etc/keepalived/keepalived.conf of {name}.
 
@@ -131,7 +133,7 @@ global_defs {{
 
 # The node can read and write. The checks use bash, because hearthd may be installed anywhere.
 vrrp_script hearth_{id}_serves {{
-    script "/bin/bash -c '{serves}'"
+    script "/usr/bin/env bash -c '{serves}'"
     interval 1
     timeout 2
     weight 100
@@ -140,7 +142,7 @@ vrrp_script hearth_{id}_serves {{
 
 # The node answers, if only with "no quorum". This check runs between those of the other, so an exit is noticed sooner.
 vrrp_script hearth_{id}_runs {{
-    script "/bin/bash -c 'sleep 0.5 && {runs}'"
+    script "/usr/bin/env bash -c 'sleep 0.5 && {runs}'"
     interval 1
     timeout 2
     weight 50
