@@ -74,3 +74,8 @@ def test_all_words_from_the_command_on_are_its_own(hearth_ns, before):
     words = ["-n", "x", "--", "--ttl", "--help"]
     command = [hearth.program("nsctl"), "lock", *before.split(), "printf", "%s\\n", *words]
     assert subprocess.check_output(command, text=True).split() == words
+
+
+def test_a_forgotten_name_runs_nothing(hearth_ns):
+    done = subprocess.run([hearth.program("nsctl"), "lock", "--", "env", "echo", "ran"], capture_output=True, text=True)
+    assert (done.returncode, done.stdout) == (2, "") and "the name is missing" in done.stderr

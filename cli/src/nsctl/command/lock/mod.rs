@@ -20,7 +20,7 @@ use self::job::Job;
 use self::link::End;
 use self::signals::{Signals, code_of_signal};
 use crate::nsctl::args::seconds;
-use crate::nsctl::exit_code::{EXIT_TIMED_OUT, EXIT_UNREACHABLE};
+use crate::nsctl::exit_code::{EXIT_TIMED_OUT, EXIT_UNREACHABLE, EXIT_USAGE};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
@@ -67,12 +67,26 @@ fn ttl(text: &str) -> Result<Duration, &'static str> {
 
 impl Lock {
     pub(crate) async fn run(self, session: &Session) -> Result<Outcome, Failure> {
+        self.check_name()?;
         let mut signals = Signals::new()?;
         let mut claim = Claim::new(&self.name, self.ttl, session)?;
         let code = self.hold(&mut claim, &mut signals, session).await;
         claim.release().await;
         code.inspect(|code| signals.repeat_interrupt(*code))
             .map(Outcome::Exited)
+    }
+
+    /// Refuses `lock -- python dome.py`, as with an empty variable for the name. It would lock `python` and run `dome.py`.
+    fn check_name(&self) -> Result<(), Failure> {
+        let after_dashes = std::env::args_os().skip_while(|it| it != "--").skip(1);
+        match after_dashes.count() > self.command.len() {
+            true => Err(Failure::Explained {
+                reason: "the name is missing before --".into(),
+                hint: "write nsctl lock NAME -- COMMAND".into(),
+                exit_code: EXIT_USAGE,
+            }),
+            false => Ok(()),
+        }
     }
 
     /// Returns once no process of the job is left that could be stopped.
