@@ -95,6 +95,7 @@ fn notes(status: &ClusterStatus) -> Vec<String> {
     if there <= all / 2 && status.leader.is_none() {
         notes.push(format!("no majority: {there} of {all} voters answer"));
     }
+    notes.extend(expiry(status));
     let mut holders = BTreeMap::<_, Vec<_>>::new();
     for (member, floating) in floating::members(status) {
         let holder = floating.held.then(|| label(member));
@@ -111,7 +112,6 @@ fn notes(status: &ClusterStatus) -> Vec<String> {
                 ),
             }),
     );
-    notes.extend(expiry(status));
     for member in &status.members {
         if !member.reachable {
             let reason = member.error.as_deref().unwrap_or("no reason given");

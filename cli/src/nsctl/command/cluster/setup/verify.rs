@@ -30,6 +30,8 @@ Exit codes: 0 every member runs what DIR has, 4 a host differs or does not answe
 
 JSON: {"verified": false, "nodes": [{"host": "alpha", "verified": false, "problems": ["needs a copy of access.toml"]}, ..], "warnings": []}"#;
 
+const AFTER_A_CHANGE: &str = "after a change of client TLS or of the HMAC key, a node answers only once it has its files and was restarted";
+
 /// Check that the nodes run what is in their directories
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -104,14 +106,14 @@ impl Report {
     /// Returns the report if no node has told the status of the cluster.
     fn of_silent(lab: &Lab, failure: &Failure) -> Self {
         let host = |node: &Node| (node.name.clone(), vec!["could not be asked".to_owned()]);
-        let reason = failure.line();
+        let (reason, hint) = (failure.line(), failure.hint());
         let reason = reason.strip_prefix("Error: ").unwrap_or(&reason);
         Self {
             hosts: lab.hosts.nodes().map(host).collect(),
             warnings: vec![
-format!("no voter answers the administrator: {reason}; {}", failure.hint()),
-"after a change of client TLS or of the HMAC key, a node answers only once it has its files and was restarted".to_owned(),
-],
+                format!("no voter answers the administrator: {reason}; {hint}"),
+                AFTER_A_CHANGE.to_owned(),
+            ],
             may_pass: true,
             ..Self::default()
         }
@@ -196,6 +198,14 @@ format!("no voter answers the administrator: {reason}; {}", failure.hint()),
                 );
             }
             report.add(&label(member), found);
+        }
+        let restarts_voter = rollout
+            .hosts
+            .iter()
+            .any(|it| it.applied == Applied::Restart && !it.target.node.is_learner);
+        if restarts_voter && status.members.iter().any(|it| it.voter && !it.reachable) {
+            let warning = "first start the voters that do not answer: until then, each restart may leave the cluster without a majority";
+            report.warnings.push(warning.to_owned());
         }
         report.steps = rollout.steps(out);
         report.steps.push(Step::verify(out));
