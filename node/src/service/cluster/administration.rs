@@ -50,11 +50,18 @@ impl Service {
         let call = format!("{method}({})", node.unwrap_or_default());
         let mut audited = self.audited(caller, || AuditRecord::of_cluster(&change));
         let changing = async {
-            self.prepare_to_permit(caller).await;
+            let deadline = Instant::now() + CHANGE_DEADLINE;
+            // Otherwise the change would wait for the voters, and pass when they return.
+            while !self.prepare_to_permit(caller).await {
+                if Instant::now() > deadline {
+                    let reason = "this node reaches no other voter; nothing was changed";
+                    return Err(ServiceError::NoQuorum(reason.to_owned()));
+                }
+                tokio::time::sleep(CHANGE_DEADLINE / 50).await;
+            }
             let right = self.permit_administrator(caller, &call, "changing the cluster")?;
             audited.by(&right);
             tracing::warn!(peer = %caller.peer(), %right, %call, "an administrator changes the cluster");
-            let deadline = Instant::now() + CHANGE_DEADLINE;
             Ok(match self.replica.change_cluster(change, deadline).await? {
                 ClusterReply::Reserved(id) | ClusterReply::LeaderIs(id) => Some(id),
                 ClusterReply::Done => None,
@@ -105,13 +112,16 @@ impl Service {
     }
 
     /// Learns whether the cluster has access rules, so that a node without them grants nothing just after its start. A client
-    /// that may not administer anyway causes no question to the other nodes.
-    async fn prepare_to_permit(&self, caller: &Caller) {
+    /// that may not administer anyway causes no question to the other nodes. Returns false if this node is cut off, and
+    /// cannot know.
+    async fn prepare_to_permit(&self, caller: &Caller) -> bool {
         let may_administer = self.reach(caller, Ask::Admin) == Reach::All;
-        if may_administer && !caller.identity().has_cluster_key && !self.lacks_the_clusters_rules()
-        {
-            self.look_for_rules().await;
+        if !may_administer || caller.identity().has_cluster_key || self.lacks_the_clusters_rules() {
+            return true;
         }
+        // Voters of earlier releases do not answer, although they are there.
+        let is_ready = self.replica.is_ready();
+        self.look_for_rules().await || is_ready
     }
 
     fn check_snapshots(&self, caller: &Caller) -> Result<Who, ServiceError> {

@@ -144,10 +144,10 @@ impl Service {
     }
 
     /// Brings [`Self::lacks_the_clusters_rules`] up to date, and logs when it turns true. A voter that does not answer may still
-    /// have its rules.
-    pub(super) async fn look_for_rules(&self) {
+    /// have its rules. Returns false if there are other voters, and none has answered.
+    pub(super) async fn look_for_rules(&self) -> bool {
         if !self.config.clients.access.with(Access::is_built_in) {
-            return;
+            return true;
         }
         let mut voters = self.replica.members().unwrap_or_default();
         voters.retain(|it| it.voter);
@@ -169,6 +169,7 @@ impl Service {
                 labels(&ruled)
             );
         }
+        told.len() == count || told.iter().any(|it| it.0.id != self.replica.node_id())
     }
 
     /// Keeps the metric of differing members up to date while this node votes, and logs each new difference.
