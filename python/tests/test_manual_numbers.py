@@ -32,7 +32,10 @@ CLAIMS = {
         and keeps {snapshot-keep}
         double from {GAP_MIN}
     """,
-    "docs/changing.md": "at most {VOTER_COUNT_MAX}",
+    "docs/changing.md": """
+        certificates last {LIFETIME@AUTHORITY_LIFETIME}…In the last {EXPIRY_NOTICE},
+        at most {VOTER_COUNT_MAX}
+    """,
     "docs/cluster.md": """
         after {TIMEOUT_MIN@MARGIN}, or {BASE@MARGIN} plus
         leader that is {FAR@STREAK_MIN} or more…after about {STREAK_MIN}
@@ -46,7 +49,7 @@ CLAIMS = {
         waits for up to {call-timeout}
         removed after {AUTOCLEAN_GRACE} without
     """,
-    "docs/hearthd.md": "TLS files within {RELOAD_INTERVAL}",
+    "docs/hearthd.md": "directory of CAs within {RELOAD_INTERVAL}",
     "docs/http.md": """
         `?wait=SECONDS`, up to {WAIT_SECONDS_MAX}
         page size: {COUNT_DEFAULT} by default, up to {COUNT_MAX@COUNT_DEFAULT}

@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2029 # the commands for ssh are meant to expand here
 # The cluster and the checks behind docs/changing.md. INIT is the nsctl that sets it up, with the options in DATA_DIR. With
 # FORGET, each change first misses a step.
 

@@ -1,4 +1,4 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2029 # the commands for ssh are meant to expand here
 # Follows the steps that `nsctl` prints, on the hosts of `hosts.py`. No systemd runs there, so `sudo` and `systemctl` are
 # stand-ins, and /etc/hearth is ~/etc. `make test-deploy` has the real ones.
 
@@ -65,7 +65,7 @@ run_steps() { # [KIND HOSTS]
     unset -f ssh
 }
 
-verified() { until nsctl cluster verify "${1:-lab}" > /dev/null; do sleep 0.2; done; }
+verified() { until nsctl cluster verify lab > /dev/null; do sleep 0.2; done; }
 
 # Waits until `verify` fails, and names exactly these hosts. It must not succeed meanwhile.
 unverified() { # HOST...

@@ -144,6 +144,14 @@ fn changing_names_each_forgotten_host_of_the_package() {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_member_of_an_earlier_release_is_not_verified() {
+    let release = hearth_test_support::release("c7fc9d8");
+    let page = "tests/project/cluster_init/earlier.md";
+    run_page(page, &[("EARLIER", release.to_str().unwrap())]);
+}
+
+#[test]
 fn every_page_with_commands_is_run() {
     for page in manual() {
         // `recovery_guide.rs` runs each case of that page after its failure.

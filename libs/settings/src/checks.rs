@@ -1,6 +1,8 @@
 //! The rules between settings: values that several settings decide together, and the mistakes that only show when
 //! they are seen together.
 
+use hearth_wire::Limits;
+
 use super::sources::Sources;
 use super::table::*;
 use super::values::{Bind, HealthCheck, Nat};
@@ -10,11 +12,18 @@ use super::{cluster, tls};
 /// command.
 pub const MESSAGE_LEN_MAX: usize = 64 << 20;
 
+/// Maximum number of values in a client's message. No call of a name server needs more.
+pub const VALUE_COUNT_MAX: usize = 300_000;
+
+/// Maximum depth of nested values in a client's message.
+const DEPTH_MAX: usize = 200;
+
 impl Sources {
     /// Records the mistakes between settings that a start would find without its machine and its files.
     pub fn check_without_host(&mut self) {
         self.nat();
         tls::clients(self);
+        self.message_limits();
         self.registration_len_max();
         let has_peers = cluster::membership(self).is_some();
         if has_peers {
@@ -80,9 +89,31 @@ impl Sources {
         Some(Nat { host, port })
     }
 
+    /// Returns the limits on a client's message.
+    pub fn message_limits(&mut self) -> Limits {
+        let message_len_max = self.message_len_max();
+        match self.given(&MAX_MESSAGE_SIZE) {
+        Some(0) => self.notice(format!(
+            "PYRO_MAX_MESSAGE_SIZE=0 means no limit in Pyro4; here, messages of clients are limited to \
+             {message_len_max} bytes"
+        )),
+        Some(size) if size > message_len_max => self.notice(format!(
+            "PYRO_MAX_MESSAGE_SIZE={size} exceeds what nodes can send each other in one message; messages of \
+             clients are limited to {message_len_max} bytes"
+        )),
+        _ => {}
+    }
+        Limits {
+            message_len_max,
+            inflated_len_max: message_len_max,
+            depth_max: DEPTH_MAX,
+            value_count_max: VALUE_COUNT_MAX,
+        }
+    }
+
     /// Returns the maximum length of a message in bytes. "No limit" in Pyro4's sense would let any client exhaust
     /// the memory.
-    pub fn message_len_max(&self) -> usize {
+    fn message_len_max(&self) -> usize {
         match self.get(&MAX_MESSAGE_SIZE) {
             0 => Self::default().get(&MAX_MESSAGE_SIZE),
             size => size.min(MESSAGE_LEN_MAX),

@@ -19,5 +19,5 @@ mod pyro_items;
 mod setting;
 mod sources;
 
-pub use self::checks::MESSAGE_LEN_MAX;
+pub use self::checks::{MESSAGE_LEN_MAX, VALUE_COUNT_MAX};
 pub use self::sources::{ConfigError, Given, Options, Origin, Sources};

@@ -6,20 +6,13 @@ use std::time::Duration;
 use hearth_raft::{COMMAND_LEN_MAX, StorageLocation};
 use hearth_settings::table::*;
 use hearth_settings::values::Storage;
-use hearth_settings::{Given, MESSAGE_LEN_MAX, Origin, Sources};
-use hearth_wire::Limits;
+use hearth_settings::{Given, MESSAGE_LEN_MAX, Origin, Sources, VALUE_COUNT_MAX};
 
 use super::config::{AuditConfig, AutocleanConfig, BackupConfig, Broadcast};
 use crate::credentials::access::{self, AccessRules};
 
 /// Maximum number of bytes that a command needs for a text besides the text itself.
 const TEXT_OVERHEAD: usize = 9;
-
-/// Maximum number of values in a client's message. No call of a name server needs more.
-const VALUE_COUNT_MAX: usize = 300_000;
-
-/// Maximum depth of nested values in a client's message.
-const DEPTH_MAX: usize = 200;
 
 const _: () = assert!(MESSAGE_LEN_MAX + VALUE_COUNT_MAX * TEXT_OVERHEAD <= COMMAND_LEN_MAX);
 
@@ -112,27 +105,6 @@ pub(super) fn access(sources: &mut Sources) -> AccessRules {
 
 pub(super) fn comm_timeout(sources: &Sources) -> Option<Duration> {
     Some(sources.get(&COMMTIMEOUT)).filter(|timeout| !timeout.is_zero())
-}
-
-pub(super) fn message_limits(sources: &mut Sources) -> Limits {
-    let message_len_max = sources.message_len_max();
-    match sources.given(&MAX_MESSAGE_SIZE) {
-        Some(0) => sources.notice(format!(
-            "PYRO_MAX_MESSAGE_SIZE=0 means no limit in Pyro4; here, messages of clients are limited to \
-             {message_len_max} bytes"
-        )),
-        Some(size) if size > message_len_max => sources.notice(format!(
-            "PYRO_MAX_MESSAGE_SIZE={size} exceeds what nodes can send each other in one message; messages of \
-             clients are limited to {message_len_max} bytes"
-        )),
-        _ => {}
-    }
-    Limits {
-        message_len_max,
-        inflated_len_max: message_len_max,
-        depth_max: DEPTH_MAX,
-        value_count_max: VALUE_COUNT_MAX,
-    }
 }
 
 pub(super) fn storage(sources: &mut Sources) -> StorageLocation {

@@ -214,7 +214,7 @@ groups! { sources:
         /// `COMMTIMEOUT`: a connection is closed after this long without data from the client. `None`: never.
         pub idle_timeout: Option<Duration> = checks::comm_timeout(sources),
         /// Limits on the content of one message, which has at most 64 MiB.
-        pub limits: Limits = checks::message_limits(sources),
+        pub limits: Limits = sources.message_limits(),
         /// Maximum length of the name, URI and tags of a registration together, in bytes.
         pub registration_len_max: usize = sources.registration_len_max(),
         /// Maximum number of connections. When all are in use, the longest idle one is closed for a new client.
