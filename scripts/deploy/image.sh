@@ -31,7 +31,7 @@ tree guest apt systemd-sysv systemd-container dbus sudo adduser procps linux-ima
 tree qemu extract qemu-system-x86 qemu-utils
 tree cc extract base-files libc6 libstdc++6 libgcc-s1 netbase
 tree py essential python3-pip python-is-python3
-[ -e conda/bin/coredns ] || "$root/scripts/build/conda.sh" "$PWD/conda" docker-compose coredns kubernetes-{server,node,client}=1.34 > log
+[ -e conda/bin/coredns ] || "$root/scripts/build/conda.sh" "$PWD/conda" docker-compose=5.5 coredns kubernetes-{server,node,client}=1.34 > log
 # For Debian 13's Python: the clients, and what builds the Python package.
 rm -rf wheels
 python3 -m pip download --quiet --dest wheels --python-version 3.13 --only-binary :all: Pyro5==5.17 Pyro4==4.82 hatchling
@@ -64,7 +64,7 @@ END
 (cd initrd && find . | ../guest/usr/bin/busybox cpio -o -H newc 2> /dev/null) > initrd.img
 cp guest/boot/vmlinuz-* kernel
 cp -lf conda/bin/{kube-proxy,kubelet,coredns} guest/usr/local/bin/
-cp -lf conda/bin/docker-compose guest/usr/local/bin/newest-compose
+cp -lf conda/bin/docker-compose guest/usr/local/bin/compose-5.5
 
 # Root may log in to every machine as `operator`, who needs sudo there.
 chroot guest sh -ec 'id operator > /dev/null 2>&1 || useradd -m -g users -s /bin/bash operator

@@ -8,7 +8,7 @@ lamp() { nsctl -n 127.0.0.1 lookup lab.lamp; }
 
 ## the image builds
 build_image
-echo "version: Docker $(docker version -f '{{.Server.Version}}'), compose $(docker compose version --short) and $(newest-compose version --short)"
+echo "version: Docker $(docker version -f '{{.Server.Version}}'), compose $(docker compose version --short)"
 
 ## docker run serves, is healthy, and stops on SIGTERM
 docker run -d --name one -p 127.0.0.1:9090:9090 -v names:/var/lib/hearth hearth
@@ -56,10 +56,10 @@ healthy
 lamp
 soon 60 example
 
-## down, and up with the newest compose
+## down, and up with compose 5.5
 docker compose down
 trap 'docker compose logs; docker compose down' EXIT
-newest-compose up --detach --wait
+compose-5.5 up --detach --wait
 healthy
 lamp
 example
