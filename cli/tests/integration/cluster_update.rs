@@ -353,6 +353,19 @@ fn the_steps_name_single_files_and_follow_each_hosts_own_data_directory() {
 }
 
 #[test]
+fn after_a_renumbering_no_step_goes_to_an_old_address() {
+    let out = Out::new();
+    out.json(&["192.0.2.1", "--floating-address", "198.51.100.9"]);
+    out.edit(PLAN, "192.0.2.1", "198.51.100.1");
+    let printed = out.update(&[]).done();
+    let (_, steps) = printed.split_once("\n1. ").unwrap();
+    assert!(
+        steps.contains("hearthd recover") && !steps.contains("192.0.2.1"),
+        "{printed}"
+    );
+}
+
+#[test]
 fn it_warns_if_the_voters_that_stay_are_no_majority() {
     let out = Out::lab();
     out.edit(PLAN, "\"c\"", "\"d\"");

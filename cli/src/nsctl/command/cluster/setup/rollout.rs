@@ -176,11 +176,13 @@ impl Rollout {
         }
         let stop =
             |it: &Node| format!("ssh -t {} sudo systemctl disable --now keepalived", it.host);
+        // After a renumbering, the old addresses may be those of other machines.
+        let left = self.no_longer_floating.iter().filter(|_| !has_no_cluster);
         steps.extend([
             self.restart(out),
             Step::new(
                 "Stop keepalived where the floating address no longer belongs:",
-                self.no_longer_floating.iter().map(stop),
+                left.map(stop),
             ),
         ]);
         steps
