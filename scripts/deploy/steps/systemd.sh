@@ -212,7 +212,7 @@ nsctl cluster update lab --renew-certificates | tee printed
 # These copies end in the home directories, which the service does not read.
 follow scp
 not nsctl cluster verify lab
-says 'alpha.*beta.*gamma' nsctl cluster verify lab
+says 'alpha: needs a copy.*beta: needs a copy.*gamma: needs a copy' nsctl cluster verify lab
 
 ## once they are installed, they apply without a restart
 pid=$(unit MainPID)
