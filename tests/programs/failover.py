@@ -251,7 +251,7 @@ def a_running_cluster_gets_an_address_and_loses_it():
     assert lab.python("bench", find, tls) == f"{FLOATING} 4002"
 
     edit("lab/admin/cluster.toml", line, "")
-    assert "disable --now keepalived  # on gamma" in lab.update()
+    assert "ssh -t gamma sudo systemctl disable --now keepalived" in lab.update()
     restart_in_turn()
     announces(VOTERS, *(f"{host}:9090" for host in VOTERS))
     assert "floating" not in lab.nsctl("cluster status")
