@@ -132,9 +132,10 @@ fn starting_status(config: &NodeConfig) -> String {
     let cluster = &config.cluster;
     match cluster.peers.as_ref().map(|peers| &peers.bootstrap) {
         Some(Bootstrap::Found { founders }) if founders.len() > 1 => {
+            let own = cluster.peers.as_ref().and_then(|peers| peers.addr.as_ref());
             let others = founders
                 .iter()
-                .filter(|(id, _)| Some(**id) != cluster.node_id);
+                .filter(|(id, addr)| Some(**id) != cluster.node_id && Some(*addr) != own);
             let others: Vec<&str> = others.map(|(_, addr)| addr.as_str()).collect();
             format!(
                 "{status}; a new cluster waits for all other founders: {}",

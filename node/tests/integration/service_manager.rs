@@ -73,15 +73,22 @@ fn systemd_learns_of_readiness_reloads_health_and_the_end() {
 
 #[test]
 fn the_status_of_a_waiting_founder_names_the_others() {
-    let (dir, addrs) = (tempfile::tempdir().unwrap(), reserved_addrs(3));
-    let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0", "--node-id", "2"]);
-    command.args(["--initial-cluster", &founders(&addrs)]);
-    command.args(["-s", &format!("rocksdb:{}/data", dir.path().display())]);
-    let socket = manage(&mut command, dir.path());
-    let _server = Server::spawn(command);
-    let status = wait_for(&socket, "STATUS=starting");
-    let others = format!("all other founders: {}, {}\n", addrs[0], addrs[2]);
-    assert!(status.contains(&others), "{status}");
+    for option in ["--node-id", "--peer-addr"] {
+        let (dir, addrs) = (tempfile::tempdir().unwrap(), reserved_addrs(3));
+        let value = if option == "--node-id" {
+            "2".to_owned()
+        } else {
+            addrs[1].to_string()
+        };
+        let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0", option, &value]);
+        command.args(["--initial-cluster", &founders(&addrs)]);
+        command.args(["-s", &format!("rocksdb:{}/data", dir.path().display())]);
+        let socket = manage(&mut command, dir.path());
+        let _server = Server::spawn(command);
+        let status = wait_for(&socket, "STATUS=starting");
+        let others = format!("all other founders: {}, {}\n", addrs[0], addrs[2]);
+        assert!(status.contains(&others), "{status}");
+    }
 }
 
 #[test]
