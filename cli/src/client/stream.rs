@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use hearth_tls::ClientStream;
-use socket2::{SockRef, TcpKeepalive};
+use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 
@@ -85,13 +85,7 @@ fn notice_death(stream: &TcpStream, timeout: Option<Duration>) {
     let timeout = timeout
         .unwrap_or(30 * second)
         .clamp(2 * second, 3600 * second);
-    // The connection works without them, too.
-    let _ = socket.set_tcp_keepalive(
-        &TcpKeepalive::new()
-            .with_time(timeout / 2)
-            .with_interval(second),
-    );
-    let _ = socket.set_tcp_user_timeout(Some(timeout));
+    hearth_net::platform::close_when_silent(&socket, timeout / 2, second, timeout);
 }
 
 /// Returns the IP addresses of `address`, those of the preferred IP version first; none for a unix socket. An empty host

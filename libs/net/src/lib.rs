@@ -3,6 +3,8 @@
 //! A name may have several addresses, any of which may be dead, and the system's resolver may take a minute. A
 //! [`Resolver`] keeps slow names from delaying others, [`connect`] tries each address, and [`Listeners`] listen at each.
 
+pub mod platform;
+
 mod address;
 mod connect;
 mod floating;

@@ -122,8 +122,7 @@ fn bind(addr: SocketAddr) -> io::Result<TcpListener> {
     if addr.is_ipv6() && addr.ip().is_unspecified() {
         SockRef::from(&socket).set_only_v6(false)?;
     }
-    socket.set_reuseaddr(true)?;
-    socket.bind(addr)?;
+    crate::platform::bind(&SockRef::from(&socket), addr, true)?;
     socket.listen(BACKLOG)
 }
 

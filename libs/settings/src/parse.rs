@@ -7,6 +7,7 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use hearth_net::platform::UNIX_PATH_LEN_MAX;
 use hearth_tls::Mode as TlsMode;
 use hearth_wire::Serializer;
 use hearth_wire::serializer::pickle::{PROTOCOL_MAX, PROTOCOL_MIN};
@@ -18,9 +19,6 @@ pub(super) use super::cluster::{
 use super::values::{
     HealthCheck, HttpAddress, IpPreference, LogFormat, ReadMode, SerializerSet, ServerType, Storage,
 };
-
-/// Maximum length of a unix socket's path in bytes: kernels take 107 and a terminator.
-const UNIX_PATH_LEN_MAX: usize = 107;
 
 /// The longest duration of a setting. A clock can represent its end.
 const DURATION_MAX: Duration = Duration::from_secs(366 * 86_400);

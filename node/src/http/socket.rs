@@ -7,7 +7,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hearth_tls::{Mode, ServerStream};
-#[cfg(any(target_os = "linux", target_os = "android"))]
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -55,8 +54,7 @@ impl Socket {
     pub(super) fn new(stream: TcpStream, tls: Option<&Tls>) -> Self {
         // A client that has vanished confirms nothing, and what an event stream sends never fills the buffers. If this fails,
         // its place is free after a quarter of an hour.
-        #[cfg(any(target_os = "linux", target_os = "android"))]
-        let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(UNREAD_DURATION_MAX));
+        hearth_net::platform::close_when_unconfirmed(&SockRef::from(&stream), UNREAD_DURATION_MAX);
         Self {
             stream: match tls {
                 Some(tls) => Stream::Tls(Box::new(tls.accept_anyone(stream))),

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use hearth_net::{Policy, Resolver, first_success};
 use parking_lot::Mutex;
-use socket2::{SockRef, TcpKeepalive};
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::watch;
@@ -233,10 +233,8 @@ impl Connector {
 
 /// Sets the options of a connection that may have to wait for its answer. It works without them, too.
 fn prepare(stream: &TcpStream) {
-    let socket = SockRef::from(stream);
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL);
-    let _ = socket.set_tcp_keepalive(&keepalive.with_interval(KEEPALIVE_INTERVAL));
-    let _ = socket.set_tcp_user_timeout(Some(KEEPALIVE_INTERVAL * 4));
+    let (socket, interval) = (SockRef::from(stream), KEEPALIVE_INTERVAL);
+    hearth_net::platform::close_when_silent(&socket, interval, interval, interval * 4);
     let _ = stream.set_nodelay(true);
 }
 

@@ -70,7 +70,6 @@ pub(super) fn bind_tcp(
         Type::STREAM,
         Some(Protocol::TCP),
     )?;
-    socket.set_reuse_address(reuse)?;
     if address.is_ipv6() {
         // Of two sockets, the other one serves IPv4. The system's default may be either.
         socket.set_only_v6(is_one_of_two)?;
@@ -80,7 +79,7 @@ pub(super) fn bind_tcp(
     socket.set_tcp_nodelay(true)?;
     socket.set_keepalive(true)?;
     socket.set_nonblocking(true)?;
-    socket.bind(&address.into())?;
+    hearth_net::platform::bind(&socket, address, reuse)?;
     let address = socket
         .local_addr()?
         .as_socket()

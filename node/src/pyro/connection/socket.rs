@@ -82,10 +82,8 @@ impl Socket {
     /// Holds back the bytes written from now on until the stream is shut down. The last bytes and the end then
     /// arrive together if they fit into one segment.
     pub(super) fn hold_back(&self) {
-        #[cfg(any(target_os = "linux", target_os = "android"))]
         if let Some(stream) = self.tcp_stream() {
-            // If it fails, the end arrives a moment after the last bytes.
-            let _ = socket2::SockRef::from(stream).set_tcp_cork(true);
+            hearth_net::platform::hold_back(&SockRef::from(stream));
         }
     }
 
