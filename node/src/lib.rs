@@ -37,6 +37,7 @@ mod http;
 mod metrics;
 mod network;
 mod node;
+mod platform;
 mod probe;
 mod process;
 mod service;

@@ -11,7 +11,7 @@ use hearth_node::{NodeError, legacy, offline, prepare_process, start_ns_loop};
 
 /// The global allocator. The workspace's `Cargo.toml` gives the reason.
 #[global_allocator]
-static ALLOCATOR: hearth_allocator::Jemalloc = hearth_allocator::Jemalloc;
+static ALLOCATOR: hearth_allocator::Allocator = hearth_allocator::Allocator;
 
 /// Exit code for an invalid configuration.
 const EXIT_CONFIG: u8 = 2;

@@ -113,13 +113,13 @@ fn os_error(error: &io::Error) -> String {
     }
 }
 
-/// Returns Python's text of an error of the resolver, whose numbers are those of glibc.
+/// Returns Python's text of an error of the resolver.
 fn address_error(reason: &str) -> String {
     let text = reason.rsplit(": ").next().unwrap_or(reason);
     let number = match text {
-        "Temporary failure in name resolution" => -3,
-        "No address associated with hostname" => -5,
-        _ => -2,
+        "Temporary failure in name resolution" => libc::EAI_AGAIN,
+        _ if text.starts_with("No address associated with") => libc::EAI_NODATA,
+        _ => libc::EAI_NONAME,
     };
     format!("socket.gaierror: [Errno {number}] {text}")
 }

@@ -7,7 +7,6 @@
 mod calls;
 mod counts;
 
-mod process;
 mod text;
 
 use std::collections::BTreeMap;
@@ -174,7 +173,7 @@ impl Metrics {
     pub(crate) fn scrape_before_the_start(&self) -> String {
         text::encode(text::Starting(
             self.clone(),
-            process::ProcessNumbers::read(),
+            crate::platform::process_numbers(),
         ))
     }
 

@@ -17,7 +17,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
 use super::Metrics;
-use super::process::ProcessNumbers;
+use crate::platform::{ProcessNumbers, process_numbers};
 
 /// Number of bytes that most scrapes do not exceed.
 const TEXT_LEN: usize = 32 << 10;
@@ -32,7 +32,7 @@ pub(super) fn render(metrics: &Metrics, replica: &hearth_raft::Replica) -> Strin
         leader_timeout: replica.leader_timeout().map(|time| time.as_secs_f64()),
         syncs: replica.sync_durations(),
         sent_snapshots: replica.sent_snapshot_durations(),
-        process: ProcessNumbers::read(),
+        process: process_numbers(),
     })
 }
 

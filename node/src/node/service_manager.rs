@@ -7,7 +7,6 @@
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io::{self, Write};
-use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
@@ -48,7 +47,7 @@ struct Socket {
 impl Socket {
     fn send(&self, message: &[u8]) -> io::Result<usize> {
         let address = match self.name.as_bytes().strip_prefix(b"@") {
-            Some(name) => SocketAddr::from_abstract_name(name)?,
+            Some(name) => crate::platform::abstract_address(name)?,
             None => SocketAddr::from_pathname(&self.name)?,
         };
         UnixDatagram::unbound()?.send_to_addr(message, &address)

@@ -138,18 +138,9 @@ impl<W: Write + AsFd> Write for Unstopping<W> {
 pub(crate) struct IgnoredSignals(u64);
 
 impl IgnoredSignals {
-    /// Reads the set from the system. Must be called before any signal is listened for. Without `/proc` the set
-    /// is empty.
+    /// Reads the set from the system. Must be called before any signal is listened for.
     pub(crate) fn at_start() -> Self {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        Self::from_status(&status).unwrap_or_default()
-    }
-
-    fn from_status(status: &str) -> Option<Self> {
-        let mask = status
-            .lines()
-            .find_map(|line| line.strip_prefix("SigIgn:"))?;
-        u64::from_str_radix(mask.trim(), 16).ok().map(Self)
+        Self(crate::platform::ignored_signals())
     }
 
     /// Returns true if the signal was ignored. Signal 1 is the lowest bit of the mask.
@@ -294,15 +285,10 @@ mod tests {
 
     #[test]
     fn ignored_signals_are_read_from_the_mask() {
-        let status =
-            "Name:\thearthd\nSigBlk:\tffffffffffffffff\nSigIgn:\t0000000000005002\nSigCgt:\t0\n";
-        let ignored = IgnoredSignals::from_status(status).unwrap();
+        let ignored = IgnoredSignals(0x5002);
         assert!(ignored.contains(SignalKind::interrupt()));
         assert!(ignored.contains(SignalKind::terminate()));
         assert!(!ignored.contains(SignalKind::hangup()));
-        for status in ["", "SigIgn:\tnone\n"] {
-            assert!(IgnoredSignals::from_status(status).is_none());
-        }
         assert!(!IgnoredSignals::default().contains(SignalKind::interrupt()));
     }
 

@@ -4,7 +4,7 @@
 //! Other nodes, HTTP clients, checks of daemons and refusals get what they want if the limit is ample, and otherwise a fixed
 //! fraction of it. Pyro clients get the rest.
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Resource, getrlimit};
 
 use crate::config::NodeConfig;
 
@@ -64,15 +64,10 @@ fn limit() -> usize {
     limit.unwrap_or(usize::MAX)
 }
 
-/// Raises the limit of open files to the hard limit, and returns the number of Pyro clients that it allows, at least 1
+/// Raises the limit of open files as far as the system allows, and returns the number of Pyro clients that it allows, at least 1
 /// and at most those of `config`. A client beyond that number gets an error instead of waiting in the backlog.
 pub(crate) fn make_room_for(config: &NodeConfig) -> usize {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    let raised = Rlimit {
-        current: maximum,
-        maximum,
-    };
-    if let Err(error) = setrlimit(Resource::Nofile, raised) {
+    if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
         tracing::warn!(%error, "cannot raise the limit of open files");
     }
     let (limit, wanted) = (limit(), config.clients.connection_count_max);

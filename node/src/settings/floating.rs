@@ -120,6 +120,9 @@ pub(super) fn check(config: &NodeConfig, only_check: bool, sources: &mut Sources
     let Some(address) = listen.floating_address.filter(|_| has_peers) else {
         return;
     };
+    if let Some(reason) = crate::platform::NO_FLOATING_ADDRESS {
+        return sources.mistake(&FLOATING_ADDRESS, reason);
+    }
     if let Some(host) = host_at(config, address) {
         let reason = format!(
             "{address} is the address of the node {host}; choose one of the same subnet that no machine uses"

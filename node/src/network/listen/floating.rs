@@ -56,8 +56,7 @@ pub(crate) fn probe_often(socket: &Socket) -> io::Result<()> {
 fn bind_absent(address: SocketAddr, reuse: bool) -> io::Result<Socket> {
     let domain = Domain::for_address(address);
     let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
-    // Linux takes this option for both IP versions.
-    socket.set_freebind_v4(true)?;
+    crate::platform::allow_absent_address(&socket)?;
     socket.set_reuse_address(reuse)?;
     socket.set_nonblocking(true)?;
     probe_often(&socket)?;

@@ -147,7 +147,7 @@ impl Machine {
             cards.push(digest(&hardware));
         }
 
-        let machine_id = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
+        let machine_id = crate::platform::machine_id();
         let host_name = dns_lookup::get_hostname().unwrap_or_default();
         Self {
             node_id,

@@ -218,6 +218,8 @@ fn open_locked(
         | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let mut connection = Connection::open_with_flags(path, flags)?;
     connection.busy_timeout(BUSY_TIMEOUT)?;
+    // On macOS, a plain sync leaves the data in the drive's cache. The first read may already sync, after a crash.
+    connection.pragma_update(None, "fullfsync", true)?;
     check(&connection)?;
     connection.pragma_update(None, "locking_mode", "EXCLUSIVE")?;
     // The end of a commit is a synced write to the journal. Where the journal is deleted instead, it could come
@@ -408,4 +410,23 @@ fn replace_tags(transaction: &Transaction<'_>, id: i64, tags: &Tags) -> rusqlite
         add.execute((id, tag))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn syncs_empty_the_drives_cache_from_the_first_read_on() {
+        let folder = tempfile::tempdir().unwrap();
+        let is_full = |file: &Connection| {
+            file.pragma_query_value(None, "fullfsync", |row| row.get::<_, bool>(0))
+        };
+        let check = |file: &Connection| {
+            assert!(is_full(file).unwrap());
+            Ok(())
+        };
+        let mut file = LockedFile::open(&folder.path().join("names"), check, |_| Ok(())).unwrap();
+        file.read(check).unwrap();
+    }
 }
