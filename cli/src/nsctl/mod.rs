@@ -15,6 +15,7 @@ pub(crate) mod legacy;
 mod outcome;
 mod output;
 mod patience;
+mod platform;
 mod records;
 mod session;
 mod transfer;

@@ -123,7 +123,7 @@ struct Guard {
 
 impl Guard {
     fn new(ttl: Duration, renewed: Duration, reports: Sender<Report>) -> io::Result<Self> {
-        sys::set_child_subreaper(Some(sys::getpid()))?;
+        crate::nsctl::platform::adopt_orphans()?;
         Ok(Self {
             ttl,
             renewed,

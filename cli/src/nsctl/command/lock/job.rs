@@ -5,7 +5,6 @@ use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
 
-use rustix::process as sys;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
@@ -35,7 +34,7 @@ impl Job {
     ) -> io::Result<(Self, Sender<Order>)> {
         let others = processes::descendants(|_| true);
         // If the guard is killed, its descendants become those of this process.
-        sys::set_child_subreaper(Some(sys::getpid()))?;
+        crate::nsctl::platform::adopt_orphans()?;
         let (orders, reports, stdin) = link::open()?;
         let witness = Witness::start();
         let guard = Command::new("/proc/self/exe")

@@ -109,12 +109,14 @@ pub(super) fn accept() -> io::Result<(Sender<Report>, Receiver<Order>, OwnedFd)>
         &own,
         &mut [IoSliceMut::new(&mut [0])],
         &mut control,
-        RecvFlags::CMSG_CLOEXEC,
+        RecvFlags::empty(),
     )?;
     let stdin = control.drain().find_map(|message| match message {
         RecvAncillaryMessage::ScmRights(mut files) => files.next(),
         _ => None,
     });
+    // Unlike the received descriptor, a copy is closed when another program starts.
+    let stdin = stdin.ok_or(io::ErrorKind::InvalidInput)?.try_clone()?;
     let (reports, orders) = split(own)?;
-    Ok((reports, orders, stdin.ok_or(io::ErrorKind::InvalidInput)?))
+    Ok((reports, orders, stdin))
 }

@@ -23,6 +23,7 @@ use crate::nsctl::args::seconds;
 use crate::nsctl::exit_code::{EXIT_TIMED_OUT, EXIT_UNREACHABLE, EXIT_USAGE};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
+use crate::nsctl::platform::check_lock;
 use crate::nsctl::session::Session;
 
 const EXAMPLES: &str = "\
@@ -67,6 +68,7 @@ fn ttl(text: &str) -> Result<Duration, &'static str> {
 
 impl Lock {
     pub(crate) async fn run(self, session: &Session) -> Result<Outcome, Failure> {
+        check_lock(std::env::consts::OS)?;
         self.check_name()?;
         let mut signals = Signals::new()?;
         let mut claim = Claim::new(&self.name, self.ttl, session)?;

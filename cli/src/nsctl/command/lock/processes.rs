@@ -6,7 +6,9 @@ use std::{fmt, fs, io};
 
 use hearth_wire::repr::str_repr;
 use rustix::process::{self as sys, Pid, Signal};
-use rustix::time::{ClockId, clock_gettime};
+use rustix::time::clock_gettime;
+
+use crate::nsctl::platform::SLEEPLESS_CLOCK;
 
 /// The unit of the times in `/proc`.
 const TICK: Duration = Duration::from_millis(10);
@@ -16,7 +18,7 @@ const QUIET_LOOK_COUNT: usize = 3;
 
 /// Returns the time of a clock that all processes share, and that goes on while the machine sleeps.
 pub(super) fn now() -> Duration {
-    clock_gettime(ClockId::Boottime)
+    clock_gettime(SLEEPLESS_CLOCK)
         .try_into()
         .unwrap_or_default()
 }
