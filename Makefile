@@ -13,7 +13,7 @@ ARCH := $(shell uname -m)
 # `make install` copies the programs into PREFIX/bin.
 PREFIX := /usr/local
 
-.PHONY: run cluster build install test test-full test-repeat test-deploy lint docs compare wheel dist help
+.PHONY: run cluster build install test test-full test-repeat test-deploy test-platforms lint docs compare wheel dist help
 
 # Both packages also for one program, so that their dependencies are compiled with the same features, once.
 BUILD := scripts/cargo.sh build --release --locked --package hearth-node --package hearth-cli
@@ -32,8 +32,9 @@ build: ## Build hearthd and nsctl, optimised, into target/release
 	$(BUILD)
 
 install: build ## Build, and copy both programs into /usr/local/bin or PREFIX/bin, with sudo if that needs it
-	@command=(install -D -t "$(DESTDIR)$(PREFIX)/bin" "$$(scripts/build/target_dir.sh)"/release/{hearthd,nsctl}); \
-	echo "$${command[*]}"; "$${command[@]}" 2> /dev/null || sudo "$${command[@]}"
+	@bin="$(DESTDIR)$(PREFIX)/bin"; command=(install "$$(scripts/build/target_dir.sh)"/release/{hearthd,nsctl} "$$bin"); \
+	echo "$${command[*]}"; { [ -d "$$bin" ] || install -d "$$bin"; } 2> /dev/null || sudo install -d "$$bin" || exit; \
+	"$${command[@]}" 2> /dev/null || sudo "$${command[@]}"
 
 test: ## Unit and integration tests with the real Pyro4 and Pyro5, the Python client, a short fault run; BUSY=8 adds load
 	scripts/setup.sh test
@@ -50,6 +51,11 @@ test-repeat: ## Look for flaky tests: run them TIMES=10 times; TESTS=FILTER pick
 test-deploy: ## Follow the manual under systemd, Docker and Kubernetes in an emulated machine; needs root; ARGS=docker runs one part
 	scripts/setup.sh deploy
 	@exec scripts/deploy/run.py $(ARGS)
+
+test-platforms: ## Lint and link both programs for macOS, and test the Python client under Wine
+	scripts/setup.sh platforms
+	scripts/platforms/macos.sh
+	scripts/platforms/wine.sh
 
 lint: ## rustfmt, clippy, ruff, mypy, shellcheck, ESLint and actionlint
 	scripts/setup.sh lint

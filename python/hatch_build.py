@@ -1,7 +1,8 @@
-"""Puts the programs into the wheel: `hearthd` and `nsctl`, stripped, and the licences of what they are made of.
+"""Puts the programs into the wheel: `hearthd` and `nsctl`, and the licences of what they are made of.
 
-They come from the folder that HEARTH_BIN_DIR names. Without it, they are built as `make build` does it. On other
-systems than Linux, and with HEARTH_NO_PROGRAMS=1, the wheel has only the Python code and is for any platform.
+They come from the folder that HEARTH_BIN_DIR names. Without it, they are built as `make build` does it. The wheel has
+only the Python code, and is for any platform, with HEARTH_NO_PROGRAMS=1, on a Mac that cannot build them, and on other
+systems than Linux and macOS.
 """
 
 import json
@@ -12,9 +13,10 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
-from typing import Any, Dict, Iterator, List
+from typing import Any, Dict, Iterator, List, Optional
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
+from packaging.tags import platform_tags
 
 PROGRAMS = ("hearthd", "nsctl")
 LICENCE_NAMES = ("LICENSE", "LICENCE", "COPYING", "NOTICE", "COPYRIGHT")
@@ -25,12 +27,14 @@ PROCESSORS = {62: "x86_64", 183: "aarch64"}
 class ProgramsHook(BuildHookInterface[Any]):
     """The build hook of hatchling."""
 
+    scratch: "Optional[tempfile.TemporaryDirectory[str]]" = None
+
     def initialize(self, version: str, build_data: Dict[str, Any]) -> None:
         """Adds the programs and the licences to the wheel, and names the platform that it is for."""
-        if not has_programs():
-            return
         workspace = Path(self.root)
-        source = Path(os.environ.get("HEARTH_BIN_DIR") or build(workspace))
+        source = folder_of_programs(workspace)
+        if source is None:
+            return
         for program in PROGRAMS:
             if not (source / program).is_file():
                 raise RuntimeError(f"HEARTH_BIN_DIR is {source}, which has no {program}; unset it to have one built")
@@ -39,34 +43,48 @@ class ProgramsHook(BuildHookInterface[Any]):
         self.scratch = tempfile.TemporaryDirectory()
         scratch = Path(self.scratch.name)
         for program in PROGRAMS:
-            subprocess.run([strip, "-o", str(scratch / program), str(source / program)], check=True)
+            if sys.platform == "darwin":
+                # A copy keeps the signature without which macOS runs no program.
+                shutil.copy(source / program, scratch)
+            else:
+                subprocess.run([strip, "-o", str(scratch / program), str(source / program)], check=True)
             build_data["shared_scripts"][str(scratch / program)] = program
         licences = scratch / "THIRD-PARTY-LICENSES.txt"
         licences.write_text(third_party_licences(workspace), encoding="utf-8")
         build_data["extra_metadata"][str(licences)] = licences.name
         build_data["pure_python"] = False
-        # The general tag. auditwheel replaces it by the oldest glibc that has all symbols.
-        build_data["tag"] = f"py3-none-linux_{machine}"
+        # For Linux the general tag, which auditwheel replaces by the oldest glibc that has all symbols.
+        system = next(iter(platform_tags())) if sys.platform == "darwin" else f"linux_{machine}"
+        build_data["tag"] = f"py3-none-{system}"
 
     def finalize(self, version: str, build_data: Dict[str, Any], artifact_path: str) -> None:
-        """Removes the stripped programs."""
-        if has_programs():
+        """Removes the copies of the programs."""
+        if self.scratch:
             self.scratch.cleanup()
 
 
-def has_programs() -> bool:
-    """Returns true if the wheel gets the programs."""
-    return sys.platform == "linux" and os.environ.get("HEARTH_NO_PROGRAMS", "") in ("", "0")
+def folder_of_programs(workspace: Path) -> Optional[Path]:
+    """Returns the folder of the programs, or None if the wheel gets none."""
+    if sys.platform not in ("linux", "darwin") or os.environ.get("HEARTH_NO_PROGRAMS", "") not in ("", "0"):
+        return None
+    folder = os.environ.get("HEARTH_BIN_DIR") or build(workspace)
+    if folder:
+        return Path(folder)
+    # pip shows the end of the output. A traceback would push the reason out of sight.
+    failure = "hearth-ns: cannot build hearthd and nsctl; the reason is above"
+    if sys.platform == "linux":
+        sys.exit(failure)
+    print(f"{failure}. Installing only the Python package", file=sys.stderr)
+    return None
 
 
-def build(workspace: Path) -> Path:
-    """Builds the programs, and returns their folder."""
+def build(workspace: Path) -> Optional[Path]:
+    """Builds the programs, and returns their folder, or None if that fails."""
     scripts = workspace / "scripts"
     packages = ["--package", "hearth-node", "--package", "hearth-cli"]
     for command in (["setup.sh", "build", "--no-sudo"], ["cargo.sh", "build", "--release", "--locked", *packages]):
         if subprocess.run([str(scripts / command[0]), *command[1:]], cwd=str(workspace)).returncode:
-            # pip shows the end of the output. A traceback would push the reason out of sight.
-            sys.exit("hearth-ns: cannot build hearthd and nsctl; the reason is above")
+            return None
     found = subprocess.run([str(scripts / "build" / "target_dir.sh")], check=True, stdout=subprocess.PIPE, text=True)
     return Path(found.stdout.rstrip("\n")) / "release"
 

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Runs cargo with the RocksDB of scripts/build/rocksdb.sh, or with the user's own if ROCKSDB_LIB_DIR names one. Afterwards
-# plain `cargo` in this checkout uses the same library.
+# plain `cargo` in this checkout uses the same library. On macOS it is plain `cargo`, which compiles RocksDB itself.
 #
 # usage: scripts/cargo.sh ARGUMENT_OF_CARGO...
 set -euo pipefail
+[ "$(uname)" = Linux ] || exec cargo "$@"
 root=$(cd "$(dirname "$0")/.." && pwd)
 
 pointer=$root/.cargo/$(grep -o 'rocksdb-[0-9.]*toml' "$root/.cargo/config.toml")

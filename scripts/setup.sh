@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Installs what one target of the Makefile needs on Debian or Ubuntu, unless it is already installed.
-# Expects only a Rust toolchain (rustup).
+# Expects only a Rust toolchain (rustup). On macOS it only checks for `build`, with bash 3.2 and BSD's tools.
 #
 # Each prerequisite is tried in the way in which it will be used. If some are missing and cannot be installed from
 # here, one line names them and the command to run, and the exit code is 1.
 #
-# usage: scripts/setup.sh build|test|repeat|full|lint|docs|wheel|dist|compare|deploy [x86_64|aarch64] [--no-sudo]
+# usage: scripts/setup.sh build|test|repeat|full|lint|docs|wheel|dist|compare|deploy|platforms [x86_64|aarch64] [--no-sudo]
 #
-# `repeat` is for `make test-repeat`, `full` for `make test-full`, and `deploy` for `make test-deploy`. The processor is
-# that of `wheel` and `dist`.
+# `repeat` is for `make test-repeat`, and likewise `full`, `deploy` and `platforms`. The processor is that
+# of `wheel` and `dist`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -17,7 +17,7 @@ arch=$(uname -m)
 may_sudo=yes
 for word in "$@"; do
     case $word in
-        build | test | repeat | full | lint | docs | wheel | dist | compare | deploy) what=$word ;;
+        build | test | repeat | full | lint | docs | wheel | dist | compare | deploy | platforms) what=$word ;;
         x86_64 | aarch64 | "$(uname -m)") arch=$word ;;
         --no-sudo) may_sudo=no ;;
         *)
@@ -29,7 +29,18 @@ done
 # Succeeds if the set-up is for one of these targets.
 is_for() { [[ " $* " = *" $what "* ]]; }
 
-is_for docs || [ "$(uname)" = Linux ] || { echo "setup: Hearth's server is for Linux, and this is $(uname)" >&2; exit 1; }
+system=$(uname)
+case $system:$what in
+    Linux:* | Darwin:build | *:docs) ;;
+    Darwin:*)
+        echo "setup: this target needs Linux; on macOS, make has run, cluster, build, install and docs" >&2
+        exit 1
+        ;;
+    *)
+        echo "setup: Hearth's server is for Linux and macOS, and this is $system; on Windows, use WSL 2 (docs/install.md)" >&2
+        exit 1
+        ;;
+esac
 if is_for deploy && [ "$(id -u) $(uname -m)" != "0 x86_64" ]; then
     echo "setup: make test-deploy needs root on x86-64, to make a Debian's disk and network namespaces" >&2
     exit 1
@@ -47,7 +58,7 @@ has_rust() {
     local wanted found
     wanted=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
     found=$(cargo --version | cut -d' ' -f2) && rustc --version > /dev/null &&
-        [ "$(printf '%s\n' "$wanted" "$found" | sort -V | head -n 1)" = "$wanted" ]
+        [ "$(printf '%s\n' "$wanted" "$found" | sort -t . -k 1,1n -k 2,2n -k 3,3n | head -n 1)" = "$wanted" ]
 }
 
 # The compiler for RocksDB, and the one with which Rust links.
@@ -55,6 +66,9 @@ has_compilers() {
     ${CXX:-c++} -std=c++20 -pthread -o "$scratch/needs" scripts/build/needs.cc -ldl && "$scratch/needs" compiler &&
         echo 'int main(void) { return 0; }' | ${CC:-cc} -x c -o "$scratch/linked" - && "$scratch/linked"
 }
+
+# They contain libclang and make. Without them, `c++` is a program that opens a window.
+has_xcode_tools() { xcode-select --print-path && has_compilers; }
 
 # The include directories that bindgen takes from a clang program, if there is one.
 clang_folders() {
@@ -80,7 +94,7 @@ has_make() { make --version; }
 # The Python packages of each step, and a file that says which of them are installed.
 case $what in
     repeat) requirements=scripts/requirements/test.txt ;;
-    wheel | deploy) requirements=scripts/requirements/dist.txt ;;
+    wheel | deploy | platforms) requirements=scripts/requirements/dist.txt ;;
     *) requirements=scripts/requirements/$what.txt ;;
 esac
 stamp=$venv/installed-$(basename "$requirements" .txt)-$(cat scripts/requirements/*.txt | cksum | cut -d ' ' -f 1)
@@ -147,6 +161,10 @@ look() {
     packages=() needs=() reason=
     is_for build || look_for has_venv "python3 python3-venv" "Python's venv with pip"
     ! is_for docs || return 0
+    if [ "$system" = Darwin ]; then
+        look_for has_xcode_tools xcode "Xcode's command line tools with C++20"
+        return
+    fi
     look_for has_compilers g++ "a C++20 compiler"
     look_for has_make make make
     look_for has_libclang libclang-dev "libclang with its headers"
@@ -223,7 +241,9 @@ join() { # by ", "
 why_not=
 look
 if [ ${#packages[@]} -gt 0 ]; then
-    if ! command -v apt-get > /dev/null; then
+    if [ "$system" = Darwin ]; then
+        why_not=$reason
+    elif ! command -v apt-get > /dev/null; then
         why_not="no apt-get here"
     elif ! can_be_root; then
         why_not="no root and no sudo"
@@ -248,7 +268,9 @@ if ! is_for docs && ! has_rust > "$scratch/rust.log" 2>&1; then
         commands+=("curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh")
     fi
 fi
-if [ ${#packages[@]} -gt 0 ]; then
+if [ ${#packages[@]} -gt 0 ] && [ "$system" = Darwin ]; then
+    commands+=("xcode-select --install")
+elif [ ${#packages[@]} -gt 0 ]; then
     commands+=("$(apt_command "${packages[@]}")")
 fi
 if [ ${#needs[@]} -gt 0 ]; then
@@ -320,6 +342,15 @@ if is_for wheel dist; then
         rustup target add "$target" > "$scratch/rust.log" 2>&1 ||
             scripts/release/debian_rust.sh $debian_arch "$cache/debian-rust" > "$scratch/debian.log" 2>&1 ||
             cannot "Rust for $arch" "$scratch/rust.log" "rustup target add $target"
+    fi
+fi
+if is_for platforms; then
+    target=aarch64-apple-darwin
+    if [ ! -d "$(rustc --print target-libdir --target $target)" ] && [ ! -d "$cache/tools/rust-macos/lib/rustlib/$target" ]; then
+        echo "setup: fetching Rust's standard library for macOS"
+        rustup target add $target > "$scratch/rust.log" 2>&1 ||
+            scripts/build/conda.sh "$cache/tools/rust-macos" {rust,rust-std-$target}=1.96.0 > /dev/null 2>&1 ||
+            cannot "Rust for macOS" "$scratch/rust.log" "rustup target add $target"
     fi
 fi
 if is_for lint full; then

@@ -113,9 +113,50 @@ def test_other_platforms_get_the_package_without_programs(tmp_path: Path, monkey
     errors = start_python("import hearth; hearth.start_ns(port=0)").communicate()[1]
     assert "FileNotFoundError: hearthd is not installed: only the Linux wheels of hearth-ns contain it" in errors
 
-    # From source, too, another system compiles nothing: it would find no tool here.
-    monkeypatch.chdir(PACKAGE.parent)
+    # From source, too, Windows compiles nothing: it would find no tool here.
     monkeypatch.setenv("PATH", "")
-    build = "import sys, hatchling.build, hatchling.builders.wheel; sys.platform = 'darwin'\n"
-    build += f"print(hatchling.build.build_wheel({str(target)!r}))"
-    assert start_python(build).communicate() == (f"{wheel.name}\n", "")
+    assert build_on("win32", target) == (wheel.name, "")
+
+
+def build_on(system, folder):
+    """Builds the wheel as pip does on that system. Returns its name, and the errors."""
+    code = "import os, sys, hatchling.build, hatchling.builders.wheel, packaging.tags\n"
+    code += "packaging.tags.platform_tags = lambda: iter(['macosx_15_0_arm64', 'macosx_15_0_universal2'])\n"
+    code += f"sys.platform = {system!r}; os.chdir({str(PACKAGE.parent)!r})\n"
+    name, errors = start_python(f"{code}print(hatchling.build.build_wheel({str(folder)!r}))").communicate()
+    return name.strip(), errors
+
+
+def test_a_mac_gets_the_programs_if_it_can_build_them(tmp_path, monkeypatch):
+    """cargo is replaced by a script that leaves finished programs where it would build them."""
+    monkeypatch.delenv("HEARTH_BIN_DIR")
+    programs = tmp_path / "built" / "release"
+    programs.mkdir(parents=True)
+    cargo = f'[ "$1" = build ] || exec {shlex.quote(shutil.which("cargo"))} "$@"\n'
+
+    def put(path, text):
+        path.write_text(f"#!/bin/sh\n{text}\n")
+        path.chmod(0o755)
+
+    for name in ("hearthd", "nsctl"):
+        put(programs / name, f"echo {name}")
+    put(tmp_path / "uname", "echo Darwin")
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    monkeypatch.setenv("CARGO_TARGET_DIR", str(programs.parent))
+
+    for xcode, build, reason in [("exit 2", "", "xcode-select --install"), ("", "echo no link >&2; exit 1", "no link")]:
+        put(tmp_path / "xcode-select", xcode)
+        put(tmp_path / "cargo", cargo + build)
+        name, errors = build_on("darwin", tmp_path)
+        assert name.endswith("-py3-none-any.whl"), errors
+        assert reason in errors and "Installing only the Python package" in errors
+
+    put(tmp_path / "cargo", cargo)
+    name, errors = build_on("darwin", tmp_path)
+    assert name.endswith("-py3-none-macosx_15_0_arm64.whl"), errors
+    with zipfile.ZipFile(tmp_path / name) as archive:
+        found = {entry.filename.rpartition("/")[2]: entry for entry in archive.infolist()}
+        for program in ("hearthd", "nsctl"):
+            assert archive.read(found[program]) == (programs / program).read_bytes()
+            assert found[program].external_attr >> 16 & 0o111 == 0o111
+    assert "THIRD-PARTY-LICENSES.txt" in found

@@ -32,7 +32,8 @@ esac
 case $host in
     '' | 0.0.0.0 | ::) host=localhost ;;
 esac
-if timeout 5 bash -c 'exec 3<> "/dev/tcp/$1/$2"' check "$host" "$port" 2> /dev/null; then
+# macOS has no `timeout`.
+if read -r -t 5 < <(exec 2> /dev/null && exec 3<> "/dev/tcp/$host/$port" && echo open); then
     echo "run: port $port of $host is in use; stop the program that uses it, or choose another port: make run ARGS='-p PORT'" >&2
     exit 1
 fi

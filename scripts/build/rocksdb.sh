@@ -24,7 +24,7 @@ if [ "${1:-}" = --where ]; then
     shift
 fi
 target=${1:-$(rustc -vV | sed -n 's/^host: //p')}
-[[ $target = *-linux-* ]] || fail "Hearth's server is for Linux, and this is $target"
+[[ $target = *-linux-* ]] || fail "this script is for Linux, not for $target; there, plain cargo compiles RocksDB"
 
 read -ra compiler <<< "${CXX:-c++}"
 read -ra own_flags <<< "${CXXFLAGS:-}"

@@ -5,6 +5,7 @@ mod doctor;
 mod failover;
 mod guide;
 mod imports;
+mod macos;
 mod manual;
 mod paths;
 mod recovery_guide;
