@@ -63,7 +63,7 @@ lint: ## rustfmt, clippy, ruff, mypy, shellcheck, ESLint and actionlint
 
 docs: ## Build the manual as a site into target/site; fails on a broken link or an undocumented Python name
 	scripts/setup.sh docs
-	PATH="$${HEARTH_VENV:-$${XDG_CACHE_HOME:-$$HOME/.cache}/hearth/venv}/bin:$$PATH" NO_MKDOCS_2_WARNING=1 mkdocs build
+	PATH="$${HEARTH_VENV:-$${XDG_CACHE_HOME:-$$HOME/.cache}/hearth/venv}/bin:$$PATH" python -B scripts/docs/build.py
 	@echo "To read it with search: python3 -m http.server --bind localhost --directory target/site"
 
 compare: build ## Measure Hearth beside ZooKeeper, etcd and pyro4-ns, and print the tables of docs/performance.md

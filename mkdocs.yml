@@ -1,29 +1,23 @@
-# The manual as a site. `make docs` builds it, and fails on any warning.
+# The manual as a site. `make docs` builds it with Zensical, which reads this file, and fails on any warning.
 site_name: Hearth
 site_description: A replicated name server for Pyro4 and Pyro5
+# scripts/docs/build.py copies the pages there.
+docs_dir: target/manual
 site_dir: target/site
-strict: true
 # Links then also work without a web server.
 use_directory_urls: false
 
-validation:
-  omitted_files: warn
-  absolute_links: warn
-  unrecognized_links: warn
-  anchors: warn
-
 theme:
-  name: material
   # The theme's fonts would come from another server.
   font: false
-  features: [navigation.sections, navigation.footer, search.highlight]
+  features: [content.code.copy, navigation.sections, navigation.footer, search.highlight]
   palette:
     primary: brown
 
 extra_css: [site.css]
-hooks: [scripts/docs/hooks.py]
 
 markdown_extensions:
+  - attr_list
   - pymdownx.highlight
   - pymdownx.superfences
   - toc:
