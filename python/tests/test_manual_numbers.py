@@ -165,7 +165,7 @@ def value_of(reference):
     if reference.islower():
         rows = (ROOT / "docs/hearthd.md").read_text("utf-8").splitlines()
         (row,) = (row for row in rows if row.startswith(f"| `{reference}`"))
-        return float(row.split(" | ")[2].strip("`"))
+        return float(row.split("Default: ")[1].strip("` |"))
     names = reference.split("@")
     values = {evaluate(names[0], constants) for constants in sources() if set(names) <= set(constants)}
     assert len(values) == 1, f"{reference} is missing or ambiguous: {values}"

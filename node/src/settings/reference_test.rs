@@ -13,8 +13,7 @@ fn reference() -> String {
     let mut text = String::new();
     for (heading, settings) in SECTIONS {
         writeln!(text, "\n### {heading}\n").unwrap();
-        text +=
-            "| key and option | variables | default | meaning | SIGHUP |\n|---|---|---|---|---|\n";
+        text += "| key, option and variables | meaning |\n|---|---|\n";
         for setting in *settings {
             let cells = cells(setting.row()).map(|cell| cell.replace('|', "\\|"));
             writeln!(text, "| {} |", cells.join(" | ")).unwrap();
@@ -23,7 +22,7 @@ fn reference() -> String {
     text + "\n"
 }
 
-fn cells(row: &Row) -> [String; 5] {
+fn cells(row: &Row) -> [String; 2] {
     let key = (row.name != CONFIG.row.name).then(|| row.name.to_owned());
     let option = row.argument.map(|argument| {
         let short = row.short.map(|it| format!("-{it}, ")).unwrap_or_default();
@@ -39,12 +38,17 @@ fn cells(row: &Row) -> [String; 5] {
         Some(default) => code([default]),
         None => prose(row.otherwise.unwrap_or_default()),
     };
+    let variables = row.variables.iter().map(|it| (*it).to_owned());
+    let mut meaning = format!("{}.", prose(row.help));
+    if let Some(reload) = row.reload {
+        write!(meaning, " SIGHUP {}.", reload.as_str()).unwrap();
+    }
+    if !default.is_empty() {
+        write!(meaning, "<br>Default: {default}").unwrap();
+    }
     [
-        code(key.into_iter().chain(option)),
-        code(row.variables),
-        default,
-        prose(row.help),
-        row.reload.map_or("", |it| it.as_str()).to_owned(),
+        code(key.into_iter().chain(option).chain(variables)),
+        meaning,
     ]
 }
 
