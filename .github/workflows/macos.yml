@@ -19,7 +19,7 @@ jobs:
         with:
           python-version: "3.13"
       - run: rustup default 1.95
-      - run: cargo build --release --locked --package hearth-node --package hearth-cli
+      - run: cargo build --release --locked
       - name: make, with the bash and the tools of macOS
         run: PATH=$HOME/.cargo/bin:/usr/bin:/bin make run ARGS=--version
       - run: python -m pip install --verbose . Pyro5

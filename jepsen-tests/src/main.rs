@@ -22,6 +22,10 @@ use tokio::sync::watch;
 use args::{Args, Command, OperatorArgs, RunArgs};
 
 fn main() -> ExitCode {
+    if cfg!(not(target_os = "linux")) {
+        eprintln!("error: the fault runs and the simulation need Linux");
+        return ExitCode::from(2);
+    }
     if let Some(code) = sim::run_if_told() {
         return code;
     }

@@ -15,12 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write as _};
 use std::fs::File;
 use std::net::Ipv4Addr;
-use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::error::{Result, RigError};
 use crate::programs;
@@ -247,9 +244,20 @@ impl Net {
         let path = Path::new("/run/netns").join(self.namespace(place));
         let what = || RigError::system(path.display().to_string());
         let space = File::open(&path).map_err(what())?;
-        move_into_link_name_space(space.as_fd(), Some(LinkNameSpaceType::Network))
-            .map_err(std::io::Error::from)
-            .map_err(what())
+        #[cfg(target_os = "linux")]
+        let entered = {
+            use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+            move_into_link_name_space(
+                std::os::fd::AsFd::as_fd(&space),
+                Some(LinkNameSpaceType::Network),
+            )
+        };
+        #[cfg(not(target_os = "linux"))]
+        let entered = {
+            drop(space);
+            Err(rustix::io::Errno::NOSYS)
+        };
+        entered.map_err(std::io::Error::from).map_err(what())
     }
 
     /// Replaces the current partition. The change is atomic in each namespace.

@@ -58,6 +58,7 @@ CLAIMS = {
         up to {RECENT_COUNT_MAX} earlier
         Every {SILENCE_DURATION_MAX}, an idle
     """,
+    "docs/install.md": "It may have {MACOS_PATH_LEN_MAX} bytes",
     "docs/limits.md": """
         one registration | {max-registration-size}
         once for each | {INDEX_GROWTH_MAX}
@@ -104,7 +105,7 @@ CLAIMS = {
         audit log | {audit-log-size}
         and {KEY_COUNT_MAX} keys
         token | at least {LEN_SAFE}
-        in a setting | {UNIX_PATH_LEN_MAX} bytes; {DURATION_MAX@UNIX_PATH_LEN_MAX}
+        in a setting | {LINUX_PATH_LEN_MAX} bytes; {DURATION_MAX@AUTOCLEAN_PERIOD_MIN}
         its CA | {LIFETIME@AUTHORITY_LIFETIME}
         in a chain | {CHAIN_LEN_MAX}
         shutdown | {HAND_OVER_TIMEOUT}…, {CLOSE_TIMEOUT} to close

@@ -40,7 +40,8 @@ framework Security security-framework-sys
 export CARGO_ENCODED_RUSTFLAGS=-Lframework=$folder/frameworks
 # Not the library for Linux that .cargo names.
 export ROCKSDB_COMPILE=1
-options=(--locked --target "$target" --target-dir "$folder" --package hearth-node --package hearth-cli
+# The whole workspace, as plain `cargo build` takes it.
+options=(--locked --target "$target" --target-dir "$folder"
     --config profile.dev.package.librocksdb-sys.opt-level=0 --config profile.dev.incremental=false)
 cargo-zigbuild clippy "${options[@]}" -- -D warnings
 cargo-zigbuild zigbuild "${options[@]}"

@@ -6,6 +6,9 @@
 //! afterwards it returns a sequence that depends on the seed alone. A simulation then repeats exactly, if it
 //! runs in a fresh thread of a process that has used no randomness before.
 
+// Elsewhere it only has to compile, because plain `cargo build` includes the rig.
+#![cfg_attr(not(target_os = "linux"), expect(dead_code, unused_imports))]
+
 use std::ffi::{c_int, c_uint, c_void};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -34,6 +37,7 @@ fn next() -> u64 {
 ///
 /// # Safety
 /// `buffer` must be valid for writes of `len` bytes.
+#[cfg(target_os = "linux")]
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut c_void, len: usize, flags: c_uint) -> isize {
     if buffer.is_null() || len == 0 {

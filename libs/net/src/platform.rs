@@ -9,7 +9,13 @@ use socket2::{Socket, TcpKeepalive};
 const IS_LINUX: bool = cfg!(target_os = "linux");
 
 /// Maximum length of a unix socket's path in bytes, without its terminator.
-pub const UNIX_PATH_LEN_MAX: usize = if IS_LINUX { 107 } else { 103 };
+pub const UNIX_PATH_LEN_MAX: usize = if IS_LINUX {
+    LINUX_PATH_LEN_MAX
+} else {
+    MACOS_PATH_LEN_MAX
+};
+const LINUX_PATH_LEN_MAX: usize = 107;
+const MACOS_PATH_LEN_MAX: usize = 103;
 
 /// The most keep-alive probes that Linux allows.
 const PROBE_COUNT_MAX: u32 = 127;
