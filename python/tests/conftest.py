@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import gc
 import os
 import signal
@@ -32,6 +33,8 @@ def pytest_configure() -> None:
     """Lets the programs of the tests get Ctrl-C. In the background of a script, they would inherit that it is ignored."""
     if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
+    if sys.platform == "win32":
+        ctypes.windll.kernel32.SetConsoleCtrlHandler(None, False)
 
 
 @pytest.fixture(autouse=True)
@@ -67,7 +70,8 @@ def reserved_port() -> int:
             holder.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         holder.bind(("", 0))
         port = int(holder.getsockname()[1])
-        if sys.platform == "linux":
+        # Under Wine, the nodes bind by the rules of Linux.
+        if sys.platform == "linux" or "wine" in sys.modules:
             holder.detach()
         return port
 

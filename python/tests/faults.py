@@ -6,9 +6,7 @@ import contextlib
 import functools
 import importlib
 import inspect
-import os
 import re
-import signal
 import socket
 import subprocess
 import sys
@@ -19,6 +17,7 @@ from typing import Any, Callable, Iterator
 
 import pytest
 from conftest import SILENCE_LIMITS, reserved_port
+from processes import ask_to_stop, pause, resume
 
 import hearth
 from hearth.channel import readable
@@ -115,13 +114,12 @@ def single_node(*options: str, **environment: str) -> Iterator[hearth.Server]:
 @contextlib.contextmanager
 def hung(*processes: Any) -> Iterator[None]:
     for process in processes:
-        os.kill(process.pid, signal.SIGSTOP)
-        os.waitpid(process.pid, os.WUNTRACED)
+        pause(process)
     try:
         yield
     finally:
         for process in processes:
-            os.kill(process.pid, signal.SIGCONT)
+            resume(process)
 
 
 @contextlib.contextmanager
@@ -221,7 +219,9 @@ class Tap:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._listener.shutdown(socket.SHUT_RDWR)
+        # Only Linux needs this to end the wait in `accept`, and other systems refuse it.
+        with contextlib.suppress(OSError):
+            self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
 
 
@@ -245,7 +245,7 @@ def proxy_for(nodes: str, *options: str, command: list[str] = COMMAND) -> Iterat
             proxy = SimpleNamespace(location=f"localhost:{port}", port=port, process=process)
             yield proxy
         finally:
-            process.terminate()
+            ask_to_stop(process)
             log = process.communicate()[1]
             print(log)
     proxy.log = log

@@ -38,7 +38,9 @@ def release(commit):
 
 
 def pytest_sessionstart():
-    require("Pyro4", "Pyro5", "eventlet", "gevent", "msgpack", "xdist")
-    # Servers, and the workers of xdist, inherit these.
-    os.environ["HEARTH_BIN_DIR"] = find("programs")
+    # Windows cannot run the finder. For Wine, scripts/platforms/wine.sh has asked it.
+    if sys.platform != "win32":
+        require("Pyro4", "Pyro5", "eventlet", "gevent", "msgpack", "xdist")
+        os.environ["HEARTH_BIN_DIR"] = find("programs")
+    # Servers, and the workers of xdist, inherit both variables.
     os.environ["PYTHONPATH"] = str(ROOT / "python")

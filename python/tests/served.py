@@ -78,14 +78,14 @@ class Thing:
         return pyro.Proxy(uri).count()
 
     def thread(self):
-        blocked = signal.pthread_sigmask(signal.SIG_BLOCK, [])
+        blocked = [] if sys.platform == "win32" else signal.pthread_sigmask(signal.SIG_BLOCK, [])
         return threading.current_thread() is threading.main_thread(), sorted(blocked)
 
     def query(self):
         return database.execute("select 7").fetchone()[0]
 
     def set_handler(self):
-        signal.signal(signal.SIGUSR1, signal.SIG_IGN)
+        signal.signal(signal.SIGBREAK if sys.platform == "win32" else signal.SIGUSR1, signal.SIG_IGN)
 
     def fork(self):
         codes = set()

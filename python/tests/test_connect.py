@@ -26,6 +26,7 @@ from faults import (
     single_node,
     stock_proxy,
 )
+from processes import needs
 
 import hearth
 from hearth.endpoints import parse_endpoints
@@ -160,6 +161,7 @@ def test_threads_share_a_client(hearth_ns: hearth.Server, pyro: str) -> None:
     assert all(thread.result() for thread in [work(number) for number in range(1, 13)])
 
 
+@needs("fork")
 def test_a_forked_child_leaves_the_connections_of_its_parent_alone(hearth_ns: hearth.Server) -> None:
     with Tap(hearth_ns) as tap:
         program = start_python(
@@ -171,6 +173,7 @@ def test_a_forked_child_leaves_the_connections_of_its_parent_alone(hearth_ns: he
 
 
 @pytest.mark.parametrize("work", ["hearth.connect().ping()", f"hearth.publish('a', {URI!r}).start().close()"])
+@needs("fork")
 def test_a_fork_waits_for_the_destructors_of_finished_threads(hearth_ns, work):
     # greenlet's destructor holds a lock that a child needs. This one sleeps, and so cannot be missed.
     program = start_python(
@@ -234,6 +237,7 @@ def test_either_pyro_alone_suffices_also_with_tls(tmp_path: Path) -> None:
             assert program.communicate() == (f"{pyro}.core register\n", "")
 
 
+@needs("Unix sockets")
 def test_unix_sockets_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     _, daemon, _ = hearth.start_ns(unixsocket="ns.sock")

@@ -6,6 +6,7 @@ import signal
 import pytest
 from conftest import start_python
 from faults import PATIENCE, PATIENT, URI, Background, errors, single_node, stock_proxy
+from processes import IS_WINDOWS, needs
 from test_start_ns import wait_until
 
 import hearth
@@ -63,7 +64,11 @@ def test_full_tables_only_delay_a_standby(caplog):
 
 
 GREEN = ["from gevent import monkey; monkey.patch_all()", "import eventlet; eventlet.monkey_patch()"]
-KILL = "hold(); os.kill(os.getpid(), signal.SIGTERM); time.sleep(60)"
+FORK = "multiprocessing.get_context('fork').Process(target=hold).start()"
+KILL = (
+    "signal.signal(signal.SIGTERM, lambda *_: sys.exit(7)); "
+    "hold(); os.kill(os.getpid(), signal.SIGTERM); time.sleep(60)"
+)
 
 
 @pytest.mark.parametrize(
@@ -71,9 +76,8 @@ KILL = "hold(); os.kill(os.getpid(), signal.SIGTERM); time.sleep(60)"
     [
         ("", "hold()", 0),
         ("", "hold(); 1 / 0", 1),
-        ("import multiprocessing", "multiprocessing.get_context('fork').Process(target=hold).start()", 0),
-        ("", f"signal.signal(signal.SIGTERM, lambda *_: sys.exit(7)); {KILL}", 7),
-        *[(it, f"signal.signal(signal.SIGTERM, lambda *_: sys.exit(7)); {KILL}", 7) for it in GREEN],
+        pytest.param("import multiprocessing", FORK, 0, marks=needs("fork")),
+        *[pytest.param(it, KILL, 7, marks=needs("SIGTERM")) for it in ["", *GREEN]],
     ],
 )
 def test_each_ordinary_exit_gives_up_the_name(hearth_ns, first, ending, code):
@@ -98,8 +102,9 @@ def test_a_standby_takes_over_among_green_threads(hearth_ns, patch):
 
 
 def test_a_call_that_holds_the_gil_is_logged(hearth_ns):
+    sleep = "ctypes.PyDLL('kernel32').Sleep(5000)" if IS_WINDOWS else "ctypes.PyDLL(None).sleep(5)"
     program = start_python(
         f"import ctypes, time, hearth\nwith hearth.publish('a', {URI!r}, ttl=4):\n"
-        "    ctypes.PyDLL(None).sleep(5)\n    time.sleep(1)\n    hearth.wait_for('a')"
+        f"    {sleep}\n    time.sleep(1)\n    hearth.wait_for('a')"
     )
     assert "held the GIL" in program.communicate(timeout=PATIENCE)[1]

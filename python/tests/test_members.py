@@ -22,6 +22,7 @@ from faults import (
     stock_proxy,
 )
 from prerequisites import release
+from processes import needs
 from test_start_ns import wait_until
 
 import hearth
@@ -124,6 +125,7 @@ def test_the_proxy_warns_of_an_endpoint_that_it_cannot_reach():
         assert f"{nowhere} fails" in Background(proxy.process.stderr.readline).result()
 
 
+@needs("nsctl")
 @pytest.mark.slow
 def test_the_clients_work_with_the_first_release_that_has_leases(monkeypatch):
     nsctl = hearth.program("nsctl")

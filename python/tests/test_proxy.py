@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import errno
 import importlib
-import signal
 import socket
 import sys
 import threading
@@ -32,6 +31,7 @@ from faults import (
     single_node,
     stock_proxy,
 )
+from processes import needs, press_ctrl_c
 from test_start_ns import wait_until
 
 import hearth
@@ -247,7 +247,8 @@ def succeeds(call: Callable[[], Any]) -> bool:
     return False
 
 
-def test_clients_and_messages_have_limits(hearth_ns: hearth.Server) -> None:
+@needs("ulimit")
+def test_clients_have_a_limit(hearth_ns: hearth.Server) -> None:
     few_files = ["sh", "-c", 'ulimit -n 22 && exec "$@"', "sh", *COMMAND]
     with proxy_for(hearth_ns.location, command=few_files) as proxy:
         held = [stock_proxy("Pyro5", proxy.location, "Hearth.Registry") for _ in range(2)]
@@ -260,11 +261,14 @@ def test_clients_and_messages_have_limits(hearth_ns: hearth.Server) -> None:
         held[0]._pyroTimeout = PATIENCE
         wait_until(lambda: succeeds(held[0]._pyroBind))
     assert "2 are connected, which is the limit" in proxy.log
+
+
+def test_messages_have_limits(hearth_ns: hearth.Server) -> None:
     with proxy_for(hearth_ns.location) as proxy:
         assert is_closed_after(proxy.port, b"GET / HTTP/1.0\r\n\r\n")
         huge = frames.Header(b"PYRO\x01\xf6", frames.CONNECT, 0, 0, 1, 0, 1 << 31)
         assert is_closed_after(proxy.port, huge.encode())
-        proxy.process.send_signal(signal.SIGINT)
+        press_ctrl_c(proxy.process)
         proxy.process.wait(PATIENCE)
     assert "neither Pyro4 nor Pyro5" in proxy.log and "message too large (2147483648, max=65536)" in proxy.log
 

@@ -1,7 +1,6 @@
 """The same program, `served.py`, under Pyro's `serve` and under `hearth.serve`."""
 
 import importlib
-import os
 import signal
 import subprocess
 import sys
@@ -11,6 +10,7 @@ from pathlib import Path
 import pytest
 from differences import compare
 from faults import PATIENCE, Background, allows_for_stalls, errors
+from processes import IS_WINDOWS, ask_to_stop, needs, press_ctrl_c
 from test_start_ns import wait_until
 
 import hearth
@@ -46,12 +46,15 @@ class Program:
         assert self.process.stdout.readline() == "called\n"
         return call
 
+    def send(self, number):
+        press_ctrl_c(self.process) if number == signal.SIGINT else self.process.send_signal(number)
+
     def end(self, number=None):
         """Returns the rest of the output and the exit code. Pyro's multiplex loops can swallow a signal's exception."""
         output = Background(self.process.stdout.read)
         for count in range(int(PATIENCE / 5)):
             if number and (count == 0 or self.tool == "pyro"):
-                self.process.send_signal(number)
+                self.send(number)
             output.thread.join(5)
             if not output.thread.is_alive():
                 break
@@ -105,7 +108,8 @@ def everything(program):
     child = thing.child()
     seen["child"] = child.next(), child._pyroUri.host, thing.drop_child(), outcome(child.next)
     seen["callback"] = thing.call_back(str(program.ns.lookup("Pyro.NameServer")))
-    seen["fork"] = thing.fork()
+    if not IS_WINDOWS:
+        seen["fork"] = thing.fork()
     with program.proxy("thing") as other:
         context.annotations = {"THER": b"question"}
         seen["context"] = other.context(), sorted(context.response_annotations)
@@ -114,7 +118,7 @@ def everything(program):
     return seen
 
 
-@pytest.mark.parametrize("daemon", ["own", "custom", "unix", "nat"])
+@pytest.mark.parametrize("daemon", ["own", "custom", pytest.param("unix", marks=needs("Unix sockets")), "nat"])
 def test_all_that_an_object_can_do(start, daemon):
     def scene(program):
         seen = everything(program)
@@ -122,7 +126,8 @@ def test_all_that_an_object_can_do(start, daemon):
 
     oracle, wrapper = both(start, scene, daemon)
     compare(oracle, wrapper)
-    assert wrapper[0]["fork"] == [-15] and wrapper[1] == (RETURNED, 0)
+    assert IS_WINDOWS or wrapper[0]["fork"] == [-15]
+    assert wrapper[1] == (RETURNED, 0)
 
 
 @pytest.mark.parametrize("standby", [False, True])
@@ -142,6 +147,7 @@ def test_the_hooks_of_a_daemon(start, standby):
     assert both(start, scene, "custom", standby=standby) == [(["welcome"], (RETURNED, 0))] * 2
 
 
+@needs("SIGTERM")
 def test_a_method_or_a_handler_ends_the_program(start, pyro, kind):
     can_exit = (pyro, kind) == ("Pyro5", "multiplex")
 
@@ -156,6 +162,7 @@ def test_a_method_or_a_handler_ends_the_program(start, pyro, kind):
     compare(*both(start, scene, "handler"), ("the names after the end", (ending, 1), (ending, 0)))
 
 
+@needs("SIGTERM")
 def test_sigterm(start):
     def scene(program):
         return program.end(signal.SIGTERM)
@@ -163,13 +170,13 @@ def test_sigterm(start):
     compare(*both(start, scene), ("SIGTERM", ("", -15), (RETURNED, 0)))
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.parametrize("number", [signal.SIGINT, pytest.param(signal.SIGTERM, marks=needs("SIGTERM"))])
 @pytest.mark.parametrize("method", ["work", "work_oneway"])
 def test_a_running_call_may_finish(start, method, number):
     def scene(program):
         call = program.in_background(method, "go")
         if program.tool == "hearth":
-            program.process.send_signal(number)
+            program.send(number)
             wait_until(lambda: program.ns.count() == 1)
             time.sleep(0.5)
             (program.folder / "go").touch()
@@ -178,6 +185,7 @@ def test_a_running_call_may_finish(start, method, number):
     compare(*both(start, scene), ("calls that are running at the end", (False, False), (True, method == "work")))
 
 
+@needs("SIGTERM")
 @pytest.mark.parametrize("method, arguments", [("work", ["never"]), ("hang_in_c", [])])
 @allows_for_stalls
 def test_sigterm_ends_a_program_whose_call_never_returns(start, kind, method, arguments, ttl=2):
@@ -207,5 +215,5 @@ def test_a_standby_begins_no_call_of_a_batch_after_its_loss(start, pyro):
     program.ns.remove("thing")
     program.ns.wait("thing", PATIENCE)
     assert program.proxy("thing").level == 1
-    os.kill(program.process.pid, signal.SIGTERM)
+    ask_to_stop(program.process)
     assert program.end() == (RETURNED, 0)

@@ -1,0 +1,51 @@
+"""Interrupts, stops and pauses other programs, in the way of each system."""
+
+import ctypes
+import os
+import signal
+import sys
+
+import pytest
+
+IS_WINDOWS = sys.platform == "win32"
+
+
+def needs(what):
+    """Marks a test that cannot apply on Windows, which lacks this."""
+    return pytest.mark.skipif(IS_WINDOWS, reason=f"Windows has no {what}")
+
+
+def press_ctrl_c(process):
+    if not IS_WINDOWS:
+        process.send_signal(signal.SIGINT)
+    elif process.poll() is None:
+        # A console starts this thread in each of its processes. The argument 0 is CTRL_C_EVENT.
+        handle, routine = ctypes.c_void_p(process._handle), ctypes.windll.kernelbase.CtrlRoutine
+        if not ctypes.windll.kernel32.CreateRemoteThread(handle, None, None, routine, None, 0, None):
+            # Only a process that is exiting takes no thread.
+            process.wait(120)
+
+
+def ask_to_stop(process):
+    """Sends SIGTERM. On Windows, where `terminate` kills, it presses Ctrl-C."""
+    press_ctrl_c(process) if IS_WINDOWS else process.terminate()
+
+
+def pause(process):
+    """Takes a `subprocess.Popen` or a `hearth.Server`, and returns when it has stopped."""
+    if not IS_WINDOWS:
+        os.kill(process.pid, signal.SIGSTOP)
+        os.waitpid(process.pid, os.WUNTRACED)
+    elif hasattr(process, "_handle"):
+        assert ctypes.windll.ntdll.NtSuspendProcess(ctypes.c_void_p(process._handle)) == 0
+    else:
+        process._process.pause()
+
+
+def resume(process):
+    if not IS_WINDOWS:
+        os.kill(process.pid, signal.SIGCONT)
+    elif hasattr(process, "_handle"):
+        assert ctypes.windll.ntdll.NtResumeProcess(ctypes.c_void_p(process._handle)) == 0
+    else:
+        process._process.resume()
