@@ -32,6 +32,8 @@ _RENEWAL_INTERVAL_MAX = 10.0
 _REVOKE_TIMEOUT = 5.0
 #: Seconds before a step that has failed is repeated.
 _PAUSE = 0.2
+#: Seconds that the program's own thread waits for an event at a time. Windows notices Ctrl-C only between two waits.
+_WAIT_MAX = 0.5
 #: More than the commands in one log entry, whose position is the second part of a revision.
 _POSITION_COUNT = 1000
 
@@ -385,7 +387,9 @@ def _win(claim: _Claim, timeout: float) -> Record:
         page = present(nodes, search())
         if (delay := last.follow(page["run"])) > 0:
             reason = "another registry answers, and its last holder may still run"
-            claim.is_closed.wait(min(delay, left()))
+            end = time.monotonic() + min(delay, left())
+            while time.monotonic() < end and not claim.is_closed.wait(min(end - time.monotonic(), _WAIT_MAX)):
+                pass
             return None
         try:
             record = claim.register(ABSENT, left())
@@ -493,5 +497,5 @@ class _Lost(threading.Event):
     def wait(self, timeout: float | None = None) -> bool:
         end = math.inf if timeout is None else time.monotonic() + timeout
         while not self.is_set() and time.monotonic() < end:
-            super().wait(min(end, self._deadline) - time.monotonic())
+            super().wait(min(min(end, self._deadline) - time.monotonic(), _WAIT_MAX))
         return self.is_set()

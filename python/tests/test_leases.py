@@ -31,6 +31,7 @@ from faults import (
     single_node,
     stock_proxy,
 )
+from processes import needs, press_ctrl_c
 from test_start_ns import wait_until
 
 import hearth
@@ -92,6 +93,7 @@ def test_names_outlive_their_ttl_while_a_node_hangs(cluster: hearth.Cluster, ttl
                 assert (ns.history("kept.a"), ns.history("kept.b")) == before and tap.count(b"renew_lease") > 0
 
 
+@needs("fork")
 def test_ctrl_c_revokes_and_a_forked_child_does_not(hearth_ns: hearth.Server) -> None:
     program = start_python(
         f"import os, signal, sys, time, hearth\nsignal.signal(signal.SIGINT, signal.default_int_handler)\n{PATIENT}"
@@ -107,6 +109,32 @@ def test_ctrl_c_revokes_and_a_forked_child_does_not(hearth_ns: hearth.Server) ->
         program.send_signal(signal.SIGINT)
     assert "KeyboardInterrupt" in program.communicate()[1]
     assert ns.count() == 1
+
+
+WAITS = {
+    "wait_for": "say(); hearth.wait_for('absent')",
+    "watch": "say(); next(hearth.watch('absent'))",
+    "standby": f"say(); hearth.elect('a', {URI!r}).start()",
+    "term": f"term = hearth.elect('b', {URI!r}, {LONG}).start(); say(); term.lost.wait()",
+    "last holder": f"hearth.leases.LastHolder.follow = lambda *_: say() or {LONG}; hearth.elect('b', {URI!r}).start()",
+}
+
+
+@pytest.mark.parametrize("wait", WAITS)
+def test_ctrl_c_ends_each_wait(hearth_ns: hearth.Server, wait: str) -> None:
+    """On Windows, Ctrl-C interrupts neither a lock nor a socket."""
+    program = start_python(
+        f"import hearth\nhearth.leases._REVOKE_TIMEOUT = {PATIENCE}\nsay = lambda: print(flush=True)\n"
+        f"with hearth.publish('a', {URI!r}, ttl={LONG}):\n    {WAITS[wait]}"
+    )
+    try:
+        assert program.stdout is not None and program.stdout.readline() == "\n"
+        time.sleep(1)
+        press_ctrl_c(program)
+        assert "KeyboardInterrupt" in program.communicate(timeout=PATIENCE)[1]
+        assert hearth.connect().count() == 1
+    finally:
+        program.kill()
 
 
 @pytest.mark.usefixtures("patient")
