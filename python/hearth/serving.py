@@ -8,6 +8,7 @@ import importlib
 import math
 import os
 import secrets
+import socket
 import sys
 import threading
 import time
@@ -207,6 +208,9 @@ class _Station:
             steps.callback(self._resign)
             # Nothing accepts connections any more, so new clients must not wait.
             shut_down(self._listener)
+            # Only on Linux does that suffice. Pyro needs an open Unix socket to find and remove its file.
+            if self._listener.family in (socket.AF_INET, socket.AF_INET6):
+                self._listener.close()
             self.gate.close()
 
     def _resign(self) -> None:

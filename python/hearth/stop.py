@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import _thread
 import contextlib
 import os
 import signal
@@ -106,7 +105,8 @@ class Stop:
         if second is None and os.name == "posix":
             os.kill(os.getpid(), number)
         elif second is None:
-            _thread.interrupt_main()
+            # Unlike `_thread.interrupt_main`, this also ends `time.sleep`. On Windows, `os.kill` ends the process.
+            signal.raise_signal(number)
         while last := next_signal(_EXIT_TIMEOUT):
             pass
         if last is None and is_stuck() and signal.SIGTERM in (number, second):

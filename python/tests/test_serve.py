@@ -1,9 +1,12 @@
 """`hearth.serve`."""
 
+import socket
+
 import Pyro5.api
 import pytest
 from conftest import start_python
 from faults import PATIENCE, Background, allows_for_stalls, both_pyros, errors, hung, single_node
+from processes import ask_to_stop, press_ctrl_c
 from test_handles import GREEN
 from test_start_ns import wait_until
 
@@ -47,7 +50,7 @@ def test_a_pool_has_a_name_for_each_worker_until_sigterm(start, pyro):
     calls = [Background(lambda uri=uri: Family(pyro).Proxy(uri).pid(1)) for uri in ns.list("thing").values()]
     for worker in workers:
         worker.stdout.readline()
-        worker.terminate()
+        ask_to_stop(worker)
     assert {call.result() for call in calls} == {worker.pid for worker in workers}
     assert [(worker.stdout.read(), worker.wait()) for worker in workers] == [("returned\n", 0)] * 2
     assert ns.count() == 1
@@ -72,10 +75,10 @@ def test_a_standby_that_was_paused_serves_no_old_connection_and_competes_again(s
         proxy._pyroOneway.clear()
     for _ in range(2):
         pytest.raises(errors(pyro).CommunicationError, proxy.pid)
-    second.terminate()
+    ask_to_stop(second)
     wait_until(lambda: ns.wait(name, PATIENCE)["uri"] == uri)
     assert proxy.pid() == first.pid
-    first.terminate()
+    ask_to_stop(first)
     assert first.stdout.read().split() == ["called", "called", "returned"]
 
 
@@ -101,8 +104,43 @@ def test_an_idle_client_does_not_delay_a_stop_where_shutdown_wakes_no_thread(hea
     try:
         proxy = Family("Pyro5").Proxy(hearth.wait_for("thing", PATIENCE)["uri"])
         proxy.pid()
-        program.terminate()
+        ask_to_stop(program)
         assert program.wait(PATIENCE) == 0
+    finally:
+        program.kill()
+
+
+@pytest.mark.parametrize("pyro", ["Pyro5"])
+def test_ctrl_c_interrupts_a_call_of_the_multiplex_server_after_the_ttl(start, monkeypatch):
+    monkeypatch.setenv("PYRO_SERVERTYPE", "multiplex")
+    program = start("ttl=2")
+    uri = hearth.wait_for("thing", PATIENCE)["uri"]
+    Background(lambda: Pyro5.api.Proxy(uri).pid(600))
+    assert program.stdout.readline() == "called\n"
+    press_ctrl_c(program)
+    assert (program.wait(PATIENCE), program.stdout.read()) == (0, "returned\n")
+
+
+def is_refused(uri):
+    try:
+        socket.create_connection(("127.0.0.1", uri.port), PATIENCE).close()
+    except ConnectionError:
+        return True
+    return False
+
+
+@both_pyros
+def test_new_clients_are_refused_during_the_last_calls_where_shutdown_leaves_a_listener_open(hearth_ns, pyro):
+    """As on macOS and Windows."""
+    text = PROGRAM.format(module=pyro.replace("5", "5.api"), name="thing", options="ttl=600")
+    program = start_python(f"import socket; socket.socket.shutdown = lambda *_: None{text}")
+    try:
+        uri = Family(pyro).URI(hearth.wait_for("thing", PATIENCE)["uri"])
+        call = Background(lambda: Family(pyro).Proxy(uri).pid(600))
+        assert program.stdout.readline() == "called\n"
+        ask_to_stop(program)
+        wait_until(lambda: is_refused(uri))
+        assert call.thread.is_alive()
     finally:
         program.kill()
 
@@ -114,7 +152,7 @@ def test_it_serves_and_stops_among_green_threads(hearth_ns, patch, kind, monkeyp
     program = start_python(patch + PROGRAM.format(module="Pyro5.api", name="thing", options="standby=True, ttl=600"))
     try:
         assert Family("Pyro5").Proxy(hearth.wait_for("thing", PATIENCE)["uri"]).pid() == program.pid
-        program.terminate()
+        ask_to_stop(program)
         output, log = program.communicate(timeout=PATIENCE)
         assert (output, program.returncode, hearth.connect().count()) == ("called\nreturned\n", 0, 1), log
     finally:
