@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import socket
+import sys
 from typing import Iterator
 
 import pytest
@@ -40,6 +41,9 @@ def hearth_ns() -> Iterator[Server]:
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         holder.bind(("127.0.0.1", 0))
         arguments = ["-n", "127.0.0.1", "-p", str(holder.getsockname()[1]), "-x", "-s", "memory"]
+        # Only Linux lets the server share the address.
+        if sys.platform != "linux":
+            holder.close()
         server = Server(arguments, {**_environment(), "HEARTH_SOCK_REUSE": "true"})
         server.start()
         try:

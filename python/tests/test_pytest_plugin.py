@@ -7,6 +7,7 @@ import socket
 import sys
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from conftest import start_python
@@ -96,6 +97,20 @@ def test_a_node_that_is_down_keeps_its_port(monkeypatch: pytest.MonkeyPatch) -> 
                 other.bind((node.host, node.port))
             node.start(PATIENCE)
         other.bind((node.host, node.port))
+
+
+def test_the_fixture_frees_its_port_for_the_server_on_macos(request, monkeypatch):
+    """There, two sockets cannot have the same address, even if neither listens."""
+    import hearth
+
+    def start(server, real=hearth.Server.start):
+        with socket.socket() as other:
+            other.bind(("127.0.0.1", int(server._arguments[3])))
+        real(server)
+
+    monkeypatch.setattr("hearth.pytest_plugin.sys", SimpleNamespace(platform="darwin"))
+    monkeypatch.setattr(hearth.Server, "start", start)
+    assert answers(request.getfixturevalue("hearth_ns").port)
 
 
 def test_nothing_survives_a_killed_test_process(tmp_path: Path) -> None:
