@@ -73,17 +73,27 @@ def warn_if_unusable(nodes: Nodes, name: str, uri: str) -> None:
         better = found and is_local(found[0]) and own_address(nodes, nodes.search(0))
         # A name such as Debian's may mean the right address to the others.
         is_name = better and parsed.host not in ("localhost", *found)
-        if better and not (is_name and _is_taken(better, parsed.port)):
+        if better and not (is_name and is_taken(better, parsed.port)):
             log.warning(
                 "other machines cannot call %s at %s, which is %s here: use hearth.serve, or set PYRO_HOST=%s",
                 *(name, parsed.location, found[0], better),
             )
 
 
-def _is_taken(address: str, port: int) -> bool:
+def is_taken(address: str, port: int) -> bool:
+    """Returns true if another socket has this port, at this address or at all addresses."""
+    # Only Linux refuses one address because another socket has them all.
+    everywhere = [] if sys.platform == "linux" else ["::" if ":" in address else "0.0.0.0"]
+    return any(_is_bound(it, port) for it in (address, *everywhere))
+
+
+def _is_bound(address: str, port: int) -> bool:
     with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as sock:
-        # So it is in the way of no daemon that is just starting.
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        # So it is in the way of no daemon that is just starting. On Windows, the option would take the port from one.
+        if sys.platform != "win32":
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if address == "::":
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         try:
             sock.bind((address, port))
         except OSError as error:

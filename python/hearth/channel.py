@@ -30,6 +30,8 @@ def readable(sockets: list[socket.socket], timeout: float) -> list[socket.socket
 def open_socket(endpoint: Endpoint, patience: float, timeout: float) -> socket.socket:
     """Connects within ``patience`` seconds. The connection closes within ``timeout`` if its packets vanish."""
     if endpoint.port is None:
+        if not hasattr(socket, "AF_UNIX"):
+            raise OSError("Python has no Unix sockets on this system")
         with contextlib.ExitStack() as stack:
             sock = stack.enter_context(socket.socket(socket.AF_UNIX))
             sock.settimeout(patience)

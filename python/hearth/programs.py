@@ -4,9 +4,19 @@ from __future__ import annotations
 
 import importlib.metadata
 import os
+import sys
 
 #: The environment variable with the folder of other programs than the installed ones, for their developers.
 BIN_DIR = "HEARTH_BIN_DIR"
+
+#: Why a system has no programs, and what its user can do.
+_ADVICE = {
+    "linux": f"only the Linux wheels of hearth-ns contain it. Install one of those, set {BIN_DIR} to its directory, or "
+    "run the name server on another machine",
+    "darwin": "on macOS, pip builds it only if it finds Xcode's command line tools and Rust. Install both and repeat "
+    "the installation with `pip install --force-reinstall --no-cache-dir`, or run the name server on another machine",
+    "win32": "it does not run on Windows. Run the name server in WSL 2 or on a Linux machine",
+}
 
 
 def program(name: str) -> str:
@@ -29,7 +39,5 @@ def program(name: str) -> str:
         path = os.path.abspath(str(file.locate()))
         if file.name == name and os.path.isfile(path):
             return path
-    raise FileNotFoundError(
-        f"{name} is not installed: only the Linux wheels of hearth-ns contain it. Install one of those, set {BIN_DIR} "
-        "to its directory, or run the name server on another machine and use hearth.connect or `hearth-ns proxy`"
-    )
+    advice = _ADVICE.get(sys.platform, _ADVICE["linux"])
+    raise FileNotFoundError(f"{name} is not installed: {advice} and use hearth.connect or `hearth-ns proxy`")

@@ -12,6 +12,7 @@ import socket
 import threading
 import time
 
+from .addresses import is_taken
 from .channel import readable
 from .endpoints import Endpoint, parse_endpoints
 from .failover import log
@@ -93,13 +94,16 @@ def _bind_all(port: int, stack: contextlib.ExitStack) -> list[socket.socket]:
     for address in sorted(_own_addresses()):
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         try:
+            # On macOS and Windows, it would otherwise take the local clients of a name server at all addresses.
+            if port and is_taken(address, port):
+                raise OSError(errno.EADDRINUSE, "in use")
             listener = stack.enter_context(socket.create_server((address, port), family=family, backlog=1024))
         except OSError as error:
-            is_taken = error.errno == errno.EADDRINUSE
-            if family == socket.AF_INET6 and not is_taken:
+            is_in_use = error.errno == errno.EADDRINUSE
+            if family == socket.AF_INET6 and not is_in_use:
                 # This machine has no IPv6.
                 continue
-            reason = "the port is in use; stop the name server or proxy there, or use --port" if is_taken else error
+            reason = "the port is in use; stop the name server or proxy there, or use --port" if is_in_use else error
             raise OSError(f"cannot listen on {Endpoint(address, port)}: {reason}") from error
         listener.setblocking(False)
         listeners.append(listener)
