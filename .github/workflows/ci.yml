@@ -39,3 +39,18 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
       - run: .ci/run
+
+  # hearthd does not run on Windows. The tests that need it run under Wine: scripts/platforms/wine.sh.
+  windows:
+    runs-on: windows-2025
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: python -m pip install -r scripts/requirements/test.txt
+      - run: python -m pytest python/tests/test_without_programs.py
+      # After the tests, which load the plugin of pytest from the sources.
+      - run: python -m pip install .
+      - run: hearth-ns --version
