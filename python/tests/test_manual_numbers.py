@@ -63,17 +63,20 @@ CLAIMS = {
         one registration | {max-registration-size}
         once for each | {INDEX_GROWTH_MAX}
         `write:own` | {REMOVAL_LEN_MAX}
-        regular expression | {SOURCE_LEN_MAX}
+        length of a regular expression | {SOURCE_LEN_MAX}
         for the cluster | {call-timeout}
         leases in the cluster | {max-leases}
         counts as one | {max-leases-per-client}
         names of one lease | {NAME_COUNT_MAX@LINK_LEN}
         plus {LINK_LEN} bytes | {LINKS_LEN_MAX}
         against a lease | {GAP_MAX@EXPIRY_COUNT_MAX}
-        and event streams | {SUBSCRIPTION_COUNT_MAX} remote, {SUBSCRIPTION_SHARE_MAX}
+        and event streams of remote clients | {SUBSCRIPTION_COUNT_MAX}
+        and event streams from one address | {SUBSCRIPTION_SHARE_MAX}
         one connection | {CONNECTION_STREAM_COUNT_MAX}
-        the last {EVENT_COUNT_MIN}, within {EVENT_LEN_MAX} ({EVENT_LEN_MAX_IN_MEMORY}
-        by name | {SINGLE_COUNT_MAX} names and {SINGLE_LEN_MAX}; {LEASED_LEN_MAX}
+        the last {EVENT_COUNT_MIN}, if
+        size of the history | {EVENT_LEN_MAX}; {EVENT_LEN_MAX_IN_MEMORY}
+        one by one | {SINGLE_COUNT_MAX}
+        those names | {SINGLE_LEN_MAX}; {LEASED_LEN_MAX}
         linearizable reads | {MAJORITY_WAIT_MAX}
         decompression | {max-message-size};…up to {MESSAGE_LEN_MAX@VALUE_COUNT_MAX}
         values in a request | {VALUE_COUNT_MAX}
@@ -81,39 +84,50 @@ CLAIMS = {
         open connections | {max-connections}
         quarter of all, at least {SHARE_COUNT_MIN}
         1 s for each {SLOWEST_CLIENT_RATE}
-        broadcasts per second | {ALL_RATE}; {ASKER_RATE}
+        to broadcasts | {ALL_RATE} per second
+        of one address | {ASKER_RATE} per second
         to a broadcast | {BROADCAST_REPLY_LEN_MAX}
-        | event streams | {STREAM_COUNT_MAX} remote, {STREAM_SHARE_MAX}
+        | event streams of remote clients | {STREAM_COUNT_MAX}
+        | event streams from one remote address | {STREAM_SHARE_MAX}
         | headers | {HEADERS_LEN_MAX}
-        or idle | {HEAD_DURATION_MAX}
+        may be idle | {HEAD_DURATION_MAX}
         the body | {BODY_DURATION_MAX}
         DELETE in progress | {CHANGE_COUNT_MAX@LARGE_BODY_COUNT_MAX}
-        for it | about {LEN_MAX@COUNT_DEFAULT}; {SCAN_COUNT_MAX}
-        a search | {TAG_COUNT_MAX@COUNT_DEFAULT}
+        of a page | about {LEN_MAX@COUNT_DEFAULT}
+        examined for one page | {SCAN_COUNT_MAX}
+        in a condition | {TAG_COUNT_MAX@COUNT_DEFAULT}
         voters | {VOTER_COUNT_MAX}
-        heartbeats to {ELECTION_TIMEOUT_MAX}; at least {HEARTBEAT_INTERVAL_MIN}
+        heartbeats to {ELECTION_TIMEOUT_MAX}
+        `--heartbeat-interval` | at least {HEARTBEAT_INTERVAL_MIN}
         at most {DISTANCE_MAX} above
         add` | {RESERVED_COUNT_MAX}
-        peer address | {CLUSTER_NAME_LEN_MAX} bytes; {PEER_ADDR_LEN_MAX}
+        cluster name | {CLUSTER_NAME_LEN_MAX} bytes
+        peer address | {PEER_ADDR_LEN_MAX}
         a new leader | {EXPIRY_FREE_MIN}
         `--snapshot-every`, at least {SNAPSHOT_INTERVAL_MIN}
-        one machine | {CHECK_COUNT_MAX}
+        checks at once | {CHECK_COUNT_MAX}
         checks | {health-interval};…, {HEALTH_INTERVAL_MIN} to {HEALTH_INTERVAL_MAX}
         daemons | {DAEMON_COUNT_MAX@OBJECT_COUNT_MAX}
-        their ids | {OBJECT_COUNT_MAX}; {OBJECT_LEN_MAX}
+        looked for | {OBJECT_COUNT_MAX}
+        object's id | {OBJECT_LEN_MAX}
         slow calls | {LINE_COUNT_MAX@CAUSE_COUNT}
         audit log | {audit-log-size}
-        and {KEY_COUNT_MAX} keys
+        in that file | {KEY_COUNT_MAX}
         token | at least {LEN_SAFE}
-        in a setting | {LINUX_PATH_LEN_MAX} bytes; {DURATION_MAX@AUTOCLEAN_PERIOD_MIN}
-        its CA | {LIFETIME@AUTHORITY_LIFETIME}
+        Unix socket | {LINUX_PATH_LEN_MAX} bytes
+        in a setting | {DURATION_MAX@AUTOCLEAN_PERIOD_MIN}
+        `nsctl certs` | {LIFETIME@AUTHORITY_LIFETIME}
         in a chain | {CHAIN_LEN_MAX}
-        shutdown | {HAND_OVER_TIMEOUT}…, {CLOSE_TIMEOUT} to close
+        leadership at a shutdown | {HAND_OVER_TIMEOUT}
+        store at a shutdown | {CLOSE_TIMEOUT}
         learns | {_LEARNED_COUNT_MAX}
-        one entry | {TEXT_LEN_MAX@STORED_LEN_MAX} of text; {STORED_LEN_MAX}
-        object addresses | {REGISTRY_COUNT_MAX}; {NAME_COUNT_MAX@DIAL_COUNT_MAX}; {DIAL_COUNT_MAX}
+        text file | {TEXT_LEN_MAX@STORED_LEN_MAX}
+        dbm file | {STORED_LEN_MAX}
+        name servers | {REGISTRY_COUNT_MAX}
+        each name server | {NAME_COUNT_MAX@DIAL_COUNT_MAX}
+        addresses of objects | {DIAL_COUNT_MAX}
         tries the nodes | {TIMEOUT@_CLIENT_COUNT_MAX}
-        clients | {_CLIENT_COUNT_MAX}
+        proxy`: clients | {_CLIENT_COUNT_MAX}
     """,
     "docs/liveness.md": "each daemon every {health-interval}",
     "docs/metrics.md": "the first {SERIES_COUNT_MAX} unhealthy",
