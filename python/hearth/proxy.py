@@ -90,12 +90,13 @@ def _listen(port: int, stack: contextlib.ExitStack) -> list[socket.socket]:
 
 
 def _bind_all(port: int, stack: contextlib.ExitStack) -> list[socket.socket]:
-    listeners = []
-    for address in sorted(_own_addresses()):
+    listeners, addresses = [], sorted(_own_addresses())
+    # On macOS and Windows, binding would succeed beside a name server at all addresses, and take its local clients.
+    taken = [address for address in addresses if port and is_taken(address, port)]
+    for address in addresses:
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         try:
-            # On macOS and Windows, it would otherwise take the local clients of a name server at all addresses.
-            if port and is_taken(address, port):
+            if address in taken:
                 raise OSError(errno.EADDRINUSE, "in use")
             listener = stack.enter_context(socket.create_server((address, port), family=family, backlog=1024))
         except OSError as error:

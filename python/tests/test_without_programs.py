@@ -105,6 +105,14 @@ def test_the_port_of_a_daemon_is_taken_although_pyro_offers_to_share_it():
         assert is_taken("127.0.0.1", port)
 
 
+def test_a_proxy_comes_back_at_its_port(original):
+    with proxy_for(original, "--timeout", str(PATIENCE)) as first:
+        stock = stock_proxy("Pyro5", first.location)
+        stock.ping()
+    with stock, proxy_for(original, "--port", str(first.port)) as second:
+        assert second.port == first.port
+
+
 def test_two_proxies_do_not_share_a_port(original, monkeypatch, capsys):
     monkeypatch.setattr("hearth.proxy._serve", lambda *_: None)
     with proxy_for(original) as first:
