@@ -45,6 +45,10 @@ if is_for deploy && [ "$(id -u) $(uname -m)" != "0 x86_64" ]; then
     echo "setup: make test-deploy needs root on x86-64, to make a Debian's disk and network namespaces" >&2
     exit 1
 fi
+if is_for platforms && [ "$(uname -m)" != x86_64 ]; then
+    echo "setup: make test-platforms needs x86-64, to run a Python for Windows" >&2
+    exit 1
+fi
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth
 venv=${HEARTH_VENV:-$cache/venv}
 # Debian has nft and mkfs here, which is not in the PATH of ordinary users.
@@ -94,7 +98,7 @@ has_make() { make --version; }
 # The Python packages of each step, and a file that says which of them are installed.
 case $what in
     repeat) requirements=scripts/requirements/test.txt ;;
-    wheel | deploy | platforms) requirements=scripts/requirements/dist.txt ;;
+    wheel | deploy) requirements=scripts/requirements/dist.txt ;;
     *) requirements=scripts/requirements/$what.txt ;;
 esac
 stamp=$venv/installed-$(basename "$requirements" .txt)-$(cat scripts/requirements/*.txt | cksum | cut -d ' ' -f 1)
@@ -139,6 +143,7 @@ has_protoc() { "${PROTOC:-protoc}" --version; }
 is_recent_etcd() { "$1" --version | grep -E '^etcd Version: (3\.([5-9]|[1-9][0-9])|[4-9])\.'; }
 # For the disk of the emulated machine.
 has_mmdebstrap() { mmdebstrap --version && [ -e /usr/share/keyrings/debian-archive-keyring.gpg ] && xz --version; }
+has_wine() { wine --version && command -v wineserver; }
 # For the programs of another processor: to run them, and to strip them.
 has_emulator() { "qemu-$arch" --version && [ -d "/usr/$arch-linux-gnu/lib" ] && "$arch-linux-gnu-strip" --version; }
 [ "$arch" = aarch64 ] && debian_arch=arm64 || debian_arch=amd64
@@ -199,6 +204,7 @@ look() {
         look_for has_ip iproute2 ip
         look_for has_openssl openssl openssl
     fi
+    ! is_for platforms || look_for has_wine "wine wine64" Wine
     if is_for wheel dist && [ "$arch" != "$(uname -m)" ]; then
         look_for has_emulator "qemu-user libc6-$debian_arch-cross binutils-${arch/_/-}-linux-gnu" "qemu-user for $arch"
     fi
