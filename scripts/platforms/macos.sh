@@ -4,7 +4,7 @@
 #
 # RocksDB is compiled by its crate, as on a Mac, but without optimisation. zig knows the symbols of Apple's C and C++
 # libraries. Of the frameworks, the linker gets only the names that their Rust bindings declare, so that any other
-# undefined symbol fails the link.
+# undefined symbol fails the link. rustc's warning that it finds no `xcrun` is expected.
 #
 # usage: scripts/platforms/macos.sh
 set -euo pipefail
@@ -38,6 +38,7 @@ framework CoreFoundation core-foundation-sys
 framework Security security-framework-sys
 
 export CARGO_ENCODED_RUSTFLAGS=-Lframework=$folder/frameworks
+export AWS_LC_SYS_CFLAGS="-g0 -include $PWD/scripts/platforms/no_unwind.h"
 # Not the library for Linux that .cargo names.
 export ROCKSDB_COMPILE=1
 # The whole workspace, as plain `cargo build` takes it.
