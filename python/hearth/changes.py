@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import math
-import threading
 import time
 from typing import Any, Iterator, cast
 
+from . import threads
 from .endpoints import Endpoint
 from .failover import NodeFailure, Search, log
 from .interruptions import reraise_interruption
@@ -48,7 +48,7 @@ class Watch(Iterator[Change]):
         """Seconds without a change after which ``next`` raises ``timed out: ``. The watch can go on afterwards."""
         self._nodes = nodes
         self._prefix = prefix
-        self._is_closed = threading.Event()
+        self._is_closed = threads.Event()
         self._connection: Connection | None = None
         self._stream_id = ""
         #: False at a node of an earlier release, which sends no ``progress`` items.

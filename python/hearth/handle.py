@@ -5,11 +5,10 @@ from __future__ import annotations
 import abc
 import copy
 import functools
-import threading
 import warnings
 from typing import Any, Callable, TypeVar, cast
 
-from . import exits
+from . import exits, threads
 
 Self = TypeVar("Self", bound="Handle")
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -22,7 +21,7 @@ class Handle(abc.ABC):
         self.name = name
         """The name."""
         self._state = "not started"
-        self._is_closed = threading.Event()
+        self._is_closed = threads.Event()
 
     @abc.abstractmethod
     def _open(self) -> None: ...

@@ -32,8 +32,6 @@ _RENEWAL_INTERVAL_MAX = 10.0
 _REVOKE_TIMEOUT = 5.0
 #: Seconds before a step that has failed is repeated.
 _PAUSE = 0.2
-#: Seconds that the program's own thread waits for an event at a time. Windows notices Ctrl-C only between two waits.
-_WAIT_MAX = 0.5
 #: More than the commands in one log entry, whose position is the second part of a revision.
 _POSITION_COUNT = 1000
 
@@ -387,9 +385,7 @@ def _win(claim: _Claim, timeout: float) -> Record:
         page = present(nodes, search())
         if (delay := last.follow(page["run"])) > 0:
             reason = "another registry answers, and its last holder may still run"
-            end = time.monotonic() + min(delay, left())
-            while time.monotonic() < end and not claim.is_closed.wait(min(end - time.monotonic(), _WAIT_MAX)):
-                pass
+            claim.is_closed.wait(min(delay, left()))
             return None
         try:
             record = claim.register(ABSENT, left())
@@ -473,7 +469,7 @@ def _event_of(name: str, change: Change) -> str | None:
     return str(change["event"]) if change["name"] == name or change["event"] == "reset" else None
 
 
-class _Lost(threading.Event):
+class _Lost(threads.Event):
     """An event that is set at a deadline, and in a forked child.
 
     Its methods read the clock. A timer thread could run after the holder's own when a stopped process continues.
@@ -497,5 +493,5 @@ class _Lost(threading.Event):
     def wait(self, timeout: float | None = None) -> bool:
         end = math.inf if timeout is None else time.monotonic() + timeout
         while not self.is_set() and time.monotonic() < end:
-            super().wait(min(min(end, self._deadline) - time.monotonic(), _WAIT_MAX))
+            super().wait(min(end, self._deadline) - time.monotonic())
         return self.is_set()

@@ -7,19 +7,51 @@ until the finished threads have exited, which only Linux tells.
 
 from __future__ import annotations
 
+import contextlib
+import math
 import os
 import signal
 import threading
 import time
-from typing import Callable
+from typing import Any, Callable
 
 #: Seconds that a fork waits at most.
 _EXIT_TIMEOUT = 5.0
+#: Seconds that a thread waits for an event at a time. Windows notices Ctrl-C only between two waits.
+_WAIT_MAX = 0.5 if os.name == "nt" else 3600.0
 
 #: Held during a fork, so that no thread finishes meanwhile.
 _gate = threading.RLock()
 #: The system's ids of the threads that have finished, and may not have exited.
 _finished: list[int] = []
+
+
+class Event(threading.Event):
+    """An event for which the program's own thread may wait.
+
+    If Ctrl-C interrupts the usual ``wait`` just as it times out, the event's lock stays held, and ``set`` hangs.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._sleepers: dict[int, Any] = {}
+
+    def set(self) -> None:
+        super().set()
+        for sleeper in self._sleepers.copy().values():
+            with contextlib.suppress(RuntimeError):
+                sleeper.release()
+
+    def wait(self, timeout: float | None = None) -> bool:
+        end = time.monotonic() + (math.inf if timeout is None else timeout)
+        sleeper = threading.Lock()
+        try:
+            self._sleepers[id(sleeper)] = sleeper
+            while not self.is_set() and (left := end - time.monotonic()) > 0:
+                sleeper.acquire(timeout=min(left, _WAIT_MAX))
+        finally:
+            self._sleepers.pop(id(sleeper), None)
+        return self.is_set()
 
 
 def start(name: str, work: Callable[[], object]) -> threading.Thread:

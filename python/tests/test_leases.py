@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import itertools
 import shutil
 import signal
 import subprocess
+import sys
 import threading
 import time
 from pathlib import Path
@@ -258,3 +260,24 @@ def test_a_restore_ends_the_term_and_has_greater_tokens(tmp_path: Path) -> None:
             subprocess.run([hearth.program("hearthd"), "restore", snapshot, "-s", f"rocksdb:{data}"], check=True)
         with hearth.elect("a", OTHER_URI, LONG, node.location) as second:
             assert first.lost.is_set() and second.token > later.token
+
+
+def test_ctrl_c_at_any_moment_of_a_wait_leaves_the_event_usable(hearth_ns):
+    """Python raises `KeyboardInterrupt` as a function begins, also one that would release a lock."""
+
+    def interrupt(_frame, event, _argument):
+        if event == "call" and next(calls) == moment:
+            raise KeyboardInterrupt
+
+    with hearth.elect("a", URI, LONG) as term:
+        for moment in range(30):
+            for event in (type(term.lost)(time.monotonic() + LONG), type(term._is_closed)()):
+                calls = itertools.count()
+                sys.setprofile(interrupt)
+                with contextlib.suppress(KeyboardInterrupt):
+                    event.wait(0.01)
+                sys.setprofile(None)
+                setter = threading.Thread(target=event.set, daemon=True)
+                setter.start()
+                setter.join(PATIENCE)
+                assert not setter.is_alive() and event.wait(0), moment
