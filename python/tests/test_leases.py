@@ -273,10 +273,10 @@ def test_ctrl_c_at_any_moment_of_a_wait_leaves_the_event_usable(hearth_ns):
         for moment in range(30):
             for event in (type(term.lost)(time.monotonic() + LONG), type(term._is_closed)()):
                 calls = itertools.count()
-                sys.setprofile(interrupt)
                 with contextlib.suppress(KeyboardInterrupt):
+                    sys.setprofile(interrupt)
                     event.wait(0.01)
-                sys.setprofile(None)
+                    sys.setprofile(None)
                 setter = threading.Thread(target=event.set, daemon=True)
                 setter.start()
                 setter.join(PATIENCE)
