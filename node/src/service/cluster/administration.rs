@@ -112,16 +112,14 @@ impl Service {
     }
 
     /// Learns whether the cluster has access rules, so that a node without them grants nothing just after its start. A client
-    /// that may not administer anyway causes no question to the other nodes. Returns false if this node is cut off, and
-    /// cannot know.
+    /// that may not administer anyway causes no question to the other nodes. Returns false if this node cannot know yet:
+    /// it is cut off, or the other voters are still starting.
     async fn prepare_to_permit(&self, caller: &Caller) -> bool {
         let may_administer = self.reach(caller, Ask::Admin) == Reach::All;
         if !may_administer || caller.identity().has_cluster_key || self.lacks_the_clusters_rules() {
             return true;
         }
-        // Voters of earlier releases do not answer, although they are there.
-        let is_ready = self.replica.is_ready();
-        self.look_for_rules().await || is_ready
+        self.look_for_rules().await || self.has_voter_that_never_tells().await
     }
 
     fn check_snapshots(&self, caller: &Caller) -> Result<Who, ServiceError> {

@@ -172,6 +172,16 @@ impl Service {
         told.len() == count || told.iter().any(|it| it.0.id != self.replica.node_id())
     }
 
+    /// Returns true if a voter runs a release that does not know [`QUESTION`]. Those before 0.4.0 all call themselves 0.1.0.
+    pub(super) async fn has_voter_that_never_tells(&self) -> bool {
+        let status = self.replica.cluster_status(RULES_TIMEOUT).await;
+        let members = status.map(|it| it.members).unwrap_or_default();
+        let voters = members.into_iter().filter(|it| it.member.voter);
+        voters
+            .filter_map(|it| it.report)
+            .any(|it| it.version == "0.1.0")
+    }
+
     /// Keeps the metric of differing members up to date while this node votes, and logs each new difference.
     pub(crate) async fn compare_members(&self) -> Infallible {
         let mut known = Vec::new();
