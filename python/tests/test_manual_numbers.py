@@ -49,7 +49,7 @@ CLAIMS = {
         waits for up to {call-timeout}
         removed after {AUTOCLEAN_GRACE} without
     """,
-    "docs/hearthd.md": "directory of CAs within {RELOAD_INTERVAL}",
+    "docs/hearthd.md": "directory of CAs | within {RELOAD_INTERVAL}",
     "docs/http.md": """
         `?wait=SECONDS`, up to {WAIT_SECONDS_MAX}
         page size: {COUNT_DEFAULT} by default, up to {COUNT_MAX@COUNT_DEFAULT}
@@ -61,80 +61,82 @@ CLAIMS = {
     "docs/install.md": "It may have {MACOS_PATH_LEN_MAX} bytes",
     "docs/limits.md": """
         one registration | {max-registration-size}
-        once for each | {INDEX_GROWTH_MAX}
-        `write:own` | {REMOVAL_LEN_MAX}
+        copy of the name | {INDEX_GROWTH_MAX}
+        regular expression matches | {REMOVAL_LEN_MAX}
+        removes in one call | {REMOVAL_LEN_MAX}
         length of a regular expression | {SOURCE_LEN_MAX}
         for the cluster | {call-timeout}
         leases in the cluster | {max-leases}
-        counts as one | {max-leases-per-client}
+        count as one client | {max-leases-per-client}
         names of one lease | {NAME_COUNT_MAX@LINK_LEN}
         plus {LINK_LEN} bytes | {LINKS_LEN_MAX}
-        against a lease | {GAP_MAX@EXPIRY_COUNT_MAX}
-        and event streams of remote clients | {SUBSCRIPTION_COUNT_MAX}
-        and event streams from one address | {SUBSCRIPTION_SHARE_MAX}
+        keeps running | {GAP_MAX@EXPIRY_COUNT_MAX}
+        and event streams of all remote clients together | {SUBSCRIPTION_COUNT_MAX}
+        and event streams from one remote address | {SUBSCRIPTION_SHARE_MAX}
         one connection | {CONNECTION_STREAM_COUNT_MAX}
         the last {EVENT_COUNT_MIN}, if
         size of the history | {EVENT_LEN_MAX}; {EVENT_LEN_MAX_IN_MEMORY}
-        one by one | {SINGLE_COUNT_MAX}
-        those names | {SINGLE_LEN_MAX}; {LEASED_LEN_MAX}
-        linearizable reads | {MAJORITY_WAIT_MAX}
+        number of names in one removal…| {SINGLE_COUNT_MAX}
+        size of the entries in one removal…| {SINGLE_LEN_MAX}; {LEASED_LEN_MAX}
+        `--reads linearizable` (the default) | {MAJORITY_WAIT_MAX}
         decompression | {max-message-size};…up to {MESSAGE_LEN_MAX@VALUE_COUNT_MAX}
-        values in a request | {VALUE_COUNT_MAX}
+        values in a request…| {VALUE_COUNT_MAX}
         results of a batch | {BATCH_RESULT_LEN_MAX}
         open connections | {max-connections}
-        quarter of all, at least {SHARE_COUNT_MIN}
+        quarter of `--max-connections`, but at least {SHARE_COUNT_MIN}
         1 s for each {SLOWEST_CLIENT_RATE}
         to broadcasts | {ALL_RATE} per second
         of one address | {ASKER_RATE} per second
         to a broadcast | {BROADCAST_REPLY_LEN_MAX}
-        | event streams of remote clients | {STREAM_COUNT_MAX}
+        | event streams of all remote clients together | {STREAM_COUNT_MAX}
         | event streams from one remote address | {STREAM_SHARE_MAX}
-        | headers | {HEADERS_LEN_MAX}
+        size of the headers | {HEADERS_LEN_MAX}
         may be idle | {HEAD_DURATION_MAX}
-        the body | {BODY_DURATION_MAX}
-        DELETE in progress | {CHANGE_COUNT_MAX@LARGE_BODY_COUNT_MAX}
+        send the body | {BODY_DURATION_MAX}
+        DELETE requests | {CHANGE_COUNT_MAX@LARGE_BODY_COUNT_MAX}
         of a page | about {LEN_MAX@COUNT_DEFAULT}
-        examined for one page | {SCAN_COUNT_MAX}
-        in a condition | {TAG_COUNT_MAX@COUNT_DEFAULT}
-        voters | {VOTER_COUNT_MAX}
-        heartbeats to {ELECTION_TIMEOUT_MAX}
+        examines for one page | {SCAN_COUNT_MAX}
+        tags in one condition…| {TAG_COUNT_MAX@COUNT_DEFAULT}
+        voters in the cluster | {VOTER_COUNT_MAX}
+        heartbeat intervals to {ELECTION_TIMEOUT_MAX}
         `--heartbeat-interval` | at least {HEARTBEAT_INTERVAL_MIN}
         at most {DISTANCE_MAX} above
-        add` | {RESERVED_COUNT_MAX}
+        has used yet | {RESERVED_COUNT_MAX}
         cluster name | {CLUSTER_NAME_LEN_MAX} bytes
         peer address | {PEER_ADDR_LEN_MAX}
         a new leader | {EXPIRY_FREE_MIN}
         `--snapshot-every`, at least {SNAPSHOT_INTERVAL_MIN}
-        checks at once | {CHECK_COUNT_MAX}
+        checks that run at once | {CHECK_COUNT_MAX}
         checks | {health-interval};…, {HEALTH_INTERVAL_MIN} to {HEALTH_INTERVAL_MAX}
-        daemons | {DAEMON_COUNT_MAX@OBJECT_COUNT_MAX}
-        looked for | {OBJECT_COUNT_MAX}
-        object's id | {OBJECT_LEN_MAX}
+        daemons that are checked | {DAEMON_COUNT_MAX@OBJECT_COUNT_MAX}
+        their daemons about | {OBJECT_COUNT_MAX}
+        a check asks about | {OBJECT_LEN_MAX}
         slow calls | {LINE_COUNT_MAX@CAUSE_COUNT}
-        audit log | {audit-log-size}
-        in that file | {KEY_COUNT_MAX}
+        size of the audit log | {audit-log-size}
+        in one file | {KEY_COUNT_MAX}
         token | at least {LEN_SAFE}
-        Unix socket | {LINUX_PATH_LEN_MAX} bytes
+        Unix socket, on Linux | {LINUX_PATH_LEN_MAX} bytes
         in a setting | {DURATION_MAX@AUTOCLEAN_PERIOD_MIN}
-        `nsctl certs` | {LIFETIME@AUTHORITY_LIFETIME}
+        certificate from `nsctl certs` | {LIFETIME@AUTHORITY_LIFETIME}
         in a chain | {CHAIN_LEN_MAX}
         leadership at a shutdown | {HAND_OVER_TIMEOUT}
-        store at a shutdown | {CLOSE_TIMEOUT}
-        learns | {_LEARNED_COUNT_MAX}
+        storage at a shutdown | {CLOSE_TIMEOUT}
+        a client learns…| {_LEARNED_COUNT_MAX}
         text file | {TEXT_LEN_MAX@STORED_LEN_MAX}
         dbm file | {STORED_LEN_MAX}
         name servers | {REGISTRY_COUNT_MAX}
         each name server | {NAME_COUNT_MAX@DIAL_COUNT_MAX}
         addresses of objects | {DIAL_COUNT_MAX}
-        tries the nodes | {TIMEOUT@_CLIENT_COUNT_MAX}
-        proxy`: clients | {_CLIENT_COUNT_MAX}
+        for one call | {TIMEOUT@_CLIENT_COUNT_MAX}
+        proxy`: connected clients | {_CLIENT_COUNT_MAX}
     """,
     "docs/liveness.md": "each daemon every {health-interval}",
     "docs/metrics.md": "the first {SERIES_COUNT_MAX} unhealthy",
     "docs/monitoring.md": "expires within {EXPIRY_NOTICE}",
     "docs/nsctl.md": "`PYRO_COMMTIMEOUT`, or else {DEFAULT_TIMEOUT@ENDPOINT_TIMEOUT}",
     "docs/pyro-api.md": """
-        usually {EVENT_COUNT_MIN} changes…more than {SINGLE_COUNT_MAX} names or {SINGLE_LEN_MAX}
+        usually holds {EVENT_COUNT_MIN} changes
+        one removal covers more than {SINGLE_COUNT_MAX} names or {SINGLE_LEN_MAX}
         batch above {WAITING_LEN_MAX}
     """,
     "docs/recovery.md": "an alarm for {ALARM_DURATION}",
