@@ -2,8 +2,31 @@
 
 #![allow(clippy::unwrap_used)]
 
+use std::ffi::OsStr;
 use std::path::Path;
 use std::process::Command;
+
+/// Returns a command for `program` in a network namespace, if this user may make one. Chromium aborts its requests when
+/// an interface of its machine changes, and for such a user the fault tests add and remove interfaces meanwhile.
+fn in_own_network(program: impl AsRef<OsStr>) -> Command {
+    let isolated = |program: &OsStr| {
+        let mut command = Command::new("unshare");
+        command.args([
+            "--net",
+            "sh",
+            "-c",
+            "ip link set lo up && exec \"$@\"",
+            "sh",
+        ]);
+        command.arg(program);
+        command.env("PATH", hearth_test_support::path_with_sbin());
+        command
+    };
+    match isolated("true".as_ref()).output() {
+        Ok(output) if output.status.success() => isolated(program.as_ref()),
+        _ => Command::new(program),
+    }
+}
 
 #[test]
 #[ignore = "slow"]
@@ -18,7 +41,7 @@ fn the_page_works_in_a_browser() {
         .unwrap();
     let reason = String::from_utf8_lossy(&check.stderr);
     assert!(check.status.success(), "{reason}run: scripts/setup.sh full");
-    let output = Command::new(&python)
+    let output = in_own_network(&python)
         .args(["-B", "-m", "pytest", "-p", "no:cacheprovider"])
         .args(["--color=no", "--durations=5", "-rs"])
         .current_dir(&folder)
