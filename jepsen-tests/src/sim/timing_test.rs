@@ -238,23 +238,30 @@ async fn a_follower_that_hears_its_leader_again_defends_it_again() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_is_replaced_within_three_seconds_when_syncs_take_600_ms() {
     for count in [3, 5] {
-        check_slow_disks(Cluster::of(count, LAN).await).await;
+        check_slow_disks(Cluster::of(count, LAN).await, MILLIS(600)).await;
     }
 }
 
-async fn check_slow_disks(cluster: Cluster) {
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_stays_when_syncs_outlast_its_lease() {
+    for count in [3, 5] {
+        check_slow_disks(Cluster::of(count, LAN).await, MILLIS(1500)).await;
+    }
+}
+
+async fn check_slow_disks(cluster: Cluster, sync: Duration) {
     for disk in &cluster.disks {
-        disk.set_sync_duration(MILLIS(600), MILLIS(600));
+        disk.set_sync_duration(sync, sync);
     }
     for round in 0..4 {
         let (term, others, began) = (cluster.leaders()[0].1, cluster.followers(), Instant::now());
-        cluster.silence(cluster.leader(), MILLIS(6000));
+        cluster.silence(cluster.leader(), 10 * sync);
         let leads = |node: &Replica| node.status().leader == Some(node.node_id());
         while !others.iter().any(leads) {
-            assert!(began.elapsed() < MILLIS(3000), "in round {round}");
+            assert!(began.elapsed() < 5 * sync, "in round {round}");
             sleep(MILLIS(10)).await;
         }
-        sleep(MILLIS(8000 + 17 * round)).await;
+        sleep(10 * sync + MILLIS(2000 + 17 * round)).await;
         cluster.check_service(&format!("round {round}")).await;
         assert_eq!(cluster.leaders()[0].1, term + 1, "one election is enough");
     }

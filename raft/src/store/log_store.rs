@@ -3,12 +3,17 @@
 //! | call | when it returns | durable |
 //! |---|---|---|
 //! | `append` | the entries can be read | when the callback runs: on the sync thread, or within the call on a node alone |
-//! | `save_vote` | | at once |
+//! | `save_vote` | | at once; if it only adds that the candidate has won, before anything that is written after it |
 //! | `truncate_after`, `purge` | the entries are gone | before anything that is written after them |
 //!
 //! All of these are writes to one write-ahead log, in the order of the calls, so a crash leaves a
 //! prefix of them. The state machine writes to the same log, which is why no committed index is saved:
 //! the state is never ahead of the log, and a purge is never ahead of the state that it relies on.
+//!
+//! openraft asks for each vote to be durable at once. But Raft's safety needs only the term and the candidate, and the
+//! sync of those has also made all entries of earlier leaders durable. A node that forgets that its candidate has won is
+//! told again. If it waited for that second sync, a new leader on slow disks would get its first response after its
+//! lease has ended. openraft would then silence it, and each of its successors likewise.
 //!
 //! The entries that were appended last are kept in memory as well, because the state machine asks for
 //! each of them right after it was written.
@@ -289,7 +294,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         self.fast_path.saving_vote(vote);
-        self.cache.lock().promised = Some(*vote);
+        let is_new_promise = {
+            let mut cache = self.cache.lock();
+            cache.promised = Some(*vote);
+            let durable = cache.vote.map(|durable| durable.leader_id);
+            durable != Some(vote.leader_id)
+        };
         let began = Instant::now();
         let (done, durable) = oneshot::channel();
         let done = Box::new(move |result| {
@@ -299,7 +309,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.log
             .save_vote_then(&codec::encode_vote(vote), done)
             .map_err(io_error)?;
-        durable.await.map_err(io::Error::other)?.map_err(io_error)?;
+        if is_new_promise {
+            durable.await.map_err(io::Error::other)?.map_err(io_error)?;
+        }
         let mut cache = self.cache.lock();
         cache.vote = Some(*vote);
         cache.vote_synced = Some((Instant::now(), began.elapsed()));
