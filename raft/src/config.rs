@@ -111,8 +111,7 @@ impl Tuning {
             // A leader that has lost its majority must fall silent from time to time. Otherwise a node between
             // two halves of the cluster would keep the other half from electing a leader.
             quorum_loss_probe_interval: Some(election_timeout_max.saturating_mul(2)),
-            // A restarted leader that continued in its old term would take the first index of that term as its
-            // read barrier, although it may have lost unsynced state that it had already shown to clients.
+            // Otherwise a restarted leader campaigns at once and without a pre-vote, which deposes its successor.
             enable_leader_restore: Some(false),
             // Otherwise the leader sends a member that has lost entries the later ones, without end. See
             // `replication::reversions`.
@@ -129,7 +128,7 @@ impl Tuning {
 /// Returns openraft's minimum and maximum election timeout for a follower that is to campaign after `min` to
 /// `max` milliseconds of silence. openraft's follower waits for the leader's lease, which is as long as the
 /// maximum timeout, and then for a time between the two timeouts. The minimum must be longer than two
-/// heartbeats and a tick.
+/// heartbeats; a fifth of a heartbeat is added as a margin.
 fn after_lease(min: u64, max: u64, heartbeat_interval: u64) -> (u64, u64) {
     let least = 2 * heartbeat_interval + heartbeat_interval * 13 / 64 + 2;
     let lease = (max / 2).max(least + heartbeat_interval / 2 + 1);

@@ -26,7 +26,6 @@ mod read;
 mod replication;
 mod report;
 mod rpc;
-mod runtime;
 mod store;
 mod time;
 mod types;

@@ -13,8 +13,6 @@ use serde::{Deserialize, Serialize};
 
 use hearth_storage::{Command, Reply};
 
-use crate::runtime::PatientRuntime;
-
 /// The types that openraft is instantiated with.
 ///
 /// Leader ids are openraft's "advanced" ones, ordered by `(term, node)`: two candidates of the same term do not
@@ -31,9 +29,11 @@ impl RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = openraft::impls::ChangeMembers<u64, Member>;
     type Payload = Payload;
     type Entry = LogEntry;
-    type AsyncRuntime = PatientRuntime;
+    type AsyncRuntime = openraft::TokioRuntime;
     type Responder<T>
         = Callback<T>
     where
@@ -77,11 +77,11 @@ pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 pub(crate) type Vote = openraft::Vote<LeaderId>;
 pub(crate) type LogId = openraft::LogId<LeaderId>;
 pub(crate) type Membership = openraft::Membership<u64, Member>;
-pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, u64, Member>;
-pub(crate) type Payload = EntryPayload<Proposal, u64, Member>;
+pub(crate) type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
+pub(crate) type Payload = EntryPayload<Proposal, Membership>;
 /// An entry of the log. (`Entry` alone is an entry of the registry.)
 pub(crate) type LogEntry = openraft::Entry<LeaderId, Payload>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, u64, Member>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
 
 /// A member in the membership. All fields are empty in a single-node cluster that was never given addresses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

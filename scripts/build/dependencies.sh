@@ -14,7 +14,7 @@ case ${1:-} in
             shopt -s nullglob
             rm -rf "$cache"
             mkdir -p "$cache"
-            tar --create --format=posix --file "$cache/partial" --exclude='*hearth[-_]*' --exclude='*base2histogram*' \
+            tar --create --format=posix --file "$cache/partial" --exclude='*hearth[-_]*' \
                 target/CACHEDIR.* target/{,*-linux-gnu/}release/{.fingerprint,build,deps/lib*,deps/*.d}
             mv "$cache/partial" "$archive"
         fi

@@ -129,7 +129,7 @@ impl Lead {
 /// While members come or go, the two leaders may count different voters. Their majorities still meet, because a
 /// change adds or removes one voter, and only after an entry of the leader's own term is committed. A restarted
 /// leader must not lead on in its term, because it may not know its commit index any more
-/// (`enable_leader_restore` in `config.rs`). `read_index_model.rs` checks all of this, and that no condition can
+/// (openraft ensures that). `read_index_model.rs` checks all of this, and that no condition can
 /// be left out.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Acknowledgement {

@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use serde_bytes::ByteBuf;
 
@@ -26,7 +26,7 @@ use crate::handlers::leases::LeaseKeeper;
 use crate::handlers::questions::Questions;
 use crate::leader::tracker::Leadership;
 use crate::membership::Admin;
-use crate::replication::network::Network;
+use crate::replication::network::{Network, last_log_id};
 use crate::replication::snapshot_receive::Receiver;
 use crate::report::Reporter;
 use crate::rpc::message::{
@@ -36,7 +36,7 @@ use crate::rpc::message::{
 use crate::rpc::server::{Answer, Caller};
 use crate::store::Raft;
 use crate::store::log_store::LogStore;
-use crate::types::{LogEntry, LogId, Payload, TypeConfig};
+use crate::types::{LogEntry, LogId, Payload, TypeConfig, Vote};
 
 /// Answers another founder's question. May block on the disk.
 type AnswerFounder = dyn Fn(FoundAsk) -> FoundAnswer + Send + Sync;
@@ -146,7 +146,8 @@ impl Services {
             Request::Append(ask) => Response::Append(self.append(ask).await?),
             Request::Vote(ask) => {
                 self.leadership.rivals().vote.set();
-                let response = raft.vote(vote_request(ask)).await.map_err(text)?;
+                let request = vote_request(ask, self.log_store.promised_vote());
+                let response = raft.vote(request).await.map_err(text)?;
                 Response::Vote(vote_answer(&response))
             }
             Request::PreVote(ask) => {
@@ -156,8 +157,8 @@ impl Services {
                     false => Ok(()),
                 };
                 check()?;
-                let asker = crate::types::Vote::from(ask.vote).leader_id.node_id;
-                let mut response = raft.pre_vote(vote_request(ask)).await.map_err(text)?;
+                let asker = Vote::from(ask.vote).leader_id.node_id;
+                let mut response = raft.pre_vote(vote_request(ask, None)).await.map_err(text)?;
                 check()?;
                 response.vote_granted &= !self.leadership.has_heard_suspect();
                 if response.vote_granted {
@@ -256,13 +257,12 @@ impl Services {
             self.leadership.heard_append(committed, applied);
             self.network.pre_votes.clear();
         }
+        let last = last_log_id(&request);
         Ok(match self.raft.append_entries(request).await {
-            Ok(AppendEntriesResponse::Success) => AppendAnswer::Success,
-            Ok(AppendEntriesResponse::PartialSuccess(id)) => {
-                AppendAnswer::PartialSuccess(id.as_ref().map(LogIdRecord::from))
-            }
-            Ok(AppendEntriesResponse::Conflict) => AppendAnswer::Conflict,
-            Ok(AppendEntriesResponse::HigherVote(vote)) => AppendAnswer::HigherVote((&vote).into()),
+            Ok(Ok(id)) if id == last => AppendAnswer::Success,
+            Ok(Ok(id)) => AppendAnswer::PartialSuccess(id.as_ref().map(LogIdRecord::from)),
+            Ok(Err(AppendError::Conflict { .. })) => AppendAnswer::Conflict,
+            Ok(Err(AppendError::HigherVote(vote))) => AppendAnswer::HigherVote((&vote).into()),
             Err(error) => AppendAnswer::Stopped(error.to_string()),
         })
     }
@@ -280,11 +280,13 @@ fn decode_entries(
         .collect()
 }
 
-fn vote_request(ask: VoteAsk) -> VoteRequest<TypeConfig> {
+/// `own` is this node's vote. openraft lets a transfer override the lease only if the leader of that vote ordered it, and
+/// the peer protocol does not say who did. The restriction protects reads that rely on a lease, and Hearth has none.
+fn vote_request(ask: VoteAsk, own: Option<Vote>) -> VoteRequest<TypeConfig> {
     VoteRequest {
         vote: ask.vote.into(),
         last_log_id: ask.last_log_id.map(LogId::from),
-        leadership_transfer: ask.leadership_transfer,
+        leadership_transfer_from: own.filter(|_| ask.leadership_transfer),
     }
 }
 

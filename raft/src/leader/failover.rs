@@ -70,10 +70,10 @@ impl Watch {
             self.leadership.set_timeout(self.election_timeout.0);
             match self.leader() {
                 Some(leader) if leader != self.node.id() => {
-                    // While this task watches the leader, openraft's timer would only wake the node 50 times a second.
-                    self.node.raft.runtime_config().tick(false);
+                    // openraft's own timer would campaign too early once the lease is forgotten, and ignores rivals.
+                    self.node.raft.runtime_config().elect(false);
                     let loss = self.loss(leader).await?;
-                    self.node.raft.runtime_config().tick(true);
+                    self.node.raft.runtime_config().elect(true);
                     if let Some(reason) = loss {
                         tracing::info!(leader, reason, "requesting another leader");
                         self.replace(leader).await?;

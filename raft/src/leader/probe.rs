@@ -1,6 +1,6 @@
 //! Detects a leader that gives no sign of life at all, sooner than the election timeout does.
 //!
-//! Heartbeats cannot show that: they wait for syncs, and behind large entries. So a voter pings its leader, and counts
+//! Heartbeats cannot show that: they wait for the Raft thread, and behind large entries. So a voter pings its leader, and counts
 //! as a sign of life each answer, each byte that the leader sends, and each connection that it opens (see
 //! [`super::stall`]). A leader that gives such signs but sends no heartbeats is left to the election timeout.
 

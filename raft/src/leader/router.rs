@@ -157,7 +157,7 @@ pub(crate) fn propose_answer(proposed: Proposed) -> Option<ProposeAnswer> {
                 }
             }
         }
-        // Since openraft's alpha 35 this error means that the entry was not appended and never will be.
+        // This error means that the entry was not appended and never will be.
         Err(ClientWriteError::ForwardToLeader(error)) => {
             ProposeAnswer::NotProposed(why_not_here(&error))
         }

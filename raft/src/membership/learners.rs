@@ -50,7 +50,7 @@ impl Admin {
             };
             let since = |id| (id, away.get(&id).copied().unwrap_or_else(Instant::now));
             away = membership
-                .learner_ids()
+                .non_write_voter_ids()
                 .filter(is_away)
                 .map(since)
                 .collect();

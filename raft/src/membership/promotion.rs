@@ -25,7 +25,7 @@ impl Admin {
             let stored = Arc::clone(&server.borrow_and_update().membership_config);
             let members = stored.membership();
             if !members
-                .learner_ids()
+                .non_write_voter_ids()
                 .any(|id| members.get_node(&id).is_some_and(|it| it.promotes_itself))
             {
                 // An error means that Raft has stopped, and this task is about to be dropped.
@@ -42,7 +42,7 @@ impl Admin {
                 node.is_some_and(|node| node.promotes_itself)
                     && lag(&metrics, *id).is_some_and(|lag| lag <= PROMOTION_LAG_MAX)
             };
-            let candidates: Vec<u64> = membership.learner_ids().filter(wants).collect();
+            let candidates: Vec<u64> = membership.non_write_voter_ids().filter(wants).collect();
             obstacles.retain(|id, _| candidates.contains(id));
             for id in candidates {
                 match self.promote(id).await {

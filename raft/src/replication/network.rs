@@ -11,8 +11,8 @@ use futures::stream::{BoxStream, Stream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use serde_bytes::ByteBuf;
@@ -141,7 +141,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Called<AppendEntriesResponse<TypeConfig>> {
+    ) -> Called<AppendResult<TypeConfig>> {
         // The next heartbeat waits for this one.
         let timeout = match self.sends_heartbeats {
             true => option.hard_ttl().max(self.network.peers.round_trip_max()),
@@ -156,14 +156,16 @@ impl RaftNetworkV2<TypeConfig> for Client {
                 .collect(),
             leader_commit: rpc.leader_commit.as_ref().map(LogIdRecord::from),
         };
+        let (prev, last) = (rpc.prev_log_id, last_log_id(&rpc));
         drop(rpc);
         match self.append(request, timeout).await? {
-            AppendAnswer::Success => Ok(AppendEntriesResponse::Success),
-            AppendAnswer::PartialSuccess(id) => {
-                Ok(AppendEntriesResponse::PartialSuccess(id.map(LogId::from)))
-            }
-            AppendAnswer::Conflict => Ok(AppendEntriesResponse::Conflict),
-            AppendAnswer::HigherVote(vote) => Ok(AppendEntriesResponse::HigherVote(vote.into())),
+            AppendAnswer::Success => Ok(Ok(last)),
+            AppendAnswer::PartialSuccess(id) => Ok(Ok(id.map(LogId::from))),
+            AppendAnswer::Conflict => match prev {
+                Some(log_id) => Ok(Err(AppendError::Conflict { log_id, hint: None })),
+                None => Err(self.unreachable("it reports a conflict with the start of the log")),
+            },
+            AppendAnswer::HigherVote(vote) => Ok(Err(AppendError::HigherVote(vote.into()))),
             AppendAnswer::Stopped(reason) => Err(self.unreachable(&reason)),
         }
     }
@@ -172,7 +174,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Called<BoxStream<'s, Called<StreamAppendResult<TypeConfig>>>>>
+    ) -> BoxFuture<'s, Called<BoxStream<'s, Called<AppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -252,11 +254,17 @@ impl RaftNetworkV2<TypeConfig> for Client {
     }
 }
 
+/// Returns the id up to which a successful response to `request` confirms the log.
+pub(crate) fn last_log_id(request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
+    let last = request.entries.last().map(|entry| entry.log_id);
+    last.or(request.prev_log_id)
+}
+
 fn ask(rpc: &VoteRequest<TypeConfig>) -> VoteAsk {
     VoteAsk {
         vote: (&rpc.vote).into(),
         last_log_id: rpc.last_log_id.as_ref().map(LogIdRecord::from),
-        leadership_transfer: rpc.leadership_transfer,
+        leadership_transfer: rpc.leadership_transfer_from.is_some(),
     }
 }
 

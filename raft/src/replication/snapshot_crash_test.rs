@@ -131,7 +131,7 @@ async fn check(data_dir: &Path, lines: &[String], case: &str) {
         }],
         leader_commit: Some(next),
     };
-    to.raft.append_entries(request).await.unwrap();
+    to.raft.append_entries(request).await.unwrap().unwrap();
     let metrics = to.raft.metrics();
     until("the next entry is applied", || {
         metrics.borrow_watched().last_applied == Some(next)

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -178,29 +178,24 @@ impl Work {
         self.raft.metrics().borrow_watched().vote
     }
 
-    /// Waits until openraft has carried out all that it has accepted so far, and the log is durable. An append without
-    /// entries, as the leader with `vote` sends for a heartbeat, is answered only then.
-    async fn settle(&self, vote: Vote) -> Result<(), SnapshotAnswer> {
+    /// Confirms a snapshot up to `last`, whose entries this node has applied already. The leader counts them as durable
+    /// here, but entries are applied before they are synced. So this waits for the response to an empty append after
+    /// `last`: openraft gives it when the log is durable up to there, and waits for nothing later.
+    async fn confirm(&self, vote: Vote, last: LogId) -> Result<SnapshotAnswer, SnapshotAnswer> {
         let request = AppendEntriesRequest {
             vote,
-            prev_log_id: None,
+            prev_log_id: Some(last),
             entries: Vec::new(),
             leader_commit: None,
         };
         match self.raft.append_entries(request).await {
-            Ok(AppendEntriesResponse::HigherVote(higher)) => {
+            Ok(Ok(_)) => Ok(SnapshotAnswer::Done(VoteRecord::from(&vote))),
+            Ok(Err(AppendError::HigherVote(higher))) => {
                 Err(SnapshotAnswer::HigherVote(VoteRecord::from(&higher)))
             }
-            Ok(_) => Ok(()),
+            Ok(Err(conflict)) => Err(SnapshotAnswer::Refused(conflict.to_string())),
             Err(error) => Err(SnapshotAnswer::Refused(error.to_string())),
         }
-    }
-
-    /// Confirms that this node has all that a snapshot covers. The leader counts those entries as durable here, and
-    /// entries are applied before they are synced.
-    async fn done(&self, vote: Vote) -> Result<SnapshotAnswer, SnapshotAnswer> {
-        self.settle(vote).await?;
-        Ok(SnapshotAnswer::Done(VoteRecord::from(&vote)))
     }
 
     /// Refuses a sender whose vote is lower than this node's or than that of the snapshot under way.
@@ -234,7 +229,7 @@ impl Work {
         let refused = SnapshotAnswer::Refused;
         let (meta, last, header) = described(&vote, last_log_id, &said).map_err(refused)?;
         if !self.is_needed(&last).map_err(refused)? {
-            return self.done(vote).await;
+            return self.confirm(vote, last).await;
         }
         if let Some(incoming) = &mut self.incoming
             && incoming.is(&vote, last_log_id)
@@ -356,8 +351,8 @@ impl Work {
         chunk_count: u64,
     ) -> Result<SnapshotAnswer, SnapshotAnswer> {
         let id = last_log_id.map(LogId::from);
-        if id.is_some_and(|id| self.installed == Some((vote, id))) {
-            return self.done(vote).await;
+        if let Some(id) = id.filter(|&id| self.installed == Some((vote, id))) {
+            return self.confirm(vote, id).await;
         }
         self.check(&vote, last_log_id)?;
         let is_whole = |incoming: &mut Incoming| incoming.wanted >= chunk_count;
@@ -377,12 +372,9 @@ impl Work {
             StoreError::Snapshot { .. } => SnapshotAnswer::Restart(error.to_string()),
             _ => refused(error.to_string()),
         })?;
-        // openraft forgets the ids of the entries that a snapshot covers at once, and installs it after the commands
-        // that wait. If one of those must wait, it applies entries in between, and panics for lack of their ids.
-        self.settle(vote).await?;
         // The commit index may have advanced in the meantime.
         if !self.is_needed(&incoming.last_log_id).map_err(refused)? {
-            return self.done(vote).await;
+            return self.confirm(vote, incoming.last_log_id).await;
         }
         let snapshot = Snapshot {
             meta: incoming.meta,
@@ -399,8 +391,7 @@ impl Work {
             duration = ?began.elapsed(),
             "a snapshot is installed"
         );
-        // openraft skips a snapshot of entries that are committed here, whether or not they are synced.
-        self.done(vote).await
+        Ok(SnapshotAnswer::Done(VoteRecord::from(&vote)))
     }
 
     /// Drops the snapshot under way, and waits until it is removed from the disk.

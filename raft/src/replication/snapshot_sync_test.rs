@@ -1,6 +1,9 @@
-//! Tests that a receiver confirms nothing that a power failure could take from it.
+//! Tests that a node confirms nothing that a power failure could take from it.
 
 use std::ops::Bound;
+
+use futures::FutureExt;
+use openraft::storage::RaftLogStorage;
 
 use hearth_storage::{Log, LogHome, LogStats, SyncDone};
 
@@ -10,6 +13,8 @@ use crate::types::{LogEntry, Payload};
 /// A log whose appends are reported as durable only when the test says so.
 struct SlowLog {
     log: LogHome,
+    /// True if the same holds for its votes.
+    holds_votes: bool,
     unsynced: Arc<Mutex<Vec<SyncDone>>>,
 }
 
@@ -31,6 +36,14 @@ impl Log for SlowLog {
         self.log.append_entries(entries, Box::new(drop))
     }
 
+    fn save_vote_then(&self, vote: &[u8], done: SyncDone) -> Stored<()> {
+        if !self.holds_votes {
+            return self.log.save_vote_then(vote, done);
+        }
+        self.unsynced.lock().unwrap().push(done);
+        self.log.save_vote_then(vote, Box::new(drop))
+    }
+
     pass_on! {
         truncate_after(last: Option<u64>) -> Stored<()>;
         purge(upto: u64, record: &[u8]) -> Stored<()>;
@@ -39,7 +52,6 @@ impl Log for SlowLog {
         last_index() -> Option<u64>;
         read_entries(range: (Bound<u64>, Bound<u64>), len_max: u64) -> Stored<Records>;
         save_vote(vote: &[u8]) -> Stored<()>;
-        save_vote_then(vote: &[u8], done: SyncDone) -> Stored<()>;
         vote() -> Stored<Option<Vec<u8>>>;
         save_identity(identity: &[u8]) -> Stored<()>;
         identity() -> Stored<Option<Vec<u8>>>;
@@ -50,19 +62,23 @@ impl Log for SlowLog {
     }
 }
 
-/// Sends a snapshot of index 70 to a node that has applied the entries up to `last` and not synced them.
-async fn a_snapshot_waits_for_the_log(last: u64) {
+fn blank(index: u64) -> LogEntry {
+    LogEntry {
+        log_id: log_id(1, 1, index),
+        payload: Payload::Blank,
+    }
+}
+
+/// Returns a node that has applied the entries up to `last`, and the callbacks that report them as synced.
+async fn unsynced_up_to(last: u64) -> (Target, Arc<Mutex<Vec<SyncDone>>>) {
     let store = RocksStore::open(&Location::Memory, &RocksOptions::default()).unwrap();
     let unsynced = Arc::<Mutex<Vec<SyncDone>>>::default();
     let log = SlowLog {
         log: store.log(),
+        holds_votes: false,
         unsynced: Arc::clone(&unsynced),
     };
     let to = Target::over(store, Arc::new(log)).await;
-    let blank = |index| LogEntry {
-        log_id: log_id(1, 1, index),
-        payload: Payload::Blank,
-    };
     let request = AppendEntriesRequest {
         vote: leader(),
         prev_log_id: None,
@@ -71,29 +87,85 @@ async fn a_snapshot_waits_for_the_log(last: u64) {
     };
     let raft = to.raft.clone();
     tokio::spawn(async move { raft.append_entries(request).await });
-    let metrics = to.raft.metrics();
-    let applied = || metrics.borrow_watched().last_applied.map(|id| id.index);
-    until("the entries are applied", || applied() == Some(last)).await;
+    until("the entries are applied", || applied(&to) == Some(last)).await;
+    (to, unsynced)
+}
 
-    let (outgoing, from) = (Outgoing::new(SMALL), source(10, 70));
-    let pipe = Pipe::new(to.receiver(), |_, _| Fate::Arrives);
-    let mut sent = std::pin::pin!(send(&outgoing, &pipe, &from));
-    let early = tokio::time::timeout(Duration::from_secs(1), &mut sent).await;
-    assert!(early.is_err(), "done before the sync: {early:?}");
-    assert_eq!(applied(), Some(last));
+fn report_synced(unsynced: &Mutex<Vec<SyncDone>>) {
     for done in std::mem::take(&mut *unsynced.lock().unwrap()) {
         done(Ok(()));
     }
-    assert_eq!(sent.await.unwrap(), leader());
-    until("it has the state", || applied() == Some(70)).await;
+}
+
+fn applied(node: &Target) -> Option<u64> {
+    let metrics = node.raft.metrics();
+    let applied = metrics.borrow_watched().last_applied;
+    applied.map(|id| id.index)
 }
 
 #[test]
 fn a_snapshot_that_is_not_needed_is_confirmed_only_after_the_sync() {
-    on_one_thread(a_snapshot_waits_for_the_log(70));
+    for last in [70, 90] {
+        on_one_thread(async move {
+            let (to, unsynced) = unsynced_up_to(last).await;
+            let (outgoing, from) = (Outgoing::new(SMALL), source(10, 70));
+            let pipe = Pipe::new(to.receiver(), |_, _| Fate::Arrives);
+            let mut sent = std::pin::pin!(send(&outgoing, &pipe, &from));
+            let early = tokio::time::timeout(Duration::from_secs(1), &mut sent).await;
+            assert!(early.is_err(), "done before the sync: {early:?}");
+            report_synced(&unsynced);
+            assert_eq!(sent.await.unwrap(), leader());
+            assert_eq!(applied(&to), Some(last));
+        });
+    }
 }
 
+/// The install syncs the state, which therefore does not depend on the entries that it replaces.
 #[test]
-fn a_snapshot_is_not_installed_while_earlier_appends_are_under_way() {
-    on_one_thread(a_snapshot_waits_for_the_log(30));
+fn a_snapshot_is_installed_while_earlier_appends_are_under_way() {
+    on_one_thread(async {
+        let (to, unsynced) = unsynced_up_to(30).await;
+        let (outgoing, from) = (Outgoing::new(SMALL), source(10, 70));
+        let pipe = Pipe::new(to.receiver(), |_, _| Fate::Arrives);
+        assert_eq!(send(&outgoing, &pipe, &from).await.unwrap(), leader());
+        assert_eq!(to.state_hash(), from.state_hash().unwrap());
+        report_synced(&unsynced);
+        let request = AppendEntriesRequest {
+            vote: leader(),
+            prev_log_id: Some(log_id(1, 1, 70)),
+            entries: vec![blank(71)],
+            leader_commit: Some(log_id(1, 1, 71)),
+        };
+        let raft = to.raft.clone();
+        tokio::spawn(async move { raft.append_entries(request).await });
+        until("the next entry is applied", || applied(&to) == Some(71)).await;
+    });
+}
+
+#[tokio::test]
+async fn a_vote_waits_for_its_sync_unless_only_the_result_of_the_election_is_new() {
+    let store = RocksStore::open(&Location::Memory, &RocksOptions::default()).unwrap();
+    let unsynced = Arc::<Mutex<Vec<SyncDone>>>::default();
+    let log = Arc::new(SlowLog {
+        log: store.log(),
+        holds_votes: true,
+        unsynced: Arc::clone(&unsynced),
+    });
+    let mut log = LogStore::open(log, Arc::new(FastPath::new(2))).unwrap();
+    for (vote, waits) in [
+        (Vote::new(1, 1), true),
+        (Vote::new_committed(1, 1), false),
+        (Vote::new(2, 1), true),
+        (Vote::new_committed(2, 3), true),
+        (Vote::new_committed(3, 3), true),
+    ] {
+        let mut saved = log.save_vote(&vote).boxed();
+        let at_once = futures::poll!(&mut saved);
+        assert_eq!(at_once.is_pending(), waits, "{vote}");
+        report_synced(&unsynced);
+        if waits {
+            saved.await.unwrap();
+        }
+        assert_eq!(store.log().vote().unwrap(), Some(codec::encode_vote(&vote)));
+    }
 }

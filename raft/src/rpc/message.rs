@@ -209,7 +209,7 @@ pub(crate) struct VoteAnswer {
     pub(crate) last_log_id: Option<LogIdRecord>,
 }
 
-/// The result of AppendEntries, as openraft's `AppendEntriesResponse`.
+/// The result of AppendEntries, as openraft's `AppendResult`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum AppendAnswer {
     Success,

@@ -16,7 +16,7 @@ use hearth_storage::{Installation, Registry, SnapshotHeader, StateSnapshot, Stor
 
 use crate::codec;
 use crate::store::log_store::io_error;
-use crate::types::{LeaderId, LogId, Member, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::types::{LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// Key of the meta record with the log id that was applied last.
 pub(crate) const LAST_APPLIED: &[u8] = b"raft/last_applied";
@@ -30,7 +30,7 @@ pub(crate) const INSTALLED: &[u8] = b"raft/installed";
 pub(crate) const CHUNK_LEN: usize = 256 << 10;
 
 /// openraft's snapshot type with [`SnapshotData`].
-pub(crate) type Snapshot = openraft::Snapshot<LeaderId, u64, Member, SnapshotData>;
+pub(crate) type Snapshot = openraft::Snapshot<LeaderId, Membership, SnapshotData>;
 
 /// The data of a snapshot.
 #[derive(Debug)]
