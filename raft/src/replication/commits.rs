@@ -61,3 +61,42 @@ impl Awaited {
         )
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::channel::mpsc;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::codec::log_id;
+    use crate::types::Vote;
+
+    fn commit(index: u64) -> Request {
+        Request {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: Some(log_id(1, 1, index)),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_is_held_until_another_follows_or_the_member_waits() {
+        let (awaited, (requests, input)) = (Awaited::default(), mpsc::unbounded());
+        let mut sent = std::pin::pin!(awaited.thin(2, input));
+        let mut send = async |indexes: &[u64]| {
+            let began = Instant::now();
+            for &index in indexes {
+                requests.unbounded_send(commit(index)).unwrap();
+            }
+            let request = sent.next().await.unwrap();
+            (request.leader_commit.unwrap().index, began.elapsed())
+        };
+        assert_eq!(send(&[1]).await, (1, Duration::ZERO));
+        assert_eq!(send(&[2]).await, (2, HOLD_MAX));
+        assert_eq!(send(&[3, 4]).await, (4, Duration::ZERO));
+        awaited.set(Some(2), 5);
+        assert_eq!(send(&[5]).await, (5, Duration::ZERO));
+        assert_eq!(send(&[6]).await, (6, HOLD_MAX));
+    }
+}

@@ -7,3 +7,7 @@ pub(crate) mod reversions;
 pub(crate) mod rivals;
 pub(crate) mod snapshot_receive;
 pub(crate) mod snapshot_send;
+
+#[cfg(test)]
+#[path = "../tests/openraft.rs"]
+mod openraft_test;
