@@ -17,6 +17,8 @@ pub(crate) struct Node {
     pub(crate) me: Arc<Identity>,
     pub(crate) raft: Raft,
     pub(crate) peers: Peers,
+    /// True if this process began the registry, so that no earlier version has ever served it.
+    pub(crate) began_registry: bool,
 }
 
 impl Node {

@@ -12,6 +12,7 @@ use std::panic::{self, PanicHookInfo};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::{EnvFilter, reload};
 
 pub use crate::config::{LogConfig, LogFormat};
@@ -78,7 +79,7 @@ impl Log {
                 Err(error) => return Err(error),
             }
         }
-        let filter = EnvFilter::try_new(&config.filter).map_err(io::Error::other)?;
+        let filter = env_filter(&config.filter).map_err(io::Error::other)?;
         let is_terminal = self.file.is_none() && io::stderr().is_terminal();
         let builder = tracing_subscriber::fmt()
             .with_env_filter(filter)
@@ -128,8 +129,19 @@ pub(crate) fn set_filter(filter: &str) -> Result<(), String> {
     let set = SET_FILTER
         .get()
         .ok_or("this program keeps its log itself")?;
-    let filter = EnvFilter::try_new(filter).map_err(|error| error.to_string())?;
+    let filter = env_filter(filter).map_err(|error| error.to_string())?;
     set(filter).map_err(|error| error.to_string())
+}
+
+/// Parses a filter. The level `warn` also shows that a store was created: that is normal for a new server, and the only
+/// sign of a wrong path for an old one.
+fn env_filter(text: &str) -> Result<EnvFilter, ParseError> {
+    let mut directives = text.split(',');
+    let is_warn = directives.any(|it| it.trim().eq_ignore_ascii_case("warn"));
+    match is_warn && !text.contains("hearth_raft") {
+        true => EnvFilter::try_new(format!("{text},hearth_raft::new_store=info")),
+        false => EnvFilter::try_new(text),
+    }
 }
 
 /// Maximum length of a client's text in a log line, in bytes.

@@ -30,7 +30,7 @@ use crate::bootstrap::data_dir::DataDir;
 use crate::bootstrap::founding::identity_in_cluster;
 use crate::bootstrap::removal::Farewell;
 use crate::codec::{Identity, OwnerRecord};
-use crate::config::{ReplicaConfig, Tuning};
+use crate::config::{Bootstrap, ReplicaConfig, Tuning};
 use crate::disk_space::Disk;
 use crate::environment::Environment;
 use crate::error::StartError;
@@ -314,10 +314,12 @@ impl Core {
         )
         .await
         .map_err(|error| StartError::Raft(error.to_string()))?;
+        let bootstrap = config.cluster.as_ref().map(|it| &it.bootstrap);
         let node = Node {
             me: Arc::new(settled.identity.clone()),
             raft,
             peers: settled.peers.clone(),
+            began_registry: !has_state && !matches!(bootstrap, Some(Bootstrap::Join { .. })),
         };
         tasks.spawn(watch_core(node.raft.clone(), end, Arc::clone(&failure)));
         let own_addr = config.cluster.as_ref().map(|it| it.peer_addr.clone());

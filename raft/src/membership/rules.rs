@@ -188,9 +188,14 @@ pub(crate) async fn allow(
     }
     let command = Command::UseRules { rules };
     writer.write(command, deadline).await?;
-    tracing::warn!(
+    let news = format!(
         "{what} from now on; earlier versions can no longer join this cluster or open its data"
     );
+    // Only an operator who has upgraded loses a way back.
+    match node.began_registry {
+        true => tracing::info!("{news}"),
+        false => tracing::warn!("{news}"),
+    }
     Ok(())
 }
 
