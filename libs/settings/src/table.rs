@@ -105,7 +105,7 @@ table! {
         .option(Text("SECONDS")).default("5");
     HEALTH_TIMEOUT: Option<Duration> = Setting::new("health-timeout", &["HEARTH_HEALTH_TIMEOUT"], health_timeout,
         "Seconds, from 1 to 5, that a daemon has to respond to a health check; use the same on all nodes. auto is half \
-         of the interval, within those bounds")
+         of --health-interval, but at least 1 and at most 5")
         .option(Text("SECONDS")).default("auto");
     LOOKUP_WAIT: Duration = Setting::new("lookup-wait", &["HEARTH_LOOKUP_WAIT"], seconds,
         "Seconds that Pyro's lookup waits for an unknown name to be registered, so that programs may start in any order")
@@ -215,7 +215,7 @@ table! {
         "Reverse proxies whose X-Forwarded-For header identifies the client for access rules, limits and the audit log")
         .option(Text("ADDRESS[/BITS][,...]"));
     HTTP_TOKEN_FILE: PathBuf = Setting::new("http-token-file", &["HEARTH_HTTP_TOKEN_FILE"], path,
-        "File of bearer tokens; changes over HTTP then need one. In access rules, a token counts as who = \"key\"")
+        "File of bearer tokens; changes over HTTP then need a token. In access rules, a token counts as who = \"key\"")
         .option(FILE).reloads(Reload::Contents);
 }
 "Snapshots" {
@@ -246,13 +246,13 @@ table! {
     PEER_ADDR: String = Setting::new("peer-addr", &["HEARTH_PEER_ADDR"], peer_addr,
         "Address at which the other nodes reach this one; the port of any peer address defaults to 9092")
         .option(Text("HOST[:PORT]"))
-        .otherwise("its entry in --initial-cluster; with --join, its address on the route there, or a host in --peer-tls-cert");
+        .otherwise("its entry in --initial-cluster; with --join, this machine's address on the route to the cluster, or a host in --peer-tls-cert");
     LISTEN_LOCALHOST: bool = Setting::new("listen-localhost", &["HEARTH_LISTEN_LOCALHOST"], truth,
-        "Serve Pyro clients on localhost too, as a cluster node with a name in --host always does")
+        "Also serve Pyro clients on localhost. A cluster node with a host name in --host always does")
         .default("false");
     FLOATING_ADDRESS: IpAddr = Setting::new("floating-address", &["HEARTH_FLOATING_ADDRESS"], hearth_net::floating_address,
-        "Address that keepalived moves between the voters. The node also serves Pyro clients there, and answers \
-         broadcasts from its subnet with it; use the same address and port on all voters")
+        "Address that keepalived moves between the voters. The node also serves Pyro clients there, and gives \
+         this address in its answers to broadcasts from that subnet; use the same address and port on all voters")
         .option(Text("IP"));
     FLOATING_INTERFACE: String = Setting::new("floating-interface", &["HEARTH_FLOATING_INTERFACE"], hearth_net::interface_name,
         "Interface that keepalived.conf names; the node checks that it is in the subnet of --floating-address")
@@ -280,7 +280,7 @@ table! {
         "Name of the cluster; nodes with another cluster name are refused")
         .option(Text("NAME")).default("hearth");
     READS: ReadMode = Setting::new("reads", &["HEARTH_READS"], read_mode,
-        "Consistency of lookups: linearizable (they see every acknowledged write), available (the same, but a node \
+        "Consistency of lookups: linearizable (they see every acknowledged write), available (like linearizable, but a node \
          without a majority answers from its own copy) or stale (always from its own copy)")
         .option(Text("MODE")).default("linearizable");
     CALL_TIMEOUT: Duration = Setting::new("call-timeout", &["HEARTH_CALL_TIMEOUT"], positive_seconds,
@@ -289,7 +289,7 @@ table! {
     ELECTION_TIMEOUT: Option<(Duration, Duration)> = Setting::new(
         "election-timeout", &["HEARTH_ELECTION_TIMEOUT"], election_timeout,
         "Milliseconds without a leader before a node starts an election, chosen at random from this range; use the \
-         same on all nodes. auto is 1000-2000, but as little as 350 for a leader that gives no sign of life")
+         same on all nodes. auto is 1000-2000, but a node waits as little as 350 if the leader gives no sign of life")
         .option(Text("MIN-MAX")).default("auto");
     HEARTBEAT_INTERVAL: Duration = Setting::new(
         "heartbeat-interval", &["HEARTH_HEARTBEAT_INTERVAL"], heartbeat_interval,
@@ -322,10 +322,10 @@ table! {
         .default("true");
     PREFER_IP_VERSION: IpPreference = Setting::new(
         "prefer-ip-version", &["HEARTH_PREFER_IP_VERSION", "PYRO_PREFER_IP_VERSION"], ip_preference,
-        "Which addresses of a host name to listen on: 4, 6, or 0 for those that Pyro4 and Pyro5 clients use")
+        "Which addresses of a host name to listen on: 4 (IPv4), 6 (IPv6), or 0 for the addresses that Pyro4 and Pyro5 clients connect to")
         .default("0");
 }
-"For tests of Hearth" {
+"Diagnostics" {
     SYNC_RECORD: PathBuf = Setting::new("sync-record", &["HEARTH_SYNC_RECORD"], path_or_none,
         "File that records what is durable after each sync of the disk");
     LOG_SIZE_MAX: u64 = Setting::new("log-size-max", &["HEARTH_LOG_SIZE_MAX"], number::<LOG_LEN_MAX_MIN, {u64::MAX}>,

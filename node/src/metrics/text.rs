@@ -201,13 +201,13 @@ impl Scrape {
         let differing = numbers.differing.lock().clone().into_iter();
         out.gauges(
             "hearth_member_differs",
-            "1 for each host whose access rules, client TLS or keys differ from the others'; only voters have this",
+            "1 for each host whose access rules, client TLS or keys differ from the other members'; only voters report this metric",
             differing.map(|(setting, host)| ([("host", host), ("setting", setting.to_owned())], 1_u64)),
         )?;
         let alarms = self.replica.alarm_counts.iter();
         out.gauges(
             "hearth_alarms",
-            "Conditions that need attention; nsctl cluster health has their texts",
+            "Number of alarms by source; nsctl cluster health prints them",
             alarms.map(|&(source, count)| ([("source", source)], count)),
         )
     }
