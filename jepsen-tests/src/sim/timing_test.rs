@@ -244,8 +244,8 @@ async fn a_leader_is_replaced_within_three_seconds_when_syncs_take_600_ms() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_stays_when_syncs_outlast_its_lease() {
-    for count in [3, 5] {
-        check_slow_disks(Cluster::of(count, LAN).await, MILLIS(1500)).await;
+    for (count, sync) in [(3, 900), (5, 900), (3, 1500), (5, 1500)] {
+        check_slow_disks(Cluster::of(count, LAN).await, MILLIS(sync)).await;
     }
 }
 
