@@ -99,10 +99,16 @@ fn bind_everywhere(addr: &str, port: u16, found: &[SocketAddr]) -> io::Result<Tc
     // The name of a new pod has no address yet, or still that of its predecessor. There is nothing to mend then.
     let is_name = host_of(addr).parse::<IpAddr>().is_err();
     let message = "listening for peers on all interfaces";
-    if is_name && !found.first().is_some_and(|it| it.ip().is_loopback()) {
-        tracing::info!(peer_addr = addr, reason, "{message}");
-    } else {
-        tracing::warn!(peer_addr = addr, reason, "{message}");
+    match (
+        is_name,
+        found.first().is_some_and(|it| it.ip().is_loopback()),
+    ) {
+        (true, false) => tracing::info!(peer_addr = addr, reason, "{message}"),
+        // Debian's own hosts file leads here. `hearthd` shows this target by default.
+        (true, true) => {
+            tracing::info!(target: "hearth_net::notice", peer_addr = addr, reason, "{message}");
+        }
+        (false, _) => tracing::warn!(peer_addr = addr, reason, "{message}"),
     }
     bind((Ipv6Addr::UNSPECIFIED, port).into()).or_else(|error| {
         let listener = bind((Ipv4Addr::UNSPECIFIED, port).into())?;

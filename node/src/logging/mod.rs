@@ -133,15 +133,27 @@ pub(crate) fn set_filter(filter: &str) -> Result<(), String> {
     set(filter).map_err(|error| error.to_string())
 }
 
-/// Parses a filter. The level `warn` also shows that a store was created: that is normal for a new server, and the only
-/// sign of a wrong path for an old one.
+/// The targets of `info` lines that the level `warn` shows too. They report what is normal for a new server, but may be
+/// the only sign of a mistake elsewhere: a new store, or a port on more interfaces than the settings name.
+const NOTICES: [&str; 3] = [
+    "hearth_raft::notice",
+    "hearth_node::notice",
+    "hearth_net::notice",
+];
+
+/// Parses a filter, and adds the [`NOTICES`] for which it has no directive.
 fn env_filter(text: &str) -> Result<EnvFilter, ParseError> {
-    let mut directives = text.split(',');
-    let is_warn = directives.any(|it| it.trim().eq_ignore_ascii_case("warn"));
-    match is_warn && !text.contains("hearth_raft") {
-        true => EnvFilter::try_new(format!("{text},hearth_raft::new_store=info")),
-        false => EnvFilter::try_new(text),
+    let directives = || text.split(',').map(str::trim);
+    let mut whole = text.to_owned();
+    if directives().any(|it| it.eq_ignore_ascii_case("warn")) {
+        for notice in NOTICES {
+            let mut targets = directives().filter_map(|it| it.split('=').next());
+            if !targets.any(|target| !target.is_empty() && notice.starts_with(target)) {
+                whole += &format!(",{notice}=info");
+            }
+        }
     }
+    EnvFilter::try_new(whole)
 }
 
 /// Maximum length of a client's text in a log line, in bytes.
@@ -188,6 +200,20 @@ pub fn start(config: &LogConfig) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_level_warn_shows_notices_unless_their_crate_has_its_own_level() {
+        for (text, count) in [
+            ("warn,openraft=error", 3),
+            ("warn,hearth_raft::rpc=debug", 3),
+            ("warn,hearth_raft=error", 2),
+            ("warn,hearth=off", 0),
+            ("error", 0),
+        ] {
+            let filter = env_filter(text).unwrap().to_string();
+            assert_eq!(filter.matches("::notice=info").count(), count, "{filter}");
+        }
+    }
 
     #[test]
     fn an_excerpt_is_bounded_and_ends_between_characters() {

@@ -54,9 +54,9 @@ pub(super) async fn open_store(
         .await
         .map_err(|error| StartError::Raft(format!("opening the storage failed: {error}")))?;
     if let (Ok(_), Some(path)) = (&opened, new_path) {
-        // A mistake in the path of an old store looks the same, so `hearthd` shows this target at the level of warnings too.
+        // A mistake in the path of an old store looks the same, so `hearthd` shows this target by default.
         let path = std::path::absolute(&path).unwrap_or(path);
-        tracing::info!(target: "hearth_raft::new_store", "created a new store in {}", path.display());
+        tracing::info!(target: "hearth_raft::notice", "created a new store in {}", path.display());
     }
     opened.map_err(StartError::Store)
 }

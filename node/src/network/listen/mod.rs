@@ -245,7 +245,8 @@ pub(crate) async fn bind(
             let mut addresses = resolve(host, *port, config.prefer_ip_version).await?;
             let ip = addresses.first.ip();
             if peers.is_some_and(|peers| is_own_name_at_loopback(host, ip, peers)) {
-                tracing::warn!(
+                tracing::info!(
+                    target: "hearth_node::notice",
                     host,
                     address = %ip,
                     fix = "to listen on one interface, give the name that address in /etc/hosts",
