@@ -274,8 +274,13 @@ def main():
     for folder in "examples", "deploy", "python/hearth":
         shutil.copytree(f"{programs}/../../{folder}", folder)
     os.mkdir("programs")
-    with open("programs/docker", "w", opener=lambda path, flags: os.open(path, flags, 0o755)) as file:
-        file.write(f'#!/bin/sh\nexec python {shlex.quote(programs)}/compose.py "$@"\n')
+    stand_ins = {
+        "docker": f"{shlex.quote(programs)}/compose.py",
+        "hearth-ns": "-c 'from hearth.links import main; main()'",
+    }
+    for name, arguments in stand_ins.items():
+        with open(f"programs/{name}", "w", opener=lambda path, flags: os.open(path, flags, 0o755)) as file:
+            file.write(f'#!/bin/sh\nexec python {arguments} "$@"\n')
     os.environ |= {"HOME": scratch, "PAGE": path, "PATH": f"{scratch}/programs:{os.environ['PATH']}"}
     os.environ["PROGRAMS"] = programs
     # nsctl may read a configuration file that the page writes into its home directory.

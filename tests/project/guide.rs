@@ -75,6 +75,7 @@ macro_rules! pages {
 }
 
 pages! {
+    readme: "README.md",
     getting_started: "docs/getting-started.md",
     names: "docs/names.md",
     autoclean: "docs/autoclean.md",
