@@ -79,6 +79,7 @@ nav:
       - CHANGELOG.md
   - Background:
       - concepts.md
+      - replication.md
       - testing.md
       - performance.md
       - SECURITY.md

@@ -140,6 +140,10 @@ CLAIMS = {
         batch above {WAITING_LEN_MAX}
     """,
     "docs/recovery.md": "an alarm for {ALARM_DURATION}",
+    "docs/replication.md": """
+        may have {WINDOW@HEAD} numbers
+        append for up to {HOLD_MAX}
+    """,
     "docs/wrappers.md": """
         SIGTERM at {TERM_SHARE} of `--ttl` and SIGKILL at {KILL_SHARE}
         or {GRACE_MAX@TERM_SHARE} if that is less

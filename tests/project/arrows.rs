@@ -18,9 +18,8 @@ const ALL: &str = "*";
 const RAFT: &Arrows = &[
     ("error", ""),
     ("time", ""),
-    ("runtime", ""),
     ("cluster_id", ""),
-    ("types", "runtime"),
+    ("types", ""),
     ("status", ""),
     ("config", "error"),
     ("codec", "types"),

@@ -16,10 +16,23 @@ fn quoted(text: &str) -> impl Iterator<Item = &str> {
 fn the_tests_that_the_table_of_threats_names_exist() {
     let page = read("jepsen-tests/README.md");
     let (_, rest) = page.split_once("### Threats and their tests").unwrap();
-    let named: Vec<_> = quoted(rest.split("\n## ").next().unwrap())
+    check_named_tests(rest.split("\n## ").next().unwrap(), 21);
+}
+
+#[test]
+fn the_tests_that_guard_the_alterations_of_openraft_exist() {
+    let page = read("docs/replication.md");
+    let (_, rest) = page.split_once("## Where Hearth alters openraft").unwrap();
+    check_named_tests(rest, 15);
+}
+
+/// Checks that each `PATH::NAME` in a text is a test, and that there are at least `count_min`.
+fn check_named_tests(text: &str, count_min: usize) {
+    let named: Vec<_> = quoted(text)
         .filter_map(|word| word.split_once("::"))
+        .filter(|(path, _)| path.contains('/'))
         .collect();
-    assert!(named.len() > 20, "{named:?}");
+    assert!(named.len() >= count_min, "{named:?}");
     for (path, test) in named {
         let code = read(path);
         let found = code.split_once(&format!("fn {test}()"));

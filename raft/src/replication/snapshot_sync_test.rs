@@ -169,3 +169,22 @@ async fn a_vote_waits_for_its_sync_unless_only_the_result_of_the_election_is_new
         assert_eq!(store.log().vote().unwrap(), Some(codec::encode_vote(&vote)));
     }
 }
+
+#[test]
+fn a_snapshot_that_contradicts_a_committed_entry_is_refused() {
+    on_one_thread(async {
+        let (to, unsynced) = unsynced_up_to(90).await;
+        report_synced(&unsynced);
+        // A later leader's snapshot that ends before the committed entry 90.
+        let from = source(10, 70);
+        let mut change = from.begin().unwrap();
+        change.put_meta(LAST_APPLIED, codec::encode_log_id(&log_id(2, 1, 70)));
+        from.commit(change).unwrap();
+        let part = begin(&from, Vote::new_committed(2, 1));
+        let answer = to.receiver().handle(part).await;
+        let is_refused =
+            matches!(&answer, SnapshotAnswer::Refused(why) if why.contains("committed here"));
+        assert!(is_refused, "{answer:?}");
+        assert_eq!(applied(&to), Some(90));
+    });
+}

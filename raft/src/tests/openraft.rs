@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use hearth_storage::{Location, Registry, RocksOptions, RocksStore};
 use hearth_test_support::PATIENCE;
 
-use crate::codec::log_id;
+use crate::codec::{encode_vote, log_id};
 use crate::config::Tuning;
 use crate::replication::network::last_log_id;
 use crate::store::Raft;
@@ -383,4 +383,26 @@ async fn a_restarted_leader_neither_leads_nor_campaigns_at_once() {
         node.raft.metrics().borrow_watched().state,
         ServerState::Leader
     );
+}
+
+#[tokio::test]
+async fn a_node_that_forgot_the_result_of_an_election_keeps_its_promise() {
+    let Bare { raft, store, .. } = Bare::follower(LONG_LEASE).await;
+    raft.shutdown().await.unwrap();
+    let (promise, winner) = (Vote::new(3, 2), Vote::new_committed(3, 2));
+    store.log().save_vote(&encode_vote(&promise)).unwrap();
+    let node = Bare::start(store, LONG_LEASE).await;
+    let response = node.raft.vote(Bare::candidate()).await.unwrap();
+    assert!(!response.vote_granted);
+    for (vote, is_accepted) in [(leader(), false), (winner, true)] {
+        let request = Append {
+            vote,
+            prev_log_id: Some(log_id(1, 2, 0)),
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        let response = node.raft.append_entries(request).await.unwrap();
+        assert_eq!(response.is_ok(), is_accepted, "{vote}");
+    }
+    assert_eq!(node.vote().await, winner);
 }
