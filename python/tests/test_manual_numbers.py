@@ -38,7 +38,7 @@ CLAIMS = {
     """,
     "docs/cluster.md": """
         after {TIMEOUT_MIN@MARGIN}, or {BASE@MARGIN} plus
-        leader that is {FAR@STREAK_MIN} or more…after about {STREAK_MIN}
+        leader that is {FAR@STREAK_MIN} or more away in {STREAK_MIN} measurements
         up to {HOLD_MAX} late
         after waiting {CONFIRMATION_DURATION_MAX@DOUBT_DURATION}
         renewing…within {LIFETIME@AUTHORITY_LIFETIME}
@@ -70,7 +70,7 @@ CLAIMS = {
         count as one client | {max-leases-per-client}
         names of one lease | {NAME_COUNT_MAX@LINK_LEN}
         plus {LINK_LEN} bytes | {LINKS_LEN_MAX}
-        keeps running | {GAP_MAX@EXPIRY_COUNT_MAX}
+        has no majority | {GAP_MAX@EXPIRY_COUNT_MAX}
         and event streams of all remote clients together | {SUBSCRIPTION_COUNT_MAX}
         and event streams from one remote address | {SUBSCRIPTION_SHARE_MAX}
         one connection | {CONNECTION_STREAM_COUNT_MAX}
