@@ -5,6 +5,7 @@ The pages are written for a repository viewer, and for the tests of their exampl
 
 from __future__ import annotations
 
+import itertools
 import re
 import shutil
 import subprocess
@@ -23,6 +24,8 @@ TOP_PAGES = ("CHANGELOG.md", "SECURITY.md")
 OUTSIDE_LINK = re.compile(r"(?<=\]\()\.\./([^)#]+)")
 CONSOLE = re.compile(r"(?ms)^( *)```console\b[^\n]*\n(.*?)^\1```$")
 PROMPT = re.compile(r"([a-z]*)\$ (.*)")
+#: A table cell with this many words is too long for a narrow column.
+SENTENCE_WORDS = 10
 
 
 def undocumented(item: griffe.Object | griffe.Alias) -> Iterator[str]:
@@ -87,14 +90,28 @@ def adapt(markdown: str) -> str:
     return markdown
 
 
+def label_cells(table: re.Match[str]) -> str:
+    """Marks a table of sentences, and gives each cell its heading, so that a phone can show one cell below the other."""
+
+    def texts(tag: str) -> list[str]:
+        return [re.sub(r"<.*?>", "", cell) for cell in re.findall(rf"(?s)<{tag}\b.*?>(.*?)</{tag}>", table[0])]
+
+    if not texts("th") or all(len(cell.split()) < SENTENCE_WORDS for cell in texts("td")):
+        return table[0]
+    headings = itertools.cycle(heading.replace('"', "&quot;") for heading in texts("th"))
+    labelled = re.sub(r"<td\b", lambda _: f'<td data-heading="{next(headings)}"', table[0])
+    return labelled.replace("<table", "<table data-sentences", 1)
+
+
 def finish(html: str) -> str:
-    """Turns the Sphinx roles of docstrings into links, and unescapes the bars in table cells."""
+    """Turns the Sphinx roles of docstrings into links, labels table cells, and unescapes their bars."""
 
     def link(role: re.Match[str]) -> str:
         anchor, code = "hearth." + re.sub(r"^hearth\.", "", role[1]), f"<code>{role[1]}</code>"
         return f'<a href="#{anchor}">{code}</a>' if f'id="{anchor}"' in html else code
 
     linked = re.sub(r":(?:attr|class|exc|func|meth):<code>([\w.]+)</code>", link, html)
+    linked = re.sub(r"(?s)<table>.*?</table>", label_cells, linked)
     return re.sub(r"<td.*?</td>", lambda cell: cell[0].replace("\\|", "|"), linked)
 
 
