@@ -152,7 +152,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} reaches few of the registered programs, and removes no names"
+          summary: "{{ $labels.instance }} reaches few of the registered programs, and delays the removal of names"
 
       - alert: HearthDaemonsUnhealthy
         expr: max(hearth_health_unhealthy_daemons) > 0
