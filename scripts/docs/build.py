@@ -91,7 +91,7 @@ def adapt(markdown: str) -> str:
 
 
 def label_cells(table: re.Match[str]) -> str:
-    """Marks a table of sentences, and gives each cell its heading, so that a phone can show one cell below the other."""
+    """Marks a table of sentences, and gives each cell its heading, so that a phone can stack the cells."""
 
     def texts(tag: str) -> list[str]:
         return [re.sub(r"<.*?>", "", cell) for cell in re.findall(rf"(?s)<{tag}\b.*?>(.*?)</{tag}>", table[0])]
