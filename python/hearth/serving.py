@@ -202,6 +202,7 @@ class _Station:
 
     def close(self) -> None:
         """Lets running calls finish, and only then gives up a standby's name."""
+        threads.drop_interrupted_waits()
         self._is_closed.set()
         with contextlib.ExitStack() as steps:
             steps.callback(self.daemon.close)

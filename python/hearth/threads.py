@@ -11,6 +11,7 @@ import contextlib
 import math
 import os
 import signal
+import sys
 import threading
 import time
 from typing import Any, Callable
@@ -84,6 +85,19 @@ def in_thread(name: str, work: Callable[[], object]) -> threading.Thread | None:
         return start(name, work)
     except RuntimeError:
         return None
+
+
+def drop_interrupted_waits() -> None:
+    """Removes what is left of a wait of eventlet that a signal has interrupted while it was being set up.
+
+    Otherwise eventlet raises ``IOClosed`` in a later wait of this thread, once the socket's number is used again.
+    """
+    eventlet = sys.modules.get("eventlet")
+    if eventlet is not None and eventlet.patcher.is_monkey_patched("socket"):
+        hub = eventlet.hubs.get_hub()
+        for listener in [*hub.get_readers(), *hub.get_writers()]:
+            if listener.greenlet is eventlet.getcurrent():
+                hub.remove(listener)
 
 
 def _native_id() -> int:

@@ -161,6 +161,36 @@ def test_it_serves_and_stops_among_green_threads(hearth_ns, patch, kind, monkeyp
         program.kill()
 
 
+SIGNAL_IN_SELECT = """
+import eventlet; eventlet.monkey_patch()
+import os, signal
+hub, main = eventlet.hubs.get_hub(), eventlet.getcurrent()
+
+def add(*arguments, add=hub.add):
+    listener = add(*arguments)
+    if eventlet.getcurrent() is main and os.path.exists({now!r}):
+        del hub.add
+        os.kill(os.getpid(), signal.SIGTERM)
+    return listener
+
+hub.add = add
+"""
+
+
+@pytest.mark.skipif(IS_WINDOWS, reason="needs SIGTERM")
+def test_it_stops_if_the_signal_arrives_while_eventlet_begins_a_wait(hearth_ns, monkeypatch, tmp_path):
+    monkeypatch.setenv("PYRO_SERVERTYPE", "multiplex")
+    patch = SIGNAL_IN_SELECT.format(now=str(tmp_path / "now"))
+    program = start_python(patch + PROGRAM.format(module="Pyro5.api", name="thing", options="standby=True, ttl=600"))
+    try:
+        hearth.wait_for("thing", PATIENCE)
+        (tmp_path / "now").touch()
+        output, log = program.communicate(timeout=PATIENCE)
+        assert (output, program.returncode, hearth.connect().count()) == ("returned\n", 0, 1), log
+    finally:
+        program.kill()
+
+
 @pytest.mark.parametrize(
     "objects, options",
     [
