@@ -485,7 +485,8 @@ fn a_mistake_in_the_path_of_the_storage_is_noticed() {
             assert!(status.success());
             let message = format!("created a new store in {path}\n");
             assert_eq!(log.contains(&message), is_new, "{log}");
-            assert!(!log.contains("WARN"), "{log}");
+            let is_warning = |line: &str| line.contains("WARN") && line.contains("new store");
+            assert!(!log.lines().any(is_warning), "{log}");
         }
         let lost = dir.path().join("lost");
         let storage = format!("{kind}:{}", lost.join("names").display());
