@@ -1,11 +1,15 @@
 """The Python packages and the cluster directories of earlier releases, with today's programs."""
 
+import re
 import subprocess
 import sys
+import tarfile
 
 import pytest
-from faults import PATIENCE, both_pyros, endpoints
+from faults import PATIENCE, both_pyros, endpoints, single_node
+from machines import ip, on_own_machine
 from prerequisites import ROOT, release
+from test_start_ns import wait_until
 
 import hearth
 
@@ -33,7 +37,7 @@ if hasattr(hearth, "serve"):
 
 
 @both_pyros
-@pytest.mark.parametrize("commit", ["c15e71a", "c7fc9d8"])
+@pytest.mark.parametrize("commit", ["c15e71a", "c7fc9d8", "08849d7c"])
 def test_the_package_of_a_release_works(cluster, commit, pyro, tmp_path, monkeypatch):
     archive = subprocess.check_output(["git", "archive", f"{commit}:python", "hearth"], cwd=ROOT)
     subprocess.run(["tar", "--extract"], input=archive, cwd=tmp_path, check=True)
@@ -53,3 +57,15 @@ def test_the_first_cluster_toml_is_read_and_its_directories_are_accepted(tmp_pat
     run(hearth.program("nsctl"), "cluster", "update", "lab")
     run(hearth.program("hearthd"), "--config", "lab/127.0.0.2/hearthd.toml", "--check-config")
     assert len(secrets) > 9 and all(file.read_bytes() == content for file, content in secrets.items())
+
+
+@on_own_machine
+def test_a_node_answers_the_checks_of_the_first_keepalived_conf(tmp_path):
+    with tarfile.open(ROOT / "tests/releases/08849d7c/data.tar.xz") as archive:
+        checks = re.findall(r'^ +script "(.*)"', archive.extractfile("./keepalived.conf").read().decode(), re.MULTILINE)
+    ip("address add 192.0.2.2/24 dev lan")
+    options = f"-n 192.0.2.2 --http 9093 -s rocksdb:{tmp_path}/data --initial-cluster 1=192.0.2.2:9092 --insecure-peers"
+    with single_node(*options.split(), "--floating-address", "192.0.2.9"):
+        wait_until(lambda: [subprocess.call(it, shell=True) for it in checks] == [0, 0])
+    with single_node(*options.split()):
+        assert [subprocess.call(it, shell=True) for it in checks] == [1, 1]

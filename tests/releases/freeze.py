@@ -76,6 +76,17 @@ def store_leases(release: Installation, folder: Path) -> None:
         release.nsctl(server, "snapshot", "save", f"{folder}/leases.snapshot")
 
 
+def keep_additions(file: Path) -> None:
+    """Removes the lines that the same file of an earlier release has. The tests check all releases together."""
+    known = set()
+    for other in HERE.glob(f"*/{file.name}"):
+        is_earlier = ["git", "merge-base", "--is-ancestor", other.parent.name, file.parent.name]
+        if other != file and subprocess.run(is_earlier, cwd=ROOT).returncode == 0:
+            known.update(other.read_text().splitlines())
+    lines = file.read_text().splitlines()
+    file.write_text("".join(f"{line}\n" for line in lines if line not in known or line.startswith("//")))
+
+
 def main() -> None:
     (commit,) = sys.argv[1:]
     target = HERE / commit
@@ -97,7 +108,14 @@ def main() -> None:
         facts = surface.describe(release, package, set(re.findall(r'"([a-z_]+)"', code)))
         facts.update(f"variable hearthd {name}" for name in re.findall(r'"(HEARTH_[A-Z_]+)"', code))
         (target / "surface.txt").write_text("".join(f"{fact}\n" for fact in sorted(facts)))
+        keep_additions(target / "surface.txt")
+        keep_additions(target / "api.rs")
         store(release, facts, data)
+        if "option nsctl cluster init --floating-address" in facts:
+            hosts = ["192.0.2.2", "192.0.2.3", "192.0.2.4"]
+            options = ["--out", f"{scratch}/lab", "--floating-address", "192.0.2.9"]
+            release.run("nsctl", "cluster", "init", *hosts, *options, check=True)
+            Path(scratch, "lab", hosts[0], "keepalived.conf").rename(data / "keepalived.conf")
         if "command nsctl lease grant" in facts:
             store_leases(release, data)
         # RocksDB's own log has the paths and the name of the machine, and is not read again.

@@ -32,6 +32,11 @@ mod release_c7fc9d8 {
 }
 
 #[allow(warnings, clippy::all)]
+mod release_08849d7c {
+    include!("08849d7c/api.rs");
+}
+
+#[allow(warnings, clippy::all)]
 #[rustfmt::skip]
 #[path = "f65d5bb/own_event_loop.rs"]
 mod own_event_loop_f65d5bb;
