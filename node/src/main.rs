@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use hearth_node::config::{self, ConfigError, Request};
 use hearth_node::logging::Log;
 use hearth_node::{NodeError, legacy, offline, prepare_process, start_ns_loop};
+use hearth_originals::ProgramName;
 
 /// The global allocator. The workspace's `Cargo.toml` gives the reason.
 #[global_allocator]
@@ -34,6 +35,9 @@ fn main() {
 
 fn run() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
+    if let Some(name) = words.first().and_then(|it| ProgramName::of(it, "ns")) {
+        name.name_process();
+    }
     let only_prints = |word: &OsString| {
         ["-h", "--help", "-V", "--version"]
             .iter()

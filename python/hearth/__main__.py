@@ -1,4 +1,4 @@
-"""``python -m hearth`` runs ``hearthd``, as ``python -m Pyro5.nameserver`` runs the original."""
+"""``python -m hearth`` runs ``hearthd``. For the command lines of Pyro's servers, see ``hearth-ns link``."""
 
 import os
 import sys

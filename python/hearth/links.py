@@ -32,7 +32,7 @@ _SCRIPT = """\
 import os
 import sys
 
-os.execv({path!r}, [{name!r}] + sys.argv[1:])
+os.execv({path!r}, [os.path.join(os.path.dirname(sys.argv[0]), {name!r})] + sys.argv[1:])
 """
 
 

@@ -61,7 +61,7 @@ use crate::network::listen::{self, Addresses, Bound};
 use crate::process::open_files;
 use crate::service::{Gate, Peer, Place, Service, Shares};
 
-const OPTION: &str = "--http";
+pub(crate) const OPTION: &str = "--http";
 
 /// One address on another host may have one in this many of the connections of such hosts.
 const SHARE_ONE_IN: usize = 4;

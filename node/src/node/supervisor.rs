@@ -3,7 +3,7 @@
 use super::announce::SHUT_DOWN;
 use super::reload::Reload;
 use super::service_manager::ServiceManager;
-use super::{RunningNs, start};
+use super::{RunningNs, predecessor, start};
 use crate::config::NodeConfig;
 use crate::error::NodeError;
 use crate::http::HttpServer;
@@ -14,7 +14,7 @@ use crate::settings::cluster::has_data;
 use crate::settings::founders::is_same_machine;
 use crate::settings::machine::host_of;
 use hearth_raft::Bootstrap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The longest time that the runtime waits for blocking work after all tasks have stopped.
 const RUNTIME_GRACE: Duration = Duration::from_secs(1);
@@ -113,6 +113,7 @@ async fn serve(
             }
         }
         manager.stopping();
+        let _shown = predecessor::show_stop(&config.storage.location);
         tokio::select! {
             () = shutdown => break failure,
             () = signals.second_signal() => return Err(NodeError::Impatient),
@@ -146,8 +147,8 @@ fn starting_status(config: &NodeConfig) -> String {
     }
 }
 
-/// Starts a name server, and begins again if the address of this machine changes during the start, or if a member's own
-/// name does not resolve yet.
+/// Starts a name server, and begins again if the address of this machine changes during the start, if a member's own
+/// name does not resolve yet, or if the previous server may still be stopping.
 async fn start_where_it_is(
     config: &NodeConfig,
     http: &mut Option<HttpServer>,
@@ -159,7 +160,8 @@ async fn start_where_it_is(
         has_data(&config.storage.location)
             && peer_addr.is_some_and(|addr| is_same_machine(host_of(addr), host))
     };
-    let mut has_warned = false;
+    predecessor::await_data_dir(&config.storage.location).await;
+    let (began, mut has_warned) = (Instant::now(), false);
     loop {
         match start(config.clone(), http).await {
             Err(moved @ NodeError::Moved { .. }) => tracing::warn!("{moved}; starting again"),
@@ -167,6 +169,11 @@ async fn start_where_it_is(
                 if !std::mem::replace(&mut has_warned, true) {
                     tracing::warn!(host, reason, "waiting for this node's own name to resolve");
                 }
+            }
+            Err(error) => {
+                let pause = predecessor::pause_after(&error, began.elapsed());
+                tokio::time::sleep(pause.ok_or(error)?).await;
+                continue;
             }
             started => return started,
         }

@@ -24,7 +24,11 @@ pub(super) fn bind_unix(
     let failed = |source| listen_error(path.display().to_string(), UNIX_OPTION, source);
     let socket = match listen_unix(path, mode) {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            let kind = std::fs::symlink_metadata(path).map_err(failed)?.file_type();
+            let kind = match std::fs::symlink_metadata(path) {
+                // Its server is just stopping.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(in_use()),
+                found => found.map_err(failed)?.file_type(),
+            };
             if !kind.is_socket() {
                 return Err(NodeError::NoSocket {
                     path: path.to_owned(),

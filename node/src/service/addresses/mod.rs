@@ -144,7 +144,7 @@ impl Service {
                 %peer,
                 name = &*excerpt(name),
                 uri = &*excerpt(uri),
-                fix = "use hearth.serve, or set PYRO_HOST to the IP address of its machine (on Debian, its name means 127.0.1.1)",
+                fix = "use hearth.serve without host=, or set PYRO_HOST to the IP address of its machine (on Debian, its name means 127.0.1.1)",
                 "a client on another machine registers a loopback URI, which works only on that machine"
             );
         }

@@ -1,7 +1,7 @@
 //! The data directory around the database.
 //!
 //! ```text
-//! FORMAT      "hearth data directory\nformat 2\n"
+//! FORMAT      "hearth data directory\nformat 2\n"; `hearthd` locks it while it stops
 //! LOCK        locked while the directory is open; holds the process id
 //! SYNCED      how much of the write-ahead log is durable (see `synced.rs`)
 //! cut/        log bytes behind that, cut off after the last power failure, if there were any (see `tail.rs`)
