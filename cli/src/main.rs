@@ -3,6 +3,9 @@
 //! If the program is called `pyro4-nsc` or `pyro5-nsc`, it behaves as that program, with its
 //! options, streams and exit codes, so that scripts keep working without changes.
 
+// These macros panic if they cannot write.
+#![deny(clippy::print_stderr, clippy::print_stdout)]
+
 mod nsctl;
 
 use std::env;
@@ -14,6 +17,7 @@ use hearth_originals::ProgramName;
 
 use crate::nsctl::command::{Cli, lock, tips};
 use crate::nsctl::legacy;
+use crate::nsctl::output::error_line;
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = env::args_os().collect();
@@ -22,7 +26,8 @@ fn main() -> ExitCode {
     }
     let original = arguments
         .first()
-        .and_then(|word| ProgramName::of(word, "nsc"));
+        .and_then(|word| ProgramName::of(word, "nsc"))
+        .inspect(ProgramName::name_process);
     let outcome = match original {
         Some(tool) => run(legacy::run(tool, arguments.get(1..).unwrap_or_default())),
         None => {
@@ -36,7 +41,7 @@ fn main() -> ExitCode {
         }
     };
     outcome.unwrap_or_else(|error| {
-        eprintln!("Error: {error:#}");
+        error_line(&format!("Error: {error:#}"));
         ExitCode::FAILURE
     })
 }

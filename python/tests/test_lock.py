@@ -79,3 +79,14 @@ def test_all_words_from_the_command_on_are_its_own(hearth_ns, before):
 def test_a_forgotten_name_runs_nothing(hearth_ns):
     done = subprocess.run([hearth.program("nsctl"), "lock", "--", "env", "echo", "ran"], capture_output=True, text=True)
     assert (done.returncode, done.stdout) == (2, "") and "the name is missing" in done.stderr
+
+
+@pytest.mark.parametrize(
+    "words",
+    ["lookup absent", "lock a -- /absent", "-v -o json list", "-v export", "nonsense", "--help", "completions bash"],
+)
+def test_no_command_fails_for_a_message_that_it_cannot_write(hearth_ns, words):
+    command = [hearth.program("nsctl"), *words.split()]
+    with open("/dev/full", "w") as full:
+        assert subprocess.call(command, stderr=full) == subprocess.call(command)
+        assert subprocess.call(command, stdout=full, stderr=full) in (0, 1, 2, 3, 127)

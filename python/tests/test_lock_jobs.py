@@ -1,6 +1,7 @@
 """The same jobs under `flock` and under `nsctl lock`."""
 
 import contextlib
+import fcntl
 import os
 import pty
 import re
@@ -13,7 +14,7 @@ from pathlib import Path
 
 import pytest
 from differences import compare
-from faults import PATIENCE
+from faults import PATIENCE, single_node
 from prerequisites import ROOT
 from test_lock import runs
 from test_start_ns import wait_until
@@ -117,6 +118,12 @@ def tree(pid):
     return found
 
 
+def command_line(pid):
+    with contextlib.suppress(OSError):
+        return Path(f"/proc/{pid}/cmdline").read_bytes()
+    return b""
+
+
 def as_service_manager(place, wrapper):
     """Signals each process, as systemd does by default. The pause makes that one step, also on a busy machine."""
     processes = dict.fromkeys([*tree(wrapper.pid), place.pid])
@@ -161,7 +168,7 @@ def test_a_service_manager_signals_each_process_itself(both, job):
 
 
 @pytest.mark.parametrize("job", JOBS)
-@pytest.mark.parametrize("fault", ["removed", "killed", "group killed", "guard killed"])
+@pytest.mark.parametrize("fault", ["removed", "killed", "group killed", "guard killed", "killed by its words"])
 def test_no_process_outlives_a_lost_name(hearth_ns, tmp_path, job, fault):
     place = Place("nsctl", tmp_path)
     # Leaves the program 4.5 s after SIGTERM; it would not end by itself.
@@ -169,6 +176,11 @@ def test_no_process_outlives_a_lost_name(hearth_ns, tmp_path, job, fault):
     place.await_work()
     if fault == "removed":
         hearth.connect().remove("a")
+    elif fault == "killed by its words":
+        # As `pkill -9 -f` does.
+        for pid in [it for it in tree(wrapper.pid) if JOBS[job].encode() in command_line(it)]:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
     elif fault == "guard killed":
         (guard,) = [it for it in tree(wrapper.pid)[1:3] if b"guard" in Path(f"/proc/{it}/cmdline").read_bytes()]
         os.kill(guard, signal.SIGKILL)
@@ -204,6 +216,7 @@ INHERITED = {
     "exit code": "LOCK sh -c 'exit 7'; echo $?",
     "killed command": "LOCK sh -c 'kill -SEGV $$'; echo $?",
     "arguments": """LOCK printf '[%s]' '' 'a b' '$x' --ttl $'\\xff' | od -c""",
+    "many arguments": "LOCK echo $(seq 100000) '' | cksum",
     "streams": "echo in | LOCK sh -c 'cat; echo error >&2' 2> error; cat error",
     "further files": "LOCK sh -c 'echo three >&3' 3> three; cat three",
     "reader exits": "LOCK yes | head -1; echo ${PIPESTATUS[0]}",
@@ -318,6 +331,41 @@ def test_a_stop_that_was_asked_for_has_no_time_limit(hearth_ns, tmp_path):
     # It comes when a leftover would be killed.
     assert any(f"Waiting for process {place.pid} " in line.decode() for line in wrapper.stderr)
     assert (place.signals(True), place.is_held(), place.finish(), wrapper.wait()) == (["SIGTERM"], True, True, 143)
+
+
+@pytest.fixture(params=["full disk", "closed pipe", "full pipe"])
+def unwritable(request):
+    reader, writer = os.pipe()
+    with open(reader, "rb") as source, open(writer, "wb") as pipe, open("/dev/full", "wb") as full:
+        os.write(writer, bytes(fcntl.fcntl(writer, fcntl.F_GETPIPE_SZ)))
+        if request.param == "closed pipe":
+            source.close()
+        yield full if request.param == "full disk" else pipe
+
+
+def test_a_lost_message_neither_ends_a_job_that_saves_nor_keeps_it_alive(hearth_ns, tmp_path, unwritable):
+    place = Place("nsctl", tmp_path)
+    wrapper = place.popen([*place.words()[:4], "30", "--", "bash", "-c", JOBS["start script"]], stderr=unwritable)
+    place.await_work()
+    os.killpg(wrapper.pid, signal.SIGTERM)
+    # The guard says after 4.5 s that it waits.
+    time.sleep(6)
+    assert runs(place.pid) and place.is_held()
+    wrapper.kill(), wrapper.wait()
+    wait_until(lambda: not runs(place.pid))
+
+
+def test_a_lost_message_about_an_outage_does_not_end_the_job(tmp_path, unwritable):
+    place = Place("nsctl", tmp_path)
+    with single_node("-s", f"rocksdb:{tmp_path}/names") as node:
+        program, *words = place.words()
+        wrapper = place.popen([program, "-v", "--endpoints", node.location, *words, "./work"], stderr=unwritable)
+        place.await_work()
+        node.kill()
+        time.sleep(2)
+        node.start()
+        (place.folder / "pid").unlink()
+        assert (wrapper.wait(PATIENCE), (place.folder / "signals").read_text()) == (0, "")
 
 
 @pytest.mark.parametrize("how", ["$PPID", "pidof"])

@@ -70,11 +70,12 @@ pub(crate) fn line(text: &str, out: &mut impl Write) -> io::Result<()> {
 }
 
 /// Prints one line on standard error. It may quote a server or a registered URI, so a terminal gets it escaped.
+/// A line that cannot be written is lost, and changes nothing else.
 pub(crate) fn error_line(text: &str) {
-    match io::stderr().is_terminal() {
-        true => eprintln!("{}", harmless(text)),
-        false => eprintln!("{text}"),
-    }
+    let _ = match io::stderr().is_terminal() {
+        true => line(&harmless(text), &mut io::stderr()),
+        false => line(text, &mut io::stderr()),
+    };
 }
 
 /// Returns a number with its noun: `1 name`, `2 names`.

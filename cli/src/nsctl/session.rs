@@ -98,7 +98,7 @@ pub(crate) struct Session {
     /// The files of TLS, also if it is switched off.
     pub(crate) tls_files: TlsFiles,
     yes: bool,
-    verbose: bool,
+    pub(crate) verbose: bool,
 }
 
 /// Pyro's variables, and the ids of the options that take their place.
@@ -166,7 +166,10 @@ fn endpoints(global: &Global, file: &ConfigFile) -> Vec<Address> {
         return file.endpoints.clone();
     };
     if global.config.is_some() || global.verbose {
-        eprintln!("note: {name} overrides {}", file.origin("endpoints"));
+        output::error_line(&format!(
+            "note: {name} overrides {}",
+            file.origin("endpoints")
+        ));
     }
     Vec::new()
 }
@@ -209,7 +212,7 @@ impl Session {
             )?,
         };
         if let Some(path) = file.path.as_ref().filter(|_| global.verbose) {
-            eprintln!("Configuration file: {}", path.display());
+            output::error_line(&format!("Configuration file: {}", path.display()));
         }
         let pyro_variable = |name: &str| pyro_variable(global, &file, name);
         let (mut config, mut errors) = Config::from_valid_variables(pyro_variable);
@@ -301,17 +304,19 @@ impl Session {
         }
         let is_typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
         if global.unixsocket.is_some() && TLS_OPTIONS.iter().any(|(_, id)| is_typed(id)) {
-            eprintln!("warning: a unix socket has no TLS, so the options of TLS have no effect");
+            output::error_line(
+                "warning: a unix socket has no TLS, so the options of TLS have no effect",
+            );
         }
         if global.verbose
             && global.serializer.is_none()
             && let Ok(name) = env::var("PYRO_SERIALIZER")
             && is_pickle(&name)
         {
-            eprintln!(
+            output::error_line(&format!(
                 "note: PYRO_SERIALIZER={name} is used only if the server refuses serpent; \
                  --serializer {name} enforces it"
-            );
+            ));
         }
         Ok(Self {
             place,
@@ -337,7 +342,8 @@ impl Session {
             return Ok(outcome.exit_code());
         }
         if self.is_output_taken && !matches!(outcome, Outcome::Lines(_)) {
-            output::show_on(io::stderr().lock(), outcome, self.format)?;
+            // It is only a message beside the result.
+            let _ = output::show_on(io::stderr().lock(), outcome, self.format);
         } else {
             output::show(outcome, self.format)?;
         }
@@ -374,10 +380,10 @@ impl Session {
     /// Warns if the cluster key is of no use at this server.
     pub(crate) fn warn_of_unnamed(&self, address: &Address) {
         if !self.config.connect.cluster_keys.is_empty() && !self.names(address) {
-            eprintln!(
+            output::error_line(&format!(
                 "warning: the cluster key is not used, because {address} was found by broadcast; if that server is \
                  yours, name it with --endpoints"
-            );
+            ));
         }
     }
 
@@ -584,17 +590,20 @@ impl Session {
             (true, Format::Text) if !self.is_output_taken => {
                 output::line(line, &mut io::stdout().lock())
             }
-            (true, _) => output::line(line, &mut io::stderr().lock()),
+            (true, _) => {
+                output::error_line(line);
+                Ok(())
+            }
         }
     }
 }
 
 fn warn_of_key(server: &NameServer) {
     if server.is_key_refused() {
-        eprintln!(
+        output::error_line(&format!(
             "warning: {} does not accept the given cluster key, which is outdated or belongs to another cluster",
             server.address()
-        );
+        ));
     }
 }
 

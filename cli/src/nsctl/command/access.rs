@@ -13,6 +13,7 @@ use serde_json::json;
 use crate::nsctl::exit_code::{EXIT_DENIED, EXIT_FAILED, EXIT_USAGE};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
+use crate::nsctl::output::error_line;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -115,7 +116,7 @@ impl AccessCommand {
         };
         if let Some(file) = &file {
             for warning in access.warnings(None) {
-                eprintln!("warning: {}: {warning}", file.display());
+                error_line(&format!("warning: {}: {warning}", file.display()));
             }
         }
         let ask = match (right, name.as_deref()) {
@@ -133,8 +134,8 @@ impl AccessCommand {
             false => access.decide(&who, ask),
         };
         if via == Via::Pyro && file.is_some() && matches!(decision.by, Some((_, Who::Loopback))) {
-            eprintln!(
-                "note: a cluster node with a host name judges Pyro clients at localhost by its own address; for such a node, check that address"
+            error_line(
+                "note: a cluster node with a host name judges Pyro clients at localhost by its own address; for such a node, check that address",
             );
         }
         let line = decision.by.and_then(|(rule, _)| rule.line());

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
-use crate::nsctl::output::counted;
+use crate::nsctl::output::{counted, error_line};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -30,7 +30,7 @@ impl Count {
         let count = name_server.count().await?;
         if io::stderr().is_terminal() {
             let names = counted(count.saturating_sub(1), "name");
-            eprintln!("note: {names} and the name server's own entry");
+            error_line(&format!("note: {names} and the name server's own entry"));
         }
         Ok(Outcome::done(count.to_string(), json!({"count": count})))
     }

@@ -15,7 +15,7 @@ use crate::nsctl::draft::{Access, Destination, Draft, named};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::formats::{plain_path, sheet, sqlite};
 use crate::nsctl::outcome::Outcome;
-use crate::nsctl::output::{counted, write_lines};
+use crate::nsctl::output::{counted, error_line, write_lines};
 use crate::nsctl::records::{self, Records};
 use crate::nsctl::session::{Effect, Session};
 
@@ -94,10 +94,10 @@ impl Export {
         let ending = path.extension().unwrap_or_default().to_ascii_lowercase();
         let is_csv = ending == "csv" || session.format == Format::Csv;
         if !is_csv && !is_sqlite && ["xlsx", "xls", "ods", "tsv"].iter().any(|it| ending == *it) {
-            eprintln!(
+            error_line(&format!(
                 "warning: {} gets JSON lines; for a spreadsheet, end the name with .csv",
                 path.display()
-            );
+            ));
         }
         let destination = Destination::of(path).map_err(failed)?;
         let regular = match &destination {
@@ -146,10 +146,10 @@ async fn names(session: &Session) -> Result<(Listing, u64), Failure> {
     listing.remove(NAME_SERVER);
     let leased_count = leased.len() as u64;
     if leased_count > 0 {
-        eprintln!(
+        error_line(&format!(
             "note: {} left out, which an import would make permanent; `nsctl snapshot save` keeps leases",
             counted(leased_count, "leased name")
-        );
+        ));
     }
     Ok((listing, leased_count))
 }

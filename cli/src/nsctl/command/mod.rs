@@ -138,7 +138,7 @@ impl Cli {
             Ok(session) => session,
             Err(mistakes) => {
                 for mistake in mistakes {
-                    eprintln!("error: {mistake}");
+                    output::error_line(&format!("error: {mistake}"));
                 }
                 return ExitCode::from(EXIT_USAGE);
             }

@@ -21,7 +21,7 @@ use crate::nsctl::failure::Failure;
 use crate::nsctl::formats::sheet;
 use crate::nsctl::interrupt::{output_closed, until_interrupted};
 use crate::nsctl::outcome::Outcome;
-use crate::nsctl::output::{harmless, visible};
+use crate::nsctl::output::{error_line, harmless, visible};
 use crate::nsctl::patience::in_turn;
 use crate::nsctl::session::{Effect, Session};
 
@@ -210,10 +210,10 @@ impl Follower<'_> {
 
     async fn print(&mut self, change: &Change) -> Result<(), Failure> {
         if change.is_reset() {
-            eprintln!(
+            error_line(&format!(
                 "warning: reset: the server does not have the changes after {}; list the names again",
                 visible(&self.position)
-            );
+            ));
         }
         let tags = change.metadata.join(",");
         let cells = [

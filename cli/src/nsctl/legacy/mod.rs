@@ -113,7 +113,7 @@ async fn run_tool(tool: &ProgramName, arguments: &[String]) -> Result<(), Stop> 
 fn with_key(tool: &ProgramName, mut options: Options) -> Result<Options, Stop> {
     let has_key = options.key.as_ref().is_some_and(|key| !key.is_empty());
     if has_key {
-        eprintln!("{}: {KEY_WARNING}", tool.text);
+        output::error_line(&format!("{}: {KEY_WARNING}", tool.text));
     }
     if let Some(key) = std::env::var_os("PYRO_HMAC_KEY") {
         if has_key {

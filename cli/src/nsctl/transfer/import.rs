@@ -14,6 +14,7 @@ use super::source::{Content, Source};
 use super::tally::{Counts, Tally};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::formats::sink::{Sink, Stop};
+use crate::nsctl::output::error_line;
 use crate::nsctl::session::Session;
 
 /// Number of connections to a cluster, which commits concurrent registrations together.
@@ -44,7 +45,7 @@ pub(crate) async fn import(
 ) -> Result<Counts, Failure> {
     let content = source.open(session).await?;
     if tag_separators.is_some() && !matches!(&content, Content::File(file) if file.has_cells()) {
-        eprintln!("warning: --tag-separators has no effect: this source is neither CSV nor JSON");
+        error_line("warning: --tag-separators has no effect: this source is neither CSV nor JSON");
     }
     let mut target = session.locate().await?;
     if let Content::Server {
@@ -100,7 +101,10 @@ pub(crate) async fn import(
             match ended {
                 Ok(()) => Ok(counts),
                 Err(Stop::Fault { reason, hint }) if counts.total() > 0 => {
-                    eprintln!("incomplete: {}: {reason}; {hint}", source.path().display());
+                    error_line(&format!(
+                        "incomplete: {}: {reason}; {hint}",
+                        source.path().display()
+                    ));
                     Ok(Counts {
                         incomplete: true,
                         ..counts

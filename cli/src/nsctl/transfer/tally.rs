@@ -7,7 +7,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use crate::nsctl::output::counted;
+use crate::nsctl::output::{counted, error_line};
 
 /// Numbers of entries by their outcome. Each entry that was dealt with counts once. In a dry run they are the
 /// outcomes that the entries would have.
@@ -174,7 +174,7 @@ impl Tally {
     }
 
     pub(super) fn warn(&self, text: &str) {
-        self.bar.suspend(|| eprintln!("warning: {text}"));
+        self.bar.suspend(|| error_line(&format!("warning: {text}")));
     }
 
     fn count(&self, field: impl FnOnce(&mut Counts) -> &mut u64) {
@@ -185,6 +185,6 @@ impl Tally {
     fn say(&self, outcome: &str, place: &dyn ToString, reason: &str) {
         let place = place.to_string();
         self.bar
-            .suspend(|| eprintln!("{outcome}: {place}: {reason}"));
+            .suspend(|| error_line(&format!("{outcome}: {place}: {reason}")));
     }
 }

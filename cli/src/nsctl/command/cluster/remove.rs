@@ -7,6 +7,7 @@ use serde_json::json;
 use super::which;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
+use crate::nsctl::output::error_line;
 use crate::nsctl::session::{Effect, Session};
 
 const EXAMPLES: &str = "\
@@ -42,7 +43,7 @@ impl Remove {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
         let node_id = which::node_id(session, &self.node_id).await?;
         if self.force {
-            eprintln!("{FORCE_NOTE}");
+            error_line(FORCE_NOTE);
         }
         let question = format!("Remove node {node_id} from the cluster permanently (y/n)?");
         if !session.confirm().is_sure(&question)? {

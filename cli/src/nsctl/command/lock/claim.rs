@@ -9,6 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::last_holder::LastHolder;
 use super::link::{Order, Sender};
+use super::notes::note;
 use super::processes::now;
 use crate::nsctl::exit_code::EXIT_CONFLICT;
 use crate::nsctl::failover;
@@ -225,10 +226,13 @@ impl<'a> Claim<'a> {
     }
 
     async fn move_on(&mut self, error: &ClientError) {
-        failover::leave(&mut self.nodes, self.session, error).await;
+        if self.session.verbose && !self.nodes.has_left() {
+            note(format!("Trying again: {error}"));
+        }
+        self.nodes.leave().await;
         let is_telling = self.nodes.outage().is_some() || error.exception().is_some();
         if is_telling && !std::mem::replace(&mut self.has_told_outage, true) {
-            error_line(&format!("Waiting for the name server: {error}"));
+            note(format!("Waiting for the name server: {error}"));
         }
     }
 }

@@ -17,6 +17,7 @@ use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{sleep, timeout};
 
 use super::link::{self, End, Order, Receiver, Report, Sender};
+use super::notes::note;
 use super::processes::{self, Identity, Process, bit, descendants, now};
 use super::signals::{PASSED_ON, Signals, code_of_signal};
 use crate::nsctl::output::error_line;
@@ -41,12 +42,13 @@ const LATE: &str = "its lease was not renewed in time";
 /// Runs the guard, if this process is one.
 pub(crate) fn run_helper(words: &[OsString]) -> Option<ExitCode> {
     let millis = |word: &OsString| Some(Duration::from_millis(word.to_str()?.parse().ok()?));
-    let [name, ttl, renewed, program, arguments @ ..] = words else {
+    let [name, ttl, renewed] = words else {
         return None;
     };
     let (ttl, renewed) = millis(ttl).zip(millis(renewed)).filter(|_| name == GUARD)?;
     let guarding = async {
-        let (reports, orders, stdin) = link::accept()?;
+        let (reports, orders, stdin, command) = link::accept()?;
+        let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
         let mut guard = Guard::new(ttl, renewed, reports)?;
         let end = guard.run(program, arguments, stdin, orders).await?;
         let survivors = end.survivors.clone();
@@ -380,7 +382,7 @@ impl Guard {
         };
         let left = self.reap().then(|| processes::listed(&left))?;
         if self.loss.is_none() {
-            error_line(&format!(
+            note(format!(
                 "Waiting for {left}, which the command has left running"
             ));
         }

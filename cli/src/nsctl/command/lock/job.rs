@@ -35,15 +35,15 @@ impl Job {
         let others = processes::descendants(|_| true);
         // If the guard is killed, its descendants become those of this process.
         crate::nsctl::platform::adopt_orphans()?;
-        let (orders, reports, stdin) = link::open()?;
+        let (socket, stdin) = link::open()?;
         let witness = Witness::start();
         let guard = Command::new("/proc/self/exe")
             .arg0(GUARD)
             .args([ttl, renewed].map(|it| it.as_millis().to_string()))
-            .args(words)
             .env("FENCING_TOKEN", token.to_string())
             .stdin(stdin)
             .spawn()?;
+        let (orders, reports) = link::begin(socket, words)?;
         let job = Self {
             guard,
             reports,

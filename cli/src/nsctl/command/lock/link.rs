@@ -1,10 +1,12 @@
 //! The connection between `nsctl` and the guard of its command.
 
-use std::io::{self, IoSlice, IoSliceMut, Write};
+use std::ffi::{OsStr, OsString};
+use std::io::{self, IoSlice, IoSliceMut, Read, Write};
 use std::marker::PhantomData;
 use std::mem::MaybeUninit;
 use std::net::Shutdown;
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
@@ -83,7 +85,7 @@ fn split<S, R>(socket: UnixStream) -> io::Result<(Sender<S>, Receiver<R>)> {
 }
 
 /// Returns the side of `nsctl`, and the standard input for the guard. The real one travels as the first message.
-pub(super) fn open() -> io::Result<(Sender<Order>, Receiver<Report>, OwnedFd)> {
+pub(super) fn open() -> io::Result<(UnixStream, OwnedFd)> {
     let (own, other) = UnixStream::pair()?;
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let stdin = io::stdin();
@@ -96,12 +98,32 @@ pub(super) fn open() -> io::Result<(Sender<Order>, Receiver<Report>, OwnedFd)> {
         &mut control,
         SendFlags::empty(),
     )?;
-    let (orders, reports) = split(own)?;
-    Ok((orders, reports, other.into()))
+    Ok((own, other.into()))
 }
 
-/// Returns the side of the guard, and the standard input for the command.
-pub(super) fn accept() -> io::Result<(Sender<Report>, Receiver<Order>, OwnedFd)> {
+/// Sends the command to a guard that runs: a length, and the words with zero bytes between them. As its arguments, they would
+/// let `pkill -9 -f SCRIPT` kill the guard together with `nsctl`.
+pub(super) fn begin(
+    mut own: UnixStream,
+    command: &[OsString],
+) -> io::Result<(Sender<Order>, Receiver<Report>)> {
+    let words = command.join(OsStr::new("\0"));
+    // It fails if the guard has died, which the receiver then shows.
+    let _ = own.write_all(&[&words.len().to_ne_bytes(), words.as_bytes()].concat());
+    split(own)
+}
+
+fn read_command(mut own: &UnixStream) -> io::Result<Vec<OsString>> {
+    let mut len = [0; size_of::<usize>()];
+    own.read_exact(&mut len)?;
+    let mut bytes = vec![0; usize::from_ne_bytes(len)];
+    own.read_exact(&mut bytes)?;
+    let words = bytes.split(|it| *it == 0);
+    Ok(words.map(|it| OsStr::from_bytes(it).into()).collect())
+}
+
+/// Returns the side of the guard, the standard input for the command, and the command.
+pub(super) fn accept() -> io::Result<(Sender<Report>, Receiver<Order>, OwnedFd, Vec<OsString>)> {
     let own = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
@@ -117,6 +139,7 @@ pub(super) fn accept() -> io::Result<(Sender<Report>, Receiver<Order>, OwnedFd)>
     });
     // Unlike the received descriptor, a copy is closed when another program starts.
     let stdin = stdin.ok_or(io::ErrorKind::InvalidInput)?.try_clone()?;
+    let command = read_command(&own)?;
     let (reports, orders) = split(own)?;
-    Ok((reports, orders, stdin))
+    Ok((reports, orders, stdin, command))
 }

@@ -5,6 +5,7 @@ mod guard;
 mod job;
 mod last_holder;
 mod link;
+mod notes;
 mod processes;
 mod signals;
 

@@ -18,6 +18,7 @@ use crate::nsctl::command::certs::{Authority, Pair};
 use crate::nsctl::exit_code::EXIT_CONFLICT;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
+use crate::nsctl::output::error_line;
 use crate::nsctl::session::{Place, Session};
 
 const EXAMPLES: &str = "\
@@ -188,7 +189,9 @@ impl Init {
         let hosts = Hosts::read(&self.out, &plan)?;
         for failure in &hosts.unreadable {
             if let Failure::Explained { reason, .. } = failure {
-                eprintln!("warning: the new node may not join through this one: {reason}");
+                error_line(&format!(
+                    "warning: the new node may not join through this one: {reason}"
+                ));
             }
         }
         settings::check_tls(&plan, &hosts)?;
@@ -225,7 +228,7 @@ impl Init {
         let targets = [Target::new(&node, &settings, |file| directory.has(file))];
         checked.add_settings(&targets[0], None, &settings);
         for warning in checked.finish()? {
-            eprintln!("warning: {warning}");
+            error_line(&format!("warning: {warning}"));
         }
         directory::write_all(&self.out, &[directory])?;
         let steps = Steps::new(
