@@ -34,6 +34,10 @@ class Declined(NodeFailure):
     """A node runs but cannot serve now, for lack of a quorum for example. The text starts like the node's errors."""
 
 
+class Denied(NodeFailure):
+    """A node that was not given denies the call. A given node may allow it, so the search goes on."""
+
+
 class Rejected(NodeFailure):
     """A node refused the handshake, and would do so again."""
 
@@ -175,3 +179,10 @@ class Search:
     def declined(self) -> str | None:
         """Returns the error of a node that runs but cannot serve, if there is one."""
         return next((str(failure) for failure in self.failures.values() if isinstance(failure, Declined)), None)
+
+    def denial(self) -> str | None:
+        """Returns the error of a node that has denied the call, if every node that has answered has denied it."""
+        failures = self.failures.values()
+        if any(isinstance(it, (Declined, Full)) or f"{it}: ".startswith(TRY_ELSEWHERE) for it in failures):
+            return None
+        return next((str(it) for it in failures if isinstance(it, Denied)), None)

@@ -13,7 +13,7 @@ from typing import Any, Callable, Iterator, Mapping, Sequence, TypeVar
 from .channel import give_up
 from .connection import THROTTLED, Connection
 from .endpoints import Endpoint, parse_endpoints
-from .failover import OUTCOME_UNKNOWN, PATIENCE, Declined, NodeFailure, Search
+from .failover import OUTCOME_UNKNOWN, PATIENCE, Declined, Denied, NodeFailure, Search
 from .pyro import Family
 from .rotation import DENIED, MAJORITY_CHECKS, NAME_SERVER, REGISTRY, Rotation
 from .threads import in_thread
@@ -108,7 +108,7 @@ class Nodes:
             except self.pyro.errors.NamingError as error:
                 # Rights depend on the way: the given node may know this client as `loopback`.
                 if str(error).startswith(DENIED) and self.rotation.is_learned(endpoint):
-                    search.failed(endpoint, NodeFailure(str(error)))
+                    search.failed(endpoint, Denied(str(error)))
                     continue
                 if not str(error).startswith(OUTCOME_UNKNOWN):
                     self.rotation.served(endpoint)
@@ -116,7 +116,7 @@ class Nodes:
             else:
                 self.rotation.served(endpoint)
                 return result
-        declined = search.declined()
+        declined = search.declined() or search.denial()
         if declined is not None:
             raise self.pyro.errors.NamingError(declined)
         raise self.pyro.errors.CommunicationError(f"cannot reach the name server: {search.reasons()}")

@@ -10,7 +10,7 @@ from typing import Callable, Iterator
 from . import frames
 from .channel import Channel, readable
 from .endpoints import Endpoint
-from .failover import OUTCOME_UNKNOWN, PATIENCE, Declined, NodeFailure, Search, log, refusal
+from .failover import OUTCOME_UNKNOWN, PATIENCE, Declined, Denied, NodeFailure, Search, log, refusal
 from .frames import Frame
 from .rotation import DENIED, MAJORITY_CHECKS
 from .upstream import SMALL_LEN_MAX, Disconnect, Upstream, as_node_failure
@@ -96,6 +96,7 @@ class Relay:
             search.hurried().patience /= 2
         self._needs_majority = request.needs_majority
         self._refusal: Frame | None = None
+        self._denial: Frame | None = None
         self._client_waits = not request.is_oneway
         for endpoint in search:
             try:
@@ -113,6 +114,8 @@ class Relay:
                     self._upstream.note(endpoint, None)
                     self._upstream.rotation.served(endpoint)
                 return response
+        if search.denial():
+            return self._denial
         if self._refusal and (self._refusal.header.kind == frames.RESULT or request is self._handshake):
             return self._refusal
         return self._error(request, f"cannot answer: the proxy finds no node that serves: {search.reasons()}")
@@ -177,7 +180,7 @@ class Relay:
         try:
             return self._call(node, request, search, endpoint, _STREAM_GRACE if reads_stream else search.grace)
         except NodeFailure as failure:
-            if isinstance(failure, Declined) and not reads_stream:
+            if isinstance(failure, (Declined, Denied)) and not reads_stream:
                 raise
             self._failed(search, endpoint, failure)
             start = "cannot answer: " if reads_stream else OUTCOME_UNKNOWN
@@ -198,7 +201,8 @@ class Relay:
             self._refusal = response
             raise Declined(declining.rstrip(": "))
         if response.declining((DENIED,)) and self._upstream.rotation.is_learned(endpoint):
-            raise Declined("it denies this call, and was not among the given nodes")
+            self._denial = response
+            raise Denied("it denies this call, and was not among the given nodes")
         return response
 
     @contextlib.contextmanager

@@ -153,6 +153,24 @@ def test_a_learned_node_that_denies_a_client_is_left(hearth_cluster, changed, pr
 
 
 @allows_for_stalls
+def test_if_each_node_that_answers_denies_a_call_the_caller_gets_the_denial(tmp_path, ttl=3):
+    (tmp_path / "access.toml").write_text('[[rule]]\nwho = "anyone"\nmay = ["read"]\n')
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(hearth.Cluster(environment={"HEARTH_ACCESS": f"{tmp_path}/access.toml"}))
+        tap = stack.enter_context(Tap(cluster.nodes[0]))
+        proxy = stack.enter_context(proxy_for(tap.location, "--timeout", str(ttl)))
+        ns = learned(hearth.connect(tap.location, timeout=ttl))
+        wait_until(lambda: tap.count(b"'status'") >= 2)
+        time.sleep(1)
+        cluster.nodes[0].kill()
+        hearth.connect(cluster.nodes[1], timeout=PATIENCE).count()
+        for client in (ns, stock_proxy("Pyro5", proxy.location)):
+            with pytest.raises(errors("Pyro5").NamingError, match="^denied: "):
+                client.register("a", URI)
+            assert client.count() == 1
+
+
+@allows_for_stalls
 def test_a_renewal_that_one_node_denies_goes_to_another(hearth_cluster, programs, tmp_path, ttl=12):
     """`write:own` has this effect if only one of them knows the holder as `loopback`."""
     first, second, _ = hearth_cluster.nodes

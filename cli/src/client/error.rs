@@ -219,8 +219,19 @@ impl ClientError {
                     || self.naming_kind() == Some(NamingErrorKind::Denied)
             }
             Self::NotLocated { attempts } => any_attempt(attempts, Self::is_denied),
-            _ => self.tls_fault().is_some_and(TlsFault::is_refusal),
+            _ => self.is_denied_elsewhere() || self.tls_fault().is_some_and(TlsFault::is_refusal),
         }
+    }
+
+    /// Returns true for the denial of a node that was not given. A given node may allow the call.
+    fn is_denied_elsewhere(&self) -> bool {
+        let Self::Connect { source, .. } = self else {
+            return false;
+        };
+        source
+            .get_ref()
+            .and_then(|it| it.downcast_ref())
+            .is_some_and(Self::is_denied)
     }
 
     /// Returns true if the server refused the handshake because it does not accept the serializer.
@@ -279,7 +290,7 @@ impl ClientError {
     pub fn may_pass(&self) -> bool {
         // A node that stops ends handshakes, too.
         let is_lasting = |fault: &TlsFault| !matches!(fault, TlsFault::Ended(_));
-        if self.is_denied()
+        if self.is_denied() && !self.is_denied_elsewhere()
             || self.is_serializer_refused()
             || self.tls_fault().is_some_and(is_lasting)
         {

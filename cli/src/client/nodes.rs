@@ -255,7 +255,7 @@ impl Nodes {
     ///
     /// # Errors
     /// Its error, or [`ClientError::TimedOut`] if the node is silent. The denial of a node that was not given becomes
-    /// an error that [may pass](ClientError::may_pass).
+    /// an error that [is a denial](ClientError::is_denied) and [may pass](ClientError::may_pass).
     pub async fn within<T>(
         &self,
         wait: Duration,
@@ -275,9 +275,7 @@ impl Nodes {
                 .is_some_and(|it| !self.given.contains(&it.address))
         };
         match timeout(waited, call).await {
-            Ok(Err(error)) if error.is_denied() && is_learned() => {
-                Err(self.unfit(error.to_string()))
-            }
+            Ok(Err(error)) if error.is_denied() && is_learned() => Err(self.unfit(error)),
             Ok(result) => result,
             Err(_) => {
                 let address = self.address();
@@ -287,7 +285,7 @@ impl Nodes {
     }
 
     /// Returns the error of a node in use that cannot replace the given ones.
-    fn unfit(&self, reason: String) -> ClientError {
+    fn unfit(&self, reason: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ClientError {
         ClientError::Connect {
             address: self.address(),
             source: std::io::Error::other(reason),
@@ -480,5 +478,31 @@ impl Nodes {
                 drop(learn_members(&mut server, &learned).await);
             }
         }]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_denial_of_a_learned_node_is_a_denial_that_may_pass() {
+        let mut nodes = Nodes::new(vec![Address::tcp("given", 1)], &Config::default());
+        for (host, may_pass) in [("given", false), ("learned", true)] {
+            let address = Address::tcp(host, 1);
+            nodes.nodes = vec![Node {
+                address: address.clone(),
+                socket_addr: None,
+                failed: None,
+            }];
+            let exception = Box::new(hearth_wire::Exception::naming("denied: changing names"));
+            let call = async { Err::<(), _>(ClientError::Remote { address, exception }) };
+            let error = nodes.within(Duration::ZERO, call).await.unwrap_err();
+            assert_eq!(
+                (error.is_denied(), error.may_pass()),
+                (true, may_pass),
+                "{host}"
+            );
+        }
     }
 }
