@@ -273,7 +273,22 @@ impl NameServer {
     /// `NamingError` for an invalid regular expression. Pyro5's own server fails with json and msgpack if an
     /// entry was registered without tags.
     pub async fn list(&mut self, filter: Filter<'_>) -> Result<Listing, ClientError> {
-        let (method, reply) = self.query(filter, true).await?;
+        let (method, reply) = match self.query(filter, true).await {
+            // Before 4.40, Pyro4 has no tags.
+            Err(error)
+                if error.exception().is_some_and(|it| {
+                    it.class.name() == "TypeError" && it.text().ends_with("'return_metadata'")
+                }) =>
+            {
+                let untagged = |uri| Registration {
+                    uri,
+                    metadata: BTreeSet::new(),
+                };
+                let uris = self.list_uris(filter).await?.into_iter();
+                return Ok(uris.map(|(name, uri)| (name, untagged(uri))).collect());
+            }
+            replied => replied?,
+        };
         let Value::Dict(items) = reply else {
             return Err(self.unexpected(method, &reply));
         };
@@ -345,7 +360,10 @@ impl NameServer {
         if let Some(value) = value {
             kwargs.push((key.into(), value));
         }
-        kwargs.push(("return_metadata".into(), Value::Bool(return_metadata)));
+        // False is the default of `list`, but not of `yplookup`.
+        if return_metadata || method != "list" {
+            kwargs.push(("return_metadata".into(), Value::Bool(return_metadata)));
+        }
         let reply = self.call(method, vec![], kwargs).await?;
         Ok((method, reply))
     }

@@ -343,6 +343,7 @@ fn client_hint(error: &ClientError) -> String {
         {
             DENIED_HINT.into()
         }
+        (Kind::Denied, ClientError::Connect { .. }) => DENIED_HINT.into(),
         (Kind::Denied, _) => {
             "the client's HMAC key (PYRO_HMAC_KEY or -k) must equal the server's, or both must be unset"
                 .into()
@@ -361,6 +362,11 @@ fn client_hint(error: &ClientError) -> String {
         }
         (_, ClientError::NotLocated { attempts }) if !attempts.is_empty() => {
             format!("tried {}; `nsctl doctor` finds the cause", tried(attempts))
+        }
+        (_, ClientError::Protocol { source: hearth_wire::DecodeError::Version { found: ..48, .. }, .. }) => {
+            "this server is older than Pyro4 4.38; to move its names, save the output of its own `pyro4-nsc list`, and \
+             give that listing to `nsctl import`"
+                .into()
         }
         (Kind::TimedOut, _) => "use --timeout SECONDS to wait longer".into(),
         (_, ClientError::WrongFamily { .. }) => {
