@@ -19,6 +19,8 @@ from .rotation import CLUSTER, NAME_SERVER, addresses_of, host_of
 _ANYWHERE = "192.0.2.1"
 #: Linux's request for the IPv4 address of an interface.
 _SIOCGIFADDR = 0x8915
+#: The errors for a lack of files, memory or ports.
+_SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EADDRINUSE, errno.EAGAIN)
 
 
 def own_address(nodes: Nodes, search: Search) -> str | None:
@@ -39,10 +41,6 @@ def own_address(nodes: Nodes, search: Search) -> str | None:
     for host in voters + others:
         for address in addresses_of(host):
             source = None if is_local(address) else _source_towards(address)
-            if source == address and host not in voters:
-                # The name server's address may be a floating one, which this machine holds only for now. The route
-                # to its neighbour begins at the machine's own address.
-                source = _source_towards(_neighbour(address)) or source
             if source:
                 return source
             # A node of a cluster listens on all interfaces if its name is Debian's 127.0.1.1.
@@ -52,8 +50,11 @@ def own_address(nodes: Nodes, search: Search) -> str | None:
 
 def is_own(address: str) -> bool:
     """Returns false once this machine has lost an address."""
-    # The route to a secondary IPv4 address begins at the primary one. With `ip_nonlocal_bind`, only connecting fails.
-    return _source_towards(address, None if ":" in address else address) == address
+    try:
+        # The route to a secondary IPv4 address begins at the primary one. With `ip_nonlocal_bind`, binding succeeds.
+        return _source_towards(address, None if ":" in address else address) == address
+    except OSError:
+        return True
 
 
 def repaired_host(nodes: Nodes, sent: str, registered: str) -> str | None:
@@ -65,9 +66,12 @@ def repaired_host(nodes: Nodes, sent: str, registered: str) -> str | None:
     return None
 
 
-def warn_if_unusable(nodes: Nodes, name: str, uri: str) -> None:
-    """Logs a warning if other machines can reach the name server, but not the daemon of ``uri``. Blocks."""
-    with contextlib.suppress(nodes.pyro.errors.PyroError):
+def warn_if_unusable(nodes: Nodes, name: str, uri: str, cure: str) -> None:
+    """Logs a warning if other machines can reach the name server, but not the daemon of ``uri``. Blocks.
+
+    ``cure`` has ``{}`` in the place of a better address.
+    """
+    with contextlib.suppress(nodes.pyro.errors.PyroError, OSError):
         parsed = nodes.pyro.URI(uri)
         found = addresses_of(parsed.host) if parsed.protocol == "PYRO" and parsed.host else []
         better = found and is_local(found[0]) and own_address(nodes, nodes.search(0))
@@ -75,8 +79,8 @@ def warn_if_unusable(nodes: Nodes, name: str, uri: str) -> None:
         is_name = better and parsed.host not in ("localhost", *found)
         if better and not (is_name and is_taken(better, parsed.port)):
             log.warning(
-                "other machines cannot call %s at %s, which is %s here: use hearth.serve, or set PYRO_HOST=%s",
-                *(name, parsed.location, found[0], better),
+                "other machines cannot call %s at %s, which is %s here: %s",
+                *(name, parsed.location, found[0], cure.format(better)),
             )
 
 
@@ -110,21 +114,19 @@ def is_local(address: str) -> bool:
     return _is_unspecified(address) or ipaddress.ip_address(address.partition("%")[0]).is_loopback
 
 
-def _neighbour(address: str) -> str:
-    """Returns another address of the same subnet."""
-    own = ipaddress.ip_address(address.partition("%")[0])
-    return str(own + 1 if int(own) % 4 < 2 else own - 1)
-
-
 def _source_towards(address: str, source: str | None = None) -> str | None:
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    # Connecting a UDP socket only chooses the route.
-    with contextlib.suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as sock:
-        if source:
-            sock.bind((source, 0))
-        sock.connect((address, 9))
-        return str(sock.getsockname()[0])
-    return None
+    """Returns ``None`` if there is no route. Raises :exc:`OSError` if the process lacks the means to find out."""
+    try:
+        # Connecting a UDP socket only chooses the route.
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as sock:
+            if source:
+                sock.bind((source, 0))
+            sock.connect((address, 9))
+            return str(sock.getsockname()[0])
+    except OSError as error:
+        if error.errno in _SHORTAGES:
+            raise
+        return None
 
 
 def _own_addresses() -> Iterator[str]:

@@ -61,6 +61,9 @@ class Term:
 class _Holder(Handle):
     """A handle of a name under a lease."""
 
+    #: The advice for a URI that other machines cannot use.
+    _cure = "use hearth.serve, or set PYRO_HOST={}"
+
     def __init__(self, name: str, uri: URI, metadata: Tags | None, ttl: float, ns: NameServer) -> None:
         Handle.__init__(self, name)
         self._arguments = (ns, uri, metadata, ttl)
@@ -75,7 +78,7 @@ class _Holder(Handle):
         claim = self._claim = _Claim(nodes_of(ns, uri), self.name, uri, metadata, ttl, self._is_closed)
         try:
             record = self._take(claim)
-            claim.start(lambda: warn_if_unusable(claim.nodes, claim.name, record["uri"])).join(_PAUSE)
+            claim.start(lambda: warn_if_unusable(claim.nodes, claim.name, record["uri"], self._cure)).join(_PAUSE)
         except Exception as error:
             reraise_interruption(error)
             if not self._is_closed.is_set():

@@ -12,7 +12,7 @@ import socket
 import sys
 import threading
 import time
-from typing import Any, Callable, Mapping
+from typing import Any, Callable, Mapping, TypeVar
 
 from . import threads
 from .addresses import is_own, own_address
@@ -31,6 +31,8 @@ from .stop import Stop
 _TICK = 0.5
 #: Seconds that the end waits for a standby's thread.
 _RESIGN_TIMEOUT = 10.0
+
+Holder = TypeVar("Holder", Publication, Election)
 
 
 def serve(
@@ -83,10 +85,10 @@ def serve(
                 uris = [(name, station.daemon.register(thing, force=True)) for thing, name in names]
                 named = {name: uri for name, uri in uris if name}
                 if standby:
-                    station.stand_by(functools.partial(elect, *named.popitem(), ttl, client, tags))
+                    station.stand_by(functools.partial(_served, elect, *named.popitem(), ttl, client, tags))
                 else:
                     station.open(threading.Event(), ", ".join(named))
-                    handles = [running.enter_context(publish(*it, tags, ttl, client)) for it in named.items()]
+                    handles = [running.enter_context(_served(publish, *it, tags, ttl, client)) for it in named.items()]
                     stop.withdraw = functools.partial(_close_all, handles)
             stop.is_in_call = functools.partial(station.gate.busy.__contains__, thread)
             if station.run(lambda: not stop.is_requested):
@@ -105,6 +107,12 @@ def _names(objects: Mapping[Any, str | None], unique: bool, standby: bool) -> li
     if standby and (unique or len(given) != 1):
         raise ValueError("standby=True competes for one name: pass one name, without unique=True")
     return names
+
+
+def _served(hold: Callable[..., Holder], *arguments: object) -> Holder:
+    handle = hold(*arguments)
+    handle._cure = "pass host={0!r}, or create a daemon with host='0.0.0.0', nathost={0!r}, natport=0"
+    return handle
 
 
 def _close_all(handles: list[Publication]) -> None:
@@ -151,7 +159,7 @@ class _Station:
         self.daemon, self.gate = daemon, Gate(pyro, daemon, ttl)
         self._listener, self._found = daemon.sock, found
         self._has_address, self._looked_at = True, time.monotonic()
-        self._is_closed = threading.Event()
+        self._is_closed, self._pid = threading.Event(), os.getpid()
         #: The standby's thread, its latest election, and the error that has ended it.
         self._standby: threading.Thread | None = None
         self._election: Election | None = None
@@ -202,6 +210,9 @@ class _Station:
 
     def close(self) -> None:
         """Lets running calls finish, and only then gives up a standby's name."""
+        # A child that a method has forked leaves through `serve` too, and shares the sockets with its parent.
+        if os.getpid() != self._pid:
+            return
         threads.drop_interrupted_waits()
         self._is_closed.set()
         with contextlib.ExitStack() as steps:

@@ -71,14 +71,15 @@ class Stop:
                 yield
                 return
             _wakeup.append(writer)
-            watcher = threads.start("serve", lambda: self._watch(reader))
+            watcher, pid = threads.start("serve", lambda: self._watch(reader)), os.getpid()
             try:
                 yield
             finally:
                 _restore_wakeup()
-                with contextlib.suppress(OSError):
-                    writer.send(b"\0")
-                watcher.join(_EXIT_TIMEOUT)
+                if os.getpid() == pid:
+                    with contextlib.suppress(OSError):
+                        writer.send(b"\0")
+                    watcher.join(_EXIT_TIMEOUT)
 
     def _watch(self, reader: socket.socket) -> None:
         def next_signal(timeout: float | None) -> int | None:

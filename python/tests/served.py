@@ -97,6 +97,11 @@ class Thing:
             codes.add(worker.exitcode)
         return sorted(codes)
 
+    def fork_and_exit(self):
+        if not (pid := os.fork()):
+            sys.exit(0)
+        os.waitpid(pid, 0)
+
     def work(self, name):
         await_file(name)
         print("finished", flush=True)

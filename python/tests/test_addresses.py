@@ -1,9 +1,11 @@
 """The address under which a name is published stays one that clients can use."""
 
 import contextlib
+import resource
 import subprocess
 import time
 
+import Pyro5.api
 import pytest
 from conftest import start_python
 from faults import PATIENCE, both_pyros, single_node
@@ -110,3 +112,31 @@ def test_a_repaired_address_follows_the_machine(hold, tmp_path):
             assert (before["uri"], before["lease"]) == ("PYRO:a@10.9.0.2:4000", ns.get("a")["lease"])
             assert hold is hearth.publish or not handle.lost.wait(1)
         assert ns.count() == 1
+
+
+@on_own_machine
+def test_beside_a_name_server_in_a_vpn_serve_stays_in_the_vpn(tmp_path):
+    ip("address add 10.88.0.5/32 dev switch")
+    with single_node("-n", "10.88.0.5") as node, serving("Pyro5", node.location) as program:
+        assert program.stderr.readline().startswith("serving thing at 10.88.0.5:")
+
+
+@pytest.mark.parametrize("standby", [False, True])
+@on_own_machine
+def test_at_all_interfaces_serve_names_the_host_to_give(standby, tmp_path):
+    with single_node("-n", ADDRESS) as node, serving("Pyro5", node.location, f"host='0.0.0.0', {standby=}") as program:
+        warning = next(line for line in program.stderr if "cannot call" in line)
+        assert f"pass host='{ADDRESS}'" in warning and "use hearth.serve" not in warning
+
+
+@on_own_machine
+def test_serve_stays_at_its_address_while_it_has_no_file_left(tmp_path, monkeypatch):
+    monkeypatch.setenv("PYRO_POLLTIMEOUT", "0.1")
+    with single_node("-n", ADDRESS) as node, serving("Pyro5", node.location) as program:
+        uri = hearth.wait_for("thing", PATIENCE, node)["uri"]
+        Pyro5.api.Proxy(uri).child()
+        limits = resource.prlimit(program.pid, resource.RLIMIT_NOFILE)
+        resource.prlimit(program.pid, resource.RLIMIT_NOFILE, (3, limits[1]))
+        time.sleep(2)
+        resource.prlimit(program.pid, resource.RLIMIT_NOFILE, limits)
+        assert Pyro5.api.Proxy(uri).child()._pyroUri.host == ADDRESS

@@ -153,7 +153,10 @@ def test_a_method_or_a_handler_ends_the_program(start, pyro, kind):
 
     def scene(program):
         if can_exit:
-            outcome(program.thing.exit)
+            # A child that exits in this way leaves its parent serving.
+            outcome(program.thing.fork_and_exit)
+            assert program.proxy("thing").level == 1
+            outcome(program.proxy("thing").exit)
         else:
             time.sleep(0.5)
         return program.end(None if can_exit else signal.SIGTERM), len(program.ns.list("thing"))
@@ -190,6 +193,9 @@ def test_a_running_call_may_finish(start, method, number):
 @allows_for_stalls
 def test_sigterm_ends_a_program_whose_call_never_returns(start, kind, method, arguments, ttl=2):
     program = start("hearth", ttl=ttl)
+    if (program.api.__name__, kind) == ("Pyro5.api", "multiplex"):
+        # The child must not end the thread that watches for signals.
+        outcome(program.thing.fork_and_exit)
     program.in_background(method, *arguments)
     time.sleep(0.2)
     program.process.terminate()
