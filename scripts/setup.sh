@@ -128,6 +128,8 @@ has_mkfs() { mkfs.ext4 -V; }
 has_curl() { curl --version; }
 # For the comparisons of TLS.
 has_openssl() { openssl version; }
+# For the comparison of start scripts.
+has_pgrep() { pgrep --version; }
 # For the programs with injected bugs.
 has_patch() { patch --version; }
 # For the units of deploy.
@@ -195,6 +197,7 @@ look() {
         look_for has_npm npm npm
     fi
     if is_for full; then
+        look_for has_pgrep procps pgrep
         look_for has_patch patch patch
         look_for has_systemd_analyze systemd systemd-analyze
     fi

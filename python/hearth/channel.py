@@ -18,7 +18,7 @@ _LOSS_MAX = 10
 _RETRANSMISSION_LIMIT = {"linux": (18, 1000), "win32": (5, 1), "darwin": (0x80, 1)}.get(sys.platform)
 
 
-def readable(sockets: list[socket.socket], timeout: float) -> list[socket.socket]:
+def readable(sockets: list[socket.socket], timeout: float | None) -> list[socket.socket]:
     """Returns the sockets that have data or are closed, after waiting up to ``timeout`` seconds for the first."""
     # `select` fails above 1,024 open files, and the default selector needs a file of its own. eventlet removes `poll`.
     with getattr(selectors, "PollSelector", selectors.SelectSelector)() as selector:

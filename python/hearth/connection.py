@@ -28,8 +28,15 @@ class Connection:
     """
 
     def __init__(
-        self, pyro: Family, endpoint: Endpoint, settings: Mapping[str, Any], patience: float, timeout: float
+        self,
+        pyro: Family,
+        endpoint: Endpoint,
+        settings: Mapping[str, Any],
+        patience: float,
+        timeout: float,
+        tls: Callable[[], Any] | None = None,
     ) -> None:
+        """``tls`` replaces Pyro's settings for TLS. It returns a context, or ``None`` for no TLS."""
         self.endpoint = endpoint
         self._errors = pyro.errors
         self._proxy = pyro.Proxy(f"PYRO:{NAME_SERVER}@{endpoint}")
@@ -38,8 +45,8 @@ class Connection:
         sockets, transport = importlib.import_module(f"{pyro.name}.socketutil"), None
         try:
             transport = sockets.SocketConnection(open_socket(endpoint, patience, timeout), NAME_SERVER)
-            if pyro.config.SSL and endpoint.port is not None:
-                transport.sock = _tls_context(pyro, sockets).wrap_socket(transport.sock, server_hostname=endpoint.host)
+            if endpoint.port is not None and (context := tls() if tls else _tls_context(pyro, sockets)):
+                transport.sock = context.wrap_socket(transport.sock, server_hostname=endpoint.host)
             self.channel = Channel(transport.sock)
             _connections.add(self)
             transport.send, transport.recv = self.channel.send, self.channel.receive
@@ -100,6 +107,8 @@ class Connection:
 
 
 def _tls_context(pyro: Family, sockets: Any) -> Any:
+    if not pyro.config.SSL:
+        return None
     create, config = sockets.getSSLcontext if pyro.name == "Pyro4" else sockets.get_ssl_context, pyro.config
     files = {"clientcert": config.SSL_CLIENTCERT, "clientkey": config.SSL_CLIENTKEY, "cacerts": config.SSL_CACERTS}
     return create(**files, keypassword=config.SSL_CLIENTKEYPASSWD)

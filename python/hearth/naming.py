@@ -8,16 +8,17 @@ loop only waits. What the original returns has the same attributes here, as far 
 from __future__ import annotations
 
 import contextlib
-import selectors
-import socket
-import threading
-from typing import Any, Callable, Iterable, Tuple
+from typing import Any, Callable, Tuple
 
-from .pyro import Family, family
+from .embedded import BroadcastServer, NameServerDaemon
+from .errors import ConfigurationError
+from .operations import NameServer
+from .pyro import family
 from .server import Server, inherited_environment
 
-#: The seconds after which a request loop tries its condition again, unless Pyro's ``POLLTIMEOUT`` says otherwise.
-_POLL_TIMEOUT = 2.0
+__all__ = ["BroadcastServer", "NameServer", "NameServerDaemon", "startNS", "startNSloop", "start_ns", "start_ns_loop"]
+
+_NO_TAGS = "Warning: the DbmStorage doesn't support metadata."
 
 Started = Tuple[Any, "NameServerDaemon", "BroadcastServer | None"]
 
@@ -111,6 +112,8 @@ def _options(
     **values: object,
 ) -> list[str]:
     """Returns the options of ``hearthd`` for the parameters, whose names are those of the long options."""
+    if str(values["unixsocket"]).startswith("\0"):
+        raise ConfigurationError(f"invalid unixsocket {values['unixsocket']!r}: expected a path, not an abstract name")
     options = [f"--{name}={value}" for name, value in values.items() if value is not None]
     return options if enableBroadcast else [*options, "--nobc"]
 
@@ -121,11 +124,15 @@ def _start(preferred: str, options: list[str], hmac: str | bytes | None) -> Star
     # The originals read it in their command line programs only.
     environment.pop("PYRO_HMAC_KEY", None)
     if pyro is not None:
+        environment = {name: value for name, value in environment.items() if not pyro.has_read(name)}
         environment.update(pyro.changed_items())
     if hmac:
         environment["PYRO_HMAC_KEY"] = _key_text(hmac)
     server = Server(options, environment)
+    server._is_embedded = True
     server.start()
+    if _NO_TAGS in server.announcement:
+        print(_NO_TAGS)
     daemon = NameServerDaemon(server, pyro, hmac)
     broadcast_location = server.announced("Broadcast server running on ")
     broadcast_server = None if broadcast_location is None else BroadcastServer(broadcast_location, daemon)
@@ -144,189 +151,10 @@ def _loop(preferred: str, options: list[str], hmac: str | bytes | None, conditio
     _, daemon, _ = _start(preferred, options, hmac)
     with daemon, contextlib.suppress(KeyboardInterrupt):
         for line in daemon.server.announcement:
-            print(line, flush=True)
+            # The first was printed at the start. The second names options of hearthd, which these functions do not have.
+            if not line.startswith((_NO_TAGS, "Warning: anyone ")):
+                print(line, flush=True)
+            if line.startswith("NS running on ") and preferred == "Pyro4" and not hmac:
+                print("Warning: HMAC key not set. Anyone can connect to this server!")
         daemon.requestLoop(condition)
     print("NS shut down.")
-
-
-class NameServerDaemon:
-    """The name server, with the attributes of Pyro's ``NameServerDaemon``."""
-
-    def __init__(self, server: Server, pyro: Family | None, hmac: str | bytes | None) -> None:
-        self.server = server
-        """The process."""
-        self.nameserver: Any = NameServer(server.internal_uri, pyro, hmac)
-        """The operations of the name server: a :class:`NameServer`, and ``None`` after :meth:`close`."""
-        self.locationStr = server.location
-        """``HOST:PORT``"""
-        self.natLocationStr = server.uri.partition("@")[2] if server.uri != server.internal_uri else None
-        """``HOST:PORT`` outside of a NAT."""
-        assert server.lifeline is not None
-        self.sockets = [server.lifeline]
-        """For event loops: one socket that becomes readable when the server has ended."""
-        self.transportServer = self
-        """The part with :attr:`sockets` and :meth:`events`, by which Pyro combines the event loops of daemons."""
-        self._pyro = pyro
-        self._combined: list[Any] = [self]
-        self._is_stopping = threading.Event()
-        self._waker: socket.socket | None = None
-
-    def uriFor(self, objectOrId: object = None, nat: bool = True) -> Any:
-        """Returns the URI of the name server, the only object here."""
-        uri = self.server.uri if nat else self.server.internal_uri
-        return uri if self._pyro is None else self._pyro.URI(uri)
-
-    def requestLoop(self, loopCondition: Callable[[], bool] = lambda: True) -> None:
-        """Waits until ``loopCondition`` is false, :meth:`shutdown` is called or Ctrl-C is pressed, and serves the
-        daemons that were combined with this one.
-
-        Raises :exc:`hearth.ServerError` if the server ends by itself.
-        """
-        timeout = _POLL_TIMEOUT if self._pyro is None else self._pyro.config.POLLTIMEOUT
-        if self._is_stopping.is_set():
-            return
-        woken, self._waker = socket.socketpair()
-        with woken, self._waker, selectors.DefaultSelector() as selector:
-            selector.register(woken, selectors.EVENT_READ, self)
-            for other in self._combined:
-                for source in other.sockets:
-                    selector.register(source, selectors.EVENT_READ, other)
-                # Pyro's own daemons add their connections here.
-                other.selector = selector
-            try:
-                while not self._is_stopping.is_set() and loopCondition():
-                    ready: dict[Any, list[Any]] = {}
-                    for key, _ in selector.select(timeout):
-                        ready.setdefault(key.data, []).append(key.fileobj)
-                    for other, sources in ready.items():
-                        other.events(sources)
-            except KeyboardInterrupt:
-                pass
-
-    def events(self, eventsockets: Iterable[Any]) -> None:
-        """Handles the events of :attr:`sockets`, of which the only one is the end of the server.
-
-        Raises :exc:`hearth.ServerError` if nobody has stopped it.
-        """
-        if list(eventsockets) and not self._is_stopping.is_set():
-            raise self.server.failure()
-
-    def combine(self, daemon: Any) -> None:
-        """Lets :meth:`requestLoop` serve another daemon, too: one of Pyro with the server type ``multiplex``."""
-        self._combined.append(daemon.transportServer)
-
-    def register(self, *_: object, **__: object) -> None:
-        """Refuses objects."""
-        raise TypeError(
-            "the name server runs in a process of its own and serves no other objects; register them with a Pyro "
-            "daemon, and their URIs with daemon.nameserver.register(name, uri)"
-        )
-
-    def shutdown(self) -> None:
-        """Ends :meth:`requestLoop` and stops the name server."""
-        self.close()
-
-    def close(self) -> None:
-        """Stops the name server."""
-        self._is_stopping.set()
-        if self._waker is not None:
-            # The loop may have ended.
-            with contextlib.suppress(OSError):
-                self._waker.send(b"x")
-        self.server.stop()
-        self.nameserver = None
-
-    def __enter__(self) -> NameServerDaemon:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-
-class NameServer:
-    """The operations of the name server: ``register``, ``lookup``, ``list`` and all others of Pyro's name server.
-
-    They go through a Pyro proxy for each thread.
-    """
-
-    def __init__(self, uri: str, pyro: Family | None, hmac: str | bytes | None) -> None:
-        self._uri = uri
-        self._pyro = pyro
-        self._hmac = hmac
-        self._thread = threading.local()
-
-    def __getattr__(self, operation: str) -> Any:
-        if operation.startswith("_"):
-            raise AttributeError(operation)
-
-        # The proxy belongs to the thread that calls, which may be another one than this.
-        def call(*args: Any, **kwargs: Any) -> Any:
-            return getattr(self._proxy(), operation)(*args, **kwargs)
-
-        return call
-
-    def _proxy(self) -> Any:
-        if self._pyro is None:
-            raise ImportError("the operations of the name server need Pyro5 or Pyro4: pip install Pyro5")
-        if not hasattr(self._thread, "proxy"):
-            proxy = self._pyro.Proxy(self._uri)
-            # The program may prefer a serializer that its name server does not accept.
-            if "serpent" in getattr(self._pyro.config, "SERIALIZERS_ACCEPTED", ("serpent",)):
-                proxy._pyroSerializer = "serpent"
-            if self._hmac:
-                proxy._pyroHmacKey = self._hmac
-            self._thread.proxy = proxy
-        return self._thread.proxy
-
-
-class BroadcastServer:
-    """The responder for broadcasts, with the attributes of Pyro's ``BroadcastServer``.
-
-    It is a part of the name server: it answers without an event loop, until the name server stops.
-    """
-
-    def __init__(self, location: str, daemon: NameServerDaemon) -> None:
-        self.locationStr = location
-        """``HOST:PORT``"""
-        self.nsUri = daemon.uriFor(nat=False)
-        """The URI that it answers with."""
-        #: For event loops: a socket that never becomes readable.
-        self.sock, self._other_end = socket.socketpair()
-        self.running = True
-        """True until :meth:`close`."""
-        self.sockets = [self]
-        """For event loops: this object, which never becomes readable."""
-        self.transportServer = self
-        """This object, by which Pyro combines event loops."""
-
-    def getPort(self) -> int:
-        """Returns the port that clients send their broadcasts to."""
-        return int(self.locationStr.rpartition(":")[2])
-
-    def fileno(self) -> int:
-        """Returns the descriptor of :attr:`sock`."""
-        return self.sock.fileno()
-
-    def processRequest(self) -> None:
-        """Does nothing: the name server has answered."""
-
-    def events(self, eventsockets: Iterable[Any]) -> None:
-        """Does nothing, as :meth:`processRequest`."""
-
-    def runInThread(self) -> threading.Thread:
-        """Returns a thread that has nothing to do, and has ended soon."""
-        thread = threading.Thread(target=self.processRequest, daemon=True)
-        thread.start()
-        return thread
-
-    def close(self) -> None:
-        """Closes :attr:`sock`. Broadcasts are answered until the name server stops."""
-        self.running = False
-        self.sock.close()
-        self._other_end.close()
-
-    def __enter__(self) -> BroadcastServer:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()

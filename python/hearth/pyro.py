@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import contextlib
 import importlib
+import os
 import sys
 from typing import Any, Iterator
 
 _CLIENT_MODULES = {"Pyro5": "Pyro5.client", "Pyro4": "Pyro4.core"}
 
-#: The configuration items that ``hearthd`` reads, too.
+#: The configuration items that ``hearthd`` reads, too. It warns of those that it cannot honour.
 _SERVER_ITEMS = (
     "COMMTIMEOUT",
     "COMPRESSION",
+    "DETAILED_TRACEBACK",
     "DILL_PROTOCOL_VERSION",
     "HOST",
+    "LOGWIRE",
     "MAX_MESSAGE_SIZE",
     "NATHOST",
     "NATPORT",
@@ -33,6 +36,7 @@ _SERVER_ITEMS = (
     "SSL_SERVERCERT",
     "SSL_SERVERKEY",
     "SSL_SERVERKEYPASSWD",
+    "THREADPOOL_SIZE",
 )
 
 
@@ -59,18 +63,25 @@ class Family:
         return importlib.import_module("Pyro5.core").locate_ns()
 
     def changed_items(self) -> dict[str, str]:
-        """Returns the items that the program has changed and a name server reads, as environment variables."""
-        try:
-            original = type(self.config)()
-        except ValueError:
-            # The environment has changed since, and contains an item that this Pyro does not know.
-            return {}
+        """Returns the items that differ from Pyro's defaults and that a name server reads, as environment variables."""
+        # The constructor would read the environment, which may have changed since the import.
+        original = object.__new__(type(self.config))
+        original.reset(False)
         changes = {}
         for item in _SERVER_ITEMS:
-            value = getattr(self.config, item, None)
-            if value is not None and value != getattr(original, item, None):
+            value, default = getattr(self.config, item, None), getattr(original, item, None)
+            if isinstance(default, bool):
+                value = bool(value)
+            elif isinstance(default, int) and isinstance(value, float) and value.is_integer():
+                value = int(value)
+            if value is not None and value != default:
                 changes[f"PYRO_{item}"] = _text(value)
         return changes
+
+    def has_read(self, variable: str) -> bool:
+        """Returns true for an environment variable whose place the configuration has taken."""
+        prefix, _, item = variable.partition("_")
+        return prefix == "PYRO" and item not in ("LOGLEVEL", "LOGFILE") and hasattr(self.config, item)
 
 
 def _text(value: Any) -> str:
@@ -78,7 +89,7 @@ def _text(value: Any) -> str:
         return "on" if value else "off"
     if isinstance(value, (set, frozenset, list, tuple)):
         return ",".join(sorted(value))
-    return str(value)
+    return os.fsdecode(value) if isinstance(value, bytes) else str(value)
 
 
 def families() -> Iterator[Family]:

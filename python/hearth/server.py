@@ -7,14 +7,18 @@ import contextlib
 import json
 import logging
 import os
-import selectors
 import socket
 import subprocess
 import threading
 import time
-from typing import IO, Mapping, Sequence
+from typing import IO, Mapping, Sequence, cast
 
+from . import last_stop
+from .channel import readable
+from .errors import ConfigurationError, HearthError, ServerError, server_error
 from .programs import BIN_DIR, program
+
+__all__ = ["ConfigurationError", "HearthError", "Server", "ServerError", "inherited_environment"]
 
 log = logging.getLogger("hearth")
 
@@ -36,18 +40,6 @@ def inherited_environment() -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if not name.startswith(foreign)}
 
 
-class HearthError(Exception):
-    """The base of the errors of this package."""
-
-
-class ServerError(HearthError, OSError):
-    """``hearthd`` cannot start, because its port is in use for example, or has ended. The text is its own."""
-
-
-class ConfigurationError(HearthError, ValueError):
-    """``hearthd`` does not accept its settings. The text is its own and names each mistake."""
-
-
 class Server:
     """A ``hearthd`` process.
 
@@ -67,6 +59,10 @@ class Server:
         self._lifeline: socket.socket | None = None
         self._log: _LogReader | None = None
         self._port_option: list[str] = []
+        #: True if it stands in for a server inside this process, and so has to outlast the program's last line.
+        self._is_embedded = False
+        #: True from :meth:`stop` until the next start.
+        self._was_stopped = False
         self.announcement: list[str] = []
         """The lines that the server printed when it began to serve, as ``pyro4-ns`` prints them."""
 
@@ -110,6 +106,7 @@ class Server:
             self._lines = _Lines(self._process.stdout)
             self._log = _LogReader(self._process.stderr)
             self.announcement = []
+            self._was_stopped = False
             _running.add(self)
 
     def wait_until_ready(self, timeout: float | None = None) -> None:
@@ -184,6 +181,7 @@ class Server:
             if self._process is None or self._log is None:
                 return
             self._log.must_go_on = False
+            self._was_stopped = True
             self._process.terminate()
             # The server ignores SIGTERM if this program does, but never the end of its standard input.
             assert self._lifeline is not None
@@ -222,7 +220,7 @@ class Server:
         code = process.wait()
         reader.join()
         text = "\n".join(reader.sentences) or f"hearthd ended with exit code {code}"
-        return ConfigurationError(text) if code == _EXIT_CONFIG else ServerError(text)
+        return ConfigurationError(text) if code == _EXIT_CONFIG else server_error(text)
 
     def _forget(self) -> None:
         """Leaves the server to the process that this one was forked from."""
@@ -243,7 +241,8 @@ class _Lines:
         """Returns the next line, or ``None`` at the end. Raises :exc:`TimeoutError` after the deadline, which is
         a value of :func:`time.monotonic`."""
         while b"\n" not in self._rest:
-            if deadline is not None and not _is_readable(self._pipe, deadline - time.monotonic()):
+            # Also without a deadline: under gevent, the pipe does not block.
+            if not _is_readable(self._pipe, None if deadline is None else max(deadline - time.monotonic(), 0)):
                 raise TimeoutError("hearthd does not serve yet")
             received = os.read(self._pipe.fileno(), 65536)
             if not received:
@@ -253,11 +252,8 @@ class _Lines:
         return line.decode(errors="replace")
 
 
-def _is_readable(pipe: IO[bytes], timeout: float) -> bool:
-    # Not `select`, which fails in programs with more than 1,024 open files.
-    with selectors.DefaultSelector() as selector:
-        selector.register(pipe, selectors.EVENT_READ)
-        return bool(selector.select(max(timeout, 0)))
+def _is_readable(pipe: IO[bytes], timeout: float | None) -> bool:
+    return bool(readable([cast(socket.socket, pipe)], timeout))
 
 
 class _LogReader(threading.Thread):
@@ -299,7 +295,12 @@ _running: set[Server] = set()
 
 def _stop_all() -> None:
     for server in list(_running):
-        server.stop()
+        if not server._is_embedded:
+            server.stop()
+    if _running:
+        last_stop.arrange(
+            lambda: [(it.pid, it.lifeline.fileno()) for it in _running if it.pid and it.lifeline], _STOP_TIMEOUT
+        )
 
 
 def _forget_all() -> None:

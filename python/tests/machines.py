@@ -44,3 +44,16 @@ def on_own_machine(test):
         subprocess.run([*command, *options, name], cwd=ROOT, env=environment, check=True)
 
     return run
+
+
+def run_apart(script, folder, **variables):
+    """Runs a script of bash at `ADDRESS`, where it sees only its own processes. All of them end with it."""
+    apart = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
+    if subprocess.run([*apart, "true"]).returncode:
+        pytest.skip("no namespaces can be made here")
+    network = f"(PATH=$PATH:/usr/sbin:/sbin; ip link set lo up; ip address add {ADDRESS}/32 dev lo)"
+    folder.mkdir(exist_ok=True)
+    options = {"cwd": folder, "env": {**os.environ, **variables}, "stdin": subprocess.DEVNULL, "timeout": 240}
+    return subprocess.run(
+        [*apart, "bash", "-c", f"{network}\n{script}\nexit"], capture_output=True, text=True, **options
+    )

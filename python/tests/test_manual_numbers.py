@@ -147,6 +147,9 @@ CLAIMS = {
     "docs/wrappers.md": """
         SIGTERM at {TERM_SHARE} of `--ttl` and SIGKILL at {KILL_SHARE}
         or {GRACE_MAX@TERM_SHARE} if that is less
+        a data directory | {NOTICE_TIMEOUT@PORT_TIMEOUT}; up to {STOP_TIMEOUT@PORT_TIMEOUT}
+        the HTTP port | {DRAIN_TIMEOUT@PORT_TIMEOUT}
+        a Unix socket | {PORT_TIMEOUT}
     """,
     "docs/tls.md": """
         last {LIFETIME@AUTHORITY_LIFETIME}…an alarm {EXPIRY_NOTICE} before

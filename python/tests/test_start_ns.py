@@ -241,3 +241,37 @@ def test_it_works_without_pyro() -> None:
     output, errors = program.communicate(timeout=PATIENCE)
     assert output.startswith("PYRO:Pyro.NameServer@localhost:") and output.endswith(" True\n")
     assert errors.endswith("pip install Pyro5\n")
+
+
+def test_a_key_that_comes_too_late_leaves_no_open_server() -> None:
+    importlib.import_module("Pyro4")
+    uri, daemon, _ = hearth.startNS("127.0.0.1", reserved_port())
+    with pytest.raises(hearth.ConfigurationError, match="hmac="):
+        daemon._pyroHmacKey = b"key"
+    assert not answers(uri.port)
+
+
+def test_a_stop_of_the_process_is_no_failure() -> None:
+    daemon = hearth.start_ns(port=0)[1]
+    threading.Timer(0.1, daemon.server.stop).start()
+    daemon.requestLoop()
+    daemon.close()
+    assert not daemon.server.is_running
+
+
+@pytest.mark.parametrize(
+    "first", ["", "import gevent.monkey; gevent.monkey.patch_all()", "import eventlet; eventlet.monkey_patch()"]
+)
+def test_the_server_serves_exit_handlers_and_is_gone_with_its_program(first: str) -> None:
+    program = start_python(
+        f"{first}\nimport atexit, threading\n"
+        "atexit.register(lambda: print(daemon.nameserver.count(), daemon.server.pid))\n"
+        "import hearth\n"
+        "daemon = hearth.start_ns(port=0)[1]\n"
+        # gevent cannot load its resolver during the exit.
+        "daemon.nameserver.ping()\n"
+        "threading.Thread(target=daemon.requestLoop, daemon=True).start()",
+        "-Wignore",
+    )
+    output, errors = program.communicate(timeout=PATIENCE)
+    assert (output[:2], errors) == ("1 ", "") and not Path(f"/proc/{output.split()[1]}").exists()
