@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import ipaddress
+import itertools
 import socket
 import struct
 import sys
@@ -17,8 +18,8 @@ from .rotation import CLUSTER, NAME_SERVER, addresses_of, host_of
 
 #: Reserved for documentation, so the route to it is the default route. Nothing is sent there.
 _ANYWHERE = "192.0.2.1"
-#: Linux's request for the IPv4 address of an interface.
-_SIOCGIFADDR = 0x8915
+#: Linux's requests for the IPv4 address and netmask of an interface.
+_SIOCGIFADDR, _SIOCGIFNETMASK = 0x8915, 0x891B
 #: The errors for a lack of files, memory or ports.
 _SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EADDRINUSE, errno.EAGAIN)
 
@@ -26,7 +27,7 @@ _SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EAD
 def own_address(nodes: Nodes, search: Search) -> str | None:
     """Returns the address by which this machine reaches the voters, or ``None`` if the name server is on loopback."""
 
-    def attempt(endpoint: Endpoint) -> tuple[list[str], list[str]]:
+    def attempt(endpoint: Endpoint) -> tuple[list[str], list[str], bool]:
         voters, own = [], []
         # The node itself may be a proxy or a learner on localhost. A client without the right to read knows no more.
         with contextlib.suppress(nodes.pyro.errors.NamingError):
@@ -34,13 +35,15 @@ def own_address(nodes: Nodes, search: Search) -> str | None:
             voters = [host_of(member["peer_addr"]) for member in members if member["voter"] and member["peer_addr"]]
             listed = nodes.call(search, endpoint, NAME_SERVER, "list", [NAME_SERVER])
             own = [nodes.pyro.URI(listed[NAME_SERVER]).host]
-        return voters, [host for host in (endpoint.address, *own) if host]
+        return voters, [host for host in (endpoint.address, *own) if host], bool(own)
 
-    voters, others = nodes.run(search, attempt)
+    voters, others, may_read = nodes.run(search, attempt)
     is_everywhere = False
     for host in voters + others:
         for address in addresses_of(host):
             source = None if is_local(address) else _source_towards(address)
+            if source == address and not may_read:
+                return _lasting(address)
             if source:
                 return source
             # A node of a cluster listens on all interfaces if its name is Debian's 127.0.1.1.
@@ -132,10 +135,30 @@ def _source_towards(address: str, source: str | None = None) -> str | None:
 def _own_addresses() -> Iterator[str]:
     yield from filter(None, [_source_towards(_ANYWHERE)])
     yield from addresses_of(socket.gethostname())
-    if sys.platform == "linux":
-        for _, interface in socket.if_nameindex():
+    yield from (str(it.ip) for _, it in _interfaces("0.0.0.0"))
+
+
+def _lasting(address: str) -> str:
+    """Returns this machine's own address in place of a floating one, and any other address as it is.
+
+    keepalived adds an address without a subnet, to an interface that is in that subnet already.
+    """
+    given, found = ipaddress.ip_interface(address.partition("%")[0]), list(_interfaces(address))
+    around = (it.ip for name, it in found if (name, given) in found and it != given and given.ip in it.network)
+    return str(next(around, address))
+
+
+def _interfaces(wanted: str) -> Iterator[tuple[str, ipaddress.IPv4Interface | ipaddress.IPv6Interface]]:
+    """Yields Linux's interfaces with their addresses of one IP version: for IPv4, the first one and ``wanted``."""
+    if sys.platform == "linux" and ":" in wanted:
+        with contextlib.suppress(OSError), open("/proc/net/if_inet6") as table:
+            for digits, _, length, *_, name in map(str.split, table):
+                yield name, ipaddress.IPv6Interface((int(digits, 16), int(length, 16)))
+    elif sys.platform == "linux":
+        for (_index, name), address in itertools.product(socket.if_nameindex(), {"0.0.0.0", wanted}):
             with contextlib.suppress(OSError, ImportError), socket.socket() as sock:
                 import fcntl
 
-                answer = fcntl.ioctl(sock.fileno(), _SIOCGIFADDR, struct.pack("40s", interface.encode()))
-                yield socket.inet_ntoa(answer[20:24])
+                request = struct.pack("16sH2x20s", name.encode(), socket.AF_INET, socket.inet_aton(address))
+                parts = (fcntl.ioctl(sock.fileno(), it, request)[20:24] for it in (_SIOCGIFADDR, _SIOCGIFNETMASK))
+                yield name, ipaddress.IPv4Interface("/".join(map(socket.inet_ntoa, parts)))

@@ -13,7 +13,7 @@ from machines import ADDRESS, ip, on_own_machine, set_hosts
 from test_start_ns import wait_until
 
 import hearth
-from hearth.addresses import is_own
+from hearth.addresses import _lasting, is_own
 
 pytestmark = pytest.mark.slow
 
@@ -140,3 +140,13 @@ def test_serve_stays_at_its_address_while_it_has_no_file_left(tmp_path, monkeypa
         time.sleep(2)
         resource.prlimit(program.pid, resource.RLIMIT_NOFILE, limits)
         assert Pyro5.api.Proxy(uri).child()._pyroUri.host == ADDRESS
+
+
+@on_own_machine
+def test_only_an_address_in_the_subnet_of_its_own_interface_counts_as_floating(tmp_path):
+    for line in ("10.7.0.50/32 dev lan", "10.7.0.3/24 dev lan", "10.88.0.5/32 dev lan", "10.7.0.60/32 dev switch"):
+        ip(f"address add {line}")
+    for line in ("fd00::2/64 dev lan", "fd00::50/128 dev lan", "fd00::60/128 dev switch"):
+        ip(f"address add {line} nodad")
+    others = [ADDRESS, "10.7.0.3", "10.88.0.5", "10.7.0.60", "fd00::2", "fd00::60"]
+    assert list(map(_lasting, ["10.7.0.50", "fd00::50", *others])) == [ADDRESS, "fd00::2", *others]

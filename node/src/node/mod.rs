@@ -5,7 +5,6 @@
 
 mod announce;
 mod parts;
-mod predecessor;
 mod reload;
 mod service_manager;
 mod supervisor;
@@ -71,9 +70,9 @@ pub struct RunningNs {
     has_failed: bool,
     /// True if the replica has failed or cannot be reached, so that a call that waits for it never gets an answer.
     is_lost: bool,
-    /// The file of a unix socket. It is removed before the socket closes: afterwards, the next server may replace it with a
-    /// file that has the same inode number.
-    file: Option<SocketFile>,
+    /// The file of a unix socket. Declared last, so that it is removed after everything that serves it has
+    /// stopped.
+    _file: Option<SocketFile>,
 }
 
 /// Starts a name server on the current tokio runtime and returns when it serves. It prints nothing and leaves
@@ -263,7 +262,7 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
         drain_timeout,
         has_failed: false,
         is_lost: false,
-        file: bound.file,
+        _file: bound.file,
     })
 }
 
@@ -322,7 +321,6 @@ impl RunningNs {
                 self.replica.hand_over(HAND_OVER_TIMEOUT).await;
             }
             self.replica.stop_expiry();
-            self.file = None;
             let _ = self.stop.send(true);
             if !self.is_lost {
                 self.tasks.stop(patience).await;
@@ -337,7 +335,6 @@ impl RunningNs {
             self.tasks.set.shutdown().await;
         } else {
             tracing::info!("no majority answers; stopping without it");
-            self.file = None;
             let _ = self.stop.send(true);
             self.replica.abandon_writes();
         }
