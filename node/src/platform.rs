@@ -27,8 +27,19 @@ pub(crate) fn ignored_signals() -> u64 {
     ignored_in(&status).unwrap_or_else(|| ignored_by(|| Command::new("/bin/sh")))
 }
 
+/// Returns true if another process has not yet got to its SIGTERM or SIGKILL. Without `/proc`, it returns false.
+pub(crate) fn has_pending_stop(id: u32) -> bool {
+    let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap_or_default();
+    let stops = (1 << (libc::SIGTERM - 1)) | (1 << (libc::SIGKILL - 1));
+    signals_in(&status, "ShdPnd:").is_some_and(|it| it & stops != 0)
+}
+
 fn ignored_in(status: &str) -> Option<u64> {
-    let mask = status.lines().find_map(|it| it.strip_prefix("SigIgn:"))?;
+    signals_in(status, "SigIgn:")
+}
+
+fn signals_in(status: &str, label: &str) -> Option<u64> {
+    let mask = status.lines().find_map(|it| it.strip_prefix(label))?;
     u64::from_str_radix(mask.trim(), 16).ok()
 }
 

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from differences import compare
+from faults import allows_for_stalls
 from machines import run_apart
 
 import hearth
@@ -74,8 +75,9 @@ DIFFERENT = {
 
 
 @pytest.fixture
-def run(tmp_path):
+def run(tmp_path_factory):
     def run(kind, name, script):
+        tmp_path = tmp_path_factory.mktemp(kind)
         programs = Path(sys.executable).parent if kind == "pyro" else tmp_path / f"{kind}-bin"
         programs.mkdir(exist_ok=True)
         if kind == "script":
@@ -95,7 +97,9 @@ def run(tmp_path):
 @pytest.mark.parametrize(
     "name, case", [*(("pyro4-ns", it) for it in (*SCRIPTS, *PYRO4_SCRIPTS)), *(("pyro5-ns", it) for it in SCRIPTS)]
 )
-def test_a_script_sees_no_difference(run, name, case):
+@allows_for_stalls
+def test_a_script_sees_no_difference(run, name, case, ttl=5):
+    """A restart depends on the old server closing its port within half a second."""
     script, output = {**SCRIPTS, **PYRO4_SCRIPTS}[case]
     assert [run(kind, name, script) for kind in ("pyro", "script", "symbolic")] == [output] * 3
 

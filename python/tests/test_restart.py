@@ -8,7 +8,7 @@ import time
 import Pyro5.api
 import pytest
 from conftest import reserved_port
-from faults import PATIENCE, URI, hung
+from faults import PATIENCE, URI, allows_for_stalls, hung
 from Pyro5 import protocol, serializers
 from test_start_ns import wait_until
 
@@ -61,6 +61,16 @@ def test_it_waits_for_a_slow_stop(server, caplog):
     assert hearth.connect(new).count() == 2
 
 
+def test_it_waits_for_a_server_that_has_not_got_to_its_signal(server, caplog):
+    old, new = (server("-p", "0", "-s", "rocksdb:names") for _ in range(2))
+    old.start()
+    with hung(old):
+        old._process.terminate()
+        new.launch()
+        wait_until(lambda: WAITING in caplog.text or not new.is_running)
+    new.wait_until_ready(PATIENCE)
+
+
 def test_a_data_directory_that_stays_in_use_is_refused(server, caplog):
     old, new = (server("-p", "0", "-s", "rocksdb:names") for _ in range(2))
     old.start()
@@ -70,12 +80,12 @@ def test_a_data_directory_that_stays_in_use_is_refused(server, caplog):
 
 
 @pytest.mark.parametrize("options", ["-p {} -s dbm:names", "-p 0 --http {}", "-u socket"])
-def test_it_gets_what_its_predecessor_holds_to_the_end(server, options):
+@allows_for_stalls
+def test_it_gets_what_its_predecessor_holds_to_the_end(server, options, ttl=5):
     old, new = (server(*words) for words in [options.format(reserved_port()).split()] * 2)
     old.start()
     with stopping(old):
         new.launch()
-        time.sleep(1)
-    new.wait_until_ready(PATIENCE)
+        new.wait_until_ready(PATIENCE)
     wait_until(lambda: not old.is_running)
     Pyro5.api.Proxy(new.uri).ping()

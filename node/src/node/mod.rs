@@ -5,6 +5,7 @@
 
 mod announce;
 mod parts;
+mod predecessor;
 mod reload;
 mod service_manager;
 mod supervisor;

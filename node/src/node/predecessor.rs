@@ -15,17 +15,19 @@ use tokio::time::{Instant, sleep};
 
 use crate::config::StorageLocation;
 use crate::error::NodeError;
+use crate::platform::has_pending_stop;
 
 const WHILE_OPEN: &str = "LOCK";
 const WHILE_STOPPING: &str = "FORMAT";
 
-/// The time that a single node has to close its port. Scripts expect a failed start to have exited after a second.
+/// The time that a node has to close its port, or to show that it stops. Scripts expect a failed start to have exited after
+/// a second.
 const PORT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The time that a node has to answer its last calls, after which it closes its HTTP port and its file.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time that a node has to close its HTTP port and its file. It first gives its last calls up to seven seconds.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The time that the holder of a data directory has to show that it stops. Releases before 0.6.0 never show it.
+/// The time that a node has to close its data directory if it does not show that it stops, as before 0.6.0.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest wait for a node that stops. It exceeds the sum of the limits of its steps.
@@ -46,30 +48,33 @@ pub(super) fn show_stop(location: &StorageLocation) -> Option<JoinHandle<io::Res
     }))
 }
 
-/// Waits until the data directory is free, or is not going to be. Opening it then reports the error.
-pub(super) async fn await_data_dir(location: &StorageLocation) {
+/// Waits while the holder of the data directory is stopping. Returns the time of the last sign of that, or of the call.
+pub(super) async fn await_data_dir(location: &StorageLocation) -> Instant {
+    let began = Instant::now();
     let StorageLocation::Rocks(dir) = location else {
-        return;
+        return began;
     };
-    let is_free_within = async |timeout: Duration| {
-        let deadline = Instant::now() + timeout;
-        while is_locked(&dir.join(WHILE_OPEN)) {
-            if Instant::now() >= deadline {
-                return false;
+    let (mut last_sign, mut has_warned) = (began, false);
+    while is_locked(&dir.join(WHILE_OPEN)) && began.elapsed() < STOP_TIMEOUT {
+        if is_locked(&dir.join(WHILE_STOPPING)) || holder(dir).is_some_and(has_pending_stop) {
+            last_sign = Instant::now();
+            if began.elapsed() > NOTICE_TIMEOUT && !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(path = %dir.display(), "waiting for the previous server on this data directory to stop");
             }
-            sleep(LOOK_INTERVAL).await;
+        } else if last_sign.elapsed() >= PORT_TIMEOUT {
+            break;
         }
-        true
-    };
-    let (began, mut has_warned) = (Instant::now(), false);
-    while !is_free_within(NOTICE_TIMEOUT).await
-        && is_locked(&dir.join(WHILE_STOPPING))
-        && began.elapsed() < STOP_TIMEOUT
-    {
-        if !std::mem::replace(&mut has_warned, true) {
-            tracing::warn!(path = %dir.display(), "waiting for the previous server on this data directory to stop");
-        }
+        sleep(LOOK_INTERVAL).await;
     }
+    last_sign
+}
+
+fn holder(dir: &Path) -> Option<u32> {
+    std::fs::read_to_string(dir.join(WHILE_OPEN))
+        .ok()?
+        .trim()
+        .parse()
+        .ok()
 }
 
 fn is_locked(path: &Path) -> bool {
@@ -81,8 +86,13 @@ pub(super) fn pause_after(error: &NodeError, waited: Duration) -> Option<Duratio
     let timeout = match error {
         NodeError::InUse { option, .. } if *option != crate::http::OPTION => PORT_TIMEOUT,
         NodeError::InUse { .. } | NodeError::Storage(StoreError::Locked { .. }) => DRAIN_TIMEOUT,
+        NodeError::Storage(StoreError::InUse { .. }) => NOTICE_TIMEOUT,
         _ => return None,
     };
     // Few tries, because each repeats the warnings of a start.
-    Some(timeout.checked_sub(waited)?.min(waited + LOOK_INTERVAL))
+    Some(
+        timeout
+            .checked_sub(waited)?
+            .min(waited.clamp(LOOK_INTERVAL, PORT_TIMEOUT)),
+    )
 }

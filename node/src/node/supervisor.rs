@@ -14,7 +14,7 @@ use crate::settings::cluster::has_data;
 use crate::settings::founders::is_same_machine;
 use crate::settings::machine::host_of;
 use hearth_raft::Bootstrap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The longest time that the runtime waits for blocking work after all tasks have stopped.
 const RUNTIME_GRACE: Duration = Duration::from_secs(1);
@@ -160,8 +160,8 @@ async fn start_where_it_is(
         has_data(&config.storage.location)
             && peer_addr.is_some_and(|addr| is_same_machine(host_of(addr), host))
     };
-    predecessor::await_data_dir(&config.storage.location).await;
-    let (began, mut has_warned) = (Instant::now(), false);
+    let began = predecessor::await_data_dir(&config.storage.location).await;
+    let mut has_warned = false;
     loop {
         match start(config.clone(), http).await {
             Err(moved @ NodeError::Moved { .. }) => tracing::warn!("{moved}; starting again"),
