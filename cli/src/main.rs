@@ -9,6 +9,7 @@
 mod nsctl;
 
 use std::env;
+use std::io::{self, Write};
 use std::process::ExitCode;
 
 use anyhow::Context;
@@ -17,7 +18,6 @@ use hearth_originals::ProgramName;
 
 use crate::nsctl::command::{Cli, lock, tips};
 use crate::nsctl::legacy;
-use crate::nsctl::output::error_line;
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = env::args_os().collect();
@@ -41,7 +41,7 @@ fn main() -> ExitCode {
         }
     };
     outcome.unwrap_or_else(|error| {
-        error_line(&format!("Error: {error:#}"));
+        let _ = writeln!(io::stderr(), "Error: {error:#}");
         ExitCode::FAILURE
     })
 }

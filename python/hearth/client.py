@@ -141,9 +141,7 @@ class Client:
         args = (name, uri_text(uri), tag_list(metadata), lease, condition)
         return cast(Record, self._write(REGISTRY, "register", *args))
 
-    def register_unique(
-        self, prefix: str, uri: URI, metadata: Tags | None = None, lease: str | None = None
-    ) -> Record:
+    def register_unique(self, prefix: str, uri: URI, metadata: Tags | None = None, lease: str | None = None) -> Record:
         """Registers a new name that starts with ``prefix``, and returns its record."""
         return cast(Record, self._write(REGISTRY, "register_unique", prefix, uri_text(uri), tag_list(metadata), lease))
 
@@ -216,7 +214,10 @@ class Client:
                 return nodes.run(search, attempt)
             except errors.PyroError as error:
                 is_absent = str(error).startswith("timed out: ")
-                is_away = isinstance(error, errors.CommunicationError) or str(error) == search.declined()
+                is_away = isinstance(error, errors.CommunicationError) or str(error) in (
+                    search.declined(),
+                    search.denial(),
+                )
                 if not is_absent and not (is_away and search.has_timed_out):
                     raise
                 if time.monotonic() >= deadline:

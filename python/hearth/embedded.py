@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import selectors
+import signal
 import socket
 import threading
 import time
@@ -85,6 +86,10 @@ class NameServerDaemon:
         self._is_closed = False
         self._broadcast_server: BroadcastServer | None = None
         self._wakers: list[socket.socket] = []
+        self._server_pid = server.pid
+        for name in _GUARDS:
+            if hasattr(self, name):
+                self._refuse(name, _USE_RULES)
 
     def _lifeline(self) -> Any:
         # A forked child must not keep the server alive. The server prints nothing more until it ends.
@@ -116,6 +121,10 @@ class NameServerDaemon:
 
     def _refuse(self, name: str, way: str) -> None:
         # The error may end only a thread, and the server would go on answering everybody.
+        # In a forked child, `close` leaves the server to the parent.
+        is_inherited = os.getpid() != self._pid and not self._lifeline().closed
+        if is_inherited and self._server_pid and not readable([self.sock], 0):
+            os.kill(self._server_pid, signal.SIGKILL)
         self.close()
         raise ConfigurationError(f"cannot set daemon.{name}, because {_APART}, which was now stopped; {way}")
 

@@ -25,7 +25,8 @@ class _LastStop:
         for pid, descriptor in self._running():
             try:
                 self._stop(pid, _socket.socket(fileno=descriptor))
-            except OSError:
+            # The program may have closed the lifeline.
+            except (OSError, ValueError):
                 continue
 
     def _stop(self, pid: int, lifeline: _socket.socket) -> None:

@@ -15,7 +15,7 @@ from .changes import Watch, present
 from .client import ABSENT, NameServer, nodes_of, seconds, tag_list, uri_text
 from .connection import THROTTLED
 from .endpoints import Endpoint
-from .failover import OUTCOME_UNKNOWN, PATIENCE, TRY_ELSEWHERE, NodeFailure, Search, log
+from .failover import OUTCOME_UNKNOWN, PATIENCE, TRY_ELSEWHERE, Denied, NodeFailure, Search, log
 from .handle import Handle
 from .interruptions import reraise_interruption
 from .last_holder import LastHolder
@@ -418,7 +418,7 @@ def _win(claim: _Claim, timeout: float) -> Record:
             if (record := attempt()) is not None:
                 return record
         except claim.errors.PyroError as error:
-            is_away = isinstance(error, claim.errors.CommunicationError)
+            is_away = isinstance(error, claim.errors.CommunicationError) or isinstance(error.__cause__, Denied)
             if left() or not (is_away or str(error).startswith(("timed out: ", *TRY_ELSEWHERE, *THROTTLED))):
                 raise
             reason = reason or str(error)

@@ -116,9 +116,11 @@ class Nodes:
             else:
                 self.rotation.served(endpoint)
                 return result
-        declined = search.declined() or search.denial()
+        declined = search.declined()
         if declined is not None:
             raise self.pyro.errors.NamingError(declined)
+        if denial := search.denial():
+            raise self.pyro.errors.NamingError(denial) from Denied(search.reasons())
         raise self.pyro.errors.CommunicationError(f"cannot reach the name server: {search.reasons()}")
 
     def call(

@@ -6,7 +6,9 @@ import collections
 import contextlib
 import functools
 import math
+import os
 import re
+import socket
 import time
 from typing import Any, Iterable
 
@@ -20,7 +22,7 @@ _OPERATIONS = ("count", "list", "lookup", "ping", "register", "remove", "set_met
 #: The serializers, in the order of preference.
 _SERIALIZERS = ("serpent", "pickle", "json", "msgpack", "cloudpickle", "dill", "marshal")
 #: Seconds that the server has to accept a connection. A call has no time limit.
-_CONNECT_TIMEOUT = 120.0
+_CONNECT_TIMEOUT = 15.0
 #: The idle connections that are kept.
 _IDLE_COUNT_MAX = 8
 
@@ -42,6 +44,7 @@ class NameServer:
         # The server keeps the configuration of this moment.
         config, parsed = pyro.config, pyro.URI(uri)
         self._endpoint = Endpoint(parsed.sockname or parsed.host, parsed.port, address or parsed.host or "")
+        self._path = parsed.sockname and os.path.abspath(parsed.sockname)
         accepted = getattr(config, "SERIALIZERS_ACCEPTED", _SERIALIZERS)
         self._settings: dict[str, Any] = {"_pyroSerializer": next((it for it in _SERIALIZERS if it in accepted), None)}
         if hmac and pyro.name == "Pyro4":
@@ -55,7 +58,12 @@ class NameServer:
             raise AttributeError(
                 f"the name server runs in a process of its own, and has no {operation!r}; use {', '.join(_OPERATIONS)}"
             )
-        return functools.partial(self._call, operation)
+
+        def call(*args: Any, **kwargs: Any) -> Any:
+            return self._call(operation, *args, **kwargs)
+
+        call.__name__ = operation
+        return call
 
     def __setattr__(self, name: str, value: object) -> None:
         if name in (*_OPERATIONS, "storage", "lock"):
@@ -81,6 +89,8 @@ class NameServer:
             raise pyro.errors.NamingError(str(failure)) from None
         except NodeFailure as failure:
             advice = "; it needs a certificate that it accepts in SSL_CLIENTCERT" if self._needs_certificate else ""
+            if isinstance(failure.__cause__, socket.timeout):
+                advice = f"; the firewall must let this machine connect to {self._endpoint}"
             raise pyro.errors.ConnectionClosedError(f"cannot call the name server: {failure}{advice}") from None
         return _as_local(result, set if pyro.name == "Pyro5" else list)
 
@@ -92,7 +102,11 @@ class NameServer:
                     return connection
                 connection.close()
         tls = functools.partial(self._tls_context, pyro.config)
-        return Connection(pyro, self._endpoint, self._settings, _CONNECT_TIMEOUT, _CONNECT_TIMEOUT, tls)
+        # The program may have changed its directory. The absolute path may be too long for a socket.
+        endpoint = (
+            Endpoint(min(os.path.relpath(self._path), self._path, key=len), None) if self._path else self._endpoint
+        )
+        return Connection(pyro, endpoint, self._settings, _CONNECT_TIMEOUT, _CONNECT_TIMEOUT, tls)
 
     def _tls_context(self, config: Any) -> Any:
         if not self._has_tls:

@@ -63,7 +63,7 @@ class Family:
         return importlib.import_module("Pyro5.core").locate_ns()
 
     def changed_items(self) -> dict[str, str]:
-        """Returns the items that differ from Pyro's defaults and that a name server reads, as environment variables."""
+        """Returns the items that the program or its user has set and that a name server reads, as variables."""
         # The constructor would read the environment, which may have changed since the import.
         original = object.__new__(type(self.config))
         original.reset(False)
@@ -74,7 +74,7 @@ class Family:
                 value = bool(value)
             elif isinstance(default, int) and isinstance(value, float) and value.is_integer():
                 value = int(value)
-            if value is not None and value != default:
+            if value is not None and (value != default or f"PYRO_{item}" in os.environ):
                 changes[f"PYRO_{item}"] = _text(value)
         return changes
 

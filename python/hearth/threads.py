@@ -7,7 +7,6 @@ until the finished threads have exited, which only Linux tells.
 
 from __future__ import annotations
 
-import contextlib
 import math
 import os
 import signal
@@ -40,8 +39,11 @@ class Event(threading.Event):
     def set(self) -> None:
         super().set()
         for sleeper in self._sleepers.copy().values():
-            with contextlib.suppress(RuntimeError):
+            # A finalizer may call this when the module's globals are gone.
+            try:
                 sleeper.release()
+            except RuntimeError:
+                continue
 
     def wait(self, timeout: float | None = None) -> bool:
         end = time.monotonic() + (math.inf if timeout is None else timeout)

@@ -168,6 +168,8 @@ def test_if_each_node_that_answers_denies_a_call_the_caller_gets_the_denial(tmp_
             with pytest.raises(errors("Pyro5").NamingError, match="^denied: "):
                 client.register("a", URI)
             assert client.count() == 1
+        with pytest.raises(errors("Pyro5").NamingError, match="^timed out: .*denied: "):
+            hearth.elect("a", URI, 600, ns, timeout=ttl).start()
 
 
 @allows_for_stalls

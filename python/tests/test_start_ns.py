@@ -275,3 +275,37 @@ def test_the_server_serves_exit_handlers_and_is_gone_with_its_program(first: str
     )
     output, errors = program.communicate(timeout=PATIENCE)
     assert (output[:2], errors) == ("1 ", "") and not Path(f"/proc/{output.split()[1]}").exists()
+
+
+def test_a_guard_in_the_class_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(hearth.NameServerDaemon, "validateHandshake", print, raising=False)
+    with pytest.raises(hearth.ConfigurationError, match="validateHandshake"):
+        hearth.start_ns(port=0)
+
+
+def test_a_key_in_a_forked_child_leaves_no_open_server() -> None:
+    program = start_python(
+        "import os, hearth\n"
+        "daemon = hearth.startNS(port=0)[1]\n"
+        "if not os.fork(): daemon._pyroHmacKey = b'key'\n"
+        "print(daemon.server._process.wait())"
+    )
+    output, errors = program.communicate(timeout=PATIENCE)
+    assert output == "-9\n" and "hmac=" in errors
+
+
+def test_a_variable_counts_although_it_has_the_default_of_pyro(monkeypatch: pytest.MonkeyPatch) -> None:
+    importlib.import_module("Pyro4")
+    monkeypatch.setenv("PYRO_PREFER_IP_VERSION", "4")
+    with hearth.startNS(port=0)[1] as daemon:
+        assert daemon.server._environment["PYRO_PREFER_IP_VERSION"] == "4"
+
+
+def test_a_program_may_leave_its_directory_and_close_the_sockets(tmp_path: Path) -> None:
+    program = start_python(
+        f"import os, hearth; os.chdir({str(tmp_path)!r})\n"
+        "daemon = hearth.start_ns(unixsocket='socket')[1]\n"
+        "os.chdir('..'); print(daemon.nameserver.count()); daemon.sockets[0].close()"
+    )
+    output, errors = program.communicate(timeout=PATIENCE)
+    assert output == "1\n" and "Traceback" not in errors

@@ -13,7 +13,7 @@ mod formats;
 mod interrupt;
 pub(crate) mod legacy;
 mod outcome;
-pub(crate) mod output;
+mod output;
 mod patience;
 mod platform;
 mod records;

@@ -122,8 +122,11 @@ fn read_command(mut own: &UnixStream) -> io::Result<Vec<OsString>> {
     Ok(words.map(|it| OsStr::from_bytes(it).into()).collect())
 }
 
-/// Returns the side of the guard, the standard input for the command, and the command.
-pub(super) fn accept() -> io::Result<(Sender<Report>, Receiver<Order>, OwnedFd, Vec<OsString>)> {
+/// The side of the guard, the standard input for the command, and the command.
+type Accepted = (Sender<Report>, Receiver<Order>, OwnedFd, Vec<OsString>);
+
+/// Takes what [`open`] and [`begin`] have sent.
+pub(super) fn accept() -> io::Result<Accepted> {
     let own = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
