@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import array
 import contextlib
 import errno
 import ipaddress
-import itertools
 import socket
 import struct
 import sys
@@ -18,8 +18,10 @@ from .rotation import CLUSTER, NAME_SERVER, addresses_of, host_of
 
 #: Reserved for documentation, so the route to it is the default route. Nothing is sent there.
 _ANYWHERE = "192.0.2.1"
-#: Linux's requests for the IPv4 address and netmask of an interface.
-_SIOCGIFADDR, _SIOCGIFNETMASK = 0x8915, 0x891B
+#: Linux's requests for all IPv4 addresses, and for the netmask of one.
+_SIOCGIFCONF, _SIOCGIFNETMASK = 0x8912, 0x891B
+#: The size of Linux's ``struct ifreq``.
+_IFREQ_SIZE = struct.calcsize("16s2LH3B0L")
 #: The errors for a lack of files, memory or ports.
 _SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EADDRINUSE, errno.EAGAIN)
 
@@ -135,7 +137,10 @@ def _source_towards(address: str, source: str | None = None) -> str | None:
 def _own_addresses() -> Iterator[str]:
     yield from filter(None, [_source_towards(_ANYWHERE)])
     yield from addresses_of(socket.gethostname())
-    yield from (str(it.ip) for _, it in _interfaces("0.0.0.0"))
+    first: dict[str, str] = {}
+    for name, it in _interfaces(4):
+        first.setdefault(name, str(it.ip))
+    yield from first.values()
 
 
 def _lasting(address: str) -> str:
@@ -143,22 +148,30 @@ def _lasting(address: str) -> str:
 
     keepalived adds an address without a subnet, to an interface that is in that subnet already.
     """
-    given, found = ipaddress.ip_interface(address.partition("%")[0]), list(_interfaces(address))
+    given = ipaddress.ip_interface(address.partition("%")[0])
+    found = list(_interfaces(given.version))
     around = (it.ip for name, it in found if (name, given) in found and it != given and given.ip in it.network)
     return str(next(around, address))
 
 
-def _interfaces(wanted: str) -> Iterator[tuple[str, ipaddress.IPv4Interface | ipaddress.IPv6Interface]]:
-    """Yields Linux's interfaces with their addresses of one IP version: for IPv4, the first one and ``wanted``."""
-    if sys.platform == "linux" and ":" in wanted:
+def _interfaces(version: int) -> Iterator[tuple[str, ipaddress.IPv4Interface | ipaddress.IPv6Interface]]:
+    """Yields Linux's interfaces with their addresses of one IP version."""
+    if sys.platform == "linux" and version == 6:
         with contextlib.suppress(OSError), open("/proc/net/if_inet6") as table:
             for digits, _, length, *_, name in map(str.split, table):
                 yield name, ipaddress.IPv6Interface((int(digits, 16), int(length, 16)))
     elif sys.platform == "linux":
-        for (_index, name), address in itertools.product(socket.if_nameindex(), {"0.0.0.0", wanted}):
-            with contextlib.suppress(OSError, ImportError), socket.socket() as sock:
-                import fcntl
+        with contextlib.suppress(OSError, ImportError), socket.socket() as sock:
+            import fcntl
 
-                request = struct.pack("16sH2x20s", name.encode(), socket.AF_INET, socket.inet_aton(address))
-                parts = (fcntl.ioctl(sock.fileno(), it, request)[20:24] for it in (_SIOCGIFADDR, _SIOCGIFNETMASK))
-                yield name, ipaddress.IPv4Interface("/".join(map(socket.inet_ntoa, parts)))
+            # Without a buffer, Linux answers with the size that it needs.
+            size, _ = struct.unpack("iP", fcntl.ioctl(sock, _SIOCGIFCONF, struct.pack("iP", 0, 0)))
+            buffer = array.array("B", bytes(size))
+            fcntl.ioctl(sock, _SIOCGIFCONF, struct.pack("iP", size, buffer.buffer_info()[0]))
+            for (entry,) in struct.iter_unpack(f"{_IFREQ_SIZE}s", buffer):
+                # An address may have been removed meanwhile.
+                with contextlib.suppress(OSError):
+                    parts = entry[20:24], fcntl.ioctl(sock, _SIOCGIFNETMASK, entry)[20:24]
+                    # The label eth0:1 belongs to the interface eth0.
+                    name = entry[:16].partition(b"\0")[0].partition(b":")[0].decode("latin-1")
+                    yield name, ipaddress.IPv4Interface("/".join(map(socket.inet_ntoa, parts)))

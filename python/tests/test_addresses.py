@@ -150,3 +150,13 @@ def test_only_an_address_in_the_subnet_of_its_own_interface_counts_as_floating(t
         ip(f"address add {line} nodad")
     others = [ADDRESS, "10.7.0.3", "10.88.0.5", "10.7.0.60", "fd00::2", "fd00::60"]
     assert list(map(_lasting, ["10.7.0.50", "fd00::50", *others])) == [ADDRESS, "fd00::2", *others]
+
+
+@on_own_machine
+def test_a_floating_address_may_be_in_any_subnet_of_its_interface(tmp_path):
+    ip("address add 10.8.0.2/24 dev lan")
+    ip("address add 10.9.0.2/24 dev lan label lan:1")
+    floating = ["10.8.0.50", "10.9.0.50"]
+    for address in floating:
+        ip(f"address add {address}/32 dev lan")
+    assert list(map(_lasting, floating)) == ["10.8.0.2", "10.9.0.2"]
