@@ -177,3 +177,25 @@ def test_loopback_uris_from_other_machines_are_reported_until_they_are_replaced(
     expect(report).to_contain_text("No name from another machine")
     report.get_by_role("button", name="Show all names").click()
     expect(report).to_be_hidden()
+
+
+@pytest.mark.parametrize(("path", "status", "complaint"), [
+    ("names?prefix=", None, "The server does not answer"),
+    ("history?", 503, "The history cannot be read"),
+    ("leases/", None, "The lease cannot be read"),
+], ids=["name", "history", "lease"])
+def test_details_that_got_no_answer_are_read_again(visit, plain, path, status, complaint):
+    visit.expected = ["net::ERR_TIMED_OUT", "status of 503"]
+    lease = plain.request("POST", "leases", {"seconds": 600})["id"]
+    plain.request("PUT", "names/pump", {"uri": "PYRO:o@h:1", "lease": lease})
+    page = visit.open(plain.url)
+    expect(page.locator("#recent")).to_contain_text("pump")
+    expect(page.locator("#node-1")).to_contain_text("ready")
+    requests, dialog = re.compile(re.escape("/api/v1/" + path)), page.locator("dialog")
+    page.route(requests, lambda route: route.fulfill(status=status) if status else route.abort("timedout"))
+    page.goto(plain.url + "#name=pump")
+    expect(dialog).to_contain_text(complaint)
+    page.unroute(requests)
+    expect(dialog).not_to_contain_text(complaint)
+    expect(dialog).to_contain_text("if the lease is not renewed for 600 s")
+    expect(page.locator("#history .what").first).to_have_text("registered")

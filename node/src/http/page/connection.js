@@ -84,6 +84,7 @@ function answered() {
   link.lostAt = 0;
   link.failures = 0;
   if (wasLost) say("The server answers again");
+  opened.isOutdated ||= $("details").open && opened.isUnanswered;
   if (listError && !loading) load(listError.wanted, !list);
   else if (wasLost) relist(0);
   followHealth();

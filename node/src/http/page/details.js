@@ -9,8 +9,19 @@ import {ask} from "./requests.js";
 import {$, UNKNOWN_TIME, element, moment, shown} from "./text.js";
 import {view, writeView} from "./view.js";
 
-/** `isOutdated` is true if the open name has changed since its details were read. `readCount` readings are under way. */
-export const opened = {isOutdated: false, hasCommands: false, readCount: 0};
+/**
+ * `isOutdated` is true if the open name has changed since its details were read, and `isUnanswered` if the server failed to
+ * give a part of them. `readCount` readings are under way.
+ */
+export const opened = {isOutdated: false, isUnanswered: false, hasCommands: false, readCount: 0};
+
+/** Reads a part of the details. A denial is an answer, and would only be repeated. */
+export function askForDetails(path, parameters = []) {
+  return ask(path, parameters).catch((error) => {
+    opened.isUnanswered ||= error.status === 0 || error.status >= 500;
+    throw error;
+  });
+}
 
 /** Returns an element with a whole text. Only one that may have to scroll takes the focus. */
 function whole(tag, text, className = "whole") {
@@ -41,10 +52,11 @@ export async function showDetails(isUpdate = false) {
   if (!dialog.open) fillDetails(name, entry, entry ? "" : "Reading…");
   if (!dialog.open) dialog.showModal();
   opened.readCount++;
+  opened.isUnanswered = false;
   const changes = isCutOff() ? null : readHistory(name);
   try {
     // The first name with this prefix is the name itself. A path such as names/.. would lead elsewhere.
-    const answer = await ask("names", {prefix: name, limit: 1});
+    const answer = await askForDetails("names", {prefix: name, limit: 1});
     entry = answer.names.find((found) => found.name === name) ?? null;
     note = entry ? "" : "This name is not registered.";
   } catch (error) {

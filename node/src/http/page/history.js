@@ -1,14 +1,14 @@
 // The lease and the history of a name, for its details.
 
 import {KINDS, timeOfChange} from "./changes.js";
-import {ask} from "./requests.js";
+import {askForDetails} from "./details.js";
 import {element, number, shown} from "./text.js";
 
 const HISTORY_MAX = 20;
 
 /** Returns `{events}`, or `{error}`. */
 export function readHistory(name) {
-  return ask("history", {name, count: HISTORY_MAX}).then(({events}) => ({events}), (error) => ({error: error.message}));
+  return askForDetails("history", {name, count: HISTORY_MAX}).then(({events}) => ({events}), (error) => ({error: error.message}));
 }
 
 export function historySection({events, error}) {
@@ -27,7 +27,7 @@ export function historySection({events, error}) {
 /** Returns a sentence about a lease. It has no time left, which each renewal would outdate. */
 export async function readLease(id) {
   try {
-    const {seconds, client, name_count: count} = await ask(`leases/${id}`);
+    const {seconds, client, name_count: count} = await askForDetails(`leases/${id}`);
     const others = count > 1 ? `, with ${number(count - 1)} more,` : "";
     return `The name is removed${others} if the lease is not renewed for ${number(seconds)} s. Granted to ${client}.`;
   } catch (error) {
