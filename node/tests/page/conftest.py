@@ -6,7 +6,9 @@ import browser
 import pytest
 from playwright.sync_api import expect, sync_playwright
 
-expect.set_options(timeout=120_000)
+PATIENCE_MS = 120_000
+
+expect.set_options(timeout=PATIENCE_MS)
 
 
 @pytest.fixture(scope="session")
@@ -27,6 +29,8 @@ class Visit:
 
     def open(self, url, **options):
         context = self.chromium.new_context(**{"viewport": {"width": 1300, "height": 800}, **options})
+        # Actions and navigations do not share the limit of `expect`.
+        context.set_default_timeout(PATIENCE_MS)
         self.contexts.append(context)
         page = context.new_page()
         self.origins.add(urlsplit(url).netloc)

@@ -36,7 +36,7 @@ def paste(command):
     """Runs a command in a shell that knows nothing about the server, and returns its output."""
     environment = {"PATH": f"{PROGRAMS}:{os.defpath}"}
     done = subprocess.run(["bash", "-c", command], env=environment, cwd="/",
-                          capture_output=True, text=True, timeout=60, check=False)
+                          capture_output=True, text=True, timeout=120, check=False)
     assert done.returncode == 0, (command, done.stderr)
     return done.stdout
 

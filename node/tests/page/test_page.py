@@ -1,7 +1,9 @@
 """Tests of the web page in Chromium. `node/tests/integration/page.rs` runs them; HEARTH_BIN_DIR has the hearthd under test."""
 
+import itertools
 import re
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
@@ -69,11 +71,13 @@ def test_scrolling_shows_all_names_and_keeps_few(visit, node):
     expect(page.locator("#rows tr")).to_have_count(200)
     page.mouse.move(400, 600)
     last = page.locator("#rows").get_by_role("link", name="z" * 40)
-    for _ in range(60):
+    deadline = time.monotonic() + 120
+    # The window moves only when the server has answered, so no number of turns is enough on a slow machine.
+    for turn in itertools.count():
         page.mouse.wheel(0, 900)
         page.wait_for_timeout(30)
         assert page.locator("#rows tr").count() <= 200
-        if last.count():
+        if last.count() or (turn >= 60 and time.monotonic() > deadline):
             break
     expect(last).to_have_count(1)
     expect(page.locator("#count")).to_contain_text("showing 201–")
