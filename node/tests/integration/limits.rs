@@ -13,7 +13,7 @@ use crate::support::client::{Client, Entry};
 use crate::support::cluster::{Cluster, item, until};
 use crate::support::{PATIENCE, Server, hearthd, hearthd_by};
 use hearth_test_support::reserved_addr;
-use hearth_wire::Value;
+use hearth_wire::{Family, Value};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
 fn entry(uri: &str) -> Entry {
@@ -180,9 +180,13 @@ fn a_pattern_that_explodes_on_every_name_holds_up_nobody() {
             .register(&name, &entry("PYRO:o@h:1"))
             .unwrap();
     }
+    // The pattern is bounded in steps. On a busy machine they take minutes, which is longer than other calls may.
+    let stream = TcpStream::connect(("127.0.0.1", cluster.node(1).port())).unwrap();
+    stream.set_read_timeout(Some(10 * PATIENCE)).unwrap();
+    let mut client = Client::over(Box::new(stream), Family::Pyro5, None).unwrap();
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let (mut client, is_done) = (cluster.client(1), &is_done);
+        let is_done = &is_done;
         let removing = scope.spawn(move || {
             let regex = vec![("regex", Value::from(r"x(a*)*\1b"))];
             let removed = client.call("remove", vec![], regex);
