@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 use hearth_test_support::{reserved_addr, reserved_port};
 use hearth_wire::Value;
@@ -431,6 +432,30 @@ fn a_copy_does_not_take_the_place_of_a_member_that_runs() {
     );
     leader.until_healthy(3);
     clone.register("lamp").unwrap();
+}
+
+#[test]
+fn a_copy_does_not_take_the_place_of_a_member_that_is_slow() {
+    let (cluster, clone) = (Founders::new(3), Machine::new());
+    let mut servers = cluster.start();
+    let (leader, index) = cluster.leader_and_follower();
+    let (leader, original) = (&cluster.machines[leader], &cluster.machines[index]);
+    servers.remove(index).stop();
+    clone.copy_from(original);
+    let mut server = cluster.node(index);
+    server.wait_for_uri();
+    server.pause();
+    let copy = clone.node(&["--join", &leader.peer]);
+    // Longer than members wait for each other's handshake and report.
+    std::thread::sleep(Duration::from_secs(8));
+    server.signal(Signal::CONT);
+    let log = refusal(copy);
+    let id = index + 1;
+    assert!(
+        log.contains(&format!("node {id} already runs at {}", original.peer)),
+        "{log}"
+    );
+    leader.until_healthy(3);
 }
 
 #[test]

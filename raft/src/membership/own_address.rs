@@ -24,7 +24,7 @@ const OWN_CALL_DELAY: Duration = Duration::from_millis(200);
 /// because `addr` may be another name of its own address.
 pub(crate) async fn has_twin_at(peers: &Peers, addr: &str) -> bool {
     let own_call_count = peers.callers().own_call_count();
-    match peers.strangers().meet(addr).await {
+    match peers.strangers().patient().meet(addr).await {
         Met::Refusal { refusal, .. } if refusal.code == RefusalCode::Itself => {
             sleep(OWN_CALL_DELAY).await;
             peers.callers().own_call_count() == own_call_count

@@ -656,9 +656,10 @@ pub(crate) async fn ask(
     sockets: &dyn Sockets,
     credentials: &Credentials,
     request: &Request,
+    timing: &Timing,
     timeout: Duration,
 ) -> Result<Response, HandshakeError> {
-    let (stream, greeted) = connect(sockets, addr, credentials, None, &Timing::default()).await?;
+    let (stream, greeted) = connect(sockets, addr, credentials, None, timing).await?;
     let exchange = async {
         let message = Message::new(Kind::Request, 1, request.len_hint(), |out| {
             codec::encode_message(request, out);

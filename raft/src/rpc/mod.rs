@@ -156,6 +156,7 @@ impl Peers {
         Strangers {
             credentials: self.shared.credentials.clone(),
             sockets: Arc::clone(&self.shared.sockets),
+            timing: Timing::default(),
         }
     }
 
@@ -303,15 +304,24 @@ pub(crate) enum AskError {
 pub(crate) struct Strangers {
     credentials: Credentials,
     sockets: Arc<dyn Sockets>,
+    timing: Timing,
 }
 
 impl Strangers {
+    /// Returns a client that waits for a node on an overloaded machine, for a question that is asked only once.
+    pub(crate) fn patient(mut self) -> Self {
+        self.timing.connect = Duration::from_secs(5);
+        self.timing.greeting = Duration::from_secs(30);
+        self
+    }
+
     /// Returns true if the node at `addr`, which belongs to another cluster, has a leader. Such a node takes only one
     /// request from this one: to join. Only a leader refuses that, and one without a cluster's name changes nothing.
     pub(crate) async fn finds_leader(&self, addr: &str) -> bool {
         let nameless = Self {
             credentials: self.credentials.nameless(),
             sockets: Arc::clone(&self.sockets),
+            timing: self.timing.clone(),
         };
         let ask = JoinAsk {
             cluster_name: String::new(),
@@ -329,7 +339,7 @@ impl Strangers {
         let (sockets, credentials) = (&*self.sockets, &self.credentials);
         let refused = |refusal, by_peer| Met::Refusal { refusal, by_peer };
         let (request, timeout) = (Request::Report, MEET_DURATION_MAX);
-        match link::ask(addr, sockets, credentials, &request, timeout).await {
+        match link::ask(addr, sockets, credentials, &request, &self.timing, timeout).await {
             Ok(Response::Report(_)) => Met::Member,
             Err(HandshakeError::Refused(refusal)) => refused(refusal, false),
             Err(HandshakeError::RefusedByPeer(refusal)) => refused(refusal, true),
@@ -349,7 +359,8 @@ impl Strangers {
         timeout: Duration,
     ) -> Result<R::Answer, AskError> {
         let request = request.into_request();
-        let asked = link::ask(addr, &*self.sockets, &self.credentials, &request, timeout).await;
+        let (sockets, credentials) = (&*self.sockets, &self.credentials);
+        let asked = link::ask(addr, sockets, credentials, &request, &self.timing, timeout).await;
         let response = asked.map_err(|error| match error {
             HandshakeError::Refused(refusal) | HandshakeError::RefusedByPeer(refusal) => {
                 AskError::Rejected(refusal.text)
