@@ -328,6 +328,19 @@ async fn begin(
     task
 }
 
+/// Counts the writes that succeeded, those with an unknown outcome, and those that were refused.
+fn kinds(outcomes: &[(String, Result<Reply, WriteError>)]) -> [usize; 3] {
+    let mut kinds = [0; 3];
+    for (_, outcome) in outcomes {
+        kinds[match outcome {
+            Ok(_) => 0,
+            Err(WriteError::Unknown(_)) => 1,
+            Err(_) => 2,
+        }] += 1;
+    }
+    kinds
+}
+
 /// Runs many writers over a faulty network, and returns the wrong outcomes: those that do not match the
 /// executions.
 async fn wrongs(seed: u64, deduplicates: bool) -> Vec<String> {
@@ -355,41 +368,46 @@ async fn wrongs(seed: u64, deduplicates: bool) -> Vec<String> {
             }
         })
     };
-    let clients: Vec<_> = (0..20)
-        .map(|client| {
-            let (fake, writer) = (fake.clone(), writer.clone());
-            tokio::spawn(async move {
-                let mut outcomes = Vec::new();
-                for index in 0..30 {
-                    let name = format!("{client}.{index}");
-                    let command = if fake.random(0..4) == 0 {
-                        Command::Remove { name: name.clone() }
-                    } else {
-                        register(&name)
-                    };
-                    let deadline = within(fake.random(1..300));
-                    if fake.random(0..3) > 0 {
-                        outcomes.push((name, writer.write(command, deadline).await));
-                        continue;
-                    }
-                    let names: Vec<_> = (0..fake.random(1..5))
-                        .map(|number| format!("{name}.{number}"))
-                        .collect();
-                    let group = names.iter().map(|name| register(name)).collect();
-                    let (replies, error) = writer.write_all(group, deadline).await;
-                    let left = names.len() - replies.len();
-                    assert_eq!(error.is_some(), left > 0);
-                    let replies = replies.into_iter().map(Ok);
-                    let errors = error.into_iter().flat_map(|error| vec![Err(error); left]);
-                    outcomes.extend(names.into_iter().zip(replies.chain(errors)));
+    let start_client = |round: u32, client: u32| {
+        let (fake, writer) = (fake.clone(), writer.clone());
+        tokio::spawn(async move {
+            let mut outcomes = Vec::new();
+            for index in 0..30 {
+                let name = format!("{round}.{client}.{index}");
+                let command = if fake.random(0..4) == 0 {
+                    Command::Remove { name: name.clone() }
+                } else {
+                    register(&name)
+                };
+                let deadline = within(fake.random(1..300));
+                if fake.random(0..3) > 0 {
+                    outcomes.push((name, writer.write(command, deadline).await));
+                    continue;
                 }
-                outcomes
-            })
+                let names: Vec<_> = (0..fake.random(1..5))
+                    .map(|number| format!("{name}.{number}"))
+                    .collect();
+                let group = names.iter().map(|name| register(name)).collect();
+                let (replies, error) = writer.write_all(group, deadline).await;
+                let left = names.len() - replies.len();
+                assert_eq!(error.is_some(), left > 0);
+                let replies = replies.into_iter().map(Ok);
+                let errors = error.into_iter().flat_map(|error| vec![Err(error); left]);
+                outcomes.extend(names.into_iter().zip(replies.chain(errors)));
+            }
+            outcomes
         })
-        .collect();
+    };
+    // The seed does not decide the jitter of the writer's pauses, so now and then a round lacks a kind of outcome.
     let mut outcomes = Vec::new();
-    for client in clients {
-        outcomes.extend(client.await.unwrap());
+    let mut round = 0;
+    while kinds(&outcomes).contains(&0) {
+        assert!(round < 10, "too easy: {:?}", kinds(&outcomes));
+        let clients: Vec<_> = (0..20).map(|client| start_client(round, client)).collect();
+        for client in clients {
+            outcomes.extend(client.await.unwrap());
+        }
+        round += 1;
     }
     leaders.abort();
     replacing.abort();
@@ -407,20 +425,17 @@ async fn wrongs(seed: u64, deduplicates: bool) -> Vec<String> {
     batcher.await.unwrap();
 
     let mut wrongs = Vec::new();
-    let mut kinds = [0; 3];
     for (name, outcome) in outcomes {
         let times = fake.executed(&name);
-        let (kind, right) = match &outcome {
-            Ok(_) => (0, times == 1),
-            Err(WriteError::Unknown(_)) => (1, times <= 1),
-            Err(_) => (2, times == 0),
+        let right = match &outcome {
+            Ok(_) => times == 1,
+            Err(WriteError::Unknown(_)) => times <= 1,
+            Err(_) => times == 0,
         };
-        kinds[kind] += 1;
-        if !right || (name.starts_with("last") && kind != 0) {
+        if !right || (name.starts_with("last") && outcome.is_err()) {
             wrongs.push(format!("{name}: {outcome:?}, executed {times} times"));
         }
     }
-    assert!(kinds.iter().all(|&count| count > 0), "too easy: {kinds:?}");
     wrongs
 }
 
