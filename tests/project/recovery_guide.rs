@@ -304,7 +304,8 @@ fn a_member_is_permanently_gone() {
 fn a_disk_is_full() {
     run_case(
         "mount -t tmpfs -o size=96m tmpfs /mnt/gamma; mkdir /mnt/gamma/hearth; founders
-         dd if=/dev/zero of=/mnt/gamma/filler bs=1M count=96 2>/dev/null || true
+         # Only what is free now: the node releases its reserve meanwhile, and that must stay free.
+         dd if=/dev/zero of=/mnt/gamma/filler bs=$(stat -f -c %S /mnt/gamma) count=$(stat -f -c %a /mnt/gamma) 2>/dev/null || true
          until_true 'nsctl -n alpha cluster health 2>&1 | grep -q \"nearly full\"'
          nsctl -n alpha register accepted PYRO:object@alpha:1",
         &steps("A disk is full"),
