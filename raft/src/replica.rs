@@ -11,6 +11,7 @@ mod own_runtime;
 mod reads;
 mod shutdown;
 mod stopping;
+mod trials;
 mod writes;
 
 use std::fmt;

@@ -19,3 +19,4 @@ mod platform;
 mod records;
 mod session;
 mod transfer;
+mod verdict;

@@ -2,7 +2,7 @@
 //!
 //! A question is a [`Question`] in JSON. The answer is [`Settings`], or a list with an [`Outcome`] for each daemon; it is
 //! empty if the question cannot be read. A replica has one handler of questions, so [`answer`] also serves those about
-//! loopback URIs, enforced settings and the floating address.
+//! loopback URIs, enforced settings, the floating address and trials.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -114,7 +114,8 @@ pub(super) fn answer(context: &Arc<Context>) {
                 (Some(context), _) if question == floating::QUESTION => {
                     Ok(context.service.floating_answer())
                 }
-                _ => Ok(Vec::new()),
+                (Some(context), _) => Ok(context.service.trials_answer(&question).await),
+                (None, _) => Ok(Vec::new()),
             };
             answer.unwrap_or_default()
         }

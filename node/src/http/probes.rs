@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::Extension;
 use axum::http::request::Parts;
-use axum::http::{StatusCode, Uri};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 
 use super::port::Client;
@@ -18,6 +18,9 @@ use crate::metrics::Metrics;
 /// What a load balancer asks, which knows no name of this server.
 pub(super) const ROUTES: [&str; 2] = ["/livez", "/readyz"];
 
+/// The header in which the checks of a `keepalived.conf` tell its digest. Nodes of 0.5.0 would refuse a parameter.
+const FILE_HEADER: &str = "hearth-keepalived";
+
 /// Answers as long as the node runs
 #[utoipa::path(method(get, options), path = "/livez", security(()),
     params(("verbose" = Option<String>, Query, description = "More lines, for people"),
@@ -27,9 +30,10 @@ pub(super) const ROUTES: [&str; 2] = ["/livez", "/readyz"];
 pub(super) async fn get_livez(
     Extension(client): Extension<Arc<Client>>,
     uri: Uri,
+    headers: HeaderMap,
 ) -> Result<Response, Problem> {
     if let (_, Some(address)) = parameters(&uri)?
-        && let Some(reason) = why_not_floating(&client, address, false)
+        && let Some(reason) = why_not_floating(&client, address, &headers, false)
     {
         return Ok(unavailable(format!("alive\n{reason}\n")));
     }
@@ -39,14 +43,15 @@ pub(super) async fn get_livez(
 /// Tells whether the node can answer lookups as --reads promises
 #[utoipa::path(method(get, options), path = "/readyz", security(()),
     params(("verbose" = Option<String>, Query, description = "More lines, for people"),
-        ("floating" = Option<String>, Query, description = "For keepalived: the node must also take clients at this floating address, and have a majority")),
+        ("floating" = Option<String>, Query, description = "For keepalived: the node must also take clients at this floating address, and be able to write")),
     responses((status = 200, description = "It can", body = String), (status = 503, description = "It cannot", body = String)))]
 pub(super) async fn get_readyz(
     Extension(client): Extension<Arc<Client>>,
     uri: Uri,
+    headers: HeaderMap,
 ) -> Result<Response, Problem> {
     let (is_verbose, floating) = parameters(&uri)?;
-    if let Some(reason) = floating.and_then(|it| why_not_floating(&client, it, true)) {
+    if let Some(reason) = floating.and_then(|it| why_not_floating(&client, it, &headers, true)) {
         return Ok(unavailable(format!("not ready\n{reason}\n")));
     }
     let (is_ready, report) = match client.port.node() {
@@ -74,17 +79,21 @@ fn parameters(uri: &Uri) -> Result<(bool, Option<IpAddr>), Problem> {
 fn why_not_floating(
     client: &Client,
     address: IpAddr,
+    headers: &HeaderMap,
     needs_majority: bool,
 ) -> Option<&'static str> {
     let Ok(server) = client.port.node() else {
         return Some("floating: the node does not serve yet");
     };
-    if !server.service.offers_floating(address) {
+    let file = headers.get(FILE_HEADER).and_then(|it| it.to_str().ok());
+    if !server.service.offers_floating(address, file) {
         return Some("floating: the node is stopping, or does not have this floating-address");
     }
     // Reads from its own copy do not count, because another node may be able to write.
-    (needs_majority && !server.service.replica().is_ready())
-        .then_some("floating: the node cannot write")
+    let replica = server.service.replica();
+    let can_write =
+        || replica.is_ready() && !replica.is_fenced() && server.service.disk_fault().is_none();
+    (needs_majority && !can_write()).then_some("floating: the node cannot write")
 }
 
 fn unavailable(report: String) -> Response {
@@ -98,7 +107,8 @@ fn unavailable(report: String) -> Response {
 /// Returns whether a node that serves is ready, and the text that says so.
 fn readiness(server: &Server, is_verbose: bool) -> (bool, String) {
     let (replica, reads) = (server.service.replica(), server.service.read_mode());
-    let has_majority = replica.is_ready();
+    let disk_fault = server.service.disk_fault();
+    let has_majority = replica.is_ready() && disk_fault.is_none();
     let (can_read, promise) = (
         has_majority || reads != ReadMode::Linearizable,
         reads.as_str(),
@@ -106,7 +116,13 @@ fn readiness(server: &Server, is_verbose: bool) -> (bool, String) {
     let is_stopping = *server.stopping.borrow() || server.service.is_leaving();
     let is_ready = can_read && !is_stopping;
     let mut report = if is_ready { "ready\n" } else { "not ready\n" }.to_owned();
-    report.push_str(if has_majority {
+    let disk_fault =
+        disk_fault.map(|it| format!("writes: the disk of this node takes none: {it}\n"));
+    report.push_str(if let Some(line) = &disk_fault {
+        line
+    } else if replica.is_fenced() {
+        "writes: refused, because there is a second registry; see nsctl cluster health\n"
+    } else if has_majority {
         "writes: a majority is reachable\n"
     } else if replica.is_stalled_by_disk() {
         "writes: the disk of this node is full; free some space there\n"

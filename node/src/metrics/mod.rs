@@ -123,6 +123,8 @@ pub(crate) struct Numbers {
     pub(crate) certificates: OnceLock<Vec<Tls>>,
     /// The floating address, and true while this machine holds it.
     pub(crate) floating: Mutex<Option<(std::net::IpAddr, bool)>>,
+    /// True if the cluster is healthy, and the number of voters that may fail.
+    pub(crate) verdict: Mutex<Option<(bool, usize)>>,
     is_guarded: AtomicBool,
     watchers: Gauge,
     waits: Gauge,

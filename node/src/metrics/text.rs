@@ -192,6 +192,17 @@ impl Scrape {
             "1 while the guard keeps names because most checks fail, otherwise 0",
             Some(u64::from(numbers.is_guarded.load(Ordering::Relaxed))),
         )?;
+        let verdict = *numbers.verdict.lock();
+        out.gauge(
+            "hearth_cluster_healthy",
+            "1 if nsctl cluster health would call the cluster healthy at this node, otherwise 0; only voters report this metric",
+            verdict.map(|(is_healthy, _)| u64::from(is_healthy)),
+        )?;
+        out.gauge(
+            "hearth_cluster_may_fail",
+            "Number of further voters that may fail, as nsctl cluster health tells it; only voters report this metric",
+            verdict.map(|(_, count)| count as u64),
+        )?;
         let floating = *numbers.floating.lock();
         out.gauges(
             "hearth_floating_address_held",

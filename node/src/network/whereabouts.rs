@@ -4,7 +4,7 @@
 //! names. An address that is gone is no reason to act, since it may come back and the node may serve from its own copy
 //! meanwhile. The node has moved when there is another address in its place.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use crate::error::NodeError;
@@ -99,7 +99,21 @@ pub(crate) async fn own_address_of(addr: &str) -> Option<SocketAddr> {
 }
 
 /// Returns false if this machine does not have the IP address. A lack of open files says nothing about that.
+///
+/// With `ip_nonlocal_bind` any address can be bound, but only one of this machine's is the source of the route to itself. The
+/// route to a secondary IPv4 address begins at the primary one, unless the socket is bound.
 pub(crate) fn is_own(mut address: SocketAddr) -> bool {
     address.set_port(0);
-    !UdpSocket::bind(address).is_err_and(|error| crate::network::listen::is_absent(&error))
+    let source = match address {
+        SocketAddr::V4(_) => address,
+        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
+    };
+    let socket = match UdpSocket::bind(source) {
+        Ok(socket) => socket,
+        Err(error) => return !crate::network::listen::is_absent(&error),
+    };
+    // Connecting sends nothing.
+    address.set_port(9);
+    let source = socket.connect(address).and_then(|()| socket.local_addr());
+    address.ip().is_unspecified() || source.is_ok_and(|it| it.ip() == address.ip())
 }

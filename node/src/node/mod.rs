@@ -201,6 +201,13 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
         let interface = config.listen.floating_interface.clone();
         front.service().set_floating(address, interface);
     }
+    let data_dir = match &config.storage.location {
+        StorageLocation::Rocks(data_dir) => Some(data_dir.clone()),
+        _ => None,
+    };
+    let is_direct = |it: &SocketAddr| config.listen.nat.is_none() && !is_local(it.ip());
+    let client_port = bound.address.filter(is_direct);
+    front.service().set_trial_places(data_dir, client_port);
     front.service().set_directions(directions);
     front.service().set_sources(&config);
     front.service().set_health_check(config.health.check);

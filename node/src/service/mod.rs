@@ -115,6 +115,7 @@ pub(crate) struct Service {
     /// The peer address that the node was started with, if any.
     peer_addr: OnceLock<String>,
     floating: OnceLock<cluster::floating::Floating>,
+    trials: cluster::trials::Trials,
     provenance: OnceLock<Provenance>,
     /// True if this node has no access rules, and a voter had some when it was last asked.
     lacks_rules: AtomicBool,
@@ -156,6 +157,7 @@ impl Service {
             directions: OnceLock::new(),
             peer_addr: OnceLock::new(),
             floating: OnceLock::new(),
+            trials: cluster::trials::Trials::default(),
             provenance: OnceLock::new(),
             lacks_rules: AtomicBool::new(false),
             machine: OnceLock::new(),

@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-use hearth_storage::{Durations, Home, LogHome, Registry, Store};
+use hearth_storage::{Home, LogHome, Registry, Store};
 
 use self::catch_up::{found_cluster, take_part};
 use self::storage::{check_alone, check_log, check_voter, known_address, open_store};
@@ -58,6 +58,7 @@ use crate::store::log_store::LogStore;
 use crate::store::roster::{Rejection, Roster};
 use crate::store::sole_voter::FastPath;
 use crate::store::state_machine::{Counters, StateMachine};
+use crate::store::syncs::Syncs;
 use crate::write::Writer;
 
 /// A started replica, without the runtime that it runs on.
@@ -75,8 +76,7 @@ pub(crate) struct Services {
     pub(crate) disk: Arc<Disk>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) outgoing: Outgoing,
-    /// The times from an append to the log until it was durable.
-    pub(crate) syncs: Arc<Durations>,
+    pub(crate) syncs: Arc<Syncs>,
     /// Set while this node accepts no writes because there is a second registry, with the reason.
     pub(crate) fence: Fence,
     /// Set when the storage or Raft has failed, with the reason.

@@ -105,7 +105,7 @@ impl Replica {
 
     /// Returns [`ReplicaMetrics::syncs`] with all buckets.
     pub fn sync_durations(&self) -> Histogram {
-        self.shared.services.syncs.histogram()
+        self.shared.services.syncs.durations.histogram()
     }
 
     /// Returns [`ReplicaMetrics::sent_snapshots`] with all buckets.
@@ -150,7 +150,7 @@ impl Replica {
             failed_writes: shared.failed_writes.counts(),
             confirmed_read_count,
             failed_read_count,
-            syncs: services.syncs.counts(),
+            syncs: services.syncs.durations.counts(),
             sent_snapshots: services.outgoing.durations().into(),
             engine: open.as_ref().and_then(|open| open.log.engine_stats()),
             alarm_counts: open.map_or_else(Vec::new, |open| open.reporter.alarm_counts()),

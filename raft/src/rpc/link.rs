@@ -461,15 +461,9 @@ impl Runner {
         let (credentials, timing) = (self.credentials.clone(), self.timing.clone());
         let protocol = Arc::clone(&self.protocol);
         let connected = async move {
-            let wanted = Some(to);
             let (stream, greeted) =
-                connect(&*sockets, &addr, &credentials, wanted, &timing).await?;
-            let peer = greeted.peer;
-            if peer.node_id != wanted || !credentials.is_member(&peer) {
-                let text = "the node at this address has not joined the cluster yet";
-                return Err(io::Error::other(text).into());
-            }
-            protocol.store(peer.protocol, Ordering::Release);
+                connect_to_member(&*sockets, &addr, &credentials, to, &timing).await?;
+            protocol.store(greeted.peer.protocol, Ordering::Release);
             Ok((stream, greeted.seals))
         };
         self.refuse_until(connected).await
@@ -596,6 +590,22 @@ fn is_close(error: &io::Error) -> bool {
             | io::ErrorKind::BrokenPipe
             | io::ErrorKind::ConnectionRefused
     )
+}
+
+/// Connects to member `to` at `addr`, and performs the handshake.
+pub(super) async fn connect_to_member(
+    sockets: &dyn Sockets,
+    addr: &str,
+    credentials: &Credentials,
+    to: u64,
+    timing: &Timing,
+) -> Result<(Connection, Greeted), HandshakeError> {
+    let (stream, greeted) = connect(sockets, addr, credentials, Some(to), timing).await?;
+    if greeted.peer.node_id != Some(to) || !credentials.is_member(&greeted.peer) {
+        let text = "the node at this address has not joined the cluster yet";
+        return Err(io::Error::other(text).into());
+    }
+    Ok((stream, greeted))
 }
 
 /// Connects to `addr` and performs the handshake. The peer must be node `wanted`, if that is given. If it refuses the first

@@ -36,6 +36,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 
 #[cfg(test)]
@@ -230,6 +231,33 @@ impl Peers {
         match self.link(to) {
             Some(link) => link.ping(timeout).await,
             None => false,
+        }
+    }
+
+    /// Opens a further connection to member `to` as its link would, and closes it. Each step has `timeout`. A link that
+    /// is down makes such attempts itself, so its state is the result then.
+    ///
+    /// # Errors
+    /// The reason, for operators.
+    pub(crate) async fn try_connection(&self, to: u64, timeout: Duration) -> Result<(), String> {
+        let link = self.link(to).ok_or("it is no member")?;
+        let state = link.state().borrow().clone();
+        if state != LinkState::Up {
+            return Err(state.to_string());
+        }
+        let (sockets, credentials) = (&*self.shared.sockets, self.credentials());
+        let timing = Timing {
+            connect: timeout,
+            greeting: timeout,
+            ..Timing::default()
+        };
+        match link::connect_to_member(sockets, link.addr(), credentials, to, &timing).await {
+            Ok((mut stream, _)) => {
+                // The member would log an end of TLS without a farewell.
+                let _ = tokio::time::timeout(timeout, stream.shutdown()).await;
+                Ok(())
+            }
+            Err(error) => Err(error.to_string()),
         }
     }
 

@@ -32,10 +32,11 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use hearth_storage::{Durations, LogHome, StoreError};
+use hearth_storage::{LogHome, StoreError};
 
 use crate::codec;
 use crate::store::sole_voter::FastPath;
+use crate::store::syncs::Syncs;
 use crate::types::{LogEntry, LogId, Payload, Proposal, TypeConfig, Vote};
 
 /// Limit on the bytes of recent entries that are kept in memory, approximately.
@@ -55,8 +56,7 @@ pub(crate) struct LogStore {
     log: LogHome,
     fast_path: Arc<FastPath>,
     cache: Arc<Mutex<Cache>>,
-    /// The times from an append until it was durable.
-    syncs: Arc<Durations>,
+    syncs: Arc<Syncs>,
 }
 
 #[derive(Debug, Default)]
@@ -177,8 +177,8 @@ impl LogStore {
         cache.promised != cache.vote || is_undecided && cache.vote_synced.is_some_and(is_recent)
     }
 
-    /// Returns the times from an append until it was durable.
-    pub(crate) fn syncs(&self) -> Arc<Durations> {
+    /// Returns the record of this log's syncs.
+    pub(crate) fn syncs(&self) -> Arc<Syncs> {
         Arc::clone(&self.syncs)
     }
 
@@ -302,7 +302,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         };
         let began = Instant::now();
         let (done, durable) = oneshot::channel();
+        let syncs = self.syncs();
+        syncs.begin();
         let done = Box::new(move |result| {
+            syncs.end();
             // The receiver is gone if Raft was stopped meanwhile.
             let _ = done.send(result);
         });
@@ -327,6 +330,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = LogEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
+        self.syncs.begin();
         let entries: Vec<LogEntry> = entries.into_iter().collect();
         let mut records = Vec::with_capacity(entries.len());
         for entry in &entries {

@@ -11,6 +11,7 @@ pub(crate) mod session;
 pub(crate) mod snapshot;
 pub(crate) mod sole_voter;
 pub(crate) mod state_machine;
+pub(crate) mod syncs;
 
 use crate::types::TypeConfig;
 

@@ -136,7 +136,8 @@ function margin() {
   const {voters, voters_ready: ready, may_fail: spare} = cluster.health;
   const node = voters < cluster.members.length ? "voting node" : "node";
   if (voters === 1) return `single ${node}`;
-  if (ready > voters / 2) return `${ready} of ${voters} ${node}s; ${spare || "none"} may fail`;
+  const outlook = cluster.health.not_known.length > 0 ? "not yet known how many" : spare || "none";
+  if (ready > voters / 2) return `${ready} of ${voters} ${node}s; ${outlook} may fail`;
   const there = cluster.members.filter((member) => member.voter && member.reachable).length;
   return there > voters / 2 ? `${ready} of ${voters} ${node}s ready, too few` : `${there} of ${voters} ${node}s; no majority`;
 }

@@ -20,6 +20,7 @@ use super::{Connection, End, log_end};
 use crate::metrics::Dropped;
 use crate::network::listen::Listener;
 use crate::pyro::Front;
+use crate::service::cluster::trials::GREETING;
 use crate::service::{Peer, counted};
 
 /// Pause after the first accept that failed for lack of resources. It doubles up to [`BACKOFF_MAX`].
@@ -108,9 +109,21 @@ pub(crate) async fn serve_as(
     source: Option<IpAddr>,
     shutdown: watch::Receiver<bool>,
 ) {
-    let seen = |peer| match (peer, source) {
-        (Peer::Tcp(address), Some(ip)) => Peer::Tcp(SocketAddr::new(ip, address.port())),
-        _ => front.service.without_floating(peer),
+    // Returns what `start` does.
+    let take = |socket: Socket, peer, served: &mut Served| {
+        let peer = match (peer, source) {
+            (Peer::Tcp(from), Some(ip)) => Peer::Tcp(SocketAddr::new(ip, from.port())),
+            (Peer::Tcp(from), None) if !from.ip().is_loopback() => match socket.own_ip() {
+                Some(to) if front.service.is_trial(from, to) => {
+                    socket.send_at_once(GREETING);
+                    return false;
+                }
+                Some(to) => front.service.without_floating(from, to),
+                None => peer,
+            },
+            _ => peer,
+        };
+        start(&front, socket, peer, &shutdown, served)
     };
     let mut stopping = pin!(stopped(shutdown.clone()));
     let listening = front.service.listening();
@@ -124,7 +137,7 @@ pub(crate) async fn serve_as(
             accepted = listener.accept() => match accepted {
                 Ok((socket, peer)) => {
                     backoff = BACKOFF_MIN;
-                    if start(&front, socket, seen(peer), &shutdown, &mut served) {
+                    if take(socket, peer, &mut served) {
                         yield_now().await;
                     }
                 }
@@ -141,7 +154,7 @@ pub(crate) async fn serve_as(
         }
     }
     drop(listening);
-    let take = |(socket, peer)| start(&front, socket, seen(peer), &shutdown, &mut served);
+    let take = |(socket, peer)| take(socket, peer, &mut served);
     if let Err(error) = listener.close(take).await {
         tracing::warn!(%error, "clients that were about to be accepted are not served");
     }

@@ -43,13 +43,21 @@ impl Socket {
         Ok(Self::Tcp(stream))
     }
 
+    /// Returns the IP address to which the client has connected.
+    pub(super) fn own_ip(&self) -> Option<IpAddr> {
+        Some(self.tcp_stream()?.local_addr().ok()?.ip().to_canonical())
+    }
+
+    /// Sends a few bytes on a new TCP connection. They are lost if the client has left.
+    pub(super) fn send_at_once(&self, bytes: &[u8]) {
+        let _ = self.tcp_stream().map(|it| SockRef::from(it).send(bytes));
+    }
+
     /// Returns true if the client has connected to the `floating` address, and then probes the connection often.
     pub(super) fn follow_floating(&self, floating: IpAddr) -> bool {
-        let is_there = |it: &&TcpStream| {
-            it.local_addr()
-                .is_ok_and(|own| own.ip().to_canonical() == floating)
-        };
-        let stream = self.tcp_stream().filter(is_there);
+        let stream = self
+            .tcp_stream()
+            .filter(|_| self.own_ip() == Some(floating));
         // This fails only for a connection that has ended.
         stream.is_some_and(|it| probe_often(&SockRef::from(it)).is_ok())
     }

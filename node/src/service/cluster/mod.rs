@@ -8,4 +8,5 @@ pub(crate) mod running;
 pub(crate) mod snapshot_file;
 pub(super) mod snapshots;
 pub(super) mod status;
+pub(crate) mod trials;
 pub(super) mod verdict;

@@ -95,6 +95,9 @@ struct FloatingAddress {
     held: bool,
     /// True if keepalived checks the voter, so that the address can move to it
     checked: bool,
+    /// The digest of the keepalived.conf that checks the voter. Absent if that file does not tell
+    #[serde(skip_serializing_if = "Option::is_none")]
+    file: Option<String>,
 }
 
 /// A node, as the membership has it.
@@ -123,7 +126,7 @@ impl Reader<'_> {
     pub(crate) async fn status(self) -> Result<Status, ServiceError> {
         let shows_keys = self.caller.identity().has_cluster_key;
         let running = OptionFuture::from(shows_keys.then(|| self.service.running(STATUS_TIMEOUT)));
-        let (survey, running) = tokio::join!(self.ask_all(), running);
+        let (survey, running) = tokio::join!(self.ask_all(false), running);
         let mut status = Status::new(&survey?, self.service.health_summary(), shows_keys);
         let mut running = running.unwrap_or_default();
         for member in &mut status.members {
@@ -134,24 +137,34 @@ impl Reader<'_> {
 
     /// Asks all nodes for their status, and judges it.
     pub(crate) async fn health(self) -> Result<Health, ServiceError> {
-        let (survey, service) = (self.ask_all().await?, self.service);
+        let (survey, service) = (self.ask_all(true).await?, self.service);
         Ok(survey.health(service.replica.is_ready(), &service.reads))
     }
 
-    /// Returns status and health together, for pages that ask again and again. Requests that come at about the same time
-    /// share the answers of the nodes.
+    /// Returns the verdict for the metrics. A learner has none, because there may be a hundred of them to ask all others.
+    pub(in crate::service) async fn voters_health(self) -> Option<Health> {
+        let service = Some(self.service).filter(|it| it.votes())?;
+        let survey = self.shared_survey().await.ok()?;
+        Some(survey.health(service.replica.is_ready(), &service.reads))
+    }
+
+    /// Requests that come at about the same time share the answers of the nodes.
+    async fn shared_survey(self) -> Result<Survey, ServiceError> {
+        let mut last = self.service.report.lock().await;
+        match &*last {
+            Some((made, survey)) if made.elapsed() < REPORT_DURATION_MAX => Ok(survey.clone()),
+            _ => {
+                let survey = self.ask_all(true).await?;
+                *last = Some((Instant::now(), survey.clone()));
+                Ok(survey)
+            }
+        }
+    }
+
+    /// Returns status and health together, for pages that ask again and again.
     pub(crate) async fn report(self) -> Result<ClusterReport, ServiceError> {
         let (service, replica) = (self.service, &self.service.replica);
-        let mut last = service.report.lock().await;
-        let survey = match &*last {
-            Some((made, survey)) if made.elapsed() < REPORT_DURATION_MAX => survey.clone(),
-            _ => {
-                let survey = self.ask_all().await?;
-                *last = Some((Instant::now(), survey.clone()));
-                survey
-            }
-        };
-        drop(last);
+        let survey = self.shared_survey().await?;
         let status = Status::new(&survey, service.health_summary(), false);
         Ok(ClusterReport {
             health: survey.health(replica.is_ready(), &service.reads),
@@ -169,16 +182,27 @@ impl Reader<'_> {
         })
     }
 
-    async fn ask_all(self) -> Result<Survey, ServiceError> {
-        let (status, enforcers, floating) = tokio::join!(
+    async fn ask_all(self, with_trials: bool) -> Result<Survey, ServiceError> {
+        let trials = with_trials.then(|| self.service.trial_facts(STATUS_TIMEOUT));
+        let (status, enforcers, mut floating, trials) = tokio::join!(
             self.service.replica.cluster_status(STATUS_TIMEOUT),
             self.service.enforcers(STATUS_TIMEOUT),
-            self.service.floating_reports(STATUS_TIMEOUT)
+            self.service.floating_reports(STATUS_TIMEOUT),
+            OptionFuture::from(trials)
         );
+        let trials = trials.unwrap_or_default();
+        // These reports are later, and have the attempts that the question has caused.
+        for (member, report) in &mut floating {
+            let facts = trials.get(&member.id).and_then(Option::as_ref);
+            if let Some(later) = facts.and_then(|it| it.floating.as_ref()) {
+                report.clone_from(later);
+            }
+        }
         Ok(Survey {
             status: status?,
             enforcers,
             floating,
+            trials,
         })
     }
 }
@@ -201,11 +225,15 @@ impl Status {
                 address: it.address.ip().to_string(),
                 held: it.is_held,
                 checked: it.is_checked,
+                file: it.file.clone(),
             });
+            let has_disk_fault = survey.has_disk_fault(&status.member);
+            let member = Member::from(status);
             Member {
                 enforces,
                 floating,
-                ..status.into()
+                ready: member.ready && !has_disk_fault,
+                ..member
             }
         };
         Self {
@@ -260,13 +288,15 @@ impl From<MemberStatus> for Member {
 
 #[cfg(test)]
 mod tests {
-    use hearth_raft::{ClusterStatus, MemberInfo, NodeReport, Role};
+    use hearth_raft::{ClusterStatus, NodeReport};
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::service::cluster::trials::{Facts, Outcome};
+    use crate::service::cluster::verdict::tests::{member_of, report};
     use crate::service::names::reads::ReadPolicy;
 
-    /// Returns a survey in which all members enforce the same.
+    /// Returns a survey in which all members enforce the same, and all trials have passed.
     fn survey(status: &ClusterStatus) -> Survey {
         let same = Enforced {
             access: "a".into(),
@@ -279,7 +309,14 @@ mod tests {
             .members
             .iter()
             .map(|it| (it.member.clone(), same.clone()));
+        let ids = || status.members.iter().map(|it| it.member.id);
+        let facts = Facts {
+            disk: Outcome::Passed,
+            peers: ids().map(|id| (id, Outcome::Passed)).collect(),
+            ..Facts::default()
+        };
         Survey {
+            trials: ids().map(|id| (id, Some(facts.clone()))).collect(),
             enforcers: enforcers.collect(),
             floating: Vec::new(),
             status: status.clone(),
@@ -288,35 +325,6 @@ mod tests {
 
     fn health(status: &ClusterStatus, ready: bool, reads: &ReadPolicy) -> Health {
         survey(status).health(ready, reads)
-    }
-
-    fn member_of(id: u64) -> MemberInfo {
-        MemberInfo {
-            id,
-            peer_addr: format!("h{id}:9092"),
-            voter: true,
-            promotes_itself: false,
-        }
-    }
-
-    fn report(id: u64) -> NodeReport {
-        NodeReport {
-            id,
-            ns_addr: format!("h{id}:9090"),
-            role: Role::Follower,
-            leader: Some(2),
-            term: 3,
-            last_log_index: 11,
-            last_applied: 10,
-            state_hash: "00ff".to_owned(),
-            name_count: 4,
-            snapshot_index: None,
-            purged_index: Some(5),
-            version: "1.0".to_owned(),
-            disk_free: Some(1 << 40),
-            alarms: vec!["the disk is nearly full".to_owned()],
-            ready: true,
-        }
     }
 
     #[test]

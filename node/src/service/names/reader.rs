@@ -81,6 +81,8 @@ impl Reader<'_> {
     /// Returns the metrics in the format of [`Metrics::CONTENT_TYPE`].
     pub(crate) async fn scrape(self) -> Result<String, ServiceError> {
         let service = Arc::clone(self.service);
+        let verdict = self.voters_health().await;
+        *service.metrics.verdict.lock() = verdict.map(|it| (it.healthy, it.may_fail));
         let scrape = move |_: &_| Metrics::scrape(&service.metrics, &service.replica);
         let turns = &self.service.event_reads;
         turns.run_soon(self.caller.presence(), scrape).await

@@ -1,5 +1,7 @@
 //! The `cluster health` command.
 
+use std::time::Instant;
+
 use clap::Args;
 use hearth_cli::Cluster;
 
@@ -8,17 +10,19 @@ use crate::nsctl::exit_code::EXIT_UNREACHABLE;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::{Effect, Session};
+use crate::nsctl::verdict::{self, TRIAL_TIMEOUT, Trials, spares_text};
 
 const EXAMPLES: &str = "\
 Examples:
   nsctl -n localhost cluster health || echo this node is unhealthy
   nsctl --endpoints a,b,c cluster health || echo the cluster is unhealthy
 
-The exit code is 0 if the node can serve reads and writes, every voter answers it and is ready, all members have the same access rules, client TLS and keys, and there is \
-no alarm. Learners that cannot serve are only listed. If the cluster is not healthy, or no node is reached, it is 5. With several endpoints, one healthy node is enough.
+The exit code is 0 if the node can serve reads and writes, every voter answers it and is ready, all members have the same access rules, client TLS and keys, no trial \
+fails, and there is no alarm. The voters try their disks, new connections to each other, and the floating address; this command waits up to 15 s for the \
+results, or for --timeout. What a trial cannot decide is only listed, and so are learners that cannot serve. If the cluster is not healthy, or no node is reached, it is 5. With several endpoints, one healthy node is enough.
 
 JSON: {\"healthy\": false, \"ready\": false, \"leader\": null, \"alarms\": [], \"reason\": \"...\", \
-\"voters\": 3, \"voters_ready\": 1, \"may_fail\": 0}";
+\"voters\": 3, \"voters_ready\": 1, \"may_fail\": 0, \"failed_trials\": [], \"not_known\": [], ...}";
 
 /// Check the cluster; the exit code is 0 if it is healthy
 #[derive(Debug, Args)]
@@ -29,8 +33,10 @@ impl Health {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
         // If a node is not healthy, its answer is kept and the next endpoint is asked.
         let mut ailing = None;
+        let patience = session.wait_limit.unwrap_or(TRIAL_TIMEOUT);
+        let deadline = Instant::now() + patience.min(TRIAL_TIMEOUT);
         let work = async |cluster: &mut Cluster<'_>| {
-            let health = cluster.health().await?;
+            let health = verdict::ask(cluster, deadline).await?;
             if health.healthy {
                 return Ok(health);
             }
@@ -59,6 +65,7 @@ impl Health {
         for alarm in untold {
             text.push_str(&format!("\nalarm: {alarm}"));
         }
+        text.extend(Trials::of(&health).open_lines().map(|it| format!("\n{it}")));
         Ok(Outcome::Message {
             text: Some(text),
             json: serde_json::to_value(&health).unwrap_or_default(),
@@ -68,16 +75,4 @@ impl Health {
             },
         })
     }
-}
-
-/// Says how many more voters may fail. `None` if the node is of a version that does not tell.
-fn spares_text(health: &hearth_cli::Health) -> Option<String> {
-    let count = |key: &str| health.more.get(key)?.as_u64();
-    let (voters, ready) = (count("voters")?, count("voters_ready")?);
-    let outlook = match count("may_fail")? {
-        _ if ready <= voters / 2 => "that is not a majority".to_owned(),
-        0 => "none may fail".to_owned(),
-        count => format!("{count} may fail"),
-    };
-    Some(format!("voters ready: {ready} of {voters}; {outlook}"))
 }

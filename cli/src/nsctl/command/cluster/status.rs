@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use hearth_cli::{Cluster, ClusterStatus, MemberStatus};
+use hearth_cli::{Cluster, ClusterStatus, Health, MemberStatus};
 
 use super::cells::{label, leader_text, or_absent, yes_or_no};
 use super::enforced::Enforced;
@@ -11,6 +11,7 @@ use crate::nsctl::failure::Failure;
 use crate::nsctl::floating;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::{Effect, Session};
+use crate::nsctl::verdict::{Trials, headline};
 
 /// Number of digits of a state hash that are shown. They suffice to tell states apart at a glance.
 const HASH_LEN_SHOWN: usize = 12;
@@ -22,10 +23,10 @@ Examples:
 
 The node that answers asks all others; this needs no quorum. LAG is the number of log entries that a node is \
 behind the leader. HASH identifies the registry's contents: it is equal on all nodes that have APPLIED the \
-same entry.
+same entry. The last line is the verdict of `cluster health`.
 
 JSON: {\"leader\": 1, \"term\": 7, \"members\": [{\"id\": 1, \"peer_addr\": \"a:9092\", \
-\"ns_addr\": \"a:9090\", \"role\": \"leader\", \"voter\": true, \"last_applied\": 42, ...}], ...}";
+\"ns_addr\": \"a:9090\", \"role\": \"leader\", \"voter\": true, \"last_applied\": 42, ...}], \"health\": {...}, ...}";
 
 /// Show the role and state of every node
 #[derive(Debug, Args)]
@@ -34,13 +35,23 @@ pub(crate) struct Status {}
 
 impl Status {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
-        let work = async |cluster: &mut Cluster<'_>| Ok(cluster.status().await?);
-        let status = session.on_cluster(Effect::Reads, work).await?;
-        Ok(outcome(&status))
+        let work = async |cluster: &mut Cluster<'_>| {
+            Ok((cluster.status().await?, cluster.health().await.ok()))
+        };
+        let (status, health) = session.on_cluster(Effect::Reads, work).await?;
+        Ok(outcome(&status, health.as_ref()))
     }
 }
 
-fn outcome(status: &ClusterStatus) -> Outcome {
+fn outcome(status: &ClusterStatus, health: Option<&Health>) -> Outcome {
+    let (mut notes, mut json) = (
+        notes(status),
+        serde_json::to_value(status).unwrap_or_default(),
+    );
+    if let Some(health) = health {
+        notes.extend(verdict_notes(status, health));
+        json["health"] = serde_json::to_value(health).unwrap_or_default();
+    }
     let seen_by = status
         .answered_by
         .map_or_else(String::new, |id| format!(", as node {id} sees it"));
@@ -56,8 +67,8 @@ fn outcome(status: &ClusterStatus) -> Outcome {
             "CLIENTS",
         ],
         rows: status.members.iter().map(row).collect(),
-        notes: notes(status),
-        json: serde_json::to_value(status).unwrap_or_default(),
+        notes,
+        json,
     }
 }
 
@@ -139,6 +150,21 @@ fn notes(status: &ClusterStatus) -> Vec<String> {
         }
     }
     notes
+}
+
+/// Returns the verdict, without what the other notes say about single members.
+fn verdict_notes(status: &ClusterStatus, health: &Health) -> Vec<String> {
+    let told = status
+        .members
+        .iter()
+        .flat_map(|it| it.alarms.iter().chain(&it.error));
+    let untold = health
+        .alarms
+        .iter()
+        .filter(|alarm| !told.clone().any(|it| alarm.ends_with(it)));
+    let trials = Trials::of(health);
+    let lines = untold.cloned().chain(trials.open_lines());
+    lines.chain([headline(health)]).collect()
 }
 
 /// Says when the first certificate expires, and whose it is unless all expire on that day.

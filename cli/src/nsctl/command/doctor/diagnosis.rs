@@ -12,6 +12,7 @@ use super::hosts;
 use super::server::{Server, State, Trouble};
 use super::survey::{Broadcast, Place, Source, Survey, address_of};
 use crate::nsctl::failure::tls_hint;
+use crate::nsctl::verdict::Trials;
 
 /// Judges the facts.
 pub(super) fn findings(survey: &Survey, has_key: bool) -> Vec<Finding> {
@@ -443,10 +444,12 @@ fn complaints(health: &hearth_cli::Health) -> Vec<(String, bool)> {
     let all = rest
         .into_iter()
         .chain(health.alarms.iter().map(String::as_str));
+    let not_known = Trials::of(health).not_known.into_iter();
     all.map(|text| {
         let is_problem = !health.healthy && (reason.is_empty() || reason.contains(text));
         (excerpt(text.split(". ").next().unwrap_or(text)), is_problem)
     })
+    .chain(not_known.map(|it| (excerpt(&format!("it is not known yet {it}")), false)))
     .collect()
 }
 

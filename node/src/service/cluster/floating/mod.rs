@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::tracker::Tracker;
-use super::enforced::label;
+use super::trials::AddressFacts;
 use crate::service::{Peer, Service};
 use crate::settings::floating::{Interfaces, Misplaced};
 
@@ -24,7 +24,10 @@ pub(crate) const QUESTION: &[u8] = b"floating";
 
 /// The time for which the address may have no holder, or several, before that is an alarm. keepalived counts as absent
 /// after the same time.
-const GRACE: Duration = Duration::from_secs(10);
+pub(in crate::service) const GRACE: Duration = Duration::from_secs(10);
+
+/// Maximum length of the digest of a `keepalived.conf`.
+const DIGEST_LEN_MAX: usize = 64;
 
 /// Interval at which a stopping node looks whether the address has left.
 const LEAVE_INTERVAL: Duration = Duration::from_millis(20);
@@ -38,7 +41,29 @@ pub(in crate::service) struct Report {
     pub(in crate::service) is_checked: bool,
     is_leaving: bool,
     /// True if the node has seen no holder for [`GRACE`].
-    is_abandoned: bool,
+    pub(in crate::service) is_abandoned: bool,
+    /// True if it has seen several for as long.
+    #[serde(default)]
+    pub(in crate::service) is_disputed: bool,
+    /// True if keepalived has not asked yet, and the node has started too recently to tell that it will not.
+    #[serde(default)]
+    pub(in crate::service) is_starting: bool,
+    /// The digest of the `keepalived.conf` whose checks have lately asked, if they tell it.
+    #[serde(default)]
+    pub(in crate::service) file: Option<String>,
+    /// `None` from a release without trials.
+    #[serde(default)]
+    pub(in crate::service) tried: Option<AddressFacts>,
+}
+
+/// The holder of the address, as far as it decides this node's trials.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Holder {
+    Nobody,
+    Another(u64),
+    /// This node, several nodes, or one that is not known.
+    #[default]
+    NotToBeTried,
 }
 
 /// The voters that have a floating address.
@@ -49,18 +74,23 @@ pub(in crate::service) type Reports = Vec<(MemberInfo, Report)>;
 pub(in crate::service) struct Floating {
     address: SocketAddr,
     interface: Option<String>,
+    started: Instant,
     state: Mutex<State>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State {
     /// This machine's own address in the subnet.
     subnet: Option<IpNet>,
     is_held: bool,
-    /// The last question of keepalived, or the start.
-    checked: Instant,
+    /// The last question of keepalived.
+    checked: Option<Instant>,
+    /// The last digest of its file that a question has told.
+    file: Option<(Instant, String)>,
     is_leaving: bool,
     is_abandoned: bool,
+    is_disputed: bool,
+    holder: Holder,
 }
 
 impl Floating {
@@ -73,15 +103,20 @@ impl Floating {
         interfaces.subnet_of(ip, self.interface.as_deref()).err()
     }
 
-    fn report(&self) -> Report {
-        self.look();
+    /// Returns the report as of the last look.
+    fn report(&self, tried: AddressFacts) -> Report {
         let state = self.state.lock();
+        let file = state.file.as_ref().filter(|(at, _)| at.elapsed() < GRACE);
         Report {
             address: self.address,
             is_held: state.is_held,
-            is_checked: state.checked.elapsed() < GRACE,
+            is_checked: state.checked.is_some_and(|it| it.elapsed() < GRACE),
             is_leaving: state.is_leaving,
             is_abandoned: state.is_abandoned,
+            is_disputed: state.is_disputed,
+            is_starting: state.checked.is_none() && self.started.elapsed() < GRACE,
+            file: file.map(|(_, digest)| digest.clone()),
+            tried: Some(tried),
         }
     }
 }
@@ -89,17 +124,11 @@ impl Floating {
 impl Service {
     /// Tells the floating address, before any client comes.
     pub(crate) fn set_floating(&self, address: SocketAddr, interface: Option<String>) {
-        let state = Mutex::new(State {
-            subnet: None,
-            is_held: false,
-            checked: Instant::now(),
-            is_leaving: false,
-            is_abandoned: false,
-        });
         let new = || Floating {
             address,
             interface,
-            state,
+            started: Instant::now(),
+            state: Mutex::default(),
         };
         self.floating.get_or_init(new).look();
     }
@@ -109,26 +138,33 @@ impl Service {
         self.floating.get().map(|it| it.address)
     }
 
-    /// Returns a client under an address that stays with its machine. One on the holder comes from the floating address, which
-    /// must not decide its rights, own its names, or end up in a repaired URI.
-    pub(crate) fn without_floating(&self, peer: Peer) -> Peer {
-        let (Peer::Tcp(from), Some(floating)) = (peer, self.floating.get()) else {
+    /// Returns a client that has connected `to` an address, under an address that stays with its machine. One on the holder
+    /// comes from the floating address, which must not decide its rights, own its names, or end up in a repaired URI. Another
+    /// machine that has the floating address cannot connect to it here.
+    pub(crate) fn without_floating(&self, from: SocketAddr, to: IpAddr) -> Peer {
+        let peer = Peer::Tcp(from);
+        let is_local =
+            |it: &&Floating| [from.ip(), to].map(|ip| ip.to_canonical()) == [it.address.ip(); 2];
+        let Some(floating) = self.floating.get().filter(is_local) else {
             return peer;
         };
-        if from.ip().to_canonical() != floating.address.ip() {
-            return peer;
-        }
         let own = floating.state.lock().subnet;
         own.map_or(peer, |own| Peer::Tcp((own.addr(), from.port()).into()))
     }
 
-    /// Answers keepalived: true if this node takes clients at `address`, and is not about to stop.
-    pub(crate) fn offers_floating(&self, address: IpAddr) -> bool {
+    /// Answers keepalived: true if this node takes clients at `address`, and is not about to stop. `file` is the digest
+    /// of its `keepalived.conf`.
+    pub(crate) fn offers_floating(&self, address: IpAddr, file: Option<&str>) -> bool {
         let Some(floating) = self.floating.get().filter(|it| it.address.ip() == address) else {
             return false;
         };
         let mut state = floating.state.lock();
-        state.checked = Instant::now();
+        state.checked = Some(Instant::now());
+        if let Some(digest) = file
+            .filter(|it| it.len() <= DIGEST_LEN_MAX && it.bytes().all(|it| it.is_ascii_hexdigit()))
+        {
+            state.file = Some((Instant::now(), digest.to_owned()));
+        }
         !state.is_leaving
     }
 
@@ -139,16 +175,30 @@ impl Service {
             .is_some_and(|it| it.state.lock().is_leaving)
     }
 
+    /// Looks at the interfaces, and returns this node's report.
+    pub(super) fn floating_report(&self) -> Option<Report> {
+        let floating = self.floating.get()?;
+        floating.look();
+        Some(floating.report(self.address_facts()))
+    }
+
+    pub(super) fn floating_holder(&self) -> Holder {
+        let floating = self.floating.get();
+        floating
+            .map(|it| it.state.lock().holder)
+            .unwrap_or_default()
+    }
+
     /// Returns the answer to [`QUESTION`].
     pub(crate) fn floating_answer(&self) -> Vec<u8> {
-        serde_json::to_vec(&self.floating.get().map(Floating::report)).unwrap_or_default()
+        serde_json::to_vec(&self.floating_report()).unwrap_or_default()
     }
 
     /// Asks all voters about their floating address.
     pub(in crate::service) async fn floating_reports(&self, timeout: Duration) -> Reports {
         let ask = |member: MemberInfo| async move {
             if member.id == self.replica.node_id() {
-                return Some((member, self.floating.get()?.report()));
+                return Some((member, self.floating_report()?));
             }
             let answer = self.replica.ask_member(member.id, QUESTION.into(), timeout);
             Some((member, serde_json::from_slice(&answer.await.ok()?).ok()?))
@@ -165,14 +215,13 @@ impl Service {
             return;
         };
         floating.state.lock().is_leaving = true;
-        let (own, patience) = (floating.report(), self.config.clients.call_timeout);
-        if !own.is_held {
+        let Some(own) = self.floating_report().filter(|it| it.is_held) else {
             return;
-        }
-        let address = own.address.ip();
+        };
+        let (address, patience) = (own.address.ip(), self.config.clients.call_timeout);
         tracing::info!(%address, "serving until the floating address has moved");
         let has_moved = async {
-            while floating.report().is_held {
+            while self.floating_report().is_some_and(|it| it.is_held) {
                 sleep(LEAVE_INTERVAL).await;
             }
         };
@@ -199,37 +248,15 @@ impl Service {
     }
 }
 
-/// Returns the reason if the floating address cannot move to `voter`, which answers. A rolling change passes through these
-/// states, so they are no alarms.
-pub(in crate::service) fn why_no_candidate(
-    voter: &MemberInfo,
-    reports: &Reports,
-) -> Option<String> {
-    let address = reports.iter().max_by_key(|(_, it)| it.is_held)?.1.address;
-    let own = reports.iter().find(|(member, _)| member.id == voter.id);
-    let reason = match own.map(|(_, it)| it) {
-        None => "it runs without floating-address".to_owned(),
-        Some(own) if own.address != address => format!("it listens at {}", own.address),
-        Some(own) if !own.is_checked => {
-            "keepalived does not check it. Start keepalived there, with the host's keepalived.conf"
-                .to_owned()
-        }
-        Some(_) => return None,
-    };
-    Some(format!(
-        "the floating address {address} cannot move to {}: {reason}",
-        label(voter)
-    ))
-}
-
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
-    pub(super) const ADDRESS: &str = "10.0.0.9:9090";
+    pub(in crate::service) const ADDRESS: &str = "10.0.0.9:9090";
 
-    /// Returns a report for each letter: `h` holds the address, `a` has given it up, `u` is unchecked, `o` has another one.
-    pub(super) fn reports(letters: &str) -> Reports {
+    /// Returns a report for each letter: `h` holds the address, `a` has given it up, `d` has long seen several holders,
+    /// `u` is unchecked, `s` is so because it starts, and `o` has another address.
+    pub(in crate::service) fn reports(letters: &str) -> Reports {
         let report = |(id, letter): (u64, char)| {
             let member = MemberInfo {
                 id,
@@ -241,9 +268,13 @@ mod tests {
             let report = Report {
                 address: address.parse().unwrap(),
                 is_held: letter == 'h',
-                is_checked: letter != 'u',
+                is_checked: !"us".contains(letter),
                 is_leaving: false,
                 is_abandoned: letter == 'a',
+                is_disputed: letter == 'd',
+                is_starting: letter == 's',
+                file: None,
+                tried: None,
             };
             (member, report)
         };
@@ -255,23 +286,5 @@ mod tests {
         let text = r#"{"address":"10.0.0.9:9090","is_held":true,"is_checked":true,"is_leaving":false,"is_abandoned":false}"#;
         let report = &reports("h")[0].1;
         assert_eq!(serde_json::from_str::<Report>(text).unwrap(), *report);
-    }
-
-    #[test]
-    fn a_voter_that_cannot_take_the_address_is_named_with_the_reason() {
-        let voters = reports("-----");
-        let reason = |letters, index: usize| why_no_candidate(&voters[index].0, &reports(letters));
-        assert_eq!(
-            [reason("", 0), reason("h-uo", 0), reason("h-uo", 1)],
-            [None, None, None]
-        );
-        for (index, part) in [
-            (2, "node 3 (h3): keepalived does not check it"),
-            (3, "node 4 (h4): it listens at 10.0.0.9:1"),
-            (4, "node 5 (h5): it runs without floating-address"),
-        ] {
-            let reason = reason("h-uo", index).unwrap();
-            assert!(reason.contains(part), "{reason}");
-        }
     }
 }

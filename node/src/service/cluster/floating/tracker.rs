@@ -1,7 +1,7 @@
 //! Follows the holder of the floating address, for the answers to broadcasts, the alarms and the metric.
 
 use std::convert::Infallible;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use hearth_raft::MemberInfo;
@@ -9,9 +9,10 @@ use ipnet::IpNet;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::{GRACE, Reports};
+use super::{GRACE, Holder, Reports};
 use crate::service::Service;
-use crate::service::cluster::enforced::labels;
+use crate::service::cluster::trials::Outcome;
+use crate::service::cluster::verdict::address::State;
 use crate::settings::floating::Interfaces;
 
 /// Time between two looks at the holder, and the longest wait for a voter's answer.
@@ -61,14 +62,15 @@ impl<'a> Tracker<'a> {
     async fn look(&mut self) {
         let (service, own) = (self.service, self.service.floating.get());
         // A learner that answers broadcasts needs no setting: it announces the address of the voters.
-        if own.is_none() && (self.announced.is_closed() || self.votes()) {
+        if own.is_none() && (self.announced.is_closed() || service.votes()) {
             self.holding = None;
             self.announced.send_replace(None);
             return;
         }
         let mut reports = service.floating_reports(ROUND_INTERVAL).await;
         // A node that has no vote yet is not among those asked.
-        let is_held_here = own.is_some_and(|it| it.report().is_held);
+        let misplaced = own.and_then(|it| it.look());
+        let is_held_here = own.is_some_and(|it| it.state.lock().is_held);
         let told = reports.iter().max_by_key(|(_, it)| it.is_held);
         let known = self.holding.as_ref().map(|it| it.address);
         let address = own.map(|it| it.address).or(told.map(|(_, it)| it.address));
@@ -79,27 +81,52 @@ impl<'a> Tracker<'a> {
         self.holding.take_if(|it| it.address != address);
         let holding = self.holding.get_or_insert_with(|| Holding::new(address));
         let trouble = holding.note(&reports, is_held_here);
-        let is_abandoned = trouble == Some(Trouble::Abandoned);
-        if let Some(interfaces) = Interfaces::read() {
-            let subnet = interfaces.subnet_of(address.ip(), None).ok();
-            let announced = subnet.filter(|_| !is_abandoned).map(|it| (address, it));
-            self.announced.send_replace(announced);
+        // The reports have the troubles of the round before, and a learner is not among them.
+        let (is_abandoned, is_disputed) = (
+            trouble == Some(Trouble::Abandoned),
+            trouble == Some(Trouble::Disputed),
+        );
+        for (_, report) in &mut reports {
+            (report.is_abandoned, report.is_disputed) = (is_abandoned, is_disputed);
         }
-        if let Some(own) = own {
-            own.state.lock().is_abandoned = is_abandoned;
-            *service.metrics.floating.lock() = Some((address.ip(), is_held_here));
-            let misplaced = own.look().map(|it| format!("floating-address: {it}"));
-            let trouble = trouble.map(|it| it.alarm(address.ip(), &reports));
-            self.raise(misplaced.into_iter().chain(trouble).collect());
+        let state = State::of(&reports);
+        let subnet = match own {
+            Some(own) => Some(own.state.lock().subnet),
+            None => Interfaces::read().map(|it| it.subnet_of(address.ip(), None).ok()),
+        };
+        if let Some(subnet) = subnet {
+            let announced = subnet.filter(|_| !is_abandoned && !state.misleads());
+            self.announced
+                .send_replace(announced.map(|it| (address, it)));
         }
-    }
-
-    fn votes(&self) -> bool {
-        let replica = &self.service.replica;
-        let members = replica.members().unwrap_or_default();
-        members
-            .iter()
-            .any(|it| it.voter && it.id == replica.node_id())
+        let Some(own) = own else {
+            return;
+        };
+        let mut tried = reports.iter().filter_map(|(_, it)| it.tried.as_ref());
+        if is_held_here && tried.any(|it| it.outcome == Outcome::Passed) {
+            service.trust_address();
+        }
+        let holder = match holders(&reports)[..] {
+            _ if is_held_here => Holder::NotToBeTried,
+            [] => Holder::Nobody,
+            [holder] => Holder::Another(holder.id),
+            _ => Holder::NotToBeTried,
+        };
+        {
+            let mut own = own.state.lock();
+            (own.is_abandoned, own.is_disputed) = (is_abandoned, is_disputed);
+            if std::mem::replace(&mut own.holder, holder) != holder {
+                service.trials.hurry.notify_one();
+            }
+        }
+        *service.metrics.floating.lock() = Some((address.ip(), is_held_here));
+        let misplaced = misplaced.map(|it| format!("floating-address: {it}"));
+        self.raise(
+            misplaced
+                .into_iter()
+                .chain(state.alarm(address, &reports))
+                .collect(),
+        );
     }
 
     fn raise(&mut self, alarms: Vec<String>) {
@@ -156,23 +183,6 @@ impl Holding {
         };
         let is_disputed = self.undisputed.elapsed() >= GRACE;
         (is_abandoned.then_some(Trouble::Abandoned)).or(is_disputed.then_some(Trouble::Disputed))
-    }
-}
-
-impl Trouble {
-    fn alarm(self, address: IpAddr, reports: &Reports) -> String {
-        let seconds = GRACE.as_secs();
-        match self {
-            Self::Abandoned => format!(
-                "no member has held the floating address {address} for {seconds} s, so programs that use it fail, and nodes \
-                 answer broadcasts with their own addresses. Start keepalived on the voters, each with its keepalived.conf"
-            ),
-            Self::Disputed => format!(
-                "the floating address {address} has several holders: {}. Let the firewalls pass VRRP (IP protocol 112, to \
-                 224.0.0.18 or ff02::12), and give each voter its keepalived.conf",
-                labels(&holders(reports))
-            ),
-        }
     }
 }
 

@@ -1,10 +1,10 @@
 //! The `cluster verify` command: compares each running member with its directory, and prints the steps that remain.
 
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use clap::Args;
-use hearth_cli::{Cluster, ClusterStatus, MemberStatus};
+use hearth_cli::{Cluster, ClusterStatus, Health, MemberStatus};
 use serde_json::{Value as Json, json};
 
 use super::comparison::{Comparison, running};
@@ -20,15 +20,16 @@ use crate::nsctl::failure::Failure;
 use crate::nsctl::floating;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
+use crate::nsctl::verdict::{self, TRIAL_TIMEOUT, Trials};
 
 const EXAMPLES: &str = r#"Examples:
   nsctl cluster verify lab    the last step of every change
 
-Compares the settings, access rules, keys and certificates that each member runs with its directory in DIR, and the directories with DIR/admin. Names each host that needs a copy or a restart, or does not answer, and prints the steps that remain. Changes nothing. It reaches the cluster through DIR/admin/nsctl.toml, and gives the nodes a few seconds to notice their files.
+Compares the settings, access rules, keys and certificates that each member runs with its directory in DIR, and the directories with DIR/admin. Names each host that needs a copy or a restart, or does not answer, and prints the steps that remain. Changes nothing. It reaches the cluster through DIR/admin/nsctl.toml, and gives the nodes a few seconds to notice their files. It ends with the verdict of `cluster health`, and waits up to 30 s for its trials.
 
-Exit codes: 0 every member runs what DIR has, 4 a host differs or does not answer, 5 no node was reached, 6 denied.
+Exit codes: 0 every member runs what DIR has, 4 a host differs or does not answer, or a trial has not passed, 5 no node was reached, 6 denied.
 
-JSON: {"verified": false, "nodes": [{"host": "alpha", "verified": false, "problems": ["needs a copy of access.toml"]}, ..], "warnings": []}"#;
+JSON: {"verified": false, "nodes": [{"host": "alpha", "verified": false, "problems": ["needs a copy of access.toml"]}, ..], "warnings": [], "health": {..}}"#;
 
 const AFTER_A_CHANGE: &str = "after a change of client TLS or of the HMAC key, a node answers only once it has its files and was restarted";
 
@@ -48,14 +49,25 @@ impl Verify {
         if let Some(report) = Report::of_unwritten(out, &pending) {
             return Ok(report.outcome(EXIT_CONFLICT));
         }
-        let deadline = Instant::now() + RELOAD_TIMEOUT;
+        let began = Instant::now();
         loop {
-            let work = async |cluster: &mut Cluster<'_>| Ok(cluster.status().await?);
+            let work = async |cluster: &mut Cluster<'_>| {
+                let health = verdict::ask(cluster, began + 2 * TRIAL_TIMEOUT).await?;
+                Ok((cluster.status().await?, health))
+            };
             let (mut report, exit_code) = match session.on_cluster_as_admin(work).await {
-                Ok(status) => (Report::of_running(out, &lab, &status), EXIT_CONFLICT),
+                Ok((status, health)) => (
+                    Report::of_running(out, &lab, &status, health),
+                    EXIT_CONFLICT,
+                ),
                 Err(failure) => (Report::of_silent(&lab, &failure), failure.exit_code()),
             };
-            if report.is_verified() || !report.may_pass || Instant::now() > deadline {
+            let patience = match (report.trials.not_known.is_empty(), report.may_pass) {
+                (false, _) if report.trials.failed.is_empty() => 2 * TRIAL_TIMEOUT,
+                (_, true) => RELOAD_TIMEOUT,
+                (_, false) => Duration::ZERO,
+            };
+            if report.is_verified() || began.elapsed() >= patience {
                 report.warnings.extend(pending.warnings);
                 return Ok(report.outcome(exit_code));
             }
@@ -73,6 +85,9 @@ struct Report {
     steps: Vec<Step>,
     /// True if a problem may go away by itself: a node notices a copied file, or has just been started.
     may_pass: bool,
+    /// The verdict of the node that was asked, and its trials.
+    health: Option<Health>,
+    trials: Trials,
 }
 
 impl Report {
@@ -119,9 +134,15 @@ impl Report {
         }
     }
 
-    fn of_running(out: &Path, lab: &Lab, status: &ClusterStatus) -> Self {
+    fn of_running(out: &Path, lab: &Lab, status: &ClusterStatus, health: Health) -> Self {
         let cluster_id = status.cluster_id.as_deref().unwrap_or_default();
         let (mut report, mut rollout) = (Self::default(), Rollout::default());
+        report.trials = Trials::of(&health);
+        report.health = Some(health);
+        // What has just been mended may not have been tried again.
+        report.may_pass = !report.trials.failed.is_empty();
+        // To start keepalived now would take the address from a server that programs use.
+        let is_address_free = !report.trials.is_address_taken;
         // A key in the directories is compared with the other settings.
         let has_outside_key = status
             .members
@@ -147,6 +168,7 @@ impl Report {
                 if floating::members(status)
                     .any(|(it, floating)| it.id == member.id && !floating.checked)
                     && !found.pending.iter().any(|it| it == "floating-address")
+                    && is_address_free
                 {
                     found.problems.push(
                         "keepalived does not check it, so the floating address cannot move there"
@@ -221,13 +243,25 @@ impl Report {
 
     fn is_verified(&self) -> bool {
         self.hosts.iter().all(|(_, problems)| problems.is_empty())
+            && self.trials.failed.is_empty()
+            && self.trials.not_known.is_empty()
+    }
+
+    /// Returns the verdict. Other alarms than those of trials are no differences, such as a certificate that expires next month.
+    fn verdict_lines(&self) -> Vec<String> {
+        let Some(health) = &self.health else {
+            return Vec::new();
+        };
+        let alarms = health.alarms.iter().map(|it| format!("alarm: {it}"));
+        let lines = [verdict::headline(health)].into_iter().chain(alarms);
+        lines.chain(self.trials.open_lines()).collect()
     }
 
     /// `exit_code` applies unless all hosts are verified.
     fn outcome(self, exit_code: u8) -> Outcome {
         let is_verified = self.is_verified();
         let host = |(host, problems): &(String, Vec<String>)| json!({"host": host, "verified": problems.is_empty(), "problems": problems});
-        let json = json!({"verified": is_verified, "nodes": self.hosts.iter().map(host).collect::<Json>(), "warnings": self.warnings});
+        let json = json!({"verified": is_verified, "nodes": self.hosts.iter().map(host).collect::<Json>(), "warnings": self.warnings, "health": self.health});
         let mut lines = Vec::new();
         for (host, problems) in &self.hosts {
             lines.push(match problems.is_empty() {
@@ -236,6 +270,7 @@ impl Report {
             });
         }
         lines.extend(self.warnings.iter().map(|it| format!("warning: {it}")));
+        lines.extend(self.verdict_lines());
         if !is_verified {
             lines.extend(Step::lines(self.steps));
         }

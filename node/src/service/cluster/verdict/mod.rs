@@ -1,17 +1,26 @@
-//! Judges the members' reports: the result of `nsctl cluster health`.
+//! The one verdict on a cluster, which `nsctl`, the page and the metrics only show.
+//!
+//! "Healthy; N may fail" predicts that a program on another machine could still find the cluster, register and look up, if
+//! all connections broke now and any N voters died. It rests on the members' reports and on their trials.
+
+pub(super) mod address;
+mod findings;
 
 use hearth_raft::{ClusterStatus, MemberInfo, MemberStatus};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use self::address::State;
+use self::findings::{Findings, Voters};
 use crate::service::cluster::enforced::{Enforced, Enforcers, differences, label, labels};
-use crate::service::cluster::floating::{Reports, why_no_candidate};
+use crate::service::cluster::floating::Reports;
+use crate::service::cluster::trials::Told;
 use crate::service::names::reads::ReadPolicy;
 
 /// The problems that this node knows of
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Health {
-    healthy: bool,
+    pub(in crate::service) healthy: bool,
     ready: bool,
     #[schema(required)]
     leader: Option<u64>,
@@ -19,8 +28,16 @@ pub(crate) struct Health {
     reason: String,
     voters: usize,
     voters_ready: usize,
-    /// The number of further voters that may fail
-    may_fail: usize,
+    /// The number of further voters that may fail. A voter whose trials have failed, or are not known, does not count
+    pub(in crate::service) may_fail: usize,
+    /// The reasons that come from trials: of disks, new connections and the floating address
+    failed_trials: Vec<String>,
+    /// What is still being tried; ask again in some seconds
+    not_known: Vec<String>,
+    /// The addresses, as HOST:PORT, to which the voters cannot connect. A client that does so outweighs them
+    unreached: Vec<String>,
+    /// True if a machine that is no member answers at the floating address
+    address_taken: bool,
 }
 
 /// The answers of all members.
@@ -29,6 +46,7 @@ pub(in crate::service) struct Survey {
     pub(in crate::service) status: ClusterStatus,
     pub(in crate::service) enforcers: Enforcers,
     pub(in crate::service) floating: Reports,
+    pub(in crate::service) trials: Told,
 }
 
 impl Survey {
@@ -59,6 +77,9 @@ impl Survey {
         }
         // These leave the cluster healthy: a learner's machine may be off at night, and an upgrade waits for health.
         let mut notes = Vec::new();
+        let voters = self.voters();
+        let mut found = voters.findings();
+        let address_taken = matches!(self.judge_address(&mut found), Some(State::Taken(_)));
         for MemberStatus {
             member,
             report,
@@ -71,6 +92,7 @@ impl Survey {
             match report {
                 None if member.voter => reasons.push(format!("{node} does not answer: {why}")),
                 None => notes.push(format!("{node}, a learner, does not answer: {why}")),
+                Some(_) if member.voter && voters.has_disk_fault(member) => {}
                 // Without a majority no member is ready, and the first reason says so.
                 Some(report) if !report.ready && ready && member.voter => alarms.push(format!(
                     "{node} answers, but is not ready to serve: it has applied the log up to entry {}. Wait if \
@@ -84,27 +106,63 @@ impl Survey {
                 Some(report) if report.ready && self.enforced_by(id).is_none() => notes.push(format!(
                     "{node} does not report its access rules, TLS and keys: it is starting, or runs a version before 0.4.0"
                 )),
-                Some(report) if report.ready && member.voter => {
- notes.extend(why_no_candidate(member, &self.floating));
-}
                 Some(_) => {}
             }
         }
-        alarms.extend(self.members_alarms());
+        // The voters raise the alarm about the floating address themselves, for their logs and metrics.
+        let raised = self.members_alarms();
+        let is_new = |text: &&String| !raised.iter().any(|it| it.ends_with(*text));
+        alarms.extend(found.failed.iter().filter(is_new).cloned());
+        alarms.extend(raised);
         reasons.extend(alarms.iter().cloned());
-        alarms.append(&mut notes);
-        let voters = self.voter_count(|_| true);
-        let voters_ready = self.voter_count(|it| it.report.as_ref().is_some_and(|it| it.ready));
+        alarms.extend(notes.into_iter().chain(found.warnings));
         Health {
             healthy: reasons.is_empty(),
             ready,
             leader: self.leader(),
             alarms,
             reason: reasons.join("; "),
-            voters,
-            voters_ready,
-            may_fail: voters_ready.saturating_sub(voters / 2 + 1),
+            voters: self.voter_count(|_| true),
+            voters_ready: voters.ready_count(),
+            may_fail: voters.may_fail(),
+            failed_trials: found.failed,
+            not_known: found.not_known,
+            unreached: found.unreached,
+            address_taken,
         }
+    }
+
+    /// Returns true if this member's disk has failed its trial.
+    pub(in crate::service) fn has_disk_fault(&self, member: &MemberInfo) -> bool {
+        self.voters().has_disk_fault(member)
+    }
+
+    fn voters(&self) -> Voters<'_> {
+        Voters::new(&self.status.members, &self.trials)
+    }
+
+    /// Judges the floating address, if there is one. While the voters differ in it, that of a holder counts.
+    fn judge_address(&self, found: &mut Findings) -> Option<State> {
+        let address = self
+            .floating
+            .iter()
+            .max_by_key(|(_, it)| it.is_held)?
+            .1
+            .address;
+        let mut alike = self.floating.clone();
+        alike.retain(|(_, it)| it.address == address);
+        let state = State::of(&alike);
+        state.add_to(found, address, &alike);
+        // To start keepalived now would take the address from a server that programs use.
+        if state != State::Taken(None) {
+            let serves = |it: &&MemberStatus| it.report.as_ref().is_some_and(|it| it.ready);
+            for MemberStatus { member, .. } in self.status.members.iter().filter(serves) {
+                if member.voter && self.enforced_by(member.id).is_some() {
+                    address::judge_candidate(member, address, &self.floating, found);
+                }
+            }
+        }
+        Some(state)
     }
 
     fn why_not_ready(&self) -> String {
@@ -161,4 +219,49 @@ impl Survey {
 
 fn answers(member: &MemberStatus) -> bool {
     member.report.is_some()
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use hearth_raft::{NodeReport, Role};
+
+    use super::*;
+
+    pub(in crate::service) fn member_of(id: u64) -> MemberInfo {
+        MemberInfo {
+            id,
+            peer_addr: format!("h{id}:9092"),
+            voter: true,
+            promotes_itself: false,
+        }
+    }
+
+    pub(super) fn member(id: u64, report: NodeReport) -> MemberStatus {
+        MemberStatus {
+            member: member_of(id),
+            report: Some(report),
+            unreachable: None,
+            lag: Some(0),
+        }
+    }
+
+    pub(in crate::service) fn report(id: u64) -> NodeReport {
+        NodeReport {
+            id,
+            ns_addr: format!("h{id}:9090"),
+            role: Role::Follower,
+            leader: Some(2),
+            term: 3,
+            last_log_index: 11,
+            last_applied: 10,
+            state_hash: "00ff".to_owned(),
+            name_count: 4,
+            snapshot_index: None,
+            purged_index: Some(5),
+            version: "1.0".to_owned(),
+            disk_free: Some(1 << 40),
+            alarms: vec!["the disk is nearly full".to_owned()],
+            ready: true,
+        }
+    }
 }

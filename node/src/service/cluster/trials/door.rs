@@ -1,0 +1,186 @@
+//! The trials of the name service: at a voter's own address, and at the floating one.
+//!
+//! The voter that tries first tells the other one from which address and port it will come. That node then answers the
+//! connection with [`GREETING`] and closes it. So a trial needs no key, certificate or right, and is no client.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::pin::pin;
+use std::time::Duration;
+
+use hearth_raft::{AskMemberError, MemberInfo};
+use serde::de::DeserializeOwned;
+use tokio::io::AsyncReadExt;
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::time::{Instant, timeout};
+
+use super::board::{Attempt, Fault};
+use super::{Question, STEP_TIMEOUT, lacks_resources};
+use crate::service::Service;
+use crate::service::cluster::floating::{self, Report};
+
+/// What a node sends to the connection of a trial.
+pub(crate) const GREETING: &[u8; 7] = b"hearth\n";
+
+/// The time for which a node expects the connection of a trial.
+const EXPECTED_DURATION: Duration = STEP_TIMEOUT.saturating_mul(3);
+
+/// Maximum number of such connections.
+const EXPECTED_COUNT_MAX: usize = 64;
+
+/// The wait for the greeting, before and after the holder has confirmed that it runs and has the address.
+const GREETING_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// The connections that arrive at this node's name service from other machines.
+#[derive(Debug, Default)]
+pub(super) struct Arrivals {
+    /// The sources of the trials that were announced.
+    expected: Vec<(SocketAddr, Instant)>,
+    /// The last client at an address of this node's own.
+    pub(super) at_own: Option<Instant>,
+    /// The last client at the floating address.
+    pub(super) at_floating: Option<Instant>,
+}
+
+impl Arrivals {
+    pub(super) fn expect(&mut self, source: SocketAddr) -> bool {
+        (self.expected).retain(|(_, at)| at.elapsed() < EXPECTED_DURATION);
+        let has_room = self.expected.len() < EXPECTED_COUNT_MAX;
+        self.expected
+            .extend(has_room.then(|| (source, Instant::now())));
+        has_room
+    }
+}
+
+impl Service {
+    /// Records a connection to the name service. Returns true if it is a trial, which gets [`GREETING`] and is closed.
+    pub(crate) fn is_trial(&self, from: SocketAddr, to: IpAddr) -> bool {
+        let (ip, to) = (from.ip().to_canonical(), to.to_canonical());
+        let mut arrivals = self.trials.arrivals.lock();
+        let is_it = |(source, at): &(SocketAddr, Instant)| {
+            (source.ip(), source.port()) == (ip, from.port()) && at.elapsed() < EXPECTED_DURATION
+        };
+        if let Some(index) = arrivals.expected.iter().position(is_it) {
+            arrivals.expected.swap_remove(index);
+            return true;
+        }
+        // A program on this machine comes from the address that it connects to.
+        if ip != to {
+            match self.floating_address().is_some_and(|it| it.ip() == to) {
+                true => arrivals.at_floating = Some(Instant::now()),
+                false => arrivals.at_own = Some(Instant::now()),
+            }
+        }
+        false
+    }
+
+    /// Connects to the name service of another voter, at its own address.
+    pub(super) async fn try_client_port(&self, voter: &MemberInfo) -> Result<Attempt, Attempt> {
+        let bound: Option<SocketAddr> = self.ask(voter.id, &Question::ClientPort).await?;
+        let bound = bound.ok_or(Attempt::Skipped)?;
+        let found = hearth_raft::resolve(&client_address(voter, bound)).await;
+        let mut found = found.map_err(|_| Attempt::Void)?.into_iter();
+        let address = found.find(|it| bound.is_ipv6() || it.is_ipv4());
+        let address = address.filter(|it| !it.ip().is_loopback());
+        // Whoever answers: the port of a container may be forwarded, from another source.
+        let stream = self.knock(address.ok_or(Attempt::Skipped)?, voter.id);
+        let _ = timeout(GREETING_TIMEOUT, is_greeted(stream.await?)).await;
+        Ok(Attempt::Passed)
+    }
+
+    /// Connects to the floating address, and checks that `holder` answers.
+    pub(super) async fn try_address(
+        &self,
+        address: SocketAddr,
+        holder: u64,
+    ) -> Result<Attempt, Attempt> {
+        let is_still_held = async || {
+            let answer = self
+                .replica
+                .ask_member(holder, floating::QUESTION.into(), STEP_TIMEOUT);
+            let report = serde_json::from_slice(&answer.await.unwrap_or_default());
+            report
+                .is_ok_and(|it: Report| it.is_held)
+                .then_some(())
+                .ok_or(Attempt::Void)
+        };
+        let stream = match self.knock(address, holder).await {
+            Err(failed @ Attempt::Failed(_)) => return is_still_held().await.map(|()| failed),
+            other => other?,
+        };
+        let mut greeted = pin!(is_greeted(stream));
+        let first = timeout(GREETING_TIMEOUT, &mut greeted).await;
+        if first == Ok(true) {
+            return Ok(Attempt::Passed);
+        }
+        // A holder that is frozen or overloaded is as silent as Pyro's own server.
+        is_still_held().await?;
+        match first.is_err() && timeout(GREETING_TIMEOUT, greeted).await == Ok(true) {
+            true => Ok(Attempt::Passed),
+            false => Ok(Attempt::Failed(Fault::Stranger)),
+        }
+    }
+
+    /// Connects to a floating address that no member holds. A refusal also shows that some machine has it.
+    pub(super) async fn try_vacancy(&self, address: SocketAddr) -> Attempt {
+        match timeout(STEP_TIMEOUT, TcpStream::connect(address)).await {
+            Ok(Err(error)) if error.kind() != io::ErrorKind::ConnectionRefused => Attempt::Passed,
+            Ok(_) => Attempt::Failed(Fault::Stranger),
+            Err(_) => Attempt::Passed,
+        }
+    }
+
+    /// Announces a connection to the member `host`, and opens it.
+    async fn knock(&self, address: SocketAddr, host: u64) -> Result<TcpStream, Attempt> {
+        let failed = |error: io::Error| match lacks_resources(&error) {
+            true => Attempt::Void,
+            false => Attempt::Failed(Fault::Error(error.to_string())),
+        };
+        let socket = socket_towards(address).map_err(failed)?;
+        let source = socket.local_addr().map_err(failed)?;
+        let source = SocketAddr::new(source.ip(), source.port());
+        if !self.ask::<bool>(host, &Question::Expect(source)).await? {
+            return Err(Attempt::Void);
+        }
+        let connected = hearth_net::within(STEP_TIMEOUT, socket.connect(address));
+        connected.await.map_err(failed)
+    }
+
+    async fn ask<T: DeserializeOwned>(&self, id: u64, question: &Question) -> Result<T, Attempt> {
+        match self
+            .replica
+            .ask_member(id, question.bytes(), STEP_TIMEOUT)
+            .await
+        {
+            Ok(answer) => serde_json::from_slice(&answer).map_err(|_| Attempt::Skipped),
+            Err(AskMemberError::Unsupported(_)) => Err(Attempt::Skipped),
+            Err(_) => Err(Attempt::Void),
+        }
+    }
+}
+
+/// Returns `HOST:PORT` of the name service of a voter that listens at `bound`.
+pub(in crate::service) fn client_address(voter: &MemberInfo, bound: SocketAddr) -> String {
+    match voter.peer_addr.rsplit_once(':') {
+        Some((host, _)) if bound.ip().is_unspecified() => format!("{host}:{}", bound.port()),
+        _ => bound.to_string(),
+    }
+}
+
+/// Returns a socket that is bound to the address from which this machine reaches `address`.
+fn socket_towards(address: SocketAddr) -> io::Result<TcpSocket> {
+    let (socket, any): (_, IpAddr) = match address {
+        SocketAddr::V4(_) => (TcpSocket::new_v4()?, Ipv4Addr::UNSPECIFIED.into()),
+        SocketAddr::V6(_) => (TcpSocket::new_v6()?, Ipv6Addr::UNSPECIFIED.into()),
+    };
+    let route = UdpSocket::bind((any, 0))?;
+    route.connect(address)?;
+    let mut source = route.local_addr()?;
+    source.set_port(0);
+    socket.bind(source).map(|()| socket)
+}
+
+async fn is_greeted(mut stream: TcpStream) -> bool {
+    let mut read = [0; GREETING.len()];
+    stream.read_exact(&mut read).await.is_ok() && read == *GREETING
+}

@@ -1,0 +1,257 @@
+//! What the voters' reports show of the floating address.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use hearth_raft::MemberInfo;
+
+use super::findings::{CLIENT_VALIDITY, Findings, error_of};
+use crate::service::cluster::enforced::{label, labels};
+use crate::service::cluster::floating::{GRACE, Reports};
+use crate::service::cluster::trials::{AddressFacts, Fault, Outcome};
+
+/// The time by which the answers of two voters to one question may lie apart.
+const SKEW_MAX: Duration = Duration::from_millis(1500);
+
+/// The state of a floating address.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::service) enum State {
+    /// Other machines reach the holder there, or there is none that could try.
+    Works,
+    /// It has no single holder at the moment.
+    Moving,
+    /// Its holder has not been tried yet.
+    Untried,
+    /// The voters cannot connect, but that does not show that clients cannot.
+    Undecided(MemberInfo, String),
+    Unreached(MemberInfo, String),
+    Abandoned,
+    Disputed(Vec<MemberInfo>),
+    /// A machine that is not this holder answers there.
+    Taken(Option<MemberInfo>),
+}
+
+impl State {
+    /// Judges the reports of the voters that have one and the same floating address.
+    pub(in crate::service) fn of(reports: &Reports) -> Self {
+        let holders = reports.iter().filter(|(_, it)| it.is_held);
+        let tried = || reports.iter().filter_map(|(_, it)| it.tried.as_ref());
+        match Vec::from_iter(holders)[..] {
+            [] if tried().any(|it| it.is_taken) => Self::Taken(None),
+            [] if reports.iter().any(|(_, it)| it.is_abandoned) => Self::Abandoned,
+            [(_, holder)] if holder.tried.is_none() => Self::Works,
+            [(holder, _)] => {
+                let others = reports
+                    .iter()
+                    .filter(|(it, _)| it.voter && it.id != holder.id);
+                let others = Vec::from_iter(others.filter_map(|(_, it)| it.tried.as_ref()));
+                Self::with_holder(
+                    holder,
+                    &others,
+                    tried().filter_map(|it| it.client_age).min(),
+                )
+            }
+            ref all @ [_, _, ..] if reports.iter().any(|(_, it)| it.is_disputed) => {
+                Self::Disputed(all.iter().map(|(it, _)| it.clone()).collect())
+            }
+            _ => Self::Moving,
+        }
+    }
+
+    /// `client_age` is the time since a client of another machine last arrived by the address.
+    fn with_holder(
+        holder: &MemberInfo,
+        others: &[&AddressFacts],
+        client_age: Option<Duration>,
+    ) -> Self {
+        let current = others.iter().filter(|it| it.holder == Some(holder.id));
+        let has = |outcome: Outcome| current.clone().any(|it| it.outcome == outcome);
+        if has(Outcome::Failed(Fault::Stranger)) {
+            return Self::Taken(Some(holder.clone()));
+        }
+        if others.is_empty() || has(Outcome::Passed) {
+            return Self::Works;
+        }
+        // A client that has arrived while the voters could not shows that their trials tell nothing here.
+        let unreached_for = others.iter().filter_map(|it| it.unreached_for).max();
+        let client_age = client_age.filter(|it| Some(*it + SKEW_MAX) < unreached_for);
+        let is_telling = client_age.is_none() && current.clone().any(|it| it.is_admitted);
+        match current.clone().find_map(|it| error_of(&it.outcome)) {
+            _ if client_age.is_some_and(|it| it < CLIENT_VALIDITY) => Self::Works,
+            Some(reason) if is_telling => Self::Unreached(holder.clone(), reason.to_owned()),
+            Some(reason) => Self::Undecided(holder.clone(), reason.to_owned()),
+            None => Self::Untried,
+        }
+    }
+
+    /// Returns true if programs that are sent to the address would not arrive. Each of several holders serves.
+    pub(in crate::service) const fn misleads(&self) -> bool {
+        matches!(self, Self::Unreached(..) | Self::Abandoned | Self::Taken(_))
+    }
+
+    /// Returns the text of a state that makes the cluster unhealthy.
+    pub(in crate::service) fn alarm(
+        &self,
+        address: SocketAddr,
+        reports: &Reports,
+    ) -> Option<String> {
+        const MEANWHILE: &str = "nodes answer broadcasts with their own addresses";
+        let (ip, seconds) = (address.ip(), GRACE.as_secs());
+        Some(match self {
+            Self::Works | Self::Moving | Self::Untried | Self::Undecided(..) => return None,
+            Self::Unreached(holder, reason) => format!(
+                "other machines cannot connect to the floating address {address}, which {} holds ({reason}), so {MEANWHILE}. \
+                 Let the firewalls and any virtual switch pass that address and port",
+                label(holder)
+            ),
+            Self::Abandoned => format!(
+                "no member has held the floating address {ip} for {seconds} s, so programs that use it fail, and {MEANWHILE}. {}",
+                match reports.iter().any(|(_, it)| it.is_checked) {
+                    true =>
+                        "Read the log of keepalived on the voters, and check the interface in its keepalived.conf",
+                    false => "Start keepalived on the voters, each with its keepalived.conf",
+                }
+            ),
+            Self::Disputed(holders) => format!(
+                "the floating address {ip} has several holders: {}. Let the firewalls pass VRRP (IP protocol 112, to \
+                 224.0.0.18 or ff02::12), and give each voter its keepalived.conf, with the same virtual_router_id",
+                labels(&Vec::from_iter(holders))
+            ),
+            Self::Taken(None) => format!(
+                "another machine answers at the floating address {ip}, which no serving member holds, so {MEANWHILE}. First \
+                 take the address from that machine, or choose another; docs/migration.md says how to take over from a name server"
+            ),
+            Self::Taken(Some(holder)) => format!(
+                "another machine answers at the floating address {ip} in place of its holder, {}, so {MEANWHILE}. Take the \
+                 address from that machine, or choose another",
+                label(holder)
+            ),
+        })
+    }
+
+    pub(super) fn add_to(&self, found: &mut Findings, address: SocketAddr, reports: &Reports) {
+        found.failed.extend(self.alarm(address, reports));
+        match self {
+            Self::Moving => found.not_known.push(format!("whether the floating address {} gets one holder", address.ip())),
+            Self::Untried => found.not_known.push(format!("whether other machines reach the floating address {address}")),
+            Self::Undecided(holder, reason) => found.warnings.push(format!(
+                "the other voters cannot connect to the floating address {address}, which {} holds ({reason}), and no \
+                 client has lately. Check that the firewalls let clients reach it",
+                label(holder)
+            )),
+            _ => {}
+        }
+        if matches!(
+            self,
+            Self::Untried | Self::Undecided(..) | Self::Unreached(..)
+        ) {
+            found.unreached.push(address.to_string());
+        }
+    }
+}
+
+/// Notes why the floating `address` cannot move to `voter`, which serves. A rolling change passes through these states, so
+/// they are only warnings.
+pub(super) fn judge_candidate(
+    voter: &MemberInfo,
+    address: SocketAddr,
+    reports: &Reports,
+    found: &mut Findings,
+) {
+    let own = reports.iter().find(|(member, _)| member.id == voter.id);
+    let reason = match own.map(|(_, it)| it) {
+        None => "it runs without floating-address".to_owned(),
+        Some(own) if own.address != address => format!("it listens at {}", own.address),
+        Some(own) if own.is_checked => return,
+        Some(own) if own.is_starting => {
+            return found.not_known.push(format!("whether keepalived checks {}", label(voter)));
+        }
+        Some(_) => "keepalived does not check it. Start keepalived there, with the host's keepalived.conf; under SELinux, run \
+                    `setsebool -P keepalived_connect_any on`"
+            .to_owned(),
+    };
+    found.warnings.push(format!(
+        "the floating address {address} cannot move to {}: {reason}",
+        label(voter)
+    ));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::cluster::floating::tests::{ADDRESS, reports};
+
+    /// Returns the state of an address that node 1 holds, and that the others have failed to reach for a minute.
+    fn unreached(change: impl Fn(u64, &mut AddressFacts)) -> State {
+        let mut all = reports("h--");
+        for (member, report) in &mut all {
+            let tried = report.tried.insert(AddressFacts::default());
+            if member.id != 1 {
+                (tried.holder, tried.outcome) =
+                    (Some(1), Outcome::Failed(Fault::Error("no".into())));
+                (tried.unreached_for, tried.is_admitted) = (Some(Duration::from_secs(60)), true);
+            }
+            change(member.id, tried);
+        }
+        State::of(&all)
+    }
+
+    #[test]
+    fn an_address_that_the_voters_cannot_reach_fails_unless_something_speaks_against_that() {
+        let client =
+            |seconds| unreached(|_, it| it.client_age = Some(Duration::from_secs(seconds)));
+        let third = |outcome: Outcome| {
+            unreached(|id, it| {
+                if id == 3 {
+                    it.outcome = outcome.clone();
+                }
+            })
+        };
+        assert!(matches!(unreached(|_, _| {}), State::Unreached(..)));
+        assert!(matches!(client(70), State::Unreached(..)));
+        assert!(matches!(client(40), State::Undecided(..)));
+        assert_eq!(client(5), State::Works);
+        assert!(matches!(
+            unreached(|_, it| it.is_admitted = false),
+            State::Undecided(..)
+        ));
+        assert_eq!(unreached(|_, it| it.holder = Some(2)), State::Untried);
+        assert_eq!(third(Outcome::Passed), State::Works);
+        assert!(matches!(third(Outcome::NotKnown), State::Unreached(..)));
+        assert!(matches!(
+            third(Outcome::Failed(Fault::Stranger)),
+            State::Taken(Some(_))
+        ));
+    }
+
+    #[test]
+    fn an_address_without_one_holder_is_not_known_until_that_has_lasted() {
+        for (letters, expected) in [
+            ("---", State::Moving),
+            ("hh-", State::Moving),
+            ("-a-", State::Abandoned),
+            ("ah-", State::Works),
+        ] {
+            assert_eq!(State::of(&reports(letters)), expected, "{letters}");
+        }
+        assert!(matches!(State::of(&reports("hdh")), State::Disputed(it) if it.len() == 2));
+    }
+
+    #[test]
+    fn a_voter_that_cannot_take_the_address_is_named_with_the_reason() {
+        let (all, mut found) = (reports("h-uos"), Findings::default());
+        for (voter, _) in reports("------") {
+            judge_candidate(&voter, ADDRESS.parse().unwrap(), &all, &mut found);
+        }
+        assert_eq!(found.not_known, ["whether keepalived checks node 5 (h5)"]);
+        let parts = [
+            "node 3 (h3): keepalived does not check it",
+            "node 4 (h4): it listens at 10.0.0.9:1",
+            "node 6 (h6): it runs without floating-address",
+        ];
+        assert_eq!(found.warnings.len(), parts.len());
+        for (warning, part) in found.warnings.iter().zip(parts) {
+            assert!(warning.contains(part), "{warning}");
+        }
+    }
+}
