@@ -7,6 +7,7 @@ mod guide;
 mod imports;
 mod macos;
 mod manual;
+mod oracle;
 mod paths;
 mod recovery_guide;
 mod rocksdb;

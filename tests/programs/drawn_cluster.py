@@ -1,0 +1,144 @@
+"""The cluster of one case of `oracle.py`: how it is set up, what it says of itself, and whether it serves a program."""
+
+import dataclasses
+import json
+import os
+import random
+import shlex
+import socket
+import subprocess
+from pathlib import Path
+from typing import Any
+
+from lab import FLOATING, HERE, PATIENCE, VOTERS, Lab, until
+
+#: The host of the programs, and a host that a cluster of three leaves free.
+CLIENT, SPARE = "pc", "desk"
+CLIENT_PORT, PEER_PORT = 9090, 9092
+
+STRICT_RULES = """
+[[rule]]
+who = "cluster-key"
+may = ["read", "write", "admin"]
+
+[[rule]]
+who = "{client}"
+via = "pyro"
+may = ["read", "write:lab."]
+"""
+
+
+@dataclasses.dataclass
+class Setup:
+    """What a case draws. The defaults are the plain cluster."""
+
+    voters: int = 3
+    floating: bool = True
+    reads: str = "linearizable"
+    family: str = "Pyro5"
+    tls: bool = False
+    certificates: bool = False
+    key: bool = False
+    rules: bool = False
+    writer: bool = False
+
+    @classmethod
+    def draw(cls, dice: random.Random) -> "Setup":
+        family, tls = dice.choice(["Pyro4", "Pyro5"]), dice.random() < 0.4
+        return cls(
+            voters=dice.choice([3, 3, 3, 5]),
+            floating=dice.random() < 0.6,
+            reads=dice.choice(["linearizable", "linearizable", "available", "stale"]),
+            family=family,
+            tls=tls,
+            certificates=tls and dice.random() < 0.5,
+            key=family == "Pyro4" and dice.random() < 0.5,
+            rules=dice.random() < 0.3,
+            writer=dice.random() < 0.5,
+        )
+
+    def __str__(self) -> str:
+        return ",".join(name if value is True else str(value) for name, value in vars(self).items() if value)
+
+
+class Cluster:
+    """A running cluster that has the name `lab.lamp`. `dice` makes the further choices of the case."""
+
+    def __init__(self, lab: Lab, setup: Setup, dice: random.Random) -> None:
+        self.lab, self.setup, self.dice = lab, setup, dice
+        self.voters: list[str] = [*VOTERS, "bench", SPARE][: setup.voters]
+        lab.run("", f"cc -shared -fPIC -o slow_syncs.so {shlex.quote(str(HERE / 'slow_syncs.c'))}")
+        os.environ["LD_PRELOAD"] = str(Path("slow_syncs.so").resolve())
+        self.variables = ""
+        self.write_directories()
+        if setup.floating:
+            lab.start_keepalived(self.voters)
+        lab.start(self.voters)
+        if setup.floating:
+            lab.settle(self.voters)
+        until("a registration", lambda: "Registered" in lab.nsctl("register lab.lamp PYRO:lamp@pc:4002", None))
+        if setup.writer:
+            self.search("always")
+
+    def write_directories(self) -> None:
+        lab, setup, admin = self.lab, self.setup, Path("lab/admin").resolve()
+        if setup.key:
+            os.environ["PYRO_HMAC_KEY"] = "secret"
+        options = f"--reads {setup.reads}" + " --client-tls" * setup.tls
+        options += f" --floating-address {FLOATING}" * setup.floating
+        lab.init(options, f'tls-client-ca = "{admin}/ca.pem"' * setup.certificates, self.voters)
+        if setup.tls:
+            self.variables += f" PYRO_SSL=1 PYRO_SSL_CACERTS={admin}/ca.pem"
+        if setup.certificates:
+            lab.run("", f"nsctl certs client program --dir {admin} && nsctl certs client admin --dir {admin}")
+            os.environ.update(NSCTL_TLS_CERT=f"{admin}/admin.pem", NSCTL_TLS_KEY=f"{admin}/admin-key.pem")
+            self.variables += f" PYRO_SSL_CLIENTCERT={admin}/program.pem PYRO_SSL_CLIENTKEY={admin}/program-key.pem"
+        if setup.rules:
+            client = "cert:program" if setup.certificates else socket.gethostbyname(CLIENT)
+            (admin / "access.toml").write_text(STRICT_RULES.format(client=client))
+            lab.update(self.voters)
+
+    def ask(self, words: str) -> tuple[int, dict[str, Any]]:
+        """Returns the exit code and the JSON of a command for the cluster, or else its error as the `reason`."""
+        command = f"nsctl --config lab/admin/nsctl.toml -o json cluster {words}".split()
+        done = subprocess.run(command, capture_output=True, text=True, timeout=3 * PATIENCE)
+        return done.returncode, json.loads(done.stdout) if done.stdout else {"reason": done.stderr.strip()}
+
+    def leader(self) -> str:
+        def find() -> list[str]:
+            members = self.ask("status")[1].get("members", [])
+            return [it["peer_addr"].partition(":")[0] for it in members if it.get("role") == "leader"]
+
+        return str(until("a leader", find)[0])
+
+    def holder(self) -> str:
+        return str(self.lab.holder(self.voters))
+
+    def others(self, *hosts: str) -> list[str]:
+        """Returns the other voters in a random order."""
+        return [it for it in self.dice.sample(self.voters, len(self.voters)) if it not in hosts]
+
+    def break_connections(self) -> None:
+        for host in self.voters:
+            self.lab.run(host, f"ss -K -t state connected sport = {PEER_PORT} or dport = {PEER_PORT}")
+
+    def kill(self, hosts: list[str]) -> None:
+        for host in hosts:
+            self.lab.nodes[host].kill()
+        for host in hosts:
+            self.lab.nodes[host].wait()
+
+    def search(self, how_often: str) -> Any:
+        program = f"python {shlex.quote(str(HERE / 'searcher.py'))} {self.setup.family} {how_often}"
+        return self.lab.spawn(CLIENT, how_often, f"env {self.variables} {program}")
+
+    def program_error(self, seconds: float) -> str | None:
+        """Lets a program try for so long. Returns its last error, unless it has succeeded."""
+        program = self.search("once")
+        try:
+            assert program.wait(seconds) == 0, self.lab.log(CLIENT, "once")
+        except subprocess.TimeoutExpired:
+            program.kill()
+            program.wait()
+            return str(["no answer", *self.lab.log(CLIENT, "once").splitlines()][-1])
+        return None

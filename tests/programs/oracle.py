@@ -1,0 +1,248 @@
+"""Hides a fault in a cluster, asks for the verdict, and tests what that predicts. See `jepsen-tests/README.md`.
+
+A CASE is SEED or FIRST..LAST, which draw a cluster and take the kinds of fault in turn; KIND:SEED, which draws a
+cluster for that fault; KIND, on a plain cluster with a floating address; or `all`, for each KIND.
+"""
+
+import argparse
+import dataclasses
+import json
+import random
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+
+from drawn_cluster import Cluster, Setup
+from hidden_faults import KINDS, PLACES, Level
+from lab import PATIENCE, isolated
+
+#: The seconds within which a fault should show, and for which a harmless oddity is watched.
+LIMIT = 30
+#: The seconds for which a verdict must last to count, so that an election is not taken for the fault.
+STEADY = 3
+#: The seconds for a program of which the verdict promises nothing.
+GLANCE = 10
+#: Begins the line in which a case hands over its result.
+MARK = "result: "
+
+
+@dataclasses.dataclass
+class Verdict:
+    level: Level
+    may_fail: int
+    is_address_taken: bool
+    text: str
+
+
+@dataclasses.dataclass
+class Result:
+    case: str
+    setup: str = ""
+    hosts: str = ""
+    verdict: str = "-"
+    may_fail: int = 0
+    verify: int | None = None
+    program: str = "-"
+    shown: float | None = None
+    cleared: float | None = None
+    #: Where the oracle disagrees with the cluster.
+    findings: list[str] = dataclasses.field(default_factory=list)
+
+    def __str__(self) -> str:
+        return (
+            f"{'FAULT' if self.findings else 'ok   '} {self.case} [{self.setup}] at [{self.hosts}]: {self.verdict}, "
+            f"{self.may_fail} may fail, verify {self.verify}, program {self.program}, shown {span([self.shown])}, "
+            f"cleared {span([self.cleared])}" + "".join(f" | {it}" for it in self.findings)
+        )
+
+
+class Case:
+    """One case in its lab. What it finds goes into `result`."""
+
+    def __init__(self, cluster: Cluster, name: str, result: Result, is_timed: bool) -> None:
+        self.cluster, self.name, self.kind, self.result, self.is_timed = cluster, name, KINDS[name], result, is_timed
+        self.patience = 1.5 * LIMIT if is_timed else PATIENCE
+        self.verdict = Verdict(Level.UNHEALTHY, 0, False, "not asked")
+
+    def run(self) -> None:
+        if self.wait_for(self.is_whole, 0, PATIENCE) is None:
+            return self.find("false alarm", f"before any fault: {self.verdict.text}")
+        hosts = PLACES[self.kind.place](self.cluster)
+        self.result.hosts = ",".join(hosts)
+        with self.kind.inject(self.cluster, hosts) as faulty:
+            if self.kind.is_harmless:
+                self.watch_for_false_alarm()
+            else:
+                self.watch_for_alarm()
+            self.check_verify()
+            killed = self.test_prediction(faulty)
+        mended = time.monotonic()
+        self.cluster.lab.start(killed)
+        if (cleared := self.wait_for(self.is_whole, STEADY, PATIENCE)) is None:
+            return self.find("not cleared", self.verdict.text)
+        self.result.cleared = cleared - mended
+
+    def find(self, what: str, details: str) -> None:
+        self.result.findings.append(f"{what}: {' '.join(details.split())}")
+
+    def ask(self) -> Verdict:
+        code, health = self.cluster.ask("health")
+        assert (code == 0) == health.get("healthy", False), f"exit code {code} with {health}"
+        doubts = [*health.get("alarms", []), *health.get("not_known", [])]
+        level = Level.UNHEALTHY if code else Level.WARNING if doubts else Level.GOOD
+        text = health.get("reason") or "; ".join(doubts) or "healthy"
+        verdict = Verdict(level, health.get("may_fail") or 0, health.get("address_taken", False), text)
+        if verdict != self.verdict:
+            print(time.strftime("%T"), json.dumps(health))
+        self.verdict = verdict
+        return verdict
+
+    def wait_for(self, condition: Callable[[Verdict], bool], lasting: float, patience: float) -> float | None:
+        """Waits until each verdict has met the condition for `lasting` seconds. Returns since when it has."""
+        deadline, since = time.monotonic() + patience, None
+        while True:
+            is_met, now = condition(self.ask()), time.monotonic()
+            since = (since or now) if is_met else None
+            if now >= (deadline if since is None else since + lasting):
+                return since
+            time.sleep(1)
+
+    def is_healthy(self, verdict: Verdict) -> bool:
+        return verdict.level < Level.UNHEALTHY and verdict.may_fail == len(self.cluster.voters) // 2
+
+    def is_whole(self, verdict: Verdict) -> bool:
+        return self.is_healthy(verdict) and verdict.level == Level.GOOD
+
+    def is_alarmed(self, verdict: Verdict) -> bool:
+        return verdict.level >= self.kind.level and (verdict.is_address_taken or self.name != "address_taken")
+
+    def watch_for_false_alarm(self) -> None:
+        """A stalled machine may interrupt the good verdict, unless the run is timed."""
+        if self.wait_for(self.is_healthy, LIMIT, 0 if self.is_timed else PATIENCE) is None:
+            self.find("false alarm", f"{self.verdict.text}; {self.verdict.may_fail} may fail")
+
+    def watch_for_alarm(self) -> None:
+        begin = time.monotonic()
+        if (since := self.wait_for(self.is_alarmed, STEADY, self.patience)) is None:
+            return self.find("not shown", self.verdict.text)
+        if self.kind.level > Level.GOOD:
+            self.result.shown = since - begin
+            if self.is_timed and self.result.shown > LIMIT:
+                self.find("late", f"more than {LIMIT} s")
+        if self.kind.is_counted:
+            # A fault of several hosts may show at one after the other.
+            self.wait_for(lambda it: it.may_fail == 0, 0, begin + LIMIT - time.monotonic())
+
+    def check_verify(self) -> None:
+        before = self.verdict.level
+        self.result.verify, report = self.cluster.ask("verify lab")
+        if self.ask().level == before == Level.UNHEALTHY and self.result.verify == 0:
+            self.find("verify passes", self.verdict.text)
+        # `verify` also asks whether a learner runs what its directory has.
+        if self.kind.is_harmless and self.name != "learner_off" and self.result.verify != 0:
+            self.find("verify fails", json.dumps(report))
+
+    def test_prediction(self, faulty: list[str]) -> list[str]:
+        """Does the worst that the last verdict allows. Returns the voters that it has killed."""
+        cluster, verdict, result = self.cluster, self.verdict, self.result
+        result.verdict, result.may_fail = verdict.level.name.lower(), verdict.may_fail
+        holders = cluster.lab.holders(cluster.voters)
+        killed = sorted(cluster.others(), key=lambda it: (it in faulty, it not in holders))[: verdict.may_fail]
+        print(time.strftime("%T"), "breaking the connections, and killing", killed)
+        cluster.break_connections()
+        cluster.kill(killed)
+        if verdict.level == Level.GOOD:
+            blame = "wrong prediction"
+        elif self.kind.is_counted and killed:
+            blame = "wrong count"
+        else:
+            blame = "not served" if self.kind.is_bypassed or self.kind.is_harmless else ""
+        error = cluster.program_error(self.patience if blame else GLANCE)
+        result.program = "fails" if error else "works"
+        if error and blame:
+            self.find(blame, f"after the kill of [{','.join(killed)}]: {error}")
+        return killed
+
+
+def run_here(programs: str, case: str, is_timed: bool) -> None:
+    """Runs one case, and prints its course and its result. After a finding, the lab adds the ends of its logs."""
+    name, _, seed = case.partition(":")
+    dice = random.Random(case)
+    setup = Setup.draw(dice) if seed else Setup()
+    setup.floating |= KINDS[name].needs_floating
+    setup.voters = 3 if KINDS[name].needs_spare else setup.voters
+    result = Result(case, str(setup))
+    with isolated(programs) as lab:
+        try:
+            Case(Cluster(lab, setup, dice), name, result, is_timed).run()
+        except Exception as error:
+            result.findings.append(f"not carried out: {error!r}")
+            raise
+        finally:
+            print(MARK + json.dumps(vars(result)))
+        if result.findings:
+            sys.exit(1)
+
+
+def run_apart(options: argparse.Namespace, case: str) -> Result:
+    command = [sys.executable, "-B", __file__, options.programs, case, "--here", *["--timed"] * options.timed]
+    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    marked = [line.removeprefix(MARK) for line in done.stdout.splitlines() if line.startswith(MARK)]
+    result = Result(**json.loads(marked[0])) if marked else Result(case, findings=[f"not carried out: {done.stdout!r}"])
+    print(f"{done.stdout if options.verbose else ''}{result}\n", end="", flush=True)
+    return result
+
+
+def cases_of(word: str) -> list[str]:
+    if word == "all":
+        return list(KINDS)
+    if word.partition(":")[0] in KINDS:
+        return [word]
+    first, _, last = word.partition("..")
+    return [f"{list(KINDS)[seed % len(KINDS)]}:{seed}" for seed in range(int(first), int(last or first) + 1)]
+
+
+def span(seconds: list[float | None]) -> str:
+    known = sorted({round(it) for it in seconds if it is not None})
+    return "-" if not known else f"{known[0]} s" if len(known) == 1 else f"{known[0]}-{known[-1]} s"
+
+
+def summarize(results: list[Result]) -> None:
+    row = "{:30} {:>5} {:>5}  {:22} {:12} {:9} {:9} {}".format
+    print("", row("kind", "cases", "agree", "verdict", "program", "shown", "cleared", "findings"), sep="\n")
+    for name in KINDS:
+        if own := [it for it in results if it.case.partition(":")[0] == name]:
+            findings = [finding.partition(":")[0] for it in own for finding in it.findings]
+            cells = [
+                "/".join(sorted({it.verdict for it in own})),
+                "/".join(sorted({it.program for it in own})),
+                span([it.shown for it in own]),
+                span([it.cleared for it in own]),
+                ", ".join(f"{findings.count(it)} {it}" for it in sorted(set(findings))),
+            ]
+            print(row(name, len(own), sum(not it.findings for it in own), *cells).rstrip())
+    print(f"the oracle agrees in {sum(not it.findings for it in results)} of {len(results)} cases")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, epilog=f"The kinds: {', '.join(KINDS)}.")
+    parser.add_argument("programs", metavar="DIRECTORY_OF_HEARTHD")
+    parser.add_argument("cases", metavar="CASE", nargs="+", type=cases_of)
+    parser.add_argument("--jobs", type=int, default=1, help="run so many cases side by side")
+    parser.add_argument("--timed", action="store_true", help=f"allow {LIMIT} s for a fault to show, and no false alarm")
+    parser.add_argument("--verbose", action="store_true", help="print each verdict, and after a finding the logs")
+    parser.add_argument("--here", action="store_true", help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    cases = [case for listed in options.cases for case in listed]
+    if options.here:
+        return run_here(options.programs, cases[0], options.timed)
+    with ThreadPoolExecutor(options.jobs) as pool:
+        results = list(pool.map(lambda case: run_apart(options, case), cases))
+    summarize(results)
+    sys.exit(any(it.findings for it in results))
+
+
+if __name__ == "__main__":
+    main()

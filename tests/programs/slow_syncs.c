@@ -1,0 +1,45 @@
+/* A slow or hung disk for the hosts of the lab. Loaded before the C library (LD_PRELOAD), it delays each sync of a file
+ * below $HOME, unnamed and deleted ones too, by the milliseconds in the file $HOME/sync-delay. That file is read again
+ * while a sync waits, so removing it frees them all.
+ */
+#define _GNU_SOURCE
+#include <limits.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+enum { STEP_MS = 50 };
+
+static int is_below(const char *folder, int fd) {
+    char link[64], path[PATH_MAX] = {0};
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    return readlink(link, path, sizeof path - 1) > 0 && strncmp(path, folder, strlen(folder)) == 0;
+}
+
+static long delay_ms(const char *home) {
+    char path[PATH_MAX];
+    long delay = 0;
+    snprintf(path, sizeof path, "%s/sync-delay", home);
+    FILE *order = fopen(path, "re");
+    if (order != NULL) {
+        delay = fscanf(order, "%ld", &delay) == 1 ? delay : 0;
+        fclose(order);
+    }
+    return delay;
+}
+
+static int delayed(long call, int fd) {
+    const char *home = getenv("HOME");
+    if (home != NULL && is_below(home, fd)) {
+        for (long waited = 0; waited < delay_ms(home); waited += STEP_MS) {
+            usleep(STEP_MS * 1000);
+        }
+    }
+    return (int)syscall(call, fd);
+}
+
+int fsync(int fd) { return delayed(SYS_fsync, fd); }
+
+int fdatasync(int fd) { return delayed(SYS_fdatasync, fd); }
