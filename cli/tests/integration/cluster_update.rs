@@ -353,14 +353,19 @@ fn the_steps_name_single_files_and_follow_each_hosts_own_data_directory() {
 }
 
 #[test]
-fn after_a_renumbering_no_step_goes_to_an_old_address() {
+fn if_no_voter_stays_both_ways_are_named_and_no_host_is_touched() {
     let out = Out::new();
     out.json(&["192.0.2.1", "--floating-address", "198.51.100.9"]);
     out.edit(PLAN, "192.0.2.1", "198.51.100.1");
     let printed = out.update(&[]).done();
     let (_, steps) = printed.split_once("\n1. ").unwrap();
     assert!(
-        steps.contains("hearthd recover") && !steps.contains("192.0.2.1"),
+        steps.contains("one host at a time") && steps.contains("docs/recovery.md"),
+        "{printed}"
+    );
+    let commands = Vec::from_iter(steps.lines().filter_map(|it| it.strip_prefix("     ")));
+    assert!(
+        matches!(commands[..], [only] if only.starts_with("nsctl cluster verify ")),
         "{printed}"
     );
 }

@@ -6,8 +6,11 @@ use serde::Serialize;
 use serde_json::{Value as Json, json};
 
 use super::node::{ADMIN, Node};
-use super::plan::SETTINGS;
 use super::target::{Target, WITHOUT_PACKAGE, cluster_command, nsctl, restart_services, word};
+
+const TWO_WAYS: &str = "\
+If the old voters can still reach each other, list them in cluster.toml again, and replace one host at a time. That loses nothing.
+If they are gone, or all have lost their addresses, follow \"A majority is lost\" in docs/recovery.md.";
 
 /// What puts a change into force, the least disruptive first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -70,13 +73,15 @@ impl Step {
         )
     }
 
-    /// Returns the lines of those steps that have a command.
+    /// Returns the lines of those steps that have a command or a remark.
     pub(super) fn lines(steps: impl IntoIterator<Item = Self>) -> Vec<String> {
         let mut lines = Vec::new();
-        for (number, step) in (1..).zip(steps.into_iter().filter(|it| !it.commands.is_empty())) {
+        let is_needed = |it: &Self| !it.commands.is_empty() || it.remark.is_some();
+        for (number, step) in (1..).zip(steps.into_iter().filter(is_needed)) {
             lines.extend([String::new(), format!("{number}. {}", step.text)]);
             lines.extend(step.commands.iter().map(|it| format!("     {it}")));
-            lines.extend(step.remark.map(|it| format!("   {it}")));
+            let remark = step.remark.unwrap_or_default();
+            lines.extend(remark.lines().map(|it| format!("   {it}")));
         }
         lines
     }
@@ -121,6 +126,17 @@ impl Rollout {
     }
 
     pub(super) fn steps(&self, out: &Path) -> Vec<Step> {
+        let mut voters = self.hosts.iter().filter(|it| !it.target.node.is_learner);
+        if !self.removed.is_empty() && voters.all(|it| it.applied == Applied::Start) {
+            // The directories do not show whether the old cluster runs, nor who has its addresses now.
+            return vec![Step {
+                remark: Some(TWO_WAYS),
+                ..Step::new(
+                    "No voter stays, so the new nodes have no cluster to join. Choose one of two ways:",
+                    [],
+                )
+            }];
+        }
         let changed = self
             .hosts
             .iter()
@@ -149,40 +165,20 @@ impl Rollout {
         ];
         let remove =
             |node: &Node| nsctl(out, &format!("cluster remove {}", word(node.peer_addr())));
-        let mut voters = self.hosts.iter().filter(|it| !it.target.node.is_learner);
-        let has_no_cluster =
-            !self.removed.is_empty() && voters.clone().all(|it| it.applied == Applied::Start);
-        match voters.next().filter(|_| has_no_cluster) {
-            Some(first) => steps.extend([
-                Step {
-                    remark: Some(
-                        "Writes that this node has missed are lost: docs/recovery.md says how to choose it, and how to restore a snapshot instead.",
-                    ),
-                    ..Step::new(
-                        "No voter stays, so the new nodes have no cluster to join. Stop all nodes, move the data directory of one to where \
-                         this host's settings name it, and make a new cluster of it. Empty the data directories of all others:",
-                        [recover(out, &first.target)],
-                    )
-                },
-                self.start(out, "Start that node, and then the others:"),
-            ]),
-            None => steps.extend([
-                self.start(out, "Start each new node. If it replaces a member at the same address, run `nsctl cluster remove` first:"),
-                Step::new(
-                    "Remove each node that has left, if it is still a member, and then delete its directory:",
-                    self.removed.iter().map(remove),
-                ),
-            ]),
-        }
+        steps.extend([
+            self.start(out),
+            Step::new(
+                "Remove each node that has left, if it is still a member, and then delete its directory:",
+                self.removed.iter().map(remove),
+            ),
+        ]);
         let stop =
             |it: &Node| format!("ssh -t {} sudo systemctl disable --now keepalived", it.host);
-        // After a renumbering, the old addresses may be those of other machines.
-        let left = self.no_longer_floating.iter().filter(|_| !has_no_cluster);
         steps.extend([
             self.restart(out),
             Step::new(
                 "Stop keepalived where the floating address no longer belongs:",
-                left.map(stop),
+                self.no_longer_floating.iter().map(stop),
             ),
         ]);
         steps
@@ -195,17 +191,20 @@ impl Rollout {
             .map(|it| &it.target)
     }
 
-    fn start(&self, out: &Path, text: &'static str) -> Step {
+    fn start(&self, out: &Path) -> Step {
         let start = |it: &Target| match it.fits_package {
             true => it.start_service(),
-            false => it.hearthd(out, ""),
+            false => it.hearthd(out),
         };
         Step {
             remark: self
                 .targets(Applied::Start)
                 .any(|it| it.fits_package)
                 .then_some(WITHOUT_PACKAGE),
-            ..Step::new(text, self.targets(Applied::Start).map(start))
+            ..Step::new(
+                "Start each new node. If it replaces a member at the same address, run `nsctl cluster remove` first:",
+                self.targets(Applied::Start).map(start),
+            )
         }
     }
 
@@ -216,7 +215,7 @@ impl Rollout {
         let commands = targets
             .chunk_by(|one, next| one.fits_package && next.fits_package)
             .map(|some| match some {
-                [one] if !one.fits_package => one.hearthd(out, ""),
+                [one] if !one.fits_package => one.hearthd(out),
                 _ => restart_services(some),
             });
         Step {
@@ -242,16 +241,5 @@ impl Rollout {
             "removed": self.removed.iter().map(Node::peer_addr).collect::<Json>(),
             "warnings": self.warnings,
         })
-    }
-}
-
-/// Returns the command that makes a new cluster of a node's data. It asks before it changes anything.
-fn recover(out: &Path, target: &Target) -> String {
-    const RECOVER: &str = "recover --force-new-cluster ";
-    match target.fits_package {
-        true => target.on_host(&format!(
-            "sudo hearthd {RECOVER}--config /etc/hearth/{SETTINGS}"
-        )),
-        false => target.hearthd(out, RECOVER),
     }
 }

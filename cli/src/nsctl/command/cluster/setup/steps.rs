@@ -157,9 +157,7 @@ impl<'a> Steps<'a> {
         let (targets, out) = (self.targets, self.out);
         if self.nodes.iter().all(Node::is_local) {
             self.step("Start each node, in a terminal of its own:");
-            return targets
-                .iter()
-                .for_each(|it| self.command(it.hearthd(out, "")));
+            return targets.iter().for_each(|it| self.command(it.hearthd(out)));
         }
         self.step("Copy each directory to its host:");
         targets.iter().for_each(|it| self.command(it.copy_new(out)));
@@ -173,9 +171,7 @@ impl<'a> Steps<'a> {
             return self.say(format!("   {WITHOUT_PACKAGE}"));
         }
         self.step("Start each node on its host:");
-        targets
-            .iter()
-            .for_each(|it| self.command(it.hearthd(out, "")));
+        targets.iter().for_each(|it| self.command(it.hearthd(out)));
         if !self.nodes.iter().any(Node::has_neighbours) {
             self.say(format!(
                 "   For the service of the Debian package, write the directories with --data-dir {PACKAGE_DATA_DIR}."

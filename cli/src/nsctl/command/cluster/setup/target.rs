@@ -101,15 +101,15 @@ impl Target {
         self.on_host("sudo systemctl enable hearthd && sudo systemctl restart --no-block hearthd")
     }
 
-    /// Runs `hearthd`, after the words of `command`, without the package.
-    pub(super) fn hearthd(&self, out: &Path, command: &str) -> String {
+    /// Runs `hearthd` without the package.
+    pub(super) fn hearthd(&self, out: &Path) -> String {
         let Node { host, name, .. } = &self.node;
         match self.node.is_local() {
             true => format!(
-                "hearthd {command}--config {}",
+                "hearthd --config {}",
                 path_word(&out.join(name).join(SETTINGS))
             ),
-            false => format!("hearthd {command}--config {name}/{SETTINGS}  # on {host}"),
+            false => format!("hearthd --config {name}/{SETTINGS}  # on {host}"),
         }
     }
 
