@@ -371,6 +371,25 @@ fn if_no_voter_stays_both_ways_are_named_and_no_host_is_touched() {
 }
 
 #[test]
+fn a_directory_with_an_invalid_host_is_ignored() {
+    for host in ["d;id", "-oProxyCommand=id", "d e", "d\nid"] {
+        let out = Out::lab();
+        out.json(&["--add", "d"]);
+        out.edit(
+            "d/hearthd.toml",
+            "\"d:9092\"",
+            &format!("{:?}", format!("{host}:9092")),
+        );
+        fs::rename(out.path("d"), out.path(host)).unwrap();
+        let (before, printed) = (out.all(), out.update(&[]).done());
+        let warning = format!("warning: {host:?} is ignored");
+        assert!(printed.contains(&warning), "{printed}");
+        assert!(!printed.replace(&warning, "").contains(host), "{printed}");
+        assert!(out.all() == before);
+    }
+}
+
+#[test]
 fn it_warns_if_the_voters_that_stay_are_no_majority() {
     let out = Out::lab();
     out.edit(PLAN, "\"c\"", "\"d\"");

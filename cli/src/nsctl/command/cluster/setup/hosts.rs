@@ -36,7 +36,7 @@ pub(super) struct Hosts {
     pub(super) members: Vec<Member>,
     /// Nodes that have a directory, and were taken out of the plan.
     pub(super) removed: Vec<Node>,
-    /// Directories with settings that are not named after their host, such as backups.
+    /// Directories with settings that are not named after their host, such as backups, or whose host is invalid.
     pub(super) strays: Vec<String>,
     /// Settings that cannot be read.
     pub(super) unreadable: Vec<Failure>,
@@ -221,6 +221,11 @@ fn node_of(name: &str, settings: &Document) -> Option<Node> {
     else {
         return None;
     };
+    // The printed commands have the host and the directory's name without quotes.
+    let checked = host.parse::<Host>().ok()?;
+    if !checked.name.eq_ignore_ascii_case(&host) {
+        return None;
+    }
     let port = port_of(settings, "port").unwrap_or(CLIENT_PORT);
     let is_named = [&host, &format!("{host}-{port}")]
         .iter()

@@ -241,7 +241,7 @@ impl<'a> Work<'a> {
         }
         for name in &hosts.strays {
             self.warn(format!(
-                "{name} is ignored: the directory is not named after the host in its peer-addr"
+                "{name:?} is ignored: the directory is not named after the host in its peer-addr, or that is no valid host"
             ));
         }
         let mut stores = hosts
