@@ -12,13 +12,13 @@ use crate::support::{Finished, nsctl, run};
 const PLAN: &str = "admin/cluster.toml";
 
 impl Out {
-    fn lab() -> Self {
+    pub(crate) fn lab() -> Self {
         let out = Self::new();
         out.json(&["a", "b", "c"]);
         out
     }
 
-    fn update(&self, words: &[&str]) -> Finished {
+    pub(crate) fn update(&self, words: &[&str]) -> Finished {
         let dir = self.path("");
         run(
             &nsctl(),
@@ -39,17 +39,17 @@ impl Out {
         Vec::from_iter(nodes.map(|it| it["applied_by"].as_str().unwrap())).join(" ")
     }
 
-    fn read(&self, file: &str) -> String {
+    pub(crate) fn read(&self, file: &str) -> String {
         fs::read_to_string(self.path(file)).unwrap()
     }
 
     #[track_caller]
-    fn edit(&self, file: &str, old: &str, new: &str) {
+    pub(crate) fn edit(&self, file: &str, old: &str, new: &str) {
         assert!(self.read(file).contains(old));
         fs::write(self.path(file), self.read(file).replacen(old, new, 1)).unwrap();
     }
 
-    fn append(&self, file: &str, text: &str) {
+    pub(crate) fn append(&self, file: &str, text: &str) {
         fs::write(self.path(file), self.read(file) + text).unwrap();
     }
 }
@@ -294,13 +294,15 @@ fn edits_of_keepalived_conf_stay_until_its_settings_change() {
 
 #[test]
 fn a_certificate_of_another_ca_is_not_replaced() {
-    let out = Out::lab();
+    let out = Out::new();
+    out.json(&["alpha", "b", "c"]);
     let foreign = include_str!("../../../libs/tls/tests/data/self_signed.pem");
-    fs::write(out.path("a/node.pem"), foreign).unwrap();
-    fs::remove_file(out.path("a/node-key.pem")).unwrap();
+    out.append("admin/ca.pem", foreign);
+    fs::write(out.path("alpha/node.pem"), foreign).unwrap();
+    fs::remove_file(out.path("alpha/node-key.pem")).unwrap();
     let (before, told) = (out.all(), out.update(&["--renew-certificates"]));
     assert!(
-        told.stderr.contains("a/node.pem cannot be renewed"),
+        told.stderr.contains("alpha/node.pem cannot be renewed"),
         "{told:?}"
     );
     assert!(out.all() == before);
@@ -311,10 +313,10 @@ fn a_certificate_of_another_ca_is_not_replaced() {
     );
     let steps = out.update(&[]).done();
     assert!(
-        steps.contains("a/node.pem cannot be made to cover 192.0.2.9"),
+        steps.contains("alpha/node.pem cannot be made to cover 192.0.2.9"),
         "{steps}"
     );
-    assert_eq!(out.read("a/node.pem"), foreign);
+    assert_eq!(out.read("alpha/node.pem"), foreign);
 }
 
 #[test]

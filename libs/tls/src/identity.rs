@@ -8,7 +8,8 @@ use hearth_text::decode;
 use pkcs8::EncryptedPrivateKeyInfoRef;
 use pkcs8::der::Decode;
 use rustls::pki_types::{
-    PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer, ServerName,
+    CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer,
+    ServerName,
 };
 use rustls::sign::CertifiedKey;
 
@@ -110,11 +111,7 @@ impl Identity {
         let [leaf] = &*self.chain else {
             return self.clone();
         };
-        let pool: Vec<&Link> = roots.links().collect();
-        let between = issuers(leaf, &pool, SystemTime::now()).into_iter();
-        let between = between.filter(|link| !link.is_self_signed());
-        let ders = [leaf].into_iter().chain(between);
-        let ders = ders.map(|link| link.der.clone()).collect();
+        let ders = completed(leaf, roots, SystemTime::now());
         Self {
             key: Arc::new(CertifiedKey::new(ders, Arc::clone(&self.key.key))),
             chain: Arc::clone(&self.chain),
@@ -143,6 +140,19 @@ impl Identity {
         let leaf = self.chain.first().ok_or("no certificate")?;
         Ok(leaf.description.clone())
     }
+}
+
+/// Returns `leaf` with those of `roots` that stand between it and a root.
+pub(crate) fn completed(
+    leaf: &Link,
+    roots: &Roots,
+    now: SystemTime,
+) -> Vec<CertificateDer<'static>> {
+    let pool: Vec<&Link> = roots.links().collect();
+    let between = issuers(leaf, &pool, now).into_iter();
+    let between = between.filter(|link| !link.is_self_signed());
+    let ders = [leaf].into_iter().chain(between);
+    ders.map(|link| link.der.clone()).collect()
 }
 
 /// Reads all certificates in a PEM file; at least one.

@@ -14,6 +14,7 @@ mod error;
 mod files;
 mod identity;
 mod offer;
+mod peer;
 mod roots;
 mod stream;
 mod verify;
@@ -24,6 +25,8 @@ pub use config::{client_config, server_config, server_config_for_anonymous_clien
 pub use error::{Part, TlsError};
 pub use identity::Identity;
 pub use offer::{Offer, offer_unverified};
+#[doc(hidden)]
+pub use peer::read_der;
 pub use roots::Roots;
 pub use rustls;
 pub use stream::{ClientStream, Mode, NotTls, ServerStream};

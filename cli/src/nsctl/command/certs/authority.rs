@@ -6,11 +6,11 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use hearth_cli::tls::Identity;
-use hearth_cli::tls::rustls::pki_types::DnsName;
+use hearth_cli::tls::rustls::pki_types::{CertificateDer, DnsName};
+use hearth_cli::tls::{Certificate, Identity, read_der};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType,
 };
 
 use super::files::{Made, Pair};
@@ -33,6 +33,9 @@ const CLOCK_TOLERANCE: Duration = DAY;
 
 /// Maximum length of a common name (RFC 5280, appendix A.1).
 const COMMON_NAME_LEN_MAX: usize = 64;
+
+/// The beginning of the name of each authority that Hearth makes.
+const AUTHORITY_NAME: &str = "Hearth authority";
 
 /// The hosts that every server has.
 const OWN_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -142,7 +145,7 @@ impl Authority {
     /// Makes an authority, named after this machine and the day.
     pub(crate) fn create(host: &str, now: SystemTime) -> Result<Made, Failure> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(internal)?;
-        let name = format!("Hearth authority {} {}", host, date(now)).replace("  ", " ");
+        let name = format!("{AUTHORITY_NAME} {host} {}", date(now)).replace("  ", " ");
         let not_after = now + AUTHORITY_LIFETIME;
         let mut params = CertificateParams::default();
         params.distinguished_name = named(&name);
@@ -169,7 +172,23 @@ impl Authority {
         })
     }
 
-    /// Reads the authority in the files of `pair`.
+    /// Returns true if [`Self::create`] gives an authority such a subject.
+    pub(super) fn is_of_hearth(subject: &str) -> bool {
+        subject.starts_with(&format!("CN={AUTHORITY_NAME} "))
+    }
+
+    /// Describes the certificate that belongs to the key of `pair`; without such a key, the first in the file.
+    pub(crate) fn certificate(pair: &Pair) -> Option<Certificate> {
+        let own = own_certificate(pair).map(|(_, certificate)| certificate);
+        own.or_else(|| {
+            Certificate::read(&pair.certificate)
+                .ok()?
+                .into_iter()
+                .next()
+        })
+    }
+
+    /// Reads the authority in the files of `pair`. The file of its certificate may have others too.
     ///
     /// # Errors
     /// [`Failure::Explained`] if there is none, or it cannot sign.
@@ -187,9 +206,16 @@ impl Authority {
                 "the CA's certificate and its key must be in these files, unencrypted",
             )
         };
-        let identity = Identity::read(&pair.certificate, Some(&pair.key), None);
-        let identity = identity.map_err(|error| unusable(error.to_string()))?;
-        let certificate = identity.certificate().map_err(unusable)?;
+        let Some((der, certificate)) = own_certificate(pair) else {
+            // These tell the reason best.
+            Identity::read(&pair.certificate, Some(&pair.key), None)
+                .map_err(|error| unusable(error.to_string()))?;
+            read_key(&pair.key)?;
+            let key = pair.key.display();
+            return Err(unusable(format!(
+                "no certificate in {file} belongs to {key}"
+            )));
+        };
         if !certificate.is_authority || certificate.not_after < now {
             let until = date(certificate.not_after);
             return Err(refused(
@@ -203,8 +229,7 @@ impl Authority {
             ));
         }
         let key = read_key(&pair.key)?;
-        let text = read_text(&pair.certificate)?;
-        let issuer = Issuer::from_ca_cert_pem(&text, key).map_err(internal)?;
+        let issuer = Issuer::from_ca_cert_der(&der, key).map_err(internal)?;
         Ok(Self {
             issuer,
             not_after: certificate.not_after,
@@ -245,6 +270,15 @@ impl Authority {
             not_after,
         })
     }
+}
+
+/// Returns the certificate that belongs to the key of `pair`. Of an authority that was extended, it is the one that lasts longest.
+fn own_certificate(pair: &Pair) -> Option<(CertificateDer<'static>, Certificate)> {
+    let key = read_key(&pair.key).ok()?.subject_public_key_info();
+    let all = read_der(&pair.certificate).ok()?.into_iter();
+    all.filter_map(|der| Certificate::from_der(&der).ok().map(|it| (der, it)))
+        .filter(|(_, it)| it.public_key == key)
+        .max_by_key(|(_, it)| it.not_after)
 }
 
 /// Returns true if clients can compare `text` with the host that they connect to.

@@ -172,7 +172,8 @@ fn renew(file: &Path, dir: &Path, now: SystemTime) -> Result<Outcome, Failure> {
 /// Makes the certificate in `file` again, with `address` among its hosts. `None` if it is there already, unless it `renews`.
 ///
 /// # Errors
-/// [`Failure::Explained`] unless the CA in `dir` has signed the certificate, and can sign another for its key.
+/// [`Failure::Explained`] unless the CA in `dir` can sign a certificate for its key, and has signed the old one. If it `renews`,
+/// any other CA that Hearth has made may have signed that.
 pub(super) fn reissued(
     file: &Path,
     dir: &Path,
@@ -186,10 +187,8 @@ pub(super) fn reissued(
     if missing.is_none() && !renews {
         return Ok(None);
     }
-    if show::read(&ca.certificate)?
-        .first()
-        .is_none_or(|it| it.subject != issuer)
-    {
+    let is_own = Authority::certificate(&ca).is_none_or(|it| it.subject == issuer);
+    if !(is_own || renews && Authority::is_of_hearth(&issuer)) {
         let reason = format!("it was signed by {issuer}");
         return Err(authority::refused(reason, "ask that CA for a new one"));
     }

@@ -8,7 +8,7 @@ use hearth_cli::tls::{Certificate, EXPIRY_NOTICE};
 use super::contents::{CA, CA_KEY, CERTIFICATE};
 use super::node::{ADMIN, Node};
 use super::target::{cluster_command, path_word};
-use crate::nsctl::command::certs::date;
+use crate::nsctl::command::certs::{Authority, Pair, date};
 
 /// Names the hosts whose certificates have expired, or will soon.
 pub(super) fn of_hosts<'a>(out: &Path, nodes: impl Iterator<Item = &'a Node>) -> Option<String> {
@@ -24,13 +24,22 @@ pub(super) fn of_hosts<'a>(out: &Path, nodes: impl Iterator<Item = &'a Node>) ->
 /// Warns if the CA expires soon, or has cut short a certificate that is valid until `renewed`.
 pub(super) fn of_authority(out: &Path, renewed: Option<SystemTime>) -> Option<String> {
     let admin = out.join(ADMIN);
-    let end = end_of(&admin.join(CA)).filter(|end| is_near(*end) || Some(*end) == renewed)?;
-    Some(format!(
-        "the CA in {ADMIN}/{CA} {}, and no certificate outlasts it. Extend it, renew the certificates, and give TLS clients the \
-         new {CA}: (cd {} && openssl x509 -in {CA} -signkey {CA_KEY} -days 3650 -out new.pem && mv new.pem {CA})",
-        expires(end),
-        path_word(&admin)
-    ))
+    let end = Authority::certificate(&Pair::of_authority(&admin))?.not_after;
+    // The command would keep only the first of several certificates.
+    let how = match Certificate::read(&admin.join(CA)).ok()?.len() {
+        1 => format!(
+            "(cd {} && openssl x509 -in {CA} -signkey {CA_KEY} -days 3650 -out new.pem && mv new.pem {CA})",
+            path_word(&admin)
+        ),
+        _ => "see docs/tls.md, and keep the other certificates in the file".to_owned(),
+    };
+    (is_near(end) || Some(end) == renewed).then(|| {
+        format!(
+            "the CA in {ADMIN}/{CA} {}, and no certificate outlasts it. Extend it, renew the certificates, and give TLS clients the \
+             new {CA}: {how}",
+            expires(end)
+        )
+    })
 }
 
 fn end_of(file: &Path) -> Option<SystemTime> {

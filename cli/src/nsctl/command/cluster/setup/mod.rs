@@ -10,6 +10,7 @@ mod hosts;
 mod init;
 mod keepalived;
 mod node;
+mod peers;
 mod plan;
 mod rollout;
 mod rotate_key;

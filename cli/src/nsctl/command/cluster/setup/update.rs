@@ -1,5 +1,6 @@
 //! The `cluster update` command: brings the hosts' directories in line with the administrator's. It contacts no server.
 
+mod certificates;
 mod floating;
 
 use std::net::Ipv4Addr;
@@ -20,11 +21,12 @@ use super::hosts::{Hosts, Member};
 use super::init::{check_free, check_offline};
 use super::keepalived::{self, KEEPALIVED};
 use super::node::{ADMIN, Node, failed};
+use super::peers::Peers;
 use super::plan::{ClientTls, PLAN, Plan, SETTINGS};
 use super::rollout::{Applied, Changed, Rollout, Step};
+use super::settings;
 use super::target::Target;
-use super::{expiry, settings};
-use crate::nsctl::command::certs::{self, Authority, Pair};
+use crate::nsctl::command::certs::{Authority, Pair};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
@@ -35,7 +37,7 @@ const EXAMPLES: &str = r#"Examples:
   nsctl cluster update lab --rejoin     before a node starts with an empty data directory
   nsctl cluster update lab --renew-certificates
 
-Contacts no server, keeps the lines that you added, and never touches data. Writes all or nothing, and nothing if hearthd would refuse the settings. Then prints the remaining steps, which end with `nsctl cluster verify`.
+Contacts no server, keeps the lines that you added, and never touches data. Writes all or nothing, and nothing if hearthd would refuse the settings, or the nodes each other's certificates. Then prints the remaining steps, which end with `nsctl cluster verify`.
 
 DIR/admin/cluster.toml:
   client-tls = "optional"    "off", "optional" or "required" (also: true)
@@ -68,7 +70,7 @@ pub(crate) struct Update {
     #[arg(long)]
     rejoin: bool,
 
-    /// Give each host's certificate a new lifetime. Keys and names stay, and no node needs a restart
+    /// Sign each host's certificate again, with the CA of DIR/admin/ca-key.pem. Keys and names stay, and no node needs a restart
     #[arg(long)]
     renew_certificates: bool,
 }
@@ -140,6 +142,7 @@ struct Work<'a> {
     directories: Vec<Directory>,
     rollout: Rollout,
     checked: Checked,
+    peers: Peers<'a>,
     /// The end of the certificates that were made again.
     renewed_until: Option<SystemTime>,
 }
@@ -156,6 +159,7 @@ impl<'a> Work<'a> {
             directories: Vec::new(),
             rollout: Rollout::default(),
             checked: Checked::default(),
+            peers: Peers::new(out),
             renewed_until: None,
         };
         work.check()?;
@@ -170,19 +174,9 @@ impl<'a> Work<'a> {
         }
         work.check_restarts();
         work.check_majority();
-        let unrenewed = work
-            .rollout
-            .hosts
-            .iter()
-            .filter(|it| !it.changes.iter().any(|it| it == CERTIFICATE));
-        let ending = [
-            expiry::of_hosts(out, unrenewed.map(|it| &it.target.node)),
-            expiry::of_authority(out, work.renewed_until),
-        ];
         let warnings = std::mem::take(&mut work.checked).finish()?;
-        work.rollout
-            .warnings
-            .extend(warnings.into_iter().chain(ending.into_iter().flatten()));
+        work.rollout.warnings.extend(warnings);
+        work.check_certificates()?;
         Ok(work)
     }
 
@@ -349,6 +343,7 @@ impl<'a> Work<'a> {
         let directory = contents::of_node(self.plan, &node, rank, &new, self.shared, &made)?;
         let target = Target::new(&node, &new, |file| directory.has(file));
         self.checked.add_settings(&target, None, &new);
+        self.peers.add(&node, None, &new, Some(&made));
         self.directories.push(directory);
         if self.plan.floating_of(&node).is_some() {
             self.rollout.floating.push(node.clone());
@@ -389,7 +384,9 @@ impl<'a> Work<'a> {
             });
         }
         let mut files = self.update_floating(&node, old, &new)?;
-        files.extend(self.update_certificate(&node, options.renew_certificates)?);
+        let made = self.update_certificate(&node, options.renew_certificates)?;
+        self.peers.add(&node, Some(old), &new, made.as_ref());
+        files.extend(made.map(|_| CERTIFICATE));
         if !files.is_empty() {
             changes.extend(files.into_iter().map(str::to_owned));
             applied = applied.max(Applied::Reload);
@@ -414,38 +411,6 @@ impl<'a> Work<'a> {
             applied,
             is_copied: false,
         })
-    }
-
-    /// Makes a host's certificate again if it `renews`, or if that lacks the floating address. Returns the file if it changes.
-    fn update_certificate(
-        &mut self,
-        node: &Node,
-        renews: bool,
-    ) -> Result<Option<&'static str>, Failure> {
-        let (name, file) = (&node.name, self.out.join(&node.name).join(CERTIFICATE));
-        let address = self.plan.floating_of(node).map(|(address, _)| address);
-        if address.is_none() && !renews {
-            return Ok(None);
-        }
-        match (certs::reissued(&file, &self.out.join(ADMIN), address, renews), address) {
-            (Ok(None), _) => Ok(None),
-            (Ok(Some(made)), _) => {
-                self.renewed_until = Some(made.not_after);
-                self.write(file, PUBLIC, made.certificate);
-                Ok(Some(CERTIFICATE))
-            }
-            (Err(Failure::Explained { reason, hint, .. }), _) if renews => Err(failed(
-                format!("{name}/{CERTIFICATE} cannot be renewed: {reason}"),
-                &expiry::of_authority(self.out, None).unwrap_or(format!(
-                    "{hint}. Nothing was written; `nsctl certs renew FILE --dir DIR/{ADMIN}` renews a single certificate"
-                )),
-            )),
-            (Err(Failure::Explained { reason, .. }), Some(address)) => {
-                self.warn(format!("{name}/{CERTIFICATE} cannot be made to cover {address}, which TLS clients need: {reason}"));
-                Ok(None)
-            }
-            (Err(other), _) => Err(other),
-        }
     }
 
     /// Warns if replacing a host's file loses an edit, or separates the node from the others.
