@@ -10,6 +10,7 @@ use super::check::Checked;
 use super::contents::{self, Shared};
 use super::hosts::Hosts;
 use super::node::{ADMIN, Host, Node, invalid};
+use super::peers::Peers;
 use super::plan::{ClientTls, HealthCheck, PLAN, Plan, Reads};
 use super::steps::Steps;
 use super::target::Target;
@@ -227,7 +228,9 @@ impl Init {
         let mut checked = Checked::default();
         let targets = [Target::new(&node, &settings, |file| directory.has(file))];
         checked.add_settings(&targets[0], None, &settings);
-        for warning in checked.finish()? {
+        let mut peers = Peers::left_alone(&self.out, &hosts);
+        peers.add(&node, None, &settings, Some(&made));
+        for warning in [checked.finish()?, peers.finish()?].concat() {
             error_line(&format!("warning: {warning}"));
         }
         directory::write_all(&self.out, &[directory])?;
