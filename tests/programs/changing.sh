@@ -95,12 +95,12 @@ begin_calls() {
 import os, time, hearth
 ns, count = hearth.connect("alpha"), 0
 with hearth.elect("lab.master", "PYRO:master@neptune:1", ns="alpha") as term:
-    while not os.path.exists("enough"):
+    while count <= 5 or not os.path.exists("enough"):
         count += 1
         with hearth.publish(f"lab.{count}", f"PYRO:lamp@neptune:{count}", ns="alpha"):
             assert ns.lookup(f"lab.{count}").port == count
         time.sleep(0.1)
-    assert count > 5 and not term.lost.is_set()
+    assert not term.lost.is_set()
 END
     caller=$!
 }
@@ -108,4 +108,53 @@ END
 end_calls() {
     touch enough
     wait "$caller" || ! cat calls.log
+}
+
+begin_certified_calls() {
+    PYRO_SSL=1 PYRO_SSL_CACERTS=lab/admin/ca.pem PYRO_SSL_CLIENTCERT=telescope.pem PYRO_SSL_CLIENTKEY=telescope-key.pem begin_calls
+}
+
+# Starts the calls anew, with the present CAs and the present certificate of the client.
+restart_calls() { end_calls && begin_certified_calls; }
+
+# Applies a change of tls-client-ca. The calls pause, because a client with a certificate is another owner of leases than one without.
+update_between_calls() { end_calls && must nsctl cluster update lab && run_steps && verified && begin_certified_calls; }
+
+demand_certificates() {
+    local name
+    for name in admin telescope thief; do must nsctl certs client "$name" --dir lab/admin; done
+    mv lab/admin/{telescope,thief}*.pem .
+    printf 'tls-cert = "admin.pem"\ntls-key = "admin-key.pem"\n' >> lab/admin/nsctl.toml
+    echo 'tls-client-ca = "ca.pem"' >> lab/admin/cluster.toml
+    update_between_calls
+}
+
+demand_no_certificates() {
+    sed -i /^tls-client-ca/d lab/admin/cluster.toml
+    update_between_calls
+}
+
+# Restarts each node in turn, so that every connection between them is new.
+reconnect() {
+    local host
+    for host in $hosts; do
+        if [ -n "$DATA_DIR" ]; then
+            must ssh "$host" systemctl restart hearthd
+        else
+            must ssh "$host" run-node hearthd --config "$host/hearthd.toml"
+        fi
+        verified
+    done
+}
+
+ping_as() { nsctl --config '' -n "$2" --tls-ca lab/admin/ca.pem --tls-cert "$1.pem" --tls-key "$1-key.pem" ping; } # CLIENT HOST
+
+admits() { # CLIENT
+    local host
+    for host in $hosts; do until ping_as "$1" "$host"; do sleep 0.2; done; done
+}
+
+refuses() { # CLIENT
+    local host
+    for host in $hosts; do until ping_as "$1" "$host" 2>&1 | grep "refuses the client's certificate"; do sleep 0.2; done; done
 }
