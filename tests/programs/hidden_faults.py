@@ -63,17 +63,19 @@ def slow_syncs(cluster: Cluster, hosts: Hosts) -> AbstractContextManager[Hosts]:
     return delayed_syncs(cluster, hosts, cluster.dice.randrange(300, 2001))
 
 
-def firewall(rule: str, hook: str = "input") -> Fault:
+def firewall(rule: str, hooks: str = "input") -> Fault:
     """In the `rule` for nft, `{voters}` stands for their addresses, and `{refuse}` drops or rejects."""
 
     @contextmanager
     def inject(cluster: Cluster, hosts: Hosts) -> Iterator[Hosts]:
         voters = "{ " + ", ".join(map(socket.gethostbyname, cluster.voters)) + " }"
         filled = rule.format(voters=voters, refuse=cluster.dice.choice(["drop", "reject with tcp reset"]))
-        interface = "iif" if hook == "input" else "oif"
-        chain = f"chain {hook} {{ type filter hook {hook} priority 0; {interface} eth0 {filled}; }};"
+        chains = " ".join(
+            f"chain {hook} {{ type filter hook {hook} priority 0; {hook[0]}if eth0 {filled}; }};"
+            for hook in hooks.split()
+        )
         for host in hosts:
-            cluster.lab.run(host, f"nft -f - <<< 'table ip hidden {{ {chain} }}'")
+            cluster.lab.run(host, f"nft -f - <<< 'table ip hidden {{ {chains} }}'")
         yield hosts
         for host in hosts:
             cluster.lab.run(host, "nft delete table ip hidden")
@@ -234,7 +236,8 @@ harmless = partial(Kind, level=Level.GOOD, is_harmless=True)
 PEER_PORT_CLOSED = f"tcp dport {PEER_PORT} {NEW} {{refuse}}"
 client_port_closed = firewall(f"tcp dport {CLIENT_PORT} {{refuse}}")
 address_dropped = firewall(f"ip daddr {FLOATING} drop")
-vrrp_dropped = firewall("meta l4proto 112 drop")
+#: In both directions: a voter that only cannot hear may win the address, and then be its one holder.
+vrrp_dropped = firewall("meta l4proto 112 drop", "input output")
 
 KINDS = {
     "disk_hangs_at_follower": counted(delayed_syncs, "follower"),
