@@ -3,6 +3,13 @@
 groups:
   - name: hearth
     rules:
+      - alert: HearthClusterUnhealthy
+        expr: min by (job) (hearth_cluster_healthy) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster is not healthy; nsctl cluster health says why"
+
       - alert: HearthNodeDown
         expr: up{job="hearth"} == 0 or up{app="hearth"} == 0
         for: 2m

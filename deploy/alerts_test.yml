@@ -89,6 +89,19 @@ tests:
           - exp_labels: {severity: critical, host: gamma, setting: access}
             exp_annotations: {summary: "gamma differs from the other members in access"}
 
+  - name: a bad verdict is reported once, and a restart is not
+    interval: 1m
+    input_series:
+      - {series: 'hearth_cluster_healthy{job="hearth",instance="alpha:9093"}', values: "0 0 1 1 1 1 1 0x10"}
+      - {series: 'hearth_cluster_healthy{job="hearth",instance="beta:9093"}', values: "0 0 1 1 1 1 1 0x10"}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: HearthClusterUnhealthy, exp_alerts: []}
+      - eval_time: 14m
+        alertname: HearthClusterUnhealthy
+        exp_alerts:
+          - exp_labels: {severity: warning, job: hearth}
+            exp_annotations: {summary: "The cluster is not healthy; nsctl cluster health says why"}
+
   - name: only the certificate that is about to expire
     interval: 1m
     input_series:

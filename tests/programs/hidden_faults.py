@@ -9,6 +9,7 @@ import enum
 import os
 import re
 import secrets
+import shlex
 import signal
 import socket
 from collections.abc import Callable, Iterator
@@ -187,6 +188,21 @@ def address_shared(cluster: Cluster, hosts: Hosts) -> Iterator[Hosts]:
 
 
 @contextmanager
+def address_contested(cluster: Cluster, _: Hosts) -> Iterator[Hosts]:
+    """The other server has won nobody, until it talks to a client as any machine does, and so asks for it by ARP."""
+    talk = f"import socket; s = socket.socket(type=2); s.bind(({FLOATING!r}, 0)); s.sendto(b'', ({CLIENT!r}, 9))"
+    loop = f"while true; do ip neighbour flush all; python -c {shlex.quote(talk)}; sleep 2; done"
+    with other_server(cluster, []):
+        talker = cluster.lab.spawn(SPARE, "talker", f"bash -c {shlex.quote(loop)}")
+        yield [cluster.holder()]
+        talker.kill()
+        talker.wait()
+    # A wrong entry ages within a minute.
+    for host in "", CLIENT, *cluster.voters:
+        cluster.lab.run(host, f"ip neighbour flush to {FLOATING}")
+
+
+@contextmanager
 def learner_off(cluster: Cluster, _: Hosts) -> Iterator[Hosts]:
     cluster.lab.add_learner(SPARE)
     cluster.kill([SPARE])
@@ -264,8 +280,8 @@ KINDS = {
     "keepalived_killed_at_holder": floating(keepalived_killed, "holder"),
     "other_router_id": floating(other_router_id, "one"),
     "address_taken": floating(address_taken, "all", is_bypassed=True, needs_spare=True),
-    "address_shared_for_all": floating(address_shared, "standbys", needs_spare=True),
-    "address_shared_for_clients": floating(address_shared, "none", Level.WARNING, needs_spare=True),
+    "address_shared": floating(address_shared, "standbys", needs_spare=True),
+    "address_contested": floating(address_contested, "none", needs_spare=True),
     "nothing": harmless(nothing, "none"),
     "slow_syncs": harmless(slow_syncs, "some"),
     "only_clients_at_client_port": harmless(firewall(f"ip saddr {{voters}} tcp dport {CLIENT_PORT} {{refuse}}"), "all"),

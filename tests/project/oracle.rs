@@ -1,8 +1,10 @@
 //! The verdict of `cluster health` is true: cases of `programs/oracle.py`, which hides a fault in a cluster on separate
-//! hosts and tests what the verdict predicts. Like the scenes of `failover.rs`, they need root.
+//! hosts and tests what the verdict predicts. The scenes of `programs/trials.py` show what the cluster does about it.
+//! Like the scenes of `failover.rs`, they need root.
 
 #![allow(clippy::unwrap_used)]
 
+use std::ffi::OsStr;
 use std::process::Command;
 
 use hearth_jepsen_tests::net::Net;
@@ -10,7 +12,8 @@ use hearth_jepsen_tests::programs;
 
 use crate::workspace::root;
 
-fn run_case(case: &str) {
+/// Runs a file of `programs` with the folder of `hearthd` and these arguments. It must print `success`.
+fn run(file: &str, arguments: &[&OsStr], success: &str) {
     if let Some(reason) = Net::why_not() {
         return hearth_test_support::skipped(reason);
     }
@@ -18,30 +21,44 @@ fn run_case(case: &str) {
     programs::clear_environment(&mut command);
     let output = command
         .arg("-B")
-        .arg(root().join("tests/programs/oracle.py"))
-        .args([programs::folder().unwrap().as_os_str(), case.as_ref()])
-        .arg("--verbose")
+        .arg(root().join("tests/programs").join(file))
+        .arg(programs::folder().unwrap())
+        .args(arguments)
         .output()
         .unwrap();
     let [printed, errors] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     assert!(
-        output.status.success() && printed.contains("agrees in 1 of 1"),
+        output.status.success() && printed.contains(success),
         "{printed}\n{errors}"
     );
 }
 
-/// Defines a test for each kind of fault, on a plain cluster with a floating address.
+fn run_case(case: &str) {
+    run(
+        "oracle.py",
+        &[case.as_ref(), "--verbose".as_ref()],
+        "agrees in 1 of 1",
+    );
+}
+
+fn run_scene(scene: &str) {
+    run("trials.py", &[scene.as_ref()], "all is well");
+}
+
+/// Defines a test for each name, which `$run` gets.
 macro_rules! cases {
-    ($($(#[$mark:meta])* $kind:ident,)*) => {$(
+    ($run:ident: $($(#[$mark:meta])* $kind:ident,)*) => {$(
         #[test]
         $(#[$mark])*
         fn $kind() {
-            run_case(stringify!($kind));
+            $run(stringify!($kind));
         }
     )*};
 }
 
+// Each kind of fault, on a plain cluster with a floating address.
 cases! {
+    run_case:
     disk_hangs_at_followers,
     other_ca_at_all,
     address_dropped_at_all,
@@ -58,4 +75,28 @@ cases! {
     address_taken,
     #[ignore = "slow"]
     slow_syncs,
+}
+
+cases! {
+    run_scene:
+    #[ignore = "slow"]
+    a_node_whose_syncs_hang_gives_up_the_leadership_and_the_address,
+    #[ignore = "slow"]
+    trials_are_no_clients_and_an_idle_node_does_not_sync,
+    the_address_avoids_a_restored_node_that_refuses_writes,
+    a_machine_that_has_the_address_gets_no_rights_and_no_rival,
+    #[ignore = "slow"]
+    verify_fails_without_keepalived_from_the_start,
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_cluster_of_0_5_0_upgrades_behind_a_firewall_with_health_as_its_gate() {
+    let scene = "a_cluster_of_0_5_0_upgrades_behind_a_firewall_with_health_as_its_gate";
+    let earlier = hearth_test_support::release("08849d7c");
+    run(
+        "trials.py",
+        &[scene.as_ref(), earlier.as_os_str()],
+        "all is well",
+    );
 }

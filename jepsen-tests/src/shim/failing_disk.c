@@ -1,7 +1,7 @@
 /* Disk fault injection: loaded before the C library (LD_PRELOAD), it makes calls on the files of one
- * directory fail. The tests that use it compile it. RocksDB's info log, LOG, and the node's files of times and
- * notes, hearth-*, are spared: no guarantee depends on them, and they would use up a failure that is meant for
- * another file.
+ * directory fail. The tests that use it compile it. RocksDB's info log, LOG, the node's files of times and
+ * notes, hearth-*, and the nameless file of its trial are spared: no guarantee depends on them, and they would use
+ * up a failure that is meant for another file.
  *
  * FAILING_DISK_FOLDER   calls on files below this directory may fail
  * FAILING_DISK_ORDER    a file with the order KIND ERRNO TIMES, where KIND is "sync" or "write" and TIMES a
@@ -36,7 +36,8 @@ static int in_folder(int fd, char *path, size_t size) {
     }
     path[len] = 0;
     const char *name = strrchr(path, '/');
-    int is_spared = name != NULL && (strcmp(name, "/LOG") == 0 || strncmp(name, "/hearth-", 8) == 0);
+    int is_spared = name != NULL && (strcmp(name, "/LOG") == 0 || strncmp(name, "/hearth-", 8) == 0 ||
+                                     strstr(name, " (deleted)") != NULL);
     return strncmp(path, folder, strlen(folder)) == 0 && !is_spared;
 }
 

@@ -315,6 +315,11 @@ fn a_node_follows_its_name_to_a_new_address() {
 }
 
 #[test]
+fn a_node_follows_its_name_also_with_ip_nonlocal_bind() {
+    run_scene("new_address_where_any_can_be_bound");
+}
+
+#[test]
 fn a_page_on_all_interfaces_opens_under_the_name_of_the_machine() {
     run_scene("own_name");
 }

@@ -290,6 +290,11 @@ def new_address_of_name() -> None:
     move("-n alpha -x --peer-addr alpha -s rocksdb:learner", "alpha:9090")
 
 
+def new_address_where_any_can_be_bound() -> None:
+    Path("/proc/sys/net/ipv4/ip_nonlocal_bind").write_text("1")
+    new_address_of_name()
+
+
 def owners() -> None:
     """The two machines have one machine id and one host name, as copies of one image do."""
     Path("rules").write_text("[[rule]]\nwho = 'anyone'\nmay = ['read', 'write:own']\n")

@@ -16,6 +16,7 @@ use super::reporter::Survey;
 use super::state::{Overlay, Pane, State};
 use super::visible::{excerpt, visible, width, wrapped};
 use crate::nsctl::output::counted;
+use crate::nsctl::verdict::Trials;
 
 /// Number of columns below which the layout is the narrow one.
 const MEDIUM_WIDTH: u16 = 60;
@@ -163,7 +164,7 @@ fn draw_loss(state: &State, now: Instant, canvas: &mut Canvas<'_>) {
 
 fn draw_health(state: &State, canvas: &mut Canvas<'_>) {
     let health = &state.survey.health;
-    let margin = margin(&state.survey.status.members);
+    let margin = margin(&state.survey.status.members, health);
     if health.healthy {
         let text = match health.alarms.as_slice() {
             [] => format!("healthy: {margin}"),
@@ -187,20 +188,25 @@ fn draw_health(state: &State, canvas: &mut Canvas<'_>) {
     }
 }
 
-/// Says how many voters are ready, and how many more may fail.
-fn margin(members: &[MemberStatus]) -> String {
+/// Says how many voters are ready, and how many more may fail. Only nodes of early releases leave the counting to `nsctl`.
+fn margin(members: &[MemberStatus], health: &hearth_cli::Health) -> String {
     let voters = || members.iter().filter(|member| member.voter);
     let voter_count = voters().count();
     let is_ready = |it: &&MemberStatus| it.reachable && it.ready != Some(false);
-    let ready_count = voters().filter(is_ready).count();
+    let told = |key: &str| Some(health.more.get(key)?.as_u64()? as usize);
+    let ready_count = told("voters_ready").unwrap_or(voters().filter(is_ready).count());
+    let spare_count = ready_count.checked_sub(voter_count / 2 + 1);
     let node = match voter_count < members.len() {
         true => "voting node",
         false => "node",
     };
     let nodes = format!("{ready_count} of {voter_count} {node}s");
-    match ready_count.checked_sub(voter_count / 2 + 1) {
+    match spare_count.map(|it| told("may_fail").unwrap_or(it)) {
         _ if voter_count == 1 => format!("single {node}; it must not fail"),
         None => format!("{nodes} ready, too few"),
+        Some(_) if !Trials::of(health).not_known.is_empty() => {
+            format!("{nodes}; not yet known how many may fail")
+        }
         Some(0) => format!("{nodes}; none may fail"),
         Some(spare_count) => format!("{nodes}; {spare_count} may fail"),
     }

@@ -1,0 +1,151 @@
+"""Scenes about what a cluster does with its trials: `trials.py DIRECTORY_OF_HEARTHD SCENE [DIRECTORY_OF_0.5.0]`.
+
+`oracle.py` tests the verdict itself.
+"""
+
+import os
+import random
+import re
+import sys
+import time
+from pathlib import Path
+
+from drawn_cluster import Cluster, Setup
+from hidden_faults import KINDS, delayed_syncs
+from lab import FLOATING, VOTERS, isolated, until
+
+
+def metric(host, name):
+    lines = lab.run("bench", f"curl -s {host}:9093/metrics").splitlines()
+    return [float(line.split()[-1]) for line in lines if re.match(rf"{name}\b", line)]
+
+
+def probe(host, route):
+    return lab.run("bench", f"curl -s -w '%{{http_code}}' '{host}:9093/{route}'")
+
+
+def a_node_whose_syncs_hang_gives_up_the_leadership_and_the_address():
+    cluster = Cluster(lab, Setup(), random.Random())
+    holder = cluster.holder()
+    until(
+        "the holder leads",
+        lambda: lab.nsctl(f"cluster transfer-leader {VOTERS.index(holder) + 1}", None) and cluster.leader() == holder,
+    )
+    sound = cluster.others(holder)[0]
+    # Nobody asks for the verdict, so only the log's own sync shows the fault.
+    with delayed_syncs(cluster, [holder]):
+        lab.run("bench", f"nsctl -n {sound} --timeout 5 register lab.fan PYRO:fan@bench:1", None)
+        lab.wait_for(holder, "node", "the disk has failed: transferring leadership")
+        others = [f"leader: {VOTERS.index(it) + 1}\n" for it in cluster.others(holder)]
+        until("another node leads", lambda: any(it in probe(sound, "readyz?verbose") for it in others))
+        lab.holder(cluster.others(holder))
+        until("the address leaves", lambda: holder not in lab.holders())
+        assert re.search("(?s)not ready.*the disk of this node.*503", probe(holder, "readyz"))
+        assert probe(holder, "livez").endswith("200")
+        until("the others are ready", lambda: probe(sound, "readyz").endswith("200"))
+        assert metric(sound, "hearth_cluster_healthy") == metric(sound, "hearth_cluster_may_fail") == [0]
+        for command in "cluster status", "cluster health", "doctor", "top --once":
+            until(
+                f"{command} names the disk",
+                lambda it=command: f"({holder}) takes no writes" in lab.run("bench", f"nsctl -n {sound} {it}", None),
+            )
+    until("the metrics recover", lambda: metric(sound, "hearth_cluster_(healthy|may_fail)") == [1, 1])
+
+
+def trials_are_no_clients_and_an_idle_node_does_not_sync():
+    lab.init()
+    lab.run("alpha", f"ip address add {FLOATING}/32 dev eth0")
+    lab.start()
+
+    def is_tried():
+        verdict = lab.run("bench", "curl -s alpha:9093/api/v1/cluster").replace(" ", "")
+        return '"healthy":true' in verdict and '"not_known":[]' in verdict
+
+    def is_quiet():
+        """While a node is slow to tell that it holds the address, the others try it unannounced."""
+        before = [metric(host, "hearth_connections_accepted_total") for host in VOTERS]
+        time.sleep(6)
+        return is_tried() and [metric(host, "hearth_connections_accepted_total") for host in VOTERS] == before
+
+    until("trials pass, and count as no clients", is_quiet)
+    assert metric("alpha", "hearth_connections_accepted_total")
+    # A trial of the disk has a thread, which a sync that hangs would keep.
+    lab.stop(lab.nodes, *VOTERS)
+    lab.run("", f"cc -shared -fPIC -o slow_syncs.so {Path(__file__).with_name('slow_syncs.c')}")
+    os.environ["LD_PRELOAD"] = str(Path("slow_syncs.so").resolve())
+    lab.start()
+
+    def is_trying_its_disk():
+        return "disk-trial" in lab.run("", f"cat /proc/{lab.nodes['beta'].pid}/task/*/comm", None)
+
+    with delayed_syncs(None, ["beta"]):
+        for _ in range(16):
+            probe("beta", f"readyz?floating={FLOATING}")
+            time.sleep(1)
+        assert not is_trying_its_disk()
+        until("a question starts the trial", lambda: metric("beta", "hearth_cluster_healthy") and is_trying_its_disk())
+
+
+def the_address_avoids_a_restored_node_that_refuses_writes():
+    lab.found()
+    lab.nsctl("snapshot save homes/alpha/saved")
+    lab.stop(lab.nodes, "alpha")
+    lab.run("alpha", "mv alpha/names old && hearthd restore saved --config alpha/hearthd.toml")
+    lab.start(["alpha"])
+    until("alpha refuses writes", lambda: "second registry" in probe("alpha", "readyz"))
+    assert probe("alpha", f"readyz?floating={FLOATING}").endswith("cannot write\n503")
+    until("another node has the address", lambda: lab.holders() in (["beta"], ["gamma"]))
+
+
+def a_machine_that_has_the_address_gets_no_rights_and_no_rival():
+    lab.init()
+    rules = '[[rule]]\nwho = "10.9.0.2"\nmay = ["read", "write", "admin"]\n'
+    Path("lab/admin/access.toml").write_text(
+        f'{rules}{rules.replace("10.9.0.2", "cluster-key")}[[rule]]\nwho = "anyone"\nmay = "read"\n'
+    )
+    lab.update()
+    lab.run("desk", f"ip address flush dev eth0 && ip address add {FLOATING}/24 dev eth0")
+    lab.spawn("desk", "ns", f"python -m Pyro5.nameserver -x -n {FLOATING}")
+    lab.wait_for("desk", "ns", "URI = ")
+    lab.start()
+    assert "denied" in lab.run("desk", "nsctl -n alpha --timeout 100 register lab.lamp PYRO:lamp@desk:1", 6)
+    # Neither the first answer nor any later one may pass, or tell the operator to take the address.
+    for command in "cluster verify lab", "cluster health":
+
+        def names_the_machine(command=command):
+            printed = lab.nsctl(f"{command}; echo exit code $?")
+            assert "exit code 0" not in printed or "not known yet" in printed, printed
+            return f"another machine answers at the floating address {FLOATING}" in printed and printed
+
+        assert "keepalived" not in until(f"{command} names the other machine", names_the_machine)
+
+
+def verify_fails_without_keepalived_from_the_start():
+    lab.init()
+    lab.start()
+    printed = lab.nsctl("cluster verify lab", 4)
+    assert "keepalived does not check it" in printed, printed
+    lab.start_keepalived()
+    until("verify passes", lambda: "exit code 0" in lab.nsctl("cluster verify lab; echo exit code $?"))
+
+
+def a_cluster_of_0_5_0_upgrades_behind_a_firewall_with_health_as_its_gate():
+    new_path = os.environ["PATH"]
+    os.environ["PATH"] = f"{sys.argv[3]}:{new_path}"
+    cluster = Cluster(lab, Setup(), random.Random())
+    os.environ["PATH"] = new_path
+    with KINDS["only_clients_at_client_port"].inject(cluster, VOTERS):
+        for host in VOTERS:
+            lab.stop(lab.nodes, host)
+            lab.start([host])
+            # On a voter, nsctl cannot outweigh the trials either.
+            lab.run(host, "until nsctl cluster health; do sleep 1; done")
+            until("a registration", lambda: "Registered" in lab.run("pc", f"nsctl -n {FLOATING} register a PYRO:a@pc:1", None))
+        until("no warning is left", lambda: lab.nsctl("cluster health", None).endswith("3 of 3; 1 may fail\n"))
+        until("verify passes", lambda: "exit code 0" in lab.nsctl("cluster verify lab; echo exit code $?"))
+    assert not any("cannot connect to the floating" in lab.log(host) for host in VOTERS)
+
+
+with isolated(sys.argv[1]) as lab:
+    globals()[sys.argv[2]]()
+    print("all is well")
