@@ -142,14 +142,10 @@ impl Service {
     /// comes from the floating address, which must not decide its rights, own its names, or end up in a repaired URI. Another
     /// machine that has the floating address cannot connect to it here.
     pub(crate) fn without_floating(&self, from: SocketAddr, to: IpAddr) -> Peer {
-        let peer = Peer::Tcp(from);
-        let is_local =
-            |it: &&Floating| [from.ip(), to].map(|ip| ip.to_canonical()) == [it.address.ip(); 2];
-        let Some(floating) = self.floating.get().filter(is_local) else {
-            return peer;
-        };
-        let own = floating.state.lock().subnet;
-        own.map_or(peer, |own| Peer::Tcp((own.addr(), from.port()).into()))
+        let floating = self.floating_address().map(|it| it.ip());
+        let is_local = [from.ip(), to].map(|ip| Some(ip.to_canonical())) == [floating; 2];
+        let own = is_local.then(|| self.address_beside_floating()).flatten();
+        Peer::Tcp(own.map_or(from, |own| (own, from.port()).into()))
     }
 
     /// Answers keepalived: true if this node takes clients at `address`, and is not about to stop. `file` is the digest
@@ -180,6 +176,11 @@ impl Service {
         let floating = self.floating.get()?;
         floating.look();
         Some(floating.report(self.address_facts()))
+    }
+
+    /// Returns this machine's own address in the subnet of the floating one.
+    pub(super) fn address_beside_floating(&self) -> Option<IpAddr> {
+        Some(self.floating.get()?.state.lock().subnet?.addr())
     }
 
     pub(super) fn floating_holder(&self) -> Holder {

@@ -30,6 +30,8 @@ pub(crate) struct Tracker<'a> {
     service: &'a Service,
     announced: watch::Sender<Announced>,
     holding: Option<Holding>,
+    /// True from a time at which the address misled programs until it is known again.
+    is_avoided: bool,
     alarms: Vec<String>,
 }
 
@@ -40,6 +42,7 @@ impl<'a> Tracker<'a> {
             service,
             announced,
             holding: None,
+            is_avoided: false,
             alarms: Vec::new(),
         };
         tracker.look().await;
@@ -90,12 +93,14 @@ impl<'a> Tracker<'a> {
             (report.is_abandoned, report.is_disputed) = (is_abandoned, is_disputed);
         }
         let state = State::of(&reports);
+        let is_open = matches!(state, State::Moving | State::Untried);
+        self.is_avoided = is_abandoned || state.misleads() || self.is_avoided && is_open;
         let subnet = match own {
             Some(own) => Some(own.state.lock().subnet),
             None => Interfaces::read().map(|it| it.subnet_of(address.ip(), None).ok()),
         };
         if let Some(subnet) = subnet {
-            let announced = subnet.filter(|_| !is_abandoned && !state.misleads());
+            let announced = subnet.filter(|_| !self.is_avoided);
             self.announced
                 .send_replace(announced.map(|it| (address, it)));
         }

@@ -362,11 +362,12 @@ mod tests {
         let [first, second] = [1, 2].map(|id| task(Trial::Address, Some(id)));
         run(&mut board, first, 10, false, &Attempt::Failed(refused())).await;
         assert_eq!(board.outcome(Trial::Address), Outcome::Failed(refused()));
+        advance(SHORT_INTERVAL).await;
         assert_eq!(board.begin(vec![first]).len(), 1);
         assert!(board.begin(vec![second]).is_empty(), "one at a time");
         board.end(first, Attempt::Passed);
         assert_eq!(board.outcome(Trial::Address), Outcome::NotKnown);
-        assert_eq!(board.address(), (Some(2), Some(SECOND * 10)));
+        assert_eq!(board.address(), (Some(2), Some(SECOND * 15)));
         assert_eq!(board.begin(vec![second]).len(), 1);
         board.end(second, Attempt::Passed);
         assert_eq!(board.address(), (Some(2), None));

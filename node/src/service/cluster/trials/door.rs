@@ -64,8 +64,9 @@ impl Service {
             arrivals.expected.swap_remove(index);
             return true;
         }
-        // A program on this machine comes from the address that it connects to.
-        if ip != to {
+        // A program on this machine comes from the address that it connects to. A trial of its own comes from the machine's
+        // address, if the floating one has moved here meanwhile.
+        if ip != to && self.address_beside_floating() != Some(ip) {
             match self.floating_address().is_some_and(|it| it.ip() == to) {
                 true => arrivals.at_floating = Some(Instant::now()),
                 false => arrivals.at_own = Some(Instant::now()),
