@@ -103,7 +103,7 @@ impl Lab {
             rejoin: false,
             renew_certificates: false,
         };
-        Ok(Work::collect(&options, self)?.rollout)
+        Ok(Work::collect(&options, self, true)?.rollout)
     }
 }
 
@@ -113,7 +113,7 @@ impl Update {
         let out = self.dir.as_path();
         let _lock = directory::lock(out)?;
         let lab = Lab::read(out)?;
-        let work = Work::collect(self, &lab)?;
+        let work = Work::collect(self, &lab, false)?;
         if !self.dry_run {
             directory::change(out, &work.edits, &work.directories)?;
         }
@@ -145,10 +145,12 @@ struct Work<'a> {
     peers: Peers<'a>,
     /// The end of the certificates that were made again.
     renewed_until: Option<SystemTime>,
+    /// True if the files of an earlier release count as up to date.
+    is_for_verify: bool,
 }
 
 impl<'a> Work<'a> {
-    fn collect(options: &'a Update, lab: &'a Lab) -> Result<Self, Failure> {
+    fn collect(options: &'a Update, lab: &'a Lab, is_for_verify: bool) -> Result<Self, Failure> {
         let (out, hosts) = (options.dir.as_path(), &lab.hosts);
         let mut work = Self {
             out,
@@ -161,6 +163,7 @@ impl<'a> Work<'a> {
             checked: Checked::default(),
             peers: Peers::new(out),
             renewed_until: None,
+            is_for_verify,
         };
         work.check()?;
         // First, so that a crash leaves no host marked as listed that is not.
