@@ -1,8 +1,9 @@
-"""A lab of separate hosts with `hearthd` and the real keepalived, for `failover.py` and `measure_failover.py`."""
+"""A lab of separate hosts with `hearthd` and the real keepalived, for `failover.py` and the benchmarks beside it."""
 
 import contextlib
 import json
 import os
+import re
 import shlex
 import signal
 import subprocess
@@ -23,6 +24,7 @@ PROXY = "python -c 'import hearth.links; hearth.links.main()' proxy"
 _PEERS = "ip saddr 10.9.0.2-10.9.0.4 ip daddr 10.9.0.2-10.9.0.4 meta l4proto tcp drop"
 _VRRP = "meta l4proto 112 drop"
 DROPS = {"cut off": f"{_PEERS}; {_VRRP}", "cut off, VRRP passes": _PEERS, "no VRRP": _VRRP}
+DROPS["no multicast"] = "ip daddr 224.0.0.18 drop; ip6 daddr ff02::12 drop"
 
 
 def until(what, condition):
@@ -117,10 +119,11 @@ class Lab:
         for host in names:
             self.wait_for(host, "node", "URI = ")
 
-    def start_keepalived(self, names=VOTERS):
+    def start_keepalived(self, names=VOTERS, variables=""):
         for host in names:
             files = f"-f ~/{host}/keepalived.conf -p ~/parent.pid -r ~/vrrp.pid"
-            self.keepers[host] = self.spawn(host, "keepalived", f"keepalived --dont-fork --vrrp -l -G {files}")
+            command = f"env {variables} keepalived --dont-fork --vrrp -l -G {files}"
+            self.keepers[host] = self.spawn(host, "keepalived", command)
 
     def stop(self, processes, *names):
         """Stops the `nodes` or the `keepers` of some hosts."""
@@ -141,8 +144,10 @@ class Lab:
         """Waits until the cluster is healthy, and each voter could take the address. Returns its holder."""
 
         def is_first_choice(host):
-            changes = [line for line in self.log(host, "keepalived").splitlines() if "effective priority" in line]
-            return changes and changes[-1].endswith(" to 250")
+            log = self.log(host, "keepalived")
+            priorities = re.findall(r"effective priority from \d+ to (\d+)", log)
+            states = re.findall(r"Entering (\w+) STATE", log)
+            return priorities[-1:] == ["250"] and states[-1:] in (["BACKUP"], ["MASTER"])
 
         until("all voters serve", lambda: all(map(is_first_choice, names)))
         until("the cluster is healthy", lambda: self.nsctl("cluster health", None, out).startswith("healthy"))
@@ -155,11 +160,15 @@ class Lab:
         """Waits until one of these hosts has a floating address, and no other of them."""
         return until("one holder", lambda: len(found := self.holders(names)) == 1 and found[0])
 
+    def takeovers(self, names=VOTERS):
+        """Returns how often these hosts' keepalived has taken the address."""
+        return sum(self.log(host, "keepalived").count("Entering MASTER STATE") for host in names)
+
     def drop(self, host, what):
         """Lets a host drop the packets in `DROPS`; with None, none."""
         hooks = ["input", "output"] if what else []
         chains = [f"chain {it} {{ type filter hook {it} priority 0; {DROPS[what]}; }};" for it in hooks]
-        self.run(host, f"nft -f - <<< 'flush ruleset; table ip cut {{ {' '.join(chains)} }}'")
+        self.run(host, f"nft -f - <<< 'flush ruleset; table inet cut {{ {' '.join(chains)} }}'")
 
     @contextlib.contextmanager
     def fault(self, host, kind):

@@ -196,6 +196,10 @@ impl Init {
             }
         }
         settings::check_tls(&plan, &hosts)?;
+        plan.edited_vrrp_ids = keepalived::edited_ids(&self.out, &plan, &hosts);
+        if !self.learner {
+            keepalived::check_ids(&plan)?;
+        }
         let others: Vec<Node> = hosts.nodes().chain(&hosts.removed).cloned().collect();
         let mut node = Node::added(host, self.learner, &others)?;
         node.serves_itself_only = self.local;

@@ -3,21 +3,34 @@
 //! A voter's priority says only what its node can do, so the address stays until another node can do more. A backup then
 //! takes it before the holder lets go. keepalived's usual `nopreempt` leaves a gap instead, in which a client's new
 //! connection is lost for a second.
+//!
+//! That takes a third of a second, in which the machine of a dead node would refuse clients. So a check without a weight
+//! waits for the node's exit, and its failure makes keepalived resign at once. It fails only for a moment: if it went on
+//! failing, nobody would hold the address, and refuse clients, while all nodes are down or no check may connect.
+//!
+//! The priorities and the names of the checks are those of release 0.5.0. So hosts can change files one by one, and a
+//! reload keeps the address where it is.
+
+mod edits;
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use hearth_admin::proof::fingerprint;
 
+pub(super) use self::edits::{Written, edited_ids};
 use super::document::Document;
 use super::node::{Node, failed};
-use super::plan::Plan;
+use super::plan::{PLAN, Plan};
 use crate::nsctl::failure::Failure;
 
 pub(super) const KEEPALIVED: &str = "keepalived.conf";
 
-/// The beginning of the last line, which ends with a digest of the lines above it as `nsctl` wrote them.
-const SEAL: &str = "# nsctl keeps your edits until the settings behind this file change: ";
+/// The beginning of the header line in which the checks tell the node the digest of their file.
+const HEADER: &str = "Hearth-Keepalived: ";
+
+/// Maximum number of digits in that line.
+const DIGEST_LEN_MAX: usize = 64;
 
 /// The longest time that the check of the hosts' addresses waits for the resolver.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,7 +43,7 @@ pub(super) fn check(plan: &Plan, nodes: &[&Node]) -> Result<(), (String, &'stati
     let Some(address) = plan.floating_address else {
         return Ok(());
     };
-    let voters: Vec<_> = nodes.iter().filter(|it| !it.is_learner).collect();
+    let voters: Vec<_> = nodes.iter().copied().filter(|it| !it.is_learner).collect();
     if let Some(node) = voters.iter().find(|it| it.is_local()) {
         return Err((
             format!(
@@ -50,6 +63,7 @@ pub(super) fn check(plan: &Plan, nodes: &[&Node]) -> Result<(), (String, &'stati
             "give all voters the same port, each on a machine of its own",
         ));
     }
+    check_unicast(plan, address, &voters)?;
     // keepalived would take the address away from that machine.
     let hosts: Vec<&str> = nodes.iter().map(|it| it.host.as_str()).collect();
     let mut resolved = hosts
@@ -62,6 +76,59 @@ pub(super) fn check(plan: &Plan, nodes: &[&Node]) -> Result<(), (String, &'stati
         )),
         None => Ok(()),
     }
+}
+
+/// Checks that either no voter has a `vrrp-address`, or each has one of its own.
+fn check_unicast(
+    plan: &Plan,
+    floating: IpAddr,
+    voters: &[&Node],
+) -> Result<(), (String, &'static str)> {
+    const HINT: &str = "list each voter in cluster.toml with its own address in the floating address's subnet as \
+                        vrrp-address, or none of them, and run `nsctl cluster update`";
+    let all = plan.vrrp_addresses();
+    for voter in voters.iter().filter(|_| !all.is_empty()) {
+        let name = &voter.name;
+        let reason = match plan.vrrp_address_of(voter) {
+            None => format!("{name} has no vrrp-address, but other voters have one"),
+            Some(own) if own.is_ipv4() != floating.is_ipv4() => format!(
+                "the vrrp-address {own} of {name} and the floating address {floating} differ in their IP version"
+            ),
+            Some(own) if own == floating => {
+                format!("the vrrp-address {own} of {name} is the floating address")
+            }
+            Some(own) if all.iter().filter(|it| **it == own).count() > 1 => {
+                format!("the vrrp-address {own} of {name} is also that of another voter")
+            }
+            Some(_) => continue,
+        };
+        return Err((reason, HINT));
+    }
+    Ok(())
+}
+
+/// Checks that the voters' files do not leave the VRRP id in doubt.
+///
+/// # Errors
+/// [`Failure`] if people gave them different ids, and the plan has none.
+pub(super) fn check_ids(plan: &Plan) -> Result<(), Failure> {
+    let ids = &plan.edited_vrrp_ids;
+    if ids.windows(2).all(|it| it[0].1 == it[1].1) {
+        return Ok(());
+    }
+    let each = ids
+        .iter()
+        .map(|(name, id)| format!("{id} in {name}/{KEEPALIVED}"));
+    Err(failed(
+        format!(
+            "all voters need the same virtual_router_id, but it is {}",
+            Vec::from_iter(each).join(", ")
+        ),
+        &format!(
+            "put the right one at the top of {PLAN}, as in vrrp-id = {}",
+            ids[0].1
+        ),
+    ))
 }
 
 /// Returns the file for a node with these `settings`, if it takes part. `rank` is its position among the voters.
@@ -103,69 +170,97 @@ pub(super) fn text(
             "put http = 9093 into that host's hearthd.toml",
         ));
     };
+    // Only bash's own commands run while the node does. The time for the answer lets a frozen node go within 6 s.
+    let connect = format!("exec <>/dev/tcp/{host}/{port}");
     let ask = |route: &str| {
         format!(
-            "exec 3<>/dev/tcp/{host}/{port} && echo GET /{route}?floating={address} HTTP/1.0 >&3 && echo >&3 && \
-             grep -q ^HTTP/....200 <&3"
+            "{connect} >&0 && echo GET /{route}?floating={address} HTTP/1.0 && echo {HEADER} && echo && \
+             read -t 3.5 _ status _ && [[ $status == 200 ]]"
         )
     };
-    let (serves, runs, id, silence) = (ask("readyz"), ask("livez"), router_id(address), 6 + rank);
+    let (serves, runs, silence) = (ask("readyz"), ask("livez"), 6 + rank);
+    let (label, id) = (default_id(address), id_of(plan, address));
+    let unicast = unicast_lines(plan, node);
     let alone = format!("{address}/{}", if address.is_ipv4() { 32 } else { 128 });
     // A socket may always send from an IPv6 address that its machine no longer has.
     let parking = match address {
         IpAddr::V4(_) => format!(
-            "ip address replace {alone} dev lo valid_lft 4 preferred_lft 4 && ip route flush table local {alone} dev lo; "
+            "(echo address replace {alone} dev lo valid_lft 4 preferred_lft 4; \
+             echo route flush table local {alone} dev lo) | ip -batch -; "
         ),
         IpAddr::V6(_) => String::new(),
     };
+    // After an exit between two runs, nothing listens, and the last run's connection has just begun its 60 s of TIME-WAIT.
+    // The parking comes before the failure, because the node may still be closing sockets: a reset is sent only once, and a
+    // client that missed it would hang.
+    let watch = format!(
+        "if {connect}; then read -t 0.97; [[ $? -ne 1 ]]; else \
+         case $(ss -Hanto sport = :{port} or dport = :{port}) in *LISTEN*) ;; *timewait,5[89]sec*|*timewait,1min*) false;; esac; \
+         fi && exit; {parking}exit 1"
+    );
     // keepalived 2.3 refuses a program whose path leads through a link, as /bin is on most systems.
     let parting =
         format!("/usr/bin/env sh -c '{parking}ss -K src {alone} dst {alone} > /dev/null'");
     let text = format!(
         r#"# keepalived moves {address} to a voter of Hearth that serves. This is /etc/keepalived/keepalived.conf of {name}.
+# `nsctl cluster update` writes it from {PLAN}. It needs keepalived 2.2.3 or later.
 
 global_defs {{
     enable_script_security
     # With another user, `keepalived --config-test` of version 2.2.7 terminates itself.
     script_user root
     vrrp_priority -20
+    # The interface may appear after keepalived has started.
+    dynamic_interfaces
 }}
 
 # The node can read and write. The checks use bash, because hearthd may be installed anywhere.
-vrrp_script hearth_{id}_serves {{
+vrrp_script hearth_{label}_serves {{
     script "/usr/bin/env bash -c '{serves}'"
     interval 1
-    timeout 2
+    timeout 10
     weight 100
     init_fail
 }}
 
-# The node answers, if only with "no quorum". This check runs between those of the other, so an exit is noticed sooner.
-vrrp_script hearth_{id}_runs {{
-    script "/usr/bin/env bash -c 'sleep 0.5 && {runs}'"
+# The node answers, if only with "no quorum".
+vrrp_script hearth_{label}_runs {{
+    script "/usr/bin/env bash -c '{runs}'"
     interval 1
-    timeout 2
+    timeout 10
     weight 50
     init_fail
 }}
 
-vrrp_instance hearth_{id} {{
+# The node has not just exited. This check waits on a connection until its next run; after an exit between two runs, it
+# finds that connection newly closed. It has no weight, so its failure gives the address up at once.
+vrrp_script hearth_{label}_stays {{
+    script "/usr/bin/env bash -c '{watch}'"
+    interval 1
+    timeout 300
+}}
+
+vrrp_instance hearth_{label} {{
     version 3
     interface {interface}
-    # The same on all voters. No other cluster or router of the subnet may use it.
+    # vrrp-id in {PLAN}. No other cluster or router of the subnet may use it.
     virtual_router_id {id}
-    # The same on all voters, so that the address does not move back.
+{unicast}    # The same on all voters, so that the address does not move back.
     priority 100
     advert_int 0.05
     # Each voter waits for another number of lost messages, so that only one takes over.
     down_timer_adverts {silence}
     higher_prio_send_advert true
+    # With vrrp_strict in a merged file, keepalived would drop the clients' packets, and ignore some of these lines.
+    strict_mode off
+    accept
     virtual_ipaddress {{
         {alone}
     }}
     track_script {{
-        hearth_{id}_serves
-        hearth_{id}_runs
+        hearth_{label}_serves
+        hearth_{label}_runs
+        hearth_{label}_stays
     }}
     # No client may be left waiting when the address has gone. Those on other machines learn of it from the packets that this
     # machine may still send from the address, for 4 s. The connections of those on this machine are closed.
@@ -173,35 +268,56 @@ vrrp_instance hearth_{id} {{
     notify_fault "{parting}"
     notify_stop "{parting}"
 }}
-
 "#,
         name = node.name,
     );
-    Ok(Some(format!("{text}{}\n", seal(&text))))
+    Ok(Some(
+        text.replace(HEADER, &format!("{HEADER}{}", digest(&text))),
+    ))
+}
+
+/// Returns the lines that make a voter send VRRP to each other voter, or nothing for multicast.
+fn unicast_lines(plan: &Plan, node: &Node) -> String {
+    let (mut peers, own) = (plan.vrrp_addresses(), plan.vrrp_address_of(node));
+    peers.retain(|it| Some(*it) != own);
+    let Some(own) = own.filter(|_| !peers.is_empty()) else {
+        return String::new();
+    };
+    let peers = Vec::from_iter(peers.iter().map(|it| format!("        {it}\n"))).concat();
+    format!("    unicast_src_ip {own}\n    unicast_peer {{\n{peers}    }}\n")
+}
+
+/// Returns the VRRP id of a cluster with this floating address.
+fn id_of(plan: &Plan, address: IpAddr) -> u8 {
+    let edited = plan.edited_vrrp_ids.first().map(|(_, id)| *id);
+    plan.vrrp_id.or(edited).unwrap_or(default_id(address))
 }
 
 /// Returns a VRRP id from 1 to 255. It differs for any two addresses that are less than 255 apart.
-fn router_id(address: IpAddr) -> u128 {
+fn default_id(address: IpAddr) -> u8 {
     let number = match address {
         IpAddr::V4(address) => address.to_bits().into(),
         IpAddr::V6(address) => address.to_bits(),
     };
-    number % 255 + 1
+    u8::try_from(number % 255 + 1).unwrap_or(u8::MAX)
 }
 
-fn seal(lines: &str) -> String {
-    format!("{SEAL}{}", fingerprint(lines.as_bytes(), KEEPALIVED))
+fn digest(text: &str) -> String {
+    fingerprint(text.as_bytes(), KEEPALIVED)
 }
 
-/// Returns true if `old` was written for the same settings as `new`, whatever a person has changed in it since.
-pub(super) fn is_current(old: &str, new: &str) -> bool {
-    new.lines()
-        .last()
-        .is_some_and(|seal| old.lines().any(|it| it.trim_end() == seal))
+/// Returns the digest that a file's checks send: that of the file as `nsctl` wrote it, without the digest itself. Those
+/// of release 0.5.0 send none.
+pub(super) fn digest_in(text: &str) -> Option<&str> {
+    let (_, rest) = lines_of(text).find_map(|it| it.split_once(HEADER))?;
+    let digits = rest.split(|c: char| !c.is_ascii_hexdigit()).next()?;
+    (1..=DIGEST_LEN_MAX)
+        .contains(&digits.len())
+        .then_some(digits)
 }
 
-/// Returns true if a person has changed or written the file.
-pub(super) fn is_edited(text: &str) -> bool {
-    let lines = text.split(SEAL).next().unwrap_or_default();
-    text != format!("{lines}{}\n", seal(lines))
+/// Returns the lines that are no comments, without their indentation.
+fn lines_of(text: &str) -> impl Iterator<Item = &str> + Clone {
+    let lines = text.lines().map(str::trim);
+    lines.filter(|it| !it.starts_with(['#', '!']))
 }

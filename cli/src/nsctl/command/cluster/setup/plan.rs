@@ -9,7 +9,7 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use toml::{Table, Value};
 
-use super::node::{Node, failed};
+use super::node::{Host, Node, failed};
 use crate::nsctl::config_file::read_toml;
 use crate::nsctl::failure::Failure;
 
@@ -40,6 +40,12 @@ pub(super) struct Plan {
     pub(super) floating_address: Option<IpAddr>,
     #[serde(deserialize_with = "interface")]
     pub(super) floating_interface: Option<String>,
+    /// `None` stands for an id that follows from the floating address.
+    #[serde(deserialize_with = "vrrp_id")]
+    pub(super) vrrp_id: Option<u8>,
+    /// Not in the file: the hosts whose `keepalived.conf` a person has given an id, while the file has none.
+    #[serde(skip)]
+    pub(super) edited_vrrp_ids: Vec<(String, u8)>,
     pub(super) health_check: Option<HealthCheck>,
     pub(super) reads: Option<Reads>,
     /// Further lines for each `hearthd.toml`.
@@ -62,6 +68,9 @@ pub(super) struct Listed {
     /// Overrides [`Plan::floating_interface`].
     #[serde(default, deserialize_with = "interface")]
     pub(super) interface: Option<String>,
+    /// The address at which a voter gets VRRP by unicast.
+    #[serde(default, deserialize_with = "vrrp_address")]
+    pub(super) vrrp_address: Option<IpAddr>,
     /// True for a learner without a disk that serves only its own machine.
     pub(super) local: Option<bool>,
 }
@@ -74,6 +83,26 @@ fn address<'de, D: Deserializer<'de>>(from: D) -> Result<Option<IpAddr>, D::Erro
 fn interface<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
     let name = hearth_net::interface_name(&String::deserialize(from)?);
     name.map(Some).map_err(Error::custom)
+}
+
+fn vrrp_id<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u8>, D::Error> {
+    let value = Value::deserialize(from)?;
+    match value.as_integer().map(u8::try_from) {
+        Some(Ok(id @ 1..)) => Ok(Some(id)),
+        _ => Err(Error::custom(format!(
+            "invalid value {value}: expected a number from 1 to 255"
+        ))),
+    }
+}
+
+fn vrrp_address<'de, D: Deserializer<'de>>(from: D) -> Result<Option<IpAddr>, D::Error> {
+    let text = String::deserialize(from)?;
+    match text.parse().map(|it: IpAddr| it.to_canonical()) {
+        Ok(ip) if !ip.is_unspecified() && !ip.is_loopback() && !ip.is_multicast() => Ok(Some(ip)),
+        _ => Err(Error::custom(format!(
+            "invalid value {text:?}: expected the host's own IP address in the floating address's subnet, as in 10.1.0.7"
+        ))),
+    }
 }
 
 /// The values of `client-tls`.
@@ -164,7 +193,7 @@ impl Plan {
         for (key, value) in &plan.settings {
             let is_own = RESERVED
                 .split(' ')
-                .chain(["client-tls", "data-dir"])
+                .chain(["client-tls", "data-dir", "vrrp-id"])
                 .any(|it| it == key);
             if is_own || value.is_table() {
                 return Err(invalid(format!(
@@ -217,6 +246,21 @@ impl Plan {
     pub(super) fn floating_of<'a>(&'a self, node: &'a Node) -> Option<(IpAddr, &'a str)> {
         let interface = node.interface.as_deref().unwrap_or(self.interface());
         (!node.is_learner).then_some((self.floating_address?, interface))
+    }
+
+    /// Returns the addresses between which VRRP goes by unicast. Without any, it goes by multicast.
+    pub(super) fn vrrp_addresses(&self) -> Vec<IpAddr> {
+        let voters = self.founder.iter().chain(&self.voter);
+        voters.filter_map(|it| it.vrrp_address).collect()
+    }
+
+    /// Returns the one of these that a voter has. Voters with a floating address do not share a host.
+    pub(super) fn vrrp_address_of(&self, node: &Node) -> Option<IpAddr> {
+        let is_it = |host: Host| host.name.eq_ignore_ascii_case(&node.host);
+        let mut voters = self.founder.iter().chain(&self.voter);
+        voters
+            .find(|it| it.host.parse().is_ok_and(is_it))?
+            .vrrp_address
     }
 
     pub(super) fn requires_tls(&self) -> bool {

@@ -1,14 +1,47 @@
 //! The part of `cluster update` that concerns the floating address.
 
-use super::super::contents::read_bytes;
 use super::super::directory::PUBLIC;
 use super::super::document::Document;
-use super::super::keepalived::{self, KEEPALIVED};
-use super::super::node::Node;
+use super::super::keepalived::{self, KEEPALIVED, Written};
+use super::super::node::{ADMIN, Node};
+use super::super::plan::PLAN;
 use super::Work;
 use crate::nsctl::failure::Failure;
 
+/// The keys of `hearthd.toml` that `update` may change, and on which `keepalived.conf` depends.
+const KEYS: [&str; 4] = ["floating-address", "floating-interface", "host", "http"];
+
 impl Work<'_> {
+    /// Puts a VRRP id that a person gave the voters' files into the plan, and warns of keys for VRRP that have no effect.
+    pub(super) fn update_vrrp(&mut self) -> Result<(), Failure> {
+        let plan = self.plan;
+        let has_keys = plan.vrrp_id.is_some() || !plan.vrrp_addresses().is_empty();
+        if has_keys && plan.floating_address.is_none() {
+            self.warn(format!(
+                "{PLAN}: vrrp-id and vrrp-address have no effect without floating-address"
+            ));
+        }
+        let Some((name, id)) = plan.edited_vrrp_ids.first() else {
+            return Ok(());
+        };
+        if self.is_for_verify {
+            self.warn(format!("{name}/{KEEPALIVED} has an edited virtual_router_id, which `nsctl cluster update` moves to {PLAN}"));
+            return Ok(());
+        }
+        keepalived::check_ids(plan)?;
+        let path = self.out.join(ADMIN).join(PLAN);
+        let earlier = self.edits.iter().position(|it| it.path == path);
+        let mut document = match earlier.map(|index| self.edits.remove(index)) {
+            Some(edit) => Document::parse(&String::from_utf8_lossy(&edit.content))?,
+            None => Document::read(&path)?,
+        };
+        document.set("vrrp-id", i64::from(*id));
+        self.write(path, PUBLIC, document.text());
+        let change = format!("{PLAN}: vrrp-id = {id} added, from {name}/{KEEPALIVED}");
+        self.rollout.admin.push(change);
+        Ok(())
+    }
+
     /// Brings a host's `keepalived.conf` in line with its new settings. Returns the files that change.
     pub(super) fn update_floating(
         &mut self,
@@ -16,7 +49,7 @@ impl Work<'_> {
         old: &Document,
         new: &Document,
     ) -> Result<Vec<&'static str>, Failure> {
-        let (name, dir, mut files) = (&node.name, self.out.join(&node.name), Vec::new());
+        let mut files = Vec::new();
         if let Some(before) = old.string("floating-address")
             && new.string("floating-address") != Some(before)
             && !node.is_learner
@@ -30,19 +63,44 @@ impl Work<'_> {
             }
             return Ok(files);
         };
-        let before = read_bytes(&dir.join(KEEPALIVED)).unwrap_or_default();
-        let lines = String::from_utf8_lossy(&before).into_owned();
-        if !keepalived::is_current(&lines, &text) {
-            if !before.is_empty() && keepalived::is_edited(&lines) {
-                self.warn(format!("{name}/{KEEPALIVED} was edited, and is kept as {name}/{KEEPALIVED}.old; repeat your edits"));
-                self.write(dir.join(format!("{KEEPALIVED}.old")), PUBLIC, before);
-            }
-            self.write(dir.join(KEEPALIVED), PUBLIC, text);
+        let has_new_settings = new.changed().iter().any(|it| KEYS.contains(it));
+        if self.gives_way(node, &text, has_new_settings) {
+            self.write(self.out.join(&node.name).join(KEEPALIVED), PUBLIC, text);
             files.push(KEEPALIVED);
         }
         if !files.is_empty() || old.get("floating-address").is_none() {
             self.rollout.floating.push(node.clone());
         }
         Ok(files)
+    }
+
+    /// Returns true if a host's file is to be replaced by `text`. One with edits stays for as long as it fits the settings.
+    fn gives_way(&mut self, node: &Node, text: &str, has_new_settings: bool) -> bool {
+        let Some(before) = Written::read(self.out, node) else {
+            return true;
+        };
+        if before.bytes == text.as_bytes() {
+            return false;
+        }
+        let file = format!("{}/{KEEPALIVED}", node.name);
+        // Whoever moved the file away on `verify`'s advice would lose the id.
+        if self.is_for_verify && !self.plan.edited_vrrp_ids.is_empty() {
+            return has_new_settings;
+        }
+        let fits = !has_new_settings && before.follows(self.plan, node, text);
+        if !before.has_edits_beyond(text) {
+            let may_stay = fits && self.is_for_verify && before.is_earlier();
+            if may_stay {
+                self.warn(format!("{KEEPALIVED} is that of an earlier release. It works, but `nsctl cluster update` writes a better one"));
+            }
+            return !may_stay;
+        }
+        if fits {
+            self.warn(format!("{file} was edited, and stays as it is. To get the file that this release writes, move it away and run `nsctl cluster update`"));
+        } else {
+            self.warn(format!("{file} was edited, and is kept as {file}.old; repeat your edits, but set the id with vrrp-id in {PLAN}"));
+            self.write(self.out.join(format!("{file}.old")), PUBLIC, before.bytes);
+        }
+        !fits
     }
 }
