@@ -48,9 +48,11 @@ DIR/admin/cluster.toml:
                              keepalived moves it between the voters
   floating-interface = "eth0"
                              their interface in its subnet; in the entry of one host, the key is interface
+  vrrp-id = 7                keepalived's virtual_router_id, 1 to 255; by default it follows from the address
   [settings]                 any other lines for each hearthd.toml, such as autoclean = 30
   [[voter]]                  or [[learner]]; [[founder]] is a voter that `cluster init` has listed
   host = "delta"             optionally with port, peer-port and http-port
+  vrrp-address = "10.1.0.7"  for each voter, where the network drops multicast: its own address in that subnet
   local = true               for a new learner: no disk, and only the programs of its machine
 
 JSON: {"nodes": [{"host": "alpha", "directory": "lab/alpha", "changes": ["access.toml"], "applied_by": "reload"}, ..], "admin": [], "removed": [], "warnings": [], "dry_run": false}; applied_by is nothing, next-start, reload, restart or start."#;
@@ -85,8 +87,9 @@ pub(super) struct Lab {
 impl Lab {
     pub(super) fn read(out: &Path) -> Result<Self, Failure> {
         let admin = out.join(ADMIN);
-        let plan = Plan::read(&admin)?;
+        let mut plan = Plan::read(&admin)?;
         let hosts = Hosts::read(out, &plan)?.complete()?;
+        plan.edited_vrrp_ids = keepalived::edited_ids(out, &plan, &hosts);
         let shared = Shared::read(&admin)?;
         Ok(Self {
             plan,
@@ -168,6 +171,7 @@ impl<'a> Work<'a> {
         work.check()?;
         // First, so that a crash leaves no host marked as listed that is not.
         work.update_admin(&out.join(ADMIN))?;
+        work.update_vrrp()?;
         for member in &hosts.members {
             let changed = match &member.settings {
                 Some(old) => work.update_host(member, old, options)?,
