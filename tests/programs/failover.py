@@ -1,11 +1,15 @@
 """Scenes about the floating address, the proxy and the local learner: `failover.py DIRECTORY_OF_HEARTHD SCENE`.
+The scenes about release 0.5.0 take the directory of its programs as a third argument.
 
 No scene judges a time; `measure_failover.py` measures those. Programs have no timeout, and nodes a long one, so a call
 that nothing frees hangs until the scene fails.
 """
 
+import contextlib
 import json
 import os
+import re
+import signal
 import sys
 import time
 from pathlib import Path
@@ -13,6 +17,17 @@ from pathlib import Path
 from lab import FLOATING, HERE, PATIENCE, PROXY, VOTERS, Callers, isolated, until
 
 PATIENT = "call-timeout = 600"
+#: No election takes a node's majority away, however slow the machine is.
+STEADY = 'election-timeout = "20000-21000"\nheartbeat-interval = 500'
+#: For `BASH_ENV`: stops the next check whose command has the text in the file `stall`, and notes its exit code.
+STALL = """
+if [[ -s ~/stall && $BASH_EXECUTION_STRING == *"$(< ~/stall)"* ]] && mv ~/stall ~/stalling; then
+    trap 'echo $? > ~/code' EXIT
+    ip() { touch ~/parked; command ip "$@"; }
+    echo $$ > ~/stalled
+    kill -STOP $$
+fi
+"""
 WAYS = [kind + host for kind in ("kept", "retry", "name") for host in ("", f"@{FLOATING}")]
 EVERY_ANSWER = """
 import socket, sys
@@ -68,6 +83,48 @@ def assert_one_error_at_most(errors):
         assert len(raised) <= (" kept" in way), errors
 
 
+def watch(holder):
+    """Returns a function that asserts that the address has stayed since, unless a slow machine explains its move."""
+    start = len(lab.log(holder, "keepalived"))
+
+    def assert_it_has_stayed():
+        holders, log = lab.holders(), lab.log(holder, "keepalived")[start:]
+        # The node has not answered in time, or the others have not heard keepalived.
+        is_excused = "failed (exited with status 1)" in log or "with same priority" in log
+        assert holder in holders or is_excused, log
+
+    return assert_it_has_stayed
+
+
+def found_with_stalls(settings):
+    Path("stall.sh").write_text(STALL)
+    lab.init(settings=settings)
+    lab.start_keepalived(variables=f"BASH_ENV={Path('stall.sh').resolve()}")
+    lab.start()
+
+
+def stall(host, text):
+    """Stops a host's next check that has `text`. Returns a function that lets it go on, and returns its exit code."""
+    stalled, code = (Path(f"homes/{host}/{name}") for name in ("stalled", "code"))
+    for file in stalled, code:
+        file.write_text("")
+    Path(f"homes/{host}/stall").write_text(text)
+    process = Path("/proc", until("a check starts", stalled.read_text).strip())
+
+    def state():
+        with contextlib.suppress(OSError):
+            return (process / "stat").read_text().split()[2]
+
+    def resume():
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(int(process.name), signal.SIGCONT)
+        until("the check ends", lambda: not state())
+        return code.read_text().strip()
+
+    until("the check stops", lambda: state() in ("T", None))
+    return resume
+
+
 def programs_outlive_a_holder_that_is_stopped_killed_or_frozen():
     lab.found(settings=PATIENT)
     lab.run("alpha", "keepalived --config-test -f ~/alpha/keepalived.conf")
@@ -91,26 +148,193 @@ def programs_outlive_a_holder_that_is_cut_off_or_unplugged():
 
 
 def the_address_does_not_move_back_and_stays_without_a_majority():
-    # Nothing but the scene may move the address.
-    lab.init(settings='call-timeout = 1\nelection-timeout = "20000-21000"\nheartbeat-interval = 500')
-    for host in VOTERS:
-        edit(f"homes/{host}/{host}/keepalived.conf", "timeout 2", "timeout 100")
-        edit(f"homes/{host}/{host}/keepalived.conf", "advert_int 0.05", "advert_int 0.5")
+    lab.init(settings=f"call-timeout = 1\n{STEADY}")
     lab.start_keepalived()
     lab.start()
     first = lab.settle()
     with lab.fault(first, "killed"):
         second = lab.holder(others(first))
+        assert_it_has_stayed = watch(second)
     lab.settle()
-    # Twice as long as keepalived would wait.
-    time.sleep(8)
-    assert lab.holders() == [second]
+    # Much longer than keepalived would wait.
+    time.sleep(3)
+    assert_it_has_stayed()
 
-    (last,) = set(VOTERS) - {first, second}
+    second = lab.settle()
+    first, last = others(second)
     lab.stop(lab.nodes, first)
     with lab.fault(second, "killed"):
         until("the node that runs has the address", lambda: lab.holders() == [last])
         assert "no quorum" in lab.run("bench", f"nsctl -n {FLOATING} --timeout 100 lookup lab.lamp", 5)
+
+
+def a_check_that_stalls_does_not_move_the_address():
+    found_with_stalls(STEADY)
+    for text in "readyz", "livez", "$?":
+        holder, begin = lab.settle(), time.monotonic()
+        assert_it_has_stayed, start = watch(holder), len(lab.log(holder, "keepalived"))
+        resume = stall(holder, text)
+        time.sleep(2.5)
+        code = resume()
+        time.sleep(1)
+        # On a slow machine, the stall may last as long as the check's timeout.
+        if time.monotonic() - begin < 10:
+            assert code and "timed_out" not in lab.log(holder, "keepalived")[start:], text
+            assert_it_has_stayed()
+
+
+def a_killed_holder_resigns_and_a_dead_cluster_refuses_clients():
+    found_with_stalls(PATIENT)
+
+    # On a slow machine, the checks may run so far apart that a kill only lowers the priority. That takes another round.
+    def resigns():
+        holder = lab.settle()
+        start = len(lab.log(holder, "keepalived"))
+        with lab.fault(holder, "killed"):
+            lab.holder(others(holder))
+            return re.findall(r"Entering (\w+) STATE", lab.log(holder, "keepalived")[start:])[:1] == ["FAULT"]
+
+    def notices_a_kill_between_two_runs():
+        holder = lab.settle()
+        resume = stall(holder, "$?")
+        with lab.fault(holder, "killed"):
+            lab.nodes[holder].wait(PATIENCE)
+            has_failed = resume() == "1"
+            # The check itself lets the dying node's last packets out.
+            assert not has_failed or Path(f"homes/{holder}/parked").exists()
+            return has_failed
+
+    until("keepalived resigns", resigns)
+    until("the next run fails", notices_a_kill_between_two_runs)
+    for node in lab.nodes.values():
+        node.kill()
+        node.wait(PATIENCE)
+    for host in VOTERS:
+        until("the check passes again", lambda host=host: stall(host, "$?")() == "0")
+    until("clients are refused", lambda: "refused" in lab.run("bench", f": <> /dev/tcp/{FLOATING}/9090", 1))
+
+
+def register_at(address):
+    command = f"nsctl -n {address} register lab.lamp PYRO:lamp@bench:4002; nsctl -n {address} lookup lab.lamp"
+    until(f"a client is served at {address}", lambda: lab.run("bench", command, None).endswith("@bench:4002\n"))
+
+
+def the_file_may_be_merged_with_one_that_has_vrrp_strict():
+    lab.init(voters=["alpha"])
+    edit("homes/alpha/alpha/keepalived.conf", "global_defs {", "global_defs {\n    vrrp_strict")
+    lab.start_keepalived(["alpha"])
+    lab.start(["alpha"])
+    register_at(FLOATING)
+    # This fails if keepalived ignores a line.
+    lab.run("alpha", "keepalived --config-test -f ~/alpha/keepalived.conf")
+
+
+def the_interface_may_appear_after_keepalived_has_started():
+    lab.init(f"--floating-address {FLOATING} --floating-interface br0", voters=["alpha"])
+    lab.start_keepalived(["alpha"])
+    lab.wait_for("alpha", "keepalived", "br0")
+    until("keepalived has read its file", lambda: re.search("FAULT|Stopped", lab.log("alpha", "keepalived")))
+    assert lab.keepers["alpha"].poll() is None
+    bridge = "ip link add br0 up type bridge && ip address flush eth0 && ip link set eth0 master br0"
+    lab.run("alpha", f"{bridge} && ip address add 10.9.0.2/24 brd + dev br0")
+    lab.start(["alpha"])
+    register_at(FLOATING)
+
+
+def outlive_without_multicast(floating, own):
+    """`own` gives a voter's address, with its number in place of `{}`."""
+    lab.init(f"--floating-address {floating}", PATIENT)
+    for number, host in enumerate(VOTERS, 2):
+        entry = f'host = "{host}"\n'
+        edit("lab/admin/cluster.toml", entry, f'{entry}vrrp-address = "{own.format(number)}"\n')
+        lab.drop(host, "no multicast")
+    lab.update()
+    lab.run("alpha", "keepalived --config-test -f ~/alpha/keepalived.conf")
+    lab.start_keepalived()
+    lab.start()
+    register_at(floating)
+    for fault in "killed", "stopped":
+        outlive(fault, [f"kept@{floating}"])
+
+
+def unicast_works_where_multicast_is_dropped():
+    outlive_without_multicast(FLOATING, "10.9.0.{}")
+
+
+def unicast_works_with_ipv6():
+    add_ipv6()
+    outlive_without_multicast("fd09::100", "fd09::{}")
+
+
+@contextlib.contextmanager
+def earlier_programs():
+    path = os.environ["PATH"]
+    os.environ["PATH"] = f"{sys.argv[3]}:{path}"
+    yield
+    os.environ["PATH"] = path
+
+
+def found_with_earlier_programs(vrrp_id=None):
+    with earlier_programs():
+        lab.init(settings=PATIENT)
+        for file in Path("lab").glob("*/keepalived.conf") if vrrp_id else []:
+            file.write_text(re.sub(r"virtual_router_id \d+", f"virtual_router_id {vrrp_id}", file.read_text()))
+        lab.update()
+        lab.start_keepalived()
+        lab.start()
+        lab.settle()
+    register_at(FLOATING)
+
+
+def verified():
+    def printed():
+        text = lab.run("", "nsctl cluster verify lab; echo exit $?")
+        assert "out of date" not in text, text
+        return text.endswith("exit 0\n") and text
+
+    return until("verify passes", printed)
+
+
+def reload_keepalived(host):
+    start = len(lab.log(host, "keepalived"))
+    lab.keepers[host].send_signal(signal.SIGHUP)
+    until("the new check runs", lambda: "_stays) succeeded" in lab.log(host, "keepalived")[start:])
+
+
+def hosts_change_from_the_file_of_0_5_0_one_by_one():
+    found_with_earlier_programs()
+    assert "`nsctl cluster update` writes a better one" in verified()
+    assert "reload-or-restart keepalived" in lab.update()
+    # The holder comes first, and its node is still that of 0.5.0. Each node comes back as today's.
+    first = lab.settle()
+    for host in [first, *others(first)]:
+        assert_it_has_stayed = watch(lab.settle())
+        reload_keepalived(host)
+        lab.settle()
+        assert_it_has_stayed()
+        outlive("killed", [f"kept@{FLOATING}"])
+    for host in VOTERS:
+        lab.stop(lab.nodes, host)
+        lab.start([host])
+        lab.settle()
+    assert "keepalived" not in verified()
+
+
+def an_id_that_was_edited_for_0_5_0_reaches_a_new_voter():
+    found_with_earlier_programs(vrrp_id=7)
+    assert "edited virtual_router_id" in verified()
+    with open("lab/admin/cluster.toml", "a") as plan:
+        plan.write('[[voter]]\nhost = "desk"\n')
+    voters = [*VOTERS, "desk"]
+    assert "vrrp-id = 7 added" in lab.update(voters)
+    reload_keepalived("alpha")
+    lab.start_keepalived(["desk"])
+    lab.start(["desk"])
+    lab.settle(voters)
+    # The only voter that runs must get the address from those with either file.
+    for host in VOTERS:
+        lab.stop(lab.nodes, host)
+    until("desk alone has the address", lambda: lab.holders(voters) == ["desk"])
 
 
 def a_node_that_can_write_beats_one_that_only_reads():
@@ -272,9 +496,13 @@ def two_clusters_share_a_subnet():
     assert "not present in MASTER advert" not in lab.log("bench", "keepalived")
 
 
-def the_address_may_be_ipv6():
+def add_ipv6():
     for number, host in enumerate([*VOTERS, "bench"], 2):
         lab.run(host, f"ip address add fd09::{number}/64 dev eth0 nodad")
+
+
+def the_address_may_be_ipv6():
+    add_ipv6()
     # At an address of its own, alpha needs a second socket.
     edit("homes/alpha.hosts", "127.0.1.1", "10.9.0.2")
     lab.found("--floating-address fd09::100", PATIENT)

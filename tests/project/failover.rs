@@ -10,7 +10,8 @@ use hearth_jepsen_tests::programs;
 
 use crate::workspace::root;
 
-fn run_scene(scene: &str) {
+/// `release` is the commit of an earlier release whose programs the scene needs.
+fn run_scene(scene: &str, release: Option<&str>) {
     if let Some(reason) = Net::why_not() {
         return hearth_test_support::skipped(reason);
     }
@@ -20,6 +21,7 @@ fn run_scene(scene: &str) {
         .arg("-B")
         .arg(root().join("tests/programs/failover.py"))
         .args([programs::folder().unwrap().as_os_str(), scene.as_ref()])
+        .args(release.map(hearth_test_support::release))
         .output()
         .unwrap();
     let [printed, errors] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
@@ -35,7 +37,7 @@ macro_rules! scenes {
         #[test]
         $(#[$mark])*
         fn $scene() {
-            run_scene(stringify!($scene));
+            run_scene(stringify!($scene), None);
         }
     )*};
 }
@@ -48,6 +50,16 @@ scenes! {
     the_address_does_not_move_back_and_stays_without_a_majority,
     #[ignore = "slow"]
     a_node_that_can_write_beats_one_that_only_reads,
+    #[ignore = "slow"]
+    a_check_that_stalls_does_not_move_the_address,
+    #[ignore = "slow"]
+    a_killed_holder_resigns_and_a_dead_cluster_refuses_clients,
+    the_file_may_be_merged_with_one_that_has_vrrp_strict,
+    the_interface_may_appear_after_keepalived_has_started,
+    #[ignore = "slow"]
+    unicast_works_where_multicast_is_dropped,
+    #[ignore = "slow"]
+    unicast_works_with_ipv6,
     a_stopping_node_serves_until_the_address_has_left,
     without_keepalived_broadcasts_lead_to_the_nodes,
     #[ignore = "slow"]
@@ -65,4 +77,22 @@ scenes! {
     #[ignore = "slow"]
     doctor_says_whether_programs_survive,
     a_local_learner_needs_no_disk_and_attracts_nobody,
+}
+
+#[test]
+#[ignore = "slow"]
+fn hosts_change_from_the_file_of_0_5_0_one_by_one() {
+    run_scene(
+        "hosts_change_from_the_file_of_0_5_0_one_by_one",
+        Some("08849d7c"),
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_id_that_was_edited_for_0_5_0_reaches_a_new_voter() {
+    run_scene(
+        "an_id_that_was_edited_for_0_5_0_reaches_a_new_voter",
+        Some("08849d7c"),
+    );
 }

@@ -11,11 +11,34 @@ use crate::support::{Finished, nsctl, run};
 
 const PLAN: &str = "admin/cluster.toml";
 
+/// What release 0.5.0 wrote for the host `b` and the floating address 192.0.2.9.
+const EARLIER_KEEPALIVED: &str = include_str!("../support/keepalived-0.5.0.conf");
+
 impl Out {
     pub(crate) fn lab() -> Self {
         let out = Self::new();
         out.json(&["a", "b", "c"]);
         out
+    }
+
+    /// Returns a cluster whose voters have the `keepalived.conf` of release 0.5.0, with these VRRP ids.
+    fn earlier(ids: [u8; 3]) -> Self {
+        let out = Self::new();
+        out.json(&["a", "b", "c", "--floating-address", "192.0.2.9"]);
+        for (host, id) in ["a", "b", "c"].into_iter().zip(ids) {
+            let file = format!("{host}/keepalived.conf");
+            fs::write(out.path(&file), EARLIER_KEEPALIVED).unwrap();
+            out.edit(&file, "router_id 204\n", &format!("router_id {id}\n"));
+        }
+        out
+    }
+
+    /// Returns true if these hosts have today's `keepalived.conf`, with this VRRP id.
+    fn has_id(&self, hosts: &str, id: u8) -> bool {
+        hosts.split(' ').all(|host| {
+            let conf = self.read(&format!("{host}/keepalived.conf"));
+            conf.contains(&format!("router_id {id}\n")) && conf.contains("Hearth-Keepalived: ")
+        })
     }
 
     pub(crate) fn update(&self, words: &[&str]) -> Finished {
@@ -37,6 +60,16 @@ impl Out {
         assert!(self.all() == after);
         let nodes = told["nodes"].as_array().unwrap().iter();
         Vec::from_iter(nodes.map(|it| it["applied_by"].as_str().unwrap())).join(" ")
+    }
+
+    #[track_caller]
+    fn refuses(&self, reason: &str) {
+        let told = self.update(&[]);
+        assert!(
+            told.code == Some(1) && told.stderr.contains(reason),
+            "{}",
+            told.stderr
+        );
     }
 
     pub(crate) fn read(&self, file: &str) -> String {
@@ -277,6 +310,11 @@ fn edits_of_keepalived_conf_stay_until_its_settings_change() {
     let edited = out.read("a/keepalived.conf");
     assert_eq!(out.applied(), "nothing nothing nothing");
     assert_eq!(out.read("a/keepalived.conf"), edited);
+    let steps = out.update(&[]).done();
+    assert!(
+        steps.contains("a/keepalived.conf was edited, and stays"),
+        "{steps}"
+    );
 
     out.edit(PLAN, "192.0.2.9", "192.0.2.10");
     let steps = out.update(&[]).done();
@@ -289,6 +327,110 @@ fn edits_of_keepalived_conf_stay_until_its_settings_change() {
     assert!(
         out.read("a/keepalived.conf").contains("192.0.2.10/32")
             && !out.path("b/keepalived.conf.old").exists()
+    );
+}
+
+#[test]
+fn an_earlier_keepalived_conf_is_replaced_unless_it_was_edited() {
+    let out = Out::earlier([204; 3]);
+    out.edit("c/keepalived.conf", "/dev/tcp/b/", "/dev/tcp/127.0.0.1/");
+    let edited = out.read("c/keepalived.conf");
+    assert_eq!(out.applied(), "reload reload nothing");
+    assert!(out.has_id("a b", 204) && !out.read(PLAN).contains("vrrp-id"));
+    assert_eq!(out.read("c/keepalived.conf"), edited);
+    let steps = out.update(&[]).done();
+    assert!(
+        steps.contains("c/keepalived.conf was edited, and stays"),
+        "{steps}"
+    );
+
+    fs::remove_file(out.path("c/keepalived.conf")).unwrap();
+    assert_eq!(out.applied(), "nothing nothing reload");
+    assert!(out.has_id("c", 204) && !out.path("a/keepalived.conf.old").exists());
+}
+
+#[test]
+fn an_edited_vrrp_id_moves_into_the_plan_and_reaches_every_voter() {
+    // The last voter came after the edit.
+    let out = Out::earlier([7, 7, 204]);
+    out.edit("b/keepalived.conf", "advert_int 0.05", "advert_int 0.2");
+    let edited = out.read("b/keepalived.conf");
+    out.json(&["--add", "d"]);
+    assert!(out.has_id("d", 7));
+    let steps = out.update(&[]).done();
+    assert!(steps.contains("vrrp-id = 7 added, from a/"), "{steps}");
+    let plan = out.toml(PLAN);
+    assert_eq!(
+        json!([plan["vrrp-id"], plan["voter"][0]["host"]]),
+        json!([7, "d"])
+    );
+    assert!(out.has_id("a c d", 7) && !out.path("a/keepalived.conf.old").exists());
+    assert_eq!(out.read("b/keepalived.conf"), edited);
+
+    out.edit(PLAN, "vrrp-id = 7", "vrrp-id = 255");
+    assert_eq!(out.applied(), "reload reload reload reload");
+    assert!(out.has_id("a b c d", 255));
+    assert_eq!(out.read("b/keepalived.conf.old"), edited);
+
+    // The plan decides, but not silently.
+    out.edit("a/keepalived.conf", "router_id 255", "router_id 9");
+    let steps = out.update(&[]).done();
+    assert!(
+        steps.contains("set the id with vrrp-id") && out.has_id("a", 255),
+        "{steps}"
+    );
+    out.edit(PLAN, "vrrp-id = 255", "");
+    assert_eq!(out.applied(), "reload reload reload reload");
+    assert!(out.has_id("a b c d", 204));
+}
+
+#[test]
+fn vrrp_ids_that_differ_or_are_out_of_range_are_refused() {
+    let out = Out::earlier([7, 9, 7]);
+    let (before, plan) = (out.all(), out.read(PLAN));
+    out.refuses("7 in a/keepalived.conf, 9 in b/keepalived.conf");
+    assert!(out.all() == before);
+    for id in ["0", "256", "-1", "'7'"] {
+        fs::write(out.path(PLAN), format!("vrrp-id = {id}\n{plan}")).unwrap();
+        out.refuses("expected a number from 1 to 255");
+    }
+    out.edit(PLAN, "'7'", "7");
+    assert_eq!(out.applied(), "reload reload reload");
+    assert!(out.has_id("a b c", 7));
+}
+
+#[test]
+fn unicast_needs_an_address_for_each_voter() {
+    let out = Out::earlier([204; 3]);
+    out.edit("b/keepalived.conf", "advert_int 0.05", "advert_int 0.2");
+    out.edit(PLAN, "\"a\"", "'a'\nvrrp-address = '192.0.2.1'");
+    out.edit(PLAN, "\"b\"", "'b'\nvrrp-address = '192.0.2.2'");
+    out.refuses("c has no vrrp-address");
+    let plan = out.read(PLAN);
+    let give = |address: &str| {
+        let entry = format!("'c'\nvrrp-address = '{address}'");
+        fs::write(out.path(PLAN), plan.replace("\"c\"", &entry)).unwrap();
+    };
+    for (address, reason) in [
+        ("c", "expected the host's own IP address"),
+        ("fd00::3", "differ in their IP version"),
+        ("192.0.2.9", "is the floating address"),
+        ("192.0.2.2", "also that of another voter"),
+    ] {
+        give(address);
+        out.refuses(reason);
+    }
+    give("192.0.2.3");
+    assert_eq!(out.applied(), "reload reload reload");
+    let words = Vec::from_iter(
+        out.read("b/keepalived.conf")
+            .split_whitespace()
+            .map(str::to_owned),
+    );
+    assert!(
+        words
+            .join(" ")
+            .contains("unicast_src_ip 192.0.2.2 unicast_peer { 192.0.2.1 192.0.2.3 }")
     );
 }
 
