@@ -1,17 +1,19 @@
 """Measures what unchanged programs see when their node fails, and prints the figures of docs/failover.md. Needs root.
 
-usage: measure_failover.py DIRECTORY_OF_HEARTHD [ROUNDS]
+usage: measure_failover.py DIRECTORY_OF_HEARTHD [ROUNDS [FAULT...]]
 
-In each round, the failing node leads, holds the floating address, and is the one that the proxy uses.
+In each round, the failing node leads, holds the floating address, and is the one that the proxy uses. Several
+programs of each kind take part. "9 of 10" is the figure that a program does not exceed in nine of ten rounds.
 """
 
 import contextlib
+import math
 import random
 import statistics
 import sys
 import time
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from lab import FLOATING, PROXY, VOTERS, Callers, Lab, isolated
@@ -63,16 +65,24 @@ def measure(lab: Lab, fault: str) -> Iterator[tuple[str, str, Figures]]:
             yield ("nothing" if host == node else setup), kind, judge(calls, end)
 
 
+def most_rounds(figures: Sequence[float]) -> float:
+    """Returns the least figure that nine of ten rounds do not exceed."""
+    return sorted(figures)[math.ceil(len(figures) * 9 / 10) - 1]
+
+
+if unknown := [it for it in sys.argv[3:] if it not in FAULTS]:
+    sys.exit(f"unknown fault {unknown[0]!r}: expected one of {list(FAULTS)}")
 with isolated(sys.argv[1]) as lab:
     lab.found()
     lab.add_learner("desk", "--local")
     results = defaultdict(list)
     for _ in range(int(sys.argv[2]) if sys.argv[2:] else 10):
-        for fault in FAULTS:
+        for fault in sys.argv[3:] or FAULTS:
             for setup, kind, result in measure(lab, fault):
                 results[setup, kind, fault].append(result)
-    print("| set-up | program | the node is | pause, s: median | worst | failed calls: most | after the pause |")
-    for (setup, kind, fault), rows in sorted(results.items(), key=lambda item: item[0][:2]):
-        pauses, failed, later = zip(*rows, strict=True)
-        figures = f"{statistics.median(pauses):.2f} | {max(pauses):.2f} | {max(failed)} | {max(later)}"
-        print(f"| {setup} | {kind} | {fault} | {figures} |")
+    heads = "pause, s: median | 9 of 10 | worst | failed calls: 9 of 10 | most | after the pause"
+    print(f"| set-up | program | the node is | {heads} |")
+    for (setup, kind, fault), rounds in sorted(results.items(), key=lambda item: item[0][:2]):
+        pauses, failed, later = zip(*rounds, strict=True)
+        times = f"{statistics.median(pauses):.2f} | {most_rounds(pauses):.2f} | {max(pauses):.2f}"
+        print(f"| {setup} | {kind} | {fault} | {times} | {most_rounds(failed)} | {max(failed)} | {max(later)} |")
