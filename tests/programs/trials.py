@@ -120,11 +120,18 @@ def a_machine_that_has_the_address_gets_no_rights_and_no_rival():
         assert "keepalived" not in until(f"{command} names the other machine", names_the_machine)
 
 
-def verify_fails_without_keepalived_from_the_start():
+def verify_fails_until_keepalived_runs_the_directorys_file():
     lab.init()
     lab.start()
     printed = lab.nsctl("cluster verify lab", 4)
     assert "keepalived does not check it" in printed, printed
+    lab.start_keepalived()
+    until("verify passes", lambda: "exit code 0" in lab.nsctl("cluster verify lab; echo exit code $?"))
+    lab.run("", "sed -i '1i vrrp-id = 7' lab/admin/cluster.toml")
+    lab.update()
+    other_file = "beta: keepalived does not run the keepalived.conf of its directory"
+    until("verify names the file", lambda: other_file in lab.nsctl("cluster verify lab", 4))
+    lab.stop(lab.keepers, *VOTERS)
     lab.start_keepalived()
     until("verify passes", lambda: "exit code 0" in lab.nsctl("cluster verify lab; echo exit code $?"))
 

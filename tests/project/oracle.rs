@@ -86,7 +86,7 @@ cases! {
     the_address_avoids_a_restored_node_that_refuses_writes,
     a_machine_that_has_the_address_gets_no_rights_and_no_rival,
     #[ignore = "slow"]
-    verify_fails_without_keepalived_from_the_start,
+    verify_fails_until_keepalived_runs_the_directorys_file,
 }
 
 #[test]

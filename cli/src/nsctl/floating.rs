@@ -22,3 +22,8 @@ pub(crate) fn members(status: &ClusterStatus) -> impl Iterator<Item = (&MemberSt
         Some((member, floating))
     })
 }
+
+/// Returns the digest of the `keepalived.conf` that checks a member, if that tells it. It is empty for a file of 0.5.0.
+pub(crate) fn file_digest(member: &MemberStatus) -> Option<&str> {
+    member.more.get("floating")?.get("file")?.as_str()
+}

@@ -95,7 +95,7 @@ struct FloatingAddress {
     held: bool,
     /// True if keepalived checks the voter, so that the address can move to it
     checked: bool,
-    /// The digest of the keepalived.conf that checks the voter. Absent if that file does not tell
+    /// The digest of the keepalived.conf that checks the voter. Empty if that file tells none; absent before 0.6.0
     #[serde(skip_serializing_if = "Option::is_none")]
     file: Option<String>,
 }
@@ -225,7 +225,10 @@ impl Status {
                 address: it.address.ip().to_string(),
                 held: it.is_held,
                 checked: it.is_checked,
-                file: it.file.clone(),
+                file: it
+                    .tried
+                    .as_ref()
+                    .map(|_| it.file.clone().unwrap_or_default()),
             });
             let has_disk_fault = survey.has_disk_fault(&status.member);
             let member = Member::from(status);

@@ -8,6 +8,8 @@ use hearth_cli::{Cluster, ClusterStatus, Health, MemberStatus};
 use serde_json::{Value as Json, json};
 
 use super::comparison::{Comparison, running};
+use super::contents::read_bytes;
+use super::keepalived::{KEEPALIVED, digest_in};
 use super::node::{ADMIN, Node};
 use super::rollout::{Applied, Changed, Rollout, Step};
 use super::rotate_key::RELOAD_TIMEOUT;
@@ -165,15 +167,11 @@ impl Report {
                     settings,
                     cluster_id,
                 );
-                if floating::members(status)
-                    .any(|(it, floating)| it.id == member.id && !floating.checked)
+                if let Some(problem) = keepalived_problem(status, member, &out.join(&node.name))
                     && !found.pending.iter().any(|it| it == "floating-address")
                     && is_address_free
                 {
-                    found.problems.push(
-                        "keepalived does not check it, so the floating address cannot move there"
-                            .to_owned(),
-                    );
+                    found.problems.push(problem.to_owned());
                     rollout.floating.push(node.clone());
                 }
                 if has_outside_key {
@@ -300,6 +298,22 @@ fn take<'a>(members: &mut Vec<&'a MemberStatus>, node: &Node) -> Option<&'a Memb
             .filter(|_| !node.has_neighbours())
     })?;
     Some(members.remove(index))
+}
+
+/// Reports a voter that keepalived does not check, or checks with another file than the one in `dir`.
+fn keepalived_problem(
+    status: &ClusterStatus,
+    member: &MemberStatus,
+    dir: &Path,
+) -> Option<&'static str> {
+    let (_, floating) = floating::members(status).find(|(it, _)| it.id == member.id)?;
+    if !floating.checked {
+        return Some("keepalived does not check it, so the floating address cannot move there");
+    }
+    let file = read_bytes(&dir.join(KEEPALIVED)).ok()?;
+    let is_same = floating::file_digest(member)?
+        == digest_in(&String::from_utf8_lossy(&file)).unwrap_or_default();
+    (!is_same).then_some("keepalived does not run the keepalived.conf of its directory")
 }
 
 /// Reports a member that lacks an HMAC key of the others. Such a key may come from outside the directories.
