@@ -259,6 +259,7 @@ KINDS = {
     "disk_hangs_at_follower": counted(delayed_syncs, "follower"),
     "disk_hangs_at_followers": counted(delayed_syncs, "followers"),
     "disk_hangs_at_leader": counted(delayed_syncs, "leader"),
+    "disk_too_slow_at_followers": counted(partial(delayed_syncs, milliseconds=6000), "followers"),
     "peer_port_closed_inwards": counted(firewall(PEER_PORT_CLOSED), "some"),
     "peer_port_closed_outwards": counted(firewall(PEER_PORT_CLOSED, "output"), "some"),
     "other_ca_at_one": counted(other_ca, "one"),

@@ -86,6 +86,21 @@ def trials_are_no_clients_and_an_idle_node_does_not_sync():
         until("a question starts the trial", lambda: metric("beta", "hearth_cluster_healthy") and is_trying_its_disk())
 
 
+def a_container_on_the_holder_is_no_other_machine():
+    cluster = Cluster(lab, Setup(), random.Random())
+    holder, inner = cluster.holder(), lab.hosts["desk"].holder.pid
+    lab.run(holder, f"ip link add docker0 up type veth peer eth1 netns {inner} && ip address add 172.17.0.1/16 dev docker0")
+    lab.run("desk", "ip link delete eth0 && ip link set eth1 up && ip address add 172.17.0.2/16 dev eth1")
+    lab.run("desk", "ip route add default via 172.17.0.1")
+    with KINDS["address_dropped_at_all"].inject(cluster, VOTERS):
+
+        def is_reported():
+            lab.run("desk", f"nsctl -n {FLOATING} ping", None)
+            return "other machines cannot connect to the floating" in lab.nsctl("cluster health", None)
+
+        until("the address is reported", is_reported)
+
+
 def the_address_avoids_a_restored_node_that_refuses_writes():
     lab.found()
     lab.nsctl("snapshot save homes/alpha/saved")

@@ -25,7 +25,7 @@ const RAFT: &Arrows = &[
     ("codec", "types"),
     ("rpc", "codec config status time types"),
     ("environment", "rpc"),
-    ("store", "codec types"),
+    ("store", "codec time types"),
     ("node", "codec rpc store types"),
     ("offline", "cluster_id codec store types"),
     ("leader", "codec node rpc store time types"),

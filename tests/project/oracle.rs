@@ -66,6 +66,8 @@ cases! {
     #[ignore = "slow"]
     disk_hangs_at_leader,
     #[ignore = "slow"]
+    disk_too_slow_at_followers,
+    #[ignore = "slow"]
     peer_port_closed_inwards,
     #[ignore = "slow"]
     name_wrong,
@@ -83,6 +85,8 @@ cases! {
     a_node_whose_syncs_hang_gives_up_the_leadership_and_the_address,
     #[ignore = "slow"]
     trials_are_no_clients_and_an_idle_node_does_not_sync,
+    #[ignore = "slow"]
+    a_container_on_the_holder_is_no_other_machine,
     the_address_avoids_a_restored_node_that_refuses_writes,
     a_machine_that_has_the_address_gets_no_rights_and_no_rival,
     #[ignore = "slow"]

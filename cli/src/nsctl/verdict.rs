@@ -6,7 +6,7 @@ use hearth_cli::{ClientError, Cluster, Health};
 use serde::Deserialize;
 use tokio::task::JoinSet;
 
-/// The longest wait for trials. A node takes up to 12 s to find that a sync hangs, or that an address has no holder.
+/// The longest wait for trials. A node takes up to 12 s to find that a connection fails, or that an address has no holder.
 pub(crate) const TRIAL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The time that the nodes take to learn from each other of a client that has arrived.

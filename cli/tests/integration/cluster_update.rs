@@ -432,6 +432,13 @@ fn unicast_needs_an_address_for_each_voter() {
             .join(" ")
             .contains("unicast_src_ip 192.0.2.2 unicast_peer { 192.0.2.1 192.0.2.3 }")
     );
+
+    // An edited file must return to multicast with the others.
+    out.edit("b/keepalived.conf", "advert_int 0.05", "advert_int 0.2");
+    let plan = out.read(PLAN).replace("vrrp-address", "# vrrp-address");
+    fs::write(out.path(PLAN), plan).unwrap();
+    assert_eq!(out.applied(), "reload reload reload");
+    assert!(!out.read("b/keepalived.conf").contains("unicast"));
 }
 
 #[test]

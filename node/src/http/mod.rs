@@ -29,7 +29,7 @@ mod socket;
 
 use std::future::poll_fn;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -268,7 +268,14 @@ async fn accept_all(listeners: Vec<TcpListener>, port: Arc<Port>, connections: C
     loop {
         match accept(&listeners).await {
             Ok((stream, address)) => {
-                let Some(place) = shares.take(Peer::Tcp(address)) else {
+                // keepalived's checks come from this host's own address, and must get a place beside other hosts.
+                let is_own = stream.local_addr().is_ok_and(|it| it.ip() == address.ip());
+                let source = if is_own {
+                    (Ipv4Addr::LOCALHOST, 0).into()
+                } else {
+                    address
+                };
+                let Some(place) = shares.take(Peer::Tcp(source)) else {
                     turn_away(&stream, address, port.tls.is_some());
                     continue;
                 };

@@ -90,6 +90,17 @@ impl Interfaces {
         }
     }
 
+    /// Returns the subnets of the interfaces that have none with `address`.
+    pub(crate) fn subnets_apart_from(&self, address: IpAddr) -> Vec<IpNet> {
+        let has_it = |name: &String| {
+            self.0
+                .iter()
+                .any(|(it, net)| it == name && net.contains(&address))
+        };
+        let apart = self.0.iter().filter(|(name, _)| !has_it(name));
+        apart.map(|(_, net)| *net).collect()
+    }
+
     fn subnets(&self) -> impl Iterator<Item = &(String, IpNet)> {
         let all = self.0.iter();
         all.filter(|(_, net)| net.prefix_len() < net.max_prefix_len())

@@ -82,6 +82,8 @@ pub(in crate::service) struct Floating {
 struct State {
     /// This machine's own address in the subnet.
     subnet: Option<IpNet>,
+    /// Its subnets on other interfaces than that one's.
+    other_subnets: Vec<IpNet>,
     is_held: bool,
     /// The last question of keepalived.
     checked: Option<Instant>,
@@ -99,6 +101,7 @@ impl Floating {
         let (interfaces, ip) = (Interfaces::read()?, self.address.ip());
         let mut state = self.state.lock();
         state.is_held = interfaces.has(ip);
+        state.other_subnets = interfaces.subnets_apart_from(ip);
         state.subnet = interfaces.subnet_of(ip, None).ok();
         interfaces.subnet_of(ip, self.interface.as_deref()).err()
     }
@@ -179,8 +182,18 @@ impl Service {
     }
 
     /// Returns this machine's own address in the subnet of the floating one.
-    pub(super) fn address_beside_floating(&self) -> Option<IpAddr> {
+    fn address_beside_floating(&self) -> Option<IpAddr> {
         Some(self.floating.get()?.state.lock().subnet?.addr())
+    }
+
+    /// Returns true for a source whose packets need not pass the network of the floating address: this machine, as when the
+    /// address has moved here during a trial, and its other subnets, such as that of its containers.
+    pub(super) fn is_beside_floating(&self, source: IpAddr) -> bool {
+        self.floating.get().is_some_and(|it| {
+            let state = it.state.lock();
+            state.subnet.is_some_and(|it| it.addr() == source)
+                || state.other_subnets.iter().any(|it| it.contains(&source))
+        })
     }
 
     pub(super) fn floating_holder(&self) -> Holder {

@@ -11,7 +11,6 @@ use tokio::time::{Instant, sleep};
 
 use super::{GRACE, Holder, Reports};
 use crate::service::Service;
-use crate::service::cluster::trials::Outcome;
 use crate::service::cluster::verdict::address::State;
 use crate::settings::floating::Interfaces;
 
@@ -107,10 +106,6 @@ impl<'a> Tracker<'a> {
         let Some(own) = own else {
             return;
         };
-        let mut tried = reports.iter().filter_map(|(_, it)| it.tried.as_ref());
-        if is_held_here && tried.any(|it| it.outcome == Outcome::Passed) {
-            service.trust_address();
-        }
         let holder = match holders(&reports)[..] {
             _ if is_held_here => Holder::NotToBeTried,
             [] => Holder::Nobody,

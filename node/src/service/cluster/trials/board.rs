@@ -24,8 +24,12 @@ const CONFIRMATION: Duration = Duration::from_secs(4);
 /// The time for which a passed attempt counts.
 const VALIDITY: Duration = Duration::from_secs(20);
 
-/// The time after which an attempt is overdue, besides twice the time of the last one that passed.
+/// The time for which a request for the verdict waits for attempts.
 pub(super) const USUAL_DURATION_MAX: Duration = Duration::from_secs(1);
+
+/// The time after which an attempt is overdue, besides twice the time of the last one that passed. It ends within that
+/// wait, so that an attempt which hangs is not covered by the one before it.
+const OVERDUE_MIN: Duration = Duration::from_millis(500);
 
 /// What a voter tries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,6 +92,8 @@ pub(super) struct Board {
     entries: BTreeMap<Trial, Entry>,
     /// True from a request for the verdict until the trials that are due for it have begun.
     pub(super) is_asked: bool,
+    /// True once [`Trial::Address`] has passed.
+    pub(super) has_reached_address: bool,
 }
 
 #[derive(Debug, Default)]
@@ -157,6 +163,7 @@ impl Board {
             (Attempt::Skipped, _) => State::Skipped,
             (Attempt::Passed, _) => {
                 entry.doubted = None;
+                self.has_reached_address |= task.trial == Trial::Address;
                 let took = now - began;
                 State::Passed { at: now, took }
             }
@@ -180,8 +187,7 @@ impl Board {
         };
         match &entry.state {
             State::Passed { at, took }
-                if at.elapsed() < VALIDITY
-                    && self.running_for(trial) < USUAL_DURATION_MAX + *took * 2 =>
+                if at.elapsed() < VALIDITY && self.running_for(trial) < OVERDUE_MIN + *took * 2 =>
             {
                 Outcome::Passed
             }
@@ -211,12 +217,6 @@ impl Board {
     pub(super) fn doubts_address(&self) -> bool {
         let entry = self.entries.get(&Trial::Address);
         entry.is_some_and(|it| matches!(it.state, State::Failing { .. } | State::Failed(_)))
-    }
-
-    /// Forgets that the floating address was not reached. Returns true if there was such a doubt.
-    pub(super) fn trust_address(&mut self) -> bool {
-        let entry = self.entries.get_mut(&Trial::Address);
-        entry.is_some_and(|it| it.doubted.take().is_some())
     }
 
     /// Returns true if a voter's client port has been reached while the floating address was not.
@@ -343,15 +343,15 @@ mod tests {
             advance(SHORT_INTERVAL).await;
             board.is_asked = true;
             assert_eq!(board.begin(vec![disk]).len(), 1);
-            advance(SECOND * seconds).await;
+            advance((SECOND * seconds).saturating_sub(SECOND / 100)).await;
             let meanwhile = board.outcome(disk.trial);
             board.end(disk, Attempt::Passed);
             meanwhile
         };
         assert_eq!(attempt(&mut board, 0).await, Outcome::NotKnown);
         assert_eq!(attempt(&mut board, 0).await, Outcome::Passed);
-        assert_eq!(attempt(&mut board, 2).await, Outcome::NotKnown);
-        assert_eq!(attempt(&mut board, 3).await, Outcome::Passed, "a slow disk");
+        assert_eq!(attempt(&mut board, 1).await, Outcome::NotKnown);
+        assert_eq!(attempt(&mut board, 2).await, Outcome::Passed, "a slow disk");
         advance(VALIDITY).await;
         assert_eq!(board.outcome(disk.trial), Outcome::NotKnown);
     }

@@ -14,8 +14,8 @@ use super::board::{Attempt, Fault, Outcome, Trial};
 use super::{STEP_TIMEOUT, lacks_resources};
 use crate::service::Service;
 
-/// The time after which a sync hangs. On the slowest disk that works, two syncs take less.
-const HANG_MIN: Duration = Duration::from_secs(10);
+/// The longest sync with which a voter works. The leader waits that long for its answer.
+const SYNC_DURATION_MAX: Duration = Duration::from_secs(5);
 
 /// Time between two looks at the outcome.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
@@ -28,8 +28,10 @@ pub(super) async fn attempt(data_dir: &Path) -> Attempt {
     let work = move || drop(done.send(tempfile::tempfile_in(data_dir).and_then(sync)));
     let thread = std::thread::Builder::new().name("disk-trial".to_owned());
     // Without a thread, the sender is dropped.
+    let began = Instant::now();
     drop(thread.spawn(work));
     match result.await {
+        Ok(Ok(())) if began.elapsed() >= SYNC_DURATION_MAX => Attempt::Failed(too_slow()),
         Ok(Ok(())) => Attempt::Passed,
         // The watch over the free space has its own alarm, and keeps room for removals.
         Ok(Err(error)) if error.kind() == io::ErrorKind::StorageFull => Attempt::Skipped,
@@ -40,17 +42,21 @@ pub(super) async fn attempt(data_dir: &Path) -> Attempt {
     }
 }
 
+fn too_slow() -> Fault {
+    let seconds = SYNC_DURATION_MAX.as_secs();
+    Fault::Error(format!("a sync has not finished within {seconds} s"))
+}
+
 impl Service {
     /// Returns what the trial and the log's own syncs show of this node's disk.
     pub(super) fn disk_outcome(&self) -> Outcome {
         let board = self.trials.board.borrow();
-        if board
+        // A write to the log may wait for two syncs.
+        let waited = board
             .running_for(Trial::Disk)
-            .max(self.replica.sync_standstill())
-            >= HANG_MIN
-        {
-            let text = format!("a sync has not finished within {} s", HANG_MIN.as_secs());
-            return Outcome::Failed(Fault::Error(text));
+            .max(self.replica.sync_standstill() / 2);
+        if waited >= SYNC_DURATION_MAX {
+            return Outcome::Failed(too_slow());
         }
         match self.trials.data_dir.get() {
             Some(_) => board.outcome(Trial::Disk),

@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::pin::pin;
 use std::time::Duration;
 
+use futures::future::join_all;
 use hearth_raft::{AskMemberError, MemberInfo};
 use serde::de::DeserializeOwned;
 use tokio::io::AsyncReadExt;
@@ -64,10 +65,10 @@ impl Service {
             arrivals.expected.swap_remove(index);
             return true;
         }
-        // A program on this machine comes from the address that it connects to. A trial of its own comes from the machine's
-        // address, if the floating one has moved here meanwhile.
-        if ip != to && self.address_beside_floating() != Some(ip) {
+        // A program on this machine comes from the address that it connects to.
+        if ip != to {
             match self.floating_address().is_some_and(|it| it.ip() == to) {
+                true if self.is_beside_floating(ip) => {}
                 true => arrivals.at_floating = Some(Instant::now()),
                 false => arrivals.at_own = Some(Instant::now()),
             }
@@ -124,9 +125,20 @@ impl Service {
 
     /// Connects to a floating address that no member holds. A refusal also shows that some machine has it.
     pub(super) async fn try_vacancy(&self, address: SocketAddr) -> Attempt {
-        match timeout(STEP_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Err(error)) if error.kind() != io::ErrorKind::ConnectionRefused => Attempt::Passed,
-            Ok(_) => Attempt::Failed(Fault::Stranger),
+        let Ok((socket, source)) = socket_towards(address) else {
+            return Attempt::Void;
+        };
+        // Any voter may take the address meanwhile.
+        let (voters, question) = (self.voters(), Question::Expect(source));
+        join_all(voters.iter().map(|it| self.ask::<bool>(it.id, &question))).await;
+        match hearth_net::within(STEP_TIMEOUT, socket.connect(address)).await {
+            Ok(stream) => match timeout(GREETING_TIMEOUT, is_greeted(stream)).await {
+                Ok(true) => Attempt::Void,
+                _ => Attempt::Failed(Fault::Stranger),
+            },
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                Attempt::Failed(Fault::Stranger)
+            }
             Err(_) => Attempt::Passed,
         }
     }
@@ -137,9 +149,7 @@ impl Service {
             true => Attempt::Void,
             false => Attempt::Failed(Fault::Error(error.to_string())),
         };
-        let socket = socket_towards(address).map_err(failed)?;
-        let source = socket.local_addr().map_err(failed)?;
-        let source = SocketAddr::new(source.ip(), source.port());
+        let (socket, source) = socket_towards(address).map_err(failed)?;
         if !self.ask::<bool>(host, &Question::Expect(source)).await? {
             return Err(Attempt::Void);
         }
@@ -168,8 +178,8 @@ pub(in crate::service) fn client_address(voter: &MemberInfo, bound: SocketAddr) 
     }
 }
 
-/// Returns a socket that is bound to the address from which this machine reaches `address`.
-fn socket_towards(address: SocketAddr) -> io::Result<TcpSocket> {
+/// Returns a socket that is bound to the address from which this machine reaches `address`, and that source.
+fn socket_towards(address: SocketAddr) -> io::Result<(TcpSocket, SocketAddr)> {
     let (socket, any): (_, IpAddr) = match address {
         SocketAddr::V4(_) => (TcpSocket::new_v4()?, Ipv4Addr::UNSPECIFIED.into()),
         SocketAddr::V6(_) => (TcpSocket::new_v6()?, Ipv6Addr::UNSPECIFIED.into()),
@@ -178,7 +188,9 @@ fn socket_towards(address: SocketAddr) -> io::Result<TcpSocket> {
     route.connect(address)?;
     let mut source = route.local_addr()?;
     source.set_port(0);
-    socket.bind(source).map(|()| socket)
+    socket.bind(source)?;
+    let port = socket.local_addr()?.port();
+    Ok((socket, (source.ip(), port).into()))
 }
 
 async fn is_greeted(mut stream: TcpStream) -> bool {

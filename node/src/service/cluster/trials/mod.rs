@@ -79,6 +79,8 @@ pub(in crate::service) struct AddressFacts {
     /// The holder that `outcome` is about.
     pub(in crate::service) holder: Option<u64>,
     pub(in crate::service) outcome: Outcome,
+    /// True if it has ever reached the address.
+    pub(in crate::service) has_reached: bool,
     /// The time for which it has not reached the address, whoever held it.
     pub(in crate::service) unreached_for: Option<Duration>,
     /// True if it has reached the name service of a voter meanwhile, so that the firewalls admit it as a client.
@@ -265,11 +267,6 @@ impl Service {
         }
     }
 
-    /// Records that another voter reaches the floating address while this one holds it, and so cannot try it.
-    pub(super) fn trust_address(&self) {
-        self.trials.board.send_if_modified(Board::trust_address);
-    }
-
     /// Returns what this node has tried at the floating address.
     pub(super) fn address_facts(&self) -> AddressFacts {
         let client_age = (self.trials.arrivals.lock().at_floating.as_ref()).map(Instant::elapsed);
@@ -278,6 +275,7 @@ impl Service {
         AddressFacts {
             holder,
             outcome: board.outcome(Trial::Address),
+            has_reached: board.has_reached_address,
             unreached_for,
             is_admitted: board.is_admitted(),
             is_taken: matches!(board.outcome(Trial::Vacancy), Outcome::Failed(_)),
@@ -346,7 +344,7 @@ mod tests {
             "client_ports":{"2":"Skipped"},"client_port":"0.0.0.0:9090","client_age":{"secs":3,"nanos":0},
             "floating":{"address":"10.0.0.9:9090","is_held":false,"is_checked":true,"is_leaving":false,"is_abandoned":false,
                 "is_disputed":false,"is_starting":false,"file":"ab","tried":{"holder":2,"outcome":{"Failed":"Stranger"},
-                "unreached_for":{"secs":5,"nanos":0},"is_admitted":true,"is_taken":false,"client_age":null}}}"#;
+                "has_reached":true,"unreached_for":{"secs":5,"nanos":0},"is_admitted":true,"is_taken":false,"client_age":null}}}"#;
         let facts: Facts = serde_json::from_str(text).unwrap();
         let stored: serde_json::Value = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_value(facts).unwrap(), stored);

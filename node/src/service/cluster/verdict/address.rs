@@ -73,8 +73,11 @@ impl State {
             return Self::Works;
         }
         // A client that has arrived while the voters could not shows that their trials tell nothing here.
-        let unreached_for = others.iter().filter_map(|it| it.unreached_for).max();
-        let client_age = client_age.filter(|it| Some(*it + SKEW_MAX) < unreached_for);
+        let is_later = |age: &Duration| {
+            let mut reached = others.iter().filter(|it| it.has_reached);
+            reached.all(|it| Some(*age + SKEW_MAX) < it.unreached_for)
+        };
+        let client_age = client_age.filter(is_later);
         let is_telling = client_age.is_none() && current.clone().any(|it| it.is_admitted);
         match current.clone().find_map(|it| error_of(&it.outcome)) {
             _ if client_age.is_some_and(|it| it < CLIENT_VALIDITY) => Self::Works,
@@ -187,6 +190,7 @@ mod tests {
         for (member, report) in &mut all {
             let tried = report.tried.insert(AddressFacts::default());
             if member.id != 1 {
+                tried.has_reached = true;
                 (tried.holder, tried.outcome) =
                     (Some(1), Outcome::Failed(Fault::Error("no".into())));
                 (tried.unreached_for, tried.is_admitted) = (Some(Duration::from_secs(60)), true);
@@ -211,6 +215,17 @@ mod tests {
         assert!(matches!(client(70), State::Unreached(..)));
         assert!(matches!(client(40), State::Undecided(..)));
         assert_eq!(client(5), State::Works);
+        // A kept proxy came before the first trial, which has never passed.
+        let never = unreached(|_, it| {
+            (it.has_reached, it.client_age) = (false, Some(Duration::from_secs(70)))
+        });
+        assert!(matches!(never, State::Undecided(..)));
+        // The client came between the failures of one voter, but before those of the other.
+        let between = unreached(|id, it| {
+            it.client_age = Some(Duration::from_secs(40));
+            it.unreached_for = Some(Duration::from_secs(if id == 3 { 30 } else { 60 }));
+        });
+        assert!(matches!(between, State::Unreached(..)));
         assert!(matches!(
             unreached(|_, it| it.is_admitted = false),
             State::Undecided(..)

@@ -3,8 +3,9 @@
 
 use std::path::Path;
 
-use super::super::contents::read_bytes;
-use super::super::document::Document;
+use hearth_text::TextFile;
+
+use super::super::document::{Document, FILE_LEN_MAX};
 use super::super::hosts::Hosts;
 use super::super::node::Node;
 use super::super::plan::{Plan, SETTINGS};
@@ -24,7 +25,8 @@ pub(in super::super) struct Written {
 impl Written {
     /// Returns `None` if the file is missing or empty.
     pub(in super::super) fn read(out: &Path, node: &Node) -> Option<Self> {
-        let bytes = read_bytes(&out.join(&node.name).join(KEEPALIVED)).ok()?;
+        let path = out.join(&node.name).join(KEEPALIVED);
+        let (bytes, _) = TextFile::new(&path, FILE_LEN_MAX).read_bytes().ok()?;
         let text = String::from_utf8_lossy(&bytes).into_owned();
         (!bytes.is_empty()).then_some(Self { bytes, text })
     }
@@ -48,8 +50,11 @@ impl Written {
         let has = |word: &str| {
             lines_of(&self.text).any(|line| line.split_whitespace().any(|it| it == word))
         };
+        let unicast = unicast_lines(plan, node);
         id_in(&self.text).is_none_or(|it| id_in(new) == Some(it))
-            && unicast_lines(plan, node).split_whitespace().all(has)
+            && unicast.split_whitespace().all(has)
+            // Release 0.5.0 had no key for unicast, so its files may have that by hand.
+            && (!unicast.is_empty() || self.is_earlier() || !has("unicast_peer"))
     }
 }
 
