@@ -36,10 +36,20 @@ def caller(way):
     return lambda: ns.lookup("lab.lamp")
 
 
+def connect(way):
+    """On an overloaded machine, the address may move before the fault that a scene is about."""
+    while True:
+        try:
+            call = caller(way)
+            call()
+            return call
+        except (errors.CommunicationError, errors.NamingError):
+            time.sleep(INTERVAL)
+
+
 def work(way):
     try:
-        call = caller(way)
-        call()
+        call = connect(way)
     except BaseException:
         connected.abort()
         raise

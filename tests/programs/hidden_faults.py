@@ -198,7 +198,7 @@ def address_contested(cluster: Cluster, _: Hosts) -> Iterator[Hosts]:
         talker.kill()
         talker.wait()
     # A wrong entry ages within a minute.
-    for host in "", CLIENT, *cluster.voters:
+    for host in ["", CLIENT, *cluster.voters]:
         cluster.lab.run(host, f"ip neighbour flush to {FLOATING}")
 
 

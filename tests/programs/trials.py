@@ -89,7 +89,8 @@ def trials_are_no_clients_and_an_idle_node_does_not_sync():
 def a_container_on_the_holder_is_no_other_machine():
     cluster = Cluster(lab, Setup(), random.Random())
     holder, inner = cluster.holder(), lab.hosts["desk"].holder.pid
-    lab.run(holder, f"ip link add docker0 up type veth peer eth1 netns {inner} && ip address add 172.17.0.1/16 dev docker0")
+    lab.run(holder, f"ip link add docker0 up type veth peer eth1 netns {inner}")
+    lab.run(holder, "ip address add 172.17.0.1/16 dev docker0")
     lab.run("desk", "ip link delete eth0 && ip link set eth1 up && ip address add 172.17.0.2/16 dev eth1")
     lab.run("desk", "ip route add default via 172.17.0.1")
     with KINDS["address_dropped_at_all"].inject(cluster, VOTERS):
@@ -162,7 +163,8 @@ def a_cluster_of_0_5_0_upgrades_behind_a_firewall_with_health_as_its_gate():
             lab.start([host])
             # On a voter, nsctl cannot outweigh the trials either.
             lab.run(host, "until nsctl cluster health; do sleep 1; done")
-            until("a registration", lambda: "Registered" in lab.run("pc", f"nsctl -n {FLOATING} register {host} PYRO:a@pc:1", None))
+            register = f"nsctl -n {FLOATING} register {host} PYRO:a@pc:1; nsctl -n {FLOATING} lookup {host}"
+            until("a registration", lambda it=register: lab.run("pc", it, None).endswith("PYRO:a@pc:1\n"))
         until("no warning is left", lambda: lab.nsctl("cluster health", None).endswith("3 of 3; 1 may fail\n"))
         until("verify passes", lambda: "exit code 0" in lab.nsctl("cluster verify lab; echo exit code $?"))
     assert not any("cannot connect to the floating" in lab.log(host) for host in VOTERS)

@@ -80,10 +80,10 @@ impl State {
         let client_age = client_age.filter(is_later);
         let is_telling = client_age.is_none() && current.clone().any(|it| it.is_admitted);
         match current.clone().find_map(|it| error_of(&it.outcome)) {
+            None => Self::Untried,
             _ if client_age.is_some_and(|it| it < CLIENT_VALIDITY) => Self::Works,
             Some(reason) if is_telling => Self::Unreached(holder.clone(), reason.to_owned()),
             Some(reason) => Self::Undecided(holder.clone(), reason.to_owned()),
-            None => Self::Untried,
         }
     }
 
@@ -215,6 +215,13 @@ mod tests {
         assert!(matches!(client(70), State::Unreached(..)));
         assert!(matches!(client(40), State::Undecided(..)));
         assert_eq!(client(5), State::Works);
+        let early = unreached(|_, it| {
+            *it = AddressFacts {
+                client_age: Some(Duration::ZERO),
+                ..AddressFacts::default()
+            };
+        });
+        assert_eq!(early, State::Untried, "a client spares no trial");
         // A kept proxy came before the first trial, which has never passed.
         let never = unreached(|_, it| {
             (it.has_reached, it.client_age) = (false, Some(Duration::from_secs(70)))

@@ -196,7 +196,7 @@ impl Init {
             }
         }
         settings::check_tls(&plan, &hosts)?;
-        plan.edited_vrrp_ids = keepalived::edited_ids(&self.out, &plan, &hosts);
+        plan.edited_vrrp_ids = keepalived::edits::edited_ids(&self.out, &plan, &hosts);
         if !self.learner {
             keepalived::check_ids(&plan)?;
         }

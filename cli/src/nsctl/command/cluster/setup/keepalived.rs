@@ -11,14 +11,13 @@
 //! The priorities and the names of the checks are those of release 0.5.0. So hosts can change files one by one, and a
 //! reload keeps the address where it is.
 
-mod edits;
+pub(super) mod edits;
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use hearth_admin::proof::fingerprint;
 
-pub(super) use self::edits::{Written, edited_ids};
 use super::document::Document;
 use super::node::{Node, failed};
 use super::plan::{PLAN, Plan};
@@ -219,6 +218,8 @@ vrrp_script hearth_{label}_serves {{
     script "/usr/bin/env bash -c '{serves}'"
     interval 1
     timeout 10
+    # An election may fail one check. The check below tells of a node that stops or is frozen.
+    fall 2
     weight 100
     init_fail
 }}

@@ -89,7 +89,7 @@ impl Lab {
         let admin = out.join(ADMIN);
         let mut plan = Plan::read(&admin)?;
         let hosts = Hosts::read(out, &plan)?.complete()?;
-        plan.edited_vrrp_ids = keepalived::edited_ids(out, &plan, &hosts);
+        plan.edited_vrrp_ids = keepalived::edits::edited_ids(out, &plan, &hosts);
         let shared = Shared::read(&admin)?;
         Ok(Self {
             plan,

@@ -2,7 +2,8 @@
 
 use super::super::directory::PUBLIC;
 use super::super::document::Document;
-use super::super::keepalived::{self, KEEPALIVED, Written};
+use super::super::keepalived::edits::Written;
+use super::super::keepalived::{self, KEEPALIVED};
 use super::super::node::{ADMIN, Node};
 use super::super::plan::PLAN;
 use super::Work;
