@@ -2,6 +2,7 @@
 
 import base64
 import sys
+import time
 
 import Pyro4
 import Pyro4.errors
@@ -77,10 +78,13 @@ def check(family, errors, make, serializer):
             assert {m["ns_addr"] for m in status["members"]} == {"127.0.0.1:%d" % p for p in PORTS}, where
             members = cluster.members()
             assert [set(m) for m in members] == [{"id", "peer_addr", "voter", "promotes_itself"}] * 3, where
-            health = cluster.health()
+            deadline = time.monotonic() + 120
+            while (health := cluster.health())["not_known"] and time.monotonic() < deadline:
+                time.sleep(0.2)
             assert health == {
                 "healthy": True, "ready": True, "leader": status["leader"], "alarms": [], "reason": "",
                 "voters": 3, "voters_ready": 3, "may_fail": 1,
+                "failed_trials": [], "not_known": [], "unreached": [], "address_taken": False,
             }, (where, health)
             for call, start in [
                 ((cluster.promote, 77), "unknown member: 77"),
