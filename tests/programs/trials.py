@@ -165,7 +165,7 @@ def a_cluster_of_0_5_0_upgrades_behind_a_firewall_with_health_as_its_gate():
             lab.run(host, "until nsctl cluster health; do sleep 1; done")
             register = f"nsctl -n {FLOATING} register {host} PYRO:a@pc:1; nsctl -n {FLOATING} lookup {host}"
             until("a registration", lambda it=register: lab.run("pc", it, None).endswith("PYRO:a@pc:1\n"))
-        until("no warning is left", lambda: lab.nsctl("cluster health", None).endswith("3 of 3; 1 may fail\n"))
+        until("the verdict is clean", lambda: lab.nsctl("cluster health", None).endswith("3 of 3; 1 may fail\n"))
         until("verify passes", lambda: "exit code 0" in lab.nsctl("cluster verify lab; echo exit code $?"))
     assert not any("cannot connect to the floating" in lab.log(host) for host in VOTERS)
 

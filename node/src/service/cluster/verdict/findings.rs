@@ -107,21 +107,6 @@ impl<'a> Voters<'a> {
             self.judge_connections_to(voter, &mut found);
             self.judge_client_port(voter, &mut found);
         }
-        let is_earlier =
-            |it: &&MemberStatus| is_ready(it) && self.told.get(&it.member.id) == Some(&None);
-        let earlier = Vec::from_iter(
-            self.all
-                .iter()
-                .copied()
-                .filter(is_earlier)
-                .map(|it| &it.member),
-        );
-        if !earlier.is_empty() {
-            found.warnings.push(format!(
-                "the disk and new connections are not tried at {}, which is starting, or runs a version before 0.6.0",
-                labels(&earlier)
-            ));
-        }
         found
     }
 

@@ -251,7 +251,9 @@ impl Report {
             return Vec::new();
         };
         let alarms = health.alarms.iter().map(|it| format!("alarm: {it}"));
-        let lines = [verdict::headline(health)].into_iter().chain(alarms);
+        let lines = [String::new(), verdict::headline(health)]
+            .into_iter()
+            .chain(alarms);
         lines.chain(self.trials.open_lines()).collect()
     }
 
