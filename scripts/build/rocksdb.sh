@@ -148,13 +148,23 @@ compile() { # the index of the first file, the number of files
     compile $((first + count / 2)) $((count - count / 2))
 }
 
-running=0
+running=()
 finished=0
 units=$(((${#files[@]} + size - 1) / size))
+# Not `wait -n`, which fails if bash has already forgotten the units that ended before it was called.
 await_one() {
-    wait -n || exit
-    running=$((running - 1)) finished=$((finished + 1))
-    echo "RocksDB: $finished of $units units after $SECONDS s" >&2
+    local index
+    while :; do
+        for index in "${!running[@]}"; do
+            ! kill -0 "${running[index]}" 2> /dev/null || continue
+            wait "${running[index]}" || exit
+            unset 'running[index]'
+            finished=$((finished + 1))
+            echo "RocksDB: $finished of $units units after $SECONDS s" >&2
+            return
+        done
+        sleep 0.1
+    done
 }
 
 # Each unit has a process group, so that its compiler ends with this script.
@@ -166,14 +176,14 @@ trap end_units EXIT
 trap 'exit 130' INT TERM HUP
 echo "RocksDB: compiling ${#files[@]} files in $units units, $jobs at a time, once for all builds, into $library" >&2
 for ((first = 0; first < ${#files[@]}; first += size)); do
-    [ $running -lt $jobs ] || await_one
+    [ ${#running[@]} -lt $jobs ] || await_one
     left=$((${#files[@]} - first))
     set -m
     compile $first $((left < size ? left : size)) < /dev/null 9>&- &
     set +m
-    running=$((running + 1))
+    running+=($!)
 done
-while [ $running -gt 0 ]; do await_one; done
+while [ ${#running[@]} -gt 0 ]; do await_one; done
 
 read -ra archiver <<< "${AR:-ar}"
 rm -f "$library/partial.a"
