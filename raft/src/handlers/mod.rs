@@ -26,7 +26,7 @@ use crate::handlers::leases::LeaseKeeper;
 use crate::handlers::questions::Questions;
 use crate::leader::tracker::Leadership;
 use crate::membership::Admin;
-use crate::replication::network::{Network, last_log_id};
+use crate::replication::network::{APPEND_DURATION_MAX, Network, last_log_id};
 use crate::replication::snapshot_receive::Receiver;
 use crate::report::Reporter;
 use crate::rpc::message::{
@@ -254,6 +254,9 @@ impl Services {
         };
         if request.vote >= vote {
             let committed = request.leader_commit.map_or(0, |id| id.index);
+            let sync = self.log_store.syncs().present_duration();
+            self.leadership
+                .set_sync_duration(sync.min(APPEND_DURATION_MAX));
             self.leadership.heard_append(committed, applied);
             self.network.pre_votes.clear();
         }

@@ -1,7 +1,8 @@
 //! Whether a follower keeps up with what the leader commits.
 //!
 //! A follower under load is always a little behind the newest committed index. So it is measured against a target: an
-//! index that was committed a moment ago, and is replaced only when it is applied.
+//! index that was committed a moment ago, and is replaced only when it is applied. The leader sends the next entries only
+//! once the last ones are durable, so the time of a sync comes on top.
 
 use std::time::Duration;
 
@@ -19,6 +20,8 @@ struct Commit {
 pub(super) struct Progress {
     /// The longest time that this node may take to apply a committed index.
     lag_max: Duration,
+    /// The time that its syncs take at present.
+    pub(super) sync_duration: Duration,
     /// The target and the newest commit. `None` before the first append.
     commits: Option<[Commit; 2]>,
     /// The last moment at which one of them was known to be applied in time. A node that needs one snapshot after
@@ -30,6 +33,7 @@ impl Progress {
     pub(super) fn new(lag_max: Duration) -> Self {
         Self {
             lag_max,
+            sync_duration: Duration::ZERO,
             commits: None,
             kept_up: None,
         }
@@ -57,12 +61,16 @@ impl Progress {
         self.note(applied, now);
         self.commits
             .is_some_and(|[_, newest]| applied < newest.index)
-            && self.kept_up.is_none_or(|at| now - at > self.lag_max)
+            && self.kept_up.is_none_or(|at| now - at > self.allowance())
+    }
+
+    fn allowance(&self) -> Duration {
+        self.lag_max + self.sync_duration
     }
 
     fn note(&mut self, applied: u64, now: Instant) {
         let is_in_time =
-            |commit: &Commit| applied >= commit.index && now - commit.at <= self.lag_max;
+            |commit: &Commit| applied >= commit.index && now - commit.at <= self.allowance();
         if self.commits.iter().flatten().any(is_in_time) {
             self.kept_up = Some(now);
         }

@@ -210,6 +210,11 @@ impl Leadership {
         self.heard();
     }
 
+    /// Records the time that this node's syncs take, by which it may be behind.
+    pub(crate) fn set_sync_duration(&self, duration: Duration) {
+        self.shared.progress.lock().sync_duration = duration;
+    }
+
     /// Returns true if this node lacks commands that were committed a while ago, so that a linearizable read would
     /// have to wait for them: log entries, or a snapshot. `applied` is the index up to which it has applied.
     pub(crate) fn is_behind(&self, applied: u64) -> bool {
@@ -313,6 +318,21 @@ mod tests {
         leadership.heard_append(900, 500);
         leadership.set_leader(Some(1));
         assert!(!leadership.is_behind(500));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_may_be_behind_by_the_time_of_its_sync() {
+        let (leadership, _) = leadership();
+        leadership.set_leader(Some(2));
+        leadership.set_sync_duration(2 * SILENCE);
+        leadership.heard_append(10, 10);
+        let mut seen = Vec::new();
+        for committed in 11..16 {
+            tokio::time::advance(SILENCE).await;
+            leadership.heard_append(committed, 10);
+            seen.push(leadership.is_behind(10));
+        }
+        assert_eq!(seen, [false, false, false, false, true]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -32,7 +32,7 @@ use crate::types::{LogId, Member, TypeConfig, Vote};
 
 /// Timeout of one AppendEntries RPC. openraft's own would be one heartbeat interval, in which a follower with a
 /// busy disk has not synced a large entry: its response would come too late, and the entry would be sent again.
-const APPEND_DURATION_MAX: Duration = Duration::from_secs(5);
+pub(crate) const APPEND_DURATION_MAX: Duration = Duration::from_secs(5);
 
 /// Pause before the next RPC to an unreachable member. It can be short: the link knows whether there is a
 /// connection, and refuses at once while there is none.

@@ -15,6 +15,8 @@ pub(crate) struct Syncs {
     waiting_count: AtomicU64,
     /// The end of the last sync, or a later write that was the first to wait.
     progress: Moment,
+    /// The last of the durations, in milliseconds.
+    last_millis: AtomicU64,
 }
 
 impl Syncs {
@@ -35,7 +37,14 @@ impl Syncs {
     /// Records that an append is durable after `duration`.
     pub(super) fn add(&self, duration: Duration) {
         self.durations.add(duration);
+        let millis = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        self.last_millis.store(millis, Ordering::Relaxed);
         self.end();
+    }
+
+    /// Returns the time that the last append has taken, or the present wait if that is longer.
+    pub(crate) fn present_duration(&self) -> Duration {
+        Duration::from_millis(self.last_millis.load(Ordering::Relaxed)).max(self.standstill())
     }
 
     /// Returns the time for which writes have waited without any of them becoming durable.
