@@ -22,7 +22,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 const CONFIRMATION: Duration = Duration::from_secs(4);
 
 /// The time for which a passed attempt counts.
-const VALIDITY: Duration = Duration::from_secs(20);
+pub(in crate::service) const VALIDITY: Duration = Duration::from_secs(20);
 
 /// The time for which a request for the verdict waits for attempts.
 pub(super) const USUAL_DURATION_MAX: Duration = Duration::from_secs(1);

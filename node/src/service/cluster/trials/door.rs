@@ -41,6 +41,8 @@ pub(super) struct Arrivals {
     pub(super) at_own: Option<Instant>,
     /// The last client at the floating address.
     pub(super) at_floating: Option<Instant>,
+    /// The last trial there.
+    pub(super) trial_at_floating: Option<Instant>,
 }
 
 impl Arrivals {
@@ -61,13 +63,17 @@ impl Service {
         let is_it = |(source, at): &(SocketAddr, Instant)| {
             (source.ip(), source.port()) == (ip, from.port()) && at.elapsed() < EXPECTED_DURATION
         };
+        let is_floating = self.floating_address().is_some_and(|it| it.ip() == to);
         if let Some(index) = arrivals.expected.iter().position(is_it) {
             arrivals.expected.swap_remove(index);
+            if is_floating {
+                arrivals.trial_at_floating = Some(Instant::now());
+            }
             return true;
         }
         // A program on this machine comes from the address that it connects to.
         if ip != to {
-            match self.floating_address().is_some_and(|it| it.ip() == to) {
+            match is_floating {
                 true if self.is_beside_floating(ip) => {}
                 true => arrivals.at_floating = Some(Instant::now()),
                 false => arrivals.at_own = Some(Instant::now()),

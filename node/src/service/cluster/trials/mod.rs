@@ -26,7 +26,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::board::{Attempt, Board, Task, Trial, USUAL_DURATION_MAX};
-pub(in crate::service) use self::board::{Fault, Outcome};
+pub(in crate::service) use self::board::{Fault, Outcome, VALIDITY};
 use self::door::Arrivals;
 pub(crate) use self::door::GREETING;
 pub(in crate::service) use self::door::client_address;
@@ -89,6 +89,8 @@ pub(in crate::service) struct AddressFacts {
     pub(in crate::service) is_taken: bool,
     /// The time since a client of another machine last arrived here by the floating address.
     pub(in crate::service) client_age: Option<Duration>,
+    /// The same for the trial of another voter.
+    pub(in crate::service) trial_age: Option<Duration>,
 }
 
 /// The voters that have answered, by their ids. One of an earlier release has no facts.
@@ -269,7 +271,10 @@ impl Service {
 
     /// Returns what this node has tried at the floating address.
     pub(super) fn address_facts(&self) -> AddressFacts {
-        let client_age = (self.trials.arrivals.lock().at_floating.as_ref()).map(Instant::elapsed);
+        let [client_age, trial_age] = {
+            let arrivals = self.trials.arrivals.lock();
+            [arrivals.at_floating, arrivals.trial_at_floating].map(|it| Some(it?.elapsed()))
+        };
         let board = self.trials.board.borrow();
         let (holder, unreached_for) = board.address();
         AddressFacts {
@@ -280,6 +285,7 @@ impl Service {
             is_admitted: board.is_admitted(),
             is_taken: matches!(board.outcome(Trial::Vacancy), Outcome::Failed(_)),
             client_age,
+            trial_age,
         }
     }
 
@@ -344,7 +350,7 @@ mod tests {
             "client_ports":{"2":"Skipped"},"client_port":"0.0.0.0:9090","client_age":{"secs":3,"nanos":0},
             "floating":{"address":"10.0.0.9:9090","is_held":false,"is_checked":true,"is_leaving":false,"is_abandoned":false,
                 "is_disputed":false,"is_starting":false,"file":"ab","tried":{"holder":2,"outcome":{"Failed":"Stranger"},
-                "has_reached":true,"unreached_for":{"secs":5,"nanos":0},"is_admitted":true,"is_taken":false,"client_age":null}}}"#;
+                "has_reached":true,"unreached_for":{"secs":5,"nanos":0},"is_admitted":true,"is_taken":false,"client_age":null,"trial_age":null}}}"#;
         let facts: Facts = serde_json::from_str(text).unwrap();
         let stored: serde_json::Value = serde_json::from_str(text).unwrap();
         assert_eq!(serde_json::to_value(facts).unwrap(), stored);
