@@ -76,7 +76,9 @@ impl<'a> Voters<'a> {
 
     /// Returns the number of voters that may fail, whichever they are, if all connections break as well.
     pub(super) fn may_fail(&self) -> usize {
-        let works = |it: &Outcome| matches!(it, Outcome::Passed | Outcome::Skipped);
+        if self.answering().any(|it| self.could_lead_unreached(it)) {
+            return 0;
+        }
         // Each set of voters is a mask. A cluster has at most nine.
         let sets = || 0..1_u32 << self.all.len();
         let members = |set: u32| {
@@ -98,6 +100,15 @@ impl<'a> Voters<'a> {
         let fatal = sets().filter(|dead| majorities.iter().all(|it| it & dead != 0));
         let fewest = fatal.map(u32::count_ones).min().unwrap_or_default();
         fewest.saturating_sub(1) as usize
+    }
+
+    /// Returns true if `voter` can win an election, although many voters could not forward their clients' calls to it.
+    fn could_lead_unreached(&self, voter: &MemberInfo) -> bool {
+        let others = || self.answering().filter(|it| it.id != voter.id);
+        let called = others().filter(|to| works(self.connection(voter, to)));
+        let barred = others().filter_map(|from| error_of(self.connection(from, voter)));
+        let half = self.all.len() / 2;
+        called.count() >= half && barred.count() >= half
     }
 
     pub(super) fn findings(&self) -> Findings {
@@ -181,6 +192,10 @@ impl<'a> Voters<'a> {
     }
 }
 
+const fn works(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Passed | Outcome::Skipped)
+}
+
 pub(super) fn error_of(outcome: &Outcome) -> Option<&str> {
     match outcome {
         Outcome::Failed(Fault::Error(reason)) => Some(reason),
@@ -260,6 +275,8 @@ mod tests {
             (5, "", 5, 2, 0),
             (5, "d5", 4, 1, 1),
             (5, "1>2", 5, 1, 1),
+            (5, "2>1 3>1 4>1 5>1", 5, 0, 1),
+            (5, "2>1 3>1 4>1 5>1 1>2 1>3 1>4 1>5", 5, 1, 5),
             (5, "d1 1>2", 4, 1, 2),
             (5, "d3 1>2", 4, 0, 2),
             (9, "", 9, 4, 0),
