@@ -64,15 +64,18 @@ pub(crate) async fn ask(
     cluster: &mut Cluster<'_>,
     deadline: Instant,
 ) -> Result<Health, ClientError> {
-    let mut arrived = None;
+    let mut arrived: Option<Instant> = None;
     loop {
         let health = cluster.health().await?;
         let trials = Trials::of(&health);
         if Instant::now() >= deadline {
             return Ok(health);
         }
-        let is_news_due = visit(trials.unreached).await
-            && arrived.get_or_insert_with(Instant::now).elapsed() < NEWS_DURATION;
+        let is_open = visit(trials.unreached).await;
+        arrived = arrived.or(is_open.then(Instant::now));
+        // A voter's alarm about an address outlasts the trouble by a round.
+        let is_news_due =
+            (is_open || !health.healthy) && arrived.is_some_and(|it| it.elapsed() < NEWS_DURATION);
         let is_certain = !health.healthy || trials.not_known.is_empty();
         if is_certain && !is_news_due {
             return Ok(health);
