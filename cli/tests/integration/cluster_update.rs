@@ -335,6 +335,8 @@ fn an_earlier_keepalived_conf_is_replaced_unless_it_was_edited() {
     let out = Out::earlier([204; 3]);
     out.edit("c/keepalived.conf", "/dev/tcp/b/", "/dev/tcp/127.0.0.1/");
     let edited = out.read("c/keepalived.conf");
+    let steps = out.update(&["--dry-run"]).done();
+    assert!(steps.contains("a: changed; keepalived needs"), "{steps}");
     assert_eq!(out.applied(), "reload reload nothing");
     assert!(out.has_id("a b", 204) && !out.read(PLAN).contains("vrrp-id"));
     assert_eq!(out.read("c/keepalived.conf"), edited);

@@ -5,6 +5,7 @@ use std::path::Path;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 
+use super::keepalived::KEEPALIVED;
 use super::node::{ADMIN, Node};
 use super::target::{Target, WITHOUT_PACKAGE, cluster_command, nsctl, restart_services, word};
 
@@ -101,6 +102,7 @@ impl Rollout {
             let how = match applied {
                 Applied::Nothing => "unchanged",
                 Applied::NextStart => "changed for its next start",
+                Applied::Reload if changes == &[KEEPALIVED] => "changed; keepalived needs the file",
                 Applied::Reload => {
                     "changed; applies within seconds of the copy, or at once on SIGHUP"
                 }
