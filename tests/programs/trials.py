@@ -6,6 +6,7 @@
 import os
 import random
 import re
+import shlex
 import sys
 import time
 from pathlib import Path
@@ -100,6 +101,30 @@ def a_container_on_the_holder_is_no_other_machine():
             return "other machines cannot connect to the floating" in lab.nsctl("cluster health", None)
 
         until("the address is reported", is_reported)
+
+
+def other_hosts_cannot_crowd_out_the_checks_of_keepalived():
+    lab.init()
+    lab.start()
+    sources = [f"10.9.0.{it}" for it in range(50, 55)]
+    lab.run("pc", "; ".join(f"ip address add {it}/24 dev eth0" for it in sources))
+    crowd = f"""
+import contextlib, socket, time
+held = []
+while True:
+    for source in {sources} * 64:
+        with contextlib.suppress(OSError):
+            held = [*held[-639:], socket.create_connection(("alpha", 9093), None, (source, 0))]
+    time.sleep(1)
+"""
+    lab.spawn("pc", "crowd", f"python -c {shlex.quote(crowd)}")
+
+    def is_crowded():
+        return "503" in lab.run("bench", "curl -s -w '%{http_code}' alpha:9093/livez", None)
+
+    for _ in range(5):
+        until("another host is turned away", is_crowded)
+        assert lab.run("alpha", "curl -s -w '%{http_code}' 10.9.0.2:9093/livez", None).endswith("200")
 
 
 def the_address_avoids_a_restored_node_that_refuses_writes():

@@ -87,6 +87,7 @@ cases! {
     trials_are_no_clients_and_an_idle_node_does_not_sync,
     #[ignore = "slow"]
     a_container_on_the_holder_is_no_other_machine,
+    other_hosts_cannot_crowd_out_the_checks_of_keepalived,
     the_address_avoids_a_restored_node_that_refuses_writes,
     a_machine_that_has_the_address_gets_no_rights_and_no_rival,
     #[ignore = "slow"]
