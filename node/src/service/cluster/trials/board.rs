@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(14);
 const SHORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The shortest time between two attempts of any trial.
-const RETRY_INTERVAL: Duration = Duration::from_millis(300);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The time from the first failed attempt to the beginning of the one that confirms it.
 const CONFIRMATION: Duration = Duration::from_secs(4);

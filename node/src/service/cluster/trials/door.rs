@@ -26,8 +26,9 @@ pub(crate) const GREETING: &[u8; 7] = b"hearth\n";
 /// The time for which a node expects the connection of a trial.
 const EXPECTED_DURATION: Duration = STEP_TIMEOUT.saturating_mul(3);
 
-/// Maximum number of such connections.
-const EXPECTED_COUNT_MAX: usize = 64;
+/// Maximum number of such connections. Behind a firewall none arrives, so this has room for all that the voters can announce
+/// within that time.
+const EXPECTED_COUNT_MAX: usize = 1024;
 
 /// The wait for the greeting, before and after the holder has confirmed that it runs and has the address.
 const GREETING_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -202,4 +203,25 @@ fn socket_towards(address: SocketAddr) -> io::Result<(TcpSocket, SocketAddr)> {
 async fn is_greeted(mut stream: TcpStream) -> bool {
     let mut read = [0; GREETING.len()];
     stream.read_exact(&mut read).await.is_ok() && read == *GREETING
+}
+
+#[cfg(test)]
+mod tests {
+    use hearth_settings::cluster::VOTER_COUNT_MAX;
+
+    use super::super::board::RETRY_INTERVAL;
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn trials_that_never_arrive_leave_room_for_the_next_and_have_a_limit() {
+        let (mut arrivals, source) = (Arrivals::default(), ([10, 0, 0, 2], 7).into());
+        for round in 0..200 {
+            // Each other voter tries this one's port, and the floating address.
+            for _ in 0..2 * (VOTER_COUNT_MAX - 1) {
+                assert!(arrivals.expect(source), "round {round}");
+            }
+            tokio::time::advance(RETRY_INTERVAL).await;
+        }
+        assert!((0..EXPECTED_COUNT_MAX).any(|_| !arrivals.expect(source)));
+    }
 }
