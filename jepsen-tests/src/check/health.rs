@@ -15,8 +15,9 @@ use serde::Serialize;
 /// Milliseconds since a run began.
 pub type Millis = u64;
 
-/// The time that nodes have to notice a fault. It also covers the time between two looks: a voter must have served
-/// at most this long before or after a healthy answer.
+/// The time that nodes have to notice a fault. It also covers the pause between two looks: a voter must have served
+/// at most this long before the question or after a healthy answer. The time that the voter's look took comes on top,
+/// because on a busy machine it delays the next one.
 pub const ALLOWANCE_MS: Millis = 5_000;
 
 /// The answers of one process over one connection.
@@ -87,11 +88,12 @@ pub struct Checked {
 
 /// Checks each healthy answer. `looks` are in the order of their times for each process.
 pub fn healthy_answers(looks: &[Look]) -> Checked {
-    let mut served: BTreeMap<(&str, u64), Vec<Millis>> = BTreeMap::new();
+    let mut served: BTreeMap<(&str, u64), Vec<(Millis, Millis)>> = BTreeMap::new();
     let mut first = BTreeMap::new();
     for look in looks {
         let times = served.entry((&look.cluster, look.id)).or_default();
-        times.extend(look.served);
+        let reach = |time: Millis| ALLOWANCE_MS + time.saturating_sub(look.at);
+        times.extend(look.served.map(|time| (time, reach(time))));
         first.entry(look.process).or_insert(look.at);
     }
     let mut checked = Checked::default();
@@ -107,7 +109,9 @@ pub fn healthy_answers(looks: &[Look]) -> Checked {
             let mut times = served.get(&key).into_iter().flatten();
             // A process may learn that it is wrong, and end, between its first answer and the lookup.
             let is_new = voter == look.id && at <= first[&look.process] + ALLOWANCE_MS;
-            if !is_new && !times.any(|time| time.abs_diff(at) <= ALLOWANCE_MS) {
+            let is_near =
+                |&(time, reach): &(Millis, Millis)| look.at <= time + reach && time <= at + reach;
+            if !is_new && !times.any(is_near) {
                 wrong.entry(key).or_insert((at, look, 0)).2 += 1;
             }
         }
@@ -278,6 +282,21 @@ mod tests {
         let stuck = |seconds| changed(node(1, "a", &[1], seconds), |look| look.served = None);
         assert_eq!(found(&[stuck(0..1)]), "");
         assert!(found(&[stuck(0..7)]).contains("as its voter 1"));
+    }
+
+    #[test]
+    fn the_time_that_slow_looks_take_is_not_held_against_a_node() {
+        // Node 2 serves at 3 s, in a look that began at 0 s. Node 1 takes 4 s for its answer.
+        let second = changed(ailing(node(2, "a", &[1, 2], 0..1)), |look| {
+            look.served = Some(3000)
+        });
+        let asked = |second: u64| {
+            changed(node(1, "a", &[1, 2], second..second + 1), |look| {
+                look.health.as_mut().unwrap().at += 4000;
+            })
+        };
+        assert_eq!(found(&[asked(11), second.clone()]), "");
+        assert!(found(&[asked(12), second]).contains("as its voter 2"));
     }
 
     #[test]
