@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 
-use super::{Access, Ask, Grant, Identity, Mistake, Rule, Who};
+use super::{Access, Ask, Grant, Identity, Mistake, Rule, Via, Who};
 
 /// Characters of wildcards and regular expressions.
 const PATTERN_CHARACTERS: &str = "*?%[]{}()|^$+\\…";
@@ -62,9 +62,9 @@ impl Access {
             return Vec::new();
         }
         let mut all = self.doubts.clone();
-        all.extend(self.rule_warnings(self.for_http(), entrances));
+        all.extend(self.rule_warnings(entrances));
         if let Some(http) = &self.http {
-            let mut more = http.rule_warnings(self, entrances);
+            let mut more = http.rule_warnings(entrances);
             more.retain(|warning| !all.contains(warning));
             all.extend(more);
         }
@@ -72,17 +72,13 @@ impl Access {
         all
     }
 
-    /// Returns the warnings about the rules of one protocol. `other` has those of the other protocol.
-    fn rule_warnings(&self, other: &Self, entrances: Option<&Entrances>) -> Vec<Mistake> {
+    /// Returns the warnings about the rules of one protocol.
+    fn rule_warnings(&self, entrances: Option<&Entrances>) -> Vec<Mistake> {
         let mut all = Vec::new();
         for (index, rule) in self.rules.iter().enumerate() {
             let mut reasons = Vec::from_iter(rule.emptiness());
             reasons.extend(rule.may_not.iter().filter_map(|ban| self.gap(index, ban)));
-            // A rule has a purpose if it limits the clients of either protocol.
-            let there = other.rules.iter().position(|it| it == rule);
-            if there.is_none_or(|index| other.idle_limit(index).is_some()) {
-                reasons.extend(self.idle_limit(index));
-            }
+            reasons.extend(rule.contradiction().or_else(|| self.idle_limit(index)));
             reasons.extend(entrances.iter().flat_map(|it| rule.misfits(it)));
             let line = rule.line;
             all.extend(reasons.into_iter().map(|reason| Mistake { line, reason }));
@@ -183,22 +179,28 @@ impl Access {
             let is_limit = asks().any(|ask| {
                 other.forbids(ask) || is_write(ask) && other.may.contains(&Grant::WriteOwn)
             });
-            if is_limit {
+            if is_limit && rule.may_share_clients(other) {
                 return None;
             }
             let is_wider = other_index != index
                 && (other.is_without_key || !rule.is_without_key)
                 && rule.who.iter().all(|who| other.names(who))
                 && asks().all(|ask| other.may.iter().any(|grant| grant.covers(ask)));
-            let mut more = other.may.iter().filter(|grant| {
+            let more = other.may.iter().filter(|grant| {
                 let (ask, mut so_far) = (grant.widest(), self.rules.iter().take(other_index + 1));
                 !rule.allows(ask) && !so_far.any(|earlier| earlier.bans_all(ask))
             });
             let own = rule.may.iter().find(|grant| **grant == Grant::WriteOwn);
-            if is_wider && let Some(more) = more.next().or(own.map(|_| &all)) {
+            let more = more.min_by_key(|grant| **grant != all);
+            if is_wider && let Some(more) = more.or(own.map(|_| &all)) {
+                let protocol = match other.via.filter(|_| rule.via.is_none()) {
+                    Some(Via::Pyro) => " for Pyro clients",
+                    Some(Via::Http) => " for HTTP clients",
+                    None => "",
+                };
                 return Some(format!(
-                    "this rule limits nothing: the rule on line {} allows its clients the same, and '{more}' too; \
-                     forbid that with may_not, above that rule",
+                    "this rule limits nothing{protocol}: the rule on line {} allows its clients the same, and '{more}' \
+                     too; above that rule, follow this one by a rule with the same who and may_not = \"{more}\"",
                     other.line
                 ));
             }
@@ -219,6 +221,31 @@ impl Rule {
             return None;
         };
         Some(reason.to_owned())
+    }
+
+    /// Returns the reason if the rule forbids all of something that it allows.
+    fn contradiction(&self) -> Option<String> {
+        let mut grants = self
+            .may
+            .iter()
+            .filter(|grant| matches!(grant, Grant::Write(_)));
+        let grant = grants.find(|grant| self.bans_all(grant.widest()))?;
+        Some(format!(
+            "'{grant}' allows nothing, because may_not of the same rule covers it and counts first; move may_not into a \
+             rule of its own, with the same who, below this one"
+        ))
+    }
+
+    /// Returns false if the two rules are for different machines.
+    fn may_share_clients(&self, other: &Self) -> bool {
+        let mut pairs = self
+            .who
+            .iter()
+            .flat_map(|one| other.who.iter().map(move |it| (one, it)));
+        pairs.any(|pair| match pair {
+            (Who::Network(one), Who::Network(other)) => one.contains(other) || other.contains(one),
+            _ => true,
+        })
     }
 
     /// Returns the parts of the rule that cannot apply on a server.

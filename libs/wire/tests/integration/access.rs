@@ -70,6 +70,7 @@ fn a_text_that_is_unlikely_to_be_meant_has_a_warning_unless_it_is_literal() {
 fn a_rule_that_others_undo_has_a_warning() {
     let ban = "who = '10.1.0.0/16'; may_not = 'write:dome.'";
     let open = "who = 'anyone'; may = ['read', 'write']";
+    let camera = "who = '10.9.0.8'; may = ['read', 'write:camera.']";
     let late =
         "line 4: may_not 'write:dome.' does not hold for 10.1.0.0/16, because the rule on line 1 ";
     for (rules, expected) in [
@@ -91,6 +92,24 @@ fn a_rule_that_others_undo_has_a_warning() {
         (
             &[open, "who = 'loopback'; may = ['read', 'write:own']"],
             "line 4: this rule limits nothing: the rule on line 1 ",
+        ),
+        (
+            &[
+                camera,
+                "who = 'anyone'; via = 'pyro'; may = ['read', 'write']",
+            ],
+            "line 1: this rule limits nothing for Pyro clients: the rule on line 4 allows its clients the same, and 'write' too",
+        ),
+        (
+            &["who = '10.9.0.7'; may_not = 'write'", camera, open],
+            "line 4: this rule limits nothing: the rule on line 7 ",
+        ),
+        (
+            &[
+                "who = '10.9.0.8'; may = 'write:camera.'; may_not = 'write'",
+                open,
+            ],
+            "line 1: 'write:camera.' allows nothing",
         ),
         (
             &["who = '10.1.0.0/16'; may = []", open],
@@ -121,6 +140,12 @@ fn sound_rules_have_no_warning() {
             "who = 'anyone'; may = 'write'; may_not = 'write:dome.'",
         ],
         &["who = '10.1.0.0/16'; may = ['read', 'write:own']", open],
+        &[
+            "who = '10.9.0.8'; may = ['read', 'write:camera.']",
+            "who = '10.9.0.8'; may_not = 'write'",
+            "who = 'anyone'; via = 'pyro'; may = ['read', 'write']",
+            "who = 'anyone'; via = 'http'; may = 'read'",
+        ],
         &["who = ['0.0.0.0/0', '::/0']; may_not = 'write'", open],
         &[
             "who = '10.1.0.0/16'; may_not = 'write'",
