@@ -131,7 +131,15 @@ pub(crate) fn read_toml(path: &Path) -> Result<Table, String> {
         let before = text.bytes().take(error.span().unwrap_or_default().start);
         let line = before.filter(|&byte| byte == b'\n').count() + 1;
         let (path, reason) = (path.display(), error.message());
-        format!("{path}: line {line}: invalid TOML: {reason}")
+        let name = text
+            .get(error.span().unwrap_or_default())
+            .filter(|_| reason == "duplicate key");
+        let advice = name
+            .map(|it| format!(" {it:?}; keep the first, and move what belongs to this one there"));
+        format!(
+            "{path}: line {line}: invalid TOML: {reason}{}",
+            advice.unwrap_or_default()
+        )
     })
 }
 
