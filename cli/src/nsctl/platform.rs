@@ -13,6 +13,12 @@ pub(crate) const SLEEPLESS_CLOCK: ClockId = ClockId::Boottime;
 #[cfg(not(target_os = "linux"))]
 pub(crate) const SLEEPLESS_CLOCK: ClockId = ClockId::Monotonic;
 
+/// A locale with UTF-8 that every installation has.
+pub(crate) const UTF8_LOCALE: &str = match cfg!(target_os = "linux") {
+    true => "C.UTF-8",
+    false => "en_US.UTF-8",
+};
+
 /// Makes this process the parent of each descendant whose own parent exits.
 pub(crate) fn adopt_orphans() -> io::Result<()> {
     #[cfg(target_os = "linux")]

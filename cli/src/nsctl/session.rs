@@ -6,8 +6,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::ArgMatches;
 use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, Command, FromArgMatches};
 use hearth_cli::{
     Address, Attempt, ClientError, Cluster, Config, ConfigError, ConnectOptions, NameServer,
     Protocol, Registry, TlsFiles, hmac_key, is_pickle, locate_ns, locate_ns_at_port, variable,
@@ -130,16 +130,36 @@ fn name_tls_option(mistake: &mut String, matches: &ArgMatches, file: &ConfigFile
 fn is_offline(matches: &ArgMatches) -> bool {
     match matches.subcommand() {
         Some(("access" | "certs" | "completions" | "man", _)) => true,
-        Some(("cluster", cluster)) => matches!(cluster.subcommand_name(), Some("init" | "update")),
+        Some(("cluster", cluster)) => {
+            matches!(cluster.subcommand_name(), Some("init" | "update"))
+                || has_own_sessions(matches)
+        }
         Some(("snapshot", snapshot)) => snapshot.subcommand_name() != Some("save"),
         _ => false,
     }
 }
 
+/// Returns true if the command reaches the nodes only by [`Session::of_file`], because it may rewrite that file.
+fn has_own_sessions(matches: &ArgMatches) -> bool {
+    let Some(("cluster", cluster)) = matches.subcommand() else {
+        return false;
+    };
+    match cluster.subcommand() {
+        Some(("rotate-key", command)) => command.get_flag("apply"),
+        Some((name, _)) => ["apply", "wait", "playbook-step"].contains(&name),
+        None => false,
+    }
+}
+
+/// The ids of the options that such a command could not pass on.
+const CONNECTION_OPTIONS: &str = "host port unixsocket endpoints config key cluster_key_file tls_ca tls_cert tls_key protocol serializer";
+
 /// Returns the configuration file in the directory of `cluster rotate-key` or `verify`, unless the command line names another.
 fn implied_config(matches: &ArgMatches) -> Option<OsString> {
-    let (_, command) = matches
-        .subcommand_matches("cluster")?
+    let (_, cluster) = matches
+        .subcommand()
+        .filter(|(name, _)| *name == "cluster")?;
+    let (_, command) = cluster
         .subcommand()
         .filter(|(name, _)| ["rotate-key", "verify"].contains(name))?;
     let file = command.get_one::<PathBuf>("dir")?.join("admin/nsctl.toml");
@@ -202,6 +222,16 @@ impl Session {
         ignores_bad_variables: bool,
     ) -> Result<Self, Vec<String>> {
         let mut mistakes = Vec::new();
+        let is_typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+        if has_own_sessions(matches) {
+            let typed = CONNECTION_OPTIONS.split(' ').filter(|id| is_typed(*id));
+            mistakes.extend(typed.map(|id| {
+                format!(
+                    "--{} has no effect here, because this command reaches the cluster through DIR/admin/nsctl.toml; leave it out",
+                    id.replace('_', "-")
+                )
+            }));
+        }
         let is_offline = is_offline(matches);
         let file = match is_offline {
             true => ConfigFile::default(),
@@ -302,7 +332,6 @@ impl Session {
         if !mistakes.is_empty() {
             return Err(mistakes);
         }
-        let is_typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
         if global.unixsocket.is_some() && TLS_OPTIONS.iter().any(|(_, id)| is_typed(id)) {
             output::error_line(
                 "warning: a unix socket has no TLS, so the options of TLS have no effect",
@@ -333,6 +362,22 @@ impl Session {
             yes: global.yes,
             verbose: global.verbose,
         })
+    }
+
+    /// Returns the session of `nsctl --config PATH`, with the endpoints of that file whatever the environment names.
+    ///
+    /// # Errors
+    /// All mistakes, one per line.
+    pub(crate) fn of_file(path: &Path) -> Result<Self, Vec<String>> {
+        let endpoints = ConfigFile::find(Some(path.as_os_str()))?.endpoints;
+        let matches = Global::augment_args(Command::new("nsctl")).try_get_matches_from(["nsctl"]);
+        let matches = matches.map_err(|error| vec![error.to_string()])?;
+        let global = Global {
+            config: Some(path.into()),
+            endpoints,
+            ..Global::from_arg_matches(&matches).map_err(|error| vec![error.to_string()])?
+        };
+        Self::new(&global, &matches, false)
     }
 
     /// Prints the result of a command and returns the exit code.

@@ -6,6 +6,7 @@ mod support;
 mod bench;
 mod certs;
 mod cluster;
+mod cluster_apply;
 mod cluster_certificates;
 mod cluster_init;
 mod cluster_update;

@@ -22,7 +22,8 @@ use crate::nsctl::session::Session;
 const EXAMPLES: &str = "\
 Examples:
   nsctl cluster init a b c --out lab           the files for a new cluster
-  nsctl cluster update lab                     the same after a change in lab/admin
+  nsctl cluster apply lab                      starts it, and applies each change in lab/admin
+  nsctl cluster update lab                     writes the files of a change, and prints its steps
   nsctl cluster verify lab                     succeeds if the nodes run what is in lab
   nsctl cluster status                         role and state of every node
   nsctl --endpoints a,b,c cluster health       succeeds if one of the nodes is healthy
@@ -45,9 +46,13 @@ pub(crate) struct ClusterCommand {
 #[derive(Debug, Subcommand)]
 enum Subject {
     Init(setup::Init),
+    Apply(setup::Apply),
     Update(setup::Update),
     RotateKey(setup::RotateKey),
     Verify(setup::Verify),
+    Wait(setup::Wait),
+    #[command(hide = true)]
+    PlaybookStep(setup::PlaybookStep),
     Status(status::Status),
     Health(health::Health),
     Members(members::Members),
@@ -61,9 +66,12 @@ impl ClusterCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<Outcome, Failure> {
         match self.subject {
             Subject::Init(command) => command.run(session),
+            Subject::Apply(command) => command.run(session).await,
             Subject::Update(command) => command.run(session),
             Subject::RotateKey(command) => command.run(session).await,
             Subject::Verify(command) => command.run(session).await,
+            Subject::Wait(command) => command.run(session).await,
+            Subject::PlaybookStep(command) => command.run().await,
             Subject::Status(command) => command.run(session).await,
             Subject::Health(command) => command.run(session).await,
             Subject::Members(command) => command.run(session).await,

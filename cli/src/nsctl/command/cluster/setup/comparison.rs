@@ -141,18 +141,15 @@ impl Comparison {
     }
 
     fn compare_settings(&mut self, running: &Running, wanted: &Digests) {
-        let Some(started) = &running.started else {
+        if running.started.is_none() {
             return self.problems.push(format!(
                 "was started without its {SETTINGS}: restart it with --config"
             ));
-        };
+        }
         if running.on_disk.as_ref() != Some(wanted) {
             self.uncopied.insert(SETTINGS.to_owned());
         }
-        let keys = BTreeSet::from_iter(started.keys().chain(wanted.keys()));
-        let is_pending =
-            |key: &&String| started.get(*key) != wanted.get(*key) && !is_for_first_start(key);
-        self.pending = keys.into_iter().filter(is_pending).cloned().collect();
+        self.pending = pending(running, wanted);
         for (key, origin) in &running.overridden {
             match wanted.contains_key(key) {
                 true => self.problems.push(format!(
@@ -164,6 +161,16 @@ impl Comparison {
             }
         }
     }
+}
+
+/// Returns the `wanted` settings that a node has not put into force.
+pub(super) fn pending(running: &Running, wanted: &Digests) -> Vec<String> {
+    let none = Digests::default();
+    let started = running.started.as_ref().unwrap_or(&none);
+    let keys = BTreeSet::from_iter(started.keys().chain(wanted.keys()));
+    let is_pending =
+        |key: &&String| started.get(*key) != wanted.get(*key) && !is_for_first_start(key);
+    keys.into_iter().filter(is_pending).cloned().collect()
 }
 
 /// Returns what a member tells of its settings.

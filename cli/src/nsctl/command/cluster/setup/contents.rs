@@ -18,12 +18,16 @@ pub(super) const ACCESS: &str = "access.toml";
 pub(super) const CA: &str = "ca.pem";
 pub(super) const CLUSTER_KEY: &str = "cluster.key";
 pub(super) const NSCTL: &str = "nsctl.toml";
+/// `nsctl.toml` before its last change. It reaches the nodes that the change has not.
+pub(super) const EARLIER_NSCTL: &str = "nsctl.toml.old";
 pub(super) const CA_KEY: &str = "ca-key.pem";
 pub(super) const CERTIFICATE: &str = "node.pem";
 pub(super) const PRIVATE_KEY: &str = "node-key.pem";
 
-const RULES: &str = r#"# Who may do what. The first rule that matches decides, and what no rule allows is denied.
-# Edit the file in the administrator's directory, and run `nsctl cluster update`. A node reads it again when it changes.
+const RULES: &str = r#"# Who may do what. A call is decided by the first rule whose `who` matches the client and whose `may` or `may_not`
+# covers the call. Without such a rule, it is denied. So `may` alone limits nobody while a later rule allows more: to
+# keep a client to what one rule allows, put a rule with the same `who` and may_not = "write" right below that one.
+# Edit the file in the administrator's directory, and run `nsctl cluster apply`. A node reads it again when it changes.
 
 [[rule]]  # nsctl with the administrator's nsctl.toml
 who = "cluster-key"

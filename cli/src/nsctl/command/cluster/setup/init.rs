@@ -26,7 +26,7 @@ const EXAMPLES: &str = "\
 Examples:
   nsctl cluster init alpha beta gamma --out lab
   nsctl cluster init alpha beta gamma --out lab --data-dir /var/lib/hearth
-                                               for the Debian package
+                                               for the Debian package, without `apply`
   nsctl cluster init alpha beta gamma --out lab --floating-address 10.1.0.100
                                                unchanged programs outlive any node
   nsctl cluster init localhost:9090 localhost:9190 localhost:9290 --out lab
@@ -35,7 +35,7 @@ Examples:
                                                a node for the programs of one machine
 
 Contacts no server and overwrites no file. Writes DIR/HOST for each node, with its settings, the cluster key and a \
-certificate, and DIR/admin with the CA and a configuration file for nsctl. Then prints the remaining steps.
+certificate, and DIR/admin with the CA and a configuration file for nsctl. Then prints the remaining steps, which `nsctl cluster apply DIR` makes for you.
 
 PORT is the port for clients, 9090 by default. Peers use PORT+2 and the web page PORT+3, or the next ports that no \
 other node on that host has. If a host has several nodes, their directories are named HOST-PORT.

@@ -1,5 +1,7 @@
-//! The commands that write the directories of a cluster's hosts from the administrator's directory, and compare them with the nodes.
+//! The commands that write the directories of a cluster's hosts from the administrator's directory, put them into force, and
+//! compare them with the nodes.
 
+mod apply;
 mod check;
 mod comparison;
 mod contents;
@@ -19,8 +21,12 @@ mod steps;
 mod target;
 mod update;
 mod verify;
+mod views;
+mod wait;
 
+pub(super) use self::apply::{Apply, PlaybookStep};
 pub(super) use self::init::Init;
 pub(super) use self::rotate_key::RotateKey;
 pub(super) use self::update::Update;
 pub(super) use self::verify::Verify;
+pub(super) use self::wait::Wait;

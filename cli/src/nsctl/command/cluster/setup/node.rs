@@ -8,7 +8,7 @@ use hearth_cli::tls::rustls::pki_types::DnsName;
 use hearth_settings::cluster::VOTER_COUNT_MAX;
 
 use crate::nsctl::command::certs::Subject;
-use crate::nsctl::exit_code::{EXIT_FAILED, EXIT_USAGE};
+use crate::nsctl::exit_code::{EXIT_CONFLICT, EXIT_FAILED, EXIT_USAGE};
 use crate::nsctl::failure::Failure;
 
 /// The name of the administrator's directory.
@@ -284,5 +284,14 @@ pub(super) fn failed(reason: impl Into<String>, hint: &str) -> Failure {
         reason: reason.into(),
         hint: hint.to_owned(),
         exit_code: EXIT_FAILED,
+    }
+}
+
+/// Returns the failure for a change that the hosts or the cluster do not allow.
+pub(super) fn refused(reason: impl Into<String>, hint: &str) -> Failure {
+    Failure::Explained {
+        reason: reason.into(),
+        hint: hint.to_owned(),
+        exit_code: EXIT_CONFLICT,
     }
 }

@@ -218,7 +218,7 @@ impl Plan {
     /// Returns the file of a new cluster.
     pub(super) fn text(&self, founders: &[Node]) -> String {
         let mut text = format!(
-            "# After a change here, run `nsctl cluster update`. Its help describes all keys.\n\
+            "# After a change here, run `nsctl cluster apply`. `nsctl help cluster update` describes all keys.\n\
              client-tls = {}\nreads = \"{}\"\nhealth-check = \"{}\"\n",
             self.requires_tls(),
             self.reads.unwrap_or_default().as_str(),
@@ -233,6 +233,7 @@ impl Plan {
                 "floating-address = \"{address}\"\nfloating-interface = \"{interface}\"\n"
             );
         }
+        text += "\n# A [[founder]] is a voter that has formed the cluster. Add other hosts as [[voter]] or [[learner]].";
         text.extend(founders.iter().map(|node| node.entry("founder")));
         text
     }

@@ -1,4 +1,7 @@
 //! What changes for each host, and the steps that put it into force in an order that keeps clients served.
+//!
+//! `update` finds the changes in the directories, `verify` in the nodes, and `apply` on the hosts. The printed steps and the
+//! playbook then have one order: copy, start the new nodes, remove members, restart in turn, and last keepalived.
 
 use std::path::Path;
 
@@ -7,11 +10,17 @@ use serde_json::{Value as Json, json};
 
 use super::keepalived::KEEPALIVED;
 use super::node::{ADMIN, Node};
-use super::target::{Target, WITHOUT_PACKAGE, cluster_command, nsctl, restart_services, word};
+use super::target::{
+    Target, WITHOUT_PACKAGE, cluster_command, nsctl, offer_apply, restart_services, word,
+};
 
 const TWO_WAYS: &str = "\
 If the old voters can still reach each other, list them in cluster.toml again, and replace one host at a time. That loses nothing.
 If they are gone, or all have lost their addresses, follow \"A majority is lost\" in docs/recovery.md.";
+
+const LEFT_HOST: &str = "If its host still runs or returns, disable the services hearthd and keepalived there, where it has them.";
+
+const WITHOUT_SERVICE: &str = "Stop the old hearthd just before you start the new one. If `cluster wait` fails, do not go on.";
 
 /// What puts a change into force, the least disruptive first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -123,8 +132,18 @@ impl Rollout {
             lines.extend(self.admin.iter().map(|it| format!("  {it}")));
         }
         lines.extend(self.warnings.iter().map(|it| format!("warning: {it}")));
+        lines.extend(self.shortcut(out));
         lines.extend(Step::lines(self.steps(out).into_iter().chain([last])));
         lines
+    }
+
+    /// Returns the lines that offer `cluster apply` in place of the steps, if it could make them.
+    pub(super) fn shortcut(&self, out: &Path) -> Vec<String> {
+        let has_steps = self.steps(out).iter().any(|it| !it.commands.is_empty());
+        match has_steps && !self.hosts.iter().any(|it| it.target.node.has_neighbours()) {
+            true => offer_apply(out).into(),
+            false => Vec::new(),
+        }
     }
 
     pub(super) fn steps(&self, out: &Path) -> Vec<Step> {
@@ -160,24 +179,28 @@ impl Rollout {
                 "With the Debian package, install them there:",
                 copied.filter(|it| it.fits_package).map(Target::install),
             ),
-            Step::new(
-                "Give keepalived its new file, after `sudo apt install keepalived`. Firewalls must pass VRRP (IP protocol 112):",
-                floating.map(Target::start_keepalived),
-            ),
         ];
         let remove =
             |node: &Node| nsctl(out, &format!("cluster remove {}", word(node.peer_addr())));
         steps.extend([
             self.start(out),
-            Step::new(
-                "Remove each node that has left, if it is still a member, and then delete its directory:",
-                self.removed.iter().map(remove),
-            ),
+            Step {
+                // Such a host is often dead, and a command for it would hang.
+                remark: (!self.removed.is_empty()).then_some(LEFT_HOST),
+                ..Step::new(
+                    "Remove each node that has left, if it is still a member, and then delete its directory:",
+                    self.removed.iter().map(remove),
+                )
+            },
         ]);
         let stop =
             |it: &Node| format!("ssh -t {} sudo systemctl disable --now keepalived", it.host);
         steps.extend([
             self.restart(out),
+            Step::new(
+                "Give keepalived its new file, after `sudo apt install keepalived`. Firewalls must pass VRRP (IP protocol 112):",
+                floating.map(Target::start_keepalived),
+            ),
             Step::new(
                 "Stop keepalived where the floating address no longer belongs:",
                 self.no_longer_floating.iter().map(stop),
@@ -186,11 +209,13 @@ impl Rollout {
         steps
     }
 
-    fn targets(&self, applied: Applied) -> impl Iterator<Item = &Target> {
-        self.hosts
-            .iter()
-            .filter(move |it| it.applied == applied)
-            .map(|it| &it.target)
+    /// Returns the hosts on which this puts the change into force, in their turn.
+    pub(super) fn targets(&self, applied: Applied) -> impl Iterator<Item = &Target> {
+        let hosts = self.hosts.iter().filter(|it| it.applied == applied);
+        let mut targets = Vec::from_iter(hosts.map(|it| &it.target));
+        // A mistake shows first where no majority depends on it.
+        targets.sort_by_key(|it| applied == Applied::Start || !it.node.is_learner);
+        targets.into_iter()
     }
 
     fn start(&self, out: &Path) -> Step {
@@ -211,22 +236,20 @@ impl Rollout {
     }
 
     fn restart(&self, out: &Path) -> Step {
-        let mut targets = Vec::from_iter(self.targets(Applied::Restart));
-        // A mistake in the settings shows first where no majority depends on it.
-        targets.sort_by_key(|it| !it.node.is_learner);
+        let targets = Vec::from_iter(self.targets(Applied::Restart));
         let commands = targets
             .chunk_by(|one, next| one.fits_package && next.fits_package)
-            .map(|some| match some {
-                [one] if !one.fits_package => one.hearthd(out),
-                _ => restart_services(some),
+            .flat_map(|some| match some {
+                [one] if !one.fits_package => one.restart_hearthd(out).to_vec(),
+                _ => vec![restart_services(out, some)],
             });
         Step {
-            remark: targets
-                .iter()
-                .any(|it| it.fits_package)
-                .then_some(WITHOUT_PACKAGE),
+            remark: match targets.iter().any(|it| it.fits_package) {
+                true => Some(WITHOUT_PACKAGE),
+                false => targets.first().map(|_| WITHOUT_SERVICE),
+            },
             ..Step::new(
-                "Restart one node at a time, and wait until it serves again:",
+                "Restart one node at a time, and wait until it is back in the cluster:",
                 commands,
             )
         }

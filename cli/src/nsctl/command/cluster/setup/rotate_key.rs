@@ -3,21 +3,25 @@
 //! [`ROTATION`] holds the fingerprint of the new key, and the place of that key in `cluster.key` tells the next step. A
 //! comment in the key file could not: earlier releases accept it as a key.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use clap::Args;
 use hearth_admin::proof::{KEY_COUNT_MAX, fingerprint};
 use hearth_cli::{Cluster, ClusterStatus, MemberStatus};
 use hearth_text::Secrets;
 
+use super::apply::{Apply, progress, stopped};
 use super::contents::{CLUSTER_KEY, Shared, new_key, read_bytes};
 use super::directory::{self, Edit, SECRET};
 use super::hosts::Hosts;
-use super::node::{ADMIN, failed};
+use super::node::{ADMIN, failed, refused};
 use super::plan::Plan;
 use super::rollout::{Applied, Changed, Rollout, Step};
 use super::target::{Target, cluster_command};
+use super::verify::RELOAD_TIMEOUT;
+use super::views::admin_session;
 use crate::nsctl::command::cluster::cells::label;
 use crate::nsctl::command::cluster::enforced::Enforced;
 use crate::nsctl::exit_code::EXIT_CONFLICT;
@@ -28,31 +32,71 @@ use crate::nsctl::session::Session;
 /// The file in the administrator's directory that exists during a rotation.
 const ROTATION: &str = "key-rotation";
 
-/// The time in which a node notices a file that was just copied.
-pub(super) const RELOAD_TIMEOUT: Duration = Duration::from_secs(6);
+const LAST_QUESTION: &str = "Scripts that use the cluster key need the new admin/cluster.key from now on. Drop the old key (y/n)?";
 
 const EXAMPLES: &str = "\
 Examples:
-  nsctl cluster rotate-key lab    three times; after each, follow the steps that it prints
+  nsctl cluster rotate-key lab --apply    all steps, each as `nsctl cluster apply`
+  nsctl cluster rotate-key lab            three times; after each, follow the steps that it prints
 
 The steps are: add a new key, use it, and drop the old one. No node needs a restart. A step is made only when every member, \
 learners too, has the keys of the step before. Otherwise the command names the hosts that it waits for, changes nothing, \
 and exits with 4. It reaches the cluster through DIR/admin/nsctl.toml.
 
-JSON: as for `cluster update`, with \"step\": 1, 2 or 3";
+JSON: as for `cluster update`, with \"step\": 1, 2 or 3. With --apply, as for `cluster verify`";
 
-/// Make the next of the three steps that replace the cluster key
+/// Replace the cluster key, in three steps
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RotateKey {
     /// The directory that `cluster init` wrote
     dir: PathBuf,
+
+    /// Make all remaining steps on the hosts, and ask before the last one. Other pending changes are applied first
+    #[arg(long)]
+    apply: bool,
+
+    /// With --apply: words for ansible-playbook
+    #[arg(last = true, value_name = "ANSIBLE_OPTION", requires = "apply")]
+    words: Vec<OsString>,
 }
 
 impl RotateKey {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
+        let _lock = directory::lock(&self.dir)?;
+        match self.apply {
+            true => self.rotate(session).await,
+            false => Ok(self.make_step(session).await?.1),
+        }
+    }
+
+    async fn rotate(&self, session: &Session) -> Result<Outcome, Failure> {
         let (out, admin) = (self.dir.as_path(), self.dir.join(ADMIN));
-        let _lock = directory::lock(out)?;
+        let apply = Apply::plain(out, &self.words);
+        let mut step = 0;
+        // The first round checks the hosts, and ends a step that was interrupted.
+        while apply.change_hosts(session).await? {
+            if step == 3 {
+                return apply.verify().await;
+            }
+            let mut keys = Shared::read(&admin)?.keys()?;
+            let mut pending = read_bytes(&admin.join(ROTATION)).unwrap_or_default();
+            let (next, text) = advance(&mut keys, &mut pending);
+            if next == 3 && !session.confirm().is_sure(LAST_QUESTION)? {
+                return Err(refused(
+                    "the nodes use the new key, and still accept the old one",
+                    "run the same command again to drop it",
+                ));
+            }
+            (step, _) = self.make_step(&admin_session(out)?).await?;
+            progress(session, &format!("Step {step} of 3: {text}."));
+        }
+        Ok(stopped())
+    }
+
+    /// Makes the next step in the directories, and returns its number.
+    async fn make_step(&self, session: &Session) -> Result<(u8, Outcome), Failure> {
+        let (out, admin) = (self.dir.as_path(), self.dir.join(ADMIN));
         let plan = Plan::read(&admin)?;
         let hosts = Hosts::read(out, &plan)?.complete()?;
         let mut keys = Shared::read(&admin)?.keys()?;
@@ -121,11 +165,15 @@ impl RotateKey {
         lines.extend(rollout.lines(out, last));
         let mut json = rollout.json(out);
         json["step"] = step.into();
-        Ok(Outcome::Report {
-            lines,
-            json,
-            exit_code: 0,
-        })
+        let exit_code = 0;
+        Ok((
+            step,
+            Outcome::Report {
+                lines,
+                json,
+                exit_code,
+            },
+        ))
     }
 
     /// Returns the status of the cluster once every member has `keys`.

@@ -8,7 +8,7 @@ use super::contents::{ACCESS, CA, CERTIFICATE, CLUSTER_KEY, PRIVATE_KEY};
 use super::document::Document;
 use super::hosts::{Hosts, LISTED, Member, port_of};
 use super::node::{Node, failed};
-use super::plan::{ClientTls, PLAN, Plan, Reads, SETTINGS};
+use super::plan::{ClientTls, PACKAGE_DATA_DIR, PLAN, Plan, Reads, SETTINGS};
 use crate::nsctl::failure::Failure;
 
 /// The comment after a line that goes when it leaves `[settings]`.
@@ -80,6 +80,17 @@ pub(super) fn new(
     apply_choices(&mut settings, plan, plan.reads);
     apply_floating(&mut settings, plan, node);
     Ok(settings)
+}
+
+/// Names the places of the Debian package's service where the settings have those of a plan without `data-dir`.
+pub(super) fn fit_to_service(settings: &mut Document) {
+    if settings.string("storage") == Some("rocksdb:names") {
+        settings.set("storage", format!("rocksdb:{PACKAGE_DATA_DIR}/names"));
+        settings.set("create-parents", true);
+    }
+    if settings.string("snapshot-dir") == Some("snapshots") {
+        settings.set("snapshot-dir", format!("{PACKAGE_DATA_DIR}/snapshots"));
+    }
 }
 
 /// Brings a member's settings in line with the plan. With `rejoins`, a founder joins instead.

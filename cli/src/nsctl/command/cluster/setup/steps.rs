@@ -9,7 +9,9 @@ use serde_json::{Value as Json, json};
 use super::contents::{CA, NSCTL};
 use super::node::{ADMIN, BROADCAST_PORT, CLIENT_PORT, Node};
 use super::plan::{PACKAGE_DATA_DIR, Plan, Reads, SETTINGS};
-use super::target::{Target, WITHOUT_PACKAGE, cluster_command, nsctl, path_word, word};
+use super::target::{
+    Target, WITHOUT_PACKAGE, cluster_command, nsctl, offer_apply, path_word, word,
+};
 use crate::nsctl::command::certs::date;
 use crate::nsctl::outcome::Outcome;
 
@@ -159,6 +161,9 @@ impl<'a> Steps<'a> {
             self.step("Start each node, in a terminal of its own:");
             return targets.iter().for_each(|it| self.command(it.hearthd(out)));
         }
+        if !self.nodes.iter().any(Node::has_neighbours) {
+            self.lines.extend(offer_apply(out));
+        }
         self.step("Copy each directory to its host:");
         targets.iter().for_each(|it| self.command(it.copy_new(out)));
         self.say("   If a copy loses the file modes, as from a zip file, run chmod -R go= on it.");
@@ -211,7 +216,7 @@ impl<'a> Steps<'a> {
             None => {
                 self.say("An unchanged program stays with the node that it first found, and fails while that node is away.");
                 self.say("If the nodes share a subnet, give them a floating address, which needs nothing on the clients' machines:");
-                self.say("  use --floating-address IP, or set floating-address in cluster.toml and run `nsctl cluster update`.");
+                self.say("  use --floating-address IP, or set floating-address in cluster.toml and run `nsctl cluster apply`.");
                 self.say("In a cloud, across subnets, or where no lookup may fail, run one of these on each client machine:");
             }
         }

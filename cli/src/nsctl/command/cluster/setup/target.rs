@@ -22,8 +22,8 @@ pub(super) const WITHOUT_PACKAGE: &str =
 pub(super) struct Target {
     pub(super) node: Node,
     /// The files that the node reads.
-    files: Vec<String>,
-    has_keepalived: bool,
+    pub(super) files: Vec<String>,
+    pub(super) has_keepalived: bool,
     /// True if the node can run as the service of the Debian package.
     pub(super) fits_package: bool,
 }
@@ -113,6 +113,12 @@ impl Target {
         }
     }
 
+    /// Restarts a node that runs without the package.
+    pub(super) fn restart_hearthd(&self, out: &Path) -> [String; 3] {
+        let wait = format!("{} {}", cluster_command("wait", out), self.node.name);
+        [format!("{wait} --may-stop"), self.hearthd(out), wait]
+    }
+
     /// Puts the copied `keepalived.conf` into force.
     pub(super) fn start_keepalived(&self) -> String {
         self.on_host(&format!(
@@ -139,10 +145,14 @@ impl Target {
     }
 }
 
-/// Restarts the service on each host. `systemctl` returns when the node serves, and a failure leaves the others running.
-pub(super) fn restart_services(targets: &[&Target]) -> String {
+/// Restarts the service on each host. A failure leaves the others running. That systemd has seen a node become ready does
+/// not show that the others reach it.
+pub(super) fn restart_services(out: &Path, targets: &[&Target]) -> String {
     let hosts = Vec::from_iter(targets.iter().map(|it| it.node.host.as_str())).join(" ");
-    format!("for host in {hosts}; do ssh -t $host sudo systemctl restart hearthd || break; done")
+    let wait = cluster_command("wait", out);
+    format!(
+        "for host in {hosts}; do {wait} $host --may-stop && ssh -t $host sudo systemctl restart hearthd && {wait} $host || break; done"
+    )
 }
 
 /// Returns a command for the cluster in `out`.
@@ -156,6 +166,15 @@ pub(super) fn nsctl(out: &Path, words: &str) -> String {
 /// Returns a command such as `cluster verify`, which takes the cluster's directory.
 pub(super) fn cluster_command(name: &str, out: &Path) -> String {
     format!("nsctl cluster {name} {}", path_word(out))
+}
+
+/// Returns the lines above steps that `cluster apply` can make.
+pub(super) fn offer_apply(out: &Path) -> [String; 2] {
+    let apply = cluster_command("apply", out);
+    [
+        String::new(),
+        format!("Run `{apply}`, or follow these steps by hand."),
+    ]
 }
 
 /// Returns the name of the file if `path` leads to one directly in the directory of the settings.

@@ -12,17 +12,20 @@ use hearth_admin::access::{Access, Ask, Identity};
 use hearth_settings::cluster::VOTER_COUNT_MAX;
 use hearth_settings::running::is_for_first_start;
 use hearth_text::{Secrets, TextFile};
+use serde::Deserialize;
 
 use super::check::Checked;
-use super::contents::{self, ACCESS, CA, CERTIFICATE, CLUSTER_KEY, NSCTL, Shared, read_bytes};
+use super::contents::{
+    self, ACCESS, CA, CERTIFICATE, CLUSTER_KEY, EARLIER_NSCTL, NSCTL, Shared, read_bytes,
+};
 use super::directory::{self, Directory, Edit, PUBLIC};
 use super::document::{Document, FILE_LEN_MAX};
 use super::hosts::{Hosts, Member};
 use super::init::{check_free, check_offline};
-use super::keepalived::{self, KEEPALIVED};
+use super::keepalived;
 use super::node::{ADMIN, Node, failed};
 use super::peers::Peers;
-use super::plan::{ClientTls, PLAN, Plan, SETTINGS};
+use super::plan::{ClientTls, PACKAGE_DATA_DIR, PLAN, Plan, SETTINGS};
 use super::rollout::{Applied, Changed, Rollout, Step};
 use super::settings;
 use super::target::Target;
@@ -37,7 +40,7 @@ const EXAMPLES: &str = r#"Examples:
   nsctl cluster update lab --rejoin     before a node starts with an empty data directory
   nsctl cluster update lab --renew-certificates
 
-Contacts no server, keeps the lines that you added, and never touches data. Writes all or nothing, and nothing if hearthd would refuse the settings, or the nodes each other's certificates. Then prints the remaining steps, which end with `nsctl cluster verify`.
+Contacts no server, keeps the lines that you added, and never touches data. Writes all or nothing, and nothing if hearthd would refuse the settings, or the nodes each other's certificates. Then prints the remaining steps, which end with `nsctl cluster verify`. `nsctl cluster apply` makes these steps itself.
 
 DIR/admin/cluster.toml:
   client-tls = "optional"    "off", "optional" or "required" (also: true)
@@ -68,13 +71,20 @@ pub(crate) struct Update {
     #[arg(long)]
     dry_run: bool,
 
+    #[command(flatten)]
+    extras: Extras,
+}
+
+/// The changes that no edit of a file asks for.
+#[derive(Debug, Default, Clone, Copy, Args, Deserialize)]
+pub(super) struct Extras {
     /// Give the founders settings that join the other voters: after a lost disk, a recovery or a restore
     #[arg(long)]
-    rejoin: bool,
+    pub(super) rejoin: bool,
 
     /// Sign each host's certificate again, with the CA of DIR/admin/ca-key.pem. Keys and names stay, and no node needs a restart
     #[arg(long)]
-    renew_certificates: bool,
+    pub(super) renew_certificates: bool,
 }
 
 /// What a cluster's directory has.
@@ -82,6 +92,34 @@ pub(super) struct Lab {
     plan: Plan,
     pub(super) hosts: Hosts,
     pub(super) shared: Shared,
+    /// True if the plan has got a `data-dir` that its file lacks.
+    has_new_data_dir: bool,
+}
+
+/// The changes of the directories, before they are written.
+pub(super) struct Draft {
+    edits: Vec<Edit>,
+    directories: Vec<Directory>,
+    pub(super) rollout: Rollout,
+}
+
+impl Draft {
+    pub(super) fn write(&self, out: &Path) -> Result<(), Failure> {
+        directory::change(out, &self.edits, &self.directories)
+    }
+
+    /// Returns what a file in a host's directory will have.
+    pub(super) fn content(&self, out: &Path, node: &Node, file: &str) -> Result<Vec<u8>, Failure> {
+        let path = out.join(&node.name).join(file);
+        let edited = self.edits.iter().find(|it| it.path == path);
+        let new = self.directories.iter().filter(|it| it.name == node.name);
+        let new = new.flat_map(|it| &it.files).find(|it| it.0 == file);
+        match edited.map(|it| &it.content).or(new.map(|it| &it.2)) {
+            Some(content) => Ok(content.clone()),
+            None => read_bytes(&path)
+                .map_err(|reason| failed(reason, "correct the file; nothing was changed")),
+        }
+    }
 }
 
 impl Lab {
@@ -95,18 +133,30 @@ impl Lab {
             plan,
             hosts,
             shared,
+            has_new_data_dir: false,
         })
+    }
+
+    /// Gives new nodes, and those for which `moves` is true, the service's place for data in place of their own directory,
+    /// where the service may not write.
+    pub(super) fn fit_to_service(&mut self, moves: impl Fn(&Node) -> bool) {
+        self.has_new_data_dir = self.plan.data_dir.is_none();
+        self.plan
+            .data_dir
+            .get_or_insert(PACKAGE_DATA_DIR.to_owned());
+        let members = self.hosts.members.iter_mut().filter(|it| moves(&it.node));
+        members
+            .filter_map(|it| it.settings.as_mut())
+            .for_each(settings::fit_to_service);
+    }
+
+    pub(super) fn draft(&self, out: &Path, extras: Extras) -> Result<Draft, Failure> {
+        Work::collect(out, extras, self, false)
     }
 
     /// Returns what `cluster update` would change.
     pub(super) fn pending(&self, out: &Path) -> Result<Rollout, Failure> {
-        let options = Update {
-            dir: out.to_owned(),
-            dry_run: true,
-            rejoin: false,
-            renew_certificates: false,
-        };
-        Ok(Work::collect(&options, self, true)?.rollout)
+        Ok(Work::collect(out, Extras::default(), self, true)?.rollout)
     }
 }
 
@@ -115,17 +165,16 @@ impl Update {
         check_offline(session)?;
         let out = self.dir.as_path();
         let _lock = directory::lock(out)?;
-        let lab = Lab::read(out)?;
-        let work = Work::collect(self, &lab, false)?;
+        let draft = Lab::read(out)?.draft(out, self.extras)?;
         if !self.dry_run {
-            directory::change(out, &work.edits, &work.directories)?;
+            draft.write(out)?;
         }
         let mut lines = Vec::from_iter(
             self.dry_run
                 .then(|| "Dry run, nothing was written.".to_owned()),
         );
-        lines.extend(work.rollout.lines(out, Step::verify(out)));
-        let mut json = work.rollout.json(out);
+        lines.extend(draft.rollout.lines(out, Step::verify(out)));
+        let mut json = draft.rollout.json(out);
         json["dry_run"] = self.dry_run.into();
         Ok(Outcome::Report {
             lines,
@@ -153,8 +202,13 @@ struct Work<'a> {
 }
 
 impl<'a> Work<'a> {
-    fn collect(options: &'a Update, lab: &'a Lab, is_for_verify: bool) -> Result<Self, Failure> {
-        let (out, hosts) = (options.dir.as_path(), &lab.hosts);
+    fn collect(
+        out: &'a Path,
+        extras: Extras,
+        lab: &'a Lab,
+        is_for_verify: bool,
+    ) -> Result<Draft, Failure> {
+        let hosts = &lab.hosts;
         let mut work = Self {
             out,
             plan: &lab.plan,
@@ -172,9 +226,12 @@ impl<'a> Work<'a> {
         // First, so that a crash leaves no host marked as listed that is not.
         work.update_admin(&out.join(ADMIN))?;
         work.update_vrrp()?;
+        if lab.has_new_data_dir {
+            work.add_to_plan("data-dir", PACKAGE_DATA_DIR.into(), "for the service")?;
+        }
         for member in &hosts.members {
             let changed = match &member.settings {
-                Some(old) => work.update_host(member, old, options)?,
+                Some(old) => work.update_host(member, old, extras)?,
                 None => work.add_host(member)?,
             };
             work.rollout.hosts.push(changed);
@@ -184,7 +241,11 @@ impl<'a> Work<'a> {
         let warnings = std::mem::take(&mut work.checked).finish()?;
         work.rollout.warnings.extend(warnings);
         work.check_certificates()?;
-        Ok(work)
+        Ok(Draft {
+            edits: work.edits,
+            directories: work.directories,
+            rollout: work.rollout,
+        })
     }
 
     /// Refuses what no node would accept, and warns of what is probably not meant.
@@ -213,13 +274,6 @@ impl<'a> Work<'a> {
         {
             self.warn(format!("{PLAN}: the interface of {} has no effect, because no floating address moves there", node.name));
         }
-        let had_keepalived = |it: &&Node| self.out.join(&it.name).join(KEEPALIVED).exists();
-        self.rollout.no_longer_floating = hosts
-            .removed
-            .iter()
-            .filter(had_keepalived)
-            .cloned()
-            .collect();
         let access = read_rules(&self.out.join(ADMIN).join(ACCESS))?;
         access
             .warnings(None)
@@ -316,6 +370,7 @@ impl<'a> Work<'a> {
             self.write(admin.join(PLAN), PUBLIC, listed.text());
         }
         let mut config = Document::read(&admin.join(NSCTL))?;
+        let earlier = config.text();
         config.set(
             "endpoints",
             hosts.voters().map(Node::address).collect::<Vec<_>>(),
@@ -333,8 +388,24 @@ impl<'a> Work<'a> {
                 .into_iter()
                 .map(|key| format!("{NSCTL}: {}", config.change(key)));
             self.rollout.admin.extend(changes);
+            self.write(admin.join(EARLIER_NSCTL), directory::SECRET, earlier);
             self.write(admin.join(NSCTL), PUBLIC, config.text());
         }
+        Ok(())
+    }
+
+    /// Adds a key at the top of the plan's file.
+    fn add_to_plan(&mut self, key: &str, value: toml::Value, why: &str) -> Result<(), Failure> {
+        let path = self.out.join(ADMIN).join(PLAN);
+        let earlier = self.edits.iter().position(|it| it.path == path);
+        let mut document = match earlier.map(|index| self.edits.remove(index)) {
+            Some(edit) => Document::parse(&String::from_utf8_lossy(&edit.content))?,
+            None => Document::read(&path)?,
+        };
+        let change = format!("{PLAN}: {key} = {value} added, {why}");
+        self.rollout.admin.push(change);
+        document.set(key, value);
+        self.write(path, PUBLIC, document.text());
         Ok(())
     }
 
@@ -367,9 +438,9 @@ impl<'a> Work<'a> {
         &mut self,
         member: &Member,
         old: &Document,
-        options: &Update,
+        extras: Extras,
     ) -> Result<Changed, Failure> {
-        let rejoins = options.rejoin;
+        let rejoins = extras.rejoin;
         let (node, mut new) = (member.node.clone(), old.clone());
         let (mut changes, mut applied) = (Vec::new(), Applied::Nothing);
         let dir = self.out.join(&node.name);
@@ -391,7 +462,7 @@ impl<'a> Work<'a> {
             });
         }
         let mut files = self.update_floating(&node, old, &new)?;
-        let made = self.update_certificate(&node, options.renew_certificates)?;
+        let made = self.update_certificate(&node, extras.renew_certificates)?;
         self.peers.add(&node, Some(old), &new, made.as_ref());
         files.extend(made.map(|_| CERTIFICATE));
         if !files.is_empty() {
@@ -405,7 +476,7 @@ impl<'a> Work<'a> {
                 node.name
             ));
         }
-        if new.text() != old.text() {
+        if new.text() != old.text() || !old.changed().is_empty() {
             self.write(dir.join(SETTINGS), PUBLIC, new.text());
         }
         let has = |file: &str| dir.join(file).is_file() || changes.iter().any(|it| it == file);

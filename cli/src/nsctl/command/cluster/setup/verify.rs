@@ -12,9 +12,9 @@ use super::contents::read_bytes;
 use super::keepalived::{KEEPALIVED, digest_in};
 use super::node::{ADMIN, Node};
 use super::rollout::{Applied, Changed, Rollout, Step};
-use super::rotate_key::RELOAD_TIMEOUT;
 use super::target::{Target, cluster_command};
 use super::update::Lab;
+use super::views::take;
 use crate::nsctl::command::cluster::cells::label;
 use crate::nsctl::command::cluster::enforced::Enforced;
 use crate::nsctl::exit_code::EXIT_CONFLICT;
@@ -33,6 +33,9 @@ Exit codes: 0 every member runs what DIR has, 4 a host differs or does not answe
 
 JSON: {"verified": false, "nodes": [{"host": "alpha", "verified": false, "problems": ["needs a copy of access.toml"]}, ..], "warnings": [], "health": {..}}"#;
 
+/// The time in which a node notices a file that was just copied.
+pub(super) const RELOAD_TIMEOUT: Duration = Duration::from_secs(6);
+
 const AFTER_A_CHANGE: &str = "after a change of client TLS or of the HMAC key, a node answers only once it has its files and was restarted";
 
 /// Check that the nodes run what is in their directories
@@ -45,7 +48,10 @@ pub(crate) struct Verify {
 
 impl Verify {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
-        let out = self.dir.as_path();
+        Self::compare(&self.dir, session).await
+    }
+
+    pub(super) async fn compare(out: &Path, session: &Session) -> Result<Outcome, Failure> {
         let lab = Lab::read(out)?;
         let pending = lab.pending(out)?;
         if let Some(report) = Report::of_unwritten(out, &pending) {
@@ -84,6 +90,7 @@ struct Report {
     /// Each host with its problems.
     hosts: Vec<(String, Vec<String>)>,
     warnings: Vec<String>,
+    shortcut: Vec<String>,
     steps: Vec<Step>,
     /// True if a problem may go away by itself: a node notices a copied file, or has just been started.
     may_pass: bool,
@@ -114,6 +121,7 @@ impl Report {
         );
         let report = Self {
             hosts: changed.chain(admin).map(host).collect(),
+            shortcut: pending.shortcut(out),
             steps: vec![step],
             ..Self::default()
         };
@@ -227,6 +235,7 @@ impl Report {
             let warning = "first start the voters that do not answer: until then, each restart may leave the cluster without a majority";
             report.warnings.push(warning.to_owned());
         }
+        report.shortcut = rollout.shortcut(out);
         report.steps = rollout.steps(out);
         report.steps.push(Step::verify(out));
         report
@@ -272,6 +281,7 @@ impl Report {
         lines.extend(self.warnings.iter().map(|it| format!("warning: {it}")));
         lines.extend(self.verdict_lines());
         if !is_verified {
+            lines.extend(self.shortcut);
             lines.extend(Step::lines(self.steps));
         }
         Outcome::Report {
@@ -280,26 +290,6 @@ impl Report {
             exit_code: if is_verified { 0 } else { exit_code },
         }
     }
-}
-
-/// Takes the member that runs as `node`. Until its restart, the only node of a host may have another port.
-fn take<'a>(members: &mut Vec<&'a MemberStatus>, node: &Node) -> Option<&'a MemberStatus> {
-    let addr = |it: &MemberStatus| it.peer_addr.clone().unwrap_or_default();
-    let is_here =
-        |it: &&MemberStatus| hearth_net::host_of(&addr(it)).eq_ignore_ascii_case(&node.host);
-    let is_it = |it: &&MemberStatus| addr(it).eq_ignore_ascii_case(&node.peer_addr());
-    // A learner without a disk may have left an earlier id behind.
-    let exact = members
-        .iter()
-        .position(|it| is_it(it) && it.reachable)
-        .or_else(|| members.iter().position(is_it));
-    let index = exact.or_else(|| {
-        members
-            .iter()
-            .position(is_here)
-            .filter(|_| !node.has_neighbours())
-    })?;
-    Some(members.remove(index))
 }
 
 /// Reports a voter that keepalived does not check, or checks with another file than the one in `dir`.

@@ -4,7 +4,7 @@ use super::super::directory::PUBLIC;
 use super::super::document::Document;
 use super::super::keepalived::edits::Written;
 use super::super::keepalived::{self, KEEPALIVED};
-use super::super::node::{ADMIN, Node};
+use super::super::node::Node;
 use super::super::plan::PLAN;
 use super::Work;
 use crate::nsctl::failure::Failure;
@@ -30,17 +30,8 @@ impl Work<'_> {
             return Ok(());
         }
         keepalived::check_ids(plan)?;
-        let path = self.out.join(ADMIN).join(PLAN);
-        let earlier = self.edits.iter().position(|it| it.path == path);
-        let mut document = match earlier.map(|index| self.edits.remove(index)) {
-            Some(edit) => Document::parse(&String::from_utf8_lossy(&edit.content))?,
-            None => Document::read(&path)?,
-        };
-        document.set("vrrp-id", i64::from(*id));
-        self.write(path, PUBLIC, document.text());
-        let change = format!("{PLAN}: vrrp-id = {id} added, from {name}/{KEEPALIVED}");
-        self.rollout.admin.push(change);
-        Ok(())
+        let why = format!("from {name}/{KEEPALIVED}");
+        self.add_to_plan("vrrp-id", i64::from(*id).into(), &why)
     }
 
     /// Brings a host's `keepalived.conf` in line with its new settings. Returns the files that change.

@@ -1,0 +1,92 @@
+//! The hidden command `cluster playbook-step`, by which the playbook gets its plan and changes the members.
+//!
+//! The playbook is written by the `nsctl` that it calls, so what passes between the two is no format.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use hearth_cli::{Cluster, MemberStatus};
+use serde::Deserialize;
+use serde_json::{Value as Json, json};
+
+use super::super::node::{failed, refused};
+use super::super::views::{ASK_INTERVAL, Asker, admin_session};
+use super::plan::{Choices, plan};
+use crate::nsctl::failure::Failure;
+use crate::nsctl::outcome::Outcome;
+use crate::nsctl::session::Effect;
+
+/// A step of the playbook of `cluster apply`; standard input tells which
+#[derive(Debug, Args)]
+pub(crate) struct PlaybookStep {
+    dir: PathBuf,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Request {
+    Plan(Choices),
+    /// Removes the members at these peer addresses, and waits for new voters to get their votes.
+    Members {
+        remove: Vec<String>,
+        seconds: u64,
+    },
+}
+
+impl PlaybookStep {
+    pub(crate) async fn run(&self) -> Result<Outcome, Failure> {
+        let request = serde_json::from_reader(io::stdin().lock()).map_err(|error| {
+            failed(
+                format!("the playbook is not that of this nsctl: {error}"),
+                "`nsctl cluster apply` writes it anew",
+            )
+        })?;
+        // The playbook may have got a link.
+        let out = self.dir.canonicalize()?;
+        let json = match request {
+            Request::Plan(choices) => plan(&out, &choices).await?,
+            Request::Members { remove, seconds } => {
+                change_members(&out, &remove, Duration::from_secs(seconds)).await?
+            }
+        };
+        Ok(Outcome::done("", json))
+    }
+}
+
+async fn change_members(
+    out: &Path,
+    remove: &[String],
+    patience: Duration,
+) -> Result<Json, Failure> {
+    let (asker, session, began) = (Asker::new(out)?, admin_session(out)?, Instant::now());
+    let mut removed = Vec::new();
+    loop {
+        let views = asker.ask_patiently().await;
+        let Some(view) = views.best() else {
+            let reason = format!(
+                "no voter answers the administrator: {}",
+                views.errors.join("; ")
+            );
+            return Err(refused(
+                reason,
+                "run the command again when the cluster serves",
+            ));
+        };
+        // A node that has moved with its data has another address by now, and stays.
+        for id in remove.iter().flat_map(|it| view.at(it)).map(|it| it.id) {
+            if !removed.contains(&id) {
+                let work = async |cluster: &mut Cluster<'_>| Ok(cluster.remove(id).await?);
+                session.on_cluster(Effect::Writes, work).await?;
+                removed.push(id);
+            }
+        }
+        // If a vote does not come, the next gate or `verify` says why.
+        let is_due = |it: &MemberStatus| it.promotes_itself && !it.voter && it.reachable;
+        if !view.status.members.iter().any(is_due) || began.elapsed() >= patience {
+            return Ok(json!({"removed": removed}));
+        }
+        tokio::time::sleep(ASK_INTERVAL).await;
+    }
+}

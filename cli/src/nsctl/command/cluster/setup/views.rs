@@ -1,0 +1,193 @@
+//! Asks each voter how it sees the cluster, also while a change has reached only some of them.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use hearth_cli::{
+    Address, ClientError, Cluster, ClusterStatus, ConnectOptions, Health, MemberStatus, NameServer,
+};
+use tokio::task::JoinSet;
+
+use super::contents::{EARLIER_NSCTL, NSCTL};
+use super::node::{ADMIN, Node, failed};
+use crate::nsctl::failure::Failure;
+use crate::nsctl::session::{ENDPOINT_TIMEOUT, Place, Session};
+use crate::nsctl::verdict::{TRIAL_TIMEOUT, Trials};
+
+/// The longest wait for one answer. A voter takes some seconds to give up on a member that is silent.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Time between two rounds of questions.
+pub(super) const ASK_INTERVAL: Duration = Duration::from_millis(300);
+
+/// What one voter tells.
+pub(super) struct View {
+    pub(super) status: ClusterStatus,
+    pub(super) health: Health,
+}
+
+impl View {
+    pub(super) fn member(&self, node: &Node) -> Option<&MemberStatus> {
+        take(&mut Vec::from_iter(&self.status.members), node)
+    }
+
+    /// Returns the members with exactly this peer address.
+    pub(super) fn at(&self, addr: &str) -> impl Iterator<Item = &MemberStatus> {
+        let is_it = move |it: &&MemberStatus| {
+            it.peer_addr
+                .as_deref()
+                .is_some_and(|it| it.eq_ignore_ascii_case(addr))
+        };
+        self.status.members.iter().filter(is_it)
+    }
+
+    pub(super) fn voters(&self) -> impl Iterator<Item = &MemberStatus> {
+        self.status.members.iter().filter(|it| it.voter)
+    }
+
+    /// Returns true if the voter that tells is this member.
+    pub(super) fn is_of(&self, member: &MemberStatus) -> bool {
+        self.status.answered_by == Some(member.id)
+    }
+
+    /// Returns how many more voters serve than a majority needs, whatever their trials show. `None` without a majority.
+    pub(super) fn surplus(&self) -> Option<usize> {
+        let serving = self.voters().filter(|it| serves(it)).count();
+        let surplus = serving.checked_sub(self.voters().count() / 2 + 1);
+        surplus.filter(|_| self.health.leader.is_some())
+    }
+
+    /// Returns how many voters may fail, by the verdict. The first releases do not tell.
+    pub(super) fn may_fail(&self) -> usize {
+        let told = self.health.more.get("may_fail").and_then(|it| it.as_u64());
+        let told = told.and_then(|it| it.try_into().ok());
+        told.or(self.surplus()).unwrap_or_default()
+    }
+}
+
+/// The answers to one round of questions.
+#[derive(Default)]
+pub(super) struct Views {
+    pub(super) all: Vec<View>,
+    /// Why the other voters gave none.
+    pub(super) errors: Vec<String>,
+    has_timed_out: bool,
+}
+
+impl Views {
+    /// Returns the view in which the most voters serve.
+    pub(super) fn best(&self) -> Option<&View> {
+        self.all
+            .iter()
+            .max_by_key(|it| (it.surplus(), it.may_fail()))
+    }
+}
+
+/// The administrator's ways to the voters: by `nsctl.toml`, and by that file as it was before its last change.
+pub(super) struct Asker {
+    sessions: Vec<Session>,
+}
+
+impl Asker {
+    pub(super) fn new(out: &Path) -> Result<Self, Failure> {
+        let earlier = Session::of_file(&out.join(ADMIN).join(EARLIER_NSCTL));
+        let sessions = [admin_session(out)?].into_iter().chain(earlier.ok());
+        Ok(Self {
+            sessions: sessions.collect(),
+        })
+    }
+
+    /// Asks again for a while if the voters may only be slow, or their trials have no result yet.
+    pub(super) async fn ask_patiently(&self) -> Views {
+        let began = Instant::now();
+        loop {
+            let views = self.ask().await;
+            let is_open = views.best().map_or(views.has_timed_out, |it| {
+                Some(it.may_fail()) < it.surplus() && !Trials::of(&it.health).not_known.is_empty()
+            });
+            if !is_open || began.elapsed() >= TRIAL_TIMEOUT {
+                return views;
+            }
+            tokio::time::sleep(ASK_INTERVAL).await;
+        }
+    }
+
+    pub(super) async fn ask(&self) -> Views {
+        let (mut views, mut answered) = (Views::default(), Vec::new());
+        for (index, session) in self.sessions.iter().enumerate() {
+            let Place::Endpoints(endpoints) = &session.place else {
+                continue;
+            };
+            let question = |address: &Address| {
+                let (address, options) = (address.clone(), session.options_for(address));
+                async move { (view_of(&address, options).await, address) }
+            };
+            let open = endpoints.iter().filter(|it| !answered.contains(*it));
+            for (answer, address) in JoinSet::from_iter(open.map(question)).join_all().await {
+                match answer {
+                    Ok(view) => {
+                        views.all.push(view);
+                        answered.push(address);
+                    }
+                    Err(error) if index == 0 => {
+                        views.has_timed_out |= error.is_timeout();
+                        views.errors.push(format!("{address}: {error}"));
+                    }
+                    Err(_) => {}
+                }
+            }
+        }
+        views.errors.sort();
+        views
+    }
+}
+
+/// Returns a session with what `nsctl.toml` and the key in the administrator's directory have now.
+pub(super) fn admin_session(out: &Path) -> Result<Session, Failure> {
+    Session::of_file(&out.join(ADMIN).join(NSCTL))
+        .map_err(|mistakes| failed(mistakes.join("; "), "correct that, and try again"))
+}
+
+async fn view_of(address: &Address, mut options: ConnectOptions) -> Result<View, ClientError> {
+    options.timeout = Some(ANSWER_TIMEOUT);
+    let connecting = NameServer::connect(address, &options);
+    let timed_out = |_| ClientError::TimedOut {
+        address: address.clone(),
+        waited: ENDPOINT_TIMEOUT,
+    };
+    let in_time = tokio::time::timeout(ENDPOINT_TIMEOUT, connecting).await;
+    let mut server = in_time.map_err(timed_out)??;
+    let mut cluster = Cluster::on(server.connection().await?);
+    // Without the proof, a node of another cluster could answer.
+    cluster.prove(&options.cluster_keys).await?;
+    let health = cluster.health().await?;
+    let status = cluster.status().await?;
+    Ok(View { status, health })
+}
+
+pub(super) fn serves(member: &MemberStatus) -> bool {
+    member.reachable && member.ready != Some(false)
+}
+
+/// Takes the member that runs as `node`. Until its restart, the only node of a host may have another port.
+pub(super) fn take<'a>(
+    members: &mut Vec<&'a MemberStatus>,
+    node: &Node,
+) -> Option<&'a MemberStatus> {
+    let addr = |it: &MemberStatus| it.peer_addr.clone().unwrap_or_default();
+    let is_here =
+        |it: &&MemberStatus| hearth_net::host_of(&addr(it)).eq_ignore_ascii_case(&node.host);
+    let is_it = |it: &&MemberStatus| addr(it).eq_ignore_ascii_case(&node.peer_addr());
+    // A learner without a disk may have left an earlier id behind.
+    let exact = members
+        .iter()
+        .position(|it| is_it(it) && it.reachable)
+        .or_else(|| members.iter().position(is_it));
+    let index = exact.or_else(|| {
+        members
+            .iter()
+            .position(is_here)
+            .filter(|_| !node.has_neighbours())
+    })?;
+    Some(members.remove(index))
+}

@@ -1,0 +1,241 @@
+//! The `cluster wait` command: the gates before and after the restart of a node, for the printed steps and for the playbook.
+//!
+//! Each asks the other voters. A node's own readiness shows neither that they reach it, nor that they can do without it.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use serde_json::json;
+
+use super::comparison::{Comparison, running};
+use super::hosts::{Hosts, Member};
+use super::node::{ADMIN, Node, invalid, refused};
+use super::plan::Plan;
+use super::views::{ASK_INTERVAL, Asker, View, Views, serves};
+use crate::nsctl::command::cluster::cells::label;
+use crate::nsctl::failure::Failure;
+use crate::nsctl::outcome::Outcome;
+use crate::nsctl::session::Session;
+use crate::nsctl::verdict::{TRIAL_TIMEOUT, Trials};
+
+/// The longest wait, unless `--timeout` gives another.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The time after which the voters repeat a trial that has passed, while somebody asks.
+const TRIAL_INTERVAL: Duration = Duration::from_secs(6);
+
+const EXAMPLES: &str = r#"Examples:
+  nsctl cluster wait lab beta --may-stop && ssh beta sudo reboot
+  nsctl cluster wait lab beta               before you stop the next node
+
+A node is back when another voter sees it serve, and the voters can open new connections to each other. A voter may stop when the verdict of `cluster health` says that one may fail, or when a majority serves without it. With one or two voters, that is when all serve. Unlike `cluster health`, this passes while members differ in their settings. It reaches the cluster through DIR/admin/nsctl.toml, and waits up to 60 s, or for --timeout.
+
+Exit codes: 0 it is so, 4 not in time (the reason is printed).
+
+JSON: {"host": "beta"}"#;
+
+/// Wait until a node is back in the cluster, or until it may be stopped
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Wait {
+    /// The directory that `cluster init` wrote
+    dir: PathBuf,
+
+    /// The name of the node's directory in DIR
+    #[arg(id = "node", value_name = "HOST")]
+    name: String,
+
+    /// Wait until the cluster can do without the node
+    #[arg(long)]
+    may_stop: bool,
+
+    /// For the playbook: the node must also run the files of its directory, and answer the administrator
+    #[arg(long, hide = true)]
+    changed: bool,
+
+    /// For the playbook: the node has got another certificate or CA, so trials from before do not count
+    #[arg(long, hide = true)]
+    anew: bool,
+
+    /// For the playbook: no more voters than this could fail before the change, so no more need to afterwards
+    #[arg(long, hide = true)]
+    could_fail: Option<usize>,
+}
+
+impl Wait {
+    pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
+        let out = self.dir.as_path();
+        let hosts = Hosts::read(out, &Plan::read(&out.join(ADMIN))?)?.complete()?;
+        let is_meant = |it: &&Member| it.node.name.eq_ignore_ascii_case(&self.name);
+        let Some(member) = hosts.members.iter().find(is_meant) else {
+            let names = Vec::from_iter(hosts.nodes().map(|it| it.name.as_str())).join(", ");
+            let reason = format!("{} has no node {:?}", out.display(), self.name);
+            return Err(invalid(reason, &format!("name one of these: {names}")));
+        };
+        let (asker, name, began) = (Asker::new(out)?, &member.node.name, Instant::now());
+        let mut passed_since = None;
+        loop {
+            let (asked, views) = (Instant::now(), asker.ask().await);
+            let found = match self.may_stop {
+                true => may_stop(&views, &member.node, hosts.voters().count()),
+                false => self.is_back(&views, member, out),
+            };
+            let is_late = began.elapsed() >= patience(session);
+            match found {
+                Ok(view) => {
+                    let lasted = asked - *passed_since.get_or_insert(asked);
+                    let is_early = match self.may_stop {
+                        // Such as whether the floating address could move to the node before.
+                        true => {
+                            !Trials::of(&view.health).not_known.is_empty()
+                                && lasted < TRIAL_TIMEOUT
+                                && !is_late
+                        }
+                        false => self.anew && lasted < TRIAL_INTERVAL,
+                    };
+                    if !is_early {
+                        let state = if self.may_stop {
+                            "may stop"
+                        } else {
+                            "is back in the cluster"
+                        };
+                        return Ok(Outcome::done(
+                            format!("{name} {state}"),
+                            json!({"host": name}),
+                        ));
+                    }
+                }
+                Err(reason) if is_late && self.may_stop => {
+                    return Err(refused(
+                        format!("{name} must not be stopped: {reason}"),
+                        MEND_FIRST,
+                    ));
+                }
+                Err(reason) if is_late => {
+                    let hint = "stop no other node, and read this one's log. If it only needs more time, use --timeout SECONDS";
+                    return Err(refused(
+                        format!("{name} is not back in the cluster: {reason}"),
+                        hint,
+                    ));
+                }
+                Err(_) => passed_since = None,
+            }
+            tokio::time::sleep(ASK_INTERVAL).await;
+        }
+    }
+
+    fn is_back<'a>(
+        &self,
+        views: &'a Views,
+        member: &Member,
+        out: &Path,
+    ) -> Result<&'a View, String> {
+        let node = &member.node;
+        let view = first_to_agree(views, |view| {
+            let own = view
+                .member(node)
+                .ok_or(Some("it is not a member".to_owned()))?;
+            if view.is_of(own) && view.voters().count() > 1 {
+                return Err(None);
+            }
+            let is_tried = |it: usize| view.may_fail() >= it.min(self.could_fail.unwrap_or(it));
+            match (&own.error, own.reachable, serves(own)) {
+                (Some(error), false, _) => Err(Some(format!(
+                    "the other voters get no answer from it: {error}"
+                ))),
+                (_, _, false) => Err(Some("it does not serve yet".to_owned())),
+                _ if own.voter && !view.surplus().is_some_and(is_tried) => Err(Some(trouble(view))),
+                _ => Ok(()),
+            }
+        })?;
+        let (Some(own), Some(settings), true) = (view.member(node), &member.settings, self.changed)
+        else {
+            return Ok(view);
+        };
+        // Otherwise the last host could shut the administrator out, with nobody left to tell of it.
+        if !node.is_learner && !views.all.iter().any(|it| it.is_of(own)) {
+            return Err(format!(
+                "it does not answer the administrator: {}",
+                views.errors.join("; ")
+            ));
+        }
+        let cluster_id = view.status.cluster_id.as_deref().unwrap_or_default();
+        let found =
+            Comparison::with_directory(own, node, &out.join(&node.name), settings, cluster_id);
+        match found.uncopied.is_empty() && (found.pending.is_empty() || running(own).is_none()) {
+            true => Ok(view),
+            false => Err(format!("it still {}", found.texts().join("; "))),
+        }
+    }
+}
+
+const MEND_FIRST: &str = "first mend what `nsctl cluster health` reports, or replace a voter that is lost. If the cluster has no \
+                          majority and the change would mend that, stop all nodes, and start them together";
+
+/// Returns the longest wait for a node.
+pub(super) fn patience(session: &Session) -> Duration {
+    match session.is_timeout_typed {
+        true => session.wait_limit.unwrap_or(Duration::MAX),
+        false => PATIENCE,
+    }
+}
+
+/// `planned` is the number of voters in the plan, which counts those that have no vote yet.
+fn may_stop<'a>(views: &'a Views, node: &Node, planned: usize) -> Result<&'a View, String> {
+    first_to_agree(views, |view| {
+        let own = view.member(node);
+        let has_majority = view.surplus().is_some();
+        let may = match own {
+            None if node.is_learner => true,
+            // It may be a voter under its earlier name.
+            None => view.may_fail() > 0,
+            Some(own) if !own.voter => true,
+            Some(own) if !serves(own) => has_majority,
+            // No order keeps such a cluster serving.
+            _ if planned.max(view.voters().count()) < 3 => has_majority,
+            _ => view.may_fail() > 0,
+        };
+        may.then_some(()).ok_or_else(|| Some(trouble(view)))
+    })
+}
+
+/// Returns a view that `judge` accepts, or else its objection to the best one. It has none to a view that does not count.
+fn first_to_agree(
+    views: &Views,
+    judge: impl Fn(&View) -> Result<(), Option<String>>,
+) -> Result<&View, String> {
+    views
+        .all
+        .iter()
+        .find(|it| judge(it).is_ok())
+        .ok_or_else(|| {
+            let mut all = views.best().into_iter().chain(&views.all);
+            all.find_map(|it| judge(it).err().flatten())
+                .unwrap_or_else(|| {
+                    format!(
+                        "no other voter answers the administrator: {}",
+                        views.errors.join("; ")
+                    )
+                })
+        })
+}
+
+/// Says why no more voters may fail.
+fn trouble(view: &View) -> String {
+    let reason = view.health.reason.iter().filter(|it| !it.is_empty());
+    let late = view
+        .status
+        .members
+        .iter()
+        .filter(|it| it.promotes_itself && !it.voter);
+    let reasons = reason
+        .cloned()
+        .chain(Trials::of(&view.health).open_lines())
+        .chain(late.map(|it| format!("{} has no vote yet", label(it))))
+        .collect::<Vec<_>>();
+    match reasons.is_empty() {
+        true => format!("the cluster has {} voters", view.voters().count()),
+        false => reasons.join("; "),
+    }
+}

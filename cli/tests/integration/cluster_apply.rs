@@ -1,0 +1,188 @@
+//! Tests of `nsctl cluster apply` that need no host. `tests/programs/applying.py` has those with Ansible.
+
+#![allow(clippy::unwrap_used)]
+
+use std::fs;
+
+use serde_json::{Value as Json, json};
+
+use crate::cluster_init::Out;
+use crate::support::{Finished, nsctl, run};
+
+const HOSTS: [&str; 3] = ["a.invalid", "b.invalid", "c.invalid"];
+
+fn lab() -> Out {
+    let out = Out::new();
+    out.json(&[&HOSTS[..], &["--floating-address", "192.0.2.9"]].concat());
+    out
+}
+
+/// Runs a command on a machine without Ansible.
+fn cluster(out: &Out, command: &str, words: &[&str], input: &str) -> Finished {
+    let dir = out.path("");
+    let words = [&["cluster", command, dir.to_str().unwrap()], words].concat();
+    run(&nsctl(), &words, &[("PATH", "/nowhere")], input)
+}
+
+/// Asks for the plan of a dry run, as the playbook does. The hosts are bare, but for the `facts` of the first.
+fn plan(out: &Out, facts: &Json) -> Finished {
+    let visit = |host: &str| {
+        let mut all =
+            json!({"machine": host, "installed": {"digest": "00", "version": "hearthd 0.6.0"}});
+        if host == HOSTS[0] {
+            all.as_object_mut()
+                .unwrap()
+                .extend(facts.as_object().unwrap().clone());
+        }
+        json!({"login": {"rc": 0}, "inspection": {"rc": 0, "stdout": all.to_string()}, "trial": {"skipped": true}})
+    };
+    let visits = Json::from_iter(HOSTS.map(|host| (host, visit(host))));
+    let choices = json!({
+        "visits": visits, "is_dry": true, "has_program": false, "may_remove": [], "rejoin": false, "renew_certificates": false,
+    });
+    cluster(
+        out,
+        "playbook-step",
+        &["-o", "json"],
+        &json!({"plan": choices}).to_string(),
+    )
+}
+
+#[test]
+fn a_mistake_on_this_machine_changes_nothing() {
+    let out = lab();
+    let (before, text) = (out.all(), out.path("admin/ca.pem"));
+    for (command, words, code, reason) in [
+        ("apply", &[][..], 1, "sudo apt install ansible-core"),
+        (
+            "rotate-key",
+            &["--apply"],
+            1,
+            "sudo apt install ansible-core",
+        ),
+        (
+            "apply",
+            &["--program", "/nowhere"],
+            2,
+            "/nowhere: No such file",
+        ),
+        (
+            "apply",
+            &["--program", text.to_str().unwrap()],
+            2,
+            "neither a program for Linux nor a Debian package",
+        ),
+        (
+            "apply",
+            &["--endpoints", "a.invalid"],
+            2,
+            "--endpoints has no effect here",
+        ),
+        ("rotate-key", &["--", "-K"], 2, "--apply"),
+        (
+            "wait",
+            &["d"],
+            2,
+            "name one of these: a.invalid, b.invalid, c.invalid",
+        ),
+        (
+            "wait",
+            &["a.invalid", "--may-stop", "--timeout", "0.1"],
+            4,
+            "a.invalid must not be stopped: no other voter answers",
+        ),
+    ] {
+        let told = cluster(&out, command, words, "");
+        assert!(
+            told.code == Some(code) && told.stderr.contains(reason),
+            "{words:?}: {}",
+            told.stderr
+        );
+    }
+    assert!(out.all() == before);
+
+    let plan = out.read("admin/cluster.toml");
+    fs::write(
+        out.path("admin/cluster.toml"),
+        plan + "[settings]\nnobc = true\n[settings]\n",
+    )
+    .unwrap();
+    let told = cluster(&out, "apply", &[], "").stderr;
+    assert!(
+        told.contains("duplicate key \"settings\"; keep the first"),
+        "{told}"
+    );
+}
+
+#[test]
+fn bare_hosts_start_together_and_keepalived_waits_for_a_free_address() {
+    let out = lab();
+    let groups = |facts: Json| {
+        serde_json::from_str::<Json>(&plan(&out, &facts).done()).unwrap()["groups"].take()
+    };
+    let free = groups(json!({}));
+    assert_eq!(
+        [&free["hearth_start"], &free["hearth_floating"]],
+        [&json!(HOSTS); 2]
+    );
+    let taken = groups(json!({"address_answers": true}));
+    assert_eq!(
+        [&taken["hearth_start"], &taken["hearth_floating"]],
+        [&json!(HOSTS), &json!([])]
+    );
+    let merged = groups(json!({"keepalived": {"digest": "00", "may_be_merged": true}}));
+    assert_eq!(merged["hearth_floating"], json!(HOSTS[1..]));
+}
+
+#[test]
+fn an_unfit_host_is_refused_with_the_way_out() {
+    let out = lab();
+    for (facts, reason) in [
+        (
+            json!({"systemd_error": "not booted"}),
+            "a.invalid: systemd does not run there",
+        ),
+        (
+            json!({"listeners": [{"port": 9090, "pid": 7, "name": "prometheus"}]}),
+            "prometheus (process 7) listens at port 9090",
+        ),
+        (
+            json!({"data_by_hand": "/home/a b/a/names"}),
+            "sudo mv -T '/home/a b/a/names' /var/lib/hearth/names",
+        ),
+        (json!({"keys": ["00"]}), "a node of another cluster"),
+        (json!({"has_data": true}), "names, of its own"),
+        (json!({"service": {"is_masked": true}}), "systemctl unmask"),
+        (
+            json!({"service": {"is_loaded": true, "command": "hearthd -n a"}}),
+            "correct its ExecStart",
+        ),
+        (json!({"installed": null}), "--program FILE"),
+        (
+            json!({"machine": "b.invalid"}),
+            "b.invalid: it is the same machine as a.invalid",
+        ),
+    ] {
+        let told = plan(&out, &facts);
+        assert!(
+            told.code == Some(4) && told.stderr.contains(reason),
+            "{facts}: {}",
+            told.stderr
+        );
+    }
+    out.edit(
+        "a.invalid/hearthd.toml",
+        "rocksdb:names",
+        "rocksdb:/srv/names",
+    );
+    assert!(plan(&out, &json!({})).stderr.contains("ReadWritePaths"));
+    plan(&out, &json!({"service": {"writable": ["/srv"]}})).done();
+}
+
+#[test]
+fn founders_that_have_changed_before_their_first_start_are_refused() {
+    let out = lab();
+    out.edit("admin/cluster.toml", "peer-port = 9092", "peer-port = 9095");
+    let told = plan(&out, &json!({})).stderr;
+    assert!(told.contains("run `nsctl cluster init` again"), "{told}");
+}

@@ -1,0 +1,199 @@
+"""Tells `nsctl cluster apply` the state of a host, as JSON. It runs there as root, with any Python from 3.6 on.
+
+usage: host_facts.py inspect QUESTIONS    changes nothing
+       host_facts.py try FILE             tries a hearthd or a Debian package, and deletes it
+
+It only reports; nsctl judges. Of files and keys it tells digests, never the contents.
+"""
+
+import contextlib
+import glob
+import hashlib
+import json
+import os
+import pwd
+import re
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+from typing import Any, Dict, List, Optional, Tuple
+
+Facts = Dict[str, Any]
+
+SETTINGS = "/etc/hearth"
+PROCESSORS = {3: "x86", 40: "32-bit Arm", 62: "x86-64", 183: "aarch64", 243: "RISC-V"}
+#: Seconds. The kernel gives up on an unused address of its own subnet after three.
+CONNECT_TIMEOUT = 2
+
+
+def run(*words: str) -> Tuple[bool, str]:
+    """Returns whether a command has succeeded, and its output."""
+    try:
+        done = subprocess.run(words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    except OSError as error:
+        return False, f"{words[0]}: {error.strerror}"
+    return done.returncode == 0, done.stdout.decode(errors="replace").strip()
+
+
+def read(path: str) -> bytes:
+    try:
+        with open(path, "rb") as file:
+            return file.read()
+    except OSError:
+        return b""
+
+
+def digest(data: bytes) -> str:
+    return hashlib.sha256(data).hexdigest()
+
+
+def last_line(text: str) -> str:
+    return text.rpartition("\n")[2]
+
+
+def has_files(directory: str) -> bool:
+    return any(os.path.basename(it) != "lost+found" for it in glob.glob(glob.escape(directory) + "/*"))
+
+
+def service(name: str) -> Facts:
+    keys = ["LoadState", "UnitFileState", "ActiveState", "MainPID", "ExecStart", "ReadWritePaths"]
+    works, text = run("systemctl", "show", *(word for key in keys for word in ("-p", key)), name)
+    shown = dict(line.split("=", 1) for line in text.splitlines() if "=" in line)
+    return {
+        "error": None if works else text.partition("\n")[0],
+        "is_loaded": shown.get("LoadState") == "loaded",
+        "is_masked": shown.get("LoadState") == "masked",
+        "is_enabled": shown.get("UnitFileState") == "enabled",
+        # A node that waits for its cluster is still "activating".
+        "is_active": shown.get("ActiveState") in ("active", "reloading"),
+        "pid": int(shown.get("MainPID", 0)),
+        "command": shown.get("ExecStart", ""),
+        "writable": [it.lstrip("-+") for it in shown.get("ReadWritePaths", "").split()],
+    }
+
+
+def listeners(ports: List[int], own: List[int]) -> List[Facts]:
+    """Returns the processes that listen at those of `ports` at which none of the `own` processes does."""
+    sockets = {}
+    for row in (read("/proc/net/tcp") + read("/proc/net/tcp6")).decode().splitlines():
+        fields = row.split()
+        if fields[3] == "0A" and int(fields[1].split(":")[1], 16) in ports:
+            sockets[f"socket:[{fields[9]}]"] = int(fields[1].split(":")[1], 16)
+    found: List[Facts] = []
+    for link in glob.iglob("/proc/[0-9]*/fd/*") if sockets else []:
+        with contextlib.suppress(OSError, KeyError):
+            port, pid = sockets[os.readlink(link)], int(link.split("/")[2])
+            found.append({"port": port, "pid": pid, "name": read(f"/proc/{pid}/comm").decode(errors="replace").strip()})
+    served = {it["port"] for it in found if it["pid"] in own}
+    return sorted((it for it in found if it["port"] not in served), key=lambda it: int(it["port"]))
+
+
+def keepalived() -> Facts:
+    data = read("/etc/keepalived/keepalived.conf")
+    text = data.decode(errors="replace")
+    header = re.match(r"# keepalived moves (\S+) to a voter of Hearth", text)
+    others = re.search(r"^\s*(vrrp_instance\s+(?!hearth_)\S|virtual_server|vrrp_sync_group|include)", text, re.M)
+    return {
+        "service": service("keepalived"),
+        "digest": digest(data) if data.strip() else None,
+        "address": header.group(1) if header and not others else None,
+        "may_be_merged": bool(re.search(r"^\s*(vrrp_instance\s+hearth_|include)", text, re.M)),
+    }
+
+
+def answers(address: str, port: int) -> bool:
+    """Returns true if any machine is at this address, if only to refuse the connection."""
+    try:
+        socket.create_connection((address, port), CONNECT_TIMEOUT).close()
+    except OSError as error:
+        return isinstance(error, ConnectionRefusedError)
+    return True
+
+
+def data_by_hand(name: str) -> Optional[str]:
+    """Returns the data of a node that has run in its copy of the directory."""
+    homes = {user.pw_dir for user in pwd.getpwall() if user.pw_name == "root"}
+    homes.add(os.path.expanduser("~" + os.environ.get("SUDO_USER", "")))
+    places = [os.path.join(home, name, "names") for home in sorted(homes) + sorted(glob.glob("/home/*"))]
+    return next((it for it in places if has_files(it)), None)
+
+
+def inspect(questions: Facts) -> Facts:
+    node = service("hearthd")
+    path = re.search(r"path=(\S*/hearthd) ", node["command"])
+    program = path.group(1) if path else "/usr/bin/hearthd"
+    node["is_of_package"] = run("dpkg-query", "--show", "--showformat=${db:Status-Status}", "hearth")[1] == "installed"
+    installed = None
+    if os.path.exists(program):
+        installed = {"digest": digest(read(program)), "version": last_line(run(program, "--version")[1])}
+    runs_other_program = False
+    with contextlib.suppress(OSError):
+        runs_other_program = bool(path) and not os.path.samefile(f"/proc/{node['pid']}/exe", program)
+    names = os.listdir(SETTINGS) if os.path.isdir(SETTINGS) else []
+    files = {name: os.path.join(SETTINGS, name) for name in names}
+    lines = [line.strip() for line in read(f"{SETTINGS}/cluster.key").split(b"\n")]
+    peer_addr = re.search(rb"^peer-addr\s*=\s*[\"']([!-~]*?)[\"']", read(f"{SETTINGS}/hearthd.toml"), re.M)
+    address, mover = questions.get("floating_address"), keepalived()
+    has_address = bool(address) and f" {address}/" in run("ip", "-o", "address", "show")[1].replace("\n", " ")
+    is_moved = mover["service"]["is_active"] and mover["address"] == address
+    return {
+        "machine": read("/proc/sys/kernel/random/boot_id").decode().strip() + os.readlink("/proc/self/ns/net"),
+        "systemd_error": node["error"],
+        "service": node,
+        "program": program,
+        "installed": installed,
+        "runs_other_program": runs_other_program,
+        "has_user": any(user.pw_name == "hearth" for user in pwd.getpwall()),
+        "files": {name: digest(read(path)) for name, path in files.items() if os.path.isfile(path)},
+        "keys": [digest(line) for line in lines if line and not line.startswith(b"#")],
+        "peer_addr": peer_addr and peer_addr.group(1).decode(),
+        "is_unfinished": ".before-apply" in names,
+        "has_data": has_files(questions.get("data_dir") or "/var/lib/hearth/names"),
+        "data_by_hand": data_by_hand(questions["name"]) if "name" in questions else None,
+        "listeners": listeners(questions.get("ports", []), [node["pid"], service("hearthd")["pid"]]),
+        "keepalived": mover,
+        "has_address": has_address,
+        "address_answers": bool(address and not is_moved and answers(address, questions["ports"][0])),
+    }
+
+
+def try_program(path: str) -> Facts:
+    data = read(path)
+    theirs, ours = (int.from_bytes(it[18:20], "little") for it in (data, read("/proc/self/exe")))
+    if not data.startswith(b"\x7fELF"):
+        return {"error": "it has no hearthd for Linux"}
+    if theirs != ours:
+        return {"error": f"it is for {PROCESSORS.get(theirs, 'another processor')}, and the host is {os.uname()[4]}"}
+    works, text = run(path, "--version")
+    if not works or not text.startswith("hearthd "):
+        return {"error": f"--version prints {last_line(text)!r}"}
+    return {"digest": digest(data), "version": text}
+
+
+def try_package(path: str) -> Facts:
+    if not shutil.which("apt-get"):
+        return {"error": "it is a Debian package, and the host has no apt-get"}
+    # Not in /tmp, where many hosts let no program run.
+    with tempfile.TemporaryDirectory(dir=os.path.dirname(path)) as place:
+        works, text = run("dpkg-deb", "--extract", path, place)
+        found = try_program(f"{place}/usr/bin/hearthd") if works else {"error": last_line(text)}
+    if "error" not in found:
+        works, text = run("apt-get", "install", "--simulate", "--allow-downgrades", "--no-remove", path)
+        found["error"] = None if works else f"apt-get would not install it: {last_line(text)}"
+    return {**found, "is_package": True}
+
+
+def main() -> None:
+    mode, argument = sys.argv[1:]
+    os.environ.update({"LC_ALL": "C", "PATH": os.environ.get("PATH", "") + ":/usr/sbin:/usr/bin:/sbin:/bin"})
+    if mode == "inspect":
+        return print(json.dumps(inspect(json.loads(argument))))
+    try:
+        print(json.dumps((try_package if read(argument).startswith(b"!<arch>") else try_program)(argument)))
+    finally:
+        os.remove(argument)
+
+
+main()
