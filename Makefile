@@ -57,7 +57,7 @@ test-platforms: ## Lint and link both programs for macOS, and test the Python cl
 	scripts/platforms/macos.sh
 	scripts/platforms/wine.sh
 
-lint: ## rustfmt, clippy, ruff, mypy, shellcheck, ESLint and actionlint
+lint: ## rustfmt, clippy, ruff, mypy, shellcheck, ESLint, actionlint and ansible-lint
 	scripts/setup.sh lint
 	scripts/test/lint.sh
 

@@ -134,6 +134,8 @@ has_pgrep() { pgrep --version; }
 has_patch() { patch --version; }
 # For the units of deploy.
 has_systemd_analyze() { systemd-analyze --version; }
+# For `nsctl cluster apply`: the distribution's Ansible beside the current one of PyPI, and what the tests' hosts run.
+has_ansible() { [ -x /usr/bin/ansible-playbook ] && ssh -V && sudo --version; }
 # For the earlier releases, which are built from the history.
 has_git() { git --version; }
 has_shellcheck() { shellcheck --version; }
@@ -199,6 +201,7 @@ look() {
     if is_for full; then
         look_for has_pgrep procps pgrep
         look_for has_patch patch patch
+        look_for has_ansible "ansible-core openssh-client sudo" "Ansible, ssh and sudo"
         look_for has_systemd_analyze systemd systemd-analyze
     fi
     if is_for deploy; then
@@ -322,6 +325,17 @@ fetch_promtool() {
     unpack prometheus && install -D "$scratch/prometheus/usr/bin/promtool" "$cache/tools/bin/promtool"
 }
 
+# The tests' hosts lay this tree over their /usr.
+fetch_sshd() {
+    local libraries
+    unpack openssh-server || return
+    mapfile -t libraries < <(dpkg-deb --field "$scratch"/openssh-server_*.deb Depends | grep -oP '(^|, )\Klib[^ ,]+')
+    apt_install "${libraries[@]}" && rm -rf "$cache/tools/sshd" && mkdir -p "$cache/tools/sshd" &&
+        cp -a "$scratch/openssh-server/usr" "$cache/tools/sshd/"
+}
+
+has_sshd() { [ -x "$cache/tools/sshd/usr/sbin/sshd" ] && ! ldd "$cache/tools/sshd/usr/sbin/sshd" | grep -q 'not found'; }
+
 fetch_etcd() {
     unpack etcd-server && is_recent_etcd "$scratch/etcd-server/usr/bin/etcd" &&
         install -D "$scratch/etcd-server/usr/bin/etcd" "$cache/etcd/etcd"
@@ -386,6 +400,10 @@ if is_for full; then
         if ! fetch_promtool > "$scratch/prometheus.log" 2>&1; then
             echo "setup: cannot fetch promtool ($(tail -n 1 "$scratch/prometheus.log")), which the test of the alerts needs on the PATH"
         fi
+    fi
+    # Installing sshd would open this machine to logins.
+    if ! has_sshd && ! fetch_sshd > "$scratch/sshd.log" 2>&1; then
+        echo "setup: cannot fetch sshd ($(tail -n 1 "$scratch/sshd.log")), which the tests of nsctl cluster apply need"
     fi
     # Ubuntu has Chromium in another form than packages. Without a browser, only the test of the web page fails.
     if ! has_browser > "$scratch/browser.log" 2>&1; then

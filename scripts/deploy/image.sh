@@ -25,7 +25,7 @@ tree() { # a directory, a variant of mmdebstrap, packages
     echo "$*" > "$1.packages"
 }
 tree guest apt systemd-sysv systemd-container dbus sudo adduser procps linux-image-cloud-amd64 tiny-initramfs busybox-static \
-    iproute2 iptables conntrack openssl curl openssh-server python3-venv keepalived \
+    iproute2 iptables conntrack openssl curl openssh-server python3-venv keepalived ansible-core \
     docker.io docker-cli docker-buildx docker-compose containerd containernetworking-plugins apparmor etcd-server
 # Unpacked and not installed, so that it is the same on every host, and displaces none of its packages.
 tree qemu extract qemu-system-x86 qemu-utils

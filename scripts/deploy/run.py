@@ -24,7 +24,7 @@ HERE = Path(__file__).resolve().parent
 IMAGE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "hearth/guest")
 PARTS = ["systemd", "docker", "kubernetes"]
 #: Seconds for one step on the guest's clock, and on the host's.
-GUEST_PATIENCE, HOST_PATIENCE = 600, 1800
+GUEST_PATIENCE, HOST_PATIENCE = 1800, 5400
 # With -icount the guest's clock counts instructions, so that a busy host trips no timeout inside.
 MACHINE = """
     -accel tcg -icount shift=1 -cpu Nehalem,+rdrand -smp 1 -m 4G -nic none -nodefaults -display none -no-reboot

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs ruff, mypy, shellcheck and ESLint on all files that lint-exempt.txt does not list, and actionlint on the
-# workflows; without FILEs, also rustfmt and clippy. Tests need no type annotations. Needs `scripts/setup.sh lint`.
+# Runs ruff, mypy, shellcheck and ESLint on all files that lint-exempt.txt does not list, actionlint on the workflows, and
+# ansible-lint on the playbook; without FILEs, also rustfmt and clippy. Tests need no type annotations. Needs `scripts/setup.sh lint`.
 #
 # usage: scripts/test/lint.sh [FILE...]
 set -euo pipefail
@@ -8,7 +8,7 @@ cd "$(dirname "$0")/../.."
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth
 PATH=$cache/tools/bin:${HEARTH_VENV:-$cache/venv}/bin:$cache/eslint/node_modules/.bin:$PATH
-scripts/test/find.sh tool lint ruff mypy shellcheck eslint > /dev/null
+scripts/test/find.sh tool lint ruff mypy shellcheck eslint ansible-lint > /dev/null
 
 files=("$@")
 if [ $# = 0 ]; then
@@ -16,7 +16,7 @@ if [ $# = 0 ]; then
     mapfile -t files <<< "$listed"
 fi
 
-python=() typed=() shell=() javascript=() workflows=()
+python=() typed=() shell=() javascript=() workflows=() playbooks=()
 for file in "${files[@]}"; do
     [ -f "$file" ] || continue
     case $file in
@@ -24,6 +24,7 @@ for file in "${files[@]}"; do
         *.py) python+=("$file") typed+=("$file") ;;
         *.js | *.cjs | *.mjs | *.html) javascript+=("$(realpath "$file")") ;;
         .github/workflows/*) workflows+=("$file") ;;
+        deploy/ansible/*.yml) playbooks+=("$file") ;;
         *.sh) shell+=("$file") ;;
         *.rs | *.md) ;;
         *) ! head -c 30 "$file" | grep -qaE '^#!.*[/ ](ba)?sh\b' || shell+=("$file") ;;
@@ -49,6 +50,7 @@ fi
 check python ruff check --quiet --no-cache
 check typed mypy --cache-dir=/dev/null --follow-imports=silent --no-error-summary
 check shell shellcheck
+ANSIBLE_HOME=$cache/ansible check playbooks ansible-lint --quiet --offline --strict --nocolor < /dev/null
 # ESLint ignores files outside of its working directory.
 root=$PWD
 cd /

@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2029 # the commands for ssh are meant to expand here
-# The cluster and the checks behind docs/changing.md. INIT is the nsctl that sets it up, with the options in DATA_DIR. With
-# FORGET, each change first misses a step.
+# The cluster and the checks behind by_hand.md. INIT is the nsctl that sets it up, with the options in DATA_DIR. Each
+# change first misses a step.
 
 # shellcheck source=tests/programs/steps.sh
 . "$PROGRAMS/steps.sh"
@@ -31,10 +31,10 @@ names() { # HOST TEXT
 # shellcheck disable=SC2034 # The page uses them.
 copy=' scp ' install=' install ' start='systemctl restart|^hearthd ' remove=' cluster remove '
 
-# Follows the printed steps. With FORGET it leaves out one kind of command for some hosts, runs CHECK, and then follows the
+# Follows the printed steps. It leaves out one kind of command for some hosts, runs CHECK, and then follows the
 # steps that `verify` prints.
 follow() { # KIND 'HOST...' [CHECK...]
-    if [ -n "$FORGET" ] && commands | grep -Eq -- "$1"; then
+    if commands | grep -Eq -- "$1"; then
         run_steps "$1" "${2// /|}"
         # shellcheck disable=SC2086 # several hosts
         unverified $2
@@ -50,7 +50,6 @@ follow() { # KIND 'HOST...' [CHECK...]
 # Changes a setting twice, and leaves out one kind of command: on one host, and on all.
 forget_each_step() {
     local late
-    [ -n "$FORGET" ] || return 0
     for late in beta "$hosts"; do
         sed -i "s/^autoclean = .*/autoclean = $((3600 + ++change_count))/" lab/admin/cluster.toml
         must nsctl cluster update lab
@@ -72,7 +71,6 @@ rotation_waits_for_bench() {
 
 # Gives a new host the rules from before the change, for a moment.
 outdate() {
-    [ -n "$FORGET" ] || return 0
     cp first-rules.toml "homes/$1/$([ -n "$DATA_DIR" ] && echo etc || echo "$1")/access.toml"
     names "$1" 'access rules differ'
     unverified "$1"

@@ -23,6 +23,8 @@ then on, a command after `alpha$ ` runs on that host, also in a comment; files a
 only the servers there, and `crash alpha` kills them. `start alpha beta` runs each host's directory from `cluster init`,
 and `restart alpha beta` stops and starts them in turn. `keepalived alpha beta` runs it with each host's file; in a user
 namespace it runs no checks, so `failover.py` tests those.
+
+`<!-- test: machines alpha beta -->` is like `hosts`, but each has sshd and services (see `machines.py`). It needs real root.
 """
 
 import itertools
@@ -38,6 +40,7 @@ import time
 from pathlib import Path
 
 import hosts
+import machines
 
 PATIENCE = 120  # seconds for one command, on a busy machine
 
@@ -112,7 +115,7 @@ class Terminal:
             text=True,
             start_new_session=True,
         )
-        self.count = 0
+        self.count, self.patience = 0, PATIENCE
 
     def run(self, command):
         """Returns the exit code and the output of a command."""
@@ -120,7 +123,7 @@ class Terminal:
         end = f"== end {self.count} "
         self.shell.stdin.write(f"eval {shlex.quote(command)} < /dev/null\nprintf '\\n{end}%s\\n' $?\n")
         self.shell.stdin.flush()
-        limit = threading.Timer(PATIENCE, os.killpg, (self.shell.pid, signal.SIGKILL))
+        limit = threading.Timer(self.patience, os.killpg, (self.shell.pid, signal.SIGKILL))
         limit.start()
         output = []
         for text in self.shell.stdout:
@@ -132,7 +135,7 @@ class Terminal:
             if not re.match(r"bash: line \d+: +\d+ (Killed|Terminated) ", text):
                 output.append(text)
         limit.cancel()
-        raise Wrong(f"$ {command}\nended the shell, or took more than {PATIENCE} s:\n{''.join(output)}")
+        raise Wrong(f"$ {command}\nended the shell, or took more than {self.patience} s:\n{''.join(output)}")
 
 
 class Page:
@@ -187,8 +190,12 @@ class Page:
                 self.command(f"grep -v enable_script_security {host}/keepalived.conf > keepalived.conf", [], host)
                 options = "--dont-fork --vrrp -l -G -f ~/keepalived.conf -p ~/parent.pid -r ~/vrrp.pid"
                 self.serve(f"exec keepalived {options}", ["…", "…Entering BACKUP STATE…"], host)()
-        elif word == "hosts":
+        elif word in ("hosts", "machines"):
             self.hosts = hosts.separate(rest.split(), Path("programs"))
+            if word == "machines":
+                machines.equip(self.hosts, Path("programs"))
+                self.terminals[""].patience = machines.PATIENCE
+                self.command(machines.PATIENT_NSCTL, [])
             self.terminals |= {name: Terminal(host.enter()) for name, host in self.hosts.items()}
         elif word == "serve":
             self.serve(rest, ["…", "…URI = …"] if "hearthd" in rest or "-ns" in rest else ["ready"])()

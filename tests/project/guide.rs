@@ -7,15 +7,24 @@
 
 use std::process::Command;
 
+use hearth_jepsen_tests::net::Net;
 use hearth_jepsen_tests::programs;
 
 use crate::workspace::{manual, read, root};
 
 /// Runs the blocks of a page, given by its path in the workspace.
 fn run_page(page: &str, variables: &[(&str, &str)]) {
+    // sshd and sudo need more than one user.
+    let needs_root = read(page).contains("<!-- test: machines ");
+    if let Some(reason) = Net::why_not().filter(|_| needs_root) {
+        return hearth_test_support::skipped(reason);
+    }
     let isolated = || {
         let mut command = Command::new("unshare");
-        command.args(["--user", "--map-root-user", "--net", "--mount", "--pid"]);
+        if !needs_root {
+            command.args(["--user", "--map-root-user"]);
+        }
+        command.args(["--net", "--mount", "--pid"]);
         command.args(["--fork", "--kill-child", "--mount-proc"]);
         command
     };
@@ -75,6 +84,7 @@ macro_rules! pages {
 }
 
 pages! {
+    #[ignore = "slow"]
     readme: "README.md",
     getting_started: "docs/getting-started.md",
     names: "docs/names.md",
@@ -82,9 +92,15 @@ pages! {
     liveness: "docs/liveness.md",
     living: "docs/living.md",
     pytest: "docs/pytest.md",
+    #[ignore = "slow"]
     migration: "docs/migration.md",
+    #[ignore = "slow"]
     cluster: "docs/cluster.md",
+    #[ignore = "slow"]
     failover: "docs/failover.md",
+    #[ignore = "slow"]
+    changing: "docs/changing.md",
+    by_hand: "docs/by-hand.md",
     deployment: "docs/deployment.md",
     tls: "docs/tls.md",
     access: "docs/access.md",
@@ -111,16 +127,13 @@ pages! {
     cluster_init_on_one_machine: "tests/project/cluster_init/one_machine.md",
 }
 
-const CHANGING: &str = "docs/changing.md";
-
-/// Walks through that page on a cluster that c15e71a has set up. `programs/changing.sh` describes the arguments.
-fn change_a_released_cluster(forget: &str, data_dir: &str) {
+/// Follows the printed steps of each change on a cluster that c15e71a has set up. `programs/changing.sh` describes the arguments.
+fn change_a_released_cluster(data_dir: &str) {
     let release = hearth_test_support::release("c15e71a");
     run_page(
-        CHANGING,
+        "tests/project/cluster_init/by_hand.md",
         &[
             ("INIT", release.join("nsctl").to_str().unwrap()),
-            ("FORGET", forget),
             ("DATA_DIR", data_dir),
         ],
     );
@@ -128,20 +141,14 @@ fn change_a_released_cluster(forget: &str, data_dir: &str) {
 
 #[test]
 #[ignore = "slow"]
-fn changing_fails_no_call() {
-    change_a_released_cluster("", "");
-}
-
-#[test]
-#[ignore = "slow"]
 fn changing_names_each_forgotten_host() {
-    change_a_released_cluster("yes", "");
+    change_a_released_cluster("");
 }
 
 #[test]
 #[ignore = "slow"]
 fn changing_names_each_forgotten_host_of_the_package() {
-    change_a_released_cluster("yes", "/var/lib/hearth");
+    change_a_released_cluster("/var/lib/hearth");
 }
 
 #[test]
@@ -156,8 +163,7 @@ fn a_member_of_an_earlier_release_is_not_verified() {
 fn every_page_with_commands_is_run() {
     for page in manual() {
         // `recovery_guide.rs` runs each case of that page after its failure.
-        let is_run = PAGES.contains(&page.as_str())
-            || ["docs/recovery.md", CHANGING].contains(&page.as_str());
+        let is_run = PAGES.contains(&page.as_str()) || page == "docs/recovery.md";
         assert!(
             is_run || !read(&page).contains("```console"),
             "no test runs {page}"

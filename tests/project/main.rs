@@ -1,5 +1,6 @@
 //! Both programs together, as the documents describe them; the Python package; the scripts.
 
+mod applying;
 mod arrows;
 mod doctor;
 mod failover;

@@ -13,7 +13,7 @@ use hearth_jepsen_tests::programs;
 use crate::workspace::root;
 
 /// Runs a file of `programs` with the folder of `hearthd` and these arguments. It must print `success`.
-fn run(file: &str, arguments: &[&OsStr], success: &str) {
+pub(crate) fn run(file: &str, arguments: &[&OsStr], success: &str) {
     if let Some(reason) = Net::why_not() {
         return hearth_test_support::skipped(reason);
     }

@@ -42,21 +42,8 @@ fn guide() -> BTreeMap<String, Vec<String>> {
                 match command {
                     "systemctl start hearthd" => writeln!(script, "start {host}"),
                     "systemctl stop hearthd" => writeln!(script, "stop {host}"),
-                    // The hosts share a working directory, and have one user.
-                    command if command.starts_with("ssh ") => {
-                        let (files, target) = command.rsplit_once(' ').unwrap();
-                        let (host, dir) = target.split_once(':').unwrap();
-                        let local = files
-                            .replace(&format!("ssh {host} "), "")
-                            .replace("scp", "cp");
-                        writeln!(script, "{local} {dir}")
-                    }
-                    command if command.starts_with("install ") => {
-                        writeln!(
-                            script,
-                            "on {host} {}",
-                            quoted(&command.replace("-o hearth ", ""))
-                        )
+                    command if command.starts_with("nsctl cluster apply lab --rejoin") => {
+                        writeln!(script, "rejoin")
                     }
                     command => writeln!(script, "{run} {host} {}", quoted(command)),
                 }
@@ -71,11 +58,6 @@ fn guide() -> BTreeMap<String, Vec<String>> {
 /// Returns all blocks of a section as one script.
 fn steps(section: &str) -> String {
     guide()[section].concat()
-}
-
-/// Returns the steps by which `beta` joins a recovered or restored `alpha`, for this host.
-fn joining(host: &str) -> String {
-    guide()["A majority is lost"][1].replace("beta", host)
 }
 
 /// The shell script that sets up the hosts and defines the functions of the cases.
@@ -163,6 +145,18 @@ founders() {
     nsctl -n alpha setmeta name.1 a b > /dev/null
 }
 
+# The way by hand in place of `apply --rejoin`, which needs root. `programs/applying.py` has the real one.
+rejoin() {
+    if kill -0 "$(cat /mnt/alpha.pid)" 2> /dev/null; then
+        nsctl --config lab/admin/nsctl.toml --yes cluster remove gamma
+    fi
+    nsctl cluster update lab --rejoin
+    for host in alpha beta gamma; do
+        install -m 600 lab/$host/*.* /mnt/etc-$host/
+        kill -0 "$(cat /mnt/$host.pid)" 2> /dev/null || start $host
+    done
+}
+
 all_there() {
     for number in 1 2 3 4 5; do nsctl -n "$1" lookup name.$number > /dev/null; done
     nsctl -n "$1" register --replace later PYRO:object@alpha:9 > /dev/null
@@ -245,7 +239,7 @@ fn a_minority_is_lost() {
 fn a_majority_is_lost() {
     run_case(
         "founders; crash alpha; crash beta; crash gamma; rm -r /mnt/beta/hearth/names /mnt/gamma/hearth/names",
-        &(steps("A majority is lost") + &joining("gamma")),
+        &steps("A majority is lost"),
         "healthy 3; all_there beta; all_there gamma; until_true 'nsctl cluster verify lab'",
     );
 }
@@ -255,12 +249,7 @@ fn everything_is_lost() {
     run_case(
         "founders; nsctl --config lab/admin/nsctl.toml snapshot save names.snap
          crash alpha; crash beta; crash gamma; rm -r /mnt/*/hearth/names",
-        &[
-            steps("Everything is lost"),
-            joining("beta"),
-            joining("gamma"),
-        ]
-        .concat(),
+        &steps("Everything is lost"),
         "healthy 3; all_there alpha; all_there beta; nsctl -n beta list | grep name.1",
     );
 }

@@ -9,19 +9,7 @@ admin() { nsctl --config lab/admin/nsctl.toml "$@"; }
 healthy() { soon 120 says '^healthy.*3 of 3' admin cluster health; }
 holder() { admin cluster status | grep -oP 'is held by node \d+ \(\K[a-z]+'; }
 lose_data() { for host; do ssh "$host" 'sudo systemctl stop hearthd && sudo rm -rf /var/lib/{,private/}hearth'; done; }
-verified() { soon 120 nsctl cluster verify lab; }
-# Runs the commands of the numbered steps in the file `printed`, or those that grep picks. The last one is `verified`.
-follow() {
-    local line lines
-    mapfile -t lines < <(sed -n '/^[0-9]\. /,/^$/s/^     //p' printed | grep -v 'cluster verify' | grep -E "${@:-.}")
-    [ ${#lines[@]} != 0 ]
-    for line in "${lines[@]}"; do echo "$ $line" && bash -c "$line" || return; done
-}
-# Installs a host's files and starts its node, as recovery.md does.
-rejoin() {
-    scp -p "lab/$1"/*.* "$1:$1/"
-    ssh "$1" "sudo install -m 600 -o hearth $1/*.* /etc/hearth/ && sudo systemctl start hearthd"
-}
+apply() { nsctl cluster apply lab "$@"; }
 boot() {
     local host root
     mountpoint -q /media || mount -r /dev/vdc /media
@@ -138,22 +126,28 @@ for i in range(200): ns.register(f"cut.{i}", "PYRO:x@bench:1")'
 soon 30 lamp
 [ "$(nsctl -n 10.9.0.1 list cut. | grep -c PYRO:x)" = 200 ]
 
-## three machines have the package
+## of three hosts, one has the package, one that of 0.5.0, and one is bare
 boot beta gamma desk
-ssh gamma sudo dpkg -i /mnt/hearth.deb
 lose_data alpha beta
+ssh beta 'sudo systemctl disable hearthd && sudo dpkg -i /mnt/0.5.0.deb'
+# Ansible's usual options, but without compression, which is slow in an emulator.
+printf '[ssh_connection]\nssh_args = -o ControlMaster=auto -o ControlPersist=600s\n' > .ansible.cfg
+echo "version: $(ansible-playbook --version | head -n 1)"
 
-## a founder says whom it waits for
-nsctl cluster init alpha beta gamma --out lab --data-dir /var/lib/hearth --floating-address $floating | tee printed
-follow alpha
-soon 60 says 'Status: .*founders: beta:9092, gamma:9092' systemctl status -n0 hearthd
-not nsctl cluster verify lab
-
-## the printed steps of cluster init form a cluster
-follow -v alpha
+## cluster init and cluster apply form a cluster
+nsctl cluster init alpha beta gamma --out lab --floating-address $floating
+apply
 healthy
-verified
 admin register lab.lamp PYRO:lamp@bench:4002
+
+## apply upgrades to the package, one node at a time
+pid=$(unit MainPID)
+says 'beta: needs hearthd [0-9.]+ in place of hearthd 0.5.0.*3 of 3; 1 may fail' apply --program /mnt/hearth.deb
+[ "$(unit MainPID)" = "$pid" ]
+for host in beta gamma; do
+    ssh $host 'dpkg-query -W hearth && sudo cmp "/proc/$(systemctl show --value -p MainPID hearthd)/exe" /mnt/hearth/target/release/hearthd'
+done
+[ "$(ssh gamma sudo journalctl -o cat -u hearthd | grep -c ^Started)" = 2 ]
 
 ## keepalived moves the address away from a node that stops
 echo "version: $(keepalived --version 2>&1 | head -n 1)"
@@ -180,13 +174,23 @@ says ^0 unit NRestarts
 healthy
 lamp $floating
 
-## the printed steps of cluster update restart the nodes, and stop keepalived
-sed -i /^floating-/d lab/admin/cluster.toml
-nsctl cluster update lab | tee printed
-follow
-verified
+## apply puts back the settings with which a node does not start
+cp lab/admin/cluster.toml plan
+printf '[settings]\naudit-log = "/etc/audit.jsonl"\n' >> lab/admin/cluster.toml
+says 'its log is:.*audit.jsonl.*put its earlier files back.*serves in the cluster again' apply --timeout 45
+mv plan lab/admin/cluster.toml
 healthy
+
+## apply changes settings, rules and certificates, adds a learner, and stops keepalived
+sed -i /^floating-/d lab/admin/cluster.toml
+printf '[[learner]]\nhost = "desk"\nlocal = true\n' >> lab/admin/cluster.toml
+printf '[[rule]]\nwho = "cluster-key"\nmay = ["read", "write", "admin"]\n[[rule]]\nwho = "anyone"\nmay = "read"\n' > lab/admin/access.toml
+apply --renew-certificates
 says ^inactive ssh gamma systemctl is-active keepalived
+for host in alpha beta gamma; do says denied nsctl -n $host register b PYRO:a@b:1; done
+ssh desk 'python3 -c "import Pyro5.api as p; p.locate_ns(\"localhost\").lookup(\"lab.lamp\")"'
+ssh desk sudo systemctl disable --now hearthd
+admin snapshot save names.snap
 
 ## the proxy installs as failover.md says
 ssh desk "cd /mnt/hearth && set -e
@@ -206,24 +210,7 @@ END
 ssh desk sudo systemctl disable --now hearth-proxy
 healthy
 
-## verify names the hosts that lack new rules and certificates
-printf '[[rule]]\nwho = "cluster-key"\nmay = ["read", "write", "admin"]\n[[rule]]\nwho = "anyone"\nmay = "read"\n' > lab/admin/access.toml
-nsctl cluster update lab --renew-certificates | tee printed
-# These copies end in the home directories, which the service does not read.
-follow scp
-not nsctl cluster verify lab
-says 'alpha: needs a copy.*beta: needs a copy.*gamma: needs a copy' nsctl cluster verify lab
-
-## once they are installed, they apply without a restart
-pid=$(unit MainPID)
-follow -v scp
-verified
-[ "$(unit MainPID)" = "$pid" ]
-for host in alpha beta gamma; do says denied nsctl -n $host register b PYRO:a@b:1; done
-admin snapshot save names.snap
-
 ## a learner from learner.toml obeys the cluster's rules
-nsctl cluster init --add desk --learner --local --out lab | tee printed
 scp -p lab/desk/{access.toml,cluster.key,*.pem} desk:
 ssh desk sudo bash -ex << 'END'
 dpkg -i /mnt/hearth.deb < /dev/null
@@ -237,27 +224,19 @@ says denied ssh desk nsctl -n localhost --yes cluster remove 3
 healthy
 ssh desk sudo systemctl disable --now hearthd-learner
 
-## the printed steps add a local learner
-follow
-verified
-ssh desk nsctl -n localhost lookup lab.lamp
-ssh desk sudo systemctl disable --now hearthd
-
 ## a majority is lost
 lose_data beta gamma
 systemctl stop hearthd
 hearthd verify --config $config
 hearthd recover --force-new-cluster --config $config --yes
-nsctl cluster update lab --rejoin
-rejoin alpha
+systemctl start hearthd
 lamp
 
 ## everything is lost
 lose_data alpha
 hearthd restore names.snap --config $config
-systemctl start hearthd
-rejoin beta
-rejoin gamma
+sed -i '/^\[\[learner/,$d' lab/admin/cluster.toml && rm -r lab/desk
+apply --rejoin
 healthy
 lamp gamma
 

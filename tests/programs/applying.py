@@ -1,0 +1,289 @@
+"""Scenes about `nsctl cluster apply`, with the real Ansible and sshd: `applying.py DIRECTORY_OF_HEARTHD SCENE [OF_0.5.0]`.
+
+`docs/changing.md` shows the ordinary changes, and its test makes them.
+"""
+
+import os
+import re
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import machines
+from lab import FLOATING, VOTERS, Callers, isolated, until
+
+#: What `apply` may change on a host, with the times of the files and the calls that start or stop a service.
+STATE = (
+    "find /etc/hearth /etc/keepalived /usr/bin/hearthd /usr/lib/systemd/system/hearthd.service /var/cache/* "
+    "-type f -printf '%p %T@\\n' 2> /dev/null | sort; getent passwd hearth; cat /var/log/systemctl 2> /dev/null; true"
+)
+
+
+def start(words, variables=""):
+    command = ["bash", "-c", f"exec env {variables} nsctl --timeout {seconds} {words}"]
+    pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    return subprocess.Popen(command, **pipes, text=True, start_new_session=True)
+
+
+def nsctl(words, code=0, variables=""):
+    process = start(words, variables)
+    output = process.communicate(timeout=machines.PATIENCE)[0]
+    print(f"$ nsctl {words}\n{output}")
+    assert process.returncode == code, f"exit code {process.returncode}"
+    assert "WARNING" not in output and "DEPRECATION" not in output
+    assert not any(key in output for path in Path().glob("*/admin/cluster.key") for key in path.read_text().split())
+    return output
+
+
+def apply(options="", code=0, variables=""):
+    return nsctl(f"cluster apply lab {options}", code, variables)
+
+
+def found(options=f"--floating-address {FLOATING}", program=""):
+    nsctl(f"cluster init {' '.join(VOTERS)} --out lab {options}")
+    assert "healthy; voters ready: 3 of 3; 1 may fail" in apply(program)
+    lab.nsctl("register lab.lamp PYRO:lamp@bench:4002")
+
+
+def append(text, file="cluster.toml"):
+    with open(f"lab/admin/{file}", "a") as plan:
+        plan.write(f"{text}\n")
+
+
+def edit(old, new, file="cluster.toml"):
+    path = Path("lab/admin", file)
+    assert old in path.read_text()
+    path.write_text(path.read_text().replace(old, new))
+
+
+def states(names=VOTERS):
+    return [lab.run(host, STATE) for host in names]
+
+
+def files(place="lab"):
+    return {path: path.read_bytes() for path in Path(place).rglob("*") if path.is_file()}
+
+
+def stops(names=VOTERS):
+    return [lab.run(host, "cat /var/log/systemctl").count("stop hearthd") for host in names]
+
+
+def is_healthy():
+    return "3 of 3; 1 may fail" in lab.nsctl("cluster health", None)
+
+
+def three_bare_hosts_become_a_cluster_that_returns_after_a_power_failure():
+    # Ansible would take these for a template, a variable and a list.
+    out = "it's {{ 7 * 7 }}, $HOME: $(touch x) ü"
+    nsctl(f"cluster init {' '.join(VOTERS)} --out {shlex.quote(out)} --floating-address {FLOATING}")
+    os.symlink(out, "lab")
+    append("[settings]\nlog-level = 'info'\nhttp-token-file = \"{{ 7 }} it's\"")
+    for host in VOTERS:
+        Path(out, host, "{{ 7 }} it's").write_text("0123456789abcdef0123456789abcdef\n")
+    here, there = files(out), states()
+    assert "alpha: needs hearthd" in nsctl(f"cluster apply {shlex.quote(out)} --dry-run")
+    assert (files(out), states()) == (here, there)
+
+    assert "3 of 3; 1 may fail" in nsctl(f"cluster apply {shlex.quote(out)}")
+    assert not list(Path().rglob("x"))
+    register = "import Pyro5.api as p; ns = p.locate_ns(); ns.register('a', 'PYRO:a@b:1'); print(ns._pyroUri.host)"
+    assert lab.python("bench", register) == FLOATING
+    assert lab.run("alpha", "stat -c '%a %U' /etc/hearth/cluster.key") == "600 hearth\n"
+
+    here, there = files(out), states()
+    assert apply().count("needs no change") == 3
+    assert (files(out), states()) == (here, there)
+
+    for verb in "poweroff", "boot":
+        for host in VOTERS:
+            lab.run(host, f"systemctl {verb} &> /dev/null")
+    until("the cluster is back", is_healthy)
+    until("the address is back", lambda: "PYRO:a@b:1" in lab.run("bench", f"nsctl -n {FLOATING} lookup a", None))
+
+    # As a site's own Ansible would.
+    edit("'info'", "'warn'")
+    lab.run("", "ansible-playbook -i lab/admin/inventory.yml lab/admin/apply.yml --check < /dev/null")
+    assert stops() == [1, 1, 1]
+
+
+def bad_input_changes_nothing():
+    hosts = [*VOTERS, "bench", "desk", "pc"]
+    nsctl(f"cluster init {' '.join(hosts)} --out lab --floating-address {FLOATING}")
+    nsctl("cluster init pc --out other")
+    subprocess.run("ip link set alpha down && sed -i /^beta/d ssh/known", shell=True, check=True)
+    lab.run("gamma", "rm /etc/sudoers.d/operator")
+    lab.run("bench", "mkdir -p /etc/keepalived && echo 'vrrp_instance web {}' > /etc/keepalived/keepalived.conf")
+    lab.run("pc", f"cp -r {os.getcwd()}/other/pc /etc/hearth")
+    lab.run("desk", f"cp -r {os.getcwd()}/lab/desk /var/lib/operator/")
+    lab.spawn("desk", "node", "hearthd --config /var/lib/operator/desk/hearthd.toml")
+    until("the node listens", lambda: ":9092" in lab.run("desk", "ss -ltn"))
+    here, there = files(), states(hosts)
+    output = apply(code=4)
+    for expected in (
+        "no host was changed",
+        "alpha: it cannot be reached .*--limit '!alpha'",
+        "beta: ssh does not know its host key",
+        "gamma: sudo does not make the user root .* -K",
+        "bench: /etc/keepalived/keepalived.conf is not Hearth's",
+        "desk: its node was started by hand.*\n.*sudo mv -T /var/lib/operator/desk/names /var/lib/hearth/names",
+        "pc: it has a node of another cluster",
+    ):
+        assert re.search(expected, output), expected
+
+    program = bytearray(Path(shutil.which("hearthd")).read_bytes()[:4096])
+    program[18] = 183 if program[18] == 62 else 62
+    Path("foreign").write_bytes(program)
+    output = apply("--program foreign -- -u root --limit gamma", code=4)
+    assert re.search("gamma: the program does not run there: it is for (aarch64|x86-64), and the host is", output)
+    assert states(hosts) == there
+    assert here.items() <= files().items()
+
+
+def a_change_that_cuts_a_node_off_is_rolled_back(reads):
+    global seconds
+    found(f"--reads {reads}")
+    for host in VOTERS:
+        rule = "chain input { type filter hook input priority 0; tcp dport 9095 drop; }"
+        lab.run(host, f"nft -f - <<< 'table inet cut {{ {rule}; }}'")
+    before = lab.run("alpha", "sha256sum /etc/hearth/*")
+    edit("peer-port = 9092", "peer-port = 9095")
+    seconds = 45
+    output = apply(code=4)
+    assert re.search("(?s)alpha is not back in the cluster.*the end of its log.*put its earlier files back", output)
+    assert stops() == [3, 1, 1]
+    assert lab.run("alpha", "sha256sum /etc/hearth/*") == before
+    until("the cluster is healthy", is_healthy)
+    lab.nsctl("register lab.fan PYRO:fan@bench:1")
+    if reads != "available":
+        return
+    # The printed restarts stop there too.
+    printed = nsctl("cluster verify lab", code=4).replace("nsctl cluster wait lab $host ||", "$W lab $host ||")
+    script = "\n".join(re.findall("^     ((?:ssh|for) .*)", printed, re.M))
+    variables = {**os.environ, "W": "nsctl --timeout 15 cluster wait"}
+    done = subprocess.run(["bash", "-c", script], env=variables, stdin=subprocess.DEVNULL, capture_output=True)
+    assert b"alpha is not back in the cluster" in done.stderr, done
+    assert ["restart" in lab.run(host, "cat /var/log/systemctl") for host in VOTERS] == [True, False, False]
+    lab.run("bench", "nsctl -n beta register lab.fan2 PYRO:fan@bench:1")
+
+
+def with_one_voter_down_no_other_is_restarted():
+    global seconds
+    found("")
+    append("[[learner]]\nhost = 'bench'")
+    apply()
+    lab.run("bench", "systemctl poweroff")
+    append("[settings]\nautoclean = 600")
+    output = apply(code=4)
+    assert "bench: left out, because it is switched off" in output and "gamma: up to date" in output
+    assert stops() == [2, 2, 2]
+
+    lab.run("gamma", "systemctl poweroff")
+    edit("600", "700")
+    assert "gamma: it cannot be reached" in apply(code=4)
+    seconds = 10
+    assert re.search("alpha must not be stopped: .*gamma. does not answer", apply("-- --limit '!gamma'", code=4))
+    assert stops() == [2, 2, 2]
+
+    # It returns with a new disk.
+    seconds = 300
+    lab.run("gamma", "rm -r /var/lib/hearth /etc/hearth; systemctl disable hearthd")
+    for host in "gamma", "bench":
+        lab.run(host, "systemctl boot &> /dev/null")
+    assert re.search("gamma: it is node 3 of the cluster, and has no data.*--rejoin", apply(code=4))
+    assert "3 of 3; 1 may fail" in apply("--rejoin --yes")
+    assert "PYRO:lamp" in lab.run("pc", "nsctl -n gamma lookup lab.lamp")
+
+
+def a_recovered_node_gets_the_others_back():
+    found("")
+    for host in VOTERS:
+        lab.run(host, "systemctl stop hearthd")
+    for host in "beta", "gamma":
+        lab.run(host, "rm -r /var/lib/hearth")
+    lab.run("alpha", "hearthd recover --force-new-cluster --config /etc/hearth/hearthd.toml --yes")
+    assert "3 of 3; 1 may fail" in apply("--rejoin")
+    assert "PYRO:lamp" in lab.run("pc", "nsctl -n gamma lookup lab.lamp")
+
+    # Until the last restart, the nodes differ in the way in which nsctl must ask them.
+    edit("client-tls = false", "client-tls = true")
+    append("[settings]\nkey = 'a secret of the clients'")
+    assert "a secret" not in apply("-- -v --diff")
+    assert stops() == [4, 4, 4]
+
+
+def killed_at_each_step_it_ends_verified():
+    def run_in_pieces(options):
+        """Kills it after each kind of line, for the first host that has one; in turn all of it, and nsctl alone."""
+        seen = set()
+        while True:
+            process = start(f"cluster apply lab {options}")
+            for line in process.stdout:
+                print(line, end="")
+                step = re.match("[a-z]+: (copied|installed|enabled|started|serves|the members|keepalived has)", line)
+                if step and step[1] not in seen:
+                    seen.add(step[1])
+                    (os.killpg if len(seen) % 2 else os.kill)(process.pid, signal.SIGKILL)
+                    break
+            if process.wait() != -signal.SIGKILL:
+                assert process.returncode == 0
+                return seen
+            print("-- killed")
+
+    nsctl(f"cluster init {' '.join(VOTERS)} --out lab --floating-address {FLOATING}")
+    assert run_in_pieces("") >= {"copied", "installed", "enabled", "started", "keepalived has"}
+    lab.run("", f"for n in $(seq 20); do nsctl -n {FLOATING} register n$n PYRO:a@b:$n; done")
+    append("[settings]\nautoclean = 600")
+    assert run_in_pieces("") == {"copied", "started", "serves"}
+    assert lab.nsctl("list n").count("PYRO:a@b:") == 20
+    assert not any(".before-apply" in it for it in states())
+
+
+def a_cluster_of_0_5_0_is_upgraded_while_a_program_calls():
+    old = Path(sys.argv[3])
+    lab.run("", f"{old}/nsctl cluster init {' '.join(VOTERS)} --out lab --floating-address {FLOATING}")
+    for host in VOTERS:
+        lab.run("", f"scp -rp lab/{host} {host}:")
+    keepalived = "sudo install -D {0}/keepalived.conf /etc/keepalived/keepalived.conf -m 644"
+    for host in VOTERS:
+        lab.run("", f"ssh {host} '{keepalived.format(host)} && sudo systemctl enable keepalived'")
+        lab.run(host, f"systemctl start keepalived && chown -R root /var/lib/operator/{host}")
+        lab.nodes[host] = lab.spawn(host, "node", f"{old}/hearthd --config /var/lib/operator/{host}/hearthd.toml")
+    until("the cluster is healthy", lambda: lab.nsctl("cluster health", None).startswith("healthy"))
+    lab.nsctl("register lab.lamp PYRO:lamp@bench:4002")
+
+    # Its nodes were started by hand, so they first move as the refusal says.
+    moves = re.findall("^    (sudo .*)", apply(code=4), re.M)
+    for host in VOTERS:
+        lab.stop(lab.nodes, host)
+        lab.run("", f"ssh {host} {shlex.quote(next(it for it in moves if f'/{host}/' in it))}")
+        process = start(f"cluster apply lab --program {old}/hearthd -- --limit {host}")
+        assert f"{host}: serves in the cluster" in (output := process.communicate()[0]), output
+    assert apply().count("needs no change") == 3
+    assert lab.nsctl("-o json cluster status").count('"0.5.0"') == 3
+
+    with Callers(lab, "bench", ["retry"]) as callers:
+        callers.go()
+        assert apply(f"--program {shutil.which('hearthd')}").count("in place of hearthd 0.5.0") == 3
+        calls = callers.calls()
+    assert all(len(it) > 10 and not any(call["error"] for call in it) for it in calls.values()), calls
+    assert '"0.5.0"' not in lab.nsctl("-o json cluster status")
+
+
+seconds = 300
+with isolated(sys.argv[1]) as lab:
+    os.environ |= {"HOME": os.getcwd(), "PATH": f"{os.getcwd()}/programs:{os.environ['PATH']}"}
+    scene, *arguments = sys.argv[2].split()
+    if arguments[-1:] == ["debian"]:
+        os.symlink("/usr/bin/ansible-playbook", "programs/ansible-playbook")
+        arguments.pop()
+    machines.equip(lab.hosts, Path("programs"))
+    try:
+        globals()[scene](*arguments)
+    except BaseException:
+        for host in VOTERS:
+            print(f"--- {host}", lab.run(host, "tail -n 25 /var/log/{hearthd,keepalived,systemctl}", None), sep="\n")
+        raise
+    print("all is well")
