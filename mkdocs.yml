@@ -59,6 +59,7 @@ nav:
       - cluster.md
       - failover.md
       - changing.md
+      - by-hand.md
       - deployment.md
       - tls.md
       - access.md

@@ -35,6 +35,7 @@ CLAIMS = {
     "docs/changing.md": """
         certificates last {LIFETIME@AUTHORITY_LIFETIME}…In the last {EXPIRY_NOTICE},
         at most {VOTER_COUNT_MAX}
+        see the node serve within {PATIENCE@TRIAL_INTERVAL}
     """,
     "docs/cluster.md": """
         after {TIMEOUT_MIN@MARGIN}, or {BASE@MARGIN} plus
