@@ -345,7 +345,7 @@ if [ "$what" != build ] && ! has_packages > /dev/null 2>&1; then
     echo "setup: installing $requirements into $venv"
     mkdir -p "$(dirname "$venv")"
     "$venv/bin/python" -m pip --version > /dev/null 2>&1 || python3 -m venv --clear "$venv"
-    "$venv/bin/python" -m pip install --quiet -r $requirements > "$scratch/pip.log" 2>&1 ||
+    "$venv/bin/python" -m pip install --quiet -r "$requirements" > "$scratch/pip.log" 2>&1 ||
         cannot "Python packages" "$scratch/pip.log" "'$venv/bin/python' -m pip install -r $requirements"
     touch "$stamp"
 fi
@@ -363,7 +363,7 @@ if is_for wheel dist; then
     if [ ! -d "$(rustc --print target-libdir --target "$target")" ] && [ ! -d "$cache/debian-rust/usr/lib/rustlib/$target" ]; then
         echo "setup: fetching Rust's standard library for $arch"
         rustup target add "$target" > "$scratch/rust.log" 2>&1 ||
-            scripts/release/debian_rust.sh $debian_arch "$cache/debian-rust" > "$scratch/debian.log" 2>&1 ||
+            scripts/release/debian_rust.sh "$debian_arch" "$cache/debian-rust" > "$scratch/debian.log" 2>&1 ||
             cannot "Rust for $arch" "$scratch/rust.log" "rustup target add $target"
     fi
 fi

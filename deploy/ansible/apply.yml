@@ -9,7 +9,7 @@
 #   hearth_timeout              the seconds that a node has to return
 
 - name: Check all hosts, and make the plan
-  hosts: hearth
+  hosts: hearth_nodes
   gather_facts: false
   strategy: ansible.builtin.linear
   become: &become "{{ 'uid=0;' not in hearth_login.stdout | default('') }}"
@@ -144,7 +144,7 @@
       when: ansible_play_hosts | length < ansible_play_hosts_all | length
 
 - name: Change the members
-  hosts: hearth
+  hosts: hearth_nodes
   gather_facts: false
   strategy: ansible.builtin.linear
   vars: *variables
@@ -214,10 +214,11 @@
     - name: Copy keepalived.conf
       ansible.builtin.copy:
         src: "{{ hearth_place }}/{{ inventory_hostname }}/keepalived.conf"
-        dest: /etc/keepalived/
+        dest: /etc/keepalived/keepalived.conf
         mode: "0644"
         owner: root
         backup: true
+        validate: /usr/sbin/keepalived --config-test --use-file %s
 
     - name: Start keepalived, or let it read the file
       ansible.builtin.systemd:

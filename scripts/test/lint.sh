@@ -50,7 +50,7 @@ fi
 check python ruff check --quiet --no-cache
 check typed mypy --cache-dir=/dev/null --follow-imports=silent --no-error-summary
 check shell shellcheck
-ANSIBLE_HOME=$cache/ansible check playbooks ansible-lint --quiet --offline --strict --nocolor < /dev/null
+ANSIBLE_HOME=$cache/ansible check playbooks ansible-lint -q --offline --strict --nocolor < /dev/null
 # ESLint ignores files outside of its working directory.
 root=$PWD
 cd /

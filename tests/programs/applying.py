@@ -1,4 +1,6 @@
-"""Scenes about `nsctl cluster apply`, with the real Ansible and sshd: `applying.py DIRECTORY_OF_HEARTHD SCENE [OF_0.5.0]`.
+"""Scenes about `nsctl cluster apply`, with the real Ansible and sshd.
+
+usage: applying.py DIRECTORY_OF_HEARTHD 'SCENE [ARGUMENT] [debian]' DIRECTORY_OF_0.5.0
 
 `docs/changing.md` shows the ordinary changes, and its test makes them.
 """
@@ -103,7 +105,13 @@ def three_bare_hosts_become_a_cluster_that_returns_after_a_power_failure():
     until("the cluster is back", is_healthy)
     until("the address is back", lambda: "PYRO:a@b:1" in lab.run("bench", f"nsctl -n {FLOATING} lookup a", None))
 
+    lab.run("desk", "ip address add 10.9.0.101/32 dev eth0")
+    edit(FLOATING, "10.9.0.101")
+    assert "another machine answers at 10.9.0.101, so the cluster cannot move" in apply(code=4)
+    edit("10.9.0.101", FLOATING)
+
     # As a site's own Ansible would.
+    apply("-- --list-hosts")
     edit("'info'", "'warn'")
     lab.run("", "ansible-playbook -i lab/admin/inventory.yml lab/admin/apply.yml --check < /dev/null")
     assert stops() == [1, 1, 1]
@@ -117,8 +125,8 @@ def bad_input_changes_nothing():
     lab.run("gamma", "rm /etc/sudoers.d/operator")
     lab.run("bench", "mkdir -p /etc/keepalived && echo 'vrrp_instance web {}' > /etc/keepalived/keepalived.conf")
     lab.run("pc", f"cp -r {os.getcwd()}/other/pc /etc/hearth")
-    lab.run("desk", f"cp -r {os.getcwd()}/lab/desk /var/lib/operator/")
-    lab.spawn("desk", "node", "hearthd --config /var/lib/operator/desk/hearthd.toml")
+    lab.run("desk", f"cp -r {os.getcwd()}/lab/desk /var/lib/")
+    lab.spawn("desk", "node", "hearthd --config /var/lib/desk/hearthd.toml")
     until("the node listens", lambda: ":9092" in lab.run("desk", "ss -ltn"))
     here, there = files(), states(hosts)
     output = apply(code=4)
@@ -128,7 +136,7 @@ def bad_input_changes_nothing():
         "beta: ssh does not know its host key",
         "gamma: sudo does not make the user root .* -K",
         "bench: /etc/keepalived/keepalived.conf is not Hearth's",
-        "desk: its node was started by hand.*\n.*sudo mv -T /var/lib/operator/desk/names /var/lib/hearth/names",
+        "desk: its node was started by hand.*\n.*sudo mv -T /var/lib/desk/names /var/lib/hearth/names",
         "pc: it has a node of another cluster",
     ):
         assert re.search(expected, output), expected
@@ -212,6 +220,36 @@ def a_recovered_node_gets_the_others_back():
     append("[settings]\nkey = 'a secret of the clients'")
     assert "a secret" not in apply("-- -v --diff")
     assert stops() == [4, 4, 4]
+
+
+def one_voter_gets_out_of_interrupted_and_wrong_changes():
+    nsctl("cluster init alpha --out lab")
+    apply()
+    lab.nsctl("register lab.lamp PYRO:lamp@bench:4002")
+    process = start("cluster rotate-key lab --apply --yes")
+    assert any("Step 3 of 3" in line for line in process.stdout)
+    os.killpg(process.pid, signal.SIGKILL)
+    process.wait()
+    key = Path("lab/admin/cluster.key").read_text()
+    assert "only ends that rotation" in nsctl("cluster rotate-key lab --apply --yes")
+    assert Path("lab/admin/cluster.key").read_text() == key
+
+    # No node ever runs with the port in between.
+    edit("\nport = 9090", "\nport = 9190")
+    nsctl("cluster update lab")
+    edit("\nport = 9190", "\nport = 9290")
+    apply()
+
+    # It moves to another host with its data, beside a second voter.
+    append("[[voter]]\nhost = 'beta'\nport = 9290")
+    assert "voters ready: 2 of 2" in apply()
+    lab.run("beta", "systemctl disable hearthd && systemctl stop hearthd")
+    lab.run("beta", "tar -cf ../moved.tar /var/lib/hearth/names /etc/hearth/cluster.key")
+    lab.run("gamma", "tar -xf ../moved.tar -C /")
+    edit("'beta'", "'gamma'")
+    assert "voters ready: 2 of 2" in apply("--yes")
+    assert re.search(r"(?m)^2 .*gamma", lab.nsctl("cluster members"))
+    assert "PYRO:lamp" in lab.run("pc", "nsctl -n gamma -p 9290 lookup lab.lamp")
 
 
 def killed_at_each_step_it_ends_verified():

@@ -24,7 +24,8 @@ only the servers there, and `crash alpha` kills them. `start alpha beta` runs ea
 and `restart alpha beta` stops and starts them in turn. `keepalived alpha beta` runs it with each host's file; in a user
 namespace it runs no checks, so `failover.py` tests those.
 
-`<!-- test: machines alpha beta -->` is like `hosts`, but each has sshd and services (see `machines.py`). It needs real root.
+`<!-- test: machines alpha beta -->` is like `hosts`, but each has sshd and services (see `machines.py`).
+It needs real root.
 """
 
 import itertools

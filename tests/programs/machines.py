@@ -1,7 +1,7 @@
 """Makes the hosts of `hosts.py` into what `nsctl cluster apply` expects: bare machines with the real sshd and sudo.
 
-Each gets its own layer over `/etc` and `/usr`. The administrator logs in as `operator`, who needs sudo. No systemd runs,
-so `systemctl.py` stands in for it; `make test-deploy` has the real one. This needs real root.
+Each gets its own layer over `/etc` and `/usr`. The administrator logs in as `operator`, who needs sudo. No systemd
+runs, so `systemctl.py` stands in for it; `make test-deploy` has the real one. This needs real root.
 """
 
 import os
@@ -37,8 +37,8 @@ usermod -p '*' root && mkdir /var/lib/root
 useradd --system sshd && useradd -p '*' -m -d /var/lib/operator -s /bin/bash operator
 echo 'operator ALL=NOPASSWD: ALL' > /etc/sudoers.d/operator
 install -D -m 644 "$KEYS/user.pub" /etc/ssh/authorized
-printf '%s\\n' "HostKey $KEYS/host" 'AuthorizedKeysFile /etc/ssh/authorized' 'UsePAM no' 'Subsystem sftp internal-sftp' \\
-    'KexAlgorithms curve25519-sha256' > /etc/ssh/sshd_config
+printf '%s\\n' "HostKey $KEYS/host" 'AuthorizedKeysFile /etc/ssh/authorized' 'UsePAM no' \\
+    'Subsystem sftp internal-sftp' 'KexAlgorithms curve25519-sha256' > /etc/ssh/sshd_config
 systemctl boot
 """
 

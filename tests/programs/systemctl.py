@@ -1,8 +1,8 @@
 #!/usr/bin/python3 -IS
 """Stands in for `systemctl` and `journalctl` on the hosts of `machines.py`, for hearthd and keepalived.
 
-`systemctl boot` is the start of the machine, and `systemctl poweroff` cuts its power. /var/log/systemctl has each call that
-starts or stops something.
+`systemctl boot` is the start of the machine, and `systemctl poweroff` cuts its power. /var/log/systemctl has each
+call that starts or stops something.
 """
 
 import contextlib
@@ -47,7 +47,8 @@ class Unit:
         return "inactive" if not self.pid() else "active" if is_ready else "activating"
 
     def show(self):
-        print(f"LoadState={'loaded' if self.command else 'not-found'}\nActiveState={self.state()}\nMainPID={self.pid()}")
+        print(f"LoadState={'loaded' if self.command else 'not-found'}")
+        print(f"ActiveState={self.state()}\nMainPID={self.pid()}")
         if self.command:
             print(f"UnitFileState={'enabled' if self.link.exists() else 'disabled'}")
             print(f"ExecStart={{ path={self.command.split()[0]} ; argv[]={self.command} ; }}")

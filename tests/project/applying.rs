@@ -25,6 +25,7 @@ scenes! {
     a_cut_off_is_rolled_back_with_stale_reads: "a_change_that_cuts_a_node_off_is_rolled_back stale debian",
     with_one_voter_down_no_other_is_restarted: "with_one_voter_down_no_other_is_restarted debian",
     a_recovered_node_gets_the_others_back: "a_recovered_node_gets_the_others_back debian",
+    one_voter_gets_out_of_interrupted_and_wrong_changes: "one_voter_gets_out_of_interrupted_and_wrong_changes debian",
     killed_at_each_step_it_ends_verified: "killed_at_each_step_it_ends_verified",
     a_cluster_of_0_5_0_is_upgraded: "a_cluster_of_0_5_0_is_upgraded_while_a_program_calls",
 }

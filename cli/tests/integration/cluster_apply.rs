@@ -5,6 +5,7 @@
 use std::fs;
 
 use serde_json::{Value as Json, json};
+use sha2::{Digest, Sha256};
 
 use crate::cluster_init::Out;
 use crate::support::{Finished, nsctl, run};
@@ -27,8 +28,7 @@ fn cluster(out: &Out, command: &str, words: &[&str], input: &str) -> Finished {
 /// Asks for the plan of a dry run, as the playbook does. The hosts are bare, but for the `facts` of the first.
 fn plan(out: &Out, facts: &Json) -> Finished {
     let visit = |host: &str| {
-        let mut all =
-            json!({"machine": host, "installed": {"digest": "00", "version": "hearthd 0.6.0"}});
+        let mut all = json!({"machine": host, "interfaces": ["lo", "eth0"], "installed": {"digest": "00", "version": "hearthd 0.6.0"}});
         if host == HOSTS[0] {
             all.as_object_mut()
                 .unwrap()
@@ -147,8 +147,12 @@ fn an_unfit_host_is_refused_with_the_way_out() {
             "prometheus (process 7) listens at port 9090",
         ),
         (
-            json!({"data_by_hand": "/home/a b/a/names"}),
-            "sudo mv -T '/home/a b/a/names' /var/lib/hearth/names",
+            json!({"listeners": [{"port": 9092, "pid": 7, "name": "hearthd"}]}),
+            "sudo mv -T ITS-DIRECTORY/names /var/lib/hearth/names",
+        ),
+        (
+            json!({"subnet_interfaces": ["ens18"]}),
+            "cannot be on eth0 there. Set floating-interface",
         ),
         (json!({"keys": ["00"]}), "a node of another cluster"),
         (json!({"has_data": true}), "names, of its own"),
@@ -185,4 +189,26 @@ fn founders_that_have_changed_before_their_first_start_are_refused() {
     out.edit("admin/cluster.toml", "peer-port = 9092", "peer-port = 9095");
     let told = plan(&out, &json!({})).stderr;
     assert!(told.contains("run `nsctl cluster init` again"), "{told}");
+}
+
+#[test]
+fn an_empty_founder_forms_no_second_cluster() {
+    let out = Out::new();
+    out.json(&[HOSTS[1]]);
+    for host in [HOSTS[0], HOSTS[2]] {
+        out.json(&["--add", host]);
+    }
+    plan(&out, &json!({})).done();
+    let key = Sha256::digest(out.read("admin/cluster.key").trim());
+    let key = String::from_iter(key.iter().map(|byte| format!("{byte:02x}")));
+    let told = plan(&out, &json!({"has_data": true, "keys": [key]})).stderr;
+    assert!(
+        told.contains("b.invalid: it has no data, and would form a second cluster"),
+        "{told}"
+    );
+    let told = plan(&out, &json!({"service": {"pid": 7}, "keys": [key]})).stderr;
+    assert!(
+        told.contains("a.invalid: its server runs, but has no data"),
+        "{told}"
+    );
 }

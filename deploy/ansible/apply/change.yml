@@ -158,16 +158,17 @@
       ansible.builtin.fail:
         msg: >-
           Stopped at {{ inventory_hostname }}. Correct the change or the host, and run the command again.
-          {{- ' It keeps the new program; --program with the earlier one takes that back.' if hearth_change.installs else '' }}
+          {{ 'No earlier program is put back; to go back to one, name it with --program.' if hearth_change.installs else '' }}
 
 # Not before the node is back, because the file's checks follow the node's ports.
 - name: Copy keepalived.conf
   ansible.builtin.copy:
     src: "{{ hearth_place }}/{{ inventory_hostname }}/keepalived.conf"
-    dest: /etc/keepalived/
+    dest: /etc/keepalived/keepalived.conf
     mode: "0644"
     owner: root
     backup: true
+    validate: /usr/sbin/keepalived --config-test --use-file %s
   when: hearth_change.reloads_keepalived
 
 - name: Let keepalived read the file

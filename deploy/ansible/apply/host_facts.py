@@ -9,6 +9,7 @@ It only reports; nsctl judges. Of files and keys it tells digests, never the con
 import contextlib
 import glob
 import hashlib
+import ipaddress
 import json
 import os
 import pwd
@@ -26,6 +27,9 @@ SETTINGS = "/etc/hearth"
 PROCESSORS = {3: "x86", 40: "32-bit Arm", 62: "x86-64", 183: "aarch64", 243: "RISC-V"}
 #: Seconds. The kernel gives up on an unused address of its own subnet after three.
 CONNECT_TIMEOUT = 2
+#: Seconds for the search for data on a host that has no node yet.
+SEARCH_TIMEOUT = 20
+SYSTEM_PLACES = ["/dev", "/proc", "/sys", "/usr/include", "/usr/lib", "/usr/share", "/usr/src"]
 
 
 def run(*words: str) -> Tuple[bool, str]:
@@ -55,6 +59,18 @@ def last_line(text: str) -> str:
 
 def has_files(directory: str) -> bool:
     return any(os.path.basename(it) != "lost+found" for it in glob.glob(glob.escape(directory) + "/*"))
+
+
+def user_id(name: str) -> Optional[int]:
+    try:
+        return pwd.getpwnam(name).pw_uid
+    except KeyError:
+        return None
+
+
+def is_private(path: str, user: Optional[int]) -> bool:
+    found = os.stat(path)
+    return found.st_uid == user and found.st_mode & 0o777 == 0o600
 
 
 def service(name: str) -> Facts:
@@ -112,12 +128,32 @@ def answers(address: str, port: int) -> bool:
     return True
 
 
-def data_by_hand(name: str) -> Optional[str]:
-    """Returns the data of a node that has run in its copy of the directory."""
-    homes = {user.pw_dir for user in pwd.getpwall() if user.pw_name == "root"}
-    homes.add(os.path.expanduser("~" + os.environ.get("SUDO_USER", "")))
-    places = [os.path.join(home, name, "names") for home in sorted(homes) + sorted(glob.glob("/home/*"))]
-    return next((it for it in places if has_files(it)), None)
+def key_digests(directory: str) -> List[str]:
+    lines = [line.strip() for line in read(f"{directory}/cluster.key").split(b"\n")]
+    return [digest(line) for line in lines if line and not line.startswith(b"#")]
+
+
+def data_by_hand(name: str) -> Dict[str, List[str]]:
+    """Returns the data of nodes that have run in a copy of their directory, each with the keys beside it."""
+    homes = {os.path.expanduser(f"~{user}") for user in ("root", os.environ.get("SUDO_USER", "root"))}
+    places = [f"{home}/{name}/names" for home in [*homes, *glob.glob("/home/*")]]
+    skipped = ["-name .*", "-fstype nfs", "-fstype nfs4", "-fstype autofs", *(f"-path {it}" for it in SYSTEM_PLACES)]
+    # find's own output would be lost in its buffer when the time is up.
+    search = f"find / -maxdepth 6 -type d ( ( {' -o '.join(skipped)} ) -prune -o -name names -exec echo {{}} ; )"
+    places += run("timeout", str(SEARCH_TIMEOUT), *search.split())[1].splitlines()
+    return {it: key_digests(os.path.dirname(it)) for it in places if os.path.isdir(f"{it}/rocksdb")}
+
+
+def interfaces(address: str) -> Facts:
+    """Returns all interfaces, those in the subnet of an address, and whether this machine has the address."""
+    rows = [line.split() for line in run("ip", "-o", "address", "show")[1].splitlines()]
+    own = [(row[1], ipaddress.ip_interface(row[3])) for row in rows if row[2:3] in (["inet"], ["inet6"])]
+    wanted = ipaddress.ip_address(address)
+    return {
+        "interfaces": [name for _, name in socket.if_nameindex()],
+        "subnet_interfaces": [name for name, it in own if wanted in it.network and it.ip != wanted],
+        "has_address": any(it.ip == wanted and name != "lo" for name, it in own),
+    }
 
 
 def inspect(questions: Facts) -> Facts:
@@ -132,11 +168,11 @@ def inspect(questions: Facts) -> Facts:
     with contextlib.suppress(OSError):
         runs_other_program = bool(path) and not os.path.samefile(f"/proc/{node['pid']}/exe", program)
     names = os.listdir(SETTINGS) if os.path.isdir(SETTINGS) else []
-    files = {name: os.path.join(SETTINGS, name) for name in names}
-    lines = [line.strip() for line in read(f"{SETTINGS}/cluster.key").split(b"\n")]
+    files = {name: f"{SETTINGS}/{name}" for name in names if os.path.isfile(f"{SETTINGS}/{name}")}
+    user = user_id("hearth")
+    has_data = has_files(questions.get("data_dir") or "/var/lib/hearth/names")
     peer_addr = re.search(rb"^peer-addr\s*=\s*[\"']([!-~]*?)[\"']", read(f"{SETTINGS}/hearthd.toml"), re.M)
     address, mover = questions.get("floating_address"), keepalived()
-    has_address = bool(address) and f" {address}/" in run("ip", "-o", "address", "show")[1].replace("\n", " ")
     is_moved = mover["service"]["is_active"] and mover["address"] == address
     return {
         "machine": read("/proc/sys/kernel/random/boot_id").decode().strip() + os.readlink("/proc/self/ns/net"),
@@ -145,16 +181,17 @@ def inspect(questions: Facts) -> Facts:
         "program": program,
         "installed": installed,
         "runs_other_program": runs_other_program,
-        "has_user": any(user.pw_name == "hearth" for user in pwd.getpwall()),
-        "files": {name: digest(read(path)) for name, path in files.items() if os.path.isfile(path)},
-        "keys": [digest(line) for line in lines if line and not line.startswith(b"#")],
+        "has_user": user is not None,
+        "files": {name: digest(read(path)) for name, path in files.items()},
+        "files_of_others": [name for name, path in files.items() if not is_private(path, user)],
+        "keys": key_digests(SETTINGS),
         "peer_addr": peer_addr and peer_addr.group(1).decode(),
         "is_unfinished": ".before-apply" in names,
-        "has_data": has_files(questions.get("data_dir") or "/var/lib/hearth/names"),
-        "data_by_hand": data_by_hand(questions["name"]) if "name" in questions else None,
+        "has_data": has_data,
+        "data_by_hand": data_by_hand(questions["name"]) if questions.get("data_dir") and not has_data else {},
         "listeners": listeners(questions.get("ports", []), [node["pid"], service("hearthd")["pid"]]),
         "keepalived": mover,
-        "has_address": has_address,
+        **(interfaces(address) if address else {}),
         "address_answers": bool(address and not is_moved and answers(address, questions["ports"][0])),
     }
 
@@ -178,7 +215,7 @@ def try_package(path: str) -> Facts:
     # Not in /tmp, where many hosts let no program run.
     with tempfile.TemporaryDirectory(dir=os.path.dirname(path)) as place:
         works, text = run("dpkg-deb", "--extract", path, place)
-        found = try_program(f"{place}/usr/bin/hearthd") if works else {"error": last_line(text)}
+        found: Facts = try_program(f"{place}/usr/bin/hearthd") if works else {"error": last_line(text)}
     if "error" not in found:
         works, text = run("apt-get", "install", "--simulate", "--allow-downgrades", "--no-remove", path)
         found["error"] = None if works else f"apt-get would not install it: {last_line(text)}"

@@ -182,13 +182,21 @@ impl Access {
             if is_limit && rule.may_share_clients(other) {
                 return None;
             }
+            // Below a rule for one protocol, a rule for anyone is there for the other.
+            let is_for_the_rest = other_index < index
+                && other.via.is_some()
+                && rule.via.is_none()
+                && rule.who.contains(&Who::Anyone);
             let is_wider = other_index != index
+                && !is_for_the_rest
                 && (other.is_without_key || !rule.is_without_key)
                 && rule.who.iter().all(|who| other.names(who))
                 && asks().all(|ask| other.may.iter().any(|grant| grant.covers(ask)));
             let more = other.may.iter().filter(|grant| {
                 let (ask, mut so_far) = (grant.widest(), self.rules.iter().take(other_index + 1));
-                !rule.allows(ask) && !so_far.any(|earlier| earlier.bans_all(ask))
+                !rule.allows(ask)
+                    && !so_far
+                        .any(|earlier| earlier.bans_all(ask) && rule.may_share_clients(earlier))
             });
             let own = rule.may.iter().find(|grant| **grant == Grant::WriteOwn);
             let more = more.min_by_key(|grant| **grant != all);

@@ -46,7 +46,7 @@ Does what `cluster update` does, lets Ansible make the steps on the hosts, and e
 
 Checks all hosts before it changes one. Restarts only what needs it, one voter at a time, and only while the cluster can do without that voter. If a node is not back within 60 s, or --timeout, its earlier files are put back and the command stops. You can interrupt it and run it again. It never touches data, and asks before it removes a member.
 
-Exit codes: 0 verified, 4 refused, stopped or not verified (the reason is printed), 1 a mistake in DIR, or Ansible did not run.
+Exit codes: 0 verified, 4 refused, stopped or not verified (the reason is printed), 1 a mistake in DIR, or Ansible did not run. If the last check reaches no node, those of `cluster verify`.
 
 JSON: as for `cluster verify`; the steps go to standard error. If it does not get that far, {"verified": false}."#;
 

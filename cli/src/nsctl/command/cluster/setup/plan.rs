@@ -233,7 +233,6 @@ impl Plan {
                 "floating-address = \"{address}\"\nfloating-interface = \"{interface}\"\n"
             );
         }
-        text += "\n# A [[founder]] is a voter that has formed the cluster. Add other hosts as [[voter]] or [[learner]].";
         text.extend(founders.iter().map(|node| node.entry("founder")));
         text
     }

@@ -4,7 +4,7 @@
 //! comment in the key file could not: earlier releases accept it as a key.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
@@ -21,7 +21,7 @@ use super::plan::Plan;
 use super::rollout::{Applied, Changed, Rollout, Step};
 use super::target::{Target, cluster_command};
 use super::verify::RELOAD_TIMEOUT;
-use super::views::admin_session;
+use super::views::{Asker, admin_session};
 use crate::nsctl::command::cluster::cells::label;
 use crate::nsctl::command::cluster::enforced::Enforced;
 use crate::nsctl::exit_code::EXIT_CONFLICT;
@@ -74,6 +74,13 @@ impl RotateKey {
         let (out, admin) = (self.dir.as_path(), self.dir.join(ADMIN));
         let apply = Apply::plain(out, &self.words);
         let mut step = 0;
+        if is_last_step_unfinished(out).await? {
+            progress(
+                session,
+                "Some nodes still accept an old key, so this only ends that rotation.",
+            );
+            step = 3;
+        }
         // The first round checks the hosts, and ends a step that was interrupted.
         while apply.change_hosts(session).await? {
             if step == 3 {
@@ -210,6 +217,27 @@ impl RotateKey {
         };
         session.on_cluster_as_admin(work).await
     }
+}
+
+/// Returns true if the directories have one key, and a node that accepts it also accepts others.
+async fn is_last_step_unfinished(out: &Path) -> Result<bool, Failure> {
+    let [key] = &Shared::read(&out.join(ADMIN))?.keys()?[..] else {
+        return Ok(false);
+    };
+    let views = Asker::new(out)?.ask_patiently().await;
+    Ok(views.best().is_some_and(|view| {
+        let expected = [fingerprint(
+            key,
+            view.status.cluster_id.as_deref().unwrap_or_default(),
+        )];
+        let mut reports = view
+            .status
+            .members
+            .iter()
+            .filter(|it| it.reachable)
+            .filter_map(Enforced::of);
+        reports.any(|it| !it.has_keys(&expected))
+    }))
 }
 
 /// Says why a member is not known to have the keys with these fingerprints.

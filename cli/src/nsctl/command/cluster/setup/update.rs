@@ -108,6 +108,11 @@ impl Draft {
         directory::change(out, &self.edits, &self.directories)
     }
 
+    /// Leaves the earlier `nsctl.toml` as it is, because the present one never came into force.
+    pub(super) fn keep_earlier_config(&mut self) {
+        self.edits.retain(|it| !it.path.ends_with(EARLIER_NSCTL));
+    }
+
     /// Returns what a file in a host's directory will have.
     pub(super) fn content(&self, out: &Path, node: &Node, file: &str) -> Result<Vec<u8>, Failure> {
         let path = out.join(&node.name).join(file);

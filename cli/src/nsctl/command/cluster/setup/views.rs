@@ -72,9 +72,16 @@ pub(super) struct Views {
     /// Why the other voters gave none.
     pub(super) errors: Vec<String>,
     has_timed_out: bool,
+    /// The number of views that the earlier `nsctl.toml` has got.
+    earlier_count: usize,
 }
 
 impl Views {
+    /// Returns true if only the earlier `nsctl.toml` reaches the cluster.
+    pub(super) const fn are_all_earlier(&self) -> bool {
+        self.earlier_count > 0 && self.earlier_count == self.all.len()
+    }
+
     /// Returns the view in which the most voters serve.
     pub(super) fn best(&self) -> Option<&View> {
         self.all
@@ -127,6 +134,7 @@ impl Asker {
                 match answer {
                     Ok(view) => {
                         views.all.push(view);
+                        views.earlier_count += usize::from(index > 0);
                         answered.push(address);
                     }
                     Err(error) if index == 0 => {

@@ -214,7 +214,7 @@ fn first_to_agree(
             all.find_map(|it| judge(it).err().flatten())
                 .unwrap_or_else(|| {
                     format!(
-                        "no other voter answers the administrator: {}",
+                        "no other voter answers the administrator, by nsctl.toml or as before its last change: {}",
                         views.errors.join("; ")
                     )
                 })

@@ -80,7 +80,7 @@ impl Playbook {
         let beside = Some(self.nsctl.with_file_name("hearthd")).filter(|it| it.is_file());
         Ok(format!(
             "# `nsctl cluster apply` writes this file anew. Put your own variables into host_vars or group_vars beside it.\n\
-             hearth:\n  vars:\n    ansible_python_interpreter: auto_silent\n    hearth_nsctl: {}\n    hearth_own_program: {}\n{}",
+             hearth_nodes:\n  vars:\n    ansible_python_interpreter: auto_silent\n    hearth_nsctl: {}\n    hearth_own_program: {}\n{}",
             yaml(&json!(text_of(&self.nsctl)?)),
             yaml(&json!(beside.as_deref().map(text_of).transpose()?)),
             hosts(out, draft)?

@@ -103,6 +103,7 @@ pub(super) fn obstacle(
         .or_else(|| stranger(wanted, facts, may_adopt))
         .or_else(|| unfit_service(wanted, facts))
         .or_else(|| unfit_program(facts))
+        .or_else(|| unfit_interface(wanted, facts))
         .or_else(|| {
             let is_in_the_way = facts.keepalived.is_foreign() && !facts.keepalived.may_be_merged;
             (wanted.keepalived.is_some() && is_in_the_way).then(|| {
@@ -120,11 +121,15 @@ pub(super) fn obstacle(
 fn by_hand(out: &Path, wanted: &Wanted, facts: &Facts) -> Option<String> {
     let name = &wanted.target.node.name;
     let here = Some(out.join(name).join("names")).filter(|it| it.is_dir());
-    let data = facts
+    let there = facts
         .data_by_hand
-        .clone()
+        .iter()
+        .find(|(_, keys)| wanted.shares_key(keys));
+    let lacks_data = !facts.has_data && wanted.data_dir().is_some();
+    let data = there
+        .map(|it| it.0.clone())
         .or(here.map(|it| it.display().to_string()));
-    let data = data.filter(|_| !facts.has_data && wanted.data_dir().is_some());
+    let data = data.filter(|_| lacks_data);
     let (what, stop) = match facts.listeners.first() {
         Some(it) if it.name != "hearthd" => {
             return Some(format!(
@@ -135,21 +140,21 @@ fn by_hand(out: &Path, wanted: &Wanted, facts: &Facts) -> Option<String> {
         Some(it) => (format!("process {}", it.pid), "stop it, and "),
         None => (format!("its data is in {}", data.as_ref()?), ""),
     };
-    let (place, home) = (
-        wanted.data_dir().unwrap_or(PACKAGE_DATA_DIR),
-        data.as_deref().and_then(|it| it.strip_suffix("/names")),
-    );
-    let (place, home) = (
-        word(place.to_owned()),
-        word(home.unwrap_or(name).to_owned()),
+    let home = data.as_deref().and_then(|it| it.strip_suffix("/names"));
+    let (home, place) = (
+        word(home.unwrap_or("ITS-DIRECTORY").to_owned()),
+        word(wanted.data_dir().unwrap_or_default().to_owned()),
     );
     // systemd gives the files to the service's user if their top directory has another owner.
-    let moving = data.map(|it| {
-        format!("sudo mkdir -p {PACKAGE_DATA_DIR} && sudo mv -T {} {place} && sudo chown -R root: {PACKAGE_DATA_DIR}/ && ", word(it))
+    let moving = lacks_data.then(|| {
+        format!("sudo mkdir -p {PACKAGE_DATA_DIR} && sudo mv -T {home}/names {place} && ")
     });
+    let moving =
+        moving.unwrap_or_default() + &format!("sudo chown -R root: {PACKAGE_DATA_DIR}/ && ");
+    let moving = Some(moving).filter(|_| wanted.data_dir().is_some());
     Some(format!(
         "its node was started by hand, or by another unit than hearthd.service ({what}). To move it, {stop}run on that host:\n    \
-         {}sudo install -D -m 600 {home}/cluster.key /etc/hearth/cluster.key\n  Then run `{} -- --limit {name}`. Move one node at a time",
+         {}sudo install -D -m 600 {home}/cluster.key /etc/hearth/cluster.key\n  Then run `{} -- --limit {name}`. Move one node at a time, and never without its data",
         moving.unwrap_or_default(),
         cluster_command("apply", out)
     ))
@@ -189,6 +194,14 @@ fn unfit_service(wanted: &Wanted, facts: &Facts) -> Option<String> {
             "hearthd.service does not run hearthd with /etc/hearth/{SETTINGS}. Remove that unit, or correct its ExecStart"
         ));
     }
+    if let Some(dir) = wanted
+        .data_dir()
+        .filter(|_| service.pid > 0 && !facts.has_data)
+    {
+        return Some(format!(
+            "its server runs, but has no data in {dir}, so a restart would leave it without names. Stop it, and move its data there"
+        ));
+    }
     let mut places = service
         .writable
         .iter()
@@ -202,6 +215,25 @@ fn unfit_service(wanted: &Wanted, facts: &Facts) -> Option<String> {
          {}/{SETTINGS}, or allow that place with ReadWritePaths in a drop-in of hearthd.service",
         wanted.target.node.name
     ))
+}
+
+/// keepalived would wait for that interface, or put the address where no client looks for it.
+fn unfit_interface(wanted: &Wanted, facts: &Facts) -> Option<String> {
+    let (address, name) = (
+        wanted.floating_address()?,
+        wanted.settings.string("floating-interface")?,
+    );
+    let fitting = match facts.subnet_interfaces.is_empty() {
+        true => &facts.interfaces,
+        false => &facts.subnet_interfaces,
+    };
+    (!fitting.iter().any(|it| it == name)).then(|| {
+        format!(
+            "the floating address {address} cannot be on {name} there. Set floating-interface in {PLAN}, or interface in this host's \
+             entry, to one of these: {}",
+            fitting.join(", ")
+        )
+    })
 }
 
 fn unfit_program(facts: &Facts) -> Option<String> {

@@ -71,20 +71,35 @@ impl Wanted {
         })
     }
 
-    /// Returns the files of which the host has other contents.
+    /// Returns the files of which the host has other contents, or another owner or mode.
     pub(super) fn uncopied(&self, facts: &Facts) -> Vec<String> {
-        let differing = self
-            .files
-            .iter()
-            .filter(|(name, it)| facts.files.get(*name) != Some(it));
+        let differing = self.files.iter().filter(|(name, it)| {
+            facts.files.get(*name) != Some(it) || facts.files_of_others.contains(name)
+        });
         differing.map(|(name, _)| name.clone()).collect()
+    }
+
+    pub(super) fn shares_key(&self, keys: &[String]) -> bool {
+        self.keys.iter().any(|it| keys.contains(it))
+    }
+
+    /// Returns the peer addresses of the nodes with which this one forms a cluster if it has no data, itself included.
+    pub(super) fn founders(&self) -> Vec<&str> {
+        let listed = self
+            .settings
+            .get("initial-cluster")
+            .and_then(|it| it.as_array());
+        listed
+            .into_iter()
+            .flatten()
+            .filter_map(|it| it.as_str())
+            .collect()
     }
 
     /// Returns true if the host's files are of this cluster. Clusters may share a site's CA, so that shows nothing.
     pub(super) fn is_installed(&self, facts: &Facts) -> bool {
         let own_key = self.files.get(PRIVATE_KEY);
-        self.keys.iter().any(|it| facts.keys.contains(it))
-            || own_key.is_some() && own_key == facts.files.get(PRIVATE_KEY)
+        self.shares_key(&facts.keys) || own_key.is_some() && own_key == facts.files.get(PRIVATE_KEY)
     }
 
     /// Returns true if nodes with the host's cluster keys and nodes with these accept each other.
@@ -154,13 +169,17 @@ pub(super) struct Facts {
     pub(super) runs_other_program: bool,
     pub(super) has_user: bool,
     pub(super) files: BTreeMap<String, String>,
+    /// Those of them that are not for the service's user alone.
+    pub(super) files_of_others: Vec<String>,
     pub(super) keys: Vec<String>,
     pub(super) peer_addr: Option<String>,
     pub(super) is_unfinished: bool,
     pub(super) has_data: bool,
-    pub(super) data_by_hand: Option<String>,
+    pub(super) data_by_hand: BTreeMap<String, Vec<String>>,
     pub(super) listeners: Vec<Listener>,
     pub(super) keepalived: Keepalived,
+    pub(super) interfaces: Vec<String>,
+    pub(super) subnet_interfaces: Vec<String>,
     pub(super) has_address: bool,
     pub(super) address_answers: bool,
 }

@@ -82,8 +82,11 @@ pub(super) async fn plan(out: &Path, choices: &Choices) -> Result<Json, Failure>
             .get(&node.name)
             .is_some_and(|it| it.inspection.rc == Some(0))
     };
-    let draft = draft_for(&is_seen)?;
+    let mut draft = draft_for(&is_seen)?;
     let views = Asker::new(out)?.ask_patiently().await;
+    if views.are_all_earlier() {
+        draft.keep_earlier_config();
+    }
     let mut work = Work {
         out,
         choices,
@@ -105,6 +108,9 @@ pub(super) async fn plan(out: &Path, choices: &Choices) -> Result<Json, Failure>
     }
     Ok(work.json())
 }
+
+/// A host that has answered: what it is to have, what it has, and what has just changed in its directory.
+type Seen<'a> = (Wanted, Facts, &'a Vec<String>);
 
 /// The plan, while it is collected.
 struct Work<'a> {
@@ -140,21 +146,15 @@ impl<'a> Work<'a> {
                 facts.has_address,
             )
         });
-        let holds = |(_, it): (_, floating::Floating)| it.held;
-        let is_held = seen.iter().any(|(_, facts, _)| facts.has_address)
-            || self
-                .views
-                .all
-                .iter()
-                .any(|it| floating::members(&it.status).any(holds));
-        let is_taken = !is_held && seen.iter().any(|(_, facts, _)| facts.address_answers);
+        let is_taken = self.is_address_taken(&seen);
         for (index, (wanted, facts, changes)) in seen.iter().enumerate() {
             let node = &wanted.target.node;
             let twin = seen[..index]
                 .iter()
                 .find(|it| it.1.machine == facts.machine);
-            let may_adopt =
-                !node.is_learner && wanted.settings.get("join").is_none() && founders(wanted) <= 1;
+            let may_adopt = !node.is_learner
+                && wanted.settings.get("join").is_none()
+                && wanted.founders().len() <= 1;
             let obstacle = twin
                 .map(|it| {
                     format!(
@@ -164,7 +164,8 @@ impl<'a> Work<'a> {
                 })
                 .or_else(|| checks::obstacle(self.out, wanted, facts, may_adopt))
                 .or_else(|| self.other_node(draft, wanted, facts))
-                .or_else(|| self.lost_data(wanted, facts));
+                .or_else(|| self.lost_data(wanted, facts))
+                .or_else(|| self.second_founding(wanted, &seen));
             match obstacle {
                 Some(text) => self.refusals.push(format!("{}: {text}", node.name)),
                 None => self.add_host(wanted, facts, changes, is_taken),
@@ -194,6 +195,54 @@ impl<'a> Work<'a> {
             self.lines.push("warning: another machine answers at the floating address, so keepalived is not started. Take the address from that machine, and run the command again".to_owned());
         }
         Ok(())
+    }
+
+    /// Returns true if a machine that is no member answers at the floating address. A cluster that has one then keeps it.
+    fn is_address_taken(&mut self, seen: &[Seen<'_>]) -> bool {
+        let Some(address) = seen.iter().find_map(|it| it.0.floating_address()) else {
+            return false;
+        };
+        let members = self
+            .views
+            .all
+            .iter()
+            .flat_map(|it| floating::members(&it.status));
+        let held = Vec::from_iter(
+            members
+                .filter(|(_, it)| it.held)
+                .map(|(_, it)| it.address.to_string()),
+        );
+        let is_held = held.iter().any(|it| it == address) || seen.iter().any(|it| it.1.has_address);
+        let is_taken = !is_held && seen.iter().any(|it| it.1.address_answers);
+        if let Some(old) = held.first().filter(|_| is_taken) {
+            self.refusals.push(format!(
+                "another machine answers at {address}, so the cluster cannot move there from {old}. Take the address from that \
+                 machine, or choose another"
+            ));
+        }
+        is_taken
+    }
+
+    /// Finds a founder without data that would form a new cluster beside the one that the other nodes have.
+    fn second_founding(&self, wanted: &Wanted, seen: &[Seen<'_>]) -> Option<String> {
+        let founders = wanted.founders();
+        let is_founder = |it: &&Seen<'_>| founders.contains(&it.0.target.node.peer_addr().as_str());
+        let with_data = || seen.iter().filter(|it| it.1.has_data);
+        let are_all_empty = !founders.is_empty()
+            && seen
+                .iter()
+                .filter(is_founder)
+                .filter(|it| !it.1.has_data)
+                .count()
+                == founders.len();
+        (are_all_empty && (self.view().is_some() || with_data().next().is_some())).then(|| {
+            format!(
+                "it has no data, and would form a second cluster beside that of the other nodes. If its disk is only not mounted, mount \
+                 it. If the data is lost, start the other voters, and run `{} --rejoin`. If the cluster has never served, empty the \
+                 others' data directories",
+                cluster_command("apply", self.out)
+            )
+        })
     }
 
     fn view(&self) -> Option<&'a View> {
@@ -419,7 +468,7 @@ impl<'a> Work<'a> {
     }
 
     /// Plans the end of a node that has left the plan. Its host is often dead, so that holds nothing up.
-    fn add_removed(&mut self, node: &Node, seen: &[(Wanted, Facts, &Vec<String>)]) {
+    fn add_removed(&mut self, node: &Node, seen: &[Seen<'_>]) {
         let (name, addr) = (&node.name, node.peer_addr());
         let (Some(view), Some(visit)) = (self.view(), self.choices.visits.get(name)) else {
             return;
@@ -472,7 +521,7 @@ impl<'a> Work<'a> {
     }
 
     /// Refuses what cannot end well while no voter answers.
-    fn check_silence(&mut self, voters: &[&(Wanted, Facts, &Vec<String>)]) {
+    fn check_silence(&mut self, voters: &[&Seen<'_>]) {
         let starts_voter = self
             .rollout
             .targets(Applied::Start)
@@ -483,6 +532,9 @@ impl<'a> Work<'a> {
                  the voters' ports for clients, or stop all nodes first",
                 self.views.errors.join("; ")
             ));
+        }
+        if self.rollout.targets(Applied::Reload).next().is_some() {
+            self.lines.push("warning: no voter answers the administrator, so nothing checks the nodes after a copy".to_owned());
         }
         let only_joins = |(wanted, facts, _): &&(Wanted, Facts, _)| {
             !facts.has_data && wanted.settings.get("join").is_some()
@@ -515,13 +567,4 @@ impl<'a> Work<'a> {
             },
         })
     }
-}
-
-/// Returns the number of nodes with which this one forms a cluster, itself included.
-fn founders(wanted: &Wanted) -> usize {
-    let listed = wanted
-        .settings
-        .get("initial-cluster")
-        .and_then(|it| it.as_array());
-    listed.map_or(0, Vec::len)
 }
