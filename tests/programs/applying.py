@@ -240,9 +240,19 @@ def one_voter_gets_out_of_interrupted_and_wrong_changes():
     edit("\nport = 9190", "\nport = 9290")
     apply()
 
-    # It moves to another host with its data, beside a second voter.
     append("[[voter]]\nhost = 'beta'\nport = 9290")
     assert "voters ready: 2 of 2" in apply()
+
+    # Rules that shut the administrator out need no restart, and still reach only one host.
+    rules, before = Path("lab/admin/access.toml"), stops(["alpha", "beta"])
+    good = rules.read_text()
+    rules.write_text("[[rule]]\nwho = '10.9.0.99'\nmay = 'read'\n")
+    assert apply("--timeout 30", code=4).count("put its earlier files back") == 1
+    assert [lab.run(host, "cat /etc/hearth/access.toml") for host in ("alpha", "beta")] == [good, good]
+    assert stops(["alpha", "beta"]) == before
+    rules.write_text(good)
+
+    # A voter moves to another host with its data.
     lab.run("beta", "systemctl disable hearthd && systemctl stop hearthd")
     lab.run("beta", "tar -cf ../moved.tar /var/lib/hearth/names /etc/hearth/cluster.key")
     lab.run("gamma", "tar -xf ../moved.tar -C /")

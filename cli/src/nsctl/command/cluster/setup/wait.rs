@@ -26,8 +26,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const TRIAL_INTERVAL: Duration = Duration::from_secs(6);
 
 const EXAMPLES: &str = r#"Examples:
-  nsctl cluster wait lab beta --may-stop && ssh beta sudo reboot
-  nsctl cluster wait lab beta               before you stop the next node
+  nsctl cluster wait lab beta --may-stop && ssh beta 'sudo systemctl stop hearthd && sudo reboot'
+  nsctl cluster wait lab beta    before you stop the next node
 
 A node is back when another voter sees it serve, and the voters can open new connections to each other. A voter may stop when the verdict of `cluster health` says that one may fail, or when a majority serves without it. With one or two voters, that is when all serve. Unlike `cluster health`, this passes while members differ in their settings. It reaches the cluster through DIR/admin/nsctl.toml, and waits up to 60 s, or for --timeout.
 
