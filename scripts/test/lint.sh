@@ -8,7 +8,7 @@ cd "$(dirname "$0")/../.."
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth
 PATH=$cache/tools/bin:${HEARTH_VENV:-$cache/venv}/bin:$cache/eslint/node_modules/.bin:$PATH
-scripts/test/find.sh tool lint ruff mypy shellcheck eslint ansible-lint > /dev/null
+scripts/test/find.sh tool lint ruff mypy shellcheck eslint > /dev/null
 
 files=("$@")
 if [ $# = 0 ]; then
@@ -50,6 +50,7 @@ fi
 check python ruff check --quiet --no-cache
 check typed mypy --cache-dir=/dev/null --follow-imports=silent --no-error-summary
 check shell shellcheck
+[ ${#playbooks[@]} = 0 ] || scripts/test/find.sh tool lint ansible-lint > /dev/null
 ANSIBLE_HOME=$cache/ansible check playbooks ansible-lint -q --offline --strict --nocolor < /dev/null
 # ESLint ignores files outside of its working directory.
 root=$PWD
