@@ -67,11 +67,17 @@ cargo nextest show-config version > /dev/null 2>&1 || runner=(test)
 [ "$what" = quick ] && slow= || slow=slow
 status=0
 
+# The tests with Ansible run afterwards, three at a time. The kernel shares the processors among sessions, and their hosts
+# have so many that all other tests would starve.
+with_ansible='package(hearth-tests) & test(/^applying::|^guide::(readme|cluster|changing|failover|migration)$/)'
+others=()
+[ "$what ${runner[0]}" != "full nextest" ] || others=(-E "not ($with_ansible)")
+
 step "cargo ${runner[*]}"
 # Python's tests mostly wait, so they run beside Rust's.
 "${limit[@]}" "$python" -B -m pytest -q -n 3 ${slow:+-m slow} > "$log" 2>&1 &
 pytest=$!
-"${limit[@]}" scripts/test/cargo.sh "${runner[@]}" --locked --workspace --tests --no-fail-fast ${slow:+-- --ignored} || status=$?
+"${limit[@]}" scripts/test/cargo.sh "${runner[@]}" --locked --workspace --tests --no-fail-fast "${others[@]}" ${slow:+-- --ignored} || status=$?
 if [ "$what" = quick ]; then
     step "examples in the documentation"
     "${limit[@]}" scripts/test/cargo.sh test --quiet --locked --workspace --doc --no-fail-fast || status=$?
@@ -79,5 +85,10 @@ fi
 step "pytest"
 wait $pytest || status=$?
 cat "$log"
+if [ ${#others[@]} != 0 ]; then
+    step "the tests with Ansible"
+    "${limit[@]}" scripts/test/cargo.sh nextest run --locked --workspace --tests --no-fail-fast --test-threads 3 \
+        -E "$with_ansible" -- --ignored || status=$?
+fi
 step "$([ $status = 0 ] && echo passed || echo "FAILED; see above")"
 exit $status

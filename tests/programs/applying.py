@@ -14,6 +14,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import lab as laboratory
 import machines
 from lab import FLOATING, VOTERS, Callers, isolated, until
 
@@ -92,7 +93,8 @@ def three_bare_hosts_become_a_cluster_that_returns_after_a_power_failure():
     assert "3 of 3; 1 may fail" in nsctl(f"cluster apply {shlex.quote(out)}")
     assert not list(Path().rglob("x"))
     register = "import Pyro5.api as p; ns = p.locate_ns(); ns.register('a', 'PYRO:a@b:1'); print(ns._pyroUri.host)"
-    assert lab.python("bench", register) == FLOATING
+    # A node learns of the holder in its next round.
+    until("broadcasts lead to the address", lambda: lab.python("bench", register) == FLOATING)
     assert lab.run("alpha", "stat -c '%a %U' /etc/hearth/cluster.key") == "600 hearth\n"
 
     here, there = files(out), states()
@@ -226,10 +228,10 @@ def one_voter_gets_out_of_interrupted_and_wrong_changes():
     nsctl("cluster init alpha --out lab")
     apply()
     lab.nsctl("register lab.lamp PYRO:lamp@bench:4002")
-    process = start("cluster rotate-key lab --apply --yes")
-    assert any("Step 3 of 3" in line for line in process.stdout)
-    os.killpg(process.pid, signal.SIGKILL)
-    process.wait()
+    for _ in 1, 2:
+        nsctl("cluster rotate-key lab")
+        apply()
+    assert "Step 3 of 3" in nsctl("cluster rotate-key lab")
     key = Path("lab/admin/cluster.key").read_text()
     assert "only ends that rotation" in nsctl("cluster rotate-key lab --apply --yes")
     assert Path("lab/admin/cluster.key").read_text() == key
@@ -263,28 +265,26 @@ def one_voter_gets_out_of_interrupted_and_wrong_changes():
 
 
 def killed_at_each_step_it_ends_verified():
-    def run_in_pieces(options):
-        """Kills it after each kind of line, for the first host that has one; in turn all of it, and nsctl alone."""
-        seen = set()
+    plugins = f"ANSIBLE_CALLBACK_PLUGINS=$ANSIBLE_CALLBACK_PLUGINS:{shlex.quote(str(machines.HERE))}/killer"
+    wrapper = Path("programs/ansible-playbook")
+    wrapper.write_text(f'#!/bin/sh\n{plugins} exec {shlex.quote(shutil.which(wrapper.name))} "$@"\n')
+    wrapper.chmod(0o755)
+
+    def run_in_pieces():
+        """Returns the first word of each step after which it was killed."""
+        Path("killed").write_text("")
         while True:
-            process = start(f"cluster apply lab {options}")
-            for line in process.stdout:
-                print(line, end="")
-                step = re.match("[a-z]+: (copied|installed|enabled|started|serves|the members|keepalived has)", line)
-                if step and step[1] not in seen:
-                    seen.add(step[1])
-                    (os.killpg if len(seen) % 2 else os.kill)(process.pid, signal.SIGKILL)
-                    break
-            if process.wait() != -signal.SIGKILL:
-                assert process.returncode == 0
-                return seen
-            print("-- killed")
+            process = start("cluster apply lab", f"KILLED={os.getcwd()}/killed")
+            code = process.wait()
+            if code != -signal.SIGKILL:
+                assert code == 0, process.stdout.read()
+                return set(Path("killed").read_text().split())
 
     nsctl(f"cluster init {' '.join(VOTERS)} --out lab --floating-address {FLOATING}")
-    assert run_in_pieces("") >= {"copied", "installed", "enabled", "started", "keepalived has"}
+    assert run_in_pieces() >= {"copied", "installed", "enabled", "started", "keepalived"}
     lab.run("", f"for n in $(seq 20); do nsctl -n {FLOATING} register n$n PYRO:a@b:$n; done")
     append("[settings]\nautoclean = 600")
-    assert run_in_pieces("") == {"copied", "started", "serves"}
+    assert run_in_pieces() == {"copied", "started", "serves"}
     assert lab.nsctl("list n").count("PYRO:a@b:") == 20
     assert not any(".before-apply" in it for it in states())
 
@@ -320,6 +320,8 @@ def a_cluster_of_0_5_0_is_upgraded_while_a_program_calls():
     assert '"0.5.0"' not in lab.nsctl("-o json cluster status")
 
 
+# Each login has a session of its own, so a busy machine leaves little to this program.
+laboratory.PATIENCE = machines.PATIENCE
 seconds = 300
 with isolated(sys.argv[1]) as lab:
     os.environ |= {"HOME": os.getcwd(), "PATH": f"{os.getcwd()}/programs:{os.environ['PATH']}"}
