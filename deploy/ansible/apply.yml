@@ -177,23 +177,6 @@
       vars:
         hearth_says: "{host}: stopped and disabled hearthd"
 
-- name: Restart one node at a time
-  hosts: hearth_restart
-  gather_facts: false
-  serial: 1
-  become: *become
-  vars: *variables
-  tasks:
-    - name: Wait until the cluster can do without the node
-      ansible.builtin.command:
-        argv: "{{ hearth_wait + ['--may-stop'] }}"
-      delegate_to: localhost
-      become: false
-      changed_when: false
-
-    - name: Change the host
-      ansible.builtin.import_tasks: apply/change.yml
-
 - name: Let keepalived move the floating address
   hosts: hearth_floating
   gather_facts: false
@@ -229,6 +212,23 @@
         hearth_says: "{host}: keepalived has its file, and runs"
 
     - *stop
+
+- name: Restart one node at a time
+  hosts: hearth_restart
+  gather_facts: false
+  serial: 1
+  become: *become
+  vars: *variables
+  tasks:
+    - name: Wait until the cluster can do without the node
+      ansible.builtin.command:
+        argv: "{{ hearth_wait + ['--may-stop'] }}"
+      delegate_to: localhost
+      become: false
+      changed_when: false
+
+    - name: Change the host
+      ansible.builtin.import_tasks: apply/change.yml
 
 - name: Stop keepalived where the floating address no longer belongs
   hosts: hearth_no_longer_floating

@@ -217,11 +217,15 @@ def a_recovered_node_gets_the_others_back():
     assert "3 of 3; 1 may fail" in apply("--rejoin")
     assert "PYRO:lamp" in lab.run("pc", "nsctl -n gamma lookup lab.lamp")
 
+    edit("client-tls", f'floating-address = "{FLOATING}"\nclient-tls')
+    output = apply()
+    assert output.rindex("keepalived has its file") < output.index("started the node")
+
     # Until the last restart, the nodes differ in the way in which nsctl must ask them.
     edit("client-tls = false", "client-tls = true")
     append("[settings]\nkey = 'a secret of the clients'")
     assert "a secret" not in apply("-- -v --diff")
-    assert stops() == [4, 4, 4]
+    assert stops() == [5, 5, 5]
 
 
 def one_voter_gets_out_of_interrupted_and_wrong_changes():

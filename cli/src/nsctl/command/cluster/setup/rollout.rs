@@ -1,7 +1,8 @@
 //! What changes for each host, and the steps that put it into force in an order that keeps clients served.
 //!
 //! `update` finds the changes in the directories, `verify` in the nodes, and `apply` on the hosts. The printed steps and the
-//! playbook then have one order: copy, start the new nodes, remove members, restart in turn, and last keepalived.
+//! playbook then have one order: copy, start the new nodes, remove members, start keepalived, and restart in turn.
+//! keepalived comes before the restarts, because a restarted node tells programs the floating address at once.
 
 use std::path::Path;
 
@@ -196,11 +197,11 @@ impl Rollout {
         let stop =
             |it: &Node| format!("ssh -t {} sudo systemctl disable --now keepalived", it.host);
         steps.extend([
-            self.restart(out),
             Step::new(
                 "Give keepalived its new file, after `sudo apt install keepalived`. Firewalls must pass VRRP (IP protocol 112):",
                 floating.map(Target::start_keepalived),
             ),
+            self.restart(out),
             Step::new(
                 "Stop keepalived where the floating address no longer belongs:",
                 self.no_longer_floating.iter().map(stop),
