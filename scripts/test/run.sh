@@ -67,8 +67,8 @@ cargo nextest show-config version > /dev/null 2>&1 || runner=(test)
 [ "$what" = quick ] && slow= || slow=slow
 status=0
 
-# The tests with Ansible run afterwards, three at a time. The kernel shares the processors among sessions, and their hosts
-# have so many that all other tests would starve.
+# The tests with Ansible run afterwards, three at a time. Each login on their hosts is a session, and the kernel shares the
+# processors among sessions, so beside them the other tests would get only a small part.
 with_ansible='package(hearth-tests) & test(/^applying::|^guide::(readme|cluster|changing|failover|migration)$/)'
 others=()
 [ "$what ${runner[0]}" != "full nextest" ] || others=(-E "not ($with_ansible)")
