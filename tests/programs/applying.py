@@ -230,7 +230,7 @@ def a_recovered_node_gets_the_others_back():
 
 def one_voter_gets_out_of_interrupted_and_wrong_changes():
     nsctl("cluster init alpha --out lab")
-    apply()
+    assert "pauses" not in apply()
     lab.nsctl("register lab.lamp PYRO:lamp@bench:4002")
     for _ in 1, 2:
         nsctl("cluster rotate-key lab")
@@ -244,7 +244,7 @@ def one_voter_gets_out_of_interrupted_and_wrong_changes():
     edit("\nport = 9090", "\nport = 9190")
     nsctl("cluster update lab")
     edit("\nport = 9190", "\nport = 9290")
-    apply()
+    assert apply().count("the service pauses during each restart") == 1
 
     append("[[voter]]\nhost = 'beta'\nport = 9290")
     assert "voters ready: 2 of 2" in apply()

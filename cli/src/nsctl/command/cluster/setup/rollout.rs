@@ -46,6 +46,10 @@ pub(super) struct Changed {
     pub(super) is_copied: bool,
 }
 
+/// For [`Rollout::pauses`].
+pub(super) const PAUSE_WARNING: &str =
+    "with fewer than three voters, the service pauses during each restart";
+
 /// All changes of one command.
 #[derive(Default)]
 pub(super) struct Rollout {
@@ -99,6 +103,11 @@ impl Step {
 }
 
 impl Rollout {
+    /// Returns true if a restart leaves a cluster of so many voters without a majority.
+    pub(super) fn pauses(&self, voter_count: usize) -> bool {
+        voter_count < 3 && self.targets(Applied::Restart).any(|it| !it.node.is_learner)
+    }
+
     /// Returns the changes and the steps, which end with `last`.
     pub(super) fn lines(&self, out: &Path, last: Step) -> Vec<String> {
         let mut lines = Vec::new();

@@ -26,7 +26,7 @@ use super::keepalived;
 use super::node::{ADMIN, Node, failed};
 use super::peers::Peers;
 use super::plan::{ClientTls, PACKAGE_DATA_DIR, PLAN, Plan, SETTINGS};
-use super::rollout::{Applied, Changed, Rollout, Step};
+use super::rollout::{Applied, Changed, PAUSE_WARNING, Rollout, Step};
 use super::settings;
 use super::target::Target;
 use crate::nsctl::command::certs::{Authority, Pair};
@@ -241,7 +241,9 @@ impl<'a> Work<'a> {
             };
             work.rollout.hosts.push(changed);
         }
-        work.check_restarts();
+        if work.rollout.pauses(hosts.voters().count()) {
+            work.warn(PAUSE_WARNING);
+        }
         work.check_majority();
         let warnings = std::mem::take(&mut work.checked).finish()?;
         work.rollout.warnings.extend(warnings);
@@ -319,17 +321,6 @@ impl<'a> Work<'a> {
         }
         self.rollout.removed.clone_from(&hosts.removed);
         Ok(())
-    }
-
-    fn check_restarts(&mut self) {
-        let restarts = self
-            .rollout
-            .hosts
-            .iter()
-            .any(|it| it.applied == Applied::Restart && !it.target.node.is_learner);
-        if restarts && self.hosts.voters().count() < 3 {
-            self.warn("with fewer than three voters, the service pauses during each restart");
-        }
     }
 
     /// Warns if the voters that stay cannot admit or remove a node by themselves.

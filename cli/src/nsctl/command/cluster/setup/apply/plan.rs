@@ -15,7 +15,7 @@ use super::super::contents::{ACCESS, CLUSTER_KEY, read_bytes};
 use super::super::keepalived::{KEEPALIVED, digest_in};
 use super::super::node::{ADMIN, Node, refused};
 use super::super::plan::{PLAN, SETTINGS};
-use super::super::rollout::{Applied, Changed, Rollout};
+use super::super::rollout::{Applied, Changed, PAUSE_WARNING, Rollout};
 use super::super::target::cluster_command;
 use super::super::update::{Draft, Extras, Lab};
 use super::super::views::{Asker, View, Views, serves};
@@ -180,10 +180,23 @@ impl<'a> Work<'a> {
         if self.views.all.is_empty() && self.refusals.is_empty() {
             self.check_silence(&voters);
         }
+        // The draft knows only the directories. Whether a node is restarted depends on its host.
+        let planned = draft
+            .rollout
+            .hosts
+            .iter()
+            .filter(|it| !it.target.node.is_learner);
         let warnings = draft
             .rollout
             .warnings
             .iter()
+            .map(String::as_str)
+            .filter(|it| *it != PAUSE_WARNING)
+            .chain(
+                self.rollout
+                    .pauses(planned.count())
+                    .then_some(PAUSE_WARNING),
+            )
             .map(|it| format!("warning: {it}"));
         self.lines.extend(
             draft
