@@ -195,8 +195,9 @@ class Page:
             self.hosts = hosts.separate(rest.split(), Path("programs"))
             if word == "machines":
                 machines.equip(self.hosts, Path("programs"))
-                self.terminals[""].patience = machines.PATIENCE
                 self.command(machines.PATIENT_NSCTL, [])
+            # One command of the administrator may restart every node in turn.
+            self.terminals[""].patience = machines.PATIENCE
             self.terminals |= {name: Terminal(host.enter()) for name, host in self.hosts.items()}
         elif word == "serve":
             self.serve(rest, ["…", "…URI = …"] if "hearthd" in rest or "-ns" in rest else ["ready"])()

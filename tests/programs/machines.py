@@ -12,7 +12,7 @@ import subprocess
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-#: Seconds for one `apply` or a whole rotation of the key, on a busy machine.
+#: Seconds for a change of all hosts, such as a whole rotation of the key, on a busy machine.
 PATIENCE = 1200
 #: A shell function with which a node has more than the usual minute to return.
 PATIENT_NSCTL = 'nsctl() { [[ $2 =~ ^(apply|wait|rotate-key)$ ]] && set -- --timeout 300 "$@"; command nsctl "$@"; }'

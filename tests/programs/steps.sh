@@ -34,8 +34,9 @@ esac
 END
 chmod +x programs/{run-node,sudo,systemctl}
 
-# Keeps what the last command with steps has printed.
+# Keeps what the last command with steps has printed. A node has more than the usual minute to return.
 nsctl() {
+    [[ $* != cluster\ wait\ * ]] || set -- --timeout 300 "$@"
     [[ $* =~ cluster\ (init|update|rotate-key|verify) ]] || { command nsctl "$@"; return; }
     command nsctl "$@" | tee printed
     return "${PIPESTATUS[0]}"
