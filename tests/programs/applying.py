@@ -151,6 +151,10 @@ def bad_input_changes_nothing():
     assert states(hosts) == there
     assert here.items() <= files().items()
 
+    # For Ansible, a host hides a group of the same name.
+    nsctl("cluster init hearth alpha beta --out named")
+    assert "hosts (3)" in nsctl("cluster apply named -- --list-hosts")
+
 
 def a_change_that_cuts_a_node_off_is_rolled_back(reads):
     global seconds
