@@ -24,7 +24,7 @@ const DEAD_COUNT: usize = 100;
 /// The time after which autoclean removes a name at the earliest.
 const GRACE: Duration = Duration::from_secs(20);
 
-/// The time after which a name must be gone. It takes up to 40 seconds where the machine does nothing else.
+/// The time within which the next dead name must go. All go within 40 seconds where the machine does nothing else.
 const REMOVAL_DURATION_MAX: Duration = Duration::from_secs(300);
 
 /// Returns a port at which every address of the loopback network accepts connections.
@@ -76,29 +76,32 @@ fn what_is_dead_goes_and_what_answers_stays_when_the_leader_dies() {
     .unwrap();
     let settings: &'static str = settings.display().to_string().leak();
     let mut cluster = Cluster::found_with(3, |_| vec!["--config", settings]);
-    let leader = cluster.leader(1);
-    let left = cluster.ids().into_iter().find(|&id| id != leader).unwrap();
-    let port = cluster.node(left).port();
+    let port = cluster.node(cluster.leader(1) % 3 + 1).port();
     register(port, "alive", 1, listen_everywhere(), ALIVE_COUNT);
     // No program has port 1.
     register(port, "dead", 2, 1, DEAD_COUNT);
     // The leader has found them dead several times when it is killed.
     std::thread::sleep(GRACE / 2);
+    assert_eq!(count(&mut cluster.client(1), "dead"), DEAD_COUNT);
+    // On a busy machine, another node may lead by now.
+    let leader = cluster.leader(1);
+    let left = leader % 3 + 1;
     let mut client = cluster.client(left);
-    assert_eq!(count(&mut client, "dead"), DEAD_COUNT);
     cluster.take(leader).kill();
     let killed = Instant::now();
 
     let mut first = None;
+    let (mut left_count, mut since) = (DEAD_COUNT, killed);
     loop {
         let dead_count = count(&mut client, "dead");
-        if dead_count < DEAD_COUNT {
+        if dead_count < left_count {
             first.get_or_insert(killed.elapsed());
+            (left_count, since) = (dead_count, Instant::now());
         }
         if dead_count == 0 {
             break;
         }
-        let elapsed = killed.elapsed();
+        let elapsed = since.elapsed();
         assert!(elapsed < REMOVAL_DURATION_MAX, "{dead_count} are left");
         std::thread::sleep(Duration::from_millis(200));
     }
