@@ -133,12 +133,11 @@ async fn a_member_that_was_away_for_long_gets_a_snapshot() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_new_member_needs_one_snapshot_however_much_is_written() {
-    let mut cluster = TestCluster::new(3);
-    cluster.tuning = short_log();
+    let mut tuning = short_log();
     // The log keeps the entries behind the snapshot only while it is sent; without them another
-    // snapshot would be needed.
-    cluster.tuning.log_len_max = 4 << 20;
-    cluster.start_all().await;
+    // snapshot would be needed. A new leader may send another one too.
+    tuning.log_len_max = 4 << 20;
+    let mut cluster = TestCluster::steady_with(3, tuning).await;
     let leader = cluster.leader().await;
     // So many bytes that sending them takes longer than it takes to shorten the log again.
     let large = |number: u64| {

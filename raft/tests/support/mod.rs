@@ -116,8 +116,14 @@ impl TestCluster {
 
     /// Starts `count` voters [without an election timeout](without_election_timeout), so that a slow leader stays.
     pub(crate) async fn steady(count: u64) -> Self {
+        Self::steady_with(count, quick()).await
+    }
+
+    /// Like [`Self::steady`], with all other settings from `tuning`.
+    pub(crate) async fn steady_with(count: u64, mut tuning: Tuning) -> Self {
         let mut cluster = Self::new(1);
-        cluster.tuning = without_election_timeout();
+        tuning.election_timeout = without_election_timeout().election_timeout;
+        cluster.tuning = tuning;
         cluster.start(1).await;
         for id in 2..=count {
             cluster.join(Some(id), false).await;
