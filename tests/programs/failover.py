@@ -70,6 +70,10 @@ def others(host):
 def outlive(fault, ways=WAYS, is_beside=False):
     """Lets programs on another machine, or beside the holder, make their first call after its fault. Returns errors."""
     holder = lab.settle()
+    if not all("@" in way for way in ways):
+        # After an earlier fault, a node may still name itself, and a program that finds it so stays with it.
+        announces(VOTERS, *[f"{FLOATING}:9090"] * 3)
+        holder = lab.holder()
     with Callers(lab, holder if is_beside else "bench", ways) as callers, lab.fault(holder, fault):
         if fault == "stopped":
             assert lab.nodes[holder].wait(PATIENCE) == 0
