@@ -152,8 +152,9 @@ def bad_input_changes_nothing():
     assert here.items() <= files().items()
 
     # For Ansible, a host hides a group of the same name.
-    nsctl("cluster init hearth alpha beta --out named")
-    assert "hosts (3)" in nsctl("cluster apply named -- --list-hosts")
+    nsctl("cluster init hearth beta gamma --out named")
+    output = start("cluster apply named -- --list-hosts").communicate()[0]
+    assert "hosts (3)" in output, output
 
 
 def a_change_that_cuts_a_node_off_is_rolled_back(reads):
