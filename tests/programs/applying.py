@@ -261,6 +261,8 @@ def one_voter_gets_out_of_interrupted_and_wrong_changes():
     assert apply("--timeout 30", code=4).count("put its earlier files back") == 1
     assert [lab.run(host, "cat /etc/hearth/access.toml") for host in ("alpha", "beta")] == [good, good]
     assert stops(["alpha", "beta"]) == before
+    assert sum("reload hearthd" in it for it in states(["alpha", "beta"])) == 1
+    until("the earlier rules apply", lambda: lab.nsctl("cluster health", None).startswith("healthy"))
     rules.write_text(good)
 
     # A voter moves to another host with its data.

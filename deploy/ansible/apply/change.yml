@@ -135,8 +135,12 @@
             [ -e ".before-apply/$file" ] || rm -f "./$file"
           done
           find .before-apply -mindepth 1 -maxdepth 1 -exec mv -t . {} +
-          {% if hearth_change.restarts %}systemctl stop hearthd && systemctl start --no-block hearthd{% endif %}
-
+          {% if hearth_change.restarts %}
+          systemctl stop hearthd && systemctl start --no-block hearthd
+          {% elif hearth_change.files %}
+          # Without this, the node reads them only some seconds later.
+          systemctl reload hearthd || true
+          {% endif %}
           rmdir .before-apply
         chdir: /etc/hearth
       when: hearth_change.may_go_back
