@@ -209,17 +209,21 @@ def goes_to_the_background():
 
 def the_loop_function(options, ending="Ctrl-C"):
     def is_waiting(thread):
-        frame = sys._current_frames()[thread.ident]
+        top = frame = sys._current_frames().get(thread.ident)
         while frame and frame.f_code.co_name != "requestLoop":
             frame = frame.f_back
-        return frame and sys._current_frames()[thread.ident].f_code.co_name == "select"
+        return frame and top.f_code.co_name == "select"
 
     def interrupt():
-        until(lambda: is_waiting(threading.main_thread()))
-        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+        main = threading.main_thread()
+        until(lambda: is_waiting(main))
+        signal.pthread_kill(main.ident, signal.SIGINT)
+        # Python handles a signal that arrives just before a system call only after that call. SIGURG ends the call.
+        until(lambda: not is_waiting(main) or signal.pthread_kill(main.ident, signal.SIGURG))
 
     if ending == "Ctrl-C":
         config.POLLTIMEOUT = 600
+        signal.signal(signal.SIGURG, lambda *_: None)
         in_thread(interrupt)
         loop(**ast.literal_eval(options))
     else:
