@@ -31,6 +31,10 @@ const RESIDENT_MAX_KIB: u64 = 200 * 1024;
 const IDLE_CLIENT_COUNT: usize = 2_000;
 const HOSTILE_CLIENT_COUNT: usize = 50;
 
+/// Number of misdeeds after which a client waits until the server has accepted its connections. Otherwise they would pile
+/// up on a slow machine until `--max-connections` closes the idle and the good ones.
+const UNANSWERED_COUNT_MAX: usize = 25;
+
 fn allow_many_sockets() {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(
@@ -250,10 +254,13 @@ fn misbehaving_clients_harm_nobody_and_memory_stays_bounded() {
             let (running, misdeed_count) = (Arc::downgrade(&running), Arc::clone(&misdeed_count));
             std::thread::spawn(move || {
                 let mut rng = SmallRng::seed_from_u64(seed ^ number as u64);
-                while running.strong_count() > 0 {
+                for count in (1..).take_while(|_| running.strong_count() > 0) {
                     // A connection that the server closes midway is a correct outcome.
                     let _ = misbehave(&mut rng, port);
                     misdeed_count.fetch_add(1, Ordering::Relaxed);
+                    if count % UNANSWERED_COUNT_MAX == 0 {
+                        Client::connect(port).unwrap();
+                    }
                 }
             })
         })
