@@ -11,7 +11,10 @@ fi
 [ "$1" != stop ] || exit 0
 [ "$1" != --no-block ] || { waits=false; shift; }
 : > node.log
-setsid "$@" >> node.log 2>&1 &
+# Only a process group: the kernel shares the processors among sessions, so nodes in their own would starve other tests.
+set -m
+"$@" < /dev/null >> node.log 2>&1 &
+set +m
 echo $! > node.pid
 while ${waits:-true} && ! grep -q '^URI = ' node.log; do
     kill -0 $! 2> /dev/null || ! cat node.log || exit
