@@ -344,20 +344,23 @@ async fn a_node_with_an_altered_log_stops_and_is_replaced() {
     let load = scene.load();
     // The log must be long enough to be altered.
     let log = scene.cluster.node(1).data().join("rocksdb");
-    until("a log", RECOVERY_TIMEOUT, || async {
-        let files = std::fs::read_dir(&log).map_err(|error| error.to_string())?;
-        let lens = files.filter_map(|file| {
-            let file = file.ok()?;
-            let is_log = file.path().extension().is_some_and(|end| end == "log");
-            is_log.then(|| file.metadata().map_or(0, |metadata| metadata.len()))
-        });
-        let longest = lens.max().unwrap_or(0);
-        (longest > 64 << 10)
-            .then_some(())
-            .ok_or(longest.to_string())
-    })
-    .await
-    .unwrap();
+    // Each step has a time limit of its own, so a slow machine only needs to make progress.
+    for kib in (4..=64).step_by(4) {
+        until("a longer log", RECOVERY_TIMEOUT, || async {
+            let files = std::fs::read_dir(&log).map_err(|error| error.to_string())?;
+            let lens = files.filter_map(|file| {
+                let file = file.ok()?;
+                let is_log = file.path().extension().is_some_and(|end| end == "log");
+                is_log.then(|| file.metadata().map_or(0, |metadata| metadata.len()))
+            });
+            let longest = lens.max().unwrap_or(0);
+            (longest > kib << 10)
+                .then_some(())
+                .ok_or(longest.to_string())
+        })
+        .await
+        .unwrap();
+    }
     drop(load);
     for nemesis in &mut nemeses {
         let what = scene.inject(nemesis).await;
