@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Keeps the compiled dependencies in the user's cache for the next clean clone. Hearth's own crates are always compiled anew.
+# Keeps the compiled dependencies in the user's cache for the next clean clone. Hearth's own crates are not kept.
 #
 # usage: scripts/build/dependencies.sh save|restore
 set -euo pipefail
