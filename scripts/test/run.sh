@@ -36,6 +36,7 @@ if [ "$what" = full ]; then
 
     step "the files of a release"
     scripts/release/all.sh dist "$(uname -m)"
+    shipped=${HEARTH_BIN_DIR:-$(scripts/release/portable.sh "$(uname -m)")}
 
     step "the programs of earlier releases, and those with injected bugs"
     HEARTH_PREVIOUS_BIN_DIR=$(scripts/test/find.sh releases)
@@ -87,6 +88,8 @@ wait $pytest || status=$?
 cat "$log"
 if [ ${#others[@]} != 0 ]; then
     step "the tests with Ansible"
+    # They install the programs of the release, as an operator does. Those are also much cheaper to copy, hash and run.
+    HEARTH_BIN_DIR=$(realpath "$shipped")
     "${limit[@]}" scripts/test/cargo.sh nextest run --locked --workspace --tests --no-fail-fast --test-threads 3 \
         -E "$with_ansible" -- --ignored || status=$?
 fi
