@@ -15,7 +15,7 @@ case ${1:-} in
             rm -rf "$cache"
             mkdir -p "$cache"
             tar --create --format=posix --file "$cache/partial" --exclude='*hearth[-_]*' \
-                target/CACHEDIR.* target/{,*-linux-gnu/}release/{.fingerprint,build,deps/lib*,deps/*.d}
+                target/CACHEDIR.* target/{release,*-linux-gnu/release,loadgen/*}/{.fingerprint,build,deps/lib*,deps/*.d}
             mv "$cache/partial" "$archive"
         fi
         ;;

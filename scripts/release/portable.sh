@@ -2,7 +2,8 @@
 # Builds hearthd and nsctl for every Linux with glibc 2.28 or newer, and prints their directory. They contain the C++
 # library. Needs `scripts/setup.sh dist ARCH`.
 #
-# With HEARTH_KEEP_PROGRAMS=1 they stay in the user's cache, for another clean clone of the same files.
+# With HEARTH_KEEP_PROGRAMS=1 they stay in the user's cache, for another clean clone of the same sources. Documents
+# and tests may differ.
 #
 # usage: scripts/release/portable.sh x86_64|aarch64
 set -euo pipefail
@@ -29,10 +30,11 @@ export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1
 programs=$(scripts/build/target_dir.sh)/$target/release
 kept=
 if [ "${HEARTH_KEEP_PROGRAMS:-}" = 1 ] && changes=$(git status --porcelain) && [ -z "$changes" ]; then
-    inputs=$(git rev-parse 'HEAD^{tree}' && "${RUSTC:-rustc}" -vV && zig version && echo "$ROCKSDB_LIB_DIR ${RUSTFLAGS:-}")
+    sources=$(git ls-files --stage -- ':!*.md' ':(exclude,glob)**/tests/**' ':!scripts/test' ':!.config' ':!.ci')
+    inputs=$(echo "$sources" && "${RUSTC:-rustc}" -vV && zig version && echo "$ROCKSDB_LIB_DIR ${RUSTFLAGS:-}")
     kept=$cache/portable/$target/$(git hash-object --stdin <<< "$inputs")
     if [ -d "$kept" ]; then
-        echo "portable: using the programs in $kept, which were built from the same files" >&2
+        echo "portable: using the programs in $kept, which were built from the same sources" >&2
         # cargo-deb looks for them there.
         install -D -t "$programs" "$kept"/{hearthd,nsctl}
         echo "$programs"
