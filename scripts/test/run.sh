@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Runs the tests of `make test` (quick), or the checks and the slow tests of `make test-full` (full). The two have no test
 # in common, and together they have all. `repeat` runs Rust's tests TIMES times, by default the quick ones; TESTS is a
-# filter of nextest. BUSY is a number of busy loops that run beside the tests.
+# filter of nextest. BUSY is a number of busy loops that run beside the tests. With nextest, APPLY_SCENES is a regular
+# expression that picks among the scenes of tests/project/applying.rs; by default all run.
 #
 # usage: [BUSY=0] scripts/test/run.sh quick|full
 #        [BUSY=0] [TIMES=10] [TESTS='test(plateau::)'] scripts/test/run.sh repeat
@@ -87,11 +88,11 @@ step "pytest"
 wait $pytest || status=$?
 cat "$log"
 if [ ${#others[@]} != 0 ]; then
-    step "the tests with Ansible"
+    step "the tests with Ansible${APPLY_SCENES:+: the guides, and only the scenes $APPLY_SCENES}"
     # They install the programs of the release, as an operator does. Those are also much cheaper to copy, hash and run.
     HEARTH_BIN_DIR=$(realpath "$shipped")
     "${limit[@]}" scripts/test/cargo.sh nextest run --locked --workspace --tests --no-fail-fast --test-threads 3 \
-        -E "$with_ansible" -- --ignored || status=$?
+        -E "$with_ansible & test(/^guide::|${APPLY_SCENES:-.}/)" -- --ignored || status=$?
 fi
 step "$([ $status = 0 ] && echo passed || echo "FAILED; see above")"
 exit $status
