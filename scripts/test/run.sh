@@ -89,7 +89,7 @@ wait $pytest || status=$?
 cat "$log"
 if [ ${#others[@]} != 0 ]; then
     step "the tests with Ansible${APPLY_SCENES:+: the guides, and only the scenes $APPLY_SCENES}"
-    # They install the programs of the release, as an operator does. Those are also much cheaper to copy, hash and run.
+    # They install the programs of the release, as an operator does.
     HEARTH_BIN_DIR=$(realpath "$shipped")
     "${limit[@]}" scripts/test/cargo.sh nextest run --locked --workspace --tests --no-fail-fast --test-threads 3 \
         -E "$with_ansible & test(/^guide::|${APPLY_SCENES:-.}/)" -- --ignored || status=$?
