@@ -124,6 +124,8 @@ pages! {
     #[ignore = "slow"]
     cluster_members_are_verified: "tests/project/cluster_init/verified.md",
     #[ignore = "slow"]
+    verify_waits_for_the_end_of_a_stall: "tests/project/cluster_init/stall.md",
+    #[ignore = "slow"]
     cluster_init_on_one_machine: "tests/project/cluster_init/one_machine.md",
 }
 

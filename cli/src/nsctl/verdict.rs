@@ -112,6 +112,19 @@ pub(crate) fn spares_text(health: &Health) -> Option<String> {
     Some(format!("voters ready: {ready} of {voters}; {outlook}"))
 }
 
+/// Returns true if the node that was asked and all voters are ready, as far as its version tells.
+pub(crate) fn are_voters_ready(health: &Health) -> bool {
+    health.ready != Some(false) && health.more.get("voters_ready") == health.more.get("voters")
+}
+
+/// Returns the reasons for a bad verdict that are not among its alarms, which a node lists last.
+pub(crate) fn other_reasons(health: &Health) -> Option<&str> {
+    let reason = health.reason.as_deref()?;
+    let end = health.alarms.iter().filter_map(|it| reason.find(it)).min();
+    let others = reason.get(..end.unwrap_or(reason.len()))?;
+    Some(others.trim_end_matches("; ")).filter(|it| !it.is_empty())
+}
+
 /// Returns the verdict in one line, without its reasons.
 pub(crate) fn headline(health: &Health) -> String {
     let word = if health.healthy {

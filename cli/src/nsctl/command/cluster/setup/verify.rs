@@ -14,7 +14,7 @@ use super::node::{ADMIN, Node};
 use super::rollout::{Applied, Changed, Rollout, Step};
 use super::target::{Target, cluster_command};
 use super::update::Lab;
-use super::views::take;
+use super::views::{serves, take};
 use crate::nsctl::command::cluster::cells::label;
 use crate::nsctl::command::cluster::enforced::Enforced;
 use crate::nsctl::exit_code::EXIT_CONFLICT;
@@ -27,7 +27,7 @@ use crate::nsctl::verdict::{self, TRIAL_TIMEOUT, Trials};
 const EXAMPLES: &str = r#"Examples:
   nsctl cluster verify lab    the last step of every change
 
-Compares the settings, access rules, keys and certificates that each member runs with its directory in DIR, and the directories with DIR/admin. Names each host that needs a copy or a restart, or does not answer, and prints the steps that remain. Changes nothing. It reaches the cluster through DIR/admin/nsctl.toml, and gives the nodes a few seconds to notice their files. It ends with the verdict of `cluster health`, and waits up to 30 s for its trials.
+Compares the settings, access rules, keys and certificates that each member runs with its directory in DIR, and the directories with DIR/admin. Names each host that needs a copy or a restart, or does not answer, and prints the steps that remain. Changes nothing. It reaches the cluster through DIR/admin/nsctl.toml, and gives the nodes a few seconds to notice their files. It ends with the verdict of `cluster health`, and waits up to 30 s for its trials, and for members that are not ready.
 
 Exit codes: 0 every member runs what DIR has, 4 a host differs or does not answer, or a trial has not passed, 5 no node was reached, 6 denied.
 
@@ -71,11 +71,13 @@ impl Verify {
                 Err(failure) => (Report::of_silent(&lab, &failure), failure.exit_code()),
             };
             let patience = match (report.trials.not_known.is_empty(), report.may_pass) {
+                _ if report.is_verified() && report.is_unsettled => 2 * TRIAL_TIMEOUT,
+                _ if report.is_verified() => Duration::ZERO,
                 (false, _) if report.trials.failed.is_empty() => 2 * TRIAL_TIMEOUT,
                 (_, true) => RELOAD_TIMEOUT,
                 (_, false) => Duration::ZERO,
             };
-            if report.is_verified() || began.elapsed() >= patience {
+            if began.elapsed() >= patience {
                 report.warnings.extend(pending.warnings);
                 return Ok(report.outcome(exit_code));
             }
@@ -94,6 +96,8 @@ struct Report {
     steps: Vec<Step>,
     /// True if a problem may go away by itself: a node notices a copied file, or has just been started.
     may_pass: bool,
+    /// True if a member is not ready, as during an election or after a stall of its host.
+    is_unsettled: bool,
     /// The verdict of the node that was asked, and its trials.
     health: Option<Health>,
     trials: Trials,
@@ -148,6 +152,9 @@ impl Report {
         let cluster_id = status.cluster_id.as_deref().unwrap_or_default();
         let (mut report, mut rollout) = (Self::default(), Rollout::default());
         report.trials = Trials::of(&health);
+        // A learner that is switched off is not worth a wait.
+        let mut answering = status.members.iter().filter(|it| it.reachable);
+        report.is_unsettled = !verdict::are_voters_ready(&health) || !answering.all(serves);
         report.health = Some(health);
         // What has just been mended may not have been tried again.
         report.may_pass = !report.trials.failed.is_empty();
@@ -262,6 +269,7 @@ impl Report {
         let alarms = health.alarms.iter().map(|it| format!("alarm: {it}"));
         let lines = [String::new(), verdict::headline(health)]
             .into_iter()
+            .chain(verdict::other_reasons(health).map(|it| format!("reason: {it}")))
             .chain(alarms);
         lines.chain(self.trials.open_lines()).collect()
     }
@@ -318,4 +326,32 @@ fn hmac_problem(status: &ClusterStatus, member: &MemberStatus) -> Option<String>
         .iter()
         .any(|it| *it != own && !it.is_empty() && (own.is_empty() || count(it) >= count(&own)));
     is_odd.then(|| "does not have the HMAC key of the others: restart it with that key".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bad_verdict_has_each_reason_once() {
+        let cases: [(&str, &[&str], &[&str]); 4] = [
+            ("no leader", &[], &["reason: no leader"]),
+            ("full; act", &["full; act"], &["alarm: full; act"]),
+            ("late", &["a note"], &["reason: late", "alarm: a note"]),
+            (
+                "late; gone; full; old",
+                &["full", "old"],
+                &["reason: late; gone", "alarm: full", "alarm: old"],
+            ),
+        ];
+        for (reason, alarms, lines) in cases {
+            let health = json!({"healthy": false, "reason": reason, "alarms": alarms});
+            let report = Report {
+                health: serde_json::from_value(health).ok(),
+                ..Report::default()
+            };
+            let expected = [&["", "not healthy"], lines].concat();
+            assert_eq!(report.verdict_lines(), expected);
+        }
+    }
 }
