@@ -87,16 +87,21 @@ is_denied_everywhere() { # OPTION...
     healthy
 }
 
+# A new client knows only alpha, so it has to wait for as long as a restart of alpha takes. The lease outlasts a stall of the
+# machine, and each round shows that it can be renewed.
 begin_calls() {
     rm -f enough
     python - > calls.log 2>&1 << 'END' &
 import os, time, hearth
-ns, count = hearth.connect("alpha"), 0
-with hearth.elect("lab.master", "PYRO:master@neptune:1", ns="alpha") as term:
+connect = lambda: hearth.connect("alpha", timeout=120)
+ns, count = connect(), 0
+with hearth.elect("lab.master", "PYRO:master@neptune:1", ttl=120, ns=connect()) as term:
+    lease = ns.get("lab.master")["lease"]
     while count <= 5 or not os.path.exists("enough"):
         count += 1
-        with hearth.publish(f"lab.{count}", f"PYRO:lamp@neptune:{count}", ns="alpha"):
+        with hearth.publish(f"lab.{count}", f"PYRO:lamp@neptune:{count}", ttl=120, ns=connect()):
             assert ns.lookup(f"lab.{count}").port == count
+        ns.renew_lease(lease)
         time.sleep(0.1)
     assert not term.lost.is_set()
 END
