@@ -4,12 +4,14 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use hearth_test_support::reserved_addr;
 use hearth_wire::{Family, Value};
+use rustix::process::Signal;
 
 use crate::support::client::Client;
-use crate::support::cluster::until;
+use crate::support::cluster::{Cluster, until};
 use crate::support::load::entry;
 use crate::support::{PATIENCE, Server, hearthd};
 
@@ -133,4 +135,35 @@ fn slow_calls_are_logged_with_their_name() {
         assert!(line.contains(part), "{part}: {line}");
     }
     assert!(!log.contains("secret proof"), "{log}");
+}
+
+#[test]
+fn a_resumed_node_is_ready_only_with_what_it_has_missed() {
+    let addr = &reserved_addr();
+    let mut cluster = Cluster::found(1);
+    cluster.join(2, &["--http", addr]);
+    let gauge = |metric| sum(&scrape(addr), metric, &[]);
+    until("it is ready", || gauge("hearth_ready") == 1.0);
+    cluster.node(2).pause();
+    // Heartbeats gather in its socket, until the leader closes the connection.
+    std::thread::sleep(Duration::from_secs(4));
+    let mut client = cluster.client(1);
+    client.register("missed", &entry("missed")).unwrap();
+    // Only these heartbeats reach it.
+    cluster.node(1).pause();
+    cluster.node(2).signal(Signal::CONT);
+    let is_ready = || {
+        let is_ready = gauge("hearth_ready") == 1.0;
+        assert!(
+            !is_ready || gauge("hearth_names") == 1.0,
+            "it lacks the name"
+        );
+        is_ready
+    };
+    for _ in 0..10 {
+        is_ready();
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    cluster.node(1).signal(Signal::CONT);
+    until("it is ready again", is_ready);
 }

@@ -157,6 +157,9 @@ async fn assemble_all(
         }
     }
     open.reporter.has_started.store(true, Ordering::Release);
+    if config.cluster.is_some() {
+        tasks.spawn(Arc::clone(&services.reads).confirm_returns());
+    }
     let limits = Limits::new(&tuning, config.storage.data_dir().is_none());
     let (raft, log) = (core.node.raft.clone(), settled.store.log());
     tasks.spawn(keep_log_short(raft, log, core.outgoing, limits));

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::progress::Progress;
 use crate::node::Node;
@@ -40,6 +40,10 @@ struct Shared {
     suspicion: Moment,
     rivals: Rivals,
     progress: Mutex<Progress>,
+    /// The last time at which this node ran, was not cut off, and had no absence to make up for.
+    presence: Moment,
+    /// Notified of each append after an absence.
+    returned: Notify,
     /// The time of the first failure since a read round last succeeded.
     failing: Moment,
     /// Returns the time since a majority last acknowledged this node as its leader. `None` if there was no such
@@ -82,6 +86,8 @@ impl Leadership {
                 suspicion: Moment::default(),
                 rivals: Rivals::default(),
                 progress: Mutex::new(Progress::new(silence_max)),
+                presence: Moment::default(),
+                returned: Notify::new(),
                 failing: Moment::default(),
                 quorum_age: Box::new(quorum_age),
             }),
@@ -208,6 +214,45 @@ impl Leadership {
     pub(crate) fn heard_append(&self, committed: u64, applied: u64) {
         self.shared.progress.lock().heard(committed, applied);
         self.heard();
+        if self.was_away() {
+            self.shared.returned.notify_one();
+        }
+    }
+
+    /// Ends each absence with a linearizable read, until the future is dropped. `read` returns true if it succeeded.
+    ///
+    /// The first appends after a pause or a partition may have waited in the network all that time. They name an old
+    /// commit index, by which this node would seem to be up to date.
+    pub(crate) async fn confirm_returns<F: Future<Output = bool>>(&self, read: impl Fn() -> F) {
+        let mut leader = self.watch();
+        self.shared.presence.set();
+        loop {
+            tokio::select! {
+                biased;
+                _ = leader.changed() => {}
+                () = self.shared.returned.notified() => {}
+                () = tokio::time::sleep(self.presence_interval()) => {}
+            }
+            if !self.is_cut_off() && (!self.was_away() || read().await) {
+                self.shared.presence.set();
+            }
+        }
+    }
+
+    fn presence_interval(&self) -> Duration {
+        self.shared.silence_max / 4
+    }
+
+    /// Returns true if this node was paused or cut off for a while, and cannot tell yet what it has missed.
+    fn was_away(&self) -> bool {
+        let age_max = self.shared.silence_max + self.presence_interval();
+        self.shared.presence.age().is_some_and(|age| age > age_max) && !self.leads_a_majority()
+    }
+
+    fn leads_a_majority(&self) -> bool {
+        let shared = &self.shared;
+        self.leader() == Some(shared.node_id)
+            && (shared.quorum_age)().is_some_and(|age| age <= shared.silence_max)
     }
 
     /// Records the time that this node's syncs take, by which it may be behind.
@@ -217,8 +262,10 @@ impl Leadership {
 
     /// Returns true if this node lacks commands that were committed a while ago, so that a linearizable read would
     /// have to wait for them: log entries, or a snapshot. `applied` is the index up to which it has applied.
+    /// After an absence, that is assumed until a read has shown otherwise.
     pub(crate) fn is_behind(&self, applied: u64) -> bool {
-        self.leader() != Some(self.shared.node_id) && self.shared.progress.lock().is_behind(applied)
+        let follows = self.leader() != Some(self.shared.node_id);
+        follows && self.shared.progress.lock().is_behind(applied) || self.was_away()
     }
 
     /// Returns the time since the last message from a leader. `None` if there was none.
@@ -252,10 +299,8 @@ impl Leadership {
         if failing.is_some_and(|age| age > shared.silence_max) {
             return true;
         }
-        let leads = self.leader() == Some(shared.node_id);
         // A leader that was just elected has no acknowledgement yet.
-        let confirmed = || (shared.quorum_age)().is_some_and(|age| age <= shared.silence_max);
-        silence > shared.silence_max && !(leads && confirmed())
+        silence > shared.silence_max && !self.leads_a_majority()
     }
 }
 

@@ -137,6 +137,15 @@ impl Reads {
         result
     }
 
+    /// Runs [`Leadership::confirm_returns`] with these rounds. Its reads do not count as those of clients.
+    pub(crate) async fn confirm_returns(self: Arc<Self>) {
+        let read = || async {
+            let joined = self.join_round(|waiting| &mut waiting.for_applied).await;
+            matches!(joined, Ok(Ok(_)))
+        };
+        self.leadership.confirm_returns(read).await;
+    }
+
     /// Returns the index that must be applied before a read that begins now.
     ///
     /// # Errors

@@ -105,9 +105,10 @@ impl Reporter {
             let metrics = self.node.raft.metrics();
             let metrics = metrics.borrow_watched();
             let applied = metrics.last_applied.map_or(0, |id| id.index);
-            metrics.running_state.is_ok()
-                && !self.disk.is_stalled()
-                && !self.leadership.is_behind(applied)
+            let runs = metrics.running_state.is_ok();
+            // `is_behind` may borrow them too.
+            drop(metrics);
+            runs && !self.disk.is_stalled() && !self.leadership.is_behind(applied)
         };
         self.fast_path.is_open() || !self.leadership.is_cut_off() && is_up_to_date()
     }
