@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures Hearth beside ZooKeeper, etcd, pyro4-ns and a TCP echo server, and prints the tables of docs/performance.md.
+"""Measures Hearth beside ZooKeeper, etcd, Pyro and a TCP echo server, and prints the tables of docs/performance.md.
 
 `make compare ARGS="..."` builds and installs what this needs, and runs it. The tables go to standard output, and the
 progress to standard error. A section in which a call fails has no table. The exit code is then 1; a missed target does
@@ -25,7 +25,7 @@ from collections.abc import Callable
 from typing import Any
 
 import nodes
-from comparison import peers
+from comparison import ageing, peers
 from comparison.bench import progress
 from comparison.report import SECTIONS, Report
 
@@ -57,11 +57,16 @@ def parse_options() -> argparse.Namespace:
     add("--names", "N", [100_000, 1_000_000, 10_000_000], "sizes of the large registries", nargs="+", type=count)
     add("--connections", "N", 10_000, "number of idle connections", type=count)
     add("--learners", "N", [5, 20], "numbers of learners", nargs="+", type=count)
+    histories = list(ageing.HISTORIES)
+    add("--histories", "KIND", histories, "what the aged servers have been through", nargs="+", choices=histories)
+    add("--removals", "N", 9000, "departed workers or changed tags of an aged server", type=at_least(int, 0))
+    add("--staying", "N", 90, "names that stay on an aged server, beside ten workers", type=at_least(int, 0))
+    add("--churn", "N", 2000, "workers of the steady churn, which follows the history `leased`", type=count)
     add("--dir", "DIR", "/var/tmp", "where the servers keep their data; must be on a disk")
     add("--programs", "DIR", nodes.TARGET, "the directory of hearthd and nsctl")
     add("--etcd", "PATH", peers.default_etcd(), "etcd, 3.5 or newer")
     add("--zookeeper", "CLASSPATH", "/usr/share/java/zookeeper.jar", "ZooKeeper's jars, 3.8 or newer")
-    add("--python", "PATH", peers.default_python(), "a Python with Pyro4")
+    add("--python", "PATH", peers.default_python(), "a Python with Pyro4 and Pyro5")
     parser.add_argument("--loadgen", metavar="PATH", help="a build of scripts/measure/loadgen (default: build it)")
     options = parser.parse_args()
     options.names, options.learners = sorted(set(options.names)), sorted(set(options.learners))
@@ -107,6 +112,7 @@ def describe(options: argparse.Namespace) -> str:
         ("ZooKeeper", peers.zookeeper_version, options.zookeeper),
         ("etcd", peers.etcd_version, options.etcd),
         ("Pyro4", peers.pyro4_version, options.python),
+        ("Pyro5", peers.pyro5_version, options.python),
     ]:
         if any(name in SECTIONS[section].peers for section in options.only):
             versions.append(f"{name} {version(program)}")
@@ -133,8 +139,9 @@ def main() -> None:
     nodes.use_programs(options.programs)
     allow_open_files(options)
     description = describe(options)
-    options.loadgen = options.loadgen or build_loadgen()
-    if not shutil.which(options.loadgen):
+    if any(SECTIONS[section].needs_loadgen for section in options.only):
+        options.loadgen = options.loadgen or build_loadgen()
+    if options.loadgen and not shutil.which(options.loadgen):
         sys.exit(f"--loadgen {options.loadgen} is not a program; without the option, the load generator is built")
     print(description, flush=True)
     report, failed = Report(options), []

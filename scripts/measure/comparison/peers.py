@@ -58,8 +58,16 @@ def zookeeper_version(class_path: str) -> str:
 
 
 def pyro4_version(python: str) -> str:
-    advice = "Run `scripts/setup.sh compare`, or name a Python that has Pyro4 with --python PATH"
-    version = _version("Pyro4", [python, "-c", "import Pyro4; print(Pyro4.__version__)"], (), advice)
+    return _pyro_version("Pyro4", python)
+
+
+def pyro5_version(python: str) -> str:
+    return _pyro_version("Pyro5", python)
+
+
+def _pyro_version(package: str, python: str) -> str:
+    advice = f"Run `scripts/setup.sh compare`, or name a Python that has {package} with --python PATH"
+    version = _version(package, [python, "-c", f"import {package}; print({package}.__version__)"], (), advice)
     return f"{version} on Python {_version('Python', [python, '--version'], (), advice)}"
 
 
@@ -96,6 +104,14 @@ class Pyro4(nodes.Node):
         # Each connection needs a thread, and the default of 40 is fewer than the clients.
         command = ["env", "PYRO_THREADPOOL_SIZE=200", python, "-u", "-m", "Pyro4.naming"]
         super().__init__(port, folder, [*command, "-n", "127.0.0.1", "-p", str(port), "-x", "-s", storage])
+
+
+class Pyro5(nodes.Node):
+    def __init__(self, folder: str, python: str) -> None:
+        (port,) = nodes.free_ports(1)
+        self.endpoints = [f"127.0.0.1:{port}"]
+        command = [python, "-u", "-m", "Pyro5.nameserver"]
+        super().__init__(port, folder, [*command, "-n", "127.0.0.1", "-p", str(port), "-x"])
 
 
 class Echo(nodes.Node):

@@ -7,8 +7,8 @@ from argparse import Namespace
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, TypeVar, cast
 
-from . import clusters, registries, single
-from .tables import Figures, number, pause_target, rate_target, table
+from . import ageing, clusters, registries, single
+from .tables import Figures, ageing_cells, number, pause_target, rate_target, table
 
 T = TypeVar("T")
 
@@ -96,6 +96,15 @@ class Report:
         rows = [[f"{size:,}", *(number(figures[key]) for key in columns)] for size, figures in found.items()]
         return table(["names", *columns.values()], rows, text_columns=0)
 
+    def ageing(self) -> str:
+        rows = []
+        for history in self._options.histories:
+            what = f"{self._options.removals:,} {ageing.HISTORIES[history]}"
+            for at, (call, costs) in enumerate(self._once(ageing.measure, history).items()):
+                rows.append(["" if at else what, call, *ageing_cells(costs)])
+        header = ["call", "CPU µs: aged", "new", "`pyro5-ns`", "aged / new", "aged / `pyro5-ns`"]
+        return table([f"history, beside {self._options.staying:,} other names", *header], rows, text_columns=2)
+
     def idle(self) -> str:
         count, found = self._options.connections, self._once(single.idle_connections)
         before, after = found["bytes_before"], found["bytes_after"]
@@ -135,6 +144,7 @@ class Section(NamedTuple):
     measure: Callable[[Report], str]
     # The other programs that it needs.
     peers: tuple[str, ...] = ()
+    needs_loadgen: bool = True
 
 
 SECTIONS = {
@@ -143,6 +153,7 @@ SECTIONS = {
     "cluster": Section("Three nodes", Report.cluster, ("ZooKeeper", "etcd")),
     "failover": Section("Failover", Report.failover, ("ZooKeeper", "etcd")),
     "large": Section("Large registries", Report.large),
+    "ageing": Section("Aged server", Report.ageing, ("Pyro5",), needs_loadgen=False),
     "idle": Section("Idle connections", Report.idle),
     "rest": Section("Idle cluster", Report.rest),
     "learners": Section("Learners", Report.learners),

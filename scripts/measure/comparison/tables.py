@@ -47,5 +47,11 @@ def pause_target(work: str, pause_ms: float, peers: Mapping[str, float], pause_m
     return [work, f"{pause_ms:,.0f} ms", beside, "", f"{pause_ms_max} ms", _verdict(pause_ms <= pause_ms_max)]
 
 
+def ageing_cells(costs: Figures) -> list[str]:
+    """Returns the costs of a call, and the aged server's ratios. A server that lacks the call has empty cells."""
+    cells = [number(costs[name]) if name in costs else "" for name in ("aged", "new", "pyro5")]
+    return cells + [f"{costs['aged'] / costs[name]:.2f}" if name in costs else "" for name in ("new", "pyro5")]
+
+
 def _verdict(is_met: bool) -> str:
     return "yes" if is_met else "**no**"

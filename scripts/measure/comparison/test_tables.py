@@ -22,6 +22,11 @@ class Tables(unittest.TestCase):
         self.assertEqual(row, ["pause", "501 ms", "fast: 1,500; slow: 10,000", "", "500 ms", "**no**"])
         self.assertEqual(tables.pause_target("pause", 500, peers, 500)[-1], "yes")
 
+    def test_an_aged_server_is_compared_with_those_that_have_the_call(self):
+        costs = {"aged": 300, "new": 100}
+        self.assertEqual(tables.ageing_cells(costs), ["300", "100", "", "3.00", ""])
+        self.assertEqual(tables.ageing_cells({**costs, "pyro5": 600}), ["300", "100", "600", "3.00", "0.50"])
+
     def test_numbers_are_aligned_to_the_right(self):
         row = ["x", *map(tables.number, [12345.6, 9.999, 0.0421])]
         self.assertEqual(
