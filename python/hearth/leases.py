@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import abc
+import contextlib
 import math
 import os
 import threading
@@ -32,6 +33,8 @@ _RENEWAL_INTERVAL_MAX = 10.0
 _REVOKE_TIMEOUT = 5.0
 #: Seconds before a step that has failed is repeated.
 _PAUSE = 0.2
+#: Seconds after which a standby asks again if the one that the node has preferred does not take the name.
+_RIVAL_TIMEOUT = 1.0
 #: More than the commands in one log entry, whose position is the second part of a revision.
 _POSITION_COUNT = 1000
 
@@ -189,6 +192,8 @@ class _Claim:
         """The error of the latest registration, if the table of leases was full."""
         self.has_moved = False
         """True from the time at which it registers its name again for a new address."""
+        self.is_standby = False
+        """True if others may have been woken with it, so that its next request for a lease gives way to theirs."""
         #: The address of this machine that ``--repair-addresses`` has put into the URI.
         self._address: str | None = None
         self._changes: Watch | None = None
@@ -235,12 +240,25 @@ class _Claim:
             log.warning("this machine no longer has the address %s, so %s is now %s", self._address, self.name, uri)
             self._address = repaired_host(self.nodes, self._entry[1], uri)
 
+    def _grant(self, timeout: float) -> str:
+        """Returns a new lease. For a standby, it raises ``conflict: `` if the name is taken or about to be."""
+        # Only once: after a lost response, it would give way to itself.
+        is_standby, self.is_standby = self.is_standby, False
+        if is_standby:
+            # A node of an earlier release takes no name.
+            with contextlib.suppress(TypeError):
+                lease = self._write(self._search(timeout, self.is_closed), "grant_lease", self.ttl, self.name)
+                if lease is None:
+                    raise self.errors.NamingError(f"conflict: another program takes {self.name}")
+                return str(lease)
+        return str(self._write(self._search(timeout, self.is_closed), "grant_lease", self.ttl))
+
     def _register(self, if_revision: str | None, timeout: float) -> Record | None:
         refusal, self.refusal = self.refusal, None
         try:
             if self.lease is None:
                 sent_at = time.monotonic()
-                self.lease = self._write(self._search(timeout, self.is_closed), "grant_lease", self.ttl)
+                self.lease = self._grant(timeout)
                 self._sent_at = sent_at
             # If the block ends after this test, it sees the lease and revokes it.
             if self.is_closed.is_set():
@@ -382,6 +400,17 @@ def _win(claim: _Claim, timeout: float) -> Record:
     def search() -> Search:
         return nodes.search(left(), deadline, claim.is_closed).hurried()
 
+    def stand_by(changes: Watch) -> None:
+        """Takes note of the holder, and returns when the name may be free."""
+        nonlocal reason
+        while (holder := claim.look(left())) is None:
+            if _next_event(claim, changes, min(_RIVAL_TIMEOUT, left())) != "register":
+                return
+        last.note(nodes, search(), holder)
+        reason = reason or _log_holder(holder)
+        while _next_event(claim, changes, left()) not in ("remove", "reset", None):
+            pass
+
     def attempt() -> Record | None:
         nonlocal reason
         # From before the attempt, so that no removal after a conflict is missed.
@@ -396,13 +425,9 @@ def _win(claim: _Claim, timeout: float) -> Record:
             if not str(error).startswith("conflict: "):
                 raise
             claim.revoke()
-            holder = claim.look(left())
-            last.note(nodes, search(), holder)
-            reason = reason or _log_holder(holder)
+            claim.is_standby = True
             with claim.watch(page["revision"]) as changes:
-                changes.timeout = left()
-                while _event_of(claim.name, next(changes)) not in ("remove", "reset") and left():
-                    changes.timeout = left()
+                stand_by(changes)
             return None
         if record is not None:
             # The steps so far may have led to another registry, or taken most of the lease.
@@ -427,9 +452,21 @@ def _win(claim: _Claim, timeout: float) -> Record:
             raise claim.errors.NamingError(f"timed out: waited {timeout:g} s for {claim.name}: {reason}")
 
 
-def _log_holder(record: Record | None) -> str:
-    if record is None:
-        return ""
+def _next_event(claim: _Claim, changes: Watch, timeout: float) -> str | None:
+    """Returns the kind of the name's next change, or ``None`` after ``timeout`` seconds."""
+    deadline = time.monotonic() + timeout
+    try:
+        while (left := deadline - time.monotonic()) > 0:
+            changes.timeout = left
+            if event := _event_of(claim.name, next(changes)):
+                return event
+    except claim.errors.NamingError as error:
+        if not str(error).startswith("timed out: "):
+            raise
+    return None
+
+
+def _log_holder(record: Record) -> str:
     reason = f"held by {record['uri']}"
     if record["lease"] is None:
         reason += " without a lease; remove the name if its program has exited"
