@@ -8,11 +8,11 @@ use rocksdb::{BoundColumnFamily, ColumnFamilyDescriptor, DBWithThreadMode, Multi
 use rocksdb::{ErrorKind, ReadOptions, WriteBatch, WriteOptions};
 use self_cell::self_cell;
 
+use super::compactions::Compactions;
 use super::data_dir::{self, DataDir};
 use super::health::Health;
 use super::options::RocksOptions;
 use super::tail::{Cut, Tail};
-use super::tombstones::Tombstones;
 use super::tuning::Tuning;
 use super::{record_check, synced};
 use crate::crash::crash_point;
@@ -30,7 +30,7 @@ pub(super) struct Database {
     pub(super) path: PathBuf,
     pub(super) tuning: Tuning,
     pub(super) health: Health,
-    pub(super) tombstones: Tombstones,
+    pub(super) compactions: Compactions,
     pub(super) read_options: ReadOptions,
     /// The column families that existed, or were created, when the database was opened.
     pub(super) opened: BTreeSet<String>,
@@ -129,7 +129,7 @@ impl Database {
             path,
             tuning,
             health: Health::default(),
-            tombstones: Tombstones::new(options),
+            compactions: Compactions::new(options),
             read_options: ReadOptions::default(),
             opened: names,
             _folder: data_dir,

@@ -9,7 +9,7 @@
 //! registered again before that, the new entry takes its place, and the same batch removes the traces of the
 //! old one (see `state.rs`).
 //!
-//! The same thread compacts the tables after many removals, large or small (see `tombstones.rs`).
+//! The same thread makes the compactions of `compactions.rs`.
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -40,9 +40,6 @@ const ERASED_LEN_MAX: usize = 64 << 10;
 /// Maximum number of removals that wait to be erased: each lookup is compared with all of them. When it is
 /// reached, the first one is finished before another one is written.
 pub(super) const WAITING_COUNT_MAX: usize = 16;
-
-/// The pause before a compaction, in which more removals may come.
-const COMPACTION_PAUSE: Duration = Duration::from_secs(2);
 
 /// The removals that are not erased yet, oldest first.
 #[derive(Debug, Clone, Default)]
@@ -129,12 +126,11 @@ impl Context {
         })
     }
 
-    /// Returns the present generation, if its tombstones are worth a compaction.
-    fn to_compact(&self) -> Option<Arc<Generation>> {
+    /// Makes the compactions that are due, and returns the time until the next one.
+    fn compact(&self) -> Option<Duration> {
         let database = self.fixed.borrow_owner();
         let generation = Arc::clone(&self.current.read().generation);
-        let is_due = database.tombstones.are_due(database, &generation);
-        (is_due && database.health.check().is_ok()).then_some(generation)
+        database.compactions.make_due(database, &generation)
     }
 
     /// Erases all of the first removal that waits. The caller must hold the writer's lock.
@@ -229,7 +225,7 @@ impl Task {
         }
         let mut portion = Portion::default();
         let finished = self.fill(context, &mut portion)?;
-        database.tombstones.add(portion.erased_count as u64);
+        database.compactions.note_removed(portion.erased_count);
         crash_point("erase");
         if !finished {
             database.write(portion.batch)?;
@@ -293,8 +289,9 @@ pub(super) struct Eraser {
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
+/// Wakes the thread.
 #[derive(Default)]
-struct Signal {
+pub(super) struct Signal {
     state: Mutex<Wanted>,
     changed: Condvar,
 }
@@ -307,7 +304,7 @@ struct Wanted {
 
 impl Eraser {
     pub(super) fn start(context: Context) -> Result<Self, StoreError> {
-        let signal = Arc::new(Signal::default());
+        let signal = Arc::clone(&context.fixed.borrow_owner().compactions.signal);
         let path = context.fixed.borrow_owner().path.clone();
         let work = Arc::clone(&signal);
         let thread = thread::Builder::new()
@@ -323,16 +320,20 @@ impl Eraser {
         Ok(eraser)
     }
 
-    /// Tells the thread that there is something to erase or to compact.
+    /// Tells the thread that there is something to erase.
     pub(super) fn wake(&self) {
-        self.signal.state.lock().work = true;
+        self.signal.wake();
+    }
+
+    /// Tells the thread to begin nothing more.
+    pub(super) fn begin_to_stop(&self) {
+        self.signal.state.lock().stop = true;
         self.signal.changed.notify_one();
     }
 
     /// Ends the thread between two batches.
     pub(super) fn stop(&self) {
-        self.signal.state.lock().stop = true;
-        self.signal.changed.notify_one();
+        self.begin_to_stop();
         if let Some(thread) = self.thread.lock().take()
             && thread.join().is_err()
         {
@@ -348,11 +349,23 @@ impl Drop for Eraser {
 }
 
 impl Signal {
+    pub(super) fn wake(&self) {
+        self.state.lock().work = true;
+        self.changed.notify_one();
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        self.state.lock().stop
+    }
+
     fn run(&self, context: &Context) {
-        while self.wait(None) {
+        let database = context.fixed.borrow_owner();
+        database.compactions.merge_small_tables(database);
+        let mut pause = None;
+        while self.wait(pause) {
             while let Some(mut task) = context.next() {
                 loop {
-                    if !self.wait(Some(context.pause)) {
+                    if !self.sleep(context.pause) {
                         return;
                     }
                     let finished = {
@@ -368,33 +381,25 @@ impl Signal {
                 }
                 task.log();
             }
-            if context.to_compact().is_none() {
-                continue;
-            }
-            if !self.wait(Some(COMPACTION_PAUSE)) {
-                return;
-            }
-            if let Some(generation) = context.to_compact() {
-                let database = context.fixed.borrow_owner();
-                database.tombstones.compact(database, &generation);
-            }
+            pause = context.compact();
         }
     }
 
-    /// Waits for work, or for the pause if one is given. Returns false when the thread must stop.
+    /// Waits for work, at most for `pause`. Returns false when the thread must stop.
     fn wait(&self, pause: Option<Duration>) -> bool {
         let mut wanted = self.state.lock();
-        match pause {
-            Some(pause) => {
-                self.changed
-                    .wait_while_for(&mut wanted, |wanted| !wanted.stop, pause);
-            }
-            None => {
-                self.changed
-                    .wait_while(&mut wanted, |wanted| !wanted.work && !wanted.stop);
-                wanted.work = false;
-            }
-        }
+        let is_idle = |wanted: &mut Wanted| !wanted.work && !wanted.stop;
+        let pause = pause.unwrap_or(Duration::MAX);
+        self.changed.wait_while_for(&mut wanted, is_idle, pause);
+        wanted.work = false;
+        !wanted.stop
+    }
+
+    /// Waits for all of `pause`. Returns false when the thread must stop.
+    fn sleep(&self, pause: Duration) -> bool {
+        let mut wanted = self.state.lock();
+        self.changed
+            .wait_while_for(&mut wanted, |wanted| !wanted.stop, pause);
         !wanted.stop
     }
 }

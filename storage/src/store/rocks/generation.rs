@@ -27,6 +27,15 @@ pub(super) struct Families<'a> {
     pub(super) extra: Family<'a>,
 }
 
+/// One of those column families, in the order of [`Families::all`].
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Kind {
+    State,
+    Index,
+    Created,
+    Extra,
+}
+
 self_cell!(
     struct OpenFamilies {
         owner: Arc<Database>,

@@ -21,6 +21,7 @@
 //! [`Location::Memory`] is the same code over RocksDB's in-memory environment. Only syncing is left out.
 
 mod cache;
+mod compactions;
 mod data_dir;
 mod data_files;
 mod database;
@@ -35,11 +36,11 @@ mod log;
 pub mod lost_writes;
 mod options;
 mod record_check;
+mod scan;
 mod state;
 mod sync;
 mod synced;
 mod tail;
-mod tombstones;
 mod tuning;
 mod verify;
 mod wal;
@@ -135,8 +136,6 @@ impl RocksStore {
         })?);
         crash_point("open-recovered");
         let generation = generation::open_generation(&fixed)?;
-        let database = fixed.borrow_owner();
-        database.tombstones.recover(database, &generation);
         let next_generation = AtomicU64::new(generation.number() + 1);
         let log_ends = LogEnds::recover(&fixed)?;
         let for_log = ForLog::default();
@@ -198,8 +197,18 @@ impl RocksStore {
     pub fn close(&self) -> Result<(), StoreError> {
         let database = self.shared.database();
         database.health.check()?;
-        self.shared.eraser.stop();
+        self.shared.eraser.begin_to_stop();
         self.shared.syncer.stop();
+        let flushed = self.flush_for_good();
+        // This also interrupts a compaction of the eraser.
+        database.db.cancel_all_background_work(true);
+        self.shared.eraser.stop();
+        crash_point("closed");
+        flushed
+    }
+
+    fn flush_for_good(&self) -> Result<(), StoreError> {
+        let database = self.shared.database();
         let _state_writer = self.shared.state_writer.lock();
         let _log_ends = self.shared.log_ends.lock();
         database.sync()?;
@@ -209,8 +218,6 @@ impl RocksStore {
             .flush(&fixed.all())
             .and_then(|()| database.flush(&generation.families().all()));
         database.health.close();
-        database.db.cancel_all_background_work(true);
-        crash_point("closed");
         flushed
     }
 

@@ -1,20 +1,19 @@
 //! The registry's data in RocksDB: lookups, batches and views.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use rocksdb::{
-    DBRawIteratorWithThreadMode, ErrorKind, ReadOptions, SnapshotWithThreadMode, WriteBatch,
-};
+use rocksdb::{ErrorKind, ReadOptions, SnapshotWithThreadMode, WriteBatch};
 use self_cell::self_cell;
 
 use super::cache::Ahead;
 use super::database::{Database, Db, Family, Fixed, record_name};
 use super::erase::{self, Current, Removals, WAITING_COUNT_MAX, erase_traces};
 use super::generation::{
-    AFTER_TAG, Families, GENERATION, Generation, created_in, name_in, successor, write_change,
+    AFTER_TAG, Families, GENERATION, Generation, Kind, created_in, name_in, write_change,
 };
 use super::install::RocksInstall;
+use super::scan::Scan;
 use super::{RocksStore, Shared};
 use crate::crash::crash_point;
 use crate::error::StoreError;
@@ -31,10 +30,11 @@ pub(super) const SUMMARY: &[u8] = b"summary";
 const META: &[u8] = b"meta/";
 
 /// Number of steps of all iterators of a brief view.
-const BRIEF_STEP_COUNT: u32 = 256;
+const BRIEF_STEP_COUNT: u64 = 256;
 
-/// Number of tombstones and outdated records that one such step may pass.
-const BRIEF_SKIP_COUNT: u64 = 64;
+/// Number of tombstones and outdated records that one such step may pass, and the number that counts as a further step.
+const BRIEF_SKIP_COUNT: u64 = 400;
+const SKIPS_PER_STEP: u64 = 8;
 
 /// Number and bytes of the entries after which one miss stops reading ahead, and the tombstones that a step may pass.
 const AHEAD_COUNT: usize = 64;
@@ -107,10 +107,8 @@ impl Store for RocksStore {
             }
         }
         let changes = batch.entries.values();
-        let removed_count = changes.filter(|change| change.after.is_none()).count();
-        if database.tombstones.add(removed_count as u64) {
-            self.shared.eraser.wake();
-        }
+        let removed = changes.map(|it| usize::from(it.after.is_none()) + it.tags_removed().count());
+        let removed_count = removed.sum();
         for (key, value) in &batch.extras {
             match value {
                 Some(value) => writes.put_cf(&families.extra, key, format::seal(value)),
@@ -132,6 +130,7 @@ impl Store for RocksStore {
                 .cache
                 .write(entries, || database.write(writes))?;
             crash_point("apply-written");
+            database.compactions.note_removed(removed_count);
             self.shared.set_history_ends(ends);
             return Ok(());
         };
@@ -213,7 +212,7 @@ impl RocksStore {
     }
 
     /// Returns a view whose scans may take `step_count` steps together, or any number.
-    fn view_within(&self, step_count: Option<u32>) -> RocksView {
+    fn view_within(&self, step_count: Option<u64>) -> RocksView {
         // The lock keeps an install from switching, and a removal from beginning, between these steps.
         let current = self.shared.current();
         let view = SnapshotCell::new(Arc::clone(&self.shared.fixed), |fixed| {
@@ -223,7 +222,7 @@ impl RocksStore {
             snapshot: view,
             generation: Arc::clone(&current.generation),
             removals: current.removals.clone(),
-            steps_left: step_count.map(AtomicU32::new),
+            steps_left: step_count.map(AtomicU64::new),
         }
     }
 
@@ -300,8 +299,6 @@ impl Shared {
 /// A RocksDB snapshot, which borrows the database.
 type DbSnapshot<'a> = SnapshotWithThreadMode<'a, Db>;
 
-type Iter<'a> = DBRawIteratorWithThreadMode<'a, Db>;
-
 self_cell!(
     struct SnapshotCell {
         owner: Arc<Fixed>,
@@ -316,27 +313,31 @@ struct RocksView {
     generation: Arc<Generation>,
     removals: Removals,
     /// `None` unless the view is brief.
-    steps_left: Option<AtomicU32>,
+    steps_left: Option<AtomicU64>,
 }
 
 impl RocksView {
     /// Counts a step of an iterator.
-    fn step(&self) -> Result<(), StoreError> {
+    fn step(&self, iterator: &Scan<'_>) -> Result<(), StoreError> {
         let Some(left) = &self.steps_left else {
             return Ok(());
         };
-        let rest = left.load(Ordering::Relaxed).checked_sub(1);
+        let count = 1 + iterator.last_skipped_count() / SKIPS_PER_STEP;
+        let rest = left.load(Ordering::Relaxed).checked_sub(count);
         left.store(rest.ok_or(StoreError::NotBrief)?, Ordering::Relaxed);
         Ok(())
     }
 
     /// Counts the last step of an iterator, and checks that it has reached its end.
-    fn ended(&self, iterator: &Iter<'_>) -> Result<(), StoreError> {
+    fn ended(&self, iterator: &Scan<'_>) -> Result<(), StoreError> {
         match iterator.status() {
             Err(error) if self.steps_left.is_some() && error.kind() == ErrorKind::Incomplete => {
                 Err(StoreError::NotBrief)
             }
-            status => self.database().read(status).and_then(|()| self.step()),
+            status => self
+                .database()
+                .read(status)
+                .and_then(|()| self.step(iterator)),
         }
     }
 
@@ -346,26 +347,27 @@ impl RocksView {
 
     /// Returns an iterator over the keys that start with `prefix` and are not below `from`, at the first of
     /// them.
-    fn scan(&self, family: &Family<'_>, prefix: &[u8], from: &[u8]) -> Iter<'_> {
-        let mut options = ReadOptions::default();
-        // A scan of everything would evict from the cache what lookups need.
-        options.fill_cache(!prefix.is_empty());
-        options.set_iterate_lower_bound(prefix.max(from));
-        if let Some(end) = successor(prefix) {
-            options.set_iterate_upper_bound(end);
-        }
-        let mut iterator = self.iterator(family, options);
+    fn scan(&self, kind: Option<Kind>, prefix: &[u8], from: &[u8]) -> Scan<'_> {
+        let mut iterator = self.iterator(kind, prefix, from);
         iterator.seek_to_first();
         iterator
     }
 
-    fn iterator(&self, family: &Family<'_>, mut options: ReadOptions) -> Iter<'_> {
+    /// Without a `kind`, it is over the meta records.
+    fn iterator(&self, kind: Option<Kind>, prefix: &[u8], from: &[u8]) -> Scan<'_> {
+        let mut options = ReadOptions::default();
+        // A scan of everything would evict from the cache what lookups need.
+        options.fill_cache(!prefix.is_empty());
         if self.steps_left.is_some() {
             options.set_max_skippable_internal_keys(BRIEF_SKIP_COUNT);
         }
         self.snapshot
             .with_dependent(|_, snapshot| options.set_snapshot(snapshot));
-        self.database().db.raw_iterator_cf_opt(family, options)
+        let family = match kind {
+            Some(kind) => self.generation.families().all()[kind as usize],
+            None => &self.snapshot.borrow_owner().borrow_dependent().state_meta,
+        };
+        Scan::new(self.database(), (family, kind), options, prefix, from)
     }
 
     fn get(&self, family: &Family<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
@@ -377,14 +379,14 @@ impl RocksView {
 
     fn records(
         &self,
-        family: &Family<'_>,
+        kind: Option<Kind>,
         prefix: &[u8],
         from: &[u8],
         visit: &mut RecordVisitor<'_>,
     ) -> Result<(), StoreError> {
-        let mut iterator = self.scan(family, prefix, from);
+        let mut iterator = self.scan(kind, prefix, from);
         while let Some((key, record)) = iterator.item() {
-            self.step()?;
+            self.step(&iterator)?;
             let payload = format::unseal_named(record, || record_name(key));
             if visit(key, self.database().decoded(payload)?)?.is_break() {
                 return Ok(());
@@ -417,8 +419,7 @@ impl View for RocksView {
     }
 
     fn metas(&self, visit: &mut RecordVisitor<'_>) -> Result<(), StoreError> {
-        let meta = &self.snapshot.borrow_owner().borrow_dependent().state_meta;
-        self.records(meta, META, &[], &mut |key, value| {
+        self.records(None, META, &[], &mut |key, value| {
             visit(key.strip_prefix(META).unwrap_or(key), value)
         })
     }
@@ -429,10 +430,9 @@ impl View for RocksView {
         from: &str,
         visit: &mut EntryVisitor<'_>,
     ) -> Result<(), StoreError> {
-        let state = &self.generation.families().state;
-        let mut iterator = self.scan(state, prefix.as_bytes(), from.as_bytes());
+        let mut iterator = self.scan(Some(Kind::State), prefix.as_bytes(), from.as_bytes());
         while let Some((key, record)) = iterator.item() {
-            self.step()?;
+            self.step(&iterator)?;
             let name = self.database().decoded(name_in(key))?;
             let is_hidden = self.removals.cover(name) && {
                 let entry = self
@@ -451,12 +451,7 @@ impl View for RocksView {
     fn tagged(&self, tag: &str) -> Result<Box<dyn NameCursor + '_>, StoreError> {
         let mut prefix = tag.as_bytes().to_vec();
         prefix.push(AFTER_TAG);
-        let mut options = ReadOptions::default();
-        options.set_iterate_lower_bound(prefix.clone());
-        if let Some(end) = successor(&prefix) {
-            options.set_iterate_upper_bound(end);
-        }
-        let iterator = self.iterator(&self.generation.families().index, options);
+        let iterator = self.iterator(Some(Kind::Index), &prefix, &[]);
         Ok(Box::new(TagCursor {
             view: self,
             iterator,
@@ -474,10 +469,9 @@ impl View for RocksView {
         let Some(from) = as_of.next() else {
             return Ok(());
         };
-        let created = &self.generation.families().created;
-        let mut iterator = self.scan(created, &[], &from.to_be_bytes());
+        let mut iterator = self.scan(Some(Kind::Created), &[], &from.to_be_bytes());
         while let Some(key) = iterator.key() {
-            self.step()?;
+            self.step(&iterator)?;
             let (created, name) = self.database().decoded(created_in(key))?;
             if !self.removals.take(name, created) && visit(created, name)?.is_break() {
                 return Ok(());
@@ -493,14 +487,14 @@ impl View for RocksView {
         from: &[u8],
         visit: &mut RecordVisitor<'_>,
     ) -> Result<(), StoreError> {
-        self.records(&self.generation.families().extra, prefix, from, visit)
+        self.records(Some(Kind::Extra), prefix, from, visit)
     }
 }
 
 /// A cursor over the names with one tag in the index.
 struct TagCursor<'a> {
     view: &'a RocksView,
-    iterator: Iter<'a>,
+    iterator: Scan<'a>,
     /// Tag and separator, followed by the name to seek.
     key: Vec<u8>,
     /// Length of tag and separator in bytes.
@@ -513,7 +507,7 @@ impl TagCursor<'_> {
     fn current(&mut self) -> Result<Option<Name>, StoreError> {
         let database = self.view.database();
         while let Some(key) = self.iterator.key() {
-            self.view.step()?;
+            self.view.step(&self.iterator)?;
             // The bounds of the iterator limit it to keys that begin with the tag.
             let name = key.get(self.tag_len..).unwrap_or_default();
             let name = database.decoded(name_in(name))?;

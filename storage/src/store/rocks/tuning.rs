@@ -2,6 +2,7 @@
 
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, DataBlockIndexType};
 use rocksdb::{Env, LogLevel, Options};
+use rustix::process::{Resource, getrlimit};
 
 use super::options::RocksOptions;
 
@@ -14,6 +15,13 @@ const WRITE_BUFFER_LEN_MAX_IN_MEMORY: usize = 8 << 20;
 /// Each WAL records where the one before it ended. This shows when a power failure took the end of a WAL while
 /// its successor survived: entries would be missing in the middle. Tables do not carry the host name.
 const WITHOUT_FUNCTIONS: &str = "track_and_verify_wals=true;db_host_id=hearth";
+
+/// Returns the number of files that RocksDB may keep open: an eighth of the limit of the process, within bounds. Further
+/// tables are opened for each read.
+fn open_file_count_max() -> i32 {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    i32::try_from(limit / 8).unwrap_or(i32::MAX).clamp(20, 448)
+}
 
 /// Settings of one database.
 pub(super) struct Tuning {
@@ -67,8 +75,13 @@ impl Tuning {
         o.set_max_manifest_file_size(4 << 20);
         o.set_manifest_preallocation_size(64 << 10);
         o.set_max_total_wal_size(self.options.wal_len_max);
-        if let Some(env) = &self.env {
-            o.set_env(env);
+        match &self.env {
+            Some(env) => o.set_env(env),
+            None => {
+                o.set_max_open_files(open_file_count_max());
+                // Each shard would round its part of that number up.
+                o.set_table_cache_num_shard_bits(0);
+            }
         }
         Ok(o)
     }
