@@ -9,6 +9,7 @@
 //! openraft has its own policy, which counts entries and does not consider the members. It is switched off.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
@@ -16,6 +17,7 @@ use openraft::async_runtime::WatchReceiver;
 use hearth_storage::LogHome;
 
 use crate::config::Tuning;
+use crate::environment::spawn_blocking;
 use crate::replication::snapshot_send::Outgoing;
 use crate::store::Raft;
 use crate::types::LogId;
@@ -25,6 +27,9 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Limit on the log's length in bytes if the log is in memory.
 const LEN_MAX_IN_MEMORY: u64 = 16 << 20;
+
+/// Bytes of entries that are read at once to measure the log.
+const READ_LEN_MAX: u64 = 1 << 20;
 
 /// The limits of retention.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,7 +67,9 @@ impl Limits {
 /// Purges the log for as long as Raft runs.
 pub(crate) async fn keep_log_short(raft: Raft, log: LogHome, outgoing: Outgoing, limits: Limits) {
     let metrics = raft.metrics();
-    let mut lengths = Lengths::new(log.stats().entry_len, limits.len_max / 16);
+    let (appended, last) = (log.stats().entry_len, log.last_index());
+    let mut lengths = Lengths::read(&log, last.unwrap_or(0), limits.len_max / 16).await;
+    let found = lengths.len;
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;
         let look = {
@@ -79,7 +86,7 @@ pub(crate) async fn keep_log_short(raft: Raft, log: LogHome, outgoing: Outgoing,
                 sending_after: outgoing.needed_after(),
             }
         };
-        lengths.look(&look, log.stats().entry_len);
+        lengths.look(&look, found + log.stats().entry_len - appended);
         let Some(upto) = purge_upto(&look, &lengths, &limits) else {
             continue;
         };
@@ -121,7 +128,24 @@ struct Lengths {
 }
 
 impl Lengths {
-    /// Creates the estimate. Entries from an earlier run count as 0 bytes.
+    /// Measures the entries up to `last`, most of which are of earlier runs.
+    async fn read(log: &LogHome, last: u64, step: u64) -> Self {
+        let (mut lengths, mut from) = (Self::new(0, step), 0);
+        loop {
+            let log = Arc::clone(log);
+            let read = spawn_blocking(move || log.read_limited(from..=last, READ_LEN_MAX));
+            // The store reports its own failure.
+            let entries = read.await.ok().and_then(Result::ok).unwrap_or_default();
+            if entries.is_empty() {
+                return lengths;
+            }
+            for (index, entry) in entries {
+                lengths.mark(index, lengths.len + entry.len() as u64);
+                from = index + 1;
+            }
+        }
+    }
+
     fn new(len: u64, step: u64) -> Self {
         Self {
             marks: VecDeque::from([(0, len)]),
@@ -130,12 +154,16 @@ impl Lengths {
         }
     }
 
-    fn look(&mut self, look: &Look, len: u64) {
+    fn mark(&mut self, last: u64, len: u64) {
         self.len = len;
         let back = self.marks.back();
         if back.is_none_or(|&(_, back)| len.saturating_sub(back) > self.step) {
-            self.marks.push_back((look.last, len));
+            self.marks.push_back((last, len));
         }
+    }
+
+    fn look(&mut self, look: &Look, len: u64) {
+        self.mark(look.last, len);
         while (self.marks.get(1)).is_some_and(|&(index, _)| index <= look.purged) {
             self.marks.pop_front();
         }
@@ -299,6 +327,17 @@ mod tests {
         lengths.look(&look(5, 5), 100);
         lengths.look(&look(95, 5), 300_000);
         assert_eq!(purge_upto(&look(95, 5), &lengths, &LIMITS), Some(95));
+    }
+
+    #[tokio::test]
+    async fn the_entries_of_earlier_runs_count() {
+        use hearth_storage::{Location, RocksOptions, RocksStore};
+        let store = RocksStore::open(&Location::Memory, &RocksOptions::default()).unwrap();
+        let entries = (1..=300).map(|index| (index, vec![0; 10_000]));
+        store.log().append(entries, Box::new(drop)).unwrap();
+        let lengths = Lengths::read(&store.log(), 300, LIMITS.len_max / 16).await;
+        assert_eq!(lengths.behind(0), 3_000_000);
+        assert_eq!(purge_upto(&look(300, 0), &lengths, &LIMITS), Some(295));
     }
 
     #[test]
