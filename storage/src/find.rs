@@ -50,13 +50,14 @@ pub struct FoundPage {
     pub registered: u64,
 }
 
-/// Implements [`crate::Registry::find`].
+/// Implements [`crate::Registry::find`], and [`crate::Registry::find_without_total`].
 pub(crate) fn page(
     view: &dyn View,
     selection: &Selection,
     after: Option<&str>,
     count_max: usize,
     bounds: Bounds<'_>,
+    wants_total: bool,
 ) -> Result<Result<FoundPage, ListRefusal>, StoreError> {
     let mut page = FoundPage {
         registered: view.summary()?.entry_count,
@@ -69,7 +70,7 @@ pub(crate) fn page(
     let selects_all = selection.is_empty() && bounds.owner.is_none();
     let mut walk = Walk::new(view, selection, range, &bounds);
     // The first page also counts the names behind it.
-    let counts = after.is_none() && !selects_all;
+    let counts = wants_total && after.is_none() && !selects_all;
     let (mut found_count, mut len, mut is_full) = (0, 0, false);
     let from = after.map_or_else(Name::new, |after| format!("{after}\0"));
     let is_done = walk.run(&from, &mut |name, found| {
@@ -100,8 +101,8 @@ pub(crate) fn page(
     }
     (page.total, page.total_is_exact) = if selects_all {
         (page.registered, true)
-    } else if counts {
-        (found_count, is_done)
+    } else if counts || !wants_total {
+        (found_count, is_done && after.is_none())
     } else {
         let (total, is_exact) = walk.count()?;
         (total.max(found_count), is_exact)

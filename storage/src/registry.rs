@@ -154,7 +154,22 @@ impl Registry {
         bounds: Bounds<'_>,
     ) -> Result<Result<FoundPage, ListRefusal>, StoreError> {
         let view = self.shared.store.view()?;
-        find::page(&*view, selection, after, count_max, bounds)
+        find::page(&*view, selection, after, count_max, bounds, true)
+    }
+
+    /// Returns a page as [`Self::find`] does, but counts no name outside of it, so that it costs what it returns.
+    ///
+    /// # Errors
+    /// Those of [`Self::find`].
+    pub fn find_without_total(
+        &self,
+        selection: &Selection,
+        after: Option<&str>,
+        count_max: usize,
+        bounds: Bounds<'_>,
+    ) -> Result<Result<FoundPage, ListRefusal>, StoreError> {
+        let view = self.shared.store.view()?;
+        find::page(&*view, selection, after, count_max, bounds, false)
     }
 
     /// Returns the history of changes; `None` if the store keeps none.

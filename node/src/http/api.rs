@@ -121,6 +121,7 @@ fn page_request(query: Option<&str>) -> Result<PageRequest, Problem> {
         "health",
         "loopback",
         "stale",
+        "total",
         "limit",
         "after",
     ];
@@ -139,6 +140,7 @@ fn page_request(query: Option<&str>) -> Result<PageRequest, Problem> {
         health: health.transpose().map_err(ServiceError::Invalid)?,
         loopback: parameters.flag("loopback")?,
         stale: parameters.flag("stale")?,
+        skips_total: !parameters.flag_or("total", true)?,
         limit: parameters.count("limit")?,
         after: parameters.one("after")?,
     })
@@ -158,6 +160,8 @@ fn page_request(query: Option<&str>) -> Result<PageRequest, Problem> {
         ("loopback" = Option<bool>, Query, description = "True for only the names whose URI has a loopback address although they were \
             registered from another machine"),
         ("stale" = Option<bool>, Query, description = "True for this node's own copy, which needs no majority and may be old"),
+        ("total" = Option<bool>, Query, description = "False to leave the other pages' names uncounted, which makes a large selection \
+            cheaper to read. `total` is then a lower bound"),
         ("limit" = Option<u16>, Query, minimum = 1, maximum = 1000, description = "Maximum number of names on the page; by default 100"),
         ("after" = Option<String>, Query, description = "`next` of the page before")),
     responses((status = 200, description = "A page", body = NamePage)))]

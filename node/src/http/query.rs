@@ -63,7 +63,12 @@ impl Parameters {
 
     /// Takes a parameter that is `true` or `false`, and false by default.
     pub(super) fn flag(&mut self, name: &str) -> Result<bool, Problem> {
-        let flag = self.one(name)?.map_or(Ok(false), |text| text.parse());
+        self.flag_or(name, false)
+    }
+
+    /// Takes a parameter that is `true` or `false`, or else has a default.
+    pub(super) fn flag_or(&mut self, name: &str, default: bool) -> Result<bool, Problem> {
+        let flag = self.one(name)?.map_or(Ok(default), |text| text.parse());
         flag.map_err(|_| Problem::invalid(format!("invalid {name}: expected true or false")))
     }
 

@@ -77,6 +77,21 @@ impl Replica {
         registry.find(selection, after, count_max, bounds)
     }
 
+    /// Returns a page as [`Self::find`] does, but counts no name outside of it, so that it costs what it returns.
+    ///
+    /// # Errors
+    /// Those of [`Self::find`].
+    pub fn find_without_total(
+        &self,
+        selection: &Selection,
+        after: Option<&str>,
+        count_max: usize,
+        bounds: Bounds<'_>,
+    ) -> Result<Result<FoundPage, ListRefusal>, StoreError> {
+        let registry = &self.shared.storage()?.registry;
+        registry.find_without_total(selection, after, count_max, bounds)
+    }
+
     /// Returns the changes of names after `after`, up to `count_max` of them with about `len_max` bytes. All nodes give
     /// a change the same id, so a reader may continue on another node. Without [`crate::Tuning::keeps_events`] the
     /// answer is always [`Events::Reset`]. Blocks on the disk.

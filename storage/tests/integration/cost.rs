@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hearth_storage::{
     Answer, Bounds, Command, Filter, IfTaken, Location, Pattern, Query, RULES, Registry, Revision,
-    RocksOptions, RocksStore,
+    RocksOptions, RocksStore, Selection,
 };
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
@@ -229,6 +229,10 @@ fn lists_become_cheap_again_after_many_removals() {
             registry = Registry::new(Arc::new(open(true)));
         }
         let is_cheap = |filter: &Filter| {
+            if restarts {
+                // The count of the removals is gone, so a scan has to find them.
+                registry.list(filter, Bounds::default()).unwrap();
+            }
             let answer = registry.list_briefly(filter, Bounds::default()).unwrap();
             matches!(answer, Some(Answer::Entries(entries)) if entries.len() == 20)
         };
@@ -237,5 +241,138 @@ fn lists_become_cheap_again_after_many_removals() {
             filters_of_the_rest().iter().all(is_cheap)
         });
         assert!(became_cheap, "at once: {at_once}, restarts: {restarts}");
+    }
+}
+
+fn register(name: String, tag: &str) -> Command {
+    Command::Register {
+        name,
+        uri: "PYRO:o@h:1".to_owned(),
+        tags: [tag.to_owned()].into(),
+        if_taken: IfTaken::Replace,
+    }
+}
+
+fn commit(registry: &Registry, index: u64, command: &Command) {
+    let mut change = registry.begin().unwrap();
+    change.apply(Revision::new(index, 0), command).unwrap();
+    registry.commit(change).unwrap();
+}
+
+fn eventually(mut condition: impl FnMut() -> bool) -> bool {
+    (0..100_000).any(|_| {
+        std::thread::sleep(Duration::from_millis(1));
+        condition()
+    })
+}
+
+#[test]
+fn a_scan_that_meets_the_past_makes_the_next_ones_cheap() {
+    let registry = filled();
+    let list = |filter| drop(registry.list(&filter, Bounds::default()).unwrap());
+    let mut indexes = NAME_COUNT..;
+    let mut apply = |command| commit(&registry, indexes.next().unwrap(), &command);
+    // The second round finds a debt from the first. Neither has enough removals for a compaction by their count.
+    for round in 0..2 {
+        for number in 0..200 {
+            let name = format!("group5.worker.{round}.{number}");
+            apply(register(name.clone(), "worker"));
+            apply(Command::Remove { name });
+            apply(register(format!("job.{number}"), "queued"));
+            apply(register(format!("job.{number}"), "done"));
+            apply(register(format!("overwritten.{}", number % 20), "same"));
+        }
+        let scans = [
+            Filter::Prefix(owned(&["group5.worker."])),
+            Filter::TagsAll(owned(&["worker"])),
+            Filter::TagsAny(owned(&["queued", "worker"])),
+            Filter::Prefix(owned(&["overwritten."])),
+        ];
+        assert!(steps(|| list(scans[0].clone())).0 >= 200);
+        for scan in scans {
+            assert!(
+                eventually(|| steps(|| list(scan.clone())).0 <= 40),
+                "{scan:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_records_of_ended_leases_are_compacted_too() {
+    let registry = Registry::new(Arc::new(
+        RocksStore::open(&Location::Memory, &RocksOptions::default()).unwrap(),
+    ));
+    for is_put in [true, false] {
+        let mut change = registry.begin().unwrap();
+        for number in 0..500 {
+            let key = format!("test/{number}").into_bytes();
+            match is_put {
+                true => change.put_extra(&key, vec![1]),
+                false => change.remove_extra(&key),
+            }
+        }
+        registry.commit(change).unwrap();
+    }
+    let cost = || steps(|| registry.extras(b"test/").unwrap()).0;
+    assert!(cost() >= 500);
+    assert!(eventually(|| cost() == 0));
+}
+
+#[test]
+fn the_tables_of_many_starts_are_merged() {
+    let folder = tempfile::tempdir().unwrap();
+    let open = |compacts| {
+        let options = RocksOptions {
+            compacts,
+            ..RocksOptions::default()
+        };
+        RocksStore::open(&Location::Directory(folder.path().to_owned()), &options).unwrap()
+    };
+    let table_count = || {
+        let dirs = folder.path().read_dir().unwrap().flatten();
+        let files = dirs.flat_map(|it| it.path().read_dir()).flatten().flatten();
+        files
+            .filter(|it| it.path().extension().is_some_and(|it| it == "sst"))
+            .count()
+    };
+    for index in 1..=30 {
+        let store = open(false);
+        store
+            .log()
+            .append([(index, vec![1])], Box::new(drop))
+            .unwrap();
+        store.close().unwrap();
+    }
+    assert!(table_count() >= 30);
+    let store = open(true);
+    assert!(eventually(|| table_count() < 5), "{}", table_count());
+    assert_eq!(store.log().read(..).unwrap().len(), 30);
+}
+
+#[test]
+fn pages_without_a_total_cost_what_they_return() {
+    let registry = filled();
+    let by_prefix = Selection {
+        prefix: "group".to_owned(),
+        ..Selection::default()
+    };
+    let by_tag = Selection {
+        tags_all: owned(&["common"]),
+        ..Selection::default()
+    };
+    for selection in [by_prefix, by_tag] {
+        for after in [None, Some("group500")] {
+            let counted = registry
+                .find(&selection, after, 100, Bounds::default())
+                .unwrap()
+                .unwrap();
+            let (cost, page) =
+                steps(|| registry.find_without_total(&selection, after, 100, Bounds::default()));
+            let page = page.unwrap().unwrap();
+            assert!(cost <= 110, "{selection:?} cost {cost}");
+            assert_eq!((page.total, page.total_is_exact), (100, false));
+            assert_eq!((page.entries, page.next), (counted.entries, counted.next));
+        }
     }
 }

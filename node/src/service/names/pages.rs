@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use hearth_raft::Replica;
 use hearth_search::Search;
 use hearth_storage::pattern::STEP_COUNT_MAX;
 use hearth_storage::{Bounds, Entry, LeaseId, Name, Pattern, Selection, Steps, Tags};
@@ -44,6 +45,8 @@ pub(crate) struct PageRequest {
     pub(crate) loopback: bool,
     /// True to read this node's own copy without asking a majority.
     pub(crate) stale: bool,
+    /// True to count no name outside of the page.
+    pub(crate) skips_total: bool,
     /// The number of names.
     pub(crate) limit: Option<i64>,
     /// `next` of the page before.
@@ -194,7 +197,11 @@ impl Service {
                 is_given_up: &|| presence.is_gone(),
                 owner: None,
             };
-            Ok(self.replica.find(selection, after, count_max, bounds)??)
+            let find = match request.skips_total {
+                true => Replica::find_without_total,
+                false => Replica::find,
+            };
+            Ok(find(&self.replica, selection, after, count_max, bounds)??)
         };
         let after = request.after.as_deref();
         let view = self.health_view();
@@ -211,7 +218,15 @@ impl Service {
         } else {
             let has_sieve = request.health.is_some() || origins.is_some();
             let sieve = has_sieve.then_some::<&search::Sieve<'_>>(&passes);
-            search::page(&find, request.selection, search, sieve, after, count_max)?
+            search::page(
+                &find,
+                request.selection,
+                search,
+                sieve,
+                after,
+                count_max,
+                request.skips_total,
+            )?
         };
         let (names, revisions) = (found.entries.into_iter(), Revisions::of(&self.replica));
         let record = |(name, entry): (Name, Entry)| {

@@ -38,6 +38,7 @@ pub(in crate::service) fn page(
     sieve: Option<&Sieve<'_>>,
     after: Option<&str>,
     count_max: usize,
+    skips_total: bool,
 ) -> Result<FoundPage, ServiceError> {
     if has_unknown_tags(find, &search)? {
         search.ignore_case_of_tags();
@@ -47,8 +48,8 @@ pub(in crate::service) fn page(
     if !search.needs_scan() && sieve.is_none() {
         return find(&selection, after, count_max);
     }
-    let scan = |after| {
-        let mut page = find(&selection, after, SCAN_COUNT_MAX)?;
+    let scan = |after, count| {
+        let mut page = find(&selection, after, count)?;
         let entries = &mut page.entries;
         entries.retain(|(name, entry)| {
             sieve.is_none_or(|passes| passes(name, &entry.uri))
@@ -56,13 +57,27 @@ pub(in crate::service) fn page(
         });
         Ok::<_, ServiceError>(page)
     };
-    let mut page = scan(after)?;
-    let has_few_candidates = page.total_is_exact && page.total <= SCAN_COUNT_MAX as u64;
+    // Without a total, the scan is only as long as the page needs.
+    let mut count = if skips_total {
+        count_max
+    } else {
+        SCAN_COUNT_MAX
+    };
+    let mut page = scan(after, count)?;
+    while count < SCAN_COUNT_MAX && page.next.is_some() && 2 * page.entries.len() < count_max {
+        let factor = count_max
+            .checked_div(page.entries.len())
+            .unwrap_or(SCAN_COUNT_MAX);
+        count = SCAN_COUNT_MAX.min(count * factor.max(4));
+        page = scan(after, count)?;
+    }
+    let has_few_candidates =
+        !skips_total && page.total_is_exact && page.total <= SCAN_COUNT_MAX as u64;
     let found_count = page.entries.len() as u64;
     (page.total, page.total_is_exact) = match after {
         None => (found_count, page.next.is_none()),
         Some(_) if has_few_candidates => {
-            let all = scan(None)?;
+            let all = scan(None, SCAN_COUNT_MAX)?;
             let count = found_count.max(all.entries.len() as u64);
             (count, all.next.is_none())
         }
@@ -123,6 +138,42 @@ mod tests {
     }
 
     #[test]
+    fn without_a_total_a_search_reads_little_more_than_it_passes() {
+        let (registry, read_count) = (registry(), std::cell::Cell::new(0));
+        let find = |selection: &Selection, after: Option<&str>, count_max| {
+            let page =
+                registry.find_without_total(selection, after, count_max, Bounds::default())??;
+            read_count.set(read_count.get() + page.entries.len());
+            Ok(page)
+        };
+        let search = Search::parse("NAME").expect("valid");
+        let found = page(
+            &find,
+            Selection::default(),
+            search,
+            None,
+            Some("name.1"),
+            100,
+            true,
+        )
+        .expect("a page");
+        assert_eq!((found.entries.len(), read_count.get()), (100, 100));
+        assert_eq!(found.next.as_deref(), Some("name.10099"));
+        let search = Search::parse("rare").expect("valid");
+        let found = page(
+            &find,
+            Selection::default(),
+            search,
+            None,
+            Some("name.1"),
+            100,
+            true,
+        )
+        .expect("a page");
+        assert_eq!(found.entries[0].0, "name.20007");
+    }
+
+    #[test]
     fn finds_each_name_once_in_bounded_calls() {
         let registry = registry();
         let find = |selection: &Selection, after: Option<&str>, count_max| {
@@ -143,7 +194,8 @@ mod tests {
             loop {
                 let search = Search::parse(line).expect(line);
                 let all = Selection::default();
-                let page = page(&find, all, search, None, after.as_deref(), count_max).expect(line);
+                let page =
+                    page(&find, all, search, None, after.as_deref(), count_max, false).expect(line);
                 calls += 1;
                 assert!(page.entries.len() <= count_max, "{line}");
                 assert_eq!(page.total_is_exact, is_exact, "{line}");

@@ -37,9 +37,22 @@ fn a_search_holds_together_with_the_other_conditions() {
         assert_eq!(page["total"], total, "{query}");
         assert_eq!(page["total_is_exact"], true, "{query}");
     }
+    for query in ["metadata_all=GPIB", "search=laser"] {
+        let page = get(
+            &http,
+            &format!("/api/v1/names?{query}&after=a.Laser&limit=1&total=false"),
+        )
+        .json();
+        assert_eq!(field(&page, "name"), ["b.laser"], "{query}");
+        assert_eq!(
+            json!([page["total"], page["total_is_exact"]]),
+            json!([1, false])
+        );
+    }
     let many_tags = format!("search={}", "%23a+".repeat(101));
     for (query, reason) in [
         ("search=/(/", "invalid regex"),
+        ("total=no", "invalid total"),
         ("search=/a/&regex=b", "cannot be combined with regex"),
         ("search=%23a%7Cb&metadata_any=c", "with metadata_any"),
         (&many_tags, "(101, max=100)"),
