@@ -5,11 +5,16 @@ use std::time::Duration;
 
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
+use parking_lot::Mutex;
 
 use crate::codec::Identity;
 use crate::rpc::{LinkState, Peers};
 use crate::store::Raft;
 use crate::types::{TypeConfig, is_in_memory};
+
+/// The time that a successor has to ask for votes. It may need three syncs of 2 s: the one under way, one for the last
+/// entries, and one for its vote.
+pub(crate) const SUCCESSOR_PATIENCE: Duration = Duration::from_millis(6500);
 
 /// This node in its cluster. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -19,6 +24,8 @@ pub(crate) struct Node {
     pub(crate) peers: Peers,
     /// True if this process began the registry, so that no earlier version has ever served it.
     pub(crate) began_registry: bool,
+    /// The number of [`TimerPause`]s.
+    pub(crate) timer_pause_count: Arc<Mutex<usize>>,
 }
 
 impl Node {
@@ -37,7 +44,7 @@ impl Node {
         self.raft.metrics().borrow_watched().current_leader
     }
 
-    /// Returns the state of the link to another member. `None` if there is no such member.
+    /// Returns the state of the link to another member. `None` if there is none, as between learners.
     pub(crate) fn link(&self, id: u64) -> Option<LinkState> {
         Some(self.peers.link_state(id)?.borrow().clone())
     }
@@ -57,28 +64,58 @@ impl Node {
         self.leader() == Some(self.id())
     }
 
+    /// Switches openraft's own election timer off while the result, or another like it, lives.
+    pub(crate) fn pause_election_timer(&self) -> TimerPause<'_> {
+        let mut count = self.timer_pause_count.lock();
+        *count += 1;
+        self.raft.runtime_config().elect(false);
+        TimerPause(self)
+    }
+
     /// Tells `successor` to take over from this node, which leads in `term`. Returns the leader of a later term as
-    /// soon as this node knows one, or `None` if Raft stopped before anyone was told. The caller limits the wait.
+    /// soon as this node knows one, or `None` if Raft stopped before anyone was told. If the successor fails, that
+    /// leader may be this node again. The caller limits the wait.
     ///
     /// openraft asks only once, and the successor refuses unless it has synced the whole log within
-    /// `election_timeout_min`, which can be little more than two heartbeats. So this repeats the request.
+    /// `election_timeout_min`, which can be little more than two heartbeats. After about that time openraft's leader also
+    /// campaigns itself. So this repeats the request, and keeps the timer off, while the successor answers pings.
     pub(crate) async fn hand_over_to(&self, successor: u64, term: u64) -> Option<u64> {
         let interval = 2 * Duration::from_millis(self.raft.config().heartbeat_interval);
         let is_over =
             |now: &RaftMetrics<TypeConfig>| now.current_leader.is_some() && now.current_term > term;
         let (trigger, wait) = (self.raft.trigger(), self.raft.wait(None));
+        let pause = self.pause_election_timer();
         trigger.transfer_leader(successor).await.ok()?;
-        let repeat = async {
+        let repeat = async move {
+            let _pause = pause;
             loop {
-                tokio::time::sleep(interval).await;
+                let ping = self.peers.ping(successor, 2 * self.peers.round_trip_max());
+                if !tokio::join!(biased; ping, tokio::time::sleep(interval)).0 {
+                    return;
+                }
                 // A node that no longer leads ignores this. If Raft has stopped, an earlier request can still succeed.
                 let _ = trigger.transfer_leader(successor).await;
             }
         };
+        let insist = async {
+            let _ = tokio::time::timeout(SUCCESSOR_PATIENCE, repeat).await;
+            std::future::pending().await
+        };
         tokio::select! {
             biased;
             Ok(now) = wait.metrics(is_over, "the next leader") => now.current_leader,
-            never = repeat => never,
+            never = insist => never,
         }
+    }
+}
+
+/// See [`Node::pause_election_timer`].
+pub(crate) struct TimerPause<'a>(&'a Node);
+
+impl Drop for TimerPause<'_> {
+    fn drop(&mut self) {
+        let mut count = self.0.timer_pause_count.lock();
+        *count -= 1;
+        self.0.raft.runtime_config().elect(*count == 0);
     }
 }

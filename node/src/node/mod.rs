@@ -41,8 +41,8 @@ const STOP_GRACE: Duration = Duration::from_secs(2);
 /// The time that clients have to get their errors from a stopping node that has no majority.
 const FAREWELL_DURATION: Duration = Duration::from_millis(500);
 
-/// The longest time that a stopping leader waits for another node to take over.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest time that a stopping leader waits for another node to take over: four syncs of a slow disk.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(9);
 
 /// The longest time that the storage may take to sync and close. Acknowledged writes are on disk already.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -322,6 +322,7 @@ impl Core {
             me: Arc::new(settled.identity.clone()),
             raft,
             peers: settled.peers.clone(),
+            timer_pause_count: Arc::default(),
             began_registry: !has_state && !matches!(bootstrap, Some(Bootstrap::Join { .. })),
         };
         tasks.spawn(watch_core(node.raft.clone(), end, Arc::clone(&failure)));

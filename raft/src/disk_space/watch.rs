@@ -15,7 +15,7 @@ use super::decision::decide;
 use super::disk::Disk;
 use crate::config::{StorageLocation, Tuning};
 use crate::environment::spawn_blocking;
-use crate::node::Node;
+use crate::node::{Node, SUCCESSOR_PATIENCE};
 use crate::rpc::message::{DiskNews, Level, Verdict};
 use crate::types::TypeConfig;
 
@@ -25,9 +25,6 @@ const CALM_LOOKS: u32 = 4;
 /// The longest time that a leader whose disk is low looks for another leader before it refuses writes, and the
 /// shortest time between two attempts to hand over.
 const HAND_OVER_DURATION_MAX: Duration = Duration::from_secs(3);
-
-/// Limit on the wait for the successor in one attempt to hand over. Nobody looks at the disk meanwhile.
-const SUCCESSOR_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Timeout of the request for a member's disk status.
 const DISK_NEWS_DURATION_MAX: Duration = Duration::from_secs(1);
@@ -191,12 +188,12 @@ impl Watch {
         let Some(&successor) = successor.filter(|_| !lately) else {
             return;
         };
-        memory.handed_over_at = Some(now);
         tracing::warn!(successor, "disk nearly full: transferring leadership");
         let term = self.node.metrics().current_term;
         let next = self.node.hand_over_to(successor, term);
-        // The next look finds out who leads.
-        let _ = tokio::time::timeout(SUCCESSOR_WAIT_MAX, next).await;
+        // Nothing is proposed meanwhile. The next look finds out who leads.
+        let _ = tokio::time::timeout(SUCCESSOR_PATIENCE, next).await;
+        memory.handed_over_at = Some(Instant::now());
     }
 
     /// Shortens the log, and frees the disk space that only the purged entries needed.

@@ -171,6 +171,10 @@ impl Services {
                 let last_log_id = ask.last_log_id.map(LogId::from);
                 let request =
                     TransferLeaderRequest::new(ask.from_leader.into(), ask.to, last_log_id);
+                // The leader repeats this in place of heartbeats, so that no other voter competes with a slow successor.
+                if self.log_store.promised_vote().as_ref() == Some(request.from_leader()) {
+                    self.leadership.heard();
+                }
                 let result = raft.handle_transfer_leader(request).await.map_err(text)?;
                 Response::TransferLeader(result.map_err(text))
             }

@@ -71,9 +71,9 @@ impl Watch {
             match self.leader() {
                 Some(leader) if leader != self.node.id() => {
                     // openraft's own timer would campaign too early once the lease is forgotten, and ignores rivals.
-                    self.node.raft.runtime_config().elect(false);
+                    let pause = self.node.pause_election_timer();
                     let loss = self.loss(leader).await?;
-                    self.node.raft.runtime_config().elect(true);
+                    drop(pause);
                     if let Some(reason) = loss {
                         tracing::info!(leader, reason, "requesting another leader");
                         self.replace(leader).await?;

@@ -1,6 +1,7 @@
 //! Hands the leadership to another voter.
 
 use super::{Admin, RETRY_DELAY, Stop, check_member, lag};
+use crate::node::SUCCESSOR_PATIENCE;
 use crate::status::{ClusterChange, ClusterError};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
@@ -56,9 +57,13 @@ impl Admin {
             }
             None => self.best_successor(&voters).await?,
         };
-        let until = deadline.min(Instant::now() + self.silence_max * 4);
+        let until = deadline.min(Instant::now() + SUCCESSOR_PATIENCE + self.silence_max * 4);
         let next = self.node.hand_over_to(target, metrics.current_term);
         match tokio::time::timeout_at(until, next).await {
+            Ok(Some(next)) if next == me => Err(Stop::refused(format!(
+                "node {target} was not elected; node {me} still leads. Check the disk and the link of node {target}, \
+                 or name another voter"
+            ))),
             Ok(Some(next)) if to.is_none_or(|to| to == next) => Ok(next),
             Ok(Some(next)) => Err(Stop::refused(format!(
                 "node {target} was not elected; node {next} leads now"
