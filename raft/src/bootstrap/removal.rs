@@ -143,7 +143,7 @@ impl RemovalWatch {
             // requests. Peers check the roster again with each request, so this node sends one from time to
             // time.
             let members = self.roster.members().into_keys();
-            let others: Vec<u64> = members.filter(|&id| id != me.node_id).collect();
+            let others: Vec<u64> = members.filter(|&id| self.node.link(id).is_some()).collect();
             let next = others.get(asked % others.len().max(1)).copied();
             asked += 1;
             let ask = async {

@@ -3,6 +3,7 @@
 use super::Failure;
 use crate::node::Node;
 use crate::replication::reversions::Reversions;
+use crate::rpc::IDLE_DURATION_MAX;
 use crate::store::Raft;
 use crate::store::sole_voter::FastPath;
 use hearth_storage::Home;
@@ -16,7 +17,7 @@ use tokio::sync::{oneshot, watch};
 /// The longest time that openraft's core may take to end after the state machine has ended.
 const CORE_END_DURATION_MAX: Duration = Duration::from_secs(1);
 
-/// Keeps a connection to each current member. Another member at this node's own address is one whose place this node
+/// Keeps the connections that the members need. Another member at this node's own address is one whose place this node
 /// has taken, such as a learner in memory before its restart.
 pub(super) async fn follow_members(node: Node, own_addr: String, reversions: Reversions) {
     // This watch changes with roles and members, not with each entry, and ends with the core.
@@ -28,10 +29,20 @@ pub(super) async fn follow_members(node: Node, own_addr: String, reversions: Rev
             reversions.keep(|id| membership.get_node(&id).is_some());
             let nodes = membership.nodes();
             let others = nodes.filter(|(_, member)| member.peer_addr != own_addr);
+            let others = others.map(|(&id, member)| (id, member.clone())).collect();
+            let coming = membership.nodes().filter(|(_, it)| it.promotes_itself);
+            let voters = membership.voter_ids().chain(coming.map(|(&id, _)| id));
+            // A member that lags may take its leader for a learner.
             node.peers
-                .set_members(&others.map(|(&id, member)| (id, member.clone())).collect());
+                .follow(&others, voters.chain(now.current_leader).collect());
         }
-        if server.changed().await.is_err() {
+        // Links between learners end with time.
+        let patience = if node.is_voter() {
+            Duration::MAX
+        } else {
+            IDLE_DURATION_MAX
+        };
+        if let Ok(Err(_)) = tokio::time::timeout(patience, server.changed()).await {
             return;
         }
     }

@@ -45,6 +45,7 @@ impl Admin {
             let membership = metrics.membership_config.membership();
             let is_away = |&id: &u64| {
                 membership.get_node(&id).is_some_and(|it| it.is_in_memory())
+                    && self.node.is_voter()
                     && self.node.link(id) != Some(LinkState::Up)
                     && self.node.peers.callers().connection_count(id) == 0
             };

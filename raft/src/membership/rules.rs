@@ -163,7 +163,7 @@ pub(crate) async fn allow(
 ) -> Result<(), WriteError> {
     let patience = deadline.min(Instant::now() + CONNECT_DURATION_MAX);
     loop {
-        let peers = peers_of(node);
+        let peers = reached_peers_of(node);
         if let Some(Peer { id, .. }) = runs_older(&peers, protocol) {
             let version = if protocol > OWNERS.protocol {
                 "0.3.0"
@@ -210,7 +210,7 @@ pub(crate) async fn offer_tokens(
 ) -> Result<(), WriteError> {
     let timeout = deadline.min(Instant::now() + CONNECT_DURATION_MAX);
     loop {
-        match are_ready(&peers_of(node), TOKEN_PROTOCOL) {
+        match are_ready(&reached_peers_of(node), TOKEN_PROTOCOL) {
             Some(true) => break,
             None if Instant::now() + INTERVAL < timeout => sleep(INTERVAL).await,
             _ => return Ok(()),
@@ -245,6 +245,15 @@ struct Peer {
     runs: Option<bool>,
     /// The protocol version of its last connection; 0 if there was none.
     protocol: u32,
+}
+
+/// Returns all members, and on a learner starts the links to the other learners, which tell their versions.
+fn reached_peers_of(node: &Node) -> Vec<Peer> {
+    let peers = peers_of(node);
+    for peer in &peers {
+        node.peers.need_link(peer.id);
+    }
+    peers
 }
 
 /// Returns all members, including this node.

@@ -36,6 +36,7 @@ impl Replica {
         let Some(peers) = self.shared.open().map(|it| it.reporter.node.peers.clone()) else {
             return Err(failed("this node was shut down"));
         };
+        let timeout = peers.reach(node_id, timeout).await;
         match peers.protocol(node_id) {
             0 => return Err(failed("there is no connection to it")),
             1..PROTOCOL_LEASES => return Err(unable("runs a version before 0.3.0")),

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
+
 use super::Replica;
 
 /// The pause before each question to the other nodes. Most stops are over before the first one.
@@ -13,7 +15,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 const FAILURE_COUNT: usize = 3;
 
 impl Replica {
-    /// Resolves when half of the voters or more no longer answer. Asks all members several times a second, so it is meant
+    /// Resolves when half of the voters or more no longer answer. Asks all voters several times a second, so it is meant
     /// for the short time in which a node stops. Pending forever on a node alone.
     pub async fn majority_lost(&self) {
         if self.shared.is_alone {
@@ -22,12 +24,12 @@ impl Replica {
         let mut failure_count = 0;
         while failure_count < FAILURE_COUNT {
             tokio::time::sleep(ASK_INTERVAL).await;
-            let Ok(status) = self.cluster_status(ASK_TIMEOUT).await else {
+            let Ok(members) = self.members() else {
                 return;
             };
-            let voters = status.members.iter().filter(|it| it.member.voter);
-            let present_count = voters.clone().filter(|it| it.report.is_some()).count();
-            failure_count = match present_count * 2 > voters.count() {
+            let voters = members.iter().filter(|it| it.voter);
+            let reports = join_all(voters.map(|it| self.member_report(it.id, ASK_TIMEOUT))).await;
+            failure_count = match reports.iter().flatten().count() * 2 > reports.len() {
                 true => 0,
                 false => failure_count + 1,
             };

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::Replica;
 use crate::rpc::LinkState;
+use crate::status::NodeReport;
 
 #[doc(hidden)]
 impl Replica {
@@ -29,6 +30,18 @@ impl Replica {
             .open()
             .and_then(|it| it.reporter.node.link(node_id));
         link == Some(LinkState::Up)
+    }
+
+    /// Returns the report of one member, if it answers within `timeout`.
+    pub async fn member_report(&self, node_id: u64, timeout: Duration) -> Option<NodeReport> {
+        let open = self.shared.open()?;
+        open.reporter.report_of(node_id, timeout).await.ok()
+    }
+
+    /// Returns the bytes that a member has received of a long transfer from this node, if some arrived within `age`.
+    pub fn received_len(&self, node_id: u64, age: Duration) -> Option<u64> {
+        let open = self.shared.open()?;
+        open.reporter.node.peers.received_len(node_id, age)
     }
 
     /// Opens a new connection to another member with the whole handshake, and closes it. Each step has `timeout`.

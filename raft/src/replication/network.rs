@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use crate::codec::{self, LogIdRecord};
 use crate::replication::commits::Awaited;
+use crate::replication::portion::{self, Portion};
 use crate::replication::reversions::Reversions;
 use crate::replication::rivals::PreVotes;
 use crate::replication::snapshot_send::Outgoing;
@@ -30,7 +31,7 @@ use crate::rpc::{CallError, Peers};
 use crate::store::snapshot::{Snapshot, SnapshotData};
 use crate::types::{LogId, Member, TypeConfig, Vote};
 
-/// Timeout of one AppendEntries RPC. openraft's own would be one heartbeat interval, in which a follower with a
+/// Timeout of an append that has arrived. openraft's own would be one heartbeat interval, in which a follower with a
 /// busy disk has not synced a large entry: its response would come too late, and the entry would be sent again.
 pub(crate) const APPEND_DURATION_MAX: Duration = Duration::from_secs(5);
 
@@ -69,6 +70,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             target,
             network: self.clone(),
             sends_heartbeats: false,
+            portion: Portion::default(),
         }
     }
 
@@ -86,6 +88,7 @@ pub(crate) struct Client {
     target: u64,
     network: Network,
     sends_heartbeats: bool,
+    portion: Portion,
 }
 
 type Called<T> = Result<T, RPCError<TypeConfig>>;
@@ -122,6 +125,24 @@ impl Client {
         Ok(answer)
     }
 
+    /// Sends `len` bytes of entries between two pings. These need no sync, so their answers are as far apart as the
+    /// entries have occupied the link.
+    async fn append_measured(&mut self, request: AppendAsk, len: usize) -> Called<AppendAnswer> {
+        let (peers, target, began) = (&self.network.peers, self.target, Instant::now());
+        let ping = || async move {
+            peers.ping(target, APPEND_DURATION_MAX).await;
+            Instant::now()
+        };
+        let append = self.append(request, APPEND_DURATION_MAX);
+        let (before, answer, after) = tokio::join!(biased; ping(), append, ping());
+        let total = began.elapsed();
+        // A ping that has timed out tells only that the link is slow.
+        let is_late = after - began >= APPEND_DURATION_MAX;
+        let busy = if is_late { total } else { after - before };
+        self.portion.learn(len, busy, total);
+        answer
+    }
+
     /// Returns the timeout of a request that takes a round trip, and as long again for a sync.
     fn vote_timeout(&self, option: &RPCOption) -> Duration {
         option
@@ -139,7 +160,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
 
     async fn append_entries(
         &mut self,
-        rpc: AppendEntriesRequest<TypeConfig>,
+        mut rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Called<AppendResult<TypeConfig>> {
         // The next heartbeat waits for this one.
@@ -147,18 +168,29 @@ impl RaftNetworkV2<TypeConfig> for Client {
             true => option.hard_ttl().max(self.network.peers.round_trip_max()),
             false => APPEND_DURATION_MAX,
         };
-        let entries = rpc.entries.iter();
+        let (mut entries, mut len) = (Vec::new(), 0);
+        for entry in rpc.entries.iter().map(codec::encode_log_entry) {
+            if len + entry.len() > self.portion.0 && len >= portion::LEN_MIN {
+                break;
+            }
+            len += entry.len();
+            entries.push(ByteBuf::from(entry));
+        }
+        // openraft sends the rest when it hears of the partial success.
+        rpc.entries.truncate(entries.len());
         let request = AppendAsk {
             vote: (&rpc.vote).into(),
             prev_log_id: rpc.prev_log_id.as_ref().map(LogIdRecord::from),
-            entries: entries
-                .map(|entry| ByteBuf::from(codec::encode_log_entry(entry)))
-                .collect(),
+            entries,
             leader_commit: rpc.leader_commit.as_ref().map(LogIdRecord::from),
         };
         let (prev, last) = (rpc.prev_log_id, last_log_id(&rpc));
         drop(rpc);
-        match self.append(request, timeout).await? {
+        let answer = match len < portion::LEN_MIN {
+            true => self.append(request, timeout).await,
+            false => Box::pin(self.append_measured(request, len)).await,
+        };
+        match answer.inspect_err(|_| self.portion = Portion::default())? {
             AppendAnswer::Success => Ok(Ok(last)),
             AppendAnswer::PartialSuccess(id) => Ok(Ok(id.map(LogId::from))),
             AppendAnswer::Conflict => match prev {

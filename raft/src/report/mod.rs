@@ -208,10 +208,12 @@ impl Reporter {
         }
     }
 
-    async fn report_of(&self, id: u64, timeout: Duration) -> Result<NodeReport, String> {
+    /// Returns the report of one member, or the reason why there is none.
+    pub(crate) async fn report_of(&self, id: u64, timeout: Duration) -> Result<NodeReport, String> {
         if id == self.node.id() {
             return self.report().map_err(|error| error.to_string());
         }
+        let timeout = self.node.peers.reach(id, timeout).await;
         let report = self.node.peers.call(id, ReportAsk, timeout).await;
         report.map_or_else(|error| Err(error.to_string()), |report| Ok(*report))
     }

@@ -112,6 +112,12 @@ impl Callers {
         self.0.lock().visits_of(id).count()
     }
 
+    /// Returns the number of connections that the members which `counts` selects have open to this node.
+    pub(super) fn count_of(&self, counts: impl Fn(u64) -> bool) -> usize {
+        let seen = self.0.lock();
+        seen.visits.keys().filter(|(id, _)| counts(*id)).count()
+    }
+
     /// Returns the members that keep several links to this node in use, with the addresses that these come from. One
     /// process has one link.
     pub(crate) fn twins(&self) -> BTreeMap<u64, Vec<IpAddr>> {

@@ -36,8 +36,8 @@ pub(crate) const BODY_LEN_MAX: usize = 80 << 20;
 /// Length of a tag in bytes.
 pub(super) const TAG_LEN: usize = 16;
 
-/// The slowest network that is allowed for, in bytes per second. It determines the extra time that a message
-/// gets for its length.
+/// The speed in bytes per second that determines the extra time of a long message, unless receipts show its
+/// progress.
 const RATE_MIN: usize = 1 << 20;
 
 /// Length in bytes of a frame up to the checksum or the tag.

@@ -291,13 +291,24 @@ pub(crate) async fn call<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(Greeted { peer, seals })
 }
 
-/// Performs the handshake as the server, and returns the authenticated peer when both sides agree.
-///
-/// # Errors
-/// [`HandshakeError`].
+/// Performs the handshake as a server that has room for any peer.
+#[cfg(any(test, fuzzing))]
 pub(crate) async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     credentials: &Credentials,
+) -> Result<Greeted, HandshakeError> {
+    answer_if(stream, credentials, |_, _| Ok(())).await
+}
+
+/// Performs the handshake as the server, and returns the authenticated peer when both sides agree. `has_room` gets the
+/// peer, and true if that leads.
+///
+/// # Errors
+/// [`HandshakeError`].
+pub(crate) async fn answer_if<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: &mut S,
+    credentials: &Credentials,
+    has_room: impl FnOnce(&Peer, bool) -> Result<(), Refusal>,
 ) -> Result<Greeted, HandshakeError> {
     let theirs = receive(stream).await?.body(Kind::Hello)?;
     let versions = read_versions(&theirs)?;
@@ -327,7 +338,8 @@ pub(crate) async fn answer<S: AsyncRead + AsyncWrite + Unpin>(
     let peer = theirs.peer(protocol, &key);
     let verdict = theirs
         .compare(&ours)
-        .and_then(|()| credentials.admit(&peer));
+        .and_then(|()| credentials.admit(&peer))
+        .and_then(|()| has_room(&peer, theirs.leads));
     ours.refusal = verdict.as_ref().err().cloned();
     introduce(stream, &mut seals.sealer, &ours).await?;
     match verdict {

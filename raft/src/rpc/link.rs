@@ -26,6 +26,7 @@ use super::handshake::{self, Greeted, HandshakeError};
 use super::message::{Request, Response};
 use super::outbox::Outbox;
 use super::read_timeout::ReadTimeout;
+use super::receipts::Receipts;
 use super::refusal::Refusal;
 use super::seal::{Opener, Sealer, Seals};
 use super::socket::{Connection, Sockets};
@@ -90,6 +91,7 @@ pub(crate) struct Link {
     /// The protocol version of the last connection; 0 if there was none.
     protocol: Arc<AtomicU32>,
     hurry: Arc<Notify>,
+    pending: Arc<Mutex<Pending>>,
     task: AbortHandle,
 }
 
@@ -123,6 +125,7 @@ impl Link {
         let (state_sender, state) = watch::channel(LinkState::Connecting);
         let hurry = Arc::new(Notify::new());
         let protocol = Arc::<AtomicU32>::default();
+        let pending = Arc::default();
         let attempts = Attempts {
             backoff: Backoff::new(timing.retry),
             was_closed: false,
@@ -142,7 +145,7 @@ impl Link {
             state: state_sender,
             protocol: Arc::clone(&protocol),
             hurry: Arc::clone(&hurry),
-            pending: Arc::default(),
+            pending: Arc::clone(&pending),
             attempts,
         };
         let task = tokio::spawn(runner.run()).abort_handle();
@@ -153,6 +156,7 @@ impl Link {
             state,
             protocol,
             hurry,
+            pending,
             task,
         }
     }
@@ -188,21 +192,32 @@ impl Link {
                 codec::encode_message(request, out);
             })
         };
-        let response = self.exchange(encode, timeout).await?;
+        let is_bulk = match request {
+            Request::Append(ask) => !ask.entries.is_empty(),
+            other => matches!(other, Request::Snapshot(_) | Request::Propose(_)),
+        };
+        let response = self.exchange(encode, timeout, is_bulk).await?;
         response.ok_or_else(|| CallError::Lost("it answered a ping instead".to_owned()))
     }
 
     /// Sends a ping. See [`super::Peers::ping`].
     pub(crate) async fn ping(&self, timeout: Duration) -> bool {
         let encode = |id| Ok(Message::empty(Kind::Ping, id));
-        self.exchange(encode, timeout).await.is_ok()
+        self.exchange(encode, timeout, false).await.is_ok()
     }
 
-    /// Sends the message that `encode` makes for an id, and waits for the answer with that id.
+    /// Returns the bytes of long requests that have arrived in one go, if some did within `age`.
+    pub(crate) fn received_len(&self, age: Duration) -> Option<u64> {
+        self.pending.lock().receipts.len_within(age)
+    }
+
+    /// Sends the message that `encode` makes for an id, and waits for the answer with that id. If `is_bulk`, the timeout
+    /// begins again while receipts arrive: a second copy would only wait behind the first.
     async fn exchange(
         &self,
         encode: impl FnOnce(u64) -> io::Result<Message>,
         timeout: Duration,
+        is_bulk: bool,
     ) -> Result<Option<Response>, CallError> {
         match &*self.state.borrow() {
             LinkState::Up => {}
@@ -210,7 +225,7 @@ impl Link {
         }
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let message = encode(id).map_err(|error| CallError::Unreachable(error.to_string()))?;
-        let (reply, answer) = oneshot::channel();
+        let (reply, mut answer) = oneshot::channel();
         let outgoing = Outgoing { id, message, reply };
         let deadline = Instant::now() + timeout;
         match tokio::time::timeout_at(deadline, self.queue.send(outgoing)).await {
@@ -221,7 +236,11 @@ impl Link {
                 return Err(CallError::Unreachable(text));
             }
         }
-        match tokio::time::timeout_at(deadline, answer).await {
+        let mut answered = tokio::time::timeout_at(deadline, &mut answer).await;
+        while answered.is_err() && is_bulk && self.received_len(timeout).is_some() {
+            answered = tokio::time::timeout(timeout, &mut answer).await;
+        }
+        match answered {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(CallError::Lost("the connection was closed".to_owned())),
             // The entry in `pending` is removed by the late response, or with the connection.
@@ -277,6 +296,9 @@ struct Pending {
     asked_len: usize,
     /// Length in bytes of the message that is arriving.
     coming_len: usize,
+    receipts: Receipts,
+    /// True if the last message was a receipt. On a full link, one lost packet delays the next by seconds.
+    is_busy: bool,
 }
 
 impl Pending {
@@ -285,6 +307,7 @@ impl Pending {
         self.unheard_pings = 0;
         self.unheard_len = 0;
         self.coming_len = coming_len;
+        self.is_busy = false;
     }
 
     /// Records that another ping is due. Returns the duration of the silence if it is too long.
@@ -295,7 +318,12 @@ impl Pending {
         let extra = frame::time_for(self.asked_len.saturating_add(self.coming_len));
         let silence = timing.ping * self.unheard_pings;
         self.unheard_pings = self.unheard_pings.saturating_add(1);
-        (silence >= timing.silence + extra).then_some(silence)
+        let limit = if self.is_busy {
+            timing.standstill
+        } else {
+            timing.silence
+        };
+        (silence >= limit + extra).then_some(silence)
     }
 }
 
@@ -525,8 +553,17 @@ impl Runner {
             }
             let len = out.len();
             let began = Instant::now();
-            if let Err(error) = out.write_to(&mut writer).await {
-                return error;
+            while let Err(error) = out.write_to(&mut writer).await {
+                let received = self
+                    .pending
+                    .lock()
+                    .receipts
+                    .len_within(self.timing.standstill);
+                // The buffer of the operating system may only be slow to empty.
+                if error.kind() != io::ErrorKind::TimedOut || received.is_none() {
+                    return error;
+                }
+                tokio::time::sleep(self.timing.ping).await;
             }
             let mut pending = self.pending.lock();
             pending.unheard_len = pending.unheard_len.saturating_add(len);
@@ -558,7 +595,9 @@ async fn read_responses(
         pending.lock().hear(0);
         match frame.kind {
             Kind::Pong => {
-                if let Some(reply) = pending.lock().replies.remove(&frame.id) {
+                let mut pending = pending.lock();
+                pending.is_busy = pending.receipts.note(frame.id);
+                if let Some(reply) = pending.replies.remove(&frame.id) {
                     let _ = reply.send(Ok(None));
                 }
             }

@@ -27,17 +27,20 @@ pub(crate) mod net;
 mod clear_handshake;
 mod outbox;
 mod read_timeout;
+mod receipts;
 mod seal;
 mod turn_away;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use tokio::io::AsyncWriteExt;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 #[cfg(test)]
 use crate::config::ClusterKeys;
@@ -49,6 +52,9 @@ use link::{Link, Timing};
 use message::{JoinAnswer, JoinAsk, Request, Response, Rpc};
 use refusal::Refusal;
 use socket::Sockets;
+
+/// The time for which a link between two learners is kept at least after it was needed.
+pub(crate) const IDLE_DURATION_MAX: Duration = Duration::from_secs(3);
 
 /// The state of the connection to a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -122,6 +128,12 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Links {
     by_node: BTreeMap<u64, Arc<Link>>,
+    /// The addresses of all other members.
+    addrs: BTreeMap<u64, String>,
+    voters: BTreeSet<u64>,
+    /// The last time at which a link between learners was needed.
+    needed: BTreeMap<u64, Instant>,
+    runtime: Option<Handle>,
     closed: bool,
 }
 
@@ -166,30 +178,86 @@ impl Peers {
         &self.shared.credentials
     }
 
-    /// Sets the members to connect to, without this node. Closes the links to other nodes and starts the
-    /// missing ones. Must be called on the runtime that the connections run on.
+    /// Sets members that all vote.
+    #[cfg(test)]
     pub(crate) fn set_members(&self, members: &BTreeMap<u64, Member>) {
+        self.follow(members, members.keys().copied().collect());
+    }
+
+    /// Sets the members, and those that vote or are about to. Starts the links from and to these voters. Closes all
+    /// others, unless [`Self::reach`] has needed them lately. Must be called on the runtime that the connections run on.
+    pub(crate) fn follow(&self, members: &BTreeMap<u64, Member>, voters: BTreeSet<u64>) {
         let local = self.shared.credentials.local().node_id;
-        let wanted = |id: u64, addr: &str| {
-            let member = members.get(&id);
-            Some(id) != local && member.is_some_and(|member| member.peer_addr == addr)
-        };
-        let mut links = self.shared.links.write();
+        let links = &mut *self.shared.links.write();
         if links.closed {
             return;
         }
-        links.by_node.retain(|&id, link| wanted(id, link.addr()));
-        for (&id, member) in members {
-            if Some(id) != local && !member.peer_addr.is_empty() {
-                links.by_node.entry(id).or_insert_with(|| {
-                    let (addr, credentials) =
-                        (member.peer_addr.clone(), self.credentials().clone());
-                    let sockets = Arc::clone(&self.shared.sockets);
-                    let timing = Timing::default();
-                    Arc::new(Link::start(id, addr, sockets, credentials, timing))
-                });
-            }
+        let others = members
+            .iter()
+            .filter(|(id, it)| Some(**id) != local && !it.peer_addr.is_empty());
+        links.addrs = others.map(|(&id, it)| (id, it.peer_addr.clone())).collect();
+        links.voters = voters;
+        links.runtime = Some(Handle::current());
+        links
+            .needed
+            .retain(|_, at| at.elapsed() < IDLE_DURATION_MAX);
+        let votes = local.is_some_and(|id| links.voters.contains(&id));
+        let is_wanted =
+            |id: &u64| votes || links.voters.contains(id) || links.needed.contains_key(id);
+        links.by_node.retain(|id, link| {
+            is_wanted(id) && links.addrs.get(id).is_some_and(|it| it == link.addr())
+        });
+        for (&id, addr) in links.addrs.iter().filter(|(id, _)| is_wanted(id)) {
+            links
+                .by_node
+                .entry(id)
+                .or_insert_with(|| self.start_link(id, addr));
         }
+    }
+
+    /// Starts a link from this learner to the learner `to`, for a while, and waits for its first attempt to connect.
+    /// Does nothing for a link from or to a voter. Returns what is left of `timeout`.
+    pub(crate) async fn reach(&self, to: u64, timeout: Duration) -> Duration {
+        let began = Instant::now();
+        let Some(mut state) = self.need_link(to) else {
+            return timeout;
+        };
+        let tried = state.wait_for(|state| *state != LinkState::Connecting);
+        let _ = tokio::time::timeout(timeout, tried).await;
+        timeout.saturating_sub(began.elapsed())
+    }
+
+    /// Does what [`Self::reach`] does, without waiting.
+    pub(crate) fn need_link(&self, to: u64) -> Option<watch::Receiver<LinkState>> {
+        let links = &mut *self.shared.links.write();
+        if links.closed || links.by_node.contains_key(&to) && !links.needed.contains_key(&to) {
+            return None;
+        }
+        let (addr, _context) = (links.addrs.get(&to)?, links.runtime.as_ref()?.enter());
+        links.needed.insert(to, Instant::now());
+        let link = links
+            .by_node
+            .entry(to)
+            .or_insert_with(|| self.start_link(to, addr));
+        Some(link.state())
+    }
+
+    fn start_link(&self, to: u64, addr: &str) -> Arc<Link> {
+        let (sockets, credentials) = (Arc::clone(&self.shared.sockets), self.credentials().clone());
+        let link = Link::start(to, addr.to_owned(), sockets, credentials, Timing::default());
+        Arc::new(link)
+    }
+
+    /// Returns the members that vote or are about to.
+    fn voters(&self) -> BTreeSet<u64> {
+        self.shared.links.read().voters.clone()
+    }
+
+    /// Returns the bytes that member `to` has received of a long transfer, if that has made progress within `age`.
+    pub(crate) fn received_len(&self, to: u64, age: Duration) -> Option<u64> {
+        let link = self.link(to)?;
+        let is_up = *link.state().borrow() == LinkState::Up;
+        link.received_len(age).filter(|_| is_up)
     }
 
     /// Sets the longest round trip that heartbeats and votes allow for.

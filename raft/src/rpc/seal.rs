@@ -177,12 +177,22 @@ impl Opener {
         let Some(head) = self.head(reader, len_max).await? else {
             return Ok(None);
         };
-        if head.body_len() == 0 {
-            return self.body(reader, head).await.map(Some);
-        }
         let limit = timeout + frame::time_for(head.body_len());
+        self.body_within(reader, head, limit).await.map(Some)
+    }
+
+    /// Reads the rest of a frame, which must arrive within `limit`.
+    pub(super) async fn body_within<R: AsyncRead + Unpin>(
+        &mut self,
+        reader: &mut R,
+        head: Head,
+        limit: Duration,
+    ) -> io::Result<Frame> {
+        if head.body_len() == 0 {
+            return self.body(reader, head).await;
+        }
         match tokio::time::timeout(limit, self.body(reader, head)).await {
-            Ok(frame) => frame.map(Some),
+            Ok(frame) => frame,
             Err(_) => {
                 let text = format!("a peer message was incomplete after {limit:.1?}");
                 Err(io::Error::new(io::ErrorKind::TimedOut, text))

@@ -30,7 +30,8 @@ use super::handshake::{self, Greeted, HandshakeError};
 use super::message::{Request, Response};
 use super::outbox::Outbox;
 use super::read_timeout::ReadTimeout;
-use super::refusal::{Refusal, escaped};
+use super::receipts::{Acknowledging, LONG_LEN};
+use super::refusal::{Refusal, RefusalCode, escaped};
 use super::seal::{Opener, Sealer, Seals};
 use super::socket::{Connection as Stream, Listener};
 use super::turn_away::{Cause, TurnAwayLog};
@@ -74,6 +75,9 @@ pub fn peer_connection_count_max() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     limit.map_or(1024, |limit| (limit / 8).clamp(16, 1024) as usize)
 }
+
+/// The lowest speed at which a request may arrive, in bytes per second.
+const RATE_MIN: usize = 8 << 10;
 
 /// Pause after a failed `accept`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -134,14 +138,15 @@ pub(crate) async fn serve_with<A: Answer>(
                 }
             }
         };
-        if connections.len() >= host.limits.connections {
+        let mut greeting = host.greeting.lock();
+        let is_full = connections.len() >= host.limits.connections;
+        if is_full && greeting.is_empty() {
             host.rejection.note(from, &Cause::TooMany);
             continue;
         }
-        let mut greeting = host.greeting.lock();
         let task = connections.spawn(Arc::clone(&host).connection(number, stream, from));
         greeting.insert(number, task);
-        if greeting.len() > host.limits.greetings
+        if (is_full || greeting.len() > host.limits.greetings)
             && let Some((_, oldest)) = greeting.pop_first()
         {
             oldest.abort();
@@ -198,9 +203,36 @@ impl<A: Answer> Host<A> {
         }
     }
 
+    /// Refuses a learner whose connection would take a voter's place. Each voter has two, for its link and a trial. A
+    /// peer that `leads` may be a voter of which this node has not heard yet.
+    fn check_room(&self, peer: &Peer, leads: bool) -> Result<(), Refusal> {
+        let voters = self.peers.voters();
+        let is_learner = |id| !voters.contains(&id);
+        let room = self
+            .limits
+            .connections
+            .saturating_sub(2 * voters.len().max(3));
+        if leads
+            || !self.peers.credentials().is_member(peer)
+            || !peer.node_id.is_some_and(is_learner)
+            || self.peers.callers().count_of(is_learner) < room
+        {
+            return Ok(());
+        }
+        let id = self.peers.credentials().local().node_id.unwrap_or_default();
+        let text = format!(
+            "node {id} has room for {room} connections of learners, and all are in use; remove a learner, or raise \
+             that node's limit of open files to 8192 (ulimit -Hn, LimitNOFILE=)"
+        );
+        Err(Refusal::new(RefusalCode::Other, text))
+    }
+
     async fn greet(&self, mut stream: Stream) -> Result<(Stream, Greeted), Cause> {
         let limit = self.limits.greeting;
-        let greeting = handshake::answer(&mut stream, self.peers.credentials());
+        let greeting =
+            handshake::answer_if(&mut stream, self.peers.credentials(), |peer, leads| {
+                self.check_room(peer, leads)
+            });
         match tokio::time::timeout(limit, greeting).await {
             Ok(Ok(greeted)) => Ok((stream, greeted)),
             Ok(Err(error)) => Err(Cause::Handshake(error)),
@@ -239,14 +271,19 @@ impl<A: Answer> Connection<'_, A> {
 
     async fn read_requests(
         &self,
-        mut reader: impl AsyncRead + Unpin,
+        reader: impl AsyncRead + Unpin,
         mut opener: Opener,
         responses: &mpsc::Sender<Message>,
         tasks: &mut JoinSet<io::Result<()>>,
     ) -> io::Result<()> {
         let room = Arc::new(Semaphore::new(self.limits.request_len));
-        let silence = self.limits.silence;
-        while let Some(frame) = opener.read(&mut reader, BODY_LEN_MAX, silence).await? {
+        let mut reader = Acknowledging::new(reader, responses);
+        while let Some(head) = opener.head(&mut reader, BODY_LEN_MAX).await? {
+            reader.is_on = self.caller.is_member && head.body_len() >= LONG_LEN;
+            let extra = Duration::from_secs((head.body_len() / RATE_MIN) as u64);
+            let limit = self.limits.silence + extra;
+            let frame = opener.body_within(&mut reader, head, limit).await?;
+            reader.is_on = false;
             while let Some(ended) = tasks.try_join_next() {
                 ended.map_err(io::Error::other)??;
             }

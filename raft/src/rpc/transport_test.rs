@@ -675,6 +675,51 @@ async fn a_link_waits_no_longer_when_the_member_greets() {
     drop(node);
 }
 
+#[tokio::test(start_paused = true)]
+async fn learners_leave_room_for_voters_and_hear_why() {
+    let net = Arc::new(net::Net::default());
+    let peers = Peers::new(credentials(2), net.clone());
+    peers.follow(&BTreeMap::new(), [1, 2, 3].into());
+    let limits = Limits {
+        connections: 16,
+        greetings: 8,
+        ..Limits::default()
+    };
+    tokio::spawn(serve_with(
+        net.port("node:1"),
+        peers,
+        Arc::new(Echo::default()),
+        limits,
+    ));
+    let start = |from| Link::start(2, "node:1".to_owned(), net.clone(), from, Timing::default());
+    let (mut links, mut silent) = (Vec::new(), Vec::new());
+    for id in 10..30 {
+        let link = start(credentials(id));
+        let state = reach(&link, "tried", |it| *it != LinkState::Connecting).await;
+        let expected = if id < 20 {
+            "connected"
+        } else {
+            "node 2 has room for 10 connections"
+        };
+        assert!(state.to_string().starts_with(expected), "{id}: {state}");
+        links.push(link);
+    }
+    for _ in 0..20 {
+        silent.push(net.connect("node:1").await.unwrap());
+    }
+    tokio::time::sleep(millis(1)).await;
+    let unknown_leader = credentials(40);
+    unknown_leader.set_leads(true);
+    for voter in [credentials(1), credentials(3), unknown_leader] {
+        let link = start(voter);
+        assert_eq!(
+            reach(&link, "tried", |it| *it != LinkState::Connecting).await,
+            LinkState::Up
+        );
+        links.push(link);
+    }
+}
+
 #[tokio::test]
 async fn links_follow_the_members() {
     let (two, three) = (
