@@ -4,9 +4,11 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use hearth_raft::{Connection, Listener, Pending, Reader, Sockets, Writer};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Sleep, sleep_until};
 use turmoil::net::{TcpListener, TcpStream};
 
 use super::trace::Trace;
@@ -16,11 +18,19 @@ use super::trace::Trace;
 pub(super) struct Simulated {
     pub(super) node: u64,
     pub(super) trace: Trace,
+    /// The time that a byte takes on each of the node's connections, in the direction to it.
+    pub(super) byte_time: Duration,
 }
 
 impl Simulated {
     fn connection(&self, stream: TcpStream) -> Connection {
         let (reader, writer) = stream.into_split();
+        let reader = Narrow {
+            stream: reader,
+            byte_time: self.byte_time,
+            free_at: Instant::now(),
+            pause: None,
+        };
         let reader = Tap {
             stream: reader,
             of: self.clone(),
@@ -68,6 +78,42 @@ impl Listener for Door {
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
+    }
+}
+
+/// Bytes that arrive together.
+const PACKET_LEN: usize = 1500;
+
+/// The time by which a reader may be ahead of its bandwidth, because the simulation's clock is no finer.
+const BURST: Duration = Duration::from_millis(5);
+
+/// A reader with a bandwidth, which turmoil lacks.
+struct Narrow<S> {
+    stream: S,
+    byte_time: Duration,
+    /// The moment at which the bytes so far have passed.
+    free_at: Instant,
+    pause: Option<Pin<Box<Sleep>>>,
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Narrow<S> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        if let Some(pause) = &mut this.pause {
+            ready!(pause.as_mut().poll(context));
+        }
+        let room = buffer.initialize_unfilled_to(PACKET_LEN.min(buffer.remaining()));
+        let mut packet = ReadBuf::new(room);
+        ready!(Pin::new(&mut this.stream).poll_read(context, &mut packet))?;
+        let (len, now) = (packet.filled().len(), Instant::now());
+        buffer.advance(len);
+        this.free_at = this.free_at.max(now) + this.byte_time.mul_f64(len as f64);
+        this.pause = (this.free_at > now + BURST).then(|| Box::pin(sleep_until(this.free_at)));
+        Poll::Ready(Ok(()))
     }
 }
 

@@ -36,6 +36,8 @@ pub(super) struct World {
     pub(super) tuning: Tuning,
     pub(super) manner: Manner,
     pub(super) client_count: u32,
+    /// The time that a byte occupies a link.
+    pub(super) byte_time: Duration,
     /// True if clients hold leases and follow the events, too.
     pub(super) has_leases: bool,
     /// Clients stop once this is set.
@@ -211,6 +213,7 @@ impl Node {
         let sockets = Simulated {
             node: self.number,
             trace: self.world.record.trace.clone(),
+            byte_time: self.world.byte_time,
         };
         let environment = Environment::simulated(Arc::new(disk.open()), Arc::new(sockets));
         let config = self.config.borrow().clone();

@@ -39,11 +39,16 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 
 const MILLIS: fn(u64) -> Duration = Duration::from_millis;
 
+/// Bits per second, from the slowest link that the manual allows to a LAN.
+const BANDWIDTHS: [u32; 5] = [256_000, 1_000_000, 3_000_000, 100_000_000, 1_000_000_000];
+
 /// The size and the settings of a scenario.
 struct Plan {
     founders: u64,
     tick: Duration,
     latency: (Duration, Duration),
+    /// Bits per second of each link.
+    bandwidth: u32,
     disturbed_for: Duration,
     client_count: u32,
     manner: Manner,
@@ -83,6 +88,7 @@ impl Plan {
             },
             tuning,
             sync: (Duration::from_micros(300), MILLIS(sync_max)),
+            bandwidth: *BANDWIDTHS.choose(random).unwrap_or(&u32::MAX),
         }
     }
 }
@@ -217,6 +223,7 @@ pub(super) fn play(seed: u64) -> Report {
         tuning: plan.tuning.clone(),
         manner: plan.manner.clone(),
         client_count: plan.client_count,
+        byte_time: Duration::from_secs(8) / plan.bandwidth,
         has_leases: seed % 2 == 1,
         is_over: AtomicBool::new(false),
         busy: Cell::new(0),

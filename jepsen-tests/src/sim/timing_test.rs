@@ -16,6 +16,9 @@ use tokio::time::{Instant, advance, sleep, timeout};
 use super::disk::Disk;
 use super::wires::{Host, Wires};
 
+#[path = "lab_test.rs"]
+mod lab;
+
 const MILLIS: fn(u64) -> Duration = Duration::from_millis;
 const PATIENCE: Duration = Duration::from_secs(30);
 

@@ -1,4 +1,4 @@
-//! A network in memory for tests of timing, on tokio's virtual clock. Unlike turmoil's it has a bandwidth.
+//! A network in memory for tests of timing, on tokio's virtual clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,6 +18,10 @@ pub(super) struct Wires {
     pub(super) round_trip: Duration,
     /// A host whose links have another round trip.
     pub(super) distant: Option<(String, Duration)>,
+    /// A host whose links have another time for a byte.
+    pub(super) narrow: Option<(String, Duration)>,
+    /// The number of packets that each host has sent to each other one.
+    pub(super) packets: BTreeMap<[String; 2], u64>,
     /// The number of packets so far.
     pub(super) packet_count: u64,
     /// The time that a byte occupies the wire from one host to another, which all their connections share.
@@ -44,7 +48,10 @@ impl Wires {
     fn send(&mut self, ends: &[String; 2], len: usize) -> Instant {
         let now = Instant::now();
         let busy = self.busy_until.entry(ends.clone()).or_insert(now);
-        *busy = now.max(*busy) + self.byte_time * u32::try_from(len).unwrap();
+        let narrow = self.narrow.as_ref().filter(|(host, _)| ends.contains(host));
+        *self.packets.entry(ends.clone()).or_default() += 1;
+        *busy =
+            now.max(*busy) + narrow.map_or(self.byte_time, |it| it.1) * u32::try_from(len).unwrap();
         self.packet_count += 1;
         let distant = self
             .distant
