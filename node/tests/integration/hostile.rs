@@ -25,6 +25,10 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// Minimum number of registrations that a well-behaved client completes during the test.
 const GOOD_ROUND_COUNT_MIN: usize = 10;
 
+/// The server's processor time until then, as a multiple of its time for the handshakes of the idle clients. Neither the
+/// speed of the machine nor its other work counts in this ratio.
+const GOOD_ROUNDS_WORK_MAX: u64 = 100;
+
 /// Limit on the resident memory of the server, in KiB.
 const RESIDENT_MAX_KIB: u64 = 200 * 1024;
 
@@ -34,6 +38,12 @@ const HOSTILE_CLIENT_COUNT: usize = 50;
 /// Number of misdeeds after which a client waits until the server has accepted its connections. Otherwise they would pile
 /// up on a slow machine until `--max-connections` closes the idle and the good ones.
 const UNANSWERED_COUNT_MAX: usize = 25;
+
+fn processor_ticks(process_id: u32) -> u64 {
+    let process = procfs::process::Process::new(process_id.try_into().unwrap());
+    let stat = process.unwrap().stat().unwrap();
+    stat.utime + stat.stime
+}
 
 fn allow_many_sockets() {
     let limit = getrlimit(Resource::Nofile);
@@ -243,6 +253,7 @@ fn misbehaving_clients_harm_nobody_and_memory_stays_bounded() {
     let mut idle: Vec<Client> = (0..IDLE_CLIENT_COUNT)
         .map(|_| Client::connect(port).unwrap())
         .collect();
+    let yardstick = processor_ticks(id);
     let with_idle_kib = support::memory_kib(id, "VmRSS:");
 
     let end = Instant::now() + duration();
@@ -279,6 +290,14 @@ fn misbehaving_clients_harm_nobody_and_memory_stays_bounded() {
             matches!(&found, Value::Uri(uri) if uri.to_string() == entry.uri),
             "{found:?}"
         );
+        if round <= GOOD_ROUND_COUNT_MIN {
+            let work = processor_ticks(id) - yardstick;
+            println!("round {round}: {work} ticks, and {yardstick} for the idle clients");
+            assert!(
+                work < GOOD_ROUNDS_WORK_MAX * yardstick,
+                "a good client was hardly served"
+            );
+        }
         round += 1;
     }
     drop(running);
