@@ -140,7 +140,7 @@ class Frame(NamedTuple):
         hello = b"{'handshake':'hello','object':'Pyro.NameServer'}"
         return cls(Header(_PYRO5, 0, 0, 0, _SERPENT, 0, 0), b"")._with(CONNECT, 0, _SERPENT_START + hello)
 
-    def call(self, target: str, method: str, args: tuple[str, ...] = ()) -> Frame:
+    def call(self, target: str, method: str, args: tuple[str | int, ...] = ()) -> Frame:
         """Returns an unsigned call in serpent, in the protocol of this handshake."""
         serpent = self._replace(header=self.header._replace(serializer=_SERPENT))
         return serpent._with(INVOKE, 0, _SERPENT_START + f"({target!a},{method!a},{args!a},{{}})".encode())

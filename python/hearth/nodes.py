@@ -177,9 +177,9 @@ class Nodes:
                     raise Declined(f"no quorum: {endpoint} accepts connections, but does not serve") from failure
                 raise
 
-    def _ask(self, endpoint: Endpoint, target: str, method: str) -> Any:
+    def _ask(self, endpoint: Endpoint, target: str, method: str, *args: int) -> Any:
         with self._borrowed(endpoint, _STATUS_TIMEOUT) as connection:
-            return connection.call(target, method, (), {}, _STATUS_TIMEOUT)
+            return connection.call(target, method, args, {}, _STATUS_TIMEOUT)
 
     def take(self, endpoint: Endpoint, patience: float) -> Connection:
         """Returns an idle connection or a new one."""

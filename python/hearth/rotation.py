@@ -51,11 +51,11 @@ class Rotation:
     """Yields the node that has served last, and then the others. Threads share it without a lock, which a fork could
     leave held.
 
-    ``ask`` calls a method without arguments at a node. Without it, nothing is learned.
+    ``ask`` calls a method at a node. Without it, nothing is learned.
     """
 
     def __init__(
-        self, endpoints: list[Endpoint], ask: Callable[[Endpoint, str, str], Any] | None, learns_members: bool = True
+        self, endpoints: list[Endpoint], ask: Callable[..., Any] | None, learns_members: bool = True
     ) -> None:
         self.given = endpoints
         #: Addresses that were located once the registry was known.
@@ -71,6 +71,8 @@ class Rotation:
         self._learned: dict[int, Endpoint] = {}
         #: The membership, once each of its voters has reported its address.
         self._complete: object = None
+        #: True once a node was older than 0.6.0, and could only tell all members.
+        self._is_older = False
         self._learning_due = -math.inf
         self._current: Endpoint | None = None
         self._failed_at: dict[Endpoint, float] = {}
@@ -190,10 +192,19 @@ class Rotation:
         if page["run"] == self.run and self._learns_members:
             self._learn_members(endpoint)
 
+    def _members(self, endpoint: Endpoint) -> Any:
+        assert self._ask is not None
+        if not self._is_older:
+            try:
+                return self._ask(endpoint, CLUSTER, "members", _LEARNED_COUNT_MAX)
+            except (TypeError, ValueError):
+                self._is_older = True
+        return self._ask(endpoint, CLUSTER, "members")
+
     def _learn_members(self, endpoint: Endpoint) -> None:
         assert self._ask is not None
         # A learner often reads more weakly than the voters, which earlier releases do not tell.
-        members = [member for member in self._ask(endpoint, CLUSTER, "members") if member["voter"] or self._reads]
+        members = [member for member in self._members(endpoint) if member["voter"] or self._reads]
         members = sorted(members, key=lambda member: not member["voter"])[:_LEARNED_COUNT_MAX]
         if members == self._complete:
             return
@@ -205,7 +216,12 @@ class Rotation:
             if member["peer_addr"]
         }
         self._learned = dict(learned)
-        reports = self._ask(endpoint, CLUSTER, "status")["members"] if learned else []
+        if not learned:
+            reports = []
+        elif self._is_older:
+            reports = self._ask(endpoint, CLUSTER, "status")["members"]
+        else:
+            reports = self._ask(endpoint, CLUSTER, "addresses")
         for report in reports:
             with contextlib.suppress(ValueError):
                 (reported,) = parse_endpoints(report["ns_addr"] or "", port)
@@ -214,7 +230,7 @@ class Rotation:
         self._learned = learned
         for member in learned.values():
             self._look_up(member.host)
-        if all(report["reachable"] or not report["voter"] for report in reports):
+        if all(report["ns_addr"] is not None or not report["voter"] for report in reports):
             self._complete = members
 
 

@@ -61,7 +61,7 @@ class Upstream:
     def connect(self, endpoint: Endpoint, patience: float) -> Channel:
         """Connects to a node. A learned one must first tell its cluster."""
         if self.rotation.is_learned(endpoint):
-            self.rotation.verify(lambda target, method: self._ask(endpoint, target, method, patience))
+            self.rotation.verify(lambda target, method: self._ask(endpoint, target, method, patience=patience))
         return self._open(endpoint, patience)
 
     def _open(self, endpoint: Endpoint, patience: float) -> Channel:
@@ -83,11 +83,11 @@ class Upstream:
         for name in sorted(failures.keys() - reached):
             self.note(*failures[name])
 
-    def _ask(self, endpoint: Endpoint, target: str, method: str, patience: float = _STATUS_TIMEOUT) -> Any:
+    def _ask(self, endpoint: Endpoint, target: str, method: str, *args: int, patience: float = _STATUS_TIMEOUT) -> Any:
         node, handshake = self._open(endpoint, patience), Frame.handshake()
         with node.socket, contextlib.ExitStack() as room:
             try:
-                for request in (handshake, handshake.call(target, method)):
+                for request in (handshake, handshake.call(target, method, args)):
                     node.send(request.data)
                     response = self.read_frame(node, node.receive(frames.START_LEN), room)
             except ConnectionError as error:

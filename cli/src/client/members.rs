@@ -1,17 +1,19 @@
 //! Learns the registry and its members from one node, and tells whether another node can stand in for it.
 
+use hearth_wire::Value;
 use parking_lot::Mutex;
 use serde::Deserialize;
 
 use super::address::Address;
-use super::cluster::{Cluster, Member, ask};
+use super::cluster::{Cluster, Member, MemberStatus, ask};
 use super::config::NS_PORT;
+use super::connection::Connection;
 use super::error::ClientError;
 use super::name_server::NameServer;
-use super::object_ids::REGISTRY;
+use super::object_ids::{CLUSTER, REGISTRY};
 
 /// Maximum number of members that are learned, voters first.
-const COUNT_MAX: usize = 16;
+const COUNT_MAX: u8 = 16;
 
 /// The values of `--reads`, strongest first.
 const READ_MODES: [&str; 3] = ["linearizable", "available", "stale"];
@@ -57,6 +59,8 @@ pub(super) struct Learned {
     voter_ids: Vec<u64>,
     /// The membership, once each of its voters has reported its address.
     complete: Vec<Member>,
+    /// True once a node was older than 0.6.0, and could only tell all members.
+    is_older: bool,
 }
 
 impl Learned {
@@ -86,6 +90,24 @@ pub(super) async fn learn_offer(
     Ok(true)
 }
 
+/// Returns as many members as are learned; `None` if the cluster cannot limit them.
+async fn first_members(
+    connection: &mut Connection,
+    learned: &Mutex<Learned>,
+) -> Result<Option<Vec<Member>>, ClientError> {
+    if learned.lock().is_older {
+        return Ok(None);
+    }
+    let limit = vec![("limit", Value::Int(COUNT_MAX.into()))];
+    match ask(connection, CLUSTER, "members", limit).await {
+        Err(ClientError::Remote { .. }) => {
+            learned.lock().is_older = true;
+            Ok(None)
+        }
+        members => members.map(Some),
+    }
+}
+
 /// Brings the members up to date.
 pub(super) async fn learn_members(
     server: &mut NameServer,
@@ -95,15 +117,20 @@ pub(super) async fn learn_members(
         Address::Tcp { port, .. } => *port,
         Address::Unix(_) => NS_PORT,
     };
-    let mut cluster = Cluster::on(server.connection().await?);
-    let mut members = cluster.members().await?;
+    let connection = server.connection().await?;
+    let first = first_members(connection, learned).await?;
+    let is_older = first.is_none();
+    let mut members = match first {
+        Some(members) => members,
+        None => Cluster::on(connection).members().await?,
+    };
     {
         let mut learned = learned.lock();
         // A learner often reads more weakly than the voters, which earlier releases do not tell.
         let tells_reads = learned.offer.as_ref().is_some_and(|it| it.reads.is_some());
         members.retain(|member| member.voter || tells_reads);
         members.sort_by_key(|member| !member.voter);
-        members.truncate(COUNT_MAX);
+        members.truncate(COUNT_MAX.into());
         if learned.complete == members {
             return Ok(());
         }
@@ -121,7 +148,10 @@ pub(super) async fn learn_members(
         let voters = members.iter().filter(|member| member.voter);
         learned.voter_ids = voters.map(|member| member.id).collect();
     }
-    let status = cluster.status().await?.members;
+    let status: Vec<MemberStatus> = match is_older {
+        true => Cluster::on(connection).status().await?.members,
+        false => ask(connection, CLUSTER, "addresses", vec![]).await?,
+    };
     let mut learned = learned.lock();
     for (id, address) in &mut learned.addresses {
         let reported = status
@@ -134,7 +164,7 @@ pub(super) async fn learn_members(
             *address = reported;
         }
     }
-    if status.iter().all(|it| it.reachable || !it.voter) {
+    if status.iter().all(|it| it.ns_addr.is_some() || !it.voter) {
         learned.complete = members;
     }
     Ok(())

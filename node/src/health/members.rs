@@ -21,7 +21,7 @@ use super::{Context, ROLE_INTERVAL};
 use crate::config::{HealthCheck, HealthConfig};
 use crate::probe::{CHECK_COUNT_MAX, Outcome, Plan, patiently};
 use crate::service::addresses;
-use crate::service::cluster::{enforced, floating, running};
+use crate::service::cluster::{contacts, enforced, floating, running, transfers};
 use crate::service::health::{Address, Health, object_target};
 
 /// Time between two comparisons of the settings, and the longest time that one waits for an answer.
@@ -114,7 +114,16 @@ pub(super) fn answer(context: &Arc<Context>) {
                 (Some(context), _) if question == floating::QUESTION => {
                     Ok(context.service.floating_answer())
                 }
-                (Some(context), _) => Ok(context.service.trials_answer(&question).await),
+                (Some(context), _) if question == contacts::QUESTION => {
+                    serde_json::to_vec(&context.service.own_contacts().await)
+                }
+                (Some(context), _) if question == transfers::QUESTION => {
+                    serde_json::to_vec(&context.service.own_transfers())
+                }
+                (Some(context), _) => Ok(match context.service.standbys_answer(&question) {
+                    Some(answer) => answer,
+                    None => context.service.trials_answer(&question).await,
+                }),
                 (None, _) => Ok(Vec::new()),
             };
             answer.unwrap_or_default()

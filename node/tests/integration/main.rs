@@ -20,6 +20,7 @@ mod hostile;
 mod hosts;
 mod http;
 mod kill;
+mod learners;
 mod leases;
 mod legacy;
 mod limits;

@@ -14,7 +14,7 @@ use hearth_wire::{Exception, NamingErrorKind, Value};
 
 use super::arguments::Arguments;
 use super::object::Method;
-use super::python::{text, wrong_type};
+use super::python::{int_or_none, text, wrong_type};
 use super::results::{int, plain};
 use crate::service::{Caller, Service, ServiceError};
 
@@ -30,7 +30,11 @@ pub(super) async fn call(
 ) -> Result<Value, Exception> {
     let change = match method {
         Method::ClusterStatus => return plain(&service.reader(caller)?.status().await?),
-        Method::ClusterMembers => return plain(&service.reader(caller)?.members()?),
+        Method::ClusterMembers => {
+            let limit = int_or_none("members() argument limit", arguments.or_none(0))?;
+            return plain(&service.reader(caller)?.members(limit)?);
+        }
+        Method::ClusterAddresses => return plain(&service.reader(caller)?.contacts().await),
         Method::ClusterHealth => return plain(&service.reader(caller)?.health().await?),
         Method::ClusterPing => return Ok(service.confirm().await.map(|()| Value::None)?),
         Method::ClusterChallenge => {

@@ -46,8 +46,13 @@ pub(super) async fn call(
     Ok(match method {
         Method::RegistryGrantLease => {
             let seconds = python::seconds("grant_lease() argument seconds", arguments.required(0));
-            let granting = service.grant_lease(caller, seconds.inspect_err(note)?);
-            Box::pin(granting).await?.id.into()
+            let name = text_or_none("grant_lease() argument if_free", arguments.or_none(1));
+            let (seconds, name) = seconds.and_then(|it| Ok((it, name?))).inspect_err(note)?;
+            let lease = match name {
+                Some(name) => Box::pin(service.grant_lease_for(caller, seconds, name)).await?,
+                None => Some(Box::pin(service.grant_lease(caller, seconds)).await?),
+            };
+            lease.map_or(Value::None, |lease| lease.id.into())
         }
         Method::RegistryRevokeLease => {
             let id = text("revoke_lease() argument id", arguments.required(0));
@@ -185,13 +190,17 @@ fn conditions(query: Value) -> Result<PageRequest, Exception> {
                     .transpose()
                     .map_err(|text: String| Exception::value_error(text))?;
             }
+            Some("total") => match value {
+                Value::None | Value::Bool(_) => request.skips_total = value == Value::Bool(false),
+                other => return Err(wrong_type("total", "bool", &other)),
+            },
             Some("loopback") => match value {
                 Value::None | Value::Bool(_) => request.loopback = value.is_truthy(),
                 other => return Err(wrong_type("loopback", "bool", &other)),
             },
             _ => {
                 return Err(Exception::value_error(
-                    "unknown key in the query: expected search, prefix, contains, regex, metadata_all, metadata_any, health or loopback",
+                    "unknown key in the query: expected search, prefix, contains, regex, metadata_all, metadata_any, health, loopback or total",
                 ));
             }
         }

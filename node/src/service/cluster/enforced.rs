@@ -174,12 +174,11 @@ impl Service {
 
     /// Returns true if a voter runs a release that does not know [`QUESTION`]. Those before 0.4.0 all call themselves 0.1.0.
     pub(super) async fn has_voter_that_never_tells(&self) -> bool {
-        let status = self.replica.cluster_status(RULES_TIMEOUT).await;
-        let members = status.map(|it| it.members).unwrap_or_default();
-        let voters = members.into_iter().filter(|it| it.member.voter);
-        voters
-            .filter_map(|it| it.report)
-            .any(|it| it.version == "0.1.0")
+        let members = self.replica.members().unwrap_or_default();
+        let voters = members.into_iter().filter(|it| it.voter);
+        let reports =
+            join_all(voters.map(|it| self.replica.member_report(it.id, RULES_TIMEOUT))).await;
+        reports.iter().flatten().any(|it| it.version == "0.1.0")
     }
 
     /// Keeps the metric of differing members up to date while this node votes, and logs each new difference.

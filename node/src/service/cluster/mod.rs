@@ -1,6 +1,7 @@
 //! The members: their status, changes to them, and snapshots.
 
 pub(super) mod administration;
+pub(crate) mod contacts;
 pub(super) mod directions;
 pub(crate) mod enforced;
 pub(crate) mod floating;
@@ -8,5 +9,6 @@ pub(crate) mod running;
 pub(crate) mod snapshot_file;
 pub(super) mod snapshots;
 pub(super) mod status;
+pub(crate) mod transfers;
 pub(crate) mod trials;
 pub(super) mod verdict;

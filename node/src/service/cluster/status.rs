@@ -8,9 +8,11 @@ use hearth_settings::running::Running;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::service::cluster::contacts::ns_addr;
 use crate::service::cluster::enforced::Enforced;
 use crate::service::cluster::verdict::{Health, Survey};
 use crate::service::health::HealthSummary;
+use crate::service::names::pages::count_max;
 use crate::service::names::revisions::Revisions;
 use crate::service::watch::timeline::rfc3339;
 use crate::service::{Directions, Reader, ServiceError};
@@ -68,6 +70,10 @@ struct Member {
     last_applied: Option<u64>,
     last_log_index: Option<u64>,
     lag: Option<u64>,
+    /// Only while it catches up: the bytes that it has received from the leader
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    received_bytes: Option<u64>,
     state_hash: Option<String>,
     name_count: Option<u64>,
     snapshot_index: Option<u64>,
@@ -110,10 +116,14 @@ pub(crate) struct Membership {
 }
 
 impl Reader<'_> {
-    /// Returns the members that this node knows of. Asks no other node.
-    pub(crate) fn members(self) -> Result<Vec<Membership>, ServiceError> {
-        let members = self.service.replica.members()?.into_iter();
-        let members = members.map(|member| Membership {
+    /// Returns the members that this node knows of; with a limit, the voters first. Asks no other node.
+    pub(crate) fn members(self, limit: Option<i64>) -> Result<Vec<Membership>, ServiceError> {
+        let mut members = self.service.replica.members()?;
+        if limit.is_some() {
+            members.sort_by_key(|member| !member.voter);
+            members.truncate(count_max(limit)?);
+        }
+        let members = members.into_iter().map(|member| Membership {
             id: member.id,
             peer_addr: member.peer_addr,
             voter: member.voter,
@@ -198,8 +208,10 @@ impl Reader<'_> {
                 report.clone_from(later);
             }
         }
+        let status = status?;
         Ok(Survey {
-            status: status?,
+            transfers: self.service.transfers(&status).await,
+            status,
             enforcers,
             floating,
             trials,
@@ -235,6 +247,7 @@ impl Status {
             Member {
                 enforces,
                 floating,
+                received_bytes: survey.transfers.get(&member.id).copied(),
                 ready: member.ready && !has_disk_fault,
                 ..member
             }
@@ -254,13 +267,7 @@ impl Status {
 impl From<MemberStatus> for Member {
     fn from(status: MemberStatus) -> Self {
         let report = status.report.as_ref();
-        // A node on all interfaces reports only its port if it took its peer address from its data directory.
-        let ns_addr = report.map(|report| match status.member.peer_addr.rsplit_once(':') {
-            Some((host, _)) if report.ns_addr.starts_with(':') => {
-                format!("{host}{}", report.ns_addr)
-            }
-            _ => report.ns_addr.clone(),
-        });
+        let ns_addr = report.map(|report| ns_addr(&status.member, report));
         Self {
             id: status.member.id,
             peer_addr: status.member.peer_addr,
@@ -272,6 +279,7 @@ impl From<MemberStatus> for Member {
             last_applied: report.map(|report| report.last_applied),
             last_log_index: report.map(|report| report.last_log_index),
             lag: status.lag,
+            received_bytes: None,
             state_hash: report.map(|report| report.state_hash.clone()),
             name_count: report.map(|report| report.name_count),
             snapshot_index: report.and_then(|report| report.snapshot_index),
@@ -322,6 +330,7 @@ mod tests {
             trials: ids().map(|id| (id, Some(facts.clone()))).collect(),
             enforcers: enforcers.collect(),
             floating: Vec::new(),
+            transfers: [].into(),
             status: status.clone(),
         }
     }

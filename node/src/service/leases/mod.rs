@@ -1,6 +1,7 @@
 //! Leases: granting, renewing, revoking and showing them. `rights` decides who may. The leader lets them expire.
 
 mod rights;
+mod standbys;
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use tokio::time::timeout_at;
 use utoipa::ToSchema;
 
 pub(super) use self::rights::Use;
+pub(super) use self::standbys::HeadStarts;
 use super::{
     AuditRecord, Caller, Changed, Reader, Service, ServiceError, names::pages, names::reads,
 };
@@ -87,6 +89,15 @@ impl Service {
         seconds: f64,
     ) -> Result<LeaseRecord, ServiceError> {
         let id = LeaseId(rand::random());
+        self.grant_audited(caller, id, seconds).await
+    }
+
+    async fn grant_audited(
+        &self,
+        caller: &Caller,
+        id: LeaseId,
+        seconds: f64,
+    ) -> Result<LeaseRecord, ServiceError> {
         let deed = || AuditRecord::new("grant_lease").lease(&id.to_string());
         let audited = self.audited(caller, || deed().seconds(seconds));
         let result = self.grant(caller, id, seconds).await;

@@ -11,7 +11,7 @@ import Pyro5.errors
 
 PORTS = [int(port) for port in sys.argv[1:4]]
 METHODS = {"add", "authorize", "challenge", "health", "members", "promote", "remove", "snapshot_begin",
-           "ping", "snapshot_end", "snapshot_piece", "status", "transfer_leader"}
+           "addresses", "ping", "snapshot_end", "snapshot_piece", "status", "transfer_leader"}
 NUMBER_OR_NONE = (int, type(None))
 MEMBER_ITEMS = {
     "id": int, "peer_addr": str, "ns_addr": str, "role": str, "term": int, "voter": bool,

@@ -72,8 +72,14 @@ fn outcome(status: &ClusterStatus, health: Option<&Health>) -> Outcome {
     }
 }
 
+/// Returns true for a member that receives from the leader, even if its link is too full for an answer. The verdict has its progress.
+fn is_catching_up(member: &MemberStatus) -> bool {
+    member.more.contains_key("received_bytes")
+}
+
 fn row(member: &MemberStatus) -> Vec<String> {
     let state = match (member.reachable, member.ready) {
+        _ if is_catching_up(member) => "not ready",
         (false, _) => "unreachable",
         (true, Some(false)) => "not ready",
         (true, _) => "ready",
@@ -124,7 +130,7 @@ fn notes(status: &ClusterStatus) -> Vec<String> {
             }),
     );
     for member in &status.members {
-        if !member.reachable {
+        if !member.reachable && !is_catching_up(member) {
             let reason = member.error.as_deref().unwrap_or("no reason given");
             notes.push(format!("{} does not answer: {reason}", label(member)));
         }

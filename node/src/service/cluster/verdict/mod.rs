@@ -14,6 +14,7 @@ use self::address::State;
 use self::findings::{Findings, Voters};
 use crate::service::cluster::enforced::{Enforced, Enforcers, differences, label, labels};
 use crate::service::cluster::floating::Reports;
+use crate::service::cluster::transfers::Transfers;
 use crate::service::cluster::trials::Told;
 use crate::service::names::reads::ReadPolicy;
 
@@ -47,6 +48,7 @@ pub(in crate::service) struct Survey {
     pub(in crate::service) enforcers: Enforcers,
     pub(in crate::service) floating: Reports,
     pub(in crate::service) trials: Told,
+    pub(in crate::service) transfers: Transfers,
 }
 
 impl Survey {
@@ -89,6 +91,16 @@ impl Survey {
         {
             let (id, node) = (member.id, label(member));
             let why = unreachable.as_deref().unwrap_or("unknown reason");
+            if let Some(len) = self.transfers.get(&id) {
+                let list = if member.voter {
+                    &mut alarms
+                } else {
+                    &mut notes
+                };
+                let len = len / 1000;
+                list.push(format!("{node} is catching up, and is not ready to serve: it has received {len} kB from the leader"));
+                continue;
+            }
             match report {
                 None if member.voter => reasons.push(format!("{node} does not answer: {why}")),
                 None => notes.push(format!("{node}, a learner, does not answer: {why}")),
