@@ -33,6 +33,11 @@ const STEP_WORTH: Duration = Duration::from_micros(1);
 /// The shortest and the longest pause after a compaction, as multiples of its duration.
 const PAUSE_FACTORS: (u32, u32) = (4, 200);
 
+/// A compaction begins a new write-ahead log, which delays one write by about five syncs. Where a sync takes longer
+/// than this, wasted steps must first be worth this many syncs.
+const SLOW_SYNC: Duration = Duration::from_millis(100);
+const SLOW_SYNC_COUNT: u32 = 10;
+
 /// A column family may keep this many tables of fewer bytes than this.
 const SMALL_COUNT_MAX: usize = 8;
 const SMALL_LEN: usize = 256 << 10;
@@ -81,11 +86,14 @@ struct Account {
 }
 
 impl Account {
-    /// Returns the time until the next compaction; `None` if none is wanted.
-    fn pause(&self, now: Instant) -> Option<Duration> {
-        self.wanted.as_ref()?;
+    /// Returns the time until the next compaction; `None` if none is wanted, or not enough for syncs that take `sync`.
+    fn pause(&self, now: Instant, sync: Duration) -> Option<Duration> {
+        let paid = STEP_WORTH * self.step_count;
+        if self.wanted.is_none() || sync > SLOW_SYNC && paid < sync * SLOW_SYNC_COUNT {
+            return None;
+        }
         let (end, took) = self.last.unwrap_or((now, Duration::ZERO));
-        let debt = took.saturating_sub(STEP_WORTH * self.step_count);
+        let debt = took.saturating_sub(paid);
         let pause = (took * PAUSE_FACTORS.0).max(debt * PAUSE_FACTORS.1);
         Some((end + pause).saturating_duration_since(now))
     }
@@ -96,6 +104,8 @@ pub(super) struct Compactions {
     /// In the order of [`Kind`].
     accounts: Mutex<[Account; 4]>,
     removed_count: AtomicU64,
+    /// The durations of the last two syncs.
+    syncs: Mutex<[Duration; 2]>,
     is_on: bool,
     /// Bytes that must stay free on the disk beside the new tables.
     spare_len: u64,
@@ -107,10 +117,16 @@ impl Compactions {
         Self {
             accounts: Mutex::default(),
             removed_count: AtomicU64::new(0),
+            syncs: Mutex::default(),
             is_on: options.compacts,
             spare_len: 4 * options.write_buffer_len as u64,
             signal: Arc::default(),
         }
+    }
+
+    pub(super) fn note_sync(&self, duration: Duration) {
+        let mut syncs = self.syncs.lock();
+        *syncs = [syncs[1], duration];
     }
 
     /// Counts names and tags whose removal was written.
@@ -138,11 +154,14 @@ impl Compactions {
     pub(super) fn make_due(&self, database: &Database, of: &Generation) -> Option<Duration> {
         let names = generation_families(of.number());
         self.weigh_removals(database, &names);
+        // One slow sync makes no slow disk.
+        let [one, two] = *self.syncs.lock();
+        let sync = one.min(two);
         for (at, name) in names.iter().enumerate() {
             let began = clock();
             let wanted = {
                 let account = &mut self.accounts.lock()[at];
-                let is_due = account.pause(began) == Some(Duration::ZERO);
+                let is_due = account.pause(began, sync) == Some(Duration::ZERO);
                 account.wanted.take_if(|_| is_due)
             };
             if let Some(keys) = wanted {
@@ -155,7 +174,7 @@ impl Compactions {
             }
         }
         let (accounts, now) = (self.accounts.lock(), clock());
-        accounts.iter().filter_map(|it| it.pause(now)).min()
+        accounts.iter().filter_map(|it| it.pause(now, sync)).min()
     }
 
     fn weigh_removals(&self, database: &Database, names: &[String]) {
@@ -224,8 +243,13 @@ mod tests {
                 step_count,
                 last: Some((now, Duration::from_millis(10))),
             };
-            assert_eq!(account.pause(now), Some(Duration::from_millis(millis)));
+            assert_eq!(
+                account.pause(now, SLOW_SYNC),
+                Some(Duration::from_millis(millis))
+            );
+            let on_slow_disk = account.pause(now, Duration::from_secs(1));
+            assert_eq!(on_slow_disk.is_some(), step_count == u32::MAX);
         }
-        assert_eq!(Account::default().pause(now), None);
+        assert_eq!(Account::default().pause(now, Duration::ZERO), None);
     }
 }

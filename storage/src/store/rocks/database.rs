@@ -8,7 +8,7 @@ use rocksdb::{BoundColumnFamily, ColumnFamilyDescriptor, DBWithThreadMode, Multi
 use rocksdb::{ErrorKind, ReadOptions, WriteBatch, WriteOptions};
 use self_cell::self_cell;
 
-use super::compactions::Compactions;
+use super::compactions::{Compactions, clock};
 use super::data_dir::{self, DataDir};
 use super::health::Health;
 use super::options::RocksOptions;
@@ -200,7 +200,10 @@ impl Database {
             // Files in memory cannot be synced from a second thread, and there is nothing to sync.
             return Ok(());
         }
-        self.written(self.db.flush_wal(true))
+        let began = clock();
+        let synced = self.db.flush_wal(true);
+        self.compactions.note_sync(began.elapsed());
+        self.written(synced)
     }
 
     /// Returns the payload of the sealed record under `key`.
