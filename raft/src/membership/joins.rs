@@ -5,6 +5,7 @@ use super::{
     stop, unchanged,
 };
 use crate::rpc::message::{JoinAnswer, JoinAsk};
+use crate::rpc::server::{check_learner_room, peer_connection_count_max};
 use crate::status::ClusterError;
 use crate::types::{Member, Outcome, PEER_ADDR_LEN_MAX, Proposal, TypeConfig};
 use openraft::{ChangeMembers, RaftMetrics};
@@ -126,6 +127,11 @@ impl Admin {
                  with --peer-addr",
                 ask.peer_addr
             )));
+        }
+        if ask.learner {
+            // As a member it would take another learner's place at a voter's next start.
+            check_learner_room(&self.node.peers, peer_connection_count_max())
+                .map_err(Stop::TryAgain)?;
         }
         let id = self
             .take_id(ask.node_id, Some(ask.incarnation), deadline)

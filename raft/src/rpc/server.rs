@@ -40,7 +40,8 @@ use crate::codec;
 /// Limits on the use of this node by its peers.
 #[derive(Debug, Clone)]
 pub(crate) struct Limits {
-    /// Maximum number of connections, including those whose handshake is not done.
+    /// Maximum number of connections, including those whose handshake is not done. One more for each voter and
+    /// one for a node that joins come on top, which no learner can take.
     pub(crate) connections: usize,
     /// Maximum number of connections whose handshake is not done.
     pub(crate) greetings: usize,
@@ -74,6 +75,23 @@ impl Default for Limits {
 pub fn peer_connection_count_max() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     limit.map_or(1024, |limit| (limit / 8).clamp(16, 1024) as usize)
+}
+
+/// Checks that `connections` leave room for a further learner, beside the links of the other voters.
+///
+/// # Errors
+/// The reason, for operators.
+pub(crate) fn check_learner_room(peers: &Peers, connections: usize) -> Result<(), String> {
+    let voters = peers.voters();
+    let room = connections.saturating_sub(voters.len().saturating_sub(1));
+    if peers.callers().count_of(|id| !voters.contains(&id)) < room {
+        return Ok(());
+    }
+    let id = peers.credentials().local().node_id.unwrap_or_default();
+    Err(format!(
+        "node {id} has room for {room} connections of learners, and all are in use; remove a learner, or raise \
+         that node's limit of open files to 8192 (ulimit -Hn, LimitNOFILE=)"
+    ))
 }
 
 /// The lowest speed at which a request may arrive, in bytes per second.
@@ -139,7 +157,7 @@ pub(crate) async fn serve_with<A: Answer>(
             }
         };
         let mut greeting = host.greeting.lock();
-        let is_full = connections.len() >= host.limits.connections;
+        let is_full = connections.len() > host.limits.connections + host.peers.voters().len();
         if is_full && greeting.is_empty() {
             host.rejection.note(from, &Cause::TooMany);
             continue;
@@ -203,28 +221,17 @@ impl<A: Answer> Host<A> {
         }
     }
 
-    /// Refuses a learner whose connection would take a voter's place. Each voter has two, for its link and a trial. A
-    /// peer that `leads` may be a voter of which this node has not heard yet.
+    /// Refuses a learner whose connection would take a voter's place. A peer that `leads` may be a voter of which this
+    /// node has not heard yet.
     fn check_room(&self, peer: &Peer, leads: bool) -> Result<(), Refusal> {
-        let voters = self.peers.voters();
-        let is_learner = |id| !voters.contains(&id);
-        let room = self
-            .limits
-            .connections
-            .saturating_sub(2 * voters.len().max(3));
-        if leads
-            || !self.peers.credentials().is_member(peer)
-            || !peer.node_id.is_some_and(is_learner)
-            || self.peers.callers().count_of(is_learner) < room
-        {
+        let is_learner = peer
+            .node_id
+            .is_some_and(|id| !self.peers.voters().contains(&id));
+        if leads || !is_learner || !self.peers.credentials().is_member(peer) {
             return Ok(());
         }
-        let id = self.peers.credentials().local().node_id.unwrap_or_default();
-        let text = format!(
-            "node {id} has room for {room} connections of learners, and all are in use; remove a learner, or raise \
-             that node's limit of open files to 8192 (ulimit -Hn, LimitNOFILE=)"
-        );
-        Err(Refusal::new(RefusalCode::Other, text))
+        check_learner_room(&self.peers, self.limits.connections)
+            .map_err(|text| Refusal::new(RefusalCode::Other, text))
     }
 
     async fn greet(&self, mut stream: Stream) -> Result<(Stream, Greeted), Cause> {

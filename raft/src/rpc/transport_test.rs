@@ -696,10 +696,10 @@ async fn learners_leave_room_for_voters_and_hear_why() {
     for id in 10..30 {
         let link = start(credentials(id));
         let state = reach(&link, "tried", |it| *it != LinkState::Connecting).await;
-        let expected = if id < 20 {
+        let expected = if id < 24 {
             "connected"
         } else {
-            "node 2 has room for 10 connections"
+            "node 2 has room for 14 connections"
         };
         assert!(state.to_string().starts_with(expected), "{id}: {state}");
         links.push(link);
