@@ -12,9 +12,9 @@ use crate::rpc::{LinkState, Peers};
 use crate::store::Raft;
 use crate::types::{TypeConfig, is_in_memory};
 
-/// The time that a successor has to ask for votes. It may need three syncs of 2 s: the one under way, one for the last
+/// The time that a successor has to ask for votes. It may need four syncs of 2 s: up to three until it has the last
 /// entries, and one for its vote.
-pub(crate) const SUCCESSOR_PATIENCE: Duration = Duration::from_millis(6500);
+pub(crate) const SUCCESSOR_PATIENCE: Duration = Duration::from_millis(8500);
 
 /// This node in its cluster. Cheap to clone.
 #[derive(Debug, Clone)]

@@ -349,8 +349,8 @@ impl Replica {
         }
     }
 
-    /// Hands leadership over if this node leads and another voter is eligible. Returns when another leader is
-    /// known, or after `timeout`. Writes and reads continue meanwhile.
+    /// Hands leadership over if this node leads and another voter is eligible. Returns when the other voters
+    /// follow another leader, or after `timeout`. Writes and reads continue meanwhile.
     pub async fn hand_over(&self, timeout: Duration) {
         if let Some(open) = self.shared.open()
             && let Some(admin) = &open.admin

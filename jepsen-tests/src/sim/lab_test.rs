@@ -156,7 +156,7 @@ async fn a_hand_over_on_slow_disks_takes_one_election() {
 
 #[tokio::test(start_paused = true)]
 async fn a_successor_that_fails_leaves_a_leader_and_no_false_success() {
-    for (dies, limit) in [(true, 4000), (false, 10_000)] {
+    for (dies, limit) in [(true, 4000), (false, 12_000)] {
         let cluster = Cluster::of(3, LAN).await;
         cluster.transfer(Some(3)).await.unwrap();
         sleep(MILLIS(1000)).await;
@@ -195,4 +195,35 @@ async fn a_learner_talks_only_to_the_voters_unless_it_is_asked_for_a_status() {
         counts.push(sent.values().sum::<u64>());
     }
     assert!(counts[1] <= counts[0] * 11 / 10, "{counts:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_stop_of_the_only_leader_with_a_fast_disk_takes_one_election() {
+    for sync in [900, 1200, 1500, 2000] {
+        let cluster = Cluster::of(3, LAN).await;
+        cluster.transfer(Some(3)).await.unwrap();
+        sleep(MILLIS(1000)).await;
+        cluster.set_syncs([1, 2], MILLIS(sync));
+        let term = cluster.leaders()[0].1;
+        cluster.node(3).hand_over(MILLIS(9000)).await;
+        cluster.node(3).shutdown().await;
+        register(cluster.node(2), "afterwards").await;
+        assert_eq!(cluster.node(2).status().term, term + 1, "{sync} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_large_writes_waits_for_no_further_syncs() {
+    let cluster = Cluster::of(3, LAN).await;
+    cluster.set_syncs(1..=3, MILLIS(1000));
+    let (began, mut writes) = (Instant::now(), JoinSet::new());
+    for number in 0..4 {
+        let leader = cluster.node(cluster.leader()).clone();
+        writes.spawn(async move {
+            register(&leader, &number.to_string().repeat(100_000 * number + 1)).await
+        });
+        sleep(MILLIS(10)).await;
+    }
+    writes.join_all().await;
+    assert!(began.elapsed() < MILLIS(2500), "{:?}", began.elapsed());
 }

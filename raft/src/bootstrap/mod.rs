@@ -306,7 +306,12 @@ impl Core {
         stop_on_failure(&**store, &fast_path, &failure);
         let (outgoing, reversions) = (Outgoing::default(), Reversions::default());
         let end = state_machine.end();
-        let network = Network::new(settled.peers.clone(), outgoing.clone(), reversions.clone());
+        let network = Network::new(
+            settled.peers.clone(),
+            outgoing.clone(),
+            reversions.clone(),
+            log_store.clone(),
+        );
         let raft_config = tuning.to_openraft(&config.cluster_name)?;
         let raft = Raft::new(
             id,

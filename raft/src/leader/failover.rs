@@ -14,7 +14,8 @@
 //! Raft's own rules a node still votes for one candidate per term only.
 //!
 //! An election takes two syncs in a row, the candidate's and a voter's. On slow disks that is longer than the timers here
-//! and in openraft, so a node refuses pre-votes while it [awaits an election](LogStore::awaits_election).
+//! and in openraft, so a node neither grants nor requests pre-votes while it
+//! [awaits an election](LogStore::awaits_election).
 
 use std::time::Duration;
 

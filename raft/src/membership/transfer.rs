@@ -3,6 +3,8 @@
 use super::{Admin, RETRY_DELAY, Stop, check_member, lag};
 use crate::node::SUCCESSOR_PATIENCE;
 use crate::status::{ClusterChange, ClusterError};
+use crate::types::LogId;
+use futures::future::join_all;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 
@@ -10,8 +12,8 @@ use tokio::time::Instant;
 const TRANSFER_LAG_MAX: u64 = 10_000;
 
 impl Admin {
-    /// Hands leadership over if this node leads and another voter is eligible. Returns when another leader is
-    /// known, or at the deadline.
+    /// Hands leadership over if this node leads and another voter is eligible. Returns when another leader no longer
+    /// needs this node, or at the deadline.
     pub(crate) async fn hand_over(&self, deadline: Instant) {
         while self.node.leads() {
             let metrics = self.node.metrics();
@@ -21,7 +23,10 @@ impl Admin {
             }
             let change = ClusterChange::TransferLeader { to: None };
             match tokio::time::timeout_at(deadline, self.lead(&change, deadline)).await {
-                Ok(Ok(_)) => return,
+                Ok(Ok(_)) => {
+                    let _ = tokio::time::timeout_at(deadline, self.others_follow()).await;
+                    return;
+                }
                 Ok(Err(stop)) => tracing::info!(?stop, "leadership is not transferred yet"),
                 Err(_) => {
                     tracing::warn!("leadership was not transferred in time");
@@ -29,6 +34,33 @@ impl Admin {
                 }
             }
             if Instant::now() + RETRY_DELAY >= deadline {
+                return;
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Waits until the other voters have applied the new leader's first entry. If this node's quick vote has decided the
+    /// election, they may still be syncing theirs, and the leader would lose its majority with this node.
+    async fn others_follow(&self) {
+        let term = self.node.metrics().current_term;
+        let is_new = |id: LogId| id.leader_id.term >= term;
+        let mut first = None;
+        loop {
+            let applied = self.node.metrics().last_applied;
+            first = first.or(applied.filter(|id| is_new(*id)));
+            let others = self
+                .node
+                .raft
+                .voter_ids()
+                .filter(|&id| id != self.node.id());
+            let reports = join_all(others.map(|id| self.report(id))).await;
+            // A voter with an alarm, such as a full disk, may never get there.
+            let sound = reports.iter().flatten().filter(|it| it.alarms.is_empty());
+            let done = sound
+                .clone()
+                .filter(|it| first.is_some_and(|id| it.last_applied >= id.index));
+            if done.count() >= sound.count().min(reports.len().div_ceil(2) + 1) {
                 return;
             }
             tokio::time::sleep(RETRY_DELAY).await;

@@ -28,8 +28,9 @@ use crate::rpc::message::{
     AppendAnswer, AppendAsk, PreVoteAsk, Rpc, TransferAsk, VoteAnswer, VoteAsk,
 };
 use crate::rpc::{CallError, Peers};
+use crate::store::log_store::LogStore;
 use crate::store::snapshot::{Snapshot, SnapshotData};
-use crate::types::{LogId, Member, TypeConfig, Vote};
+use crate::types::{LogEntry, LogId, Member, TypeConfig, Vote};
 
 /// Timeout of an append that has arrived. openraft's own would be one heartbeat interval, in which a follower with a
 /// busy disk has not synced a large entry: its response would come too late, and the entry would be sent again.
@@ -45,17 +46,24 @@ pub(crate) struct Network {
     peers: Peers,
     snapshots: Outgoing,
     reversions: Reversions,
+    log_store: LogStore,
     pub(crate) awaited: Awaited,
     pub(crate) pre_votes: PreVotes,
 }
 
 impl Network {
     /// Returns the network over `peers`, which sends snapshots through `snapshots`.
-    pub(crate) fn new(peers: Peers, snapshots: Outgoing, reversions: Reversions) -> Self {
+    pub(crate) fn new(
+        peers: Peers,
+        snapshots: Outgoing,
+        reversions: Reversions,
+        log_store: LogStore,
+    ) -> Self {
         Self {
             peers,
             snapshots,
             reversions,
+            log_store,
             awaited: Awaited::default(),
             pre_votes: PreVotes::default(),
         }
@@ -169,8 +177,12 @@ impl RaftNetworkV2<TypeConfig> for Client {
             false => APPEND_DURATION_MAX,
         };
         let (mut entries, mut len) = (Vec::new(), 0);
-        for entry in rpc.entries.iter().map(codec::encode_log_entry) {
-            if len + entry.len() > self.portion.0 && len >= portion::LEN_MIN {
+        // Only a backlog is cut. Clients wait for the other entries, and each part would cost them a sync.
+        let is_backlog = |entry: &LogEntry| Some(entry.log_id) <= rpc.leader_commit;
+        let has_backlog = rpc.entries.first().is_some_and(is_backlog);
+        for entry in &rpc.entries {
+            let (may_wait, entry) = (is_backlog(entry), codec::encode_log_entry(entry));
+            if may_wait && len + entry.len() > self.portion.0 && len >= portion::LEN_MIN {
                 break;
             }
             len += entry.len();
@@ -186,11 +198,15 @@ impl RaftNetworkV2<TypeConfig> for Client {
         };
         let (prev, last) = (rpc.prev_log_id, last_log_id(&rpc));
         drop(rpc);
-        let answer = match len < portion::LEN_MIN {
+        let answer = match !has_backlog || len < portion::LEN_MIN {
             true => self.append(request, timeout).await,
             false => Box::pin(self.append_measured(request, len)).await,
         };
-        match answer.inspect_err(|_| self.portion = Portion::default())? {
+        if let Err(RPCError::Unreachable(_)) = answer {
+            // It may return over another link.
+            self.portion = Portion::default();
+        }
+        match answer? {
             AppendAnswer::Success => Ok(Ok(last)),
             AppendAnswer::PartialSuccess(id) => Ok(Ok(id.map(LogId::from))),
             AppendAnswer::Conflict => match prev {
@@ -233,6 +249,10 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Called<VoteResponse<TypeConfig>> {
+        // openraft's timer runs out during a slow sync of this node's vote. A voter with a fast disk would grant this.
+        if self.network.log_store.awaits_election() {
+            return Err(self.unreachable("it is not asked while an election is under way"));
+        }
         let Network {
             peers, pre_votes, ..
         } = &self.network;

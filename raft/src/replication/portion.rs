@@ -1,4 +1,4 @@
-//! The size of the appends to one member, which follows the speed of its link.
+//! The size of the appends to a member with a backlog, which follows the speed of its link.
 //!
 //! Heartbeats and questions wait behind an append, and a broken connection loses all of it. So it should occupy the link
 //! only briefly. But the link is idle during the round trip and the sync, so it must be long compared with those.

@@ -116,7 +116,12 @@ impl Target {
         let state_machine =
             StateMachine::open(registry.clone(), fast_path, counters, Arc::default()).unwrap();
         let config = Tuning::default().to_openraft("test").unwrap();
-        let network = Network::new(Peers::nobody(), Outgoing::default(), Default::default());
+        let network = Network::new(
+            Peers::nobody(),
+            Outgoing::default(),
+            Default::default(),
+            log_store.clone(),
+        );
         let raft = Raft::new(2, config, network, log_store, state_machine)
             .await
             .unwrap();
