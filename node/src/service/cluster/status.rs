@@ -71,8 +71,6 @@ struct Member {
     last_log_index: Option<u64>,
     lag: Option<u64>,
     /// Only while it catches up: the bytes that it has received from the leader
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
     received_bytes: Option<u64>,
     state_hash: Option<String>,
     name_count: Option<u64>,
@@ -337,6 +335,38 @@ mod tests {
 
     fn health(status: &ClusterStatus, ready: bool, reads: &ReadPolicy) -> Health {
         survey(status).health(ready, reads)
+    }
+
+    #[test]
+    fn a_voter_whose_link_is_full_is_catching_up_and_not_healthy() {
+        let member = |id| MemberStatus {
+            member: member_of(id),
+            report: (id < 3).then(|| report(id)),
+            unreachable: None,
+            lag: None,
+        };
+        let mut survey = survey(&ClusterStatus {
+            cluster_name: "hearth".to_owned(),
+            cluster_id: "ab".to_owned(),
+            answered_by: 1,
+            leader: Some(2),
+            term: 3,
+            members: (1..=3).map(member).collect(),
+            alarms: Vec::new(),
+        });
+        survey.transfers.insert(3, 180_500);
+        let status = Status::new(&survey, HealthSummary::default(), false);
+        let received = status.members.iter().map(|it| it.received_bytes);
+        assert_eq!(Vec::from_iter(received), [None, None, Some(180_500)]);
+        let reason = json!(survey.health(
+            true,
+            &ReadPolicy::new(crate::config::ReadMode::Linearizable, Duration::ZERO)
+        ))["reason"]
+            .to_string();
+        assert!(
+            reason.contains("it has received 180 kB") && !reason.contains("does not answer"),
+            "{reason}"
+        );
     }
 
     #[test]

@@ -19,6 +19,7 @@ MEMBER_ITEMS = {
     "snapshot_index": NUMBER_OR_NONE, "purged_index": NUMBER_OR_NONE, "version": str, "disk_free": int,
     "ready": bool, "alarms": list, "reachable": bool, "error": type(None), "promotes_itself": bool,
     "enforces": dict,
+    "received_bytes": type(None),
     "floating": type(None),
 }
 

@@ -105,6 +105,7 @@ fn methods(object: &str, family: Family) -> Vec<(&'static str, Vec<Value>, &'sta
             ("challenge", vec![], ""),
             ("health", vec![], "read"),
             ("members", vec![], "read"),
+            ("addresses", vec![], "read"),
             ("ping", vec![], ""),
             ("promote", vec![Value::Int(7)], "admin"),
             ("remove", vec![Value::Int(7)], "admin"),

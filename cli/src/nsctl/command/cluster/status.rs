@@ -74,7 +74,10 @@ fn outcome(status: &ClusterStatus, health: Option<&Health>) -> Outcome {
 
 /// Returns true for a member that receives from the leader, even if its link is too full for an answer. The verdict has its progress.
 fn is_catching_up(member: &MemberStatus) -> bool {
-    member.more.contains_key("received_bytes")
+    member
+        .more
+        .get("received_bytes")
+        .is_some_and(|it| !it.is_null())
 }
 
 fn row(member: &MemberStatus) -> Vec<String> {
