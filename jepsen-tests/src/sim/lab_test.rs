@@ -227,3 +227,16 @@ async fn a_burst_of_large_writes_waits_for_no_further_syncs() {
     writes.join_all().await;
     assert!(began.elapsed() < MILLIS(2500), "{:?}", began.elapsed());
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_reads_at_one_learner_cost_another_few_packets() {
+    let cluster = Cluster::of(3, LAN).await;
+    let (reader, _other) = (cluster.learner(4).await, cluster.learner(5).await);
+    sleep(MILLIS(1000)).await;
+    cluster.wires.lock().packets.clear();
+    for _ in 0..300 {
+        reader.read_barrier(PATIENCE).await.unwrap();
+    }
+    let count = cluster.wires.lock().packets[&[addr(cluster.leader()), addr(5)]];
+    assert!(count < 60, "{count}");
+}

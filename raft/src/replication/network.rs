@@ -79,6 +79,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             network: self.clone(),
             sends_heartbeats: false,
             portion: Portion::default(),
+            next_heartbeat: Instant::now(),
         }
     }
 
@@ -97,6 +98,8 @@ pub(crate) struct Client {
     network: Network,
     sends_heartbeats: bool,
     portion: Portion,
+    /// The earliest time of the next heartbeat to a learner.
+    next_heartbeat: Instant,
 }
 
 type Called<T> = Result<T, RPCError<TypeConfig>>;
@@ -171,6 +174,14 @@ impl RaftNetworkV2<TypeConfig> for Client {
         mut rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Called<AppendResult<TypeConfig>> {
+        // Each read round asks all members, although a learner's answer counts for nothing. openraft merges the
+        // heartbeats that wait meanwhile, and warns of one that takes a whole interval.
+        if self.sends_heartbeats && !self.network.peers.votes(self.target) {
+            if Instant::now() < self.next_heartbeat {
+                tokio::time::sleep_until(self.next_heartbeat).await;
+            }
+            self.next_heartbeat = Instant::now() + option.hard_ttl() * 3 / 4;
+        }
         // The next heartbeat waits for this one.
         let timeout = match self.sends_heartbeats {
             true => option.hard_ttl().max(self.network.peers.round_trip_max()),

@@ -248,6 +248,11 @@ impl Peers {
         Arc::new(link)
     }
 
+    /// Returns true if member `id` votes or is about to.
+    pub(crate) fn votes(&self, id: u64) -> bool {
+        self.shared.links.read().voters.contains(&id)
+    }
+
     /// Returns the members that vote or are about to.
     fn voters(&self) -> BTreeSet<u64> {
         self.shared.links.read().voters.clone()

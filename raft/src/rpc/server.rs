@@ -224,9 +224,7 @@ impl<A: Answer> Host<A> {
     /// Refuses a learner whose connection would take a voter's place. A peer that `leads` may be a voter of which this
     /// node has not heard yet.
     fn check_room(&self, peer: &Peer, leads: bool) -> Result<(), Refusal> {
-        let is_learner = peer
-            .node_id
-            .is_some_and(|id| !self.peers.voters().contains(&id));
+        let is_learner = peer.node_id.is_some_and(|id| !self.peers.votes(id));
         if leads || !is_learner || !self.peers.credentials().is_member(peer) {
             return Ok(());
         }
