@@ -44,7 +44,7 @@ def test_the_client_the_proxy_and_nsctl_learn_the_members(cluster):
         alone.wait("Pyro.NameServer")
         command = [hearth.program("nsctl"), "--endpoints", tap.location, "wait", "learn.a", "--timeout", "60"]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as waiting:
-            wait_until(lambda: tap.count(b"'status'") == 3 and tap.count(b"'wait'") >= 2)
+            wait_until(lambda: tap.count(b"'addresses'") == 3 and tap.count(b"'wait'") >= 2)
             with killed(first):
                 ns.register("learn.a", URI)
                 assert str(stock_proxy("Pyro4", proxy.location).lookup("learn.a")) == URI

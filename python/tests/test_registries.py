@@ -140,7 +140,7 @@ def test_a_learned_node_that_denies_a_client_is_left(hearth_cluster, changed, pr
         first, ns = hearth_cluster.nodes[0], learned(hearth.connect(tap.location, timeout=PATIENCE))
         programs.append(nsctl("--endpoints", tap.location, "lock", "a", "--ttl", "600", "--", "cat"))
         ns.wait("a", PATIENCE)
-        wait_until(lambda: tap.count(b"'status'") >= 3)
+        wait_until(lambda: tap.count(b"'addresses'") >= 3)
         time.sleep(1)
         first.kill()
         through_proxy = Background(lambda: stock_proxy("Pyro5", proxy.location).register("b", URI))
@@ -160,7 +160,7 @@ def test_if_each_node_that_answers_denies_a_call_the_caller_gets_the_denial(tmp_
         tap = stack.enter_context(Tap(cluster.nodes[0]))
         proxy = stack.enter_context(proxy_for(tap.location, "--timeout", str(ttl)))
         ns = learned(hearth.connect(tap.location, timeout=ttl))
-        wait_until(lambda: tap.count(b"'status'") >= 2)
+        wait_until(lambda: tap.count(b"'addresses'") >= 2)
         time.sleep(1)
         cluster.nodes[0].kill()
         hearth.connect(cluster.nodes[1], timeout=PATIENCE).count()
@@ -213,7 +213,7 @@ def test_lock_keeps_its_name_over_a_break_of_a_tunnel_beyond_which_all_members_a
             node.start()
         tunnel = stack.enter_context(Tunnel(cluster.nodes[0]))
         programs.append(nsctl("--endpoints", tunnel.location, "lock", "a", "--ttl", ttl, "--", "cat"))
-        wait_until(lambda: tunnel.count(b"'status'") and tunnel.count(b"renew_lease") > 3)
+        wait_until(lambda: tunnel.count(b"'addresses'") and tunnel.count(b"renew_lease") > 3)
         # The renewal, and one attempt to connect, which tries both protocols.
         tunnel.break_count = 3
         pytest.raises(subprocess.TimeoutExpired, programs[-1].wait, ttl)
@@ -225,7 +225,7 @@ def test_a_learned_node_that_reads_more_weakly_is_not_used(hearth_cluster, chang
     with changed("--reads", "stale") as tap, proxy_for(tap.location, "--timeout", "2") as proxy:
         ns = learned(hearth.connect(tap.location, timeout=2, pyro="Pyro5"))
         programs.append(nsctl("--endpoints", tap.location, "wait", "a", "--timeout", "0"))
-        wait_until(lambda: tap.count(b"'status'") >= 3)
+        wait_until(lambda: tap.count(b"'addresses'") >= 3)
         time.sleep(1)
         hearth_cluster.nodes[0].kill()
         hearth.connect(hearth_cluster.nodes[1], timeout=PATIENCE).register("a", URI)
