@@ -161,6 +161,11 @@ all_there() {
     for number in 1 2 3 4 5; do nsctl -n "$1" lookup name.$number > /dev/null; done
     nsctl -n "$1" register --replace later PYRO:object@alpha:9 > /dev/null
 }
+
+# Checks that the export of each node equals this file.
+all_export() {
+    for host in alpha beta gamma; do nsctl -n $host export | diff "$1" -; done
+}
 "#;
 
 fn quoted(text: &str) -> String {
@@ -221,7 +226,7 @@ fn every_section_with_commands_is_run_here() {
             "A member's directory is damaged",
             "A minority is lost",
             "A single node's directory is damaged",
-            "Everything is lost",
+            "Return a cluster to a backup",
         ]
     );
 }
@@ -244,12 +249,44 @@ fn a_majority_is_lost() {
     );
 }
 
+/// Saves a backup of a running cluster, and then changes its names in each way. Both states are exported.
+const CHANGES_AFTER_A_BACKUP: &str = "
+    founders; nsctl --config lab/admin/nsctl.toml snapshot save names.snap
+    nsctl -n alpha export backup.jsonl
+    nsctl -n beta register newer PYRO:object@beta:6
+    nsctl -n beta setmeta name.1 c
+    nsctl -n beta register --replace name.2 PYRO:object@beta:7
+    nsctl -n beta remove name.3
+    nsctl -n alpha export changed.jsonl";
+
+#[test]
+fn a_running_cluster_returns_to_a_backup() {
+    run_case(
+        CHANGES_AFTER_A_BACKUP,
+        &steps("Return a cluster to a backup"),
+        "healthy 3; all_export backup.jsonl
+         for host in alpha beta gamma; do fails nsctl -n $host lookup newer; all_there $host; done
+         until_true 'nsctl cluster verify lab'",
+    );
+}
+
+#[test]
+fn a_return_to_the_wrong_backup_is_taken_back() {
+    let blocks = &guide()["Return a cluster to a backup"];
+    let way_back = blocks[1..].concat().replace("names.snap", "before.snap");
+    run_case(
+        CHANGES_AFTER_A_BACKUP,
+        &format!("{}healthy 3\n{way_back}", blocks.concat()),
+        "healthy 3; all_export changed.jsonl",
+    );
+}
+
 #[test]
 fn everything_is_lost() {
     run_case(
         "founders; nsctl --config lab/admin/nsctl.toml snapshot save names.snap
          crash alpha; crash beta; crash gamma; rm -r /mnt/*/hearth/names",
-        &steps("Everything is lost"),
+        &guide()["Return a cluster to a backup"][2],
         "healthy 3; all_there alpha; all_there beta; nsctl -n beta list | grep name.1",
     );
 }
