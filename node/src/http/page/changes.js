@@ -3,6 +3,7 @@
 import {link, serverNow} from "./connection.js";
 import {opened} from "./details.js";
 import {noteDown} from "./down.js";
+import {noteSought} from "./history.js";
 import {RECOUNT_MS, RELIST_MS, fillRow, list, nameLink, relist, rowOf} from "./list.js";
 import {noteLoopback} from "./loopback.js";
 import {paintSoon} from "./paint.js";
@@ -38,6 +39,7 @@ export function heard(kind, message, isEarlier) {
   rate.count++;
   noteLoopback(change);
   noteDown(change);
+  noteSought(change);
   if (recent.length > 2 * RECENT_MAX) recent = recent.slice(-RECENT_MAX);
   opened.isOutdated ||= change.name === view.name;
   if (list && isAfter(change.revision, list.revision)) {

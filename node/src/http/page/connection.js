@@ -4,6 +4,7 @@ import {KINDS, RECENT_MAX, heard, isAfter, pending, recent} from "./changes.js";
 import {isLoopback} from "./commands.js";
 import {opened} from "./details.js";
 import {followHealth} from "./health.js";
+import {forgetSought} from "./history.js";
 import {cancelRelist, keepInPlace, list, listError, load, loading, relist, rowOf} from "./list.js";
 import {countLoopback, loopback} from "./loopback.js";
 import {addresses, labelOf} from "./nodes.js";
@@ -96,6 +97,7 @@ function answered() {
 function beginAnew(revision) {
   link.last = revision;
   pending.clear();
+  forgetSought();
   for (const row of rowOf.values()) row.entry.revision = "0.0";
   if (list) list.revision = revision;
   opened.isOutdated = loopback.isOutdated = true;
@@ -158,6 +160,7 @@ export function signIn(event) {
   setToken($("token").value.trim());
   $("token").value = "";
   link.streamAt = link.streamFailures = 0;
+  forgetSought();
   search(view.q, view);
   poll();
 }

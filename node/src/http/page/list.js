@@ -1,6 +1,6 @@
 // The list of names.
 
-import {isAfter} from "./changes.js";
+import {isAfter, recent} from "./changes.js";
 import {copyButton} from "./commands.js";
 import {link, openStream, poll, serverNow} from "./connection.js";
 import {healthCell, healthHint} from "./health.js";
@@ -304,7 +304,9 @@ export function showCount() {
   const {rows, at, total, isExact, registered, query} = list;
   const isEmpty = rows.length === 0 && !list.next;
   set($("empty"), "hidden", !isEmpty);
-  put($("empty"), !isEmpty ? "" : query.isAll ? "No names are registered yet. A Pyro program registers its objects; by hand: nsctl register NAME URI" :
+  const none = recent.some(({kind}) => kind === "remove") ? "No names are registered. Search for the whole name of a removed one to see how to bring it back." :
+    "No names are registered yet. A Pyro program registers its objects; by hand: nsctl register NAME URI";
+  put($("empty"), !isEmpty ? "" : query.isAll ? none :
     `Nothing matches. ${(query.health && healthHint()) || hintFor(query.text)}`.trim());
   const all = total === null ? "…" : (isExact ? "" : "at least ") + number(total);
   const range = rows.length && (at || list.next) ? `, showing ${number(at + 1)}–${number(at + rows.length)}` : "";

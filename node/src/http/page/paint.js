@@ -5,6 +5,7 @@ import {serverNow, showSignIn, showTrouble} from "./connection.js";
 import {opened, showDetails} from "./details.js";
 import {showDown} from "./down.js";
 import {showHealth} from "./health.js";
+import {showRemoved} from "./history.js";
 import {showCount} from "./list.js";
 import {showLoopback} from "./loopback.js";
 import {showHead, showNodes} from "./nodes.js";
@@ -32,6 +33,7 @@ function paint() {
   showHealth();
   showLoopback();
   showCount();
+  showRemoved();
   showRecent();
   if (opened.isOutdated && !opened.readCount) showDetails(true);
   const now = serverNow();

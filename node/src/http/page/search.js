@@ -17,6 +17,17 @@ function queryOf(text, {health = "", loopback = ""} = {}) {
   return {parts, text, health, isAll: text.trim() === "" && filters.length === 0};
 }
 
+/** Returns the one name that a search may mean, or "" if it asks for a tag, a pattern or a state of health. */
+export function nameIn(text) {
+  const words = text.trim();
+  if (!/^".*"$/s.test(words)) return /(^|\s)(#|health:|\/.+\/(\s|$))|\*/.test(words) ? "" : words;
+  try {
+    return JSON.parse(words);
+  } catch {
+    return words.slice(1, -1);
+  }
+}
+
 /** Explains why a search may have found nothing. */
 export function hintFor(text) {
   if (/pyro\.name/i.test(text)) return "Pyro.NameServer is the server's own name, and is not listed.";
