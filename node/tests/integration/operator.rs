@@ -340,6 +340,31 @@ fn a_founder_whose_directory_was_emptied_notices_the_members_that_call_it() {
 }
 
 #[test]
+fn a_sole_founder_serves_nobody_while_the_handshakes_of_its_callers_time_out() {
+    use std::time::{Duration, Instant};
+    let cluster = Founders::new(1);
+    let (peer, began) = (cluster.machines[0].peer.clone(), Instant::now());
+    // Returns the time up to which it has called without a long gap, which a busy machine may cause.
+    let caller = std::thread::spawn(move || {
+        let mut last = began;
+        while began.elapsed() < Duration::from_secs(5) {
+            drop(std::net::TcpStream::connect(&peer));
+            let now = Instant::now();
+            if now - last > Duration::from_secs(1) {
+                break;
+            }
+            last = now;
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        last
+    });
+    let mut founder = cluster.node(0);
+    founder.wait_for_uri();
+    assert!(Instant::now() > caller.join().unwrap());
+    cluster.machines[0].register("lamp").unwrap();
+}
+
+#[test]
 fn fencing_tokens_grow_when_the_operator_returns_to_an_older_registry() {
     let (old, empty) = (Machine::new(), Machine::new());
     let tokens = [&old, &empty, &old].map(|machine| {

@@ -142,7 +142,7 @@ async fn assemble_all(
         let asked = cluster.map(|it| watch_members(&core, &open, it, &tuning, &mut tasks));
         take_part(&core, &services, majority_wait, &mut tasks).await?;
         if let Some(asked) = asked {
-            named::await_first_look(&core.node, asked, began, core.is_new).await;
+            named::await_first_look(&open.reporter, asked, began, core.is_new).await;
         }
         Ok::<_, StartError>(())
     };

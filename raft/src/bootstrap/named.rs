@@ -38,17 +38,21 @@ const ORPHAN_DELAY: Duration = Duration::from_secs(4);
 const SOLE_VOTER_WAIT_MAX: Duration = Duration::from_secs(10);
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The time in which each running member of an earlier cluster calls, and the fence follows. A link tries once a second.
+/// The time in which each running member of an earlier cluster calls. A link tries once a second.
 const CALL_WAIT: Duration = Duration::from_secs(2);
+
+/// Interval at which a start looks whether it knows all who call.
+const ACCEPT_WAIT: Duration = Duration::from_millis(50);
 
 /// Waits until a node that `began` to ask knows of a second registry, so that it neither calls itself healthy nor
 /// acknowledges a write before that.
 pub(super) async fn await_first_look(
-    node: &Node,
+    reporter: &Reporter,
     asked: oneshot::Receiver<()>,
     began: Instant,
     is_new: bool,
 ) {
+    let node = &reporter.node;
     let is_sole_voter = node.raft.voter_ids().eq([node.id()]);
     let wait = if is_sole_voter {
         SOLE_VOTER_WAIT_MAX
@@ -58,7 +62,22 @@ pub(super) async fn await_first_look(
     let _ = timeout_at(began + wait, asked).await;
     // The settings of a sole founder or a restored node may name nobody.
     if is_sole_voter && is_new {
-        sleep_until(began + CALL_WAIT).await;
+        let _ = timeout_at(began + SOLE_VOTER_WAIT_MAX, await_calls(node, began)).await;
+        if let Some(reason) = fence(node, None) {
+            reporter.fence.send_replace(Some(reason));
+        }
+    }
+}
+
+/// Waits until the members of an earlier cluster would have called. On a busy machine their first handshakes may time out.
+async fn await_calls(node: &Node, began: Instant) {
+    sleep_until(began + CALL_WAIT).await;
+    loop {
+        // Also lets a process that was stalled accept the connections that have queued up.
+        sleep(ACCEPT_WAIT).await;
+        if !node.peers.callers().has_unknown(CALL_WAIT) || fence(node, None).is_some() {
+            return;
+        }
     }
 }
 

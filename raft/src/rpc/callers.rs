@@ -41,6 +41,10 @@ struct Seen {
     /// The last call from the leader of such a cluster.
     leading_namesake: Option<(IpAddr, Instant)>,
     own_call_count: u64,
+    /// Each handshake that is in progress holds a clone.
+    greetings: Arc<()>,
+    /// The last time at which a handshake ended before the caller was known.
+    broken_off: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -85,6 +89,23 @@ impl Callers {
             signs.insert(id, Arc::downgrade(&sign));
             sign
         })
+    }
+
+    /// Counts a handshake as in progress until the result is dropped.
+    pub(super) fn greeting(&self) -> Arc<()> {
+        Arc::clone(&self.0.lock().greetings)
+    }
+
+    /// Records that a handshake has ended before the caller was known.
+    pub(super) fn broken_off(&self) {
+        self.0.lock().broken_off = Some(Instant::now());
+    }
+
+    /// Returns true if a handshake is in progress, or one was broken off within this time.
+    pub(crate) fn has_unknown(&self, within: Duration) -> bool {
+        let seen = self.0.lock();
+        Arc::strong_count(&seen.greetings) > 1
+            || seen.broken_off.is_some_and(|at| at.elapsed() < within)
     }
 
     /// Records that a caller has proved the key and was refused.

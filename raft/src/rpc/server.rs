@@ -183,10 +183,12 @@ struct Host<A> {
 
 impl<A: Answer> Host<A> {
     async fn connection(self: Arc<Self>, number: u64, stream: Stream, from: SocketAddr) {
+        let greeting = self.peers.callers().greeting();
         let greeted = self.greet(stream).await;
         self.greeting.lock().remove(&number);
         match greeted {
             Ok((stream, Greeted { peer, seals })) => {
+                drop(greeting);
                 let credentials = self.peers.credentials();
                 let caller = Caller {
                     node_id: peer.node_id,
@@ -215,6 +217,8 @@ impl<A: Answer> Host<A> {
             Err(cause) => {
                 if let Cause::Handshake(HandshakeError::Refused(refusal)) = &cause {
                     self.peers.callers().refused(refusal.code, from.ip());
+                } else {
+                    self.peers.callers().broken_off();
                 }
                 self.rejection.note(from, &cause);
             }
