@@ -18,6 +18,7 @@ use crate::history::{EventKind, NewEvents};
 use crate::model::{Entry, Extras, Name, Revision, Tags};
 use crate::pattern::{Pattern, PatternError, Steps};
 use crate::removal::{Removal, minimal_prefixes};
+use crate::removed::Record;
 use crate::rules::{self, InForce};
 use crate::store::{Batch, EntryChange, EntryVisitor, Store, StoredEntry};
 use crate::summary::Summary;
@@ -451,12 +452,16 @@ impl Change {
         name: &str,
         condition: impl FnOnce(&Entry) -> bool,
     ) -> Result<Reply, StoreError> {
+        let is_leased = self.link_of(name)?.is_some();
         let (slot, events) = self.slot(name)?;
         let Some(entry) = slot.current().filter(|entry| condition(entry)) else {
             return Ok(Reply::Removed(0));
         };
         if let Some(events) = events {
             events.add(revision, EventKind::Remove, name, &entry.uri, &entry.tags);
+            let mut record = Record::default();
+            record.add(name, entry, is_leased);
+            events.add_record(revision, record);
         }
         slot.after = Some(None);
         self.unlink(name)?;
@@ -532,12 +537,16 @@ impl Change {
         };
         // The first rules remove any number of names one by one.
         let has_events = self.in_force.rules >= 2 || names.len() <= SINGLE_COUNT_MAX;
-        let mut removed = 0;
+        let (mut removed, mut record) = (0, Record::default());
         for name in names {
+            let is_leased = self.link_of(&name)?.is_some();
             let (slot, events) = self.slot(&name)?;
             let Some(entry) = slot.current() else {
                 continue;
             };
+            if events.is_some() && record.fits() {
+                record.add(&name, entry, is_leased);
+            }
             if let Some(events) = events.filter(|_| has_events) {
                 events.add(revision, EventKind::Remove, &name, &entry.uri, &entry.tags);
             }
@@ -546,10 +555,12 @@ impl Change {
             removed += 1;
         }
         if removed > 0
-            && !has_events
             && let Some(events) = &mut self.events
         {
-            events.add_many_removed(revision);
+            events.add_record(revision, record);
+            if !has_events {
+                events.add_many_removed(revision);
+            }
         }
         Ok(Reply::Removed(removed))
     }
@@ -592,11 +603,21 @@ impl Change {
         revision: Revision,
         target: &Target<'_>,
     ) -> Result<Reply, StoreError> {
-        let mut summary = self.summary;
+        let (mut summary, mut record) = (self.summary, Record::default());
+        let mut note = |name: &str, entry: &Entry| {
+            if self.events.is_some() && record.fits() {
+                record.add(name, entry, self.link_of(name)?.is_some());
+            }
+            Ok::<_, StoreError>(())
+        };
         self.for_each_stored(target, &mut |name, entry| {
-            summary.remove_entry(name, &entry.read()?);
-            Ok(ControlFlow::Continue(()))
+            let entry = entry.read()?;
+            summary.remove_entry(name, &entry);
+            note(name, &entry).map(ControlFlow::Continue)
         })?;
+        for (name, slot) in target.slots(&self.entries) {
+            slot.current().map_or(Ok(()), |entry| note(name, entry))?;
+        }
         let mut removed = self.summary.entry_count.wrapping_sub(summary.entry_count);
         self.summary = summary;
         target.for_each_slot(&mut self.entries, |slot| {
@@ -618,6 +639,7 @@ impl Change {
         }
         if let Some(events) = &mut self.events {
             events.add_many_removed(revision);
+            events.add_record(revision, record);
         }
         self.put_in_force(InForce {
             emptied: revision,

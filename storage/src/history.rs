@@ -20,6 +20,7 @@ use std::str::FromStr;
 use crate::error::StoreError;
 use crate::format::{self, Reader};
 use crate::model::{Name, Revision, RevisionError, Tags};
+use crate::removed::{Record, Removed};
 
 /// Number of the latest events that a store keeps at least, unless they exceed [`EVENT_LEN_MAX`].
 pub const EVENT_COUNT_MIN: u64 = 100_000;
@@ -206,7 +207,8 @@ pub trait History: Send + Sync {
     ) -> Result<Events, StoreError>;
 
     /// Returns the latest events of `name`, newest first: up to `count_max` of them with about `len_max` bytes of texts.
-    /// A removal of many names as a whole has no event of any name. May read the whole history, and blocks on the disk.
+    /// If the name is gone, and several very large removals may have taken it, its removal has the default id. May read
+    /// the whole history, and blocks on the disk.
     ///
     /// # Errors
     /// [`StoreError`]; also from a history that cannot be read backwards, as by default.
@@ -220,6 +222,18 @@ pub trait History: Send + Sync {
             reason: "this store cannot list the changes of one name".into(),
         })
     }
+
+    /// Returns what the removal at a revision took. May read the whole history, and blocks on the disk.
+    ///
+    /// # Errors
+    /// [`StoreError`]; also from a history that keeps no such records, as by default.
+    #[doc(hidden)]
+    fn removed(&self, _revision: Revision) -> Result<Removed, StoreError> {
+        Err(StoreError::Stopped {
+            reason: "this store keeps no records of removals; import the names from a snapshot"
+                .into(),
+        })
+    }
 }
 
 /// The events of a batch, encoded. Adding one allocates nothing but room for its bytes.
@@ -228,6 +242,8 @@ pub struct NewEvents {
     parts: Vec<Part>,
     /// Number of events of the latest command before its last one.
     earlier_count: u32,
+    /// The records of the removals among them.
+    pub(crate) removals: Vec<(Revision, Vec<u8>)>,
 }
 
 /// Some consecutive events.
@@ -282,12 +298,13 @@ impl NewEvents {
         let tags_len: usize = tags.iter().map(|tag| 4 + tag.len()).sum();
         let len = HEAD_LEN + name.len() + uri.len() + tags_len;
         let out = self.begin(revision, kind.code(), len);
-        format::write_bytes(out, name.as_bytes());
-        format::write_bytes(out, uri.as_bytes());
-        out.extend_from_slice(&format::length(tags.len()).to_be_bytes());
-        for tag in tags {
-            format::write_bytes(out, tag.as_bytes());
-        }
+        write_texts(out, name, uri, tags);
+    }
+
+    /// Adds the record of the removal at `revision`.
+    pub(crate) fn add_record(&mut self, revision: Revision, record: Record) {
+        self.removals
+            .extend(record.finish().map(|bytes| (revision, bytes)));
     }
 
     /// Adds the removal of more names than events are kept for.
@@ -338,22 +355,44 @@ impl Part {
     }
 }
 
-/// Reads one event; `None` for many names that were removed as a whole.
-fn read_event(reader: &mut Reader<'_>) -> Result<(EventId, Option<Event>), String> {
-    let id = EventId::read(reader)?;
-    let kind = match reader.u8()? {
-        0 => EventKind::Register,
-        1 => EventKind::Remove,
-        2 => EventKind::Metadata,
-        MANY_REMOVED => return Ok((id, None)),
-        kind => return Err(format!("it has an event of kind {kind}")),
-    };
+/// Appends a name, its URI and its tags.
+pub(crate) fn write_texts(out: &mut Vec<u8>, name: &str, uri: &str, tags: &Tags) {
+    format::write_bytes(out, name.as_bytes());
+    format::write_bytes(out, uri.as_bytes());
+    out.extend_from_slice(&format::length(tags.len()).to_be_bytes());
+    for tag in tags {
+        format::write_bytes(out, tag.as_bytes());
+    }
+}
+
+/// Reads what [`write_texts`] wrote.
+pub(crate) fn read_texts(reader: &mut Reader<'_>) -> Result<(Name, String, Tags), String> {
     let name = reader.text()?.to_owned();
     let uri = reader.text()?.to_owned();
     let mut tags = Tags::new();
     for _ in 0..reader.u32()? {
         tags.insert(reader.text()?.to_owned());
     }
+    Ok((name, uri, tags))
+}
+
+fn read_kind(reader: &mut Reader<'_>) -> Result<Option<EventKind>, String> {
+    match reader.u8()? {
+        0 => Ok(Some(EventKind::Register)),
+        1 => Ok(Some(EventKind::Remove)),
+        2 => Ok(Some(EventKind::Metadata)),
+        MANY_REMOVED => Ok(None),
+        kind => Err(format!("it has an event of kind {kind}")),
+    }
+}
+
+/// Reads one event; `None` for many names that were removed as a whole.
+fn read_event(reader: &mut Reader<'_>) -> Result<(EventId, Option<Event>), String> {
+    let id = EventId::read(reader)?;
+    let Some(kind) = read_kind(reader)? else {
+        return Ok((id, None));
+    };
+    let (name, uri, tags) = read_texts(reader)?;
     let event = Event {
         id,
         kind,
@@ -364,24 +403,42 @@ fn read_event(reader: &mut Reader<'_>) -> Result<(EventId, Option<Event>), Strin
     Ok((id, Some(event)))
 }
 
-/// Returns the events of `name` in a part, oldest first. The others are skipped without being decoded.
-pub(crate) fn events_in(part: &[u8], name: &str) -> Result<Vec<Event>, String> {
-    let (mut reader, mut events) = (Reader(part), Vec::new());
-    while !reader.0.is_empty() {
-        let mut start = Reader(reader.0);
-        EventId::read(&mut reader)?;
-        if reader.u8()? == MANY_REMOVED {
-            continue;
-        }
-        if reader.bytes()? == name.as_bytes() {
-            events.extend(read_event(&mut start)?.1);
-        }
-        reader.bytes()?;
-        for _ in 0..reader.u32()? {
-            reader.bytes()?;
-        }
+/// An event whose texts are not decoded.
+pub(crate) struct Head<'a> {
+    pub(crate) id: EventId,
+    /// `None` for many names that were removed as a whole.
+    pub(crate) kind: Option<EventKind>,
+    pub(crate) name: &'a [u8],
+    /// The rest of the part, from this event on.
+    rest: &'a [u8],
+}
+
+impl Head<'_> {
+    pub(crate) fn event(&self) -> Result<Option<Event>, String> {
+        Ok(read_event(&mut Reader(self.rest))?.1)
     }
-    Ok(events)
+}
+
+/// Returns the events in a part, oldest first.
+pub(crate) fn heads(part: &[u8]) -> Result<Vec<Head<'_>>, String> {
+    let (mut reader, mut heads) = (Reader(part), Vec::new());
+    while !reader.0.is_empty() {
+        let mut head = Head {
+            rest: reader.0,
+            id: EventId::read(&mut reader)?,
+            kind: read_kind(&mut reader)?,
+            name: &[],
+        };
+        if head.kind.is_some() {
+            head.name = reader.bytes()?;
+            reader.bytes()?;
+            for _ in 0..reader.u32()? {
+                reader.bytes()?;
+            }
+        }
+        heads.push(head);
+    }
+    Ok(heads)
 }
 
 /// The answer to a reader under construction.

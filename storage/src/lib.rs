@@ -23,6 +23,8 @@ pub mod pattern;
 pub mod query;
 pub mod registry;
 pub mod removal;
+#[doc(hidden)]
+pub mod removed;
 pub mod rules;
 pub mod snapshot;
 pub mod space;

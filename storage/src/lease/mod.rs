@@ -288,7 +288,7 @@ impl Change {
         Ok(())
     }
 
-    fn link_of(&self, name: &str) -> Result<Option<Link>, StoreError> {
+    pub(crate) fn link_of(&self, name: &str) -> Result<Option<Link>, StoreError> {
         // Every change of a name comes here, and allocates nothing while no name is leased.
         if self.extra(LEN_KEY).is_none() {
             return Ok(None);

@@ -5,6 +5,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use hearth_storage::removed::{REMOVED_COUNT_MAX, Removed};
 use hearth_storage::{
     Command, Event, EventId, Events, History, IfTaken, Location, RULES, Registry, Reply, Revision,
     RocksOptions, RocksStore, Tags,
@@ -319,4 +320,31 @@ fn an_install_ends_the_history() {
     assert_eq!(log.events("2.0"), Events::Reset { from });
     log.apply([remove("a")]);
     assert_eq!(log.told(&from.to_string()), ["8.0 remove a u "]);
+}
+
+#[test]
+fn a_removal_of_any_size_is_in_the_history_of_its_names() {
+    let mut log = Log::in_memory();
+    let mut remove_many = |prefix: &str, count: usize| {
+        let new = |number| register(&format!("{prefix}{number}"), "u", &["t"]);
+        log.apply((1..count).map(new));
+        // One name is not in the store yet.
+        let prefixes = vec![prefix.to_owned()];
+        log.apply([new(0), Command::RemovePrefix { prefixes }]);
+        Revision::new(log.index, 1)
+    };
+    let recorded = remove_many("a", REMOVED_COUNT_MAX);
+    let too_large = remove_many("b", REMOVED_COUNT_MAX + 1);
+    remove_many("c", REMOVED_COUNT_MAX + 1);
+    let removed = |revision| log.history().removed(revision).unwrap();
+    assert!(matches!(removed(recorded), Removed::Names(all) if all.len() == REMOVED_COUNT_MAX));
+    assert_eq!(removed(too_large), Removed::NotRecorded);
+    assert_eq!(removed(Revision::new(recorded.index, 0)), Removed::Nothing);
+    for (name, id) in [("a0", "3.1"), ("a7", "3.1"), ("b7", "0.0:0"), ("c7", "7.1")] {
+        for (count_max, count) in [(1, 1), (9, 2)] {
+            let events = log.history().events_of(name, count_max, 999).unwrap();
+            assert_eq!(tell(&events[0]), format!("{id} remove {name} u t"));
+            assert_eq!(events.len(), count);
+        }
+    }
 }

@@ -2,12 +2,13 @@
 //!
 //! | key | value (each a sealed record, see [`crate::format`]) |
 //! |---|---|
+//! | `R`, revision | what the removal at that revision took, as [`crate::removed`] encodes it. Releases before 0.6.0 never read these keys |
 //! | `begin` | id of the event behind which all events are kept, then `count` and `len` of that event |
 //! | `e`, id of the last event in the value | hash u128 of the state after the batch, `count`, `len`, then events as [`crate::history`] encodes them |
 //! | `state` | hash u128 of the state after the last batch that had no events |
 //!
 //! An id is a revision (index u64, position u32) and a part u32. `count` and `len`, both u64, are the number and the
-//! bytes of all events since the history began, up to this one. They show what can be deleted, so that nothing else
+//! bytes of all events and records of removals since the history began, up to this one. They show what can be deleted, so that nothing else
 //! needs to know where the history has which length. All integers are big-endian.
 //!
 //! The hashes tie the events to the state. An earlier build that runs on the data directory changes the state and
@@ -16,25 +17,29 @@
 //! Each change is written once more for this. Larger write buffers, larger blocks and later compaction do not make
 //! that cheaper.
 
-use parking_lot::Mutex;
-use rocksdb::{ReadOptions, WriteBatch};
+mod search;
 
+use parking_lot::Mutex;
+use rocksdb::WriteBatch;
+
+use self::search::Search;
 use super::database::{Database, Family, Fixed, record_name};
 use super::options::RocksOptions;
 use super::state::SUMMARY;
 use super::{Location, RocksStore, Shared};
 use crate::error::StoreError;
 use crate::format::{self, Reader};
-use crate::history::{
-    Answering, EVENT_LEN_MAX_IN_MEMORY, Event, EventId, Events, History, events_in,
-};
+use crate::history::{Answering, EVENT_LEN_MAX_IN_MEMORY, Event, EventId, Events, History};
 use crate::model::Revision;
+use crate::removed::Removed;
 use crate::store::{Batch, Store};
 use crate::summary::Summary;
 
 const BEGIN: &[u8] = b"begin";
 const STATE: &[u8] = b"state";
 const EVENT: u8 = b'e';
+/// It sorts first, so that a reader at the end of the events does not step over deleted records.
+const REMOVAL: u8 = b'R';
 
 /// Bytes before the events in their record.
 const HEAD_LEN: usize = 16 + 8 + 8;
@@ -241,6 +246,13 @@ fn event_key(id: EventId) -> [u8; 17] {
     key
 }
 
+/// Returns the key of the record of the removal at `revision`.
+fn removal_key(revision: Revision) -> [u8; 13] {
+    let mut key = [REMOVAL; 13];
+    key[1..].copy_from_slice(&revision.to_be_bytes());
+    key
+}
+
 /// Returns the first possible key behind that of `id`.
 fn key_behind(id: EventId) -> [u8; 18] {
     let mut key = [0; 18];
@@ -268,6 +280,10 @@ impl Shared {
             writes.put_cf(family, STATE, format::seal(&hash));
             return Ok(Some(ends));
         }
+        for (revision, record) in &batch.events.removals {
+            writes.put_cf(family, removal_key(*revision), format::seal(record));
+            ends.last.amount.len += record.len() as u64;
+        }
         for part in batch.events.parts() {
             let Amount { count, len } = ends.last.amount;
             let amount = Amount {
@@ -288,6 +304,8 @@ impl Shared {
             if let Some(begin) = kept.dispensable(self.database(), family, &ends)? {
                 let (from, to) = (event_key(ends.begin.id), key_behind(begin.id));
                 writes.delete_range_cf(family, &from[..], &to[..]);
+                let [from, to] = [ends.begin, begin].map(|mark| removal_key(mark.id.revision));
+                writes.delete_range_cf(family, from, to);
                 write_begin(writes, family, begin);
                 ends.begin = begin;
             }
@@ -357,36 +375,11 @@ impl History for RocksStore {
         count_max: usize,
         len_max: usize,
     ) -> Result<Vec<Event>, StoreError> {
-        let (mut events, mut len) = (Vec::new(), 0);
-        let ends = self.shared.kept.as_ref().and_then(|kept| *kept.ends.lock());
-        let (Some(ends), Some(family)) = (ends, &self.shared.families().events) else {
-            return Ok(events);
-        };
-        let database = self.shared.database();
-        let mut options = ReadOptions::default();
-        // The scan would evict from the cache what lookups need.
-        options.fill_cache(false);
-        options.set_iterate_lower_bound(key_behind(ends.begin.id));
-        let mut iterator = database.db.raw_iterator_cf_opt(family, options);
-        iterator.seek_for_prev(event_key(ends.last.id));
-        while let Some((key, record)) = iterator.item() {
-            let found = format::unseal(record)
-                .and_then(|payload| events_in(payload.get(HEAD_LEN..).unwrap_or_default(), name))
-                .map_err(|reason| StoreError::corrupt(record_name(key), reason));
-            for event in database.decoded(found)?.into_iter().rev() {
-                len += event.len();
-                if events.len() >= count_max || len > len_max && !events.is_empty() {
-                    return Ok(events);
-                }
-                events.push(event);
-            }
-            if events.len() >= count_max {
-                break;
-            }
-            iterator.prev();
-        }
-        database.read(iterator.status())?;
-        Ok(events)
+        Search::of(self).map_or(Ok(Vec::new()), |it| it.events_of(name, count_max, len_max))
+    }
+
+    fn removed(&self, revision: Revision) -> Result<Removed, StoreError> {
+        Search::of(self).map_or(Ok(Removed::BeyondHistory), |it| it.removed(revision))
     }
 
     fn events(
@@ -462,6 +455,47 @@ mod tests {
         let on_disk = len_max(&Location::Directory(folder.path().to_owned()));
         assert_eq!(on_disk, options.event_len_max);
         assert!(len_max(&Location::Memory) <= on_disk / 4);
+    }
+
+    #[test]
+    fn the_records_of_removals_go_with_their_events() {
+        let options = RocksOptions {
+            keeps_events: true,
+            event_count_min: 40,
+            ..RocksOptions::default()
+        };
+        let store = RocksStore::open(&Location::Memory, &options).unwrap();
+        History::begin(&store, Revision::default()).unwrap();
+        let registry = Registry::new(Arc::new(store.clone()));
+        for index in 1..=200 {
+            let name = index.to_string();
+            let register = Command::Register {
+                name: name.clone(),
+                uri: "PYRO:a@h:1".to_owned(),
+                tags: [].into(),
+                if_taken: IfTaken::Refuse,
+            };
+            let mut change = registry.begin().unwrap();
+            for (position, command) in (0..).zip([register, Command::Remove { name }]) {
+                change
+                    .apply(Revision::new(index, position), &command)
+                    .unwrap();
+            }
+            registry.commit(change).unwrap();
+        }
+        let family = store.shared.families().events.as_ref().unwrap();
+        for index in (1..170).chain(181..=200) {
+            let revision = Revision::new(index, 1);
+            let record = store
+                .shared
+                .database()
+                .record(family, &removal_key(revision));
+            assert_eq!(record.unwrap().is_some(), index > 180);
+            match store.removed(revision).unwrap() {
+                Removed::Names(names) => assert!(index > 180 && !names[0].is_superseded),
+                other => assert!(index < 170 && other == Removed::BeyondHistory),
+            }
+        }
     }
 
     #[test]
