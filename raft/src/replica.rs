@@ -39,6 +39,7 @@ use crate::report;
 use crate::status::{ClusterChange, ClusterError, ClusterReply, ClusterStatus, MemberInfo};
 use crate::store::receipts::Receipt;
 use crate::types::TypeConfig;
+use crate::write::Placed;
 
 /// The longest time that [`Replica::shutdown`] waits for one task before it continues without it.
 const STOP_DURATION_MAX: Duration = Duration::from_secs(10);
@@ -209,18 +210,15 @@ impl Replica {
         commands: Vec<Command>,
         deadline: Instant,
     ) -> (Vec<Reply>, Option<WriteError>) {
-        let (replies, error) = self.write_each(commands, deadline).await;
-        if let Some(error) = &error {
-            self.shared.failed_writes.add(error);
-        }
-        (replies, error)
+        let (replies, error) = self.write_all_placed(commands, deadline).await;
+        (replies.into_iter().map(|(reply, _)| reply).collect(), error)
     }
 
     async fn write_each(
         &self,
         mut commands: Vec<Command>,
         deadline: Instant,
-    ) -> (Vec<Reply>, Option<WriteError>) {
+    ) -> (Vec<Placed>, Option<WriteError>) {
         let services = &self.shared.services;
         if let Err(reason) = services.fence.check() {
             return (Vec::new(), Some(not_proposed(reason)));

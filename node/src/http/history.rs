@@ -20,7 +20,7 @@ pub(super) struct History {
 /// A change of a name.
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct PastChange {
-    /// The id of its event.
+    /// The id of its event. `0.0` if the node cannot tell which of several very large removals took the name.
     revision: String,
     /// Its kind.
     #[schema(pattern = "^(register|remove|metadata)$")]

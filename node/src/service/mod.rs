@@ -100,6 +100,8 @@ pub(crate) struct Service {
     /// What a page with a pattern needs besides its turn among `pages`, so that it leaves one to the others.
     page_patterns: Turns,
     event_reads: Turns,
+    /// One undo runs at a time, because it holds all names of its removal.
+    undos: Turns,
     streams: Shares,
     /// Held while a lease with many names is revoked, so that renewals pass between such entries of the log.
     large_revocation: tokio::sync::Mutex<()>,
@@ -142,6 +144,7 @@ impl Service {
             pages: Turns::new(names::pages::TURN_COUNT),
             page_patterns: Turns::new(names::pages::TURN_COUNT - 1),
             event_reads: Turns::new(watch::events::TURN_COUNT),
+            undos: Turns::new(1),
             streams: Shares::new(
                 watch::events::STREAM_COUNT_MAX,
                 watch::events::STREAM_SHARE_MAX,

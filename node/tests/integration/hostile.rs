@@ -384,6 +384,7 @@ const METHODS: [(&str, &[&str]); 5] = [
             "remove",
             "renew_lease",
             "revoke_lease",
+            "undo",
         ],
     ),
     ("Nobody", &["list"]),

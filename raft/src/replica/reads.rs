@@ -3,6 +3,7 @@
 use super::Replica;
 use crate::report;
 use crate::store::saved_state::SavedState;
+use hearth_storage::removed::Removed;
 use hearth_storage::{
     Answer, Bounds, Entries, Event, EventId, Events, Filter, FoundPage, ListRefusal, Name, Pattern,
     Query, Revision, Selection, StoreError,
@@ -126,6 +127,18 @@ impl Replica {
         match self.shared.storage()?.registry.history() {
             Some(history) => history.events_of(name, count, EVENTS_OF_LEN_MAX),
             None => Ok(Vec::new()),
+        }
+    }
+
+    /// Returns what the removal at `revision` took. May read all that the node keeps, and blocks on the disk.
+    ///
+    /// # Errors
+    /// Those of [`Self::events_of`].
+    #[doc(hidden)]
+    pub fn removed_at(&self, revision: Revision) -> Result<Removed, StoreError> {
+        match self.shared.storage()?.registry.history() {
+            Some(history) => history.removed(revision),
+            None => Ok(Removed::BeyondHistory),
         }
     }
 

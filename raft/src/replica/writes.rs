@@ -11,8 +11,39 @@ use super::{Replica, not_proposed};
 use crate::error::WriteError;
 use crate::membership::rules::{self, Feature};
 use crate::store::receipts::Receipt;
+use crate::write::Placed;
 
 impl Replica {
+    /// As [`Self::write`], with the revision of the command.
+    ///
+    /// # Errors
+    /// [`WriteError`].
+    #[doc(hidden)]
+    pub async fn write_placed(
+        &self,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<Placed, WriteError> {
+        let receipt = Arc::<Receipt>::default();
+        let write = self.write_one(command, Some(Arc::clone(&receipt)), deadline);
+        let written = write.await.map(|reply| (reply, receipt.place(0)));
+        written.inspect_err(|error| self.shared.failed_writes.add(error))
+    }
+
+    /// As [`Self::write_all`], with the revisions of the commands.
+    #[doc(hidden)]
+    pub async fn write_all_placed(
+        &self,
+        commands: Vec<Command>,
+        deadline: Instant,
+    ) -> (Vec<Placed>, Option<WriteError>) {
+        let (replies, error) = self.write_each(commands, deadline).await;
+        if let Some(error) = &error {
+            self.shared.failed_writes.add(error);
+        }
+        (replies, error)
+    }
+
     /// Applies a command that registers a name, as [`Self::write`] does. Returns the entry that this command wrote,
     /// whatever other clients have done to the name since, or the refusal.
     ///

@@ -2,7 +2,7 @@
 //!
 //! A [`Reply`](hearth_storage::Reply) has no revisions: replies are replicated, so nodes of all versions must give the
 //! same ones. But a node answers its client only after it has applied the command itself, so its state machine can note
-//! the revisions for the few commands whose callers want them. It does so when it executes the command, which happens
+//! the revisions for the commands whose callers want them. It does so when it executes the command, which happens
 //! once, however often the command is proposed.
 //!
 //! A node that gets the effect of the command inside a snapshot executes nothing. [`Receipt::revisions`] then concludes
@@ -22,12 +22,12 @@ type Number = (u64, u64);
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Receipts(Arc<Mutex<BTreeMap<Number, Arc<Receipt>>>>);
 
-/// What this node has learned about one registration.
+/// What this node has learned about one command.
 #[derive(Debug, Default)]
 pub(crate) struct Receipt {
     /// The revision and the creation of the entry that this node's state machine wrote.
     written: OnceLock<(Revision, Revision)>,
-    /// The place of the command in the log, if it is in one log entry only.
+    /// The place in the log at which the command was executed, if that is known.
     place: OnceLock<Revision>,
 }
 
@@ -65,10 +65,16 @@ impl Receipt {
         let _ = self.written.set((entry.revision, entry.created));
     }
 
-    /// Notes the only place of the command in the log.
+    /// Notes the place at which the command was executed.
     pub(crate) fn note_place(&self, place: Revision) {
-        // A command has one final reply.
+        // The state machine may have noted it before the writer.
         let _ = self.place.set(place);
+    }
+
+    /// Returns the place of the command that is `offset` places behind this one in its group.
+    pub(crate) fn place(&self, offset: u32) -> Option<Revision> {
+        let first = self.place.get()?;
+        Some(Revision::new(first.index, first.position + offset))
     }
 
     /// Returns the revision and the creation of the entry that an applied registration wrote. `present` reads the entry

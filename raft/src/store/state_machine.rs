@@ -345,11 +345,13 @@ impl StateMachine {
                 } else {
                     change.apply(revision, command)?
                 };
-                if let Some(receipt) = self.counters.receipts.get((*session, *seq))
-                    && let Some((name, ..)) = command.registration()
-                    && let Some(entry) = change.entry(name)?
-                {
-                    receipt.note_entry(&entry);
+                if let Some(receipt) = self.counters.receipts.get((*session, *seq)) {
+                    receipt.note_place(revision);
+                    if let Some((name, ..)) = command.registration()
+                        && let Some(entry) = change.entry(name)?
+                    {
+                        receipt.note_entry(&entry);
+                    }
                 }
                 self.sessions.executed(*session, *seq, reply.clone());
                 pending.command_count += 1;

@@ -32,7 +32,7 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use hearth_storage::{Command, Reply};
+use hearth_storage::{Command, Reply, Revision};
 
 use crate::codec;
 use crate::error::WriteError;
@@ -67,6 +67,10 @@ pub(crate) enum Pace {
     /// One, into a store whose writes take long; see [`crowd::Crowd`].
     OneSlowEntry,
 }
+
+/// A reply, and the revision of its command. That is unknown if the command was proposed twice, and reached this node
+/// inside a snapshot.
+pub(crate) type Placed = (Reply, Option<Revision>);
 
 const NO_MEMBER: &str = "this node is not a member of the cluster";
 
@@ -191,7 +195,7 @@ impl Writer {
         &self,
         commands: Vec<Command>,
         deadline: Instant,
-    ) -> (Vec<Reply>, Option<WriteError>) {
+    ) -> (Vec<Placed>, Option<WriteError>) {
         let mut replies = Vec::new();
         let mut commands = commands.into_iter().peekable();
         while commands.peek().is_some() {
@@ -199,8 +203,13 @@ impl Writer {
                 Ok(group) => group,
                 Err(error) => return (replies, Some(error)),
             };
-            match self.write_group(group, len, None, deadline).await {
-                Ok(more) => replies.extend(more),
+            let receipt = Arc::<Receipt>::default();
+            let places = (0..).map(|offset| receipt.place(offset));
+            match self
+                .write_group(group, len, Some(Arc::clone(&receipt)), deadline)
+                .await
+            {
+                Ok(more) => replies.extend(more.into_iter().zip(places)),
                 Err(error) => return (replies, Some(error)),
             }
         }

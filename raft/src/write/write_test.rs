@@ -391,7 +391,7 @@ async fn wrongs(seed: u64, deduplicates: bool) -> Vec<String> {
                 let (replies, error) = writer.write_all(group, deadline).await;
                 let left = names.len() - replies.len();
                 assert_eq!(error.is_some(), left > 0);
-                let replies = replies.into_iter().map(Ok);
+                let replies = replies.into_iter().map(|(reply, _)| Ok(reply));
                 let errors = error.into_iter().flat_map(|error| vec![Err(error); left]);
                 outcomes.extend(names.into_iter().zip(replies.chain(errors)));
             }

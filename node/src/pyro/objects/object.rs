@@ -69,6 +69,7 @@ pub(crate) enum Method {
     RegistryRemove,
     RegistryRenewLease,
     RegistryRevokeLease,
+    RegistryUndo,
     RegistryWait,
     RegistryWatch,
 }
@@ -164,6 +165,7 @@ impl Object {
                 M::RegistryRemove,
                 M::RegistryRenewLease,
                 M::RegistryRevokeLease,
+                M::RegistryUndo,
                 M::RegistryWait,
                 M::RegistryWatch,
             ],
@@ -343,7 +345,7 @@ impl Method {
             (Self::RegistryFind, _) => signature!("find", 0, "query", "after", "limit"),
             (Self::RegistryGet, _) => signature!("get", 1, "name"),
             (Self::RegistryGrantLease, _) => signature!("grant_lease", 1, "seconds", "if_free"),
-            (Self::RegistryHistory, _) => signature!("history", 1, "name", "count"),
+            (Self::RegistryHistory, _) => signature!("history", 1, "name", "count", "times"),
             (Self::RegistryKeepAddresses, _) => signature!("keep_addresses", 0,),
             (Self::RegistryLeases, _) => signature!("leases", 0, "after", "limit"),
             (Self::RegistryRegister, _) => signature!(
@@ -361,6 +363,7 @@ impl Method {
             (Self::RegistryRemove, _) => signature!("remove", 1, "name", "if_revision"),
             (Self::RegistryRenewLease, _) => signature!("renew_lease", 1, "id"),
             (Self::RegistryRevokeLease, _) => signature!("revoke_lease", 1, "id"),
+            (Self::RegistryUndo, _) => signature!("undo", 1, "revision", "dry_run"),
             (Self::RegistryWait, _) => signature!("wait", 1, "name", "timeout"),
             (Self::RegistryWatch, _) => signature!("watch", 0, "prefix", "since", "progress"),
         }

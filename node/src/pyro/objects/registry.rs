@@ -58,6 +58,14 @@ pub(super) async fn call(
             let id = text("revoke_lease() argument id", arguments.required(0));
             int(Box::pin(service.revoke_lease(caller, &id.inspect_err(note)?)).await?)
         }
+        Method::RegistryUndo => {
+            let revision =
+                text("undo() argument revision", arguments.required(0)).inspect_err(note)?;
+            let is_dry_run = arguments.or_none(1).is_truthy();
+            let undone = Box::pin(service.undo(caller, &revision, is_dry_run)).await?;
+            let encode = move |_: &_| plain(&undone);
+            service.long_work().run(caller.presence(), encode).await?
+        }
         Method::RegistryRemove => {
             let removal = removal(service, arguments).inspect_err(note)?;
             match Box::pin(service.change(caller, removal)).await? {
@@ -80,6 +88,7 @@ pub(super) fn deed(method: Method, arguments: &Arguments) -> Option<AuditRecord>
         }
         Method::RegistryRemove => (AuditRecord::new("remove"), AuditRecord::name),
         Method::RegistryRevokeLease => (AuditRecord::new("revoke_lease"), AuditRecord::lease),
+        Method::RegistryUndo => (AuditRecord::new("undo"), AuditRecord::removal),
         Method::RegistryGrantLease => return Some(AuditRecord::new("grant_lease")),
         _ => return None,
     };

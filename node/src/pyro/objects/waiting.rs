@@ -21,7 +21,7 @@ use super::streams::{self, Stream};
 use crate::pyro::Front;
 use crate::pyro::budget::FREE_LEN;
 use crate::service::watch::{Wait, wait_duration};
-use crate::service::{Caller, NAME_SERVER, ServiceError};
+use crate::service::{Caller, EventRecord, NAME_SERVER, ServiceError};
 
 /// The timeout of `wait` if the client does not say.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
@@ -77,7 +77,11 @@ pub(super) async fn call(
             let count = python::int_or_none("history() argument count", arguments.or_none(1))?;
             let events = reader.history(name, count).await?;
             let turns = front.service.long_work();
-            let events = turns.run(caller.presence(), move |_| plain(&events));
+            let has_times = arguments.or_none(2).is_truthy();
+            let events = turns.run(caller.presence(), move |_| match has_times {
+                true => plain(&Vec::from_iter(events.iter().map(EventRecord::with_time))),
+                false => plain(&events),
+            });
             Ok(by_len(front, events.await?))
         }
         _ => {

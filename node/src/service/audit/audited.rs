@@ -4,11 +4,15 @@
 //! audit log.
 
 use std::fmt;
+use std::time::Instant;
 
 use hearth_admin::access::Who;
+use hearth_storage::{Command, Reply, Revision};
 
 use crate::service::audit::{Audit, AuditRecord, cut};
-use crate::service::{Caller, Change, Changed, Peer, Registration, Service, ServiceError, Via};
+use crate::service::{
+    Caller, Change, Changed, Peer, Registration, Revisions, Service, ServiceError, Via,
+};
 
 /// A change under way, if there is an audit log. Its line is written when it is dropped: a request that is given up,
 /// because its connection ends, may still change something.
@@ -22,6 +26,7 @@ struct Asked {
     who: Option<String>,
     via: Via,
     deed: AuditRecord,
+    revisions: Revisions,
     /// `None` as long as there is no result.
     result: Option<String>,
 }
@@ -53,6 +58,21 @@ impl Service {
         }
     }
 
+    /// Applies a command, and notes its revision for the audit log.
+    pub(in crate::service) async fn write(
+        &self,
+        command: Command,
+        deadline: Instant,
+        audited: &mut Audited,
+    ) -> Result<Reply, ServiceError> {
+        if audited.0.is_none() {
+            return Ok(self.replica.write(command, deadline).await?);
+        }
+        let (reply, place) = self.replica.write_placed(command, deadline).await?;
+        audited.applied(&reply, place);
+        Ok(reply)
+    }
+
     pub(in crate::service) fn audited(
         &self,
         caller: &Caller,
@@ -65,6 +85,7 @@ impl Service {
                 who: who(caller),
                 via: caller.via(),
                 deed: deed(),
+                revisions: self.revisions(),
                 result: None,
             })
         }))
@@ -99,6 +120,19 @@ impl Audited {
     pub(in crate::service) fn by(&mut self, right: &Who) {
         if let Self(Some(asked)) = self {
             asked.who.get_or_insert_with(|| right.to_string());
+        }
+    }
+
+    /// Records the revision of a command, if its reply says that it has changed a name.
+    pub(in crate::service) fn applied(&mut self, reply: &Reply, place: Option<Revision>) {
+        if let (Self(Some(asked)), Reply::Done | Reply::Removed(1..), Some(place)) =
+            (self, reply, place)
+        {
+            let text = asked.revisions.revision(place);
+            match asked.deed.revision {
+                None => asked.deed.revision = Some(text),
+                Some(_) => asked.deed.more_revisions.push(text),
+            }
         }
     }
 

@@ -5,7 +5,7 @@
 //!
 //! ```json
 //! {"time":"2026-03-01T12:00:00.123Z","peer":"10.1.0.7:51344","who":"cert:lab7","via":"pyro5","action":"register",
-//!  "name":"sensor.1","uri":"PYRO:obj_7@10.1.0.7:4000","tags":["lab"],"result":"ok"}
+//!  "name":"sensor.1","uri":"PYRO:obj_7@10.1.0.7:4000","tags":["lab"],"revision":"81552.3","result":"ok"}
 //! ```
 
 pub(super) mod audited;
@@ -83,7 +83,7 @@ impl Drop for Lines {
 /// A change that a client asks for, as far as the log shows it. A key without a value is left out.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct AuditRecord {
-    /// `register`, `remove`, `set_metadata`, `grant_lease`, `revoke_lease`, or a call that administers the cluster.
+    /// `register`, `remove`, `set_metadata`, `undo`, `grant_lease`, `revoke_lease`, or a call that administers the cluster.
     action: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<String>,
@@ -103,6 +103,15 @@ pub(crate) struct AuditRecord {
     /// The number of names that were removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) count: Option<u64>,
+    /// The revision that an undo takes back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    removal: Option<String>,
+    /// The revision at which names have changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revision: Option<String>,
+    /// The others, for a removal that takes a command for each text of its owner.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    more_revisions: Vec<String>,
 }
 
 /// A line of the log.
@@ -141,6 +150,11 @@ impl AuditRecord {
 
     pub(crate) fn lease(mut self, id: &str) -> Self {
         self.lease = Some(cut(id).into_owned());
+        self
+    }
+
+    pub(crate) fn removal(mut self, revision: &str) -> Self {
+        self.removal = Some(cut(revision).into_owned());
         self
     }
 

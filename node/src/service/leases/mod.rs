@@ -15,6 +15,7 @@ use utoipa::ToSchema;
 
 pub(super) use self::rights::Use;
 pub(super) use self::standbys::HeadStarts;
+use super::audit::audited::Audited;
 use super::{
     AuditRecord, Caller, Changed, Reader, Service, ServiceError, names::pages, names::reads,
 };
@@ -174,13 +175,18 @@ impl Service {
         caller: &Caller,
         id: &str,
     ) -> Result<u64, ServiceError> {
-        let audited = self.audited(caller, || AuditRecord::new("revoke_lease").lease(id));
-        let result = self.revoke(caller, id).await;
+        let mut audited = self.audited(caller, || AuditRecord::new("revoke_lease").lease(id));
+        let result = self.revoke(caller, id, &mut audited).await;
         audited.end_change(&result.clone().map(Changed::Removed));
         result
     }
 
-    async fn revoke(&self, caller: &Caller, text: &str) -> Result<u64, ServiceError> {
+    async fn revoke(
+        &self,
+        caller: &Caller,
+        text: &str,
+        audited: &mut Audited,
+    ) -> Result<u64, ServiceError> {
         let (deadline, mut turn) = (self.deadline(), None);
         for _ in 0..REVOKE_ATTEMPT_COUNT {
             let as_of = Revision::end_of(*self.replica.applied_index().borrow());
@@ -199,7 +205,10 @@ impl Service {
                 true => LeaseCommand::Revoke { id },
                 false => LeaseCommand::RevokeIfUnchanged { id, as_of },
             };
-            match self.replica.write(Command::Lease(revoke), deadline).await? {
+            match self
+                .write(Command::Lease(revoke), deadline, audited)
+                .await?
+            {
                 Reply::Refused(Refusal::Changed) => {}
                 Reply::Refused(refusal) => return Err(refused(refusal, id)),
                 Reply::Removed(count) => return Ok(count),

@@ -133,9 +133,9 @@ impl Service {
         caller: &Caller,
         change: Change,
     ) -> Result<Changed, ServiceError> {
-        let audited = self.audited(caller, || change.deed());
+        let mut audited = self.audited(caller, || change.deed());
         let result = match self.plan(caller, change).await {
-            Ok(plan) => self.carry_out(caller, plan).await,
+            Ok(plan) => self.carry_out(caller, plan, &mut audited).await,
             Err(error) => Err(error),
         };
         audited.end_change(&result);
@@ -149,9 +149,9 @@ impl Service {
         name: Name,
     ) -> Result<Changed, ServiceError> {
         let change = Change::Remove(name, Vec::new());
-        let audited = self.audited(caller, || change.deed());
+        let mut audited = self.audited(caller, || change.deed());
         let result = async {
-            self.carry_out(caller, self.plan(caller, change).await?)
+            self.carry_out(caller, self.plan(caller, change).await?, &mut audited)
                 .await
         }
         .await;
@@ -169,7 +169,7 @@ impl Service {
         caller: &Caller,
         new: Registration,
     ) -> Result<NameRecord, ServiceError> {
-        let audited = self.audited(caller, || new.deed());
+        let mut audited = self.audited(caller, || new.deed());
         let name = new.name.clone();
         let registering = async {
             let Plan::Write(command, then) = self.plan_registration(caller, new).await? else {
@@ -181,6 +181,7 @@ impl Service {
             };
             let written = self.replica.register(command, self.deadline()).await?;
             let entry = written.map_err(|refusal| self.refused(caller, then, refusal))?;
+            audited.applied(&Reply::Done, Some(entry.revision));
             let record = self.written_record(caller, (name, entry), lease);
             if lease.is_some() && record.token.is_none() {
                 let reason =
@@ -201,7 +202,7 @@ impl Service {
         let mut results = Vec::with_capacity(changes.len());
         let mut group = Group::default();
         for change in changes {
-            let audited = self.audited(caller, || change.deed());
+            let mut audited = self.audited(caller, || change.deed());
             let plan = self.plan(caller, change).await;
             if let Ok(Plan::Write(command, then)) = plan {
                 let may_be_refused = !matches!(then, Then::Registered | Then::Removed);
@@ -217,7 +218,7 @@ impl Service {
                 return results;
             }
             let result = match plan {
-                Ok(plan) => self.carry_out(caller, plan).await,
+                Ok(plan) => self.carry_out(caller, plan, &mut audited).await,
                 Err(error) => Err(error),
             };
             audited.end_change(&result);
@@ -398,18 +399,25 @@ impl Service {
         Err(ServiceError::TooLarge { len, max, detail })
     }
 
-    async fn carry_out(&self, caller: &Caller, plan: Plan) -> Result<Changed, ServiceError> {
+    async fn carry_out(
+        &self,
+        caller: &Caller,
+        plan: Plan,
+        audited: &mut Audited,
+    ) -> Result<Changed, ServiceError> {
         match plan {
             Plan::Known(changed) => Ok(changed),
             Plan::Write(command, then) => {
-                let reply = self.replica.write(command, self.deadline()).await?;
+                let reply = self.write(command, self.deadline(), audited).await?;
                 self.finish(caller, then, reply)
             }
             // These futures are large, and most changes do not need them.
             Plan::RemovePrefixes(prefixes) => {
-                Box::pin(self.remove_prefixes(caller, prefixes)).await
+                Box::pin(self.remove_prefixes(caller, prefixes, audited)).await
             }
-            Plan::RemoveMatching(pattern) => Box::pin(self.remove_matching(caller, pattern)).await,
+            Plan::RemoveMatching(pattern) => {
+                Box::pin(self.remove_matching(caller, pattern, audited)).await
+            }
         }
     }
 
@@ -419,9 +427,13 @@ impl Service {
         if commands.is_empty() {
             return true;
         }
-        let (replies, failure) = self.replica.write_all(commands, self.deadline()).await;
+        let (replies, failure) = self
+            .replica
+            .write_all_placed(commands, self.deadline())
+            .await;
         let mut meanings = meanings.into_iter();
-        for (reply, (then, audited)) in replies.into_iter().zip(meanings.by_ref()) {
+        for ((reply, place), (then, mut audited)) in replies.into_iter().zip(meanings.by_ref()) {
+            audited.applied(&reply, place);
             let result = self.finish(caller, then, reply);
             audited.end_change(&result);
             results.push(result);

@@ -6,7 +6,7 @@ use crate::logging::excerpt;
 use crate::service::{Service, ServiceError};
 
 /// The revision of a name that is not registered.
-const ABSENT: &str = "0.0";
+pub(in crate::service) const ABSENT: &str = "0.0";
 
 impl Service {
     /// Returns the term that a name has the revision with this text.

@@ -9,4 +9,5 @@ pub(super) mod reads;
 pub(super) mod removal;
 pub(super) mod revisions;
 pub(super) mod search;
+pub(super) mod undo;
 pub(super) mod upkeep;

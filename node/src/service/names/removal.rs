@@ -9,6 +9,7 @@ use hearth_storage::pattern::STEP_COUNT_MAX;
 use hearth_storage::{Bounds, Command, Name, Pattern, Refusal, Reply, Revision, Selection, Steps};
 
 use crate::service::access::permission::Reach;
+use crate::service::audit::audited::Audited;
 use crate::service::names::changes::Then;
 use crate::service::{Caller, Changed, Presence, Service, ServiceError};
 
@@ -34,6 +35,7 @@ impl Service {
         &self,
         caller: &Caller,
         prefixes: Vec<String>,
+        audited: &mut Audited,
     ) -> Result<Changed, ServiceError> {
         self.check_item_count("prefixes", prefixes.len())?;
         if prefixes.is_empty() {
@@ -49,15 +51,20 @@ impl Service {
                 ..Selection::default()
             });
             let names = self.own_names(caller, selections.collect()).await?;
-            return self.remove_own(caller, names).await;
+            return self.remove_own(caller, names, audited).await;
         }
         let command = Command::RemovePrefix { prefixes };
-        let reply = self.replica.write(command, self.deadline()).await?;
+        let reply = self.write(command, self.deadline(), audited).await?;
         self.finish(caller, Then::Removed, reply)
     }
 
     /// Removes names with one command for each text of their owner. These go into one log entry.
-    async fn remove_own(&self, caller: &Caller, names: OwnNames) -> Result<Changed, ServiceError> {
+    async fn remove_own(
+        &self,
+        caller: &Caller,
+        names: OwnNames,
+        audited: &mut Audited,
+    ) -> Result<Changed, ServiceError> {
         let commands = names.into_iter().map(|(owner, names)| {
             let names = names.into_iter().collect();
             Command::RemoveOwn { names, owner }
@@ -66,10 +73,11 @@ impl Service {
         if commands.len() > 0 {
             let (replies, failure) = self
                 .replica
-                .write_all(commands.collect(), self.deadline())
+                .write_all_placed(commands.collect(), self.deadline())
                 .await;
             failure.map_or(Ok(()), Err)?;
-            for reply in replies {
+            for (reply, place) in replies {
+                audited.applied(&reply, place);
                 if let Changed::Removed(more) = self.finish(caller, Then::Removed, reply)? {
                     count += more;
                 }
@@ -127,6 +135,7 @@ impl Service {
         caller: &Caller,
         pattern: Pattern,
         may_change_all: bool,
+        audited: &mut Audited,
     ) -> Result<Changed, ServiceError> {
         let selection = Selection {
             pattern: Some(pattern),
@@ -136,7 +145,7 @@ impl Service {
         for name in names.values().flatten().filter(|_| !may_change_all) {
             self.check_change(caller, name)?;
         }
-        self.remove_own(caller, names).await
+        self.remove_own(caller, names, audited).await
     }
 
     /// Removes all names that a pattern matches, atomically. This node matches the pattern against its own
@@ -146,19 +155,26 @@ impl Service {
         &self,
         caller: &Caller,
         pattern: String,
+        audited: &mut Audited,
     ) -> Result<Changed, ServiceError> {
         let deadline = self.deadline();
         let parsing = move |_: &Presence| Pattern::parse(&pattern);
         let pattern = self.patterns.run(caller.presence(), parsing).await?;
         if let Some(prefix) = pattern.as_prefix() {
-            return self.remove_prefixes(caller, vec![prefix.to_owned()]).await;
+            return self
+                .remove_prefixes(caller, vec![prefix.to_owned()], audited)
+                .await;
         }
         let names_are_known_to_all = self.replica.rules()? >= 2;
         let prefix = pattern.literal_prefix().to_owned();
         // There may be a million names, and one question for all of them is usually enough.
         let may_change_all = match self.reach(caller, Ask::WriteAll(&prefix)) {
             Reach::All => true,
-            Reach::Own(_) => return self.remove_own_matching(caller, pattern, true).await,
+            Reach::Own(_) => {
+                return self
+                    .remove_own_matching(caller, pattern, true, audited)
+                    .await;
+            }
             Reach::Nothing => {
                 self.permit_some(caller, &prefix, pattern.source())?;
                 // The answer tells about names that the caller may not change.
@@ -172,7 +188,9 @@ impl Service {
         loop {
             let (found, as_of) = self.matching(caller, &pattern, since).await?;
             if !may_change_all && self.permit_each(caller, &found)?.is_some() {
-                return self.remove_own_matching(caller, pattern, false).await;
+                return self
+                    .remove_own_matching(caller, pattern, false, audited)
+                    .await;
             }
             names.extend(found);
             if since.is_some() {
@@ -194,7 +212,7 @@ impl Service {
                 let pattern = pattern.source().to_owned();
                 Command::RemoveRegex { pattern }
             };
-            match self.replica.write(command, deadline).await? {
+            match self.write(command, deadline, audited).await? {
                 Reply::Refused(Refusal::Changed) => since = Some(as_of),
                 reply => return self.finish(caller, Then::Removed, reply),
             }

@@ -8,6 +8,7 @@ use hearth_storage::{Event, EventId, Events, Name, Revision, StoreError, Tags};
 use serde::Serialize;
 use tokio::time::timeout;
 
+use crate::service::names::conditions::ABSENT;
 use crate::service::names::revisions::{Revisions, is_of_other_registry};
 use crate::service::watch::Subscription;
 use crate::service::watch::timeline::rfc3339;
@@ -92,6 +93,20 @@ impl EventRecord {
         }
     }
 
+    /// Returns the form that also has `changed_at`.
+    pub(crate) fn with_time(&self) -> impl Serialize {
+        #[derive(Serialize)]
+        struct Timed<'a> {
+            #[serde(flatten)]
+            event: &'a EventRecord,
+            changed_at: Option<&'a str>,
+        }
+        Timed {
+            event: self,
+            changed_at: self.changed_at.as_deref(),
+        }
+    }
+
     pub(crate) fn is_reset(&self) -> bool {
         self.event == RESET
     }
@@ -173,7 +188,12 @@ impl Reader<'_> {
             .pages
             .run_soon(self.caller.presence(), read)
             .await??;
-        Ok(service.event_records(events))
+        let is_unplaced = events.first().is_some_and(|it| it.id == EventId::default());
+        let mut records = service.event_records(events);
+        if let Some(removal) = records.first_mut().filter(|_| is_unplaced) {
+            (removal.id, removal.changed_at) = (ABSENT.to_owned(), None);
+        }
+        Ok(records)
     }
 
     /// Checks the arguments of [`Self::follow`] without taking the place of a stream. Returns the position of `since`.

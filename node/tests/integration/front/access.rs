@@ -96,6 +96,7 @@ fn methods(object: &str, family: Family) -> Vec<(&'static str, Vec<Value>, &'sta
             ("remove", vec![name()], "write"),
             ("renew_lease", vec!["none".into()], "write"),
             ("revoke_lease", vec!["none".into()], "write"),
+            ("undo", vec!["1.0".into()], "read write"),
             ("wait", vec![name(), Value::Int(0)], "read"),
             ("watch", vec![], "read"),
         ],
