@@ -9,6 +9,7 @@ use super::contents::{ACCESS, CA, CLUSTER_KEY};
 use super::document::Document;
 use super::node::{ADMIN, Node, failed};
 use super::plan::{PLAN, SETTINGS};
+use super::settings::unwritable_log;
 use super::target::{Target, file_name};
 use crate::nsctl::failure::Failure;
 
@@ -41,6 +42,9 @@ impl ByText {
 impl Checked {
     /// Checks a node's `new` settings. It keeps the warnings of `hearthd` that the `old` ones do not cause.
     pub(super) fn add_settings(&mut self, target: &Target, old: Option<&Document>, new: &Document) {
+        if let Some(text) = unwritable_log(new).filter(|_| target.fits_package) {
+            self.warnings.add(&target.node, text);
+        }
         let (node, old, new) = (&target.node, old.map(checked), checked(new));
         for (key, file) in new.named_files() {
             if Path::new(file).is_relative() && !target.copies(file) {

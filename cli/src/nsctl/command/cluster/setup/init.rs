@@ -37,6 +37,8 @@ Examples:
 Contacts no server and overwrites no file. Writes DIR/HOST for each node, with its settings, the cluster key and a \
 certificate, and DIR/admin with the CA and a configuration file for nsctl. Then prints the remaining steps, which `nsctl cluster apply DIR` makes for you.
 
+Each node with a disk saves a daily snapshot, and keeps an audit log of who changed what.
+
 PORT is the port for clients, 9090 by default. Peers use PORT+2 and the web page PORT+3, or the next ports that no \
 other node on that host has. If a host has several nodes, their directories are named HOST-PORT.
 
@@ -76,7 +78,7 @@ pub(crate) struct Init {
     #[arg(long, value_name = "MODE")]
     reads: Option<Reads>,
 
-    /// Directory for data and snapshots on each host [default: the node's own directory]
+    /// Directory for data, snapshots and the audit log on each host [default: the node's own directory]
     #[arg(long, value_name = "PATH", value_parser = data_dir)]
     data_dir: Option<String>,
 

@@ -278,12 +278,21 @@ impl Plan {
         has_place && !node.has_neighbours()
     }
 
-    /// Returns the node's data directory. It has the node's name wherever other nodes may see it, as in a shared home
-    /// directory.
+    /// Returns the node's data directory.
     pub(super) fn storage(&self, node: &Node) -> PathBuf {
+        self.own_path(node, "names", "")
+    }
+
+    /// Returns the node's audit log. It is beside the data directory, where the node can write however it is run.
+    pub(super) fn audit_log(&self, node: &Node) -> PathBuf {
+        self.own_path(node, "audit", ".jsonl")
+    }
+
+    /// Returns a path that has the node's name wherever other nodes may see it, as in a shared home directory.
+    fn own_path(&self, node: &Node, stem: &str, end: &str) -> PathBuf {
         match self.data_dir.is_none() || self.fits_package(node) {
-            true => self.data_dir().join("names"),
-            false => self.data_dir().join(format!("names-{}", node.name)),
+            true => self.data_dir().join(format!("{stem}{end}")),
+            false => self.data_dir().join(format!("{stem}-{}{end}", node.name)),
         }
     }
 

@@ -33,7 +33,7 @@ pub(super) fn new(
         false => String::new(),
     };
     let data = [
-        "\n# Data, and a daily snapshot.\n".to_owned(),
+        "\n# Data, a daily snapshot, and the record of who changed what.\n".to_owned(),
         line(
             "storage",
             format!("rocksdb:{}", plan.storage(node).display()).into(),
@@ -41,6 +41,10 @@ pub(super) fn new(
         line(
             "snapshot-dir",
             plan.snapshot_dir().display().to_string().into(),
+        ),
+        line(
+            "audit-log",
+            plan.audit_log(node).display().to_string().into(),
         ),
         line_if(plan.data_dir.is_some(), "create-parents", true.into()),
     ];
@@ -91,6 +95,20 @@ pub(super) fn fit_to_service(settings: &mut Document) {
     if settings.string("snapshot-dir") == Some("snapshots") {
         settings.set("snapshot-dir", format!("{PACKAGE_DATA_DIR}/snapshots"));
     }
+    if settings.string("audit-log") == Some("audit.jsonl") {
+        settings.set("audit-log", format!("{PACKAGE_DATA_DIR}/audit.jsonl"));
+    }
+}
+
+/// Returns the reason why the Debian package's service could not open a log that the settings name.
+pub(super) fn unwritable_log(settings: &Document) -> Option<String> {
+    ["audit-log", "log-file"].into_iter().find_map(|key| {
+        let file = settings.string(key).filter(|it| !it.is_empty() && !it.starts_with('/'))?;
+        Some(format!(
+            "hearthd.service would not start with {key} = {file:?}, because it may not write in /etc/hearth. Give an \
+             absolute path in {PACKAGE_DATA_DIR} or /var/log/hearth"
+        ))
+    })
 }
 
 /// Brings a member's settings in line with the plan. With `rejoins`, a founder joins instead.

@@ -5,6 +5,7 @@ use std::path::Path;
 use super::super::keepalived::KEEPALIVED;
 use super::super::node::Node;
 use super::super::plan::{PACKAGE_DATA_DIR, PLAN, SETTINGS};
+use super::super::settings::unwritable_log;
 use super::super::target::{cluster_command, word};
 use super::facts::{Facts, Program, Visit, Wanted};
 
@@ -202,6 +203,10 @@ fn unfit_service(wanted: &Wanted, facts: &Facts) -> Option<String> {
             "its server runs, but has no data in {dir}, so a restart would leave it without names. Stop it, and move its data there"
         ));
     }
+    let may_write_beside = service.writable.iter().any(|it| it.starts_with("/etc"));
+    if let Some(reason) = unwritable_log(&wanted.settings).filter(|_| !may_write_beside) {
+        return Some(reason);
+    }
     let mut places = service
         .writable
         .iter()
@@ -211,7 +216,7 @@ fn unfit_service(wanted: &Wanted, facts: &Facts) -> Option<String> {
         .data_dir()
         .filter(|dir| !places.any(|it| Path::new(dir).starts_with(it)))?;
     Some(format!(
-        "the service may write only in {PACKAGE_DATA_DIR}, and the node's storage is {dir}. Change storage and snapshot-dir in \
+        "the service may write only in {PACKAGE_DATA_DIR}, and the node's storage is {dir}. Change storage, snapshot-dir and audit-log in \
          {}/{SETTINGS}, or allow that place with ReadWritePaths in a drop-in of hearthd.service",
         wanted.target.node.name
     ))
