@@ -1,11 +1,14 @@
 //! The `import` command.
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use hearth_wire::repr::str_repr;
 use serde_json::{Value as Json, json};
 
 use crate::nsctl::exit_code::{EXIT_CONFLICT, EXIT_FAILED};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
+use crate::nsctl::output::error_line;
 use crate::nsctl::session::Session;
 use crate::nsctl::transfer::{self, Counts, OnConflict, Rules, Source};
 
@@ -17,6 +20,7 @@ Examples:
   nsctl import names.snap                 from a snapshot, into a running server
   pyro4-nsc list | nsctl -n new import -  from a listing
   nsctl import --dry-run names.csv        compares, and changes nothing
+  nsctl import --prefix lab. names.snap   only the names that begin with lab.
 
 A file is recognised by its content, and is not changed:
   JSON      records such as {\"name\": \"a\", \"uri\": \"PYRO:obj@host:4000\", \"metadata\": [\"tag\"]}, one on each
@@ -44,6 +48,10 @@ pub(crate) struct Import {
     /// pyro4://HOST:PORT, pyro5://HOST:PORT, or a file (JSON, CSV, a listing, sqlite, dbm, a snapshot); - is standard input
     source: Source,
 
+    /// Import only the names that begin with this text
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    prefix: Option<String>,
+
     /// What to do if a name is registered with another URI or other tags
     #[arg(long, value_enum, value_name = "RULE", default_value_t)]
     on_conflict: OnConflict,
@@ -52,7 +60,7 @@ pub(crate) struct Import {
     #[arg(long, value_name = "CHARACTERS")]
     tag_separators: Option<String>,
 
-    /// Read and compare everything, and change nothing
+    /// Compare, and change nothing. On a terminal, or with -v or --prefix, standard error names what would change
     #[arg(long)]
     dry_run: bool,
 }
@@ -64,7 +72,20 @@ impl Import {
             is_dry_run: self.dry_run,
             ns_port: session.config.ns_port,
         };
-        let counts = transfer::import(&self.source, rules, self.tag_separators, session).await?;
+        let counts = transfer::import(
+            &self.source,
+            rules,
+            self.prefix.clone(),
+            self.tag_separators,
+            session,
+        )
+        .await?;
+        if let Some(prefix) = self.prefix.filter(|_| counts == Counts::default()) {
+            error_line(&format!(
+                "warning: no name in the source begins with {}",
+                str_repr(&prefix)
+            ));
+        }
         Ok(outcome(counts, self.dry_run))
     }
 }

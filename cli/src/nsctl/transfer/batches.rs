@@ -268,7 +268,7 @@ impl Batches {
                 Err(exception) if is(&exception, NamingErrorKind::UnknownName) => {
                     self.expects_present = false;
                     if self.rules.is_dry_run {
-                        self.tally.added();
+                        self.tally.would_add(&entry);
                     } else {
                         self.queue.push_front(entry);
                     }

@@ -1,6 +1,7 @@
 //! An import: a thread reads the source, and several connections register its entries.
 
-use std::io;
+use std::io::{self, IsTerminal};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use hearth_cli::{ClientError, Cluster, ConnectOptions, NameServer, Protocol};
@@ -13,7 +14,7 @@ use super::same_server;
 use super::source::{Content, Source};
 use super::tally::{Counts, Tally};
 use crate::nsctl::failure::Failure;
-use crate::nsctl::formats::sink::{Sink, Stop};
+use crate::nsctl::formats::sink::{Found, Sink, Stop};
 use crate::nsctl::output::error_line;
 use crate::nsctl::session::Session;
 
@@ -40,6 +41,7 @@ const WAITING_COUNT_MAX: usize = 512;
 pub(crate) async fn import(
     source: &Source,
     rules: Rules,
+    prefix: Option<String>,
     tag_separators: Option<String>,
     session: &Session,
 ) -> Result<Counts, Failure> {
@@ -62,7 +64,12 @@ pub(crate) async fn import(
         true => vec![target],
         false => connect(target, entry_count, &options).await?,
     };
-    let tally = Arc::new(Tally::new(entry_count, session.is_verbose()));
+    // A script from before `--prefix` may take each line on standard error for a refused entry.
+    let names_all = rules.is_dry_run && (prefix.is_some() || io::stderr().is_terminal());
+    let tally = Arc::new(Tally::new(
+        entry_count.filter(|_| prefix.is_none()),
+        session.is_verbose() || names_all,
+    ));
     let (stop, stopped) = watch::channel(false);
     let mut connections = JoinSet::new();
     let mut senders = Vec::with_capacity(targets.len());
@@ -74,6 +81,7 @@ pub(crate) async fn import(
     }
     let reading = read(
         content,
+        prefix,
         tag_separators,
         Feed::new(senders, rules, tally.clone()),
     );
@@ -145,12 +153,18 @@ async fn connect(
 /// Reads the source in a thread of its own, because reading may block for any time.
 fn read(
     content: Content,
+    prefix: Option<String>,
     tag_separators: Option<String>,
     mut feed: Feed,
 ) -> oneshot::Receiver<Result<(), Stop>> {
     let (done, receiver) = oneshot::channel();
     std::thread::spawn(move || {
-        let mut take = |found| feed.take(found);
+        let mut take = |found| match (found, &prefix) {
+            (Found::Entry(entry), Some(prefix)) if !entry.name.starts_with(prefix) => {
+                ControlFlow::Continue(())
+            }
+            (found, _) => feed.take(found),
+        };
         let mut sink = Sink::new(&mut take);
         sink.tag_separators = tag_separators;
         let result = content.read(&mut sink);

@@ -7,7 +7,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use crate::nsctl::output::{counted, error_line};
+use crate::nsctl::formats::entry::Entry;
+use crate::nsctl::output::{counted, error_line, visible};
 
 /// Numbers of entries by their outcome. Each entry that was dealt with counts once. In a dry run they are the
 /// outcomes that the entries would have.
@@ -84,7 +85,7 @@ impl fmt::Display for Counts {
 pub(crate) struct Tally {
     counts: Mutex<Counts>,
     bar: ProgressBar,
-    /// True to report skipped, overwritten and leased names as well.
+    /// True to report skipped, overwritten and leased names as well, and those that a dry run would add.
     is_verbose: bool,
 }
 
@@ -124,6 +125,13 @@ impl Tally {
 
     pub(super) fn added(&self) {
         self.count(|counts| &mut counts.added);
+    }
+
+    pub(super) fn would_add(&self, entry: &Entry) {
+        self.added();
+        if self.is_verbose {
+            self.say("would add", entry, &visible(&entry.registration.uri));
+        }
     }
 
     pub(super) fn equal(&self) {
