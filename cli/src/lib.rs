@@ -55,4 +55,5 @@ pub use client::repr::{list_repr, set_repr};
 pub use client::resolve::{resolve, resolve_at};
 pub use client::tls_fault::TlsFault;
 pub use client::tls_files::TlsFiles;
+pub use client::undo::{PastChange, RestoredName, SkippedName, Undone};
 pub use client::watch::{Change, Watch};

@@ -19,4 +19,5 @@ pub(crate) mod resolve;
 mod stream;
 pub(crate) mod tls_fault;
 pub(crate) mod tls_files;
+pub(crate) mod undo;
 pub(crate) mod watch;

@@ -12,6 +12,7 @@ use super::connection::Connection;
 use super::error::ClientError;
 use super::object_ids::REGISTRY;
 use super::record::{NameQuery, Record, RecordPage, RecordQuery};
+use super::undo::{PastChange, Undone};
 use super::watch::{Change, Watch};
 
 /// A page of names.
@@ -282,6 +283,42 @@ impl<'c> Registry<'c> {
     pub async fn history(&mut self, name: &str, count: u32) -> Result<Vec<Change>, ClientError> {
         let arguments = vec![("name", text(name)), ("count", Value::Int(count.into()))];
         self.ask("history", arguments).await
+    }
+
+    /// As [`Self::history`], with the time of each change. A release before 0.6.0 tells no times.
+    pub async fn history_with_times(
+        &mut self,
+        name: &str,
+        count: u32,
+    ) -> Result<Vec<PastChange>, ClientError> {
+        let arguments = [
+            ("name", text(name)),
+            ("count", Value::Int(count.into())),
+            ("times", Value::Bool(true)),
+        ];
+        match self.ask("history", arguments.to_vec()).await {
+            Err(error)
+                if error
+                    .exception()
+                    .is_some_and(|it| it.class.name() == "TypeError") =>
+            {
+                self.ask("history", arguments[..2].to_vec()).await
+            }
+            changes => changes,
+        }
+    }
+
+    /// Registers again the names that the removal at `revision` took, except those that had a lease or have been
+    /// registered since. It may be repeated.
+    ///
+    /// # Errors
+    /// `ValueError` for an invalid revision, `Refused` if it is not a removal that the node's history has in full.
+    pub async fn undo(&mut self, revision: &str, is_dry_run: bool) -> Result<Undone, ClientError> {
+        let arguments = vec![
+            ("revision", text(revision)),
+            ("dry_run", Value::Bool(is_dry_run)),
+        ];
+        self.ask("undo", arguments).await
     }
 
     /// Registers a name, or replaces its entry, and returns the record. The name is removed when `lease` ends.

@@ -160,16 +160,19 @@ fn removing_many_asks_first() {
         setup.done(&["register", "a", "PYRO:o@h:1"]);
         let refused = setup.nsctl_with(&["removematching", "a"], &[], "n\n");
         assert_eq!((refused.code, refused.stdout.as_str()), (Some(0), question));
+        let shown = "The pattern matches 1 name:\n  a\n";
         let ended = setup.nsctl_with(&["removematching", "a"], &[], "");
         assert_eq!(ended.code, Some(1));
-        assert!(
-            ended
-                .stderr
-                .starts_with("Error: EOFError - EOF when reading a line\nhint: ")
-        );
+        assert!(ended.stderr.starts_with(&format!(
+            "{shown}Error: EOFError - EOF when reading a line\nhint: "
+        )));
         let done = setup.nsctl_with(&["-o", "json", "removematching", "a"], &[], "y\n");
         assert_eq!(done.stdout, "{\n  \"removed\": 1\n}\n");
-        assert_eq!(done.stderr, question, "a question would spoil the document");
+        assert_eq!(
+            done.stderr,
+            [shown, question].concat(),
+            "a question would spoil the document"
+        );
         assert_eq!(
             setup.done(&["--yes", "removematching", "a"]),
             "0 items removed.\n"

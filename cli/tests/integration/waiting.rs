@@ -166,8 +166,20 @@ fn a_watch_prints_each_change_on_one_harmless_line() {
     let parse = |line| serde_json::from_str::<Json>(line).expect("JSON");
     let newest_first: Vec<Json> = lines.lines().rev().map(parse).collect();
     assert_eq!(newest_first[0]["name"], odd);
-    assert_eq!(node.json(&["history", odd]), json!(newest_first));
-    let last = node.done(&["history", odd, "--count", "1"]);
+    let mut history = node.json(&["history", odd]);
+    for change in history.as_array_mut().expect("a list") {
+        let time = change
+            .as_object_mut()
+            .and_then(|it| it.remove("changed_at"));
+        assert!(time.is_some_and(|it| it.is_string()));
+    }
+    assert_eq!(history, json!(newest_first));
+    let last = node.nsctl(&["history", odd, "--count", "1"]);
+    assert!(
+        last.code == Some(0) && last.stderr.contains("nsctl undo"),
+        "{last:?}"
+    );
+    let last = last.stdout;
     assert!(
         last.lines().count() == 2 && last.contains(" remove "),
         "{last}"

@@ -1,11 +1,16 @@
 //! The `history` command.
 
+use std::io::{self, IsTerminal};
+
 use clap::Args;
-use hearth_cli::{Change, NameServer, Registry};
+use hearth_cli::{ABSENT, NameServer, PastChange, Registry};
 use serde_json::json;
 
+use crate::nsctl::args::Format;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
+use crate::nsctl::output::error_line;
+use crate::nsctl::session::{Effect, Session};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -13,9 +18,10 @@ Examples:
   nsctl history lab.camera --count 100
 
 A node keeps the latest changes of all names together, so the older ones of a name may be missing. A removal shows the \
-URI and the tags that the name had.
+URI and the tags that the name had. Times are in UTC. The audit log tells who made the change with a revision.
 
-JSON: [{\"revision\": \"81552.3\", \"event\": \"register\", \"name\": \"a\", \"uri\": \"PYRO:o@h:4000\", \"metadata\": []}]";
+JSON: [{\"revision\": \"81552.3\", \"event\": \"register\", \"name\": \"a\", \"uri\": \"PYRO:o@h:4000\", \"metadata\": [], \
+\"changed_at\": \"2026-03-01T12:00:00Z\"}]";
 
 /// Print the latest changes of one name, newest first
 #[derive(Debug, Args)]
@@ -26,22 +32,54 @@ pub(crate) struct History {
     /// Maximum number of changes
     #[arg(long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
     count: u32,
+    /// Print the column TIME also into a pipe or a file; a terminal always gets it
+    #[arg(long)]
+    times: bool,
 }
 
 impl History {
-    pub(crate) async fn run(&self, server: &mut NameServer) -> Result<Outcome, Failure> {
-        let mut registry = Registry::on(server.connection().await?);
-        let changes = registry.history(&self.name, self.count).await?;
+    pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
+        let work = async |server: &mut NameServer| {
+            let mut registry = Registry::on(server.connection().await?);
+            Ok(registry.history_with_times(&self.name, self.count).await?)
+        };
+        let (_, changes) = session.on_name_server(Effect::Reads, work).await?;
         let json = json!(changes);
         let none = || format!("The node keeps no change of {}.", self.name);
-        let notes = changes.is_empty().then(none).into_iter().collect();
-        let row = |it: Change| vec![it.revision, it.event, it.uri, it.metadata.join(",")];
+        let mut notes = Vec::from_iter(changes.is_empty().then(none));
+        // Scripts count the columns and the lines.
+        let is_terminal = io::stdout().is_terminal() && session.format != Format::Csv;
+        let has_times = self.times || is_terminal;
+        match changes.first().and_then(advice) {
+            Some(advice) if has_times => notes.push(advice),
+            Some(advice) if session.format == Format::Text => error_line(&advice),
+            _ => {}
+        }
+        let row = |past: PastChange| {
+            let (it, time) = (
+                past.change,
+                past.changed_at.unwrap_or_else(|| "unknown".into()),
+            );
+            let cells = [time, it.revision, it.event, it.uri, it.metadata.join(",")];
+            cells[usize::from(!has_times)..].to_vec()
+        };
+        let columns = ["TIME", "REVISION", "EVENT", "URI", "METADATA"];
         Ok(Outcome::Table {
             heading: None,
-            columns: vec!["REVISION", "EVENT", "URI", "METADATA"],
+            columns: columns[usize::from(!has_times)..].to_vec(),
             rows: changes.into_iter().map(row).collect(),
             notes,
             json,
         })
     }
+}
+
+/// Returns the next step if the latest change of the name is its removal.
+fn advice(latest: &PastChange) -> Option<String> {
+    let revision = latest.change.revision.split(':').next()?;
+    let time = latest.changed_at.as_deref().unwrap_or("an unknown time");
+    (latest.change.event == "remove").then(|| match revision {
+        ABSENT => "One of several very large removals took the name. `nsctl import` brings it back from a snapshot.".to_owned(),
+        _ => format!("The name was removed at {time}. To take that removal back: nsctl undo {revision}"),
+    })
 }

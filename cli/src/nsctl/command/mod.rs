@@ -26,6 +26,7 @@ mod snapshot;
 mod status;
 pub(crate) mod tips;
 mod top;
+mod undo;
 mod uri_hint;
 mod wait;
 mod watch;
@@ -114,6 +115,7 @@ pub(crate) enum Command {
     Wait(wait::Wait),
     Watch(watch::Watch),
     History(history::History),
+    Undo(undo::Undo),
     Lease(lease::LeaseCommand),
     Lock(lock::Lock),
     Doctor(doctor::Doctor),
@@ -200,19 +202,15 @@ impl Command {
             Self::Get(command) => on_name_server!(Reads, command),
             Self::Register(command) => on_name_server!(Writes, command),
             Self::Remove(command) => on_name_server!(Writes, command),
-            Self::RemoveMatching(command) => {
-                let mut confirm = session.confirm();
-                let work = async |server: &mut NameServer| command.run(server, &mut confirm).await;
-                let done = session.on_name_server(Effect::Writes, work).await;
-                done.map(|(_, done)| done)
-            }
+            Self::RemoveMatching(command) => command.run(session).await,
             Self::SetMetadata(command) => on_name_server!(Writes, command),
             Self::YplookupAll(command) => listing!(command),
             Self::YplookupAny(command) => listing!(command),
             Self::Resolve(command) => command.run(session).await,
             Self::Wait(command) => command.run(session).await,
             Self::Watch(command) => command.run(session).await,
-            Self::History(command) => on_name_server!(Reads, command),
+            Self::History(command) => command.run(session).await,
+            Self::Undo(command) => command.run(session).await,
             Self::Lock(command) => command.run(session).await,
             Self::Lease(command) => command.run(session).await,
             Self::Doctor(command) => Ok(command.run(session).await),

@@ -2,13 +2,16 @@
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use hearth_cli::{NameServer, Registry, Removal};
+use hearth_cli::{ClientError, Filter, NAME_SERVER, NameServer, Registry, Removal};
+use hearth_wire::NamingErrorKind;
 use serde_json::json;
 
 use crate::nsctl::confirm::Confirm;
 use crate::nsctl::exit_code::EXIT_NOT_FOUND;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
+use crate::nsctl::output::{counted, error_line, visible};
+use crate::nsctl::session::{Effect, Session};
 
 const REMOVE_EXAMPLES: &str = "\
 Examples:
@@ -21,13 +24,16 @@ JSON: {\"removed\": 1}";
 
 const MATCHING_EXAMPLES: &str = "\
 Examples:
-  nsctl listmatching 'sensor\\.'          check first
-  nsctl removematching 'sensor\\.'        asks for confirmation
-  nsctl --yes removematching 'sensor\\.'  for scripts
+  nsctl removematching --dry-run 'sensor\\.'  lists the names that match
+  nsctl removematching 'sensor\\.'            shows the first ones, and asks
+  nsctl --yes removematching 'sensor\\.'      for scripts
 
-The pattern is a Python regular expression and must match at the start of the name.
+The pattern is a Python regular expression and must match at the start of the name. `nsctl undo` takes a removal back.
 
-JSON: {\"removed\": 12}";
+JSON: {\"removed\": 12}; with --dry-run: {\"removed\": 0, \"matching\": [\"sensor.1\"], \"dry_run\": true}";
+
+/// Number of names that are shown before the question.
+const SHOWN_COUNT_MAX: usize = 10;
 
 const QUESTION: &str =
     "Potentially removing lots of items from the Name server. Are you sure (y/n)?";
@@ -69,12 +75,75 @@ impl Remove {
 #[command(after_help = MATCHING_EXAMPLES)]
 pub(crate) struct RemoveMatching {
     /// Python regular expression
-    pub(crate) pattern: String,
+    pattern: String,
+    /// List the names that match, and remove nothing
+    #[arg(long)]
+    dry_run: bool,
 }
 
 impl RemoveMatching {
-    pub(crate) async fn run(
-        &self,
+    pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
+        if self.dry_run {
+            let work = async |server: &mut NameServer| Ok(self.matching(server).await?);
+            let (_, mut lines) = session.on_name_server(Effect::Reads, work).await?;
+            let json = json!({"removed": 0, "matching": lines, "dry_run": true});
+            let count = counted(lines.len() as u64, "name");
+            lines.push(format!(
+                "Dry run, nothing was changed: the pattern matches {count}"
+            ));
+            return Ok(Outcome::Report {
+                lines,
+                json,
+                exit_code: 0,
+            });
+        }
+        let mut confirm = session.confirm();
+        let work = async |server: &mut NameServer| {
+            if confirm != Confirm::Assumed {
+                self.announce(server).await;
+            }
+            Self::remove(&self.pattern, server, &mut confirm).await
+        };
+        Ok(session.on_name_server(Effect::Writes, work).await?.1)
+    }
+
+    async fn matching(&self, server: &mut NameServer) -> Result<Vec<String>, ClientError> {
+        // An empty pattern lists all names, but removes none.
+        if self.pattern.is_empty() {
+            return Ok(Vec::new());
+        }
+        let names = server.list(Filter::Regex(&self.pattern)).await?.into_keys();
+        Ok(names.filter(|name| name != NAME_SERVER).collect())
+    }
+
+    /// Shows what the question is about. It goes to standard error, because scripts read the question and the result.
+    async fn announce(&self, server: &mut NameServer) {
+        let names = match self.matching(server).await {
+            Ok(names) => names,
+            // The removal reports that.
+            Err(error) if error.naming_kind() == Some(NamingErrorKind::InvalidRegex) => return,
+            // A client may have the right to remove names, but not to list them.
+            Err(error) => {
+                return error_line(&format!("The names that match cannot be shown: {error}"));
+            }
+        };
+        let (count, end) = (
+            counted(names.len() as u64, "name"),
+            if names.is_empty() { '.' } else { ':' },
+        );
+        error_line(&format!("The pattern matches {count}{end}"));
+        for name in names.iter().take(SHOWN_COUNT_MAX) {
+            error_line(&format!("  {}", visible(name)));
+        }
+        if names.len() > SHOWN_COUNT_MAX {
+            let more = names.len() - SHOWN_COUNT_MAX;
+            error_line(&format!("  and {more} more, which --dry-run lists"));
+        }
+    }
+
+    /// Asks and removes as the original tools do.
+    pub(crate) async fn remove(
+        pattern: &str,
         name_server: &mut NameServer,
         confirm: &mut Confirm,
     ) -> Result<Outcome, Failure> {
@@ -85,7 +154,7 @@ impl RemoveMatching {
                 exit_code: 0,
             });
         }
-        let count = name_server.remove(Removal::Regex(&self.pattern)).await?;
+        let count = name_server.remove(Removal::Regex(pattern)).await?;
         Ok(Outcome::done(
             format!("{count} items removed."),
             json!({"removed": count}),

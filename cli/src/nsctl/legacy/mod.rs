@@ -190,8 +190,7 @@ async fn run_command(
         }
         "removematching" => {
             let pattern = one(arguments, "pattern")?;
-            let command = RemoveMatching { pattern };
-            command.run(name_server, &mut Confirm::AskOnStdout).await
+            RemoveMatching::remove(&pattern, name_server, &mut Confirm::AskOnStdout).await
         }
         "setmeta" => {
             let Some((name, tags)) = arguments.split_first() else {

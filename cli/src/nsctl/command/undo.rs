@@ -1,0 +1,113 @@
+//! The `undo` command.
+
+use clap::Args;
+use hearth_cli::{NameServer, Registry, Undone};
+use hearth_wire::NamingErrorKind;
+use serde_json::json;
+
+use crate::nsctl::confirm::Confirm;
+use crate::nsctl::failure::Failure;
+use crate::nsctl::outcome::Outcome;
+use crate::nsctl::output::{counted, error_line, visible};
+use crate::nsctl::session::{Effect, Session};
+
+const EXAMPLES: &str = "\
+Examples:
+  nsctl history lab.camera        shows the revision of its removal
+  nsctl undo 81552.3              shows all names of that removal, and asks
+  nsctl --yes undo 81552.3        for scripts
+
+The names get the URIs, tags and owners that they had. A name is skipped if it has been registered since, or if it had a \
+lease. An undo may be repeated. It needs the rights to read, and to write each of the names.
+
+The exit code is 4 if the revision is not a removal that the node's history has in full. Nothing is changed then.
+
+JSON: {\"restored\": [{\"name\": \"a\", \"uri\": \"PYRO:o@h:4000\", \"metadata\": []}], \"skipped\": [{\"name\": \"b\", \
+\"reason\": \"leased\"}], \"dry_run\": false}; the other reason is \"registered_since\"";
+
+/// Register again the names that one removal took
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Undo {
+    /// The revision of the removal, as `nsctl history` shows it for any of its names
+    revision: String,
+    /// Show the names, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Undo {
+    pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
+        let mut confirm = session.confirm();
+        let asks = !self.dry_run && confirm != Confirm::Assumed;
+        let mut done = self.call(session, self.dry_run || asks).await?;
+        let mut lines = restored(&done);
+        if asks && !lines.is_empty() {
+            let shown = lines.drain(..).chain(skipped(&done));
+            shown.for_each(|line| error_line(&visible(&line)));
+            let count = counted(done.restored.len() as u64, "name");
+            match confirm.is_sure(&format!("Register {count} again (y/n)? "))? {
+                true => done = self.call(session, false).await?,
+                false => done.restored.clear(),
+            }
+        }
+        lines.extend(skipped(&done));
+        lines.push(format!(
+            "{}{} restored, {} skipped",
+            if self.dry_run {
+                "Dry run, nothing was changed: "
+            } else {
+                ""
+            },
+            done.restored.len(),
+            done.skipped.len()
+        ));
+        Ok(Outcome::Report {
+            lines,
+            json: json!({"restored": done.restored, "skipped": done.skipped, "dry_run": self.dry_run}),
+            exit_code: 0,
+        })
+    }
+
+    async fn call(&self, session: &Session, is_dry_run: bool) -> Result<Undone, Failure> {
+        let work = async |server: &mut NameServer| {
+            let mut registry = Registry::on(server.connection().await?);
+            Ok(registry.undo(&self.revision, is_dry_run).await?)
+        };
+        let effect = if is_dry_run {
+            Effect::Reads
+        } else {
+            Effect::Writes
+        };
+        let failure = match session.on_name_server(effect, work).await {
+            Ok((_, done)) => return Ok(done),
+            Err(failure) => failure,
+        };
+        let hint = match &failure {
+            Failure::Unknown(_) => "some names may be back; repeat the undo for the rest",
+            Failure::Call(error) if error.naming_kind() == Some(NamingErrorKind::Refused) => {
+                "nothing was changed"
+            }
+            _ => return Err(failure),
+        };
+        Err(failure.with_hint(hint.to_owned()))
+    }
+}
+
+fn restored(done: &Undone) -> Vec<String> {
+    let names = done.restored.iter();
+    names
+        .map(|it| format!("{} --> {}", it.name, it.uri))
+        .collect()
+}
+
+fn skipped(done: &Undone) -> impl Iterator<Item = String> {
+    done.skipped.iter().map(|it| {
+        let reason = match it.reason.as_str() {
+            "leased" => "it had a lease, so its program must register it again",
+            "registered_since" => "it has been registered since",
+            other => other,
+        };
+        format!("skipped {}: {reason}", it.name)
+    })
+}
