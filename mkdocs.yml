@@ -64,6 +64,7 @@ nav:
       - tls.md
       - access.md
       - monitoring.md
+      - undo.md
       - backups.md
       - recovery.md
       - troubleshooting.md

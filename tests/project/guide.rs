@@ -106,6 +106,7 @@ pages! {
     access: "docs/access.md",
     monitoring: "docs/monitoring.md",
     backups: "docs/backups.md",
+    undo: "docs/undo.md",
     #[ignore = "slow"]
     troubleshooting: "docs/troubleshooting.md",
     hearthd: "docs/hearthd.md",
