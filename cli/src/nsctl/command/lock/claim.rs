@@ -173,6 +173,9 @@ impl<'a> Claim<'a> {
                 Ok(Some(now)) if now.lease == record.lease && now.created == record.created => {
                     sleep(INTERVAL).await
                 }
+                Ok(Some(now)) if now.lease == record.lease => {
+                    return "the registry was restored or recovered".to_owned();
+                }
                 Ok(Some(_)) => {
                     return "it was registered again; lock a name that no program registers"
                         .to_owned();
