@@ -42,7 +42,7 @@ impl ByText {
 impl Checked {
     /// Checks a node's `new` settings. It keeps the warnings of `hearthd` that the `old` ones do not cause.
     pub(super) fn add_settings(&mut self, target: &Target, old: Option<&Document>, new: &Document) {
-        if let Some(text) = unwritable_log(new).filter(|_| target.fits_package) {
+        if let Some(text) = unwritable_log(new, &[]).filter(|_| target.fits_package) {
             self.warnings.add(&target.node, text);
         }
         let (node, old, new) = (&target.node, old.map(checked), checked(new));

@@ -1,6 +1,7 @@
 //! The lines of a node's `hearthd.toml` that follow from the plan.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use toml::Value;
 
@@ -100,14 +101,21 @@ pub(super) fn fit_to_service(settings: &mut Document) {
     }
 }
 
-/// Returns the reason why the Debian package's service could not open a log that the settings name.
-pub(super) fn unwritable_log(settings: &Document) -> Option<String> {
+/// Returns the reason why the Debian package's service could not open a log that the settings name. `writable` are the
+/// further places that its unit allows.
+pub(super) fn unwritable_log(settings: &Document, writable: &[String]) -> Option<String> {
+    let usual = [PACKAGE_DATA_DIR, "/var/log/hearth", "/run/hearth", "/dev"];
+    let places = writable.iter().map(String::as_str).chain(usual);
     ["audit-log", "log-file"].into_iter().find_map(|key| {
-        let file = settings.string(key).filter(|it| !it.is_empty() && !it.starts_with('/'))?;
-        Some(format!(
-            "hearthd.service would not start with {key} = {file:?}, because it may not write in /etc/hearth. Give an \
-             absolute path in {PACKAGE_DATA_DIR} or /var/log/hearth"
-        ))
+        let file = settings.string(key).filter(|it| !it.is_empty())?;
+        let path = Path::new("/etc/hearth").join(file);
+        (!places.clone().any(|it| path.starts_with(it))).then(|| {
+            format!(
+                "hearthd.service would not start with {key} = {file:?}, because it may not write {}. Name a file in \
+                 {PACKAGE_DATA_DIR} or /var/log/hearth, or allow that place with ReadWritePaths in a drop-in",
+                path.display()
+            )
+        })
     })
 }
 

@@ -203,10 +203,6 @@ fn unfit_service(wanted: &Wanted, facts: &Facts) -> Option<String> {
             "its server runs, but has no data in {dir}, so a restart would leave it without names. Stop it, and move its data there"
         ));
     }
-    let may_write_beside = service.writable.iter().any(|it| it.starts_with("/etc"));
-    if let Some(reason) = unwritable_log(&wanted.settings).filter(|_| !may_write_beside) {
-        return Some(reason);
-    }
     let mut places = service
         .writable
         .iter()
@@ -214,7 +210,10 @@ fn unfit_service(wanted: &Wanted, facts: &Facts) -> Option<String> {
         .chain([PACKAGE_DATA_DIR]);
     let dir = wanted
         .data_dir()
-        .filter(|dir| !places.any(|it| Path::new(dir).starts_with(it)))?;
+        .filter(|dir| !places.any(|it| Path::new(dir).starts_with(it)));
+    let Some(dir) = dir else {
+        return unwritable_log(&wanted.settings, &service.writable);
+    };
     Some(format!(
         "the service may write only in {PACKAGE_DATA_DIR}, and the node's storage is {dir}. Change storage, snapshot-dir and audit-log in \
          {}/{SETTINGS}, or allow that place with ReadWritePaths in a drop-in of hearthd.service",
