@@ -118,7 +118,8 @@ impl Service {
             ),
             Removed::NotRecorded => format!(
                 "the history has no full record of the removal {text}, because it took more than {REMOVED_COUNT_MAX} names \
-                 or {} MiB, or this node ran a release before 0.6.0 at that time; {SNAPSHOT}",
+                 or {} MiB, or this node ran a release before 0.6.0 at that time, in which case another node may have it; otherwise \
+                 {SNAPSHOT}",
                 REMOVED_LEN_MAX >> 20
             ),
         };
@@ -130,17 +131,19 @@ impl Service {
         while left.len() > 0 {
             let group = Vec::from_iter(left.by_ref().take(GROUP_COUNT_MAX));
             let commands = group.iter().map(Restored::command).collect();
+            // The names that get no reply may come back all the same, and their lines then say "outcome unknown".
+            let lines = Vec::from_iter(group.iter().map(|it| self.audited(caller, || it.deed())));
             let (replies, failure) = self
                 .replica
                 .write_all_placed(commands, self.deadline())
                 .await;
-            for (it, (reply, place)) in group.into_iter().zip(replies) {
+            for ((it, mut audited), (reply, place)) in group.into_iter().zip(lines).zip(replies) {
                 if reply != Reply::Done {
                     let (name, reason) = (it.name, REGISTERED_SINCE);
                     done.skipped.push(Skipped { name, reason });
+                    audited.forget();
                     continue;
                 }
-                let mut audited = self.audited(caller, || it.deed());
                 audited.applied(&reply, place);
                 audited.end(&Ok::<_, ServiceError>(()));
                 done.restored.push(it);
@@ -150,7 +153,7 @@ impl Service {
                 (Some(failure), 0) => return Err(failure.into()),
                 (Some(failure), count) => {
                     return Err(ServiceError::OutcomeUnknown(format!(
-                        "{count} of the names are back, and the next write failed ({failure}); repeat the undo"
+                        "at least {count} of the names are back, and the next write failed ({failure}); repeat the undo"
                     )));
                 }
             }
