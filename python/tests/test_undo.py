@@ -7,6 +7,7 @@ import random
 import re
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -17,7 +18,7 @@ from test_start_ns import wait_until
 import hearth
 from hearth.programs import program
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="uses terminals, several loopback addresses and releases")
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="uses terminals and several loopback addresses")
 NamingError = errors("Pyro5").NamingError
 TIME = r"20\d\d-\d\d-\d\dT\d\d:\d\d:\d\dZ"
 
@@ -245,7 +246,8 @@ def test_the_history_has_times_and_scripts_get_the_columns_that_they_know():
         os.close(terminal)
         with open(screen) as shown:
             lines = [shown.readline() for _ in range(4)]
-        assert re.match(TIME, lines[1]) and re.match(TIME, lines[2]) and f"nsctl undo {timed[0]['revision']}" in lines[3]
+        assert re.match(TIME, lines[1]) and re.match(TIME, lines[2])
+        assert f"nsctl undo {timed[0]['revision']}" in lines[3]
 
 
 def test_the_question_and_the_dry_run_show_what_a_pattern_would_remove():
@@ -258,6 +260,16 @@ def test_the_question_and_the_dry_run_show_what_a_pattern_would_remove():
         for pattern, expected in ("", []), ("Pyro", []), ("b1", names[-2:]), (".", names[:-2]):
             found = nsctl(node, "--yes", "-o", "json", "removematching", "--dry-run", pattern)
             assert json.loads(found.stdout)["matching"] == expected and ns.remove(regex=pattern) == len(expected)
+
+
+def test_a_list_that_fails_or_uses_up_the_calls_does_not_prevent_the_removal(monkeypatch):
+    with single_node("--limit-calls", "1") as node:
+        fill(proxies(node)[0], [f"a{number}" for number in range(500)])
+        monkeypatch.setenv("PYRO_MAX_MESSAGE_SIZE", "5000")
+        # The list must get as far as its reply.
+        time.sleep(1.1)
+        done = nsctl(node, "removematching", "a", answer="y\n")
+        assert "cannot be shown" in done.stderr and done.stdout.endswith("500 items removed.\n")
 
 
 def test_an_import_selects_a_prefix_and_its_dry_run_names_the_changes(tmp_path):
@@ -288,6 +300,12 @@ def test_init_puts_each_audit_log_where_its_node_may_write(tmp_path):
         plan.write('\n[settings]\naudit-log = "audit.jsonl"\n')
     done = nsctl(None, "cluster", "update", tmp_path / "package")
     assert 'would not start with audit-log = "audit.jsonl"' in done.stdout + done.stderr
+    plan = tmp_path / "package/admin/cluster.toml"
+    text = plan.read_text()
+    for file, is_refused in ("/var/log/audit.jsonl", True), ("/var/log/hearth/audit.jsonl", False):
+        plan.write_text(text.replace("audit.jsonl", file))
+        done = nsctl(None, "cluster", "update", tmp_path / "package")
+        assert ("would not start" in done.stdout + done.stderr) == is_refused
 
 
 @pytest.mark.slow

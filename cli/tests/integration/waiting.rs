@@ -174,12 +174,7 @@ fn a_watch_prints_each_change_on_one_harmless_line() {
         assert!(time.is_some_and(|it| it.is_string()));
     }
     assert_eq!(history, json!(newest_first));
-    let last = node.nsctl(&["history", odd, "--count", "1"]);
-    assert!(
-        last.code == Some(0) && last.stderr.contains("nsctl undo"),
-        "{last:?}"
-    );
-    let last = last.stdout;
+    let last = node.done(&["history", odd, "--count", "1"]);
     assert!(
         last.lines().count() == 2 && last.contains(" remove "),
         "{last}"

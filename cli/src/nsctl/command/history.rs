@@ -9,13 +9,12 @@ use serde_json::json;
 use crate::nsctl::args::Format;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
-use crate::nsctl::output::error_line;
 use crate::nsctl::session::{Effect, Session};
 
 const EXAMPLES: &str = "\
 Examples:
   nsctl history lab.camera
-  nsctl history lab.camera --count 100
+  nsctl history lab.camera --count 100 --times | less
 
 A node keeps the latest changes of all names together, so the older ones of a name may be missing. A removal shows the \
 URI and the tags that the name had. Times are in UTC. The audit log tells who made the change with a revision.
@@ -50,11 +49,7 @@ impl History {
         // Scripts count the columns and the lines.
         let is_terminal = io::stdout().is_terminal() && session.format != Format::Csv;
         let has_times = self.times || is_terminal;
-        match changes.first().and_then(advice) {
-            Some(advice) if has_times => notes.push(advice),
-            Some(advice) if session.format == Format::Text => error_line(&advice),
-            _ => {}
-        }
+        notes.extend(changes.first().and_then(advice).filter(|_| has_times));
         let row = |past: PastChange| {
             let (it, time) = (
                 past.change,
@@ -80,6 +75,6 @@ fn advice(latest: &PastChange) -> Option<String> {
     let time = latest.changed_at.as_deref().unwrap_or("an unknown time");
     (latest.change.event == "remove").then(|| match revision {
         ABSENT => "One of several very large removals took the name. `nsctl import` brings it back from a snapshot.".to_owned(),
-        _ => format!("The name was removed at {time}. To take that removal back: nsctl undo {revision}"),
+        _ => format!("The name was removed at {time}. To see what can come back: nsctl undo {revision}"),
     })
 }

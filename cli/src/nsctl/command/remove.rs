@@ -2,7 +2,7 @@
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use hearth_cli::{ClientError, Filter, NAME_SERVER, NameServer, Registry, Removal};
+use hearth_cli::{Address, ClientError, Filter, NAME_SERVER, NameServer, Registry, Removal};
 use hearth_wire::NamingErrorKind;
 use serde_json::json;
 
@@ -11,6 +11,7 @@ use crate::nsctl::exit_code::EXIT_NOT_FOUND;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output::{counted, error_line, visible};
+use crate::nsctl::patience::Patience;
 use crate::nsctl::session::{Effect, Session};
 
 const REMOVE_EXAMPLES: &str = "\
@@ -28,7 +29,8 @@ Examples:
   nsctl removematching 'sensor\\.'            shows the first ones, and asks
   nsctl --yes removematching 'sensor\\.'      for scripts
 
-The pattern is a Python regular expression and must match at the start of the name. `nsctl undo` takes a removal back.
+The pattern is a Python regular expression and must match at the start of the name. A client with the right write:own \
+removes only its own among the names that match. `nsctl undo` takes a removal back.
 
 JSON: {\"removed\": 12}; with --dry-run: {\"removed\": 0, \"matching\": [\"sensor.1\"], \"dry_run\": true}";
 
@@ -99,10 +101,18 @@ impl RemoveMatching {
         }
         let mut confirm = session.confirm();
         let work = async |server: &mut NameServer| {
-            if confirm != Confirm::Assumed {
-                self.announce(server).await;
+            let asks = confirm != Confirm::Assumed;
+            if asks {
+                self.announce(server.address(), session).await;
             }
-            Self::remove(&self.pattern, server, &mut confirm).await
+            let mut patience = Patience::new();
+            loop {
+                match Self::remove(&self.pattern, server, &mut confirm).await {
+                    // The list may have used up `--limit-calls`.
+                    Err(Failure::Call(error)) if asks && patience.wait_if_busy(&error).await => {}
+                    done => return done,
+                }
+            }
         };
         Ok(session.on_name_server(Effect::Writes, work).await?.1)
     }
@@ -117,8 +127,13 @@ impl RemoveMatching {
     }
 
     /// Shows what the question is about. It goes to standard error, because scripts read the question and the result.
-    async fn announce(&self, server: &mut NameServer) {
-        let names = match self.matching(server).await {
+    async fn announce(&self, address: &Address, session: &Session) {
+        // A list that is too long closes its connection, so it gets one of its own.
+        let listed = async {
+            let mut server = NameServer::connect(address, &session.options_for(address)).await?;
+            self.matching(&mut server).await
+        };
+        let names = match listed.await {
             Ok(names) => names,
             // The removal reports that.
             Err(error) if error.naming_kind() == Some(NamingErrorKind::InvalidRegex) => return,

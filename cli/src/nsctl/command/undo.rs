@@ -46,10 +46,14 @@ impl Undo {
             let shown = lines.drain(..).chain(skipped(&done));
             shown.for_each(|line| error_line(&visible(&line)));
             let count = counted(done.restored.len() as u64, "name");
-            match confirm.is_sure(&format!("Register {count} again (y/n)? "))? {
-                true => done = self.call(session, false).await?,
-                false => done.restored.clear(),
+            if !confirm.is_sure(&format!("Register {count} again (y/n)? "))? {
+                let json = json!({"restored": [], "skipped": done.skipped, "dry_run": false});
+                return Ok(Outcome::done(
+                    "Nothing was changed, because the answer was not y.",
+                    json,
+                ));
             }
+            done = self.call(session, false).await?;
         }
         lines.extend(skipped(&done));
         lines.push(format!(
