@@ -47,8 +47,10 @@ def test_a_removed_name_is_shown_beside_others_that_match(node, visit):
     page = visit.open(node.url, timezone_id="UTC")
     assert any(":" in last_change(node, name)["revision"] for name in ("lab.dev0", "lab.dev1"))
     for name in ("lab.dev0", "lab.dev1"):
-        page.fill("#search", name)
-        time = last_change(node, name)["changed_at"][:19].replace("T", " ")
+        # Until the node has sampled the time of a change, two readings can differ.
+        with page.expect_response(HISTORY) as reading:
+            page.fill("#search", name)
+        time = reading.value.json()["events"][0]["changed_at"][:19].replace("T", " ")
         expect(page.locator("#removed")).to_contain_text(f"{name} was removed at {time} UTC.")
         expect(page.locator("#removed code")).to_have_text(undo(node, name))
     expect(page.locator("#rows a.name")).to_have_text(["lab.dev10"])
