@@ -151,6 +151,11 @@ def bad_input_changes_nothing():
     assert states(hosts) == there
     assert here.items() <= files().items()
 
+    append('\n[settings]\naudit-log = "audit.jsonl"')
+    output = apply("-- -u root --limit gamma", code=4)
+    assert 'gamma: hearthd.service would not start with audit-log = "audit.jsonl"' in output, output
+    assert "no host was changed" in output and states(hosts) == there
+
     # For Ansible, a host hides a group of the same name.
     nsctl("cluster init hearth beta gamma --out named")
     output = start("cluster apply named -- --list-hosts").communicate()[0]
