@@ -66,7 +66,7 @@ docs: ## Build the manual as a site into target/site; fails on a broken link or 
 	PATH="$${HEARTH_VENV:-$${XDG_CACHE_HOME:-$$HOME/.cache}/hearth/venv}/bin:$$PATH" python -B scripts/docs/build.py
 	@echo "To read it with search: python3 -m http.server --bind localhost --directory target/site"
 
-compare: build ## Measure Hearth beside ZooKeeper, etcd and pyro4-ns, and print the tables of docs/performance.md
+compare: build ## Measure Hearth beside ZooKeeper, etcd and pyro4-ns, and print the tables of docs/internals/performance.md
 	scripts/setup.sh compare
 	@exec scripts/measure/compare.py --programs "$$(scripts/build/target_dir.sh)/release" $(ARGS)
 

@@ -47,41 +47,41 @@ nav:
   - Start:
       - install.md
       - getting-started.md
-      - migration.md
+      - guides/move-from-pyro.md
   - Write programs:
-      - names.md
-      - living.md
-      - wrappers.md
-      - liveness.md
-      - autoclean.md
-      - pytest.md
+      - guides/register-and-look-up.md
+      - guides/worker-pools.md
+      - reference/wrappers.md
+      - guides/dead-programs.md
+      - guides/autoclean.md
+      - guides/pytest.md
   - Operate:
-      - cluster.md
-      - failover.md
-      - changing.md
-      - by-hand.md
-      - deployment.md
-      - tls.md
-      - access.md
-      - monitoring.md
-      - undo.md
-      - backups.md
-      - recovery.md
-      - troubleshooting.md
+      - guides/set-up-a-cluster.md
+      - guides/client-failover.md
+      - guides/change-a-cluster.md
+      - guides/cluster-without-ansible.md
+      - guides/run-as-a-service.md
+      - guides/tls.md
+      - guides/access-control.md
+      - guides/monitoring.md
+      - guides/undo-a-removal.md
+      - guides/backup-and-restore.md
+      - guides/lost-nodes.md
+      - guides/troubleshooting.md
   - Reference:
-      - python.md
-      - hearthd.md
-      - nsctl.md
-      - http.md
-      - pyro-api.md
-      - metrics.md
-      - limits.md
-      - compatibility.md
-      - stability.md
+      - reference/python.md
+      - reference/hearthd.md
+      - reference/nsctl.md
+      - reference/http.md
+      - reference/pyro-api.md
+      - reference/metrics.md
+      - reference/limits.md
+      - reference/compatibility.md
+      - reference/stability.md
       - CHANGELOG.md
   - Background:
       - concepts.md
-      - replication.md
-      - testing.md
-      - performance.md
+      - internals/replication.md
+      - internals/testing.md
+      - internals/performance.md
       - SECURITY.md

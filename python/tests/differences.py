@@ -4,7 +4,7 @@ import re
 
 from prerequisites import ROOT
 
-PAGE = (ROOT / "docs/wrappers.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/reference/wrappers.md").read_text(encoding="utf-8")
 
 
 def compare(oracle, wrapper, difference=None):

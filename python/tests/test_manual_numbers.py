@@ -22,36 +22,36 @@ CLAIMS = {
     "README.md": """
         registration may have {max-registration-size} and a request {max-message-size}
     """,
-    "docs/autoclean.md": """
+    "docs/guides/autoclean.md": """
         at least {AUTOCLEAN_PERIOD_MIN}
         no connection for {AUTOCLEAN_GRACE}
         or else {PROBE_TIMEOUT@AUTOCLEAN_GRACE}
         removed after {AUTOCLEAN_GUARD_PATIENCE}
     """,
-    "docs/backups.md": """
+    "docs/guides/backup-and-restore.md": """
         and keeps {snapshot-keep}
         double from {GAP_MIN}
     """,
-    "docs/changing.md": """
+    "docs/guides/change-a-cluster.md": """
         certificates last {LIFETIME@AUTHORITY_LIFETIME}…In the last {EXPIRY_NOTICE},
         at most {VOTER_COUNT_MAX}
         see the node serve within {PATIENCE@TRIAL_INTERVAL}
     """,
-    "docs/cluster.md": """
+    "docs/guides/set-up-a-cluster.md": """
         after {TIMEOUT_MIN@MARGIN}, or {BASE@MARGIN} plus
         leader that is {FAR@STREAK_MIN} or more away in {STREAK_MIN} measurements
         up to {HOLD_MAX} late
         after waiting {CONFIRMATION_DURATION_MAX@DOUBT_DURATION}
         renewing…within {LIFETIME@AUTHORITY_LIFETIME}
     """,
-    "docs/compatibility.md": "allows {max-connections} connections",
+    "docs/reference/compatibility.md": "allows {max-connections} connections",
     "docs/concepts.md": """
         at most {VOTER_COUNT_MAX} voters
         waits for up to {call-timeout}
         removed after {AUTOCLEAN_GRACE} without
     """,
-    "docs/hearthd.md": "directory of CAs | within {RELOAD_INTERVAL}",
-    "docs/http.md": """
+    "docs/reference/hearthd.md": "directory of CAs | within {RELOAD_INTERVAL}",
+    "docs/reference/http.md": """
         `?wait=SECONDS`, up to {WAIT_SECONDS_MAX}
         page size: {COUNT_DEFAULT} by default, up to {COUNT_MAX@COUNT_DEFAULT}
         their first {CURSOR_LEN_MAX}
@@ -60,7 +60,7 @@ CLAIMS = {
         Every {SILENCE_DURATION_MAX}, an idle
     """,
     "docs/install.md": "It may have {MACOS_PATH_LEN_MAX} bytes",
-    "docs/limits.md": """
+    "docs/reference/limits.md": """
         one registration | {max-registration-size}
         copy of the name | {INDEX_GROWTH_MAX}
         regular expression matches | {REMOVAL_LEN_MAX}
@@ -132,28 +132,28 @@ CLAIMS = {
         for one call | {TIMEOUT@_CLIENT_COUNT_MAX}
         proxy`: connected clients | {_CLIENT_COUNT_MAX}
     """,
-    "docs/liveness.md": "each daemon every {health-interval}",
-    "docs/metrics.md": "the first {SERIES_COUNT_MAX} unhealthy",
-    "docs/monitoring.md": "expires within {EXPIRY_NOTICE}",
-    "docs/nsctl.md": "`PYRO_COMMTIMEOUT`, or else {DEFAULT_TIMEOUT@ENDPOINT_TIMEOUT}",
-    "docs/pyro-api.md": """
+    "docs/guides/dead-programs.md": "each daemon every {health-interval}",
+    "docs/reference/metrics.md": "the first {SERIES_COUNT_MAX} unhealthy",
+    "docs/guides/monitoring.md": "expires within {EXPIRY_NOTICE}",
+    "docs/reference/nsctl.md": "`PYRO_COMMTIMEOUT`, or else {DEFAULT_TIMEOUT@ENDPOINT_TIMEOUT}",
+    "docs/reference/pyro-api.md": """
         usually holds {EVENT_COUNT_MIN} changes
         one removal covers more than {SINGLE_COUNT_MAX} names or {SINGLE_LEN_MAX}
         batch above {WAITING_LEN_MAX}
     """,
-    "docs/recovery.md": "an alarm for {ALARM_DURATION}",
-    "docs/replication.md": """
+    "docs/guides/lost-nodes.md": "an alarm for {ALARM_DURATION}",
+    "docs/internals/replication.md": """
         may have {WINDOW@HEAD} numbers
         append for up to {HOLD_MAX}
     """,
-    "docs/wrappers.md": """
+    "docs/reference/wrappers.md": """
         SIGTERM at {TERM_SHARE} of `--ttl` and SIGKILL at {KILL_SHARE}
         or {GRACE_MAX@TERM_SHARE} if that is less
         a data directory | {NOTICE_TIMEOUT@PORT_TIMEOUT}; up to {STOP_TIMEOUT@PORT_TIMEOUT}
         the HTTP port | {DRAIN_TIMEOUT@PORT_TIMEOUT}
         a Unix socket | {PORT_TIMEOUT}
     """,
-    "docs/tls.md": """
+    "docs/guides/tls.md": """
         last {LIFETIME@AUTHORITY_LIFETIME}…an alarm {EXPIRY_NOTICE} before
         RSA with {RSA_BITS_MIN} to {RSA_BITS_MAX} bits
     """,
@@ -189,7 +189,7 @@ def evaluate(name, constants):
 
 def value_of(reference):
     if reference.islower():
-        rows = (ROOT / "docs/hearthd.md").read_text("utf-8").splitlines()
+        rows = (ROOT / "docs/reference/hearthd.md").read_text("utf-8").splitlines()
         (row,) = (row for row in rows if row.startswith(f"| `{reference}`"))
         return float(row.split("Default: ")[1].strip("` |"))
     names = reference.split("@")

@@ -1,4 +1,4 @@
-"""The examples of docs/pytest.md do what it says."""
+"""The examples of docs/guides/pytest.md do what it says."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 from conftest import PACKAGE, start_python
 from test_pytest_plugin import WITH_PLUGIN
 
-PAGE = (PACKAGE.parent / "docs/pytest.md").read_text(encoding="utf-8")
+PAGE = (PACKAGE.parent / "docs/guides/pytest.md").read_text(encoding="utf-8")
 TESTS, PROGRAM = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 
 

@@ -41,10 +41,10 @@ def undocumented(item: griffe.Object | griffe.Alias) -> Iterator[str]:
 def gaps_in_the_reference() -> Iterator[str]:
     """Yields a message for each public name that the reference would leave out."""
     package = griffe.load("hearth", search_paths=[ROOT / "python"])
-    listed = (ROOT / "docs/python.md").read_text(encoding="utf-8").splitlines()
+    listed = (ROOT / "docs/reference/python.md").read_text(encoding="utf-8").splitlines()
     for name in package.exports or ():
         if f"::: hearth.{name}" not in listed:
-            yield f"hearth.{name} is public, but not in docs/python.md"
+            yield f"hearth.{name} is public, but not in docs/reference/python.md"
         for path in undocumented(package[str(name)]):
             yield f"{path} is public, but has no docstring"
 

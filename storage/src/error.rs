@@ -57,7 +57,7 @@ pub enum StoreError {
         "{} is damaged: {reason}. Nothing was changed. In a cluster, remove this node from the cluster, move \
          its data directory aside and let it join as a new node. For a single node, hearthd restore loads its \
          last snapshot (nsctl snapshot save) into an empty data directory, and hearthd dump prints the names \
-         that can still be read. docs/recovery.md has the steps",
+         that can still be read. docs/guides/lost-nodes.md has the steps",
         path.display()
     )]
     Damaged {

@@ -2,7 +2,7 @@
 
 usage: applying.py DIRECTORY_OF_HEARTHD 'SCENE [ARGUMENT] [debian]' DIRECTORY_OF_0.5.0
 
-`docs/changing.md` shows the ordinary changes, and its test makes them.
+`docs/guides/change-a-cluster.md` shows the ordinary changes, and its test makes them.
 """
 
 import os

@@ -87,33 +87,33 @@ pages! {
     #[ignore = "slow"]
     readme: "README.md",
     getting_started: "docs/getting-started.md",
-    names: "docs/names.md",
-    autoclean: "docs/autoclean.md",
-    liveness: "docs/liveness.md",
-    living: "docs/living.md",
-    pytest: "docs/pytest.md",
+    names: "docs/guides/register-and-look-up.md",
+    autoclean: "docs/guides/autoclean.md",
+    liveness: "docs/guides/dead-programs.md",
+    living: "docs/guides/worker-pools.md",
+    pytest: "docs/guides/pytest.md",
     #[ignore = "slow"]
-    migration: "docs/migration.md",
+    migration: "docs/guides/move-from-pyro.md",
     #[ignore = "slow"]
-    cluster: "docs/cluster.md",
+    cluster: "docs/guides/set-up-a-cluster.md",
     #[ignore = "slow"]
-    failover: "docs/failover.md",
+    failover: "docs/guides/client-failover.md",
     #[ignore = "slow"]
-    changing: "docs/changing.md",
-    by_hand: "docs/by-hand.md",
-    deployment: "docs/deployment.md",
-    tls: "docs/tls.md",
-    access: "docs/access.md",
-    monitoring: "docs/monitoring.md",
-    backups: "docs/backups.md",
-    undo: "docs/undo.md",
+    changing: "docs/guides/change-a-cluster.md",
+    by_hand: "docs/guides/cluster-without-ansible.md",
+    deployment: "docs/guides/run-as-a-service.md",
+    tls: "docs/guides/tls.md",
+    access: "docs/guides/access-control.md",
+    monitoring: "docs/guides/monitoring.md",
+    backups: "docs/guides/backup-and-restore.md",
+    undo: "docs/guides/undo-a-removal.md",
     #[ignore = "slow"]
-    troubleshooting: "docs/troubleshooting.md",
-    hearthd: "docs/hearthd.md",
-    nsctl: "docs/nsctl.md",
-    http: "docs/http.md",
-    pyro_api: "docs/pyro-api.md",
-    compatibility: "docs/compatibility.md",
+    troubleshooting: "docs/guides/troubleshooting.md",
+    hearthd: "docs/reference/hearthd.md",
+    nsctl: "docs/reference/nsctl.md",
+    http: "docs/reference/http.md",
+    pyro_api: "docs/reference/pyro-api.md",
+    compatibility: "docs/reference/compatibility.md",
     readme_programs: "tests/project/readme_programs.md",
     cluster_key: "tests/project/cluster_init/key.md",
     package_settings: "tests/project/package_settings.md",
@@ -166,7 +166,7 @@ fn a_member_of_an_earlier_release_is_not_verified() {
 fn every_page_with_commands_is_run() {
     for page in manual() {
         // `recovery_guide.rs` runs each case of that page after its failure.
-        let is_run = PAGES.contains(&page.as_str()) || page == "docs/recovery.md";
+        let is_run = PAGES.contains(&page.as_str()) || page == "docs/guides/lost-nodes.md";
         assert!(
             is_run || !read(&page).contains("```console"),
             "no test runs {page}"

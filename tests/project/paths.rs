@@ -21,7 +21,7 @@ fn the_tests_that_the_table_of_threats_names_exist() {
 
 #[test]
 fn the_tests_that_guard_the_alterations_of_openraft_exist() {
-    let page = read("docs/replication.md");
+    let page = read("docs/internals/replication.md");
     let (_, rest) = page.split_once("## Where Hearth alters openraft").unwrap();
     check_named_tests(rest, 15);
 }
@@ -129,6 +129,6 @@ fn manifests_and_pages_have_the_version_of_the_workspace() {
             "{file}"
         );
     }
-    assert!(read("docs/deployment.md").contains(image));
+    assert!(read("docs/guides/run-as-a-service.md").contains(image));
     assert!(read("CHANGELOG.md").contains(concat!("## ", env!("CARGO_PKG_VERSION"))));
 }

@@ -1,4 +1,4 @@
-//! Tests of `docs/recovery.md`: the commands of each case run as they are written, after the failure that the
+//! Tests of `docs/guides/lost-nodes.md`: the commands of each case run as they are written, after the failure that the
 //! case is about.
 //!
 //! The three hosts are three addresses in a network namespace, each with its own `/var/lib` and `/etc/hearth`. No
@@ -23,7 +23,7 @@ fn read(path: &str) -> String {
 ///
 /// Each line of a block is `HOST$ COMMAND`. The commands of a block that is marked `fails` must not exit with 0.
 fn guide() -> BTreeMap<String, Vec<String>> {
-    let text = read("docs/recovery.md");
+    let text = read("docs/guides/lost-nodes.md");
     let mut sections: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut section = "";
     let mut lines = text.lines();

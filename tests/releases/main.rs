@@ -52,7 +52,7 @@ fn here() -> &'static Path {
 
 #[test]
 fn every_release_is_recorded_and_compiled() {
-    let page = std::fs::read_to_string(here().join("../../docs/stability.md")).unwrap();
+    let page = std::fs::read_to_string(here().join("../../docs/reference/stability.md")).unwrap();
     let rows = page
         .lines()
         .filter_map(|line| Some(line.split_once("| commit `")?.1));

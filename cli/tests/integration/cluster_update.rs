@@ -513,7 +513,7 @@ fn if_no_voter_stays_both_ways_are_named_and_no_host_is_touched() {
     let printed = out.update(&[]).done();
     let (_, steps) = printed.split_once("\n1. ").unwrap();
     assert!(
-        steps.contains("one host at a time") && steps.contains("docs/recovery.md"),
+        steps.contains("one host at a time") && steps.contains("docs/guides/lost-nodes.md"),
         "{printed}"
     );
     let commands = Vec::from_iter(steps.lines().filter_map(|it| it.strip_prefix("     ")));

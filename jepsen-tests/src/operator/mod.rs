@@ -1,5 +1,5 @@
 //! An operator as the nemesis: one who restores, rolls back, clones, wipes, recovers and moves nodes while clients
-//! write, and who mends each mistake as `docs/recovery.md` says.
+//! write, and who mends each mistake as `docs/guides/lost-nodes.md` says.
 //!
 //! The nemeses of a [`campaign`](crate::campaign) never take acknowledged writes away, and these steps do, so this
 //! run has checkers of its own: [`health`], [`kept`] and `holders`. It leaves `operator.log` (what the operator did),

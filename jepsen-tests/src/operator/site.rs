@@ -330,7 +330,7 @@ impl Site {
         self.nsctl(self.others(place)[0], &words, &[0, 3]).await
     }
 
-    /// Mends a voter as `docs/recovery.md` says: removes it, empties its directory, and lets it join.
+    /// Mends a voter as `docs/guides/lost-nodes.md` says: removes it, empties its directory, and lets it join.
     pub(super) async fn replace(&mut self, place: u64, id: u64) -> Result<()> {
         self.remove(place, id).await?;
         self.join(place)

@@ -2,7 +2,7 @@
 //!
 //! The command line, the environment and the file are read by this table, and the fields of
 //! `NodeConfig` name its rows. A new setting is a row here and a field there.
-//! `--help` and the reference in `docs/hearthd.md` are made from it.
+//! `--help` and the reference in `docs/reference/hearthd.md` are made from it.
 
 use std::net::IpAddr;
 use std::num::NonZeroU32;

@@ -7,7 +7,7 @@
 //! `router` finds the handler of a request. `guard` refuses those that pages of other servers send. `api` has the names
 //! and the cluster, `leases` the leases, `events` and `history` the changes, `openapi` their description, and `page` the
 //! web page. `body` reads the bodies of requests, and `problem` reports errors.
-//! `docs/http.md` is the reference for users.
+//! `docs/reference/http.md` is the reference for users.
 
 mod api;
 mod body;

@@ -129,9 +129,9 @@ async fn the_text_follows_the_rules_of_prometheus() {
     }
 }
 
-/// Reads the tables of `docs/metrics.md`.
+/// Reads the tables of `docs/reference/metrics.md`.
 fn documented() -> BTreeMap<String, Described> {
-    let page = include_str!("../../../docs/metrics.md");
+    let page = include_str!("../../../docs/reference/metrics.md");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `"));
     rows.map(|row| {
         let cells: Vec<&str> = row.trim_end_matches(" |").split(" | ").collect();

@@ -1,7 +1,7 @@
 //! The numbers of this node for Prometheus.
 //!
 //! The parts of the node add to [`Metrics`] while they work. Everything else, such as the state of the replica, is read
-//! when it is asked for. `docs/metrics.md` describes each metric. Labels are declared in `calls` and here, so that
+//! when it is asked for. `docs/reference/metrics.md` describes each metric. Labels are declared in `calls` and here, so that
 //! their number is bounded. The only texts of clients among them are the names in a [`Census`].
 
 mod calls;

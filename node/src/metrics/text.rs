@@ -1,6 +1,6 @@
 //! The text of a scrape, in the format of Prometheus.
 //!
-//! A metric is described even while it has no value, so that `docs/metrics.md` can be compared with this text.
+//! A metric is described even while it has no value, so that `docs/reference/metrics.md` can be compared with this text.
 
 use std::fmt;
 use std::sync::atomic::Ordering;

@@ -165,7 +165,7 @@ fn verify(dir: &Path) -> Outcome {
     for problem in &verified.problems {
         say(&format_args!("damaged: {problem}"));
     }
-    say("hearthd dump prints what can be read; docs/recovery.md has the steps");
+    say("hearthd dump prints what can be read; docs/guides/lost-nodes.md has the steps");
     Ok(ExitCode::from(EXIT_FAILURE))
 }
 

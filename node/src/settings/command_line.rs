@@ -102,7 +102,7 @@ fn after_help() -> String {
     let keys = rows.filter(|row| row.argument.is_none());
     format!(
         "{}\n\nA setting comes from the command line, else from the environment (HEARTH_*, and PYRO_* as pyro4-ns reads \
-         them), else from the file of --config. These keys of the file have no option; docs/hearthd.md describes them: {}",
+         them), else from the file of --config. These keys of the file have no option; docs/reference/hearthd.md describes them: {}",
         parts.collect::<Vec<_>>().join("\n\n").trim_end(),
         keys.map(|row| row.name).collect::<Vec<_>>().join(", ")
     )

@@ -1,10 +1,10 @@
-//! Makes the reference of settings in `docs/hearthd.md` from the table, and checks that the page has it.
+//! Makes the reference of settings in `docs/reference/hearthd.md` from the table, and checks that the page has it.
 
 use std::fmt::Write;
 
 use hearth_settings::table::{Argument, CONFIG, Row, SECTIONS};
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/hearthd.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/hearthd.md");
 const BEGIN: &str = "<!-- Generated from libs/settings/src/table.rs; do not edit. -->\n";
 const END: &str = "<!-- End of the generated part. -->\n";
 const RENEW: &str = "UPDATE_DOCS=1 cargo test -p hearth-node --lib settings::reference";
@@ -77,6 +77,6 @@ fn the_manual_has_the_table_of_settings() {
     }
     assert!(
         shown == reference(),
-        "docs/hearthd.md is out of date; run {RENEW}"
+        "docs/reference/hearthd.md is out of date; run {RENEW}"
     );
 }

@@ -217,7 +217,7 @@ fn words<'a>(text: &'a str, starts: &[&str]) -> BTreeSet<&'a str> {
 
 #[test]
 fn every_metric_of_the_dashboard_and_the_alerts_exists() {
-    let reference = read("docs/metrics.md");
+    let reference = read("docs/reference/metrics.md");
     let mut count = 0;
     for file in ["deploy/grafana.json", "deploy/alerts.yml"] {
         let text = read(file);
@@ -226,7 +226,7 @@ fn every_metric_of_the_dashboard_and_the_alerts_exists() {
             let name = word.strip_suffix("_bucket").unwrap_or(word);
             assert!(
                 reference.contains(&format!("| `{name}` |")),
-                "{file}: docs/metrics.md has no {name}"
+                "{file}: docs/reference/metrics.md has no {name}"
             );
             count += 1;
         }
@@ -236,7 +236,7 @@ fn every_metric_of_the_dashboard_and_the_alerts_exists() {
 
 #[test]
 fn the_guide_explains_every_alert() {
-    let (alerts, guide) = (read("deploy/alerts.yml"), read("docs/monitoring.md"));
+    let (alerts, guide) = (read("deploy/alerts.yml"), read("docs/guides/monitoring.md"));
     let defined = words(&alerts, &["Hearth"]);
     assert!(defined.len() > 10, "{defined:?}");
     let rows: String = guide

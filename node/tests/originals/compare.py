@@ -10,7 +10,7 @@ results or the exceptions (class and text) and, after calls that change somethin
 hearthd keeps its names as --storage says. The real server is then in memory, whose rules hold on every storage of
 hearthd; only a dbm file, which has no metadata, is compared with a dbm file (Pyro4 only).
 
-Intended differences (docs/compatibility.md) are counted by reason. Any other difference ends the
+Intended differences (docs/reference/compatibility.md) are counted by reason. Any other difference ends the
 script with exit code 1.
 """
 
@@ -327,7 +327,7 @@ def random_call(rng, peer, good, odd):
 
 
 def meant(call, storage, family, real, ours):
-    """Returns the reason for an intended difference, as in docs/compatibility.md, or None."""
+    """Returns the reason for an intended difference, as in docs/reference/compatibility.md, or None."""
     if storage == "dbm":
         if real[0] == "raised" and ("has no attribute 'encode'" in real[2] or "DbmStorage doesn't implement" in real[2]):
             return "the errors for odd names are those of the memory store"

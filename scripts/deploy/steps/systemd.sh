@@ -42,7 +42,7 @@ python3 -c 'import Pyro5.api as p; p.locate_ns().register("lab.lamp", "PYRO:lamp
 says refused lamp
 
 ## the manual's first example serves stock clients of another machine
-sed -n '/^# hearthd.toml/,/^$/p' /mnt/hearth/docs/deployment.md | grep ' = ' > $config
+sed -n '/^# hearthd.toml/,/^$/p' /mnt/hearth/docs/guides/run-as-a-service.md | grep ' = ' > $config
 printf '%s\n' 'http = "localhost:9093"' 'audit-log = "/var/log/hearth/audit.jsonl"' >> $config
 sudo -u hearth hearthd --config $config --check-config
 sudo systemctl restart hearthd
@@ -194,7 +194,7 @@ admin snapshot save names.snap
 
 ## the proxy installs as failover.md says
 ssh desk "cd /mnt/hearth && set -e
-$(sed -n '/^sudo python3 -m venv/,/enable --now hearth-proxy/p' /mnt/hearth/docs/failover.md)
+$(sed -n '/^sudo python3 -m venv/,/enable --now hearth-proxy/p' /mnt/hearth/docs/guides/client-failover.md)
 systemctl is-active hearth-proxy"
 
 ## a program behind the proxy outlives each node

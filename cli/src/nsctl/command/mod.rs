@@ -272,7 +272,7 @@ mod tests {
             words.extend(option.get_long().map(|long| format!("--{long}")));
             words.extend(option.get_env().map(|name| name.display().to_string()));
         }
-        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/nsctl.md");
+        let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/nsctl.md");
         let page = std::fs::read_to_string(page).expect("the page");
         // The cells of the tables, without the descriptions.
         let cells = page
@@ -284,7 +284,10 @@ mod tests {
                 .iter()
                 .any(|end| cells.contains(&format!("`{word}{end}")))
         });
-        assert!(words.is_empty(), "missing in docs/nsctl.md: {words:?}");
+        assert!(
+            words.is_empty(),
+            "missing in docs/reference/nsctl.md: {words:?}"
+        );
     }
 
     #[test]

@@ -143,7 +143,7 @@ pub(crate) const KEYS_AND_FILES: &[(As, &str)] = &[
     (Neither, r#"leaf "$LEAF"; sign other other /CN=other "$CA"; sed 's/^/# /' ca.pem | cat - other.pem >trust"#),
 ];
 
-/// Only Hearth accepts these, in both roles; `Roots::as_python` refuses them. `docs/compatibility.md` lists them.
+/// Only Hearth accepts these, in both roles; `Roots::as_python` refuses them. `docs/reference/compatibility.md` lists them.
 #[rustfmt::skip]
 pub(crate) const ONLY_HEARTH: &[&str] = &[
     r#"below "$CA"; cp mid.pem trust"#,
@@ -153,7 +153,7 @@ pub(crate) const ONLY_HEARTH: &[&str] = &[
 ];
 
 /// Only Python accepts these: the recipe, and Hearth's reason as their owner or else as their judge.
-/// `docs/compatibility.md` lists them.
+/// `docs/reference/compatibility.md` lists them.
 #[rustfmt::skip]
 pub(crate) const ONLY_PYTHON: &[(&str, &str)] = &[
     (r#"key me -algorithm rsa-pss; leaf "$LEAF""#, "is RSA-PSS, which Hearth cannot use"),

@@ -93,7 +93,7 @@ fn strangers_change_no_cluster_and_those_who_prove_its_key_do() {
         .arg(python)
         .arg(root.join("tests/integration/cluster/admin.py"))
         .envs(crate::support::python_package())
-        .arg(root.join("../docs/pyro-api.md"))
+        .arg(root.join("../docs/reference/pyro-api.md"))
         .output()
         .unwrap();
     assert_all_is_well(&output);

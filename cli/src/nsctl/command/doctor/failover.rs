@@ -13,7 +13,7 @@ use super::server::Server;
 use super::survey::{Place, Source, Survey};
 use crate::nsctl::floating;
 
-const MANUAL: &str = "docs/failover.md compares the ways.";
+const MANUAL: &str = "docs/guides/client-failover.md compares the ways.";
 
 /// The fewest voters of which one may fail.
 const VOTER_COUNT_MIN: usize = 3;
@@ -117,7 +117,8 @@ fn dependence(place: &Place, server: &Server) -> Option<Finding> {
     let (text, fix) = match floating {
         _ if voter_count < VOTER_COUNT_MIN => (
             format!("the name server at {address} needs all of its machines"),
-            "If that matters, run a cluster of three voters (docs/cluster.md).".to_owned(),
+            "If that matters, run a cluster of three voters (docs/guides/set-up-a-cluster.md)."
+                .to_owned(),
         ),
         _ if helper(place, server).is_some() => return None,
         Some(_) if is_floating && candidates.count() > 0 => return None,

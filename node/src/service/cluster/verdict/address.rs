@@ -129,7 +129,7 @@ impl State {
             ),
             Self::Taken(None) => format!(
                 "another machine answers at the floating address {ip}, which no serving member holds, so {MEANWHILE}. First \
-                 take the address from that machine, or choose another; docs/migration.md says how to take over from a name server"
+                 take the address from that machine, or choose another; docs/guides/move-from-pyro.md says how to take over from a name server"
             ),
             Self::Taken(Some(holder)) => format!(
                 "another machine answers at the floating address {ip} in place of its holder, {}, so {MEANWHILE}. Take the \

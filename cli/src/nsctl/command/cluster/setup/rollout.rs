@@ -17,7 +17,7 @@ use super::target::{
 
 const TWO_WAYS: &str = "\
 If the old voters can still reach each other, list them in cluster.toml again, and replace one host at a time. That loses nothing.
-If they are gone, or all have lost their addresses, follow \"A majority is lost\" in docs/recovery.md.";
+If they are gone, or all have lost their addresses, follow \"A majority is lost\" in docs/guides/lost-nodes.md.";
 
 const LEFT_HOST: &str = "If its host still runs or returns, disable the services hearthd and keepalived there, where it has them.";
 

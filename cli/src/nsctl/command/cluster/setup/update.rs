@@ -340,7 +340,7 @@ impl<'a> Work<'a> {
         if staying > 0 && staying <= leaving {
             self.warn(format!(
                 "only {staying} of {} voters stay. Unless the others were removed before, the steps work only while they still run; \
-                 if they are gone, see \"A majority is lost\" in docs/recovery.md",
+                 if they are gone, see \"A majority is lost\" in docs/guides/lost-nodes.md",
                 staying + leaving
             ));
         }

@@ -125,7 +125,7 @@ impl Work<'_> {
         if !voters.is_empty() && voters.iter().all(only_joins) {
             self.refusals.push(format!(
                 "these voters have no data, and no cluster answers that they could join: {}. If the cluster has never run and its \
-                 founders have changed, run `nsctl cluster init` again, into a new directory. Otherwise see docs/recovery.md",
+                 founders have changed, run `nsctl cluster init` again, into a new directory. Otherwise see docs/guides/lost-nodes.md",
                 self.views.errors.join("; ")
             ));
         }
