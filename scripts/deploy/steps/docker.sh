@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# deployment.md and backups.md, "Containers".
+# Follows docs/guides/containers.md.
 PATH=$PATH:/mnt/hearth/target/release
 [ ! -d hearth ] || cd hearth/deploy || exit
 example() { says '^21\.5$' docker compose exec thermometer python -c 'import Pyro5.api; print(Pyro5.api.Proxy("PYRONAME:lab.thermometer").celsius())'; }

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# deployment.md, backups.md and recovery.md, "Kubernetes". These steps, kubectl and the control plane run without emulation,
+# Follows docs/guides/kubernetes.md. These steps, kubectl and the control plane run without emulation,
 # beside the guest. The guest is the cluster's only machine, with the kubelet, kube-proxy and CoreDNS.
 manifests=payload/hearth/deploy/kubernetes
 inside() { "$PYTHON" "$SCRIPTS/run.py" --inside "$*"; }

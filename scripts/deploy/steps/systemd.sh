@@ -1,5 +1,6 @@
 # shellcheck shell=bash disable=SC2029
-# deployment.md and backups.md with one server; then cluster.md, failover.md, changing.md and recovery.md. The guest is alpha
+# Follows run-as-a-service.md and backup-and-restore.md of docs/guides with one server; then set-up-a-cluster.md,
+# client-failover.md, change-a-cluster.md and lost-nodes.md. The guest is alpha
 # and the administrator's machine. beta, gamma and desk are containers in it, each a Debian with a systemd of its own.
 config=/etc/hearth/hearthd.toml floating=10.9.0.100
 unit() { systemctl show --value -p "$1" hearthd; }
@@ -192,7 +193,7 @@ ssh desk 'python3 -c "import Pyro5.api as p; p.locate_ns(\"localhost\").lookup(\
 ssh desk sudo systemctl disable --now hearthd
 admin snapshot save names.snap
 
-## the proxy installs as failover.md says
+## the proxy installs as client-failover.md says
 ssh desk "cd /mnt/hearth && set -e
 $(sed -n '/^sudo python3 -m venv/,/enable --now hearth-proxy/p' /mnt/hearth/docs/guides/client-failover.md)
 systemctl is-active hearth-proxy"
