@@ -9,6 +9,7 @@ scratch directory is the working directory of all commands. What a block is for 
                      `> `. The lines that follow are its output. A command without shown output must succeed.
     console server   The same, but the last command keeps running. The page continues when its output has appeared.
     console servers  All commands keep running. All are started before the page waits for their output.
+    console case     Not run here, nor is `console case fails`: `recovery_guide.rs` runs them, each after its failure.
     python, toml,    If the first line is a comment with a file name, the block is saved as that file. Any other
     ini              Python block is run, and the comment after each `print(...)` is the line that it prints.
     text             Not run: a form, or an excerpt of output.
@@ -47,6 +48,8 @@ PATIENCE = 120  # seconds for one command, on a busy machine
 
 # Names and addresses of the hosts that the guide speaks of: all of them are this namespace.
 HOSTS = {"neptune": "10.9.0.1", "alpha": "10.9.0.2", "beta": "10.9.0.3", "gamma": "10.9.0.4"}
+
+NOT_RUN = ("text", "sh", "console case", "console case fails")
 
 FENCE = re.compile(r"^( *)```(.*)$")
 PROMPT = re.compile(r"^([a-z]*)\$ (.*)$")
@@ -161,14 +164,14 @@ class Page:
         elif info == "console servers":
             for wait in [self.serve(*command) for command in commands(body)]:
                 wait()
-        elif info not in ("text", "sh") and body and (name := FILE.match(body[0])):
+        elif info not in NOT_RUN and body and (name := FILE.match(body[0])):
             for home in [Path(), *(host.home for host in self.hosts.values())]:
                 (home / name[1]).write_text("\n".join(body) + "\n", encoding="utf-8")
         elif info == "python":
             with open("block.py", "w", encoding="utf-8") as file:
                 file.write("\n".join(body) + "\n")
             self.command("python block.py", [match[1] for line in body if (match := PRINTS.match(line))])
-        elif info not in ("text", "sh"):
+        elif info not in NOT_RUN:
             raise Wrong(f"a block of the type {info!r}, which the test does not know")
 
     def control(self, text):

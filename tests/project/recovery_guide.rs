@@ -1,5 +1,5 @@
-//! Tests of `docs/guides/lost-nodes.md`: the commands of each case run as they are written, after the failure that the
-//! case is about.
+//! Tests of `docs/guides/lost-nodes.md` and `docs/guides/backup-and-restore.md`: the commands of each case run as
+//! they are written, after the failure that the case is about.
 //!
 //! The three hosts are three addresses in a network namespace, each with its own `/var/lib` and `/etc/hearth`. No
 //! systemd runs there: `systemctl` starts and stops the command of the package's unit.
@@ -19,22 +19,22 @@ fn read(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)).unwrap()
 }
 
-/// Returns the blocks of each section, as scripts that use the functions of [`STAGE`].
+/// Returns the `console case` blocks of each section, as scripts that use the functions of [`STAGE`].
 ///
 /// Each line of a block is `HOST$ COMMAND`. The commands of a block that is marked `fails` must not exit with 0.
 fn guide() -> BTreeMap<String, Vec<String>> {
-    let text = read("docs/guides/lost-nodes.md");
+    let text = read("docs/guides/lost-nodes.md") + &read("docs/guides/backup-and-restore.md");
     let mut sections: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut section = "";
     let mut lines = text.lines();
     while let Some(line) = lines.next() {
         if let Some(title) = line.strip_prefix("## ") {
             section = title;
-        } else if let Some(info) = line.strip_prefix("```") {
+        } else if let Some(info) = line.strip_prefix("```console case") {
             let run = match info {
-                "console" => "on",
-                "console fails" => "fails on",
-                other => panic!("a block is marked {other:?}"),
+                "" => "on",
+                " fails" => "fails on",
+                other => panic!("a case is marked {other:?}"),
             };
             let mut script = String::new();
             for line in lines.by_ref().take_while(|line| *line != "```") {
@@ -226,6 +226,7 @@ fn every_section_with_commands_is_run_here() {
             "A member's directory is damaged",
             "A minority is lost",
             "A single node's directory is damaged",
+            "Everything is lost",
             "Return a cluster to a backup",
         ]
     );
@@ -286,7 +287,7 @@ fn everything_is_lost() {
     run_case(
         "founders; nsctl --config lab/admin/nsctl.toml snapshot save names.snap
          crash alpha; crash beta; crash gamma; rm -r /mnt/*/hearth/names",
-        &guide()["Return a cluster to a backup"][2],
+        &steps("Everything is lost"),
         "healthy 3; all_there alpha; all_there beta; nsctl -n beta list | grep name.1",
     );
 }
