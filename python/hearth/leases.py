@@ -16,7 +16,7 @@ from .changes import Watch, present
 from .client import ABSENT, NameServer, nodes_of, seconds, tag_list, uri_text
 from .connection import THROTTLED
 from .endpoints import Endpoint
-from .failover import OUTCOME_UNKNOWN, PATIENCE, TRY_ELSEWHERE, Denied, NodeFailure, Search, log
+from .failover import OUTCOME_UNKNOWN, PATIENCE, TRY_ELSEWHERE, Denied, Search, log
 from .handle import Handle
 from .interruptions import reraise_interruption
 from .last_holder import LastHolder
@@ -308,7 +308,7 @@ class _Claim:
             except self.errors.NamingError as error:
                 # A lease from a learned node belongs to this machine's address, and not to `loopback` at the given one.
                 if str(error).startswith(DENIED):
-                    raise NodeFailure(str(error)) from None
+                    raise Denied(str(error)) from None
                 raise
             self._sent_at = sent_at
 

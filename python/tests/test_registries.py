@@ -189,6 +189,21 @@ def test_a_renewal_that_one_node_denies_goes_to_another(hearth_cluster, programs
             assert not term.lost.wait(ttl) and programs[-1].poll() is None
 
 
+@pytest.mark.parametrize("hold", [hearth.publish, hearth.elect])
+@pytest.mark.usefixtures("patient")
+def test_a_holder_whose_right_was_revoked_logs_the_denial(hold, tmp_path, monkeypatch, caplog):
+    def warnings():
+        return [text for text in caplog.messages if text.startswith(("cannot keep a ", "cannot renew "))]
+
+    monkeypatch.setattr("hearth.leases._RENEWAL_INTERVAL_MAX", 0.2)
+    rules = tmp_path / "access.toml"
+    rules.write_text('[[rule]]\nwho = "anyone"\nmay = ["read", "write:a"]\n')
+    with single_node("--access", str(rules)) as node, hold("a", URI, ttl=600, ns=node.location):
+        rules.write_text('[[rule]]\nwho = "anyone"\nmay = ["read"]\n')
+        wait_until(warnings)
+    assert warnings()[0].partition(": ")[2].startswith("denied: "), warnings()
+
+
 class Tunnel(Tap):
     """Closes the next `break_count` connections that send a request."""
 
