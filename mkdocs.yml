@@ -23,65 +23,72 @@ markdown_extensions:
   - toc:
       permalink: true
       toc_depth: 3
+      # The same anchors as on GitHub.
+      slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}
 
 plugins:
   - search
-  - mkdocstrings:
-      handlers:
-        python:
-          paths: [python]
-          options:
-            filters: ["!^_"]
-            heading_level: 3
-            inherited_members: true
-            merge_init_into_class: true
-            separate_signature: true
-            show_attribute_values: false
-            show_labels: false
-            show_root_heading: true
-            show_signature_annotations: true
-            show_source: false
 
 nav:
   - Overview: index.md
   - Start:
       - install.md
       - getting-started.md
+      - concepts.md
       - guides/move-from-pyro.md
   - Write programs:
       - guides/register-and-look-up.md
-      - guides/worker-pools.md
-      - reference/wrappers.md
+      - guides/wait-and-watch.md
       - guides/dead-programs.md
-      - guides/autoclean.md
+      - guides/worker-pools.md
+      - guides/take-a-worker-out-of-its-pool.md
+      - guides/standbys.md
+      - guides/find-or-start-a-name-server.md
       - guides/pytest.md
-  - Operate:
-      - guides/set-up-a-cluster.md
-      - guides/client-failover.md
-      - guides/change-a-cluster.md
-      - guides/cluster-without-ansible.md
+  - Deploy:
       - guides/run-as-a-service.md
+      - guides/containers.md
+      - guides/kubernetes.md
+      - guides/set-up-a-cluster.md
+      - guides/cluster-without-ansible.md
+      - guides/client-failover.md
+      - guides/learners.md
+  - Secure:
       - guides/tls.md
       - guides/access-control.md
+      - guides/one-machine-one-prefix.md
+  - Operate:
       - guides/monitoring.md
+      - guides/troubleshooting.md
+      - guides/change-a-cluster.md
+      - guides/upgrade-a-cluster.md
       - guides/undo-a-removal.md
       - guides/backup-and-restore.md
       - guides/lost-nodes.md
-      - guides/troubleshooting.md
   - Reference:
       - reference/python.md
       - reference/hearthd.md
       - reference/nsctl.md
       - reference/http.md
       - reference/pyro-api.md
+      - reference/wrappers.md
+      - reference/health-checks-and-leases.md
+      - reference/cluster.md
+      - reference/failover.md
+      - reference/import-and-export.md
+      - reference/snapshots-and-recovery.md
+      - reference/access-rules.md
       - reference/metrics.md
+      - reference/alerts.md
       - reference/limits.md
       - reference/compatibility.md
+      - reference/platforms.md
+      - reference/building.md
       - reference/stability.md
-      - CHANGELOG.md
-  - Background:
-      - concepts.md
+  - Internals:
       - internals/replication.md
-      - internals/testing.md
+      - internals/guarantees.md
       - internals/performance.md
+  - Project:
+      - CHANGELOG.md
       - SECURITY.md

@@ -80,7 +80,7 @@ class Client:
         return int(self._read(NAME_SERVER, "count"))
 
     def ping(self) -> None:
-        """Returns if a node responds."""
+        """Returns as soon as a node responds."""
         self._read(NAME_SERVER, "ping")
 
     @overload

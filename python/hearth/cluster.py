@@ -26,7 +26,7 @@ _ATTEMPTS = 3
 class Cluster:
     """A cluster on this machine, with its data in a temporary directory (below ``directory``, if that is given).
 
-    Each node is a :class:`hearth.Server`: ``stop()`` ends it well, ``kill()`` ends it as a crash does, and
+    Each node is a :class:`hearth.Server`: ``stop()`` ends it cleanly, ``kill()`` ends it as a crash does, and
     ``start()`` brings it back at its old address and with its data.
     """
 

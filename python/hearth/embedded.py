@@ -68,7 +68,7 @@ class NameServerDaemon:
         """The process."""
         address = (server.announced("NS running on ") or "").rpartition("(")[2].rstrip(")")
         self.nameserver: Any = NameServer(server.internal_uri, pyro, hmac, address)
-        """The operations of the name server: a :class:`NameServer`, and ``None`` after :meth:`close`."""
+        """Has the methods of Pyro's name server, such as ``lookup``. It is ``None`` after :meth:`close`."""
         self.locationStr = server.location
         """``HOST:PORT``"""
         self.natLocationStr = server.uri.partition("@")[2] if server.uri != server.internal_uri else None
@@ -192,7 +192,7 @@ class NameServerDaemon:
         other.selector = self.selector
 
     def register(self, *_: object, **__: object) -> None:
-        """Refuses objects."""
+        """Raises an error, because this daemon cannot serve other objects."""
         raise TypeError(
             "the name server runs in a process of its own and serves no other objects; register them with a Pyro "
             "daemon, and their URIs with daemon.nameserver.register(name, uri)"

@@ -40,7 +40,7 @@ def start_ns(
     The parameters and their defaults are Pyro's: what is ``None`` comes from ``Pyro5.config`` or ``Pyro4.config``.
     ``storage`` also takes ``rocksdb:DIR``.
 
-    ``uri`` is Pyro's own ``URI``, or a text in a program without Pyro. ``broadcast_server`` is ``None`` if the name
+    ``uri`` is Pyro's own ``URI``, or a string in a program without Pyro. ``broadcast_server`` is ``None`` if the name
     server does not answer broadcasts: on localhost, for example.
 
     Raises :exc:`hearth.ServerError` if the port is in use, and :exc:`hearth.ConfigurationError` for a value that the
@@ -151,7 +151,7 @@ def _loop(preferred: str, options: list[str], hmac: str | bytes | None, conditio
     _, daemon, _ = _start(preferred, options, hmac)
     with daemon, contextlib.suppress(KeyboardInterrupt):
         for line in daemon.server.announcement:
-            # The first was printed at the start. The second names options of hearthd, which these functions do not have.
+            # The first was printed at the start. The second names options of hearthd, which these functions lack.
             if not line.startswith((_NO_TAGS, "Warning: anyone ")):
                 print(line, flush=True)
             if line.startswith("NS running on ") and preferred == "Pyro4" and not hmac:

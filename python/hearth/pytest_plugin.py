@@ -35,7 +35,7 @@ def _scope(fixture_name: str, config: pytest.Config) -> str:
 
 @pytest.fixture(scope=_scope)  # type: ignore[arg-type]
 def hearth_ns() -> Iterator[Server]:
-    """A name server without names on a free port of 127.0.0.1, where Pyro looks for it: a ``hearth.Server``."""
+    """A name server without names on a free port of 127.0.0.1, where Pyro looks for it: a :class:`hearth.Server`."""
     with socket.socket() as holder:
         # No other server gets the port while this one is down.
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -55,7 +55,7 @@ def hearth_ns() -> Iterator[Server]:
 
 @pytest.fixture(scope=_scope)  # type: ignore[arg-type]
 def hearth_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """A cluster of three nodes on free ports of 127.0.0.1: a ``hearth.Cluster``. Pyro looks at the first node."""
+    """A cluster of three nodes on free ports of 127.0.0.1: a :class:`Cluster`. Pyro looks at the first node."""
     # pytest removes there what a killed test process has left.
     directory = str(tmp_path_factory.getbasetemp())
     with Cluster(environment=_environment(), directory=directory) as cluster, _found_by_pyro(*cluster.nodes):

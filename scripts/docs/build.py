@@ -6,60 +6,50 @@ The pages are written for a repository viewer, and for the tests of their exampl
 from __future__ import annotations
 
 import itertools
+import os
 import re
 import shutil
 import subprocess
 import sys
 import textwrap
-from collections.abc import Iterator
 from pathlib import Path
 
-import griffe
+import python_reference
 
 ROOT = Path(__file__).resolve().parents[2]
 #: `docs_dir` and `site_dir` of mkdocs.yml.
 COPIES = ROOT / "target/manual"
 SITE = ROOT / "target/site"
 TOP_PAGES = ("CHANGELOG.md", "SECURITY.md")
-OUTSIDE_LINK = re.compile(r"(?<=\]\()\.\./([^)#]+)")
+#: Code, or else the path of a link that has no scheme.
+LINK = re.compile(r"(?s)```.*?```|(?<=\]\()([^():#\s]+)(?=[#)])")
 CONSOLE = re.compile(r"(?ms)^( *)```console\b[^\n]*\n(.*?)^\1```$")
 PROMPT = re.compile(r"([a-z]*)\$ (.*)")
 #: A table cell with this many words is too long for a narrow column.
 SENTENCE_WORDS = 10
 
 
-def undocumented(item: griffe.Object | griffe.Alias) -> Iterator[str]:
-    """Yields the paths of an object and of its public members, if they have no docstring."""
-    if not item.docstring:
-        yield item.path
-    if item.is_class:
-        for name, member in item.all_members.items():
-            if not name.startswith("_"):
-                yield from undocumented(member)
+def copy_of(file: Path) -> Path:
+    """Returns the place of a file among the copies. Markdown that is not part of the manual stays plain text."""
+    path = file.relative_to(ROOT)
+    if path.is_relative_to("docs"):
+        return COPIES / path.relative_to("docs")
+    if str(path) in TOP_PAGES:
+        return COPIES / path
+    return COPIES / "files" / (f"{path}.txt" if path.suffix == ".md" else path)
 
 
-def gaps_in_the_reference() -> Iterator[str]:
-    """Yields a message for each public name that the reference would leave out."""
-    package = griffe.load("hearth", search_paths=[ROOT / "python"])
-    listed = (ROOT / "docs/reference/python.md").read_text(encoding="utf-8").splitlines()
-    for name in package.exports or ():
-        if f"::: hearth.{name}" not in listed:
-            yield f"hearth.{name} is public, but not in docs/reference/python.md"
-        for path in undocumented(package[str(name)]):
-            yield f"{path} is public, but has no docstring"
-
-
-def include(link: re.Match[str]) -> str:
-    """Copies a file from outside `docs` into the site, and returns its path there. Markdown stays plain text."""
-    path = link[1]
-    if path in TOP_PAGES:
-        return path
-    if not (ROOT / path).is_file():
-        sys.exit(f"docs: a page links to ../{path}, which is not a file")
-    place = f"files/{path}.txt" if path.endswith(".md") else f"files/{path}"
-    (COPIES / place).parent.mkdir(parents=True, exist_ok=True)
-    shutil.copy(ROOT / path, COPIES / place)
-    return place
+def redirect(page: Path, link: str) -> str:
+    """Returns a link of a page as its copy needs it. A file from outside the manual is copied into the site."""
+    file = (page.parent / link).resolve()
+    # Zensical checks only the links to pages.
+    if link.startswith("/") or not file.is_file() or not file.is_relative_to(ROOT):
+        sys.exit(f"docs: {page.relative_to(ROOT)} links to {link}, which is not a file of the repository")
+    copy = copy_of(file)
+    if not copy.exists():
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(file, copy)
+    return os.path.relpath(copy, copy_of(page).parent)
 
 
 def split_console(block: re.Match[str]) -> str:
@@ -79,15 +69,11 @@ def split_console(block: re.Match[str]) -> str:
     return textwrap.indent("\n\n".join("\n".join([f"```{kind}", *lines, "```"]) for kind, lines in parts), block[1])
 
 
-def adapt(markdown: str) -> str:
+def adapt(page: Path) -> str:
     """Removes what only the tests of the examples read, and redirects the links that leave `docs`."""
-    markdown = re.sub(r"(?m)^ *<!-- test: .* -->$", "", markdown)
-    markdown = OUTSIDE_LINK.sub(include, CONSOLE.sub(split_console, markdown))
-    # Zensical checks only the links to pages.
-    for path in re.findall(r"\]\(([^():#]+)\)", markdown):
-        if path.startswith("/") or not (COPIES / path).is_file():
-            sys.exit(f"docs: a page links to {path}, which is not a file of the manual")
-    return markdown
+    markdown = re.sub(r"(?m)^ *<!-- test: .* -->$", "", page.read_text(encoding="utf-8"))
+    markdown = LINK.sub(lambda link: redirect(page, link[1]) if link[1] else link[0], markdown)
+    return CONSOLE.sub(split_console, markdown)
 
 
 def label_cells(table: re.Match[str]) -> str:
@@ -104,34 +90,28 @@ def label_cells(table: re.Match[str]) -> str:
 
 
 def finish(html: str) -> str:
-    """Turns the Sphinx roles of docstrings into links, labels table cells, and unescapes their bars."""
-
-    def link(role: re.Match[str]) -> str:
-        anchor, code = "hearth." + re.sub(r"^hearth\.", "", role[1]), f"<code>{role[1]}</code>"
-        return f'<a href="#{anchor}">{code}</a>' if f'id="{anchor}"' in html else code
-
-    linked = re.sub(r":(?:attr|class|exc|func|meth):<code>([\w.]+)</code>", link, html)
-    linked = re.sub(r"(?s)<table>.*?</table>", label_cells, linked)
-    return re.sub(r"<td.*?</td>", lambda cell: cell[0].replace("\\|", "|"), linked)
+    """Labels table cells, and unescapes their bars."""
+    html = re.sub(r"(?s)<table>.*?</table>", label_cells, html)
+    return re.sub(r"<td.*?</td>", lambda cell: cell[0].replace("\\|", "|"), html)
 
 
 def main() -> None:
-    """Exits with a message if a page or a name is missing, or if a link is broken."""
-    navigation = (ROOT / "mkdocs.yml").read_text(encoding="utf-8").split()
-    omitted = [page.name for page in ROOT.glob("docs/*.md") if page.name not in navigation]
-    if gaps := [*gaps_in_the_reference(), *(f"docs/{name} is not in mkdocs.yml" for name in omitted)]:
-        sys.exit("\n".join(f"docs: {gap}" for gap in gaps))
+    """Exits with a message if a page is missing or out of date, or if a link is broken."""
+    python_reference.check()
+    pages = [*sorted(ROOT.glob("docs/**/*.md")), *(ROOT / name for name in TOP_PAGES)]
+    present = {str(copy_of(page).relative_to(COPIES)) for page in pages}
+    listed = set(re.findall(r"(?m)^ *- (?:.*: )?(\S+\.md)$", (ROOT / "mkdocs.yml").read_text(encoding="utf-8")))
+    gaps = [f"docs: {name} is not in mkdocs.yml" for name in sorted(present - listed)]
+    gaps += [f"docs: mkdocs.yml lists {name}, which does not exist" for name in sorted(listed - present)]
+    if gaps:
+        sys.exit("\n".join(gaps))
     shutil.rmtree(COPIES, ignore_errors=True)
     shutil.copytree(ROOT / "docs", COPIES)
-    for name in TOP_PAGES:
-        text = (ROOT / name).read_text(encoding="utf-8")
-        text = re.sub(r"\]\((?!#|\w+://)", "](../", text).replace("](../docs/", "](")
-        (COPIES / name).write_text(text, encoding="utf-8")
-    for page in COPIES.glob("*.md"):
-        page.write_text(adapt(page.read_text(encoding="utf-8")), encoding="utf-8")
+    for page in pages:
+        copy_of(page).write_text(adapt(page), encoding="utf-8")
     if subprocess.run(["zensical", "build", "--clean", "--strict"], cwd=ROOT).returncode:
         sys.exit("docs: the site has faults; see above")
-    for page in SITE.glob("*.html"):
+    for page in SITE.rglob("*.html"):
         page.write_text(finish(page.read_text(encoding="utf-8")), encoding="utf-8")
 
 
