@@ -349,6 +349,14 @@ if [ "$what" != build ] && ! has_packages > /dev/null 2>&1; then
         cannot "Python packages" "$scratch/pip.log" "'$venv/bin/python' -m pip install -r $requirements"
     touch "$stamp"
 fi
+oldest=scripts/requirements/oldest-pyro.txt
+if is_for full && ! cmp -s $oldest "$cache/oldest-pyro/installed.txt"; then
+    echo "setup: installing $oldest into $cache/oldest-pyro"
+    rm -rf "$cache/oldest-pyro"
+    "$venv/bin/python" -m pip install --quiet --no-deps --target "$cache/oldest-pyro" -r $oldest > "$scratch/pip.log" 2>&1 ||
+        cannot "the oldest Pyro4 and Pyro5" "$scratch/pip.log" "scripts/setup.sh full"
+    cp $oldest "$cache/oldest-pyro/installed.txt"
+fi
 if [ "$what" = compare ] && ! { is_recent_etcd "$cache/etcd/etcd" || is_recent_etcd etcd || fetch_etcd; } > /dev/null 2>&1; then
     echo "setup: cannot get etcd 3.5 or newer from this system's packages; name one with ARGS=\"--etcd PATH\""
 fi
