@@ -310,6 +310,37 @@ while True:
 
 #[test]
 #[ignore = "slow"]
+fn a_busy_server_and_one_that_hangs_are_not_blamed_on_a_firewall() {
+    let script = r#"
+        # Stops the server until the doctor has given up a connection to it.
+        stall() {
+            kill -STOP $servers
+            (until on beta ss -Htn state close-wait | grep -q .; do sleep 0.1; done; kill -CONT $servers) &
+        }
+        start beta hearthd -n beta -x
+        stall; doctor '' alpha PYRO_NS_HOST=beta nsctl doctor
+        stop
+        start beta hearthd -n beta -x
+        stall; doctor tls alpha PYRO_NS_HOST=beta PYRO_SSL=1 nsctl doctor
+        kill -STOP $servers
+        doctor mute alpha PYRO_NS_HOST=beta nsctl --timeout 1 doctor
+        doctor mute alpha PYRO_NS_HOST=beta PYRO_SSL=1 nsctl --timeout 1 doctor
+        kill -CONT $servers
+        on beta nft 'add table inet f; add chain inet f in { type filter hook input priority 0; policy drop; }'
+        doctor silent alpha PYRO_NS_HOST=beta nsctl --timeout 1 doctor
+        "#;
+    let Some(results) = run(script) else { return };
+    assert_eq!(results.len(), 5);
+    for (index, result) in results.iter().enumerate() {
+        assert_eq!(result.causes().join(" "), result.label, "{result:#?}");
+        let mut findings = result.document["findings"].as_array().unwrap().iter();
+        let is_slow = findings.any(|finding| finding["cause"] == "slow");
+        assert_eq!(is_slow, index < 2, "{result:#?}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_second_registry_is_found_wherever_it_is() {
     each_finds_its_cause(
         8,

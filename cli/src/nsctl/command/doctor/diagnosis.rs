@@ -59,6 +59,7 @@ fn place_finding(survey: &Survey, place: &Place, has_key: bool) -> Vec<Finding> 
                 })
                 .collect();
             findings.extend(trapped_server(survey, place, server));
+            findings.extend(server.was_slow.then(|| slow_server(place)));
             findings
         }
         // Another finding says why this environment cannot use TLS.
@@ -68,6 +69,17 @@ fn place_finding(survey: &Survey, place: &Place, has_key: bool) -> Vec<Finding> 
             .into_iter()
             .collect(),
     }
+}
+
+fn slow_server(place: &Place) -> Finding {
+    Finding::warning(
+        "slow",
+        format!(
+            "{} answered only at the second attempt, after a timeout.",
+            label(place)
+        ),
+        "If that happens again, check the load of both machines, and the network between them.",
+    )
 }
 
 /// Judges a port at which nobody listens. That is no fault on localhost, where programs only try their luck.

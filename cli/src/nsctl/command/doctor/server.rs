@@ -12,6 +12,7 @@ use hearth_wire::frame::Foreign;
 use hearth_wire::uri::Location;
 use hearth_wire::{DecodeError, Exception, Family, NamingErrorKind, Serializer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::finding::{excerpt, system_text};
@@ -21,8 +22,14 @@ use crate::nsctl::output::counted;
 /// The longest time for the state of a cluster, whose nodes are asked by the node that answers.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The longest time for the answer to a TLS greeting.
-const TLS_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The longest time for each call of a second examination, unless the user's timeout is shorter.
+const SLOW_CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The longest time for the first examination of a place.
+pub(super) const PLACE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The longest time for a connection that only tests a port, and for the answer to a TLS greeting.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The greeting of a TLS client, without extensions. Every TLS server answers it, if only with an alert; a Pyro server
 /// does not.
@@ -67,6 +74,8 @@ pub(super) struct Server {
     pub(super) options: ConnectOptions,
     /// True if it was examined over TLS.
     pub(super) speaks_tls: bool,
+    /// True if it answered only in the second examination.
+    pub(super) was_slow: bool,
 }
 
 /// The reason why programs cannot use a server.
@@ -106,9 +115,51 @@ pub(super) enum Trouble {
     Other(String),
 }
 
-/// Examines the server at `address`, whose host has the addresses `ips`. One that has no TLS is examined without, even
-/// if the options demand it.
+/// Examines the server at `address`, whose host has the addresses `ips`.
+///
+/// A server that accepts connections and does not answer in time may only be busy. It is examined a second time with a
+/// longer timeout, which `user_timeout` limits.
 pub(super) async fn examine(
+    address: &Address,
+    ips: &[IpAddr],
+    mut options: ConnectOptions,
+    pickle: Option<Serializer>,
+    user_timeout: Option<Duration>,
+) -> State {
+    match timeout(PLACE_TIMEOUT, examine_once(address, ips, &options, pickle)).await {
+        Err(_) | Ok(State::Fails(Trouble::Silent)) => {}
+        Ok(state) => return state,
+    }
+    if let Address::Tcp { port, .. } = address
+        && connect(ips, *port).await.is_err()
+    {
+        return State::Fails(Trouble::Silent);
+    }
+    let limit = user_timeout.map_or(SLOW_CALL_TIMEOUT, |it| it.min(SLOW_CALL_TIMEOUT));
+    options.timeout = Some(limit);
+    match timeout(
+        PLACE_TIMEOUT + limit,
+        examine_once(address, ips, &options, pickle),
+    )
+    .await
+    {
+        Err(_) | Ok(State::Fails(Trouble::Silent)) => State::Fails(Trouble::Mute),
+        Ok(State::Serves(server)) => State::Serves(Box::new(Server {
+            was_slow: true,
+            ..*server
+        })),
+        Ok(state) => state,
+    }
+}
+
+/// Opens a plain TCP connection.
+async fn connect(ips: &[IpAddr], port: u16) -> io::Result<TcpStream> {
+    let addresses: Vec<_> = ips.iter().map(|ip| (*ip, port).into()).collect();
+    timeout(PROBE_TIMEOUT, hearth_net::connect(addresses, Duration::MAX)).await?
+}
+
+/// Examines a server once. One that has no TLS is examined without, even if the options demand it.
+async fn examine_once(
     address: &Address,
     ips: &[IpAddr],
     options: &ConnectOptions,
@@ -259,18 +310,15 @@ async fn worst(
 /// Greets the server as a TLS client does. Returns `vague` if the answer explains nothing.
 async fn listen_for_tls(ips: &[IpAddr], port: u16, vague: Trouble) -> Trouble {
     let greet = async {
-        let ips: Vec<_> = ips.iter().map(|ip| (*ip, port).into()).collect();
-        let mut stream = hearth_net::connect(ips, Duration::MAX).await?;
+        let mut stream = connect(ips, port).await?;
         stream.write_all(&CLIENT_HELLO).await?;
         let mut start = [0; 16];
-        let answer = timeout(TLS_TIMEOUT / 2, stream.read(&mut start)).await;
-        let len = answer.unwrap_or(Ok(0))?;
+        let len = stream.read(&mut start).await?;
         Ok::<_, io::Error>(Foreign::of(start.get(..len).unwrap_or_default()))
     };
-    match (timeout(TLS_TIMEOUT, greet).await, vague) {
-        (Ok(Ok(Some(found @ (Foreign::Tls | Foreign::Http)))), _) => Trouble::Foreign(found),
-        (Ok(Ok(_)), Trouble::Silent) => Trouble::Mute,
-        (_, vague) => vague,
+    match timeout(PROBE_TIMEOUT, greet).await {
+        Ok(Ok(Some(found @ (Foreign::Tls | Foreign::Http)))) => Trouble::Foreign(found),
+        _ => vague,
     }
 }
 
@@ -317,7 +365,7 @@ impl Server {
     ) -> Result<(), ClientError> {
         let is_here = ips.iter().all(|ip| hosts::is_own(*ip));
         let mut options = options.clone();
-        options.timeout = Some(STATUS_TIMEOUT);
+        options.timeout = options.timeout.max(Some(STATUS_TIMEOUT));
         let mut server = NameServer::connect(address, &options).await?;
         let mut cluster = Cluster::on(server.connection().await?);
         self.status = match cluster.status().await {

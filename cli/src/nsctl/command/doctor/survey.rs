@@ -1,7 +1,6 @@
 //! The facts: what answers at each place where a Pyro program may look for its name server.
 
 use std::net::IpAddr;
-use std::time::Duration;
 
 use hearth_cli::{
     Address, BroadcastAnswer, Config, IpVersion, NS_PORT, broadcast_answers, own_name_address,
@@ -12,14 +11,11 @@ use tokio::time::timeout;
 
 use super::finding::system_text;
 use super::hosts::{self, OwnName};
-use super::server::{Server, State, Trouble, examine};
+use super::server::{PLACE_TIMEOUT, Server, State, examine};
 use crate::nsctl::session::{self, Session};
 
 /// Maximum number of servers that answer a broadcast and are examined.
 const ANSWERER_COUNT_MAX: usize = 16;
-
-/// The longest time for one place.
-const PLACE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The reason why a place was examined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -207,6 +203,7 @@ impl Plan<'_> {
 
     async fn examine_all(&self, targets: Vec<(Vec<Source>, Address)>) -> Vec<Place> {
         let mut tasks = JoinSet::new();
+        let user_timeout = self.session.config.connect.timeout;
         for (index, (sources, address)) in targets.into_iter().enumerate() {
             let (mut options, pickle) = (self.config.connect.clone(), self.pickle);
             options.cluster_keys = self.session.options_for(&address).cluster_keys;
@@ -215,8 +212,7 @@ impl Plan<'_> {
                     Address::Tcp { host, .. } => hosts::resolve(host).await,
                     Address::Unix(_) => Vec::new(),
                 };
-                let state = timeout(PLACE_TIMEOUT, examine(&address, &ips, &options, pickle)).await;
-                let state = state.unwrap_or(State::Fails(Trouble::Silent));
+                let state = examine(&address, &ips, options, pickle, user_timeout).await;
                 let place = Place {
                     address,
                     sources,
