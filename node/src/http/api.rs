@@ -33,7 +33,7 @@ const WAIT_SECONDS_MAX: f64 = 3600.0;
 #[serde(deny_unknown_fields)]
 pub(super) struct Registration {
     /// The URI of the object.
-    #[schema(pattern = "^PYRO:[A-Za-z0-9_.]{1,64}@[A-Za-z0-9.]{1,64}:[1-9][0-9]{0,3}$")]
+    #[schema(example = "PYRO:obj@lab-pc:44771")]
     uri: String,
     /// The metadata tags. `null` means none.
     #[serde(default)]
@@ -86,7 +86,7 @@ pub(super) struct UniqueRegistration {
     /// The start of the name.
     prefix: String,
     /// The URI of the object.
-    #[schema(pattern = "^PYRO:[A-Za-z0-9_.]{1,64}@[A-Za-z0-9.]{1,64}:[1-9][0-9]{0,3}$")]
+    #[schema(example = "PYRO:obj@lab-pc:44771")]
     uri: String,
     /// The metadata tags. `null` means none.
     #[serde(default)]

@@ -426,6 +426,21 @@ fn each_route_has_the_methods_of_its_description_and_counts_under_its_path() {
 }
 
 #[test]
+fn the_description_forbids_no_uri() {
+    let (_server, http) = server(&[]);
+    let description = get(&http, "/openapi.json").json();
+    let schemas = description["components"]["schemas"].as_object().unwrap();
+    let uris = schemas
+        .values()
+        .filter_map(|it| it.pointer("/properties/uri"));
+    let patterns: Vec<_> = uris.map(|uri| uri.get("pattern")).collect();
+    assert!(
+        patterns.len() >= 2 && patterns.iter().all(Option::is_none),
+        "{patterns:?}"
+    );
+}
+
+#[test]
 fn the_description_covers_the_cluster() {
     let (_server, http) = server(&[]);
     let description = get(&http, "/openapi.json").json();
