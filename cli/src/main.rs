@@ -16,7 +16,7 @@ use anyhow::Context;
 use clap::{CommandFactory, FromArgMatches};
 use hearth_originals::ProgramName;
 
-use crate::nsctl::command::{Cli, lock, tips};
+use crate::nsctl::command::{Cli, help, lock, tips};
 use crate::nsctl::legacy;
 
 fn main() -> ExitCode {
@@ -33,7 +33,8 @@ fn main() -> ExitCode {
         None => {
             let matches = Cli::command()
                 .try_get_matches_from(&arguments)
-                .unwrap_or_else(|error| tips::improve(error, Cli::command(), &arguments).exit());
+                .map_err(|error| tips::improve(error, Cli::command(), &arguments))
+                .unwrap_or_else(|error| help::arrange(error).exit());
             match Cli::from_arg_matches(&matches) {
                 Ok(cli) => run(cli.run(&matches)),
                 Err(error) => error.exit(),

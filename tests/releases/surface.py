@@ -34,8 +34,8 @@ def commands(installation: Installation, *words: str) -> Iterator[str]:
     for short, long in re.findall(r"^ {2}(?:(-\w), | {4})(--[\w-]+)", done.stdout, re.MULTILINE):
         yield from (f"option {command} {option}" for option in (short, long) if option)
     yield from (f"variable {words[0]} {name}" for name in re.findall(r"\[env: (\w+)", done.stdout))
-    listed = re.search(r"^Commands:\n(.*?)\n\n", done.stdout, re.MULTILINE | re.DOTALL)
-    below = OFFLINE_COMMANDS if words == ("hearthd",) else re.findall(r"^  (\S+)", listed[1], re.M) if listed else ()
+    listed = "".join(re.findall(r"^Commands[\w ]*:\n(.*?\n)\n", done.stdout, re.MULTILINE | re.DOTALL))
+    below = OFFLINE_COMMANDS if words == ("hearthd",) else re.findall(r"^  (\S+)", listed, re.M)
     for word in below:
         if word != "help":
             yield from commands(installation, *words, word)

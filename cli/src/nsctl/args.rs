@@ -10,9 +10,12 @@ use clap::{Args, ValueEnum};
 use hearth_cli::{Address, NameHealth, Protocol, variable};
 use hearth_wire::{Family, Serializer};
 
+/// The heading of the shared options in the help.
+pub(crate) const SHARED_HEADING: &str = "Server and output";
+
 /// The options that every command takes.
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Server and output")]
+#[command(next_help_heading = SHARED_HEADING)]
 pub(crate) struct Global {
     /// HOST or HOST:PORT of the name server [default: the first that Pyro's clients would find]
     #[arg(short = 'n', long, global = true, value_name = "HOST")]

@@ -577,6 +577,24 @@ fn help_and_manual_cover_every_command() {
 }
 
 #[test]
+fn a_help_shows_its_own_options_and_examples_before_the_shared_options() {
+    for arguments in [
+        &["help", "removematching"][..],
+        &["removematching", "-h"],
+        &["cluster", "apply", "--help"],
+        &["lease", "--help"],
+    ] {
+        let help = alone(arguments, &[]).stdout;
+        let places = ["\nOptions:\n", "\nExamples:\n", "\n\nServer and output:\n"];
+        let places = places.map(|heading| help.find(heading).expect(heading));
+        assert!(places.is_sorted(), "{help}");
+        assert!(!help.contains("Commands for"), "{help}");
+    }
+    let bare = alone(&[], &[]);
+    assert_eq!((bare.code, bare.stdout.as_str()), (Some(2), ""));
+}
+
+#[test]
 fn completions_know_the_commands() {
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         let script = alone(&["completions", shell], &[]);

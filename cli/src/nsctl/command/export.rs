@@ -24,7 +24,7 @@ Examples:
   nsctl export                          JSON lines on standard output
   nsctl export names.jsonl              into a file
   nsctl export names.csv                for a spreadsheet; -o csv does the same under any name
-  nsctl export sql:names.sqlite         for `pyro4-ns -s sql:names.sqlite` or `pyro5-ns -s sql:names.sqlite`
+  nsctl export sql:names.sqlite         for `-s sql:names.sqlite` of pyro4-ns or pyro5-ns
   nsctl -n a export | nsctl -n b import -
 
 FILE appears only when it is complete. An existing one is replaced only with --yes, and never while a running \

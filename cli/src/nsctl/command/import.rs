@@ -23,9 +23,11 @@ Examples:
   nsctl import --prefix lab. names.snap   only the names that begin with lab.
 
 A file is recognised by its content, and is not changed:
-  JSON      records such as {\"name\": \"a\", \"uri\": \"PYRO:obj@host:4000\", \"metadata\": [\"tag\"]}, one on each
-            line or in an array; ns.list(), with or without metadata; a response of /api/v1/names
-  CSV       a header with name, uri and optionally tags; commas or semicolons separate the tags in a cell
+  JSON      records, one on each line or in an array, such as
+            {\"name\": \"a\", \"uri\": \"PYRO:obj@host:4000\", \"metadata\": [\"tag\"]};
+            ns.list(), with or without metadata; a response of /api/v1/names
+  CSV       a header with name, uri and optionally tags;
+            commas or semicolons separate the tags in a cell
   listing   the text of `pyro4-nsc list`, `pyro5-nsc list` or `nsctl list`
   sqlite    also as sql:FILE
   dbm       GNU dbm, dbm.dumb or dbm.sqlite3; also as dbm:FILE

@@ -10,6 +10,7 @@ mod count;
 mod doctor;
 mod export;
 mod get;
+pub(crate) mod help;
 mod history;
 mod import;
 mod lease;
@@ -90,43 +91,43 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
-/// The commands.
+/// The commands, in the order of their groups in the [`help`].
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    Ping(Ping),
-    Status(status::Status),
-    Count(Count),
     List(List),
     #[command(name = "listmatching")]
     ListMatching(ListMatching),
-    Lookup(Lookup),
-    Get(get::Get),
-    Register(Register),
-    Remove(Remove),
-    #[command(name = "removematching")]
-    RemoveMatching(RemoveMatching),
-    #[command(name = "setmeta")]
-    SetMetadata(SetMetadata),
     #[command(name = "yplookup_all", visible_alias = "listmeta_all")]
     YplookupAll(YplookupAll),
     #[command(name = "yplookup_any", visible_alias = "listmeta_any")]
     YplookupAny(YplookupAny),
+    Count(Count),
+    Lookup(Lookup),
+    Get(get::Get),
     Resolve(Resolve),
-    Wait(wait::Wait),
-    Watch(watch::Watch),
+    Register(Register),
+    #[command(name = "setmeta")]
+    SetMetadata(SetMetadata),
+    Remove(Remove),
+    #[command(name = "removematching")]
+    RemoveMatching(RemoveMatching),
     History(history::History),
     Undo(undo::Undo),
+    Wait(wait::Wait),
+    Watch(watch::Watch),
     Lease(lease::LeaseCommand),
     Lock(lock::Lock),
+    Ping(Ping),
+    Status(status::Status),
     Doctor(doctor::Doctor),
-    Cluster(cluster::ClusterCommand),
     Top(top::Top),
+    Bench(bench::Bench),
     Import(import::Import),
     Export(export::Export),
     Snapshot(snapshot::SnapshotCommand),
+    Cluster(cluster::ClusterCommand),
     Access(access::AccessCommand),
     Certs(certs::CertsCommand),
-    Bench(bench::Bench),
     Completions(completions::Completions),
     Man(man::Man),
 }
@@ -247,6 +248,9 @@ mod tests {
                 let is_broken = is_text(pair[0]) && is_text(pair[1]) && !pair[0].ends_with(':');
                 assert!(!is_broken, "{}: {pair:?}", command.get_name());
             }
+            // Without a terminal, clap breaks longer lines, even those of a table.
+            let is_wide = |line: &&&str| !is_text(line) && line.chars().count() > 100;
+            assert_eq!(lines.iter().find(is_wide), None, "{}", command.get_name());
             command.get_subcommands().for_each(check);
         }
         check(&Cli::command());

@@ -29,7 +29,7 @@ use crate::nsctl::session::Session;
 
 const EXAMPLES: &str = "\
 Examples:
-  nsctl lock lab.dome.lock -- python dome.py       on two machines: one runs, and the other stands by
+  nsctl lock lab.dome.lock -- python dome.py       on two machines: one runs, and one stands by
   nsctl lock backup.lock --no-wait -- ./backup.sh  skips the backup while another one runs
 
 The name competes with hearth.elect. Choose one that the command does not register itself. The command gets the \

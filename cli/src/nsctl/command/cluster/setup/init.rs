@@ -222,7 +222,7 @@ impl Init {
                     "this cluster has no other voter through which {} could join",
                     node.host
                 ),
-                "docs/guides/lost-nodes.md describes how to restore a cluster that has lost its only node",
+                "docs/guides/backup-and-restore.md describes how to restore a cluster that has lost its only node",
             ));
         }
         let shared = Shared::read(&admin)?;

@@ -50,12 +50,15 @@ DIR/admin/cluster.toml:
   floating-address = "10.1.0.100"
                              keepalived moves it between the voters
   floating-interface = "eth0"
-                             their interface in its subnet; in the entry of one host, the key is interface
-  vrrp-id = 7                keepalived's virtual_router_id, 1 to 255; by default it follows from the address
+                             their interface in its subnet;
+                             in the entry of one host, the key is interface
+  vrrp-id = 7                keepalived's virtual_router_id, 1 to 255;
+                             by default it follows from the address
   [settings]                 any other lines for each hearthd.toml, such as autoclean = 30
   [[voter]]                  or [[learner]]; [[founder]] is a voter that `cluster init` has listed
   host = "delta"             optionally with port, peer-port and http-port
-  vrrp-address = "10.1.0.7"  for each voter, where the network drops multicast: its own address in that subnet
+  vrrp-address = "10.1.0.7"  for each voter, where the network drops multicast:
+                             its own address in that subnet
   local = true               for a new learner: no disk, and only the programs of its machine
 
 JSON: {"nodes": [{"host": "alpha", "directory": "lab/alpha", "changes": ["access.toml"], "applied_by": "reload"}, ..], "admin": [], "removed": [], "warnings": [], "dry_run": false}; applied_by is nothing, next-start, reload, restart or start."#;
