@@ -1,5 +1,5 @@
 # Alerts for Prometheus about servers that it scrapes as the job `hearth`, or as pods with the label `app: hearth`.
-# docs/guides/monitoring.md says what each means and what to do; docs/reference/metrics.md describes the metrics.
+# docs/reference/alerts.md says what each means and what to do; docs/reference/metrics.md describes the metrics.
 groups:
   - name: hearth
     rules:

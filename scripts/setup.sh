@@ -37,7 +37,7 @@ case $system:$what in
         exit 1
         ;;
     *)
-        echo "setup: Hearth's server is for Linux and macOS, and this is $system; on Windows, use WSL 2 (docs/install.md)" >&2
+        echo "setup: Hearth's server is for Linux and macOS, and this is $system; on Windows, use WSL 2 (docs/reference/platforms.md)" >&2
         exit 1
         ;;
 esac

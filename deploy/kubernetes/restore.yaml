@@ -1,4 +1,4 @@
-# Restores a snapshot from standard input into a new volume for the pod hearth-1. docs/guides/backup-and-restore.md has the steps.
+# Restores a snapshot from standard input into a new volume for the pod hearth-1. docs/guides/kubernetes.md has the steps.
 
 apiVersion: v1
 kind: PersistentVolumeClaim

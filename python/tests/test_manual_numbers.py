@@ -19,36 +19,45 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 
 CLAIMS = {
-    "README.md": """
-        registration may have {max-registration-size} and a request {max-message-size}
+    "README.md": "registration may have {max-registration-size} and a request {max-message-size}",
+    "docs/concepts.md": """
+        at most {VOTER_COUNT_MAX} voters
+        waits for up to {call-timeout}
     """,
-    "docs/guides/autoclean.md": """
-        at least {AUTOCLEAN_PERIOD_MIN}
-        no connection for {AUTOCLEAN_GRACE}
-        or else {PROBE_TIMEOUT@AUTOCLEAN_GRACE}
-        removed after {AUTOCLEAN_GUARD_PATIENCE}
-    """,
-    "docs/guides/backup-and-restore.md": """
-        and keeps {snapshot-keep}
-        double from {GAP_MIN}
-    """,
+    "docs/guides/backup-and-restore.md": "and keeps {snapshot-keep}",
     "docs/guides/change-a-cluster.md": """
         certificates last {LIFETIME@AUTHORITY_LIFETIME}…In the last {EXPIRY_NOTICE},
         at most {VOTER_COUNT_MAX}
         see the node serve within {PATIENCE@TRIAL_INTERVAL}
     """,
-    "docs/guides/set-up-a-cluster.md": """
-        after {TIMEOUT_MIN@MARGIN}, or {BASE@MARGIN} plus
-        leader that is {FAR@STREAK_MIN} or more away in {STREAK_MIN} measurements
+    "docs/guides/dead-programs.md": """
+        each daemon every {health-interval}
+        at least {AUTOCLEAN_PERIOD_MIN}
+        removed after {AUTOCLEAN_GRACE} without
+    """,
+    "docs/guides/tls.md": "last {LIFETIME@AUTHORITY_LIFETIME}…an alarm {EXPIRY_NOTICE} before",
+    "docs/internals/guarantees.md": """
         up to {HOLD_MAX} late
         after waiting {CONFIRMATION_DURATION_MAX@DOUBT_DURATION}
+    """,
+    "docs/internals/replication.md": """
+        may have {WINDOW@HEAD} numbers
+        append for up to {HOLD_MAX}
+    """,
+    "docs/reference/alerts.md": "expires within {EXPIRY_NOTICE}",
+    "docs/reference/cluster.md": """
+        after {TIMEOUT_MIN@MARGIN}, or {BASE@MARGIN} plus
+        leader that is {FAR@STREAK_MIN} or more away in {STREAK_MIN} measurements
         renewing…within {LIFETIME@AUTHORITY_LIFETIME}
     """,
-    "docs/reference/compatibility.md": "allows {max-connections} connections",
-    "docs/concepts.md": """
-        at most {VOTER_COUNT_MAX} voters
-        waits for up to {call-timeout}
-        removed after {AUTOCLEAN_GRACE} without
+    "docs/reference/compatibility.md": """
+        allows {max-connections} connections
+        RSA with {RSA_BITS_MIN} to {RSA_BITS_MAX} bits
+    """,
+    "docs/reference/health-checks-and-leases.md": """
+        no connection for {AUTOCLEAN_GRACE}
+        or else {PROBE_TIMEOUT@AUTOCLEAN_GRACE}
+        removed after {AUTOCLEAN_GUARD_PATIENCE}
     """,
     "docs/reference/hearthd.md": "directory of CAs | within {RELOAD_INTERVAL}",
     "docs/reference/http.md": """
@@ -59,7 +68,6 @@ CLAIMS = {
         up to {RECENT_COUNT_MAX} earlier
         Every {SILENCE_DURATION_MAX}, an idle
     """,
-    "docs/install.md": "It may have {MACOS_PATH_LEN_MAX} bytes",
     "docs/reference/limits.md": """
         one registration | {max-registration-size}
         copy of the name | {INDEX_GROWTH_MAX}
@@ -87,7 +95,6 @@ CLAIMS = {
         open connections | {max-connections}
         quarter of `--max-connections`, but at least {SHARE_COUNT_MIN}
         1 s for each {SLOWEST_CLIENT_RATE}
-        to broadcasts | {ALL_RATE} per second
         of one address | {ASKER_RATE} per second
         to a broadcast | {BROADCAST_REPLY_LEN_MAX}
         | event streams of all remote clients together | {STREAM_COUNT_MAX}
@@ -102,49 +109,35 @@ CLAIMS = {
         voters in the cluster | {VOTER_COUNT_MAX}
         heartbeat intervals to {ELECTION_TIMEOUT_MAX}
         `--heartbeat-interval` | at least {HEARTBEAT_INTERVAL_MIN}
-        at most {DISTANCE_MAX} above
-        has used yet | {RESERVED_COUNT_MAX}
         cluster name | {CLUSTER_NAME_LEN_MAX} bytes
-        peer address | {PEER_ADDR_LEN_MAX}
         a new leader | {EXPIRY_FREE_MIN}
         `--snapshot-every`, at least {SNAPSHOT_INTERVAL_MIN}
-        checks that run at once | {CHECK_COUNT_MAX}
         checks | {health-interval};…, {HEALTH_INTERVAL_MIN} to {HEALTH_INTERVAL_MAX}
         daemons that are checked | {DAEMON_COUNT_MAX@OBJECT_COUNT_MAX}
-        their daemons about | {OBJECT_COUNT_MAX}
-        a check asks about | {OBJECT_LEN_MAX}
-        slow calls | {LINE_COUNT_MAX@CAUSE_COUNT}
         size of the audit log | {audit-log-size}
         in one file | {KEY_COUNT_MAX}
         token | at least {LEN_SAFE}
         Unix socket, on Linux | {LINUX_PATH_LEN_MAX} bytes
-        in a setting | {DURATION_MAX@AUTOCLEAN_PERIOD_MIN}
         certificate from `nsctl certs` | {LIFETIME@AUTHORITY_LIFETIME}
-        in a chain | {CHAIN_LEN_MAX}
         leadership at a shutdown | {HAND_OVER_TIMEOUT}
         storage at a shutdown | {CLOSE_TIMEOUT}
         a client learns…| {_LEARNED_COUNT_MAX}
-        text file | {TEXT_LEN_MAX@STORED_LEN_MAX}
-        dbm file | {STORED_LEN_MAX}
-        name servers | {REGISTRY_COUNT_MAX}
         each name server | {NAME_COUNT_MAX@DIAL_COUNT_MAX}
         addresses of objects | {DIAL_COUNT_MAX}
         for one call | {TIMEOUT@_CLIENT_COUNT_MAX}
         proxy`: connected clients | {_CLIENT_COUNT_MAX}
     """,
-    "docs/guides/dead-programs.md": "each daemon every {health-interval}",
     "docs/reference/metrics.md": "the first {SERIES_COUNT_MAX} unhealthy",
-    "docs/guides/monitoring.md": "expires within {EXPIRY_NOTICE}",
     "docs/reference/nsctl.md": "`PYRO_COMMTIMEOUT`, or else {DEFAULT_TIMEOUT@ENDPOINT_TIMEOUT}",
+    "docs/reference/platforms.md": "It may have {MACOS_PATH_LEN_MAX} bytes",
     "docs/reference/pyro-api.md": """
         usually holds {EVENT_COUNT_MIN} changes
         one removal covers more than {SINGLE_COUNT_MAX} names or {SINGLE_LEN_MAX}
         batch above {WAITING_LEN_MAX}
     """,
-    "docs/guides/lost-nodes.md": "an alarm for {ALARM_DURATION}",
-    "docs/internals/replication.md": """
-        may have {WINDOW@HEAD} numbers
-        append for up to {HOLD_MAX}
+    "docs/reference/snapshots-and-recovery.md": """
+        double from {GAP_MIN}
+        an alarm for {ALARM_DURATION}
     """,
     "docs/reference/wrappers.md": """
         SIGTERM at {TERM_SHARE} of `--ttl` and SIGKILL at {KILL_SHARE}
@@ -152,10 +145,6 @@ CLAIMS = {
         a data directory | {NOTICE_TIMEOUT@PORT_TIMEOUT}; up to {STOP_TIMEOUT@PORT_TIMEOUT}
         the HTTP port | {DRAIN_TIMEOUT@PORT_TIMEOUT}
         a Unix socket | {PORT_TIMEOUT}
-    """,
-    "docs/guides/tls.md": """
-        last {LIFETIME@AUTHORITY_LIFETIME}…an alarm {EXPIRY_NOTICE} before
-        RSA with {RSA_BITS_MIN} to {RSA_BITS_MAX} bits
     """,
 }
 

@@ -88,9 +88,12 @@ pages! {
     readme: "README.md",
     getting_started: "docs/getting-started.md",
     names: "docs/guides/register-and-look-up.md",
-    autoclean: "docs/guides/autoclean.md",
-    liveness: "docs/guides/dead-programs.md",
-    living: "docs/guides/worker-pools.md",
+    dead_programs: "docs/guides/dead-programs.md",
+    worker_pools: "docs/guides/worker-pools.md",
+    worker_out_of_its_pool: "docs/guides/take-a-worker-out-of-its-pool.md",
+    standbys: "docs/guides/standbys.md",
+    wait_and_watch: "docs/guides/wait-and-watch.md",
+    find_or_start: "docs/guides/find-or-start-a-name-server.md",
     pytest: "docs/guides/pytest.md",
     #[ignore = "slow"]
     migration: "docs/guides/move-from-pyro.md",
@@ -102,15 +105,22 @@ pages! {
     changing: "docs/guides/change-a-cluster.md",
     by_hand: "docs/guides/cluster-without-ansible.md",
     deployment: "docs/guides/run-as-a-service.md",
+    learners: "docs/guides/learners.md",
+    containers: "docs/guides/containers.md",
     tls: "docs/guides/tls.md",
     access: "docs/guides/access-control.md",
+    one_prefix: "docs/guides/one-machine-one-prefix.md",
     monitoring: "docs/guides/monitoring.md",
     backups: "docs/guides/backup-and-restore.md",
+    lost_nodes: "docs/guides/lost-nodes.md",
     undo: "docs/guides/undo-a-removal.md",
     #[ignore = "slow"]
     troubleshooting: "docs/guides/troubleshooting.md",
     hearthd: "docs/reference/hearthd.md",
     nsctl: "docs/reference/nsctl.md",
+    access_rules: "docs/reference/access-rules.md",
+    health_checks_and_leases: "docs/reference/health-checks-and-leases.md",
+    import_and_export: "docs/reference/import-and-export.md",
     http: "docs/reference/http.md",
     pyro_api: "docs/reference/pyro-api.md",
     compatibility: "docs/reference/compatibility.md",
@@ -165,8 +175,7 @@ fn a_member_of_an_earlier_release_is_not_verified() {
 #[test]
 fn every_page_with_commands_is_run() {
     for page in manual() {
-        // `recovery_guide.rs` runs each case of that page after its failure.
-        let is_run = PAGES.contains(&page.as_str()) || page == "docs/guides/lost-nodes.md";
+        let is_run = PAGES.contains(&page.as_str());
         assert!(
             is_run || !read(&page).contains("```console"),
             "no test runs {page}"

@@ -129,6 +129,6 @@ fn manifests_and_pages_have_the_version_of_the_workspace() {
             "{file}"
         );
     }
-    assert!(read("docs/guides/run-as-a-service.md").contains(image));
+    assert!(read("docs/guides/kubernetes.md").contains(image));
     assert!(read("CHANGELOG.md").contains(concat!("## ", env!("CARGO_PKG_VERSION"))));
 }

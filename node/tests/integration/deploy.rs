@@ -236,7 +236,7 @@ fn every_metric_of_the_dashboard_and_the_alerts_exists() {
 
 #[test]
 fn the_guide_explains_every_alert() {
-    let (alerts, guide) = (read("deploy/alerts.yml"), read("docs/guides/monitoring.md"));
+    let (alerts, guide) = (read("deploy/alerts.yml"), read("docs/reference/alerts.md"));
     let defined = words(&alerts, &["Hearth"]);
     assert!(defined.len() > 10, "{defined:?}");
     let rows: String = guide
