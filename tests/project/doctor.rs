@@ -326,11 +326,22 @@ fn a_busy_server_and_one_that_hangs_are_not_blamed_on_a_firewall() {
         doctor mute alpha PYRO_NS_HOST=beta nsctl --timeout 1 doctor
         doctor mute alpha PYRO_NS_HOST=beta PYRO_SSL=1 nsctl --timeout 1 doctor
         kill -CONT $servers
+        stop
+        start beta python -c "
+import socket, time
+server = socket.create_server(('', 9090), backlog=1)
+print('URI = none')
+time.sleep(3600)"
+        doctor mute alpha PYRO_NS_HOST=beta nsctl --timeout 1 doctor
+        stop
+        start beta pyro5-ns -n beta -x -s sql:/mnt/names
+        head -c 100 /dev/zero > /mnt/names
+        doctor refused alpha PYRO_NS_HOST=beta nsctl doctor
         on beta nft 'add table inet f; add chain inet f in { type filter hook input priority 0; policy drop; }'
         doctor silent alpha PYRO_NS_HOST=beta nsctl --timeout 1 doctor
         "#;
     let Some(results) = run(script) else { return };
-    assert_eq!(results.len(), 5);
+    assert_eq!(results.len(), 7);
     for (index, result) in results.iter().enumerate() {
         assert_eq!(result.causes().join(" "), result.label, "{result:#?}");
         let mut findings = result.document["findings"].as_array().unwrap().iter();

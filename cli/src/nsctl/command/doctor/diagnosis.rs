@@ -173,6 +173,11 @@ fn explain(who: &str, label: &str, trouble: &Trouble, has_key: bool) -> Option<F
             format!("{label} accepts connections, but no name server answers there: it hangs, or another program has the port."),
             "On that machine, `ss -ltnp` shows the program; restart the name server, or correct the port.".to_owned(),
         ),
+        Trouble::Slow => (
+            "slow",
+            format!("{label} needs seconds for each answer, which is too slow to examine it."),
+            "Check the load of both machines, and the network between them.".to_owned(),
+        ),
         Trouble::Unreachable(reason) => (
             "unreachable",
             format!("{who} cannot reach {label}: {reason}."),

@@ -185,6 +185,7 @@ fn each_trouble_of_a_server_is_explained_with_its_fix() {
             "--max-connections",
         ),
         (fails(Trouble::Silent), false, "silent", "firewall"),
+        (fails(Trouble::Slow), false, "slow", "load"),
         (fails(Trouble::Mute), false, "mute", "ss -ltnp"),
         (fails(Trouble::NoAddress), false, "no_address", "no address"),
         (

@@ -54,7 +54,7 @@ Examples:
   nsctl doctor --protocol pyro4    for an environment with Pyro4 programs only
 
 Run it on the machine of the failing program, with the same PYRO_ variables. It works with pyro4-ns and pyro5-ns, too, and \
-changes nothing. It usually takes three seconds.
+changes nothing. It usually takes three seconds, and about half a minute at most for a server that is slow or hangs.
 
 It looks for name servers on this machine, by broadcast, at PYRO_NS_HOST and at the hosts given; compares keys, \
 serializers, protocol versions and TLS; and checks the PYRO_ variables, the hosts file and the addresses of the \

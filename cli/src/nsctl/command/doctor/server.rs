@@ -89,6 +89,8 @@ pub(super) enum Trouble {
     Silent,
     /// Connections are accepted and never answered.
     Mute,
+    /// Each answer comes in time, but together they take too long.
+    Slow,
     /// The system's reason.
     Unreachable(String),
     /// The server speaks another protocol.
@@ -127,13 +129,16 @@ pub(super) async fn examine(
     user_timeout: Option<Duration>,
 ) -> State {
     match timeout(PLACE_TIMEOUT, examine_once(address, ips, &options, pickle)).await {
-        Err(_) | Ok(State::Fails(Trouble::Silent)) => {}
+        Err(_) | Ok(State::Fails(Trouble::Mute)) => {}
+        Ok(State::Fails(Trouble::Silent)) => {
+            if let Address::Tcp { port, .. } = address
+                && let Err(source) = connect(ips, *port).await
+            {
+                let address = address.clone();
+                return State::Fails(Trouble::of(&ClientError::Connect { address, source }));
+            }
+        }
         Ok(state) => return state,
-    }
-    if let Address::Tcp { port, .. } = address
-        && connect(ips, *port).await.is_err()
-    {
-        return State::Fails(Trouble::Silent);
     }
     let limit = user_timeout.map_or(SLOW_CALL_TIMEOUT, |it| it.min(SLOW_CALL_TIMEOUT));
     options.timeout = Some(limit);
@@ -143,7 +148,8 @@ pub(super) async fn examine(
     )
     .await
     {
-        Err(_) | Ok(State::Fails(Trouble::Silent)) => State::Fails(Trouble::Mute),
+        Err(_) => State::Fails(Trouble::Slow),
+        Ok(State::Fails(Trouble::Silent)) => State::Fails(Trouble::Mute),
         Ok(State::Serves(server)) => State::Serves(Box::new(Server {
             was_slow: true,
             ..*server
@@ -313,12 +319,14 @@ async fn listen_for_tls(ips: &[IpAddr], port: u16, vague: Trouble) -> Trouble {
         let mut stream = connect(ips, port).await?;
         stream.write_all(&CLIENT_HELLO).await?;
         let mut start = [0; 16];
-        let len = stream.read(&mut start).await?;
+        let answer = timeout(PROBE_TIMEOUT, stream.read(&mut start)).await;
+        let len = answer.unwrap_or(Ok(0))?;
         Ok::<_, io::Error>(Foreign::of(start.get(..len).unwrap_or_default()))
     };
-    match timeout(PROBE_TIMEOUT, greet).await {
-        Ok(Ok(Some(found @ (Foreign::Tls | Foreign::Http)))) => Trouble::Foreign(found),
-        _ => vague,
+    match (greet.await, vague) {
+        (Ok(Some(found @ (Foreign::Tls | Foreign::Http))), _) => Trouble::Foreign(found),
+        (Ok(_), Trouble::Silent) => Trouble::Mute,
+        (_, vague) => vague,
     }
 }
 
@@ -384,8 +392,8 @@ impl Server {
             .is_none_or(|health| health.ready != Some(false));
         let own = match is_ready {
             true => {
-                self.name_count = server.count().await.ok();
-                server.lookup(NAME_SERVER).await.ok()
+                self.name_count = self.if_working(server.count().await)?;
+                self.if_working(server.lookup(NAME_SERVER).await)?
             }
             false => None,
         };
@@ -430,6 +438,23 @@ impl Server {
             .or_else(|| own.map(|uri| uri.to_string()))
             .unwrap_or_default();
         Ok(())
+    }
+
+    /// Returns the result of a call that a working server may refuse, or the error that shows that it does not work.
+    /// Hearth reports a failed store in its health, and Pyro's servers only in the text of a `NamingError`.
+    fn if_working<T>(&self, result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+        let is_of_store = |error: &ClientError| {
+            let text = error.exception().map(Exception::text).unwrap_or_default();
+            self.status.is_none()
+                && ["sqlite error", "dbm error"]
+                    .iter()
+                    .any(|it| text.starts_with(it))
+        };
+        match result {
+            Err(error @ ClientError::TimedOut { .. }) => Err(error),
+            Err(error) if is_of_store(&error) => Err(error),
+            result => Ok(result.ok()),
+        }
     }
 
     /// Returns the member that has answered.
