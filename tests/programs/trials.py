@@ -42,6 +42,7 @@ def a_node_whose_syncs_hang_gives_up_the_leadership_and_the_address():
         lab.holder(cluster.others(holder))
         until("the address leaves", lambda: holder not in lab.holders())
         assert re.search("(?s)not ready.*the disk of this node.*503", probe(holder, "readyz"))
+        assert metric(holder, "hearth_ready") == [0]
         assert probe(holder, "livez").endswith("200")
         until("the others are ready", lambda: probe(sound, "readyz").endswith("200"))
         assert metric(sound, "hearth_cluster_healthy") == metric(sound, "hearth_cluster_may_fail") == [0]

@@ -117,7 +117,10 @@ impl Scrape {
     fn clients(&self, out: &mut Writer<'_>) -> fmt::Result {
         let numbers = &self.metrics;
         let front = numbers.front();
-        readiness(out, self.replica.is_ready)?;
+        readiness(
+            out,
+            self.replica.is_ready && !*numbers.has_disk_fault.lock(),
+        )?;
         certificates(out, numbers)?;
         out.gauge(
             "hearth_names",

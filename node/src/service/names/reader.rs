@@ -83,6 +83,7 @@ impl Reader<'_> {
         let service = Arc::clone(self.service);
         let verdict = self.voters_health().await;
         *service.metrics.verdict.lock() = verdict.map(|it| (it.healthy, it.may_fail));
+        *service.metrics.has_disk_fault.lock() = service.disk_fault().is_some();
         let scrape = move |_: &_| Metrics::scrape(&service.metrics, &service.replica);
         let turns = &self.service.event_reads;
         turns.run_soon(self.caller.presence(), scrape).await
