@@ -59,7 +59,9 @@ fn with_groups(lines: &[Line<'_>]) -> String {
         let (_, title) = GROUPS.iter().find(|(first, _)| *first == name)?;
         Some(*title)
     };
-    let is_top = lines.iter().filter_map(|(plain, _)| group(plain)).count() >= GROUPS.len();
+    let is_top = GROUPS
+        .iter()
+        .all(|(_, title)| lines.iter().any(|(plain, _)| group(plain) == Some(title)));
     let (mut text, mut heading) = (String::new(), None);
     for (plain, styled) in lines {
         if is_top && *plain == "Commands:" {
