@@ -10,7 +10,7 @@ from typing import Any
 
 
 class HearthError(Exception):
-    """The base of the errors of this package."""
+    """The base of the errors of this package. Calls to the name server raise Pyro's errors instead."""
 
 
 class ServerError(HearthError, OSError):

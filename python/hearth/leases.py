@@ -141,6 +141,10 @@ def publish(name: str, uri: URI, metadata: Tags | None = None, ttl: float = 10, 
     - If another program has overwritten the name, that registration stays, also when the block ends.
     - Leaving the block revokes the lease. If that fails, or a signal kills the program, the name expires.
     - After a fork, the name remains the parent's. A daemon must fork before it enters the block.
+
+    Raises ``ValueError`` for a ``ttl`` below 2 seconds or above a week, ``TypeError`` for a name or tags of the wrong
+    type, and Pyro's ``PyroError`` for an invalid URI. The start raises ``CommunicationError`` if it reaches no node,
+    and a ``NamingError`` that starts with ``denied: `` if the access rules forbid the name.
     """
     return Publication(name, uri, metadata, ttl, ns)
 

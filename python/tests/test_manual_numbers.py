@@ -69,6 +69,9 @@ CLAIMS = {
         Every {SILENCE_DURATION_MAX}, an idle
     """,
     "docs/reference/limits.md": """
+        slow calls | {LINE_COUNT_MAX@CAUSE_COUNT}
+        in a setting | {DURATION_MAX@AUTOCLEAN_PERIOD_MIN}
+        name servers | {REGISTRY_COUNT_MAX}
         one registration | {max-registration-size}
         copy of the name | {INDEX_GROWTH_MAX}
         regular expression matches | {REMOVAL_LEN_MAX}

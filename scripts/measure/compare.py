@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures Hearth beside ZooKeeper, etcd, Pyro and a TCP echo server, and prints the tables of docs/internals/performance.md.
+"""Measures Hearth beside ZooKeeper, etcd, Pyro and a TCP echo server, for the tables of docs/internals/performance.md.
 
 `make compare ARGS="..."` builds and installs what this needs, and runs it. The tables go to standard output, and the
 progress to standard error. A section in which a call fails has no table. The exit code is then 1; a missed target does

@@ -1,4 +1,4 @@
-"""Measures what unchanged programs see when their node fails, and prints the figures of docs/reference/failover.md. Needs root.
+"""Measures what unchanged programs see when their node fails, for docs/reference/failover.md. Needs root.
 
 usage: measure_failover.py DIRECTORY_OF_HEARTHD [ROUNDS [FAULT...]]
 
