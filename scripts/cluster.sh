@@ -22,7 +22,7 @@ nodes=()
 # shellcheck disable=SC2317 # the trap calls it
 stop() {
     trap '' INT TERM HUP
-    exec 3>&-
+    exec 3>&- 4>&- 5>&-
     wait
     rm -rf "$folder"
 }
@@ -31,13 +31,13 @@ trap 'exit 0' INT TERM HUP
 
 "$programs/nsctl" cluster init "${ports[@]/#/localhost:}" --out "$folder" > /dev/null
 
-# The nodes exit when this script closes the pipe, which it does even if it is killed.
-mkfifo "$folder/pipe"
-exec 3<> "$folder/pipe"
-exec 4< "$folder/pipe"
+# The nodes exit when this script closes their pipes, which it does even if it is killed. Each has its own, because macOS
+# shows the end of a named pipe to only one of its readers.
+mkfifo "$folder"/{"${ports[0]}","${ports[1]}","${ports[2]}"}.pipe
+exec 3<> "$folder/${ports[0]}.pipe" 4<> "$folder/${ports[1]}.pipe" 5<> "$folder/${ports[2]}.pipe"
 for port in "${ports[@]}"; do
-    "$programs/hearthd" --config "$folder/localhost-$port/hearthd.toml" --exit-with-stdin <&4 3>&- 4<&- \
-        > "$folder/$port.log" 2>&1 &
+    "$programs/hearthd" --config "$folder/localhost-$port/hearthd.toml" --exit-with-stdin \
+        < "$folder/$port.pipe" 3>&- 4>&- 5>&- > "$folder/$port.log" 2>&1 &
     nodes+=($!)
 done
 
