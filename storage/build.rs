@@ -2,6 +2,8 @@
 //!
 //! There, only `F_FULLFSYNC` empties that cache, and RocksDB uses it only if it was compiled with `HAVE_FULLFSYNC`. The
 //! workspace's `.cargo/config.toml` defines that, but does not reach a crate that depends on this one, or a finished library.
+//!
+//! For Windows, it names the system's libraries that RocksDB needs.
 
 use std::env::var;
 use std::path::Path;
@@ -12,7 +14,13 @@ const PROOF: &str = "fcntl(F_FULLFSYNC)";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    if var("CARGO_CFG_TARGET_OS").as_deref() != Ok("macos") {
+    let system = var("CARGO_CFG_TARGET_OS").unwrap_or_default();
+    if system == "windows" {
+        // librocksdb-sys names these only if it compiles RocksDB itself.
+        println!("cargo::rustc-link-lib=rpcrt4");
+        println!("cargo::rustc-link-lib=shlwapi");
+    }
+    if system != "macos" {
         return;
     }
     // librocksdb-sys chooses in this way.

@@ -197,15 +197,14 @@ impl Responder {
         can_serve: impl Fn() -> bool + Send,
         mut shutdown: watch::Receiver<bool>,
     ) {
-        // One byte more than a request, so that a longer datagram is not mistaken for a request.
-        let mut datagram = [0; REQUEST.len() + 1];
+        let mut buffer = hearth_net::DatagramBuffer::default();
         loop {
             let received = tokio::select! {
                 _ = shutdown.wait_for(|stop| *stop) => return,
-                received = self.socket.recv_from(&mut datagram) => received,
+                received = buffer.receive(&self.socket) => received,
             };
             match received {
-                Ok((len, asker)) if datagram.get(..len) == Some(REQUEST) => {
+                Ok((datagram, asker)) if datagram == REQUEST => {
                     if can_serve() {
                         self.answer(asker).await;
                     } else {

@@ -17,8 +17,6 @@ mod enabled {
     use std::sync::OnceLock;
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    use rustix::process::{Signal, getpid, kill_process};
-
     struct Plan {
         name: String,
         left: AtomicU64,
@@ -47,8 +45,7 @@ mod enabled {
             return;
         };
         if plan.name == name && plan.left.fetch_sub(1, Ordering::Relaxed) == 1 {
-            // Nothing runs after this, no destructor and no other thread.
-            let _ = kill_process(getpid(), Signal::KILL);
+            hearth_platform::kill_self();
             loop {
                 std::thread::park();
             }

@@ -9,8 +9,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
-use rustix::io::Errno;
+use hearth_platform::{allocate, disk_space, remove_file};
 
 /// Name of the reserve in a data directory.
 const RESERVE: &str = "RESERVE";
@@ -30,16 +29,7 @@ impl DiskSpace {
     /// # Errors
     /// The system's own.
     pub fn of(path: &Path) -> io::Result<Self> {
-        let found = statvfs(path)?;
-        let block_len = if found.f_frsize == 0 {
-            found.f_bsize
-        } else {
-            found.f_frsize
-        };
-        Ok(Self {
-            free: found.f_bavail.saturating_mul(block_len),
-            total: found.f_blocks.saturating_mul(block_len),
-        })
+        disk_space(path).map(|(free, total)| Self { free, total })
     }
 }
 
@@ -86,22 +76,20 @@ impl Reserve {
         if let Some(data_dir) = self.path.parent()
             && DiskSpace::of(data_dir)?.free < len
         {
-            return Err(Errno::NOSPC.into());
+            return Err(io::Error::new(
+                io::ErrorKind::StorageFull,
+                "No space left on device",
+            ));
         }
         let file = File::options()
             .write(true)
             .create_new(true)
             .open(&self.path)?;
-        match fallocate(&file, FallocateFlags::empty(), 0, len) {
-            Ok(()) => Ok(true),
-            Err(errno) => {
-                self.release()?;
-                match errno {
-                    Errno::OPNOTSUPP | Errno::NOSYS => Ok(false),
-                    errno => Err(errno.into()),
-                }
-            }
+        let held = allocate(&file, len);
+        if !matches!(held, Ok(true)) {
+            self.release()?;
         }
+        held
     }
 
     /// Gives up the reserve.
@@ -109,7 +97,7 @@ impl Reserve {
     /// # Errors
     /// The system's own.
     pub fn release(&self) -> io::Result<()> {
-        match fs::remove_file(&self.path) {
+        match remove_file(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }

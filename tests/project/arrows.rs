@@ -77,17 +77,20 @@ const CLI: &Arrows = &[
 const NODE: &Arrows = &[
     ("error", ""),
     ("platform", ""),
-    ("credentials", ""),
+    ("credentials", "platform"),
     ("metrics", "credentials platform"),
     ("settings", "credentials platform"),
     ("process", "platform settings"),
-    ("logging", "process settings"),
+    ("logging", "platform process settings"),
     ("network", "credentials error platform settings"),
     ("discovery", "error metrics network settings"),
     ("service", "credentials logging metrics platform settings"),
     ("backups", "service settings"),
-    ("offline", "service settings"),
-    ("probe", "credentials network process service settings"),
+    ("offline", "platform service settings"),
+    (
+        "probe",
+        "credentials network platform process service settings",
+    ),
     ("autoclean", "logging metrics probe service settings"),
     ("health", "autoclean logging metrics probe service settings"),
     (
@@ -100,7 +103,7 @@ const NODE: &Arrows = &[
     ),
     ("deprecated", "pyro settings"),
     ("node", ALL),
-    ("legacy", "error logging node settings"),
+    ("legacy", "error logging node platform settings"),
     ("lib", ALL),
     ("main", ""),
 ];
@@ -244,6 +247,27 @@ fn the_files_of_cli_form_no_circle() {
     assert!(left.is_empty(), "a circle in cli/src: {:#?}", left.keys());
 }
 
+#[test]
+fn only_the_platform_modules_have_conditions_on_the_system() {
+    let mut files = Vec::new();
+    let is_product = |it: &String| !it.contains("tests");
+    for member in crate::workspace::crates().into_iter().filter(is_product) {
+        crate::skips::sources(&root().join(member).join("src"), &mut files);
+    }
+    assert!(files.len() > 100, "only {} files found", files.len());
+    files.retain(|file| {
+        let path = file.strip_prefix(root()).unwrap().to_str().unwrap();
+        let text = read(path);
+        let conditions = text
+            .lines()
+            .filter(|it| it.contains("cfg") && !it.contains("cfg(all(test,"));
+        let mut words = conditions.flat_map(|it| it.split(['(', ')', ',', ' ']));
+        !path.contains("platform")
+            && words.any(|it| ["unix", "windows", "target_os", "target_family"].contains(&it))
+    });
+    assert!(files.is_empty(), "{files:#?}");
+}
+
 /// Returns the names under `[dependencies]` of a crate.
 fn dependencies(member: &str) -> BTreeSet<String> {
     let manifest = read(&format!("{member}/Cargo.toml"));
@@ -265,6 +289,7 @@ fn the_arrows_between_the_rooms_hold() {
     let arrows = [
         ("libs/admin", &[] as &[&str]),
         ("libs/search", &[]),
+        ("libs/platform", &[]),
         ("libs/wire", &["hearth-admin"]),
         ("libs/originals", &["hearth-wire"]),
         ("libs/text", &["hearth-search"]),
@@ -276,14 +301,18 @@ fn the_arrows_between_the_rooms_hold() {
                 "hearth-admin",
                 "hearth-net",
                 "hearth-originals",
+                "hearth-platform",
                 "hearth-text",
                 "hearth-tls",
                 "hearth-wire",
             ],
         ),
-        ("storage", &["hearth-wire", "hearth-records"]),
+        (
+            "storage",
+            &["hearth-platform", "hearth-wire", "hearth-records"],
+        ),
         ("libs/net", &[]),
-        ("raft", &["hearth-net", "hearth-storage"]),
+        ("raft", &["hearth-net", "hearth-platform", "hearth-storage"]),
         (
             "node",
             &[
@@ -298,6 +327,7 @@ fn the_arrows_between_the_rooms_hold() {
                 "hearth-raft",
                 "hearth-allocator",
                 "hearth-net",
+                "hearth-platform",
             ],
         ),
         (
@@ -310,6 +340,7 @@ fn the_arrows_between_the_rooms_hold() {
                 "hearth-records",
                 "hearth-settings",
                 "hearth-net",
+                "hearth-platform",
                 "hearth-text",
                 "hearth-tls",
             ],

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::workspace::{crates, root};
 
 /// Appends the Rust sources below a directory.
-fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
+pub(crate) fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {

@@ -11,7 +11,7 @@ use hearth_tls::rustls::ClientConfig;
 use hearth_wire::frame::{Annotations, EncodeOptions, FrameDecoder};
 use hearth_wire::{Call, Exception, Family, Flags, Frame, Limits, MessageType, Value, admin};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 
 use super::error::BenchError;
 use super::plan::Job;
@@ -329,7 +329,7 @@ async fn open_stream(endpoint: &Endpoint) -> std::io::Result<Box<dyn Stream>> {
             let secured = ClientStream::connect(stream, host, config.clone()).await;
             Ok(Box::new(secured.map_err(TlsFault::explain_handshake)?))
         }
-        Endpoint::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
+        Endpoint::Unix(path) => Ok(Box::new(hearth_net::platform::connect_unix(path).await?)),
     }
 }
 

@@ -285,9 +285,9 @@ async fn send_requests(socket: &UdpSocket, port: u16, config: &Config) -> io::Re
 }
 
 async fn receive_answer(socket: &UdpSocket) -> io::Result<BroadcastAnswer> {
-    let mut reply = [0; BROADCAST_REPLY_LEN_MAX];
-    let (len, from) = socket.recv_from(&mut reply).await?;
-    let bytes = reply.get(..len).unwrap_or_default();
+    let mut buffer = hearth_net::DatagramBuffer::default();
+    let (reply, from) = buffer.receive(socket).await?;
+    let bytes = reply.get(..BROADCAST_REPLY_LEN_MAX).unwrap_or(reply);
     Ok(BroadcastAnswer {
         // The answer is ISO-8859-1, whose bytes are the first 256 code points.
         uri: bytes.iter().map(|byte| char::from(*byte)).collect(),

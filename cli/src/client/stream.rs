@@ -5,10 +5,11 @@ use std::mem::MaybeUninit;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use hearth_net::platform::{UnixStream, connect_unix};
 use hearth_tls::ClientStream;
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 
 use super::address::Address;
 use super::config::{ConnectOptions, IpVersion};
@@ -30,7 +31,7 @@ impl Stream {
         options: &ConnectOptions,
     ) -> io::Result<Self> {
         let host = match address {
-            Address::Unix(path) => return Ok(Self::Unix(UnixStream::connect(path).await?)),
+            Address::Unix(path) => return Ok(Self::Unix(connect_unix(path).await?)),
             Address::Tcp { host, .. } => host.as_str(),
         };
         let stream = hearth_net::connect(found, Duration::MAX).await?;

@@ -52,7 +52,9 @@ impl ConfigFile {
     fn read(path: &Path) -> Result<Self, Vec<String>> {
         let table = read_toml(path).map_err(|mistake| vec![mistake])?;
         // The keys and certificates lie beside the file that a link leads to.
-        let target = path.canonicalize().ok().filter(|_| path.is_symlink());
+        let target = hearth_platform::canonicalize(&path)
+            .ok()
+            .filter(|_| path.is_symlink());
         let dir = target.as_deref().unwrap_or(path).parent();
         let mut file = Self {
             path: Some(path.to_owned()),
@@ -126,8 +128,11 @@ impl ConfigFile {
 pub(crate) fn read_toml(path: &Path) -> Result<Table, String> {
     let text = TextFile::new(path, FILE_LEN_MAX).read();
     let text = text.map_err(|error| error.to_string())?;
+    let parsed = text.parse::<Table>();
+    hearth_settings::check_backslashes(&text, parsed.is_ok())
+        .map_err(|it| format!("{}: {it}", path.display()))?;
     // The text of the error would quote the line, which may hold a key.
-    text.parse().map_err(|error: toml::de::Error| {
+    parsed.map_err(|error| {
         let before = text.bytes().take(error.span().unwrap_or_default().start);
         let line = before.filter(|&byte| byte == b'\n').count() + 1;
         let (path, reason) = (path.display(), error.message());
@@ -143,14 +148,17 @@ pub(crate) fn read_toml(path: &Path) -> Result<Table, String> {
     })
 }
 
-/// Returns the path of the user's own file, by the XDG Base Directory Specification.
+/// Returns the path of the user's own file, by the XDG Base Directory Specification, or in the place that Windows has for it.
 fn users_file() -> Option<PathBuf> {
     let absolute = |name| {
         env::var_os(name)
             .map(PathBuf::from)
             .filter(|dir| dir.is_absolute())
     };
-    let dir = absolute("XDG_CONFIG_HOME").or_else(|| Some(absolute("HOME")?.join(".config")))?;
+    let dir = absolute("XDG_CONFIG_HOME").or_else(|| {
+        let (variable, below) = super::platform::USERS_SETTINGS;
+        Some(absolute(variable)?.join(below))
+    })?;
     Some(dir.join("hearth/nsctl.toml"))
 }
 

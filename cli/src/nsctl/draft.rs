@@ -3,16 +3,17 @@
 //! Only a regular file is ever replaced. A link stays, and the file that it leads to is written. Pipes, character
 //! devices and open descriptors such as `/dev/stdout` get the bytes as they come.
 
-use std::fs::{self, File, Metadata, Permissions, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Seek};
-use std::os::fd::AsFd;
-use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use rustix::process::{Flock, FlockType, fcntl_getlk};
-use tempfile::{Builder, TempPath};
+use hearth_platform::{
+    canonicalize, duplicate, open_with_mode, pass_mode, pass_owner, rename, sync_folder,
+};
+use tempfile::{Builder, NamedTempFile, TempPath};
 
 use crate::nsctl::failure::Failure;
+use crate::nsctl::platform::{has_record_lock, is_device, is_on_disk, is_pipe, is_standard_output};
 
 /// Maximum number of links that are followed, as on Linux.
 const LINK_COUNT_MAX: usize = 40;
@@ -46,6 +47,10 @@ impl Destination {
         if path == Path::new("-") {
             return Ok(Self::StandardOutput);
         }
+        // Standard output may be discarded without being meant by /dev/null.
+        if is_device(path) && !matches!(behind_links(path), Ok(None)) {
+            return Ok(Self::Stream(path.to_owned()));
+        }
         // The system refuses here to follow the links that it protects.
         let found = match fs::metadata(path) {
             Ok(found) => found,
@@ -58,10 +63,8 @@ impl Destination {
         let kind = found.file_type();
         match behind_links(path)? {
             Some(file) if kind.is_file() => Ok(Self::File(file)),
-            // Standard output may be discarded without being meant by /dev/null.
-            Some(_) if kind.is_char_device() => Ok(Self::Stream(path.to_owned())),
             _ if is_standard_output(&found) => Ok(Self::StandardOutput),
-            _ if kind.is_file() || kind.is_fifo() || kind.is_char_device() => {
+            _ if kind.is_file() || is_pipe(kind) || is_device(path) => {
                 Ok(Self::Stream(path.to_owned()))
             }
             _ => Err(io::Error::other(
@@ -84,7 +87,7 @@ impl Draft {
     /// Opens a stream, which waits for the reader of a pipe, or creates a file beside the final one.
     pub(crate) fn create(destination: &Destination, access: Access) -> io::Result<Self> {
         let file = match destination {
-            Destination::StandardOutput => standard_output()?,
+            Destination::StandardOutput => duplicate(io::stdout())?,
             Destination::Stream(path) => File::options().append(true).open(path)?,
             Destination::File(path) => return Self::beside(path, access),
         };
@@ -100,18 +103,16 @@ impl Draft {
         };
         let mut prefix = path.file_name().unwrap_or_default().to_owned();
         prefix.push(".");
-        let (file, part) = Builder::new()
-            .prefix(&prefix)
-            .suffix(".part")
-            .permissions(Permissions::from_mode(mode))
-            .tempfile_in(folder_of(path))?
-            .into_parts();
+        let (file, part) = temporary(
+            Builder::new().prefix(&prefix).suffix(".part"),
+            folder_of(path),
+            mode,
+        )?
+        .into_parts();
         if let Some(old) = old {
-            // Only root gives files away, and only members of a group give files to it.
-            let _ = fchown(&file, Some(old.uid()), Some(old.gid()))
-                .or_else(|_| fchown(&file, None, Some(old.gid())));
+            pass_owner(&old, &file);
             if access != Access::Private {
-                file.set_permissions(old.permissions())?;
+                pass_mode(path, &file, &part)?;
             }
         }
         let names = Some((part, path.to_owned()));
@@ -134,25 +135,34 @@ impl Draft {
 
     /// Makes a file durable and gives it its final name, in place of an existing file.
     pub(crate) fn finish(self) -> io::Result<()> {
-        if self.file.metadata()?.is_file() {
+        if self.names.is_some() || is_on_disk(&self.file) {
             self.file.sync_all()?;
         }
         let Some((part, path)) = self.names else {
             return Ok(());
         };
         check_unlocked(&path)?;
-        part.persist(&path).map_err(|failed| failed.error)?;
-        File::open(folder_of(&path))?.sync_all()
+        persist(part, &path)?;
+        sync_folder(folder_of(&path))
     }
 }
 
-fn standard_output() -> io::Result<File> {
-    Ok(io::stdout().as_fd().try_clone_to_owned()?.into())
+/// Creates a file with a random name in `folder`. It gets `mode`, less the umask.
+pub(crate) fn temporary(
+    name: &Builder<'_, '_>,
+    folder: &Path,
+    mode: u32,
+) -> io::Result<NamedTempFile> {
+    let mut options = File::options();
+    options.read(true).write(true).create_new(true);
+    name.make_in(folder, |path| open_with_mode(&mut options, path, mode))
 }
 
-fn is_standard_output(file: &Metadata) -> bool {
-    let output = standard_output().and_then(|output| output.metadata());
-    output.is_ok_and(|output| (output.dev(), output.ino()) == (file.dev(), file.ino()))
+/// Gives a temporary file its final name, in place of an existing file.
+pub(crate) fn persist(mut part: TempPath, path: &Path) -> io::Result<()> {
+    rename(&part, path)?;
+    part.disable_cleanup(true);
+    Ok(())
 }
 
 fn folder_of(path: &Path) -> &Path {
@@ -164,7 +174,7 @@ fn folder_of(path: &Path) -> &Path {
 fn behind_links(path: &Path) -> io::Result<Option<PathBuf>> {
     let mut path = path.to_owned();
     for _ in 0..LINK_COUNT_MAX {
-        let folder = fs::canonicalize(folder_of(&path))?;
+        let folder = canonicalize(folder_of(&path))?;
         if folder.ends_with("fd") && (folder.starts_with("/proc") || folder == Path::new("/dev/fd"))
         {
             return Ok(None);
@@ -182,10 +192,8 @@ fn check_unlocked(path: &Path) -> io::Result<()> {
     let Ok(file) = File::open(path) else {
         return Ok(());
     };
-    let is_locked = matches!(
-        fcntl_getlk(&file, &Flock::from(FlockType::ReadLock)),
-        Ok(Some(_))
-    ) || matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+    let is_locked =
+        has_record_lock(&file) || matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
     if is_locked {
         return Err(io::Error::other(IN_USE));
     }

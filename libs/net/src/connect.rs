@@ -15,7 +15,7 @@ const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 /// # Errors
 /// A refusal if there was one, because it tells that a process has exited. Otherwise the last error.
 pub async fn connect(addresses: Vec<SocketAddr>, timeout: Duration) -> io::Result<TcpStream> {
-    let attempt = |address| within(timeout, TcpStream::connect(address));
+    let attempt = |address| within(timeout, crate::platform::connect(address));
     let stream = first_success(addresses, attempt).await.map_err(|errors| {
         let is_refusal = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
         let none = || io::Error::new(io::ErrorKind::NotFound, "the host name has no address");

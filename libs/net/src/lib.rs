@@ -7,12 +7,14 @@ pub mod platform;
 
 mod address;
 mod connect;
+mod datagram;
 mod floating;
 mod listen;
 mod resolver;
 
 pub use address::{host_of, is_loopback_host, split};
 pub use connect::{connect, first_success, within};
+pub use datagram::DatagramBuffer;
 pub use floating::{floating_address, interface_name};
 pub use listen::Listeners;
 pub use resolver::{Policy, Resolved, Resolver, resolve_blocking};

@@ -1,4 +1,4 @@
-//! What differs between the sockets of Linux and those of macOS.
+//! What differs between the sockets of Linux and those of macOS and Windows.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
@@ -6,7 +6,19 @@ use std::time::Duration;
 
 use socket2::{Socket, TcpKeepalive};
 
+#[cfg(unix)]
+pub use self::unix::*;
+#[cfg(windows)]
+pub use self::windows::*;
+
 const IS_LINUX: bool = cfg!(target_os = "linux");
+const IS_WINDOWS: bool = cfg!(windows);
+
+/// The file in which this system looks host names up.
+pub const HOSTS_FILE: &str = match IS_WINDOWS {
+    true => r"C:\Windows\System32\drivers\etc\hosts",
+    false => "/etc/hosts",
+};
 
 /// Maximum length of a unix socket's path in bytes, without its terminator.
 pub const UNIX_PATH_LEN_MAX: usize = if IS_LINUX {
@@ -23,11 +35,37 @@ const PROBE_COUNT_MAX: u32 = 127;
 /// Time in which a server on this machine accepts a connection.
 const LOCAL_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The time after which silence at a loopback address counts as a refusal on Windows, which reports one only after two seconds.
+const LOOPBACK_REFUSAL_DELAY: Duration = Duration::from_millis(500);
+
+/// The same for the look at a port before it is bound, which each start of a server waits for.
+const LOOK_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Connects to one address.
+///
+/// # Errors
+/// The system's own.
+pub async fn connect(address: SocketAddr) -> io::Result<tokio::net::TcpStream> {
+    match IS_WINDOWS && address.ip().is_loopback() {
+        true => connect_or_take_for_refused(address).await,
+        false => tokio::net::TcpStream::connect(address).await,
+    }
+}
+
+async fn connect_or_take_for_refused(address: SocketAddr) -> io::Result<tokio::net::TcpStream> {
+    let connecting = tokio::net::TcpStream::connect(address);
+    let connected = tokio::time::timeout(LOOPBACK_REFUSAL_DELAY, connecting).await;
+    connected.unwrap_or_else(|_| Err(io::ErrorKind::ConnectionRefused.into()))
+}
+
 /// Binds a TCP socket that will listen. With `reuse`, the port may still have connections of an earlier server.
 ///
 /// # Errors
 /// The system's own, also if another server listens there.
 pub fn bind(socket: &Socket, address: SocketAddr, reuse: bool) -> io::Result<()> {
+    if IS_WINDOWS {
+        return bind_after_look(socket, address);
+    }
     if reuse && !IS_LINUX {
         return bind_unless_served(socket, address);
     }
@@ -37,20 +75,36 @@ pub fn bind(socket: &Socket, address: SocketAddr, reuse: bool) -> io::Result<()>
 
 /// On macOS, `SO_REUSEADDR` also lets a server at localhost take the clients of one that listens on all interfaces.
 fn bind_unless_served(socket: &Socket, address: SocketAddr) -> io::Result<()> {
-    let ip: IpAddr = match address.ip() {
-        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
-        ip => ip,
-    };
-    let connect =
-        || TcpStream::connect_timeout(&(ip, address.port()).into(), LOCAL_CONNECT_TIMEOUT);
+    let is_free = || !is_served(address, LOCAL_CONNECT_TIMEOUT);
     match socket.bind(&address.into()) {
-        Err(error) if error.kind() == io::ErrorKind::AddrInUse && connect().is_err() => {
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_free() => {
             socket.set_reuse_address(true)?;
             socket.bind(&address.into())
         }
         done => done,
     }
+}
+
+/// Windows lets a server at localhost take those clients without any option, and with `SO_REUSEADDR` any port. Old connections
+/// are never in the way there.
+fn bind_after_look(socket: &Socket, address: SocketAddr) -> io::Result<()> {
+    let has_both_versions = address.ip() == Ipv6Addr::UNSPECIFIED && !socket.only_v6()?;
+    let also = has_both_versions.then(|| (Ipv4Addr::UNSPECIFIED, address.port()).into());
+    let mut addresses = [address].into_iter().chain(also);
+    if address.port() != 0 && addresses.any(|it| is_served(it, LOOK_TIMEOUT)) {
+        return Err(io::ErrorKind::AddrInUse.into());
+    }
+    socket.bind(&address.into())
+}
+
+/// Returns true if a server accepts the clients on this machine that a socket at `address` would get.
+fn is_served(address: SocketAddr, timeout: Duration) -> bool {
+    let ip: IpAddr = match address.ip() {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+        ip => ip,
+    };
+    TcpStream::connect_timeout(&(ip, address.port()).into(), timeout).is_ok()
 }
 
 /// Lets the system close a connection whose peer has been silent for `limit`. It probes after `idle`, at each `interval`.
@@ -80,6 +134,43 @@ pub fn hold_back(socket: &Socket) {
     let _ = socket.set_tcp_cork(true);
 }
 
+#[cfg(unix)]
+mod unix {
+    use std::io;
+    use std::path::Path;
+
+    pub use tokio::net::{UnixListener, UnixStream};
+
+    /// The reason why this system has no unix sockets, if it has none.
+    pub const NO_UNIX_SOCKETS: Option<&str> = None;
+
+    /// Connects to a unix socket.
+    ///
+    /// # Errors
+    /// The system's own.
+    pub async fn connect_unix(path: impl AsRef<Path>) -> io::Result<UnixStream> {
+        UnixStream::connect(path).await
+    }
+}
+
+#[cfg(windows)]
+#[expect(missing_docs)]
+mod windows {
+    use std::io;
+    use std::path::Path;
+
+    /// No unix socket is ever opened. These types have the same methods.
+    pub use tokio::net::{TcpListener as UnixListener, TcpStream as UnixStream};
+
+    const REASON: &str = "Pyro has no Unix sockets on Windows; use a host and a port";
+
+    pub const NO_UNIX_SOCKETS: Option<&str> = Some(REASON);
+
+    pub async fn connect_unix(_: impl AsRef<Path>) -> io::Result<UnixStream> {
+        Err(io::Error::new(io::ErrorKind::Unsupported, REASON))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::TcpListener;
@@ -102,6 +193,31 @@ mod tests {
             // With it, macOS would have bound the socket.
             assert!(!second.reuse_address().unwrap());
         }
+    }
+
+    #[test]
+    fn a_look_finds_a_server_that_the_system_would_not_protect() {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = server.local_addr().unwrap().port();
+        let error = bind_after_look(&socket(), ([0; 4], port).into()).unwrap_err();
+        // Linux itself would refuse with a number.
+        assert_eq!(
+            (error.kind(), error.raw_os_error()),
+            (io::ErrorKind::AddrInUse, None)
+        );
+        bind_after_look(&socket(), ([127, 0, 0, 2], port).into()).unwrap();
+    }
+
+    #[tokio::test]
+    async fn silence_at_loopback_can_count_as_a_refusal() {
+        // Linux drops what a full queue of connections cannot take.
+        let server = socket();
+        bind(&server, ([127, 0, 0, 1], 0).into(), false).unwrap();
+        server.listen(0).unwrap();
+        let address = server.local_addr().unwrap().as_socket().unwrap();
+        let _queued = TcpStream::connect(address).unwrap();
+        let error = connect_or_take_for_refused(address).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
     }
 
     #[test]

@@ -255,9 +255,11 @@ fn check_openness(sources: &mut Sources) {
              (--insecure-peers)",
         );
     }
-    let reason = "other machines can reach this cluster, and without a key anyone can take part in it; create one \
-                  (openssl rand -hex 32 > FILE; chmod 600 FILE) and give it to every node with --cluster-key-file \
-                  FILE, or accept the risk with --insecure-peers";
+    let reason = &format!(
+        "other machines can reach this cluster, and without a key anyone can take part in it; create one \
+         ({}) and give it to every node with --cluster-key-file FILE, or accept the risk with --insecure-peers",
+        hearth_platform::MAKE_KEY
+    );
     if sources.is_given(&INITIAL_CLUSTER) {
         sources.mistake(&INITIAL_CLUSTER, reason);
     } else if sources.is_given(&JOIN) {

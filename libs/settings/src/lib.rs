@@ -12,6 +12,7 @@ pub mod table;
 pub mod tls;
 pub mod values;
 
+mod backslashes;
 mod checks;
 mod links;
 mod paths;
@@ -19,5 +20,6 @@ mod pyro_items;
 mod setting;
 mod sources;
 
+pub use self::backslashes::check_backslashes;
 pub use self::checks::{MESSAGE_LEN_MAX, VALUE_COUNT_MAX};
 pub use self::sources::{ConfigError, Given, Options, Origin, Sources};

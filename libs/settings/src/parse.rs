@@ -7,7 +7,7 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use hearth_net::platform::UNIX_PATH_LEN_MAX;
+use hearth_net::platform::{NO_UNIX_SOCKETS, UNIX_PATH_LEN_MAX};
 use hearth_tls::Mode as TlsMode;
 use hearth_wire::Serializer;
 use hearth_wire::serializer::pickle::{PROTOCOL_MAX, PROTOCOL_MIN};
@@ -137,6 +137,9 @@ pub(super) fn host(text: &str) -> Result<String, String> {
 }
 
 pub(super) fn unix_path(text: &str) -> Result<PathBuf, String> {
+    if let Some(reason) = NO_UNIX_SOCKETS.filter(|_| !text.is_empty()) {
+        return Err(reason.to_owned());
+    }
     if text.contains([':', '\n', '\0']) {
         return Err(format!(
             "invalid path {text:?}: a Pyro URI cannot hold the path of a unix socket with colons, line breaks or \

@@ -257,7 +257,11 @@ impl Sources {
     }
 
     fn read_toml(&mut self, file: &str, text: &str) {
-        let table: toml::Table = match text.parse() {
+        let parsed = text.parse::<toml::Table>();
+        if let Err(mistake) = crate::check_backslashes(text, parsed.is_ok()) {
+            return self.mistakes.push(format!("{file}: {mistake}"));
+        }
+        let table = match parsed {
             Ok(table) => table,
             Err(error) => {
                 let error = error.to_string();

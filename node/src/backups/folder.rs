@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 use hearth_admin::snapshot::Section;
+use hearth_platform::{
+    Stamp, create_private_dir, open_with_mode, remove_file, rename, sync_folder,
+};
 use hearth_raft::DiskLimits;
 use hearth_storage::DiskSpace;
 use parking_lot::Mutex;
@@ -18,9 +20,8 @@ use super::retention::Saved;
 use super::{BackupError, Pace};
 use crate::service::cluster::snapshot_file::{Sections, SnapshotBytes};
 
-/// Permissions of the files, and of the directory if it is created here. They hold every name.
+/// Permissions of the files. They hold every name.
 const FILE_MODE: u32 = 0o600;
-const DIR_MODE: u32 = 0o700;
 
 /// Beginning of the name of each file. That of an incomplete one has a dot in front.
 const PREFIX: &str = "hearth-";
@@ -57,7 +58,7 @@ impl Folder {
     /// Creates the directory if its parent exists, and claims it.
     pub(super) fn open(&self) -> Result<(), BackupError> {
         // An error shows again in the first snapshot, which reports it.
-        let _ = fs::DirBuilder::new().mode(DIR_MODE).create(&self.dir);
+        let _ = create_private_dir(&mut fs::DirBuilder::new(), &self.dir);
         self.claim()
     }
 
@@ -70,7 +71,7 @@ impl Folder {
         lock.take_if(|file| !is_at(file, &path));
         // Other errors do not matter: some file systems have no locks, and if nothing can be written, the snapshot fails.
         if lock.is_none()
-            && let Ok(mut file) = writable().create(true).truncate(false).open(path)
+            && let Ok(mut file) = open_private(File::options().create(true).truncate(false), &path)
         {
             if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
                 let (dir, node_id) = (self.dir.clone(), self.node_id);
@@ -86,7 +87,7 @@ impl Folder {
         for name in self.names() {
             let draft = name.strip_prefix('.').and_then(parse_name);
             if draft.is_some_and(|(_, node_id)| owners.contains(&node_id)) {
-                let _ = fs::remove_file(self.dir.join(name));
+                let _ = remove_file(self.dir.join(name));
             }
         }
         Ok(())
@@ -162,14 +163,14 @@ impl Folder {
         self.write(&draft.0, bytes, pace)?;
         verify(&draft.0, pace)?;
         let path = self.dir.join(name);
-        fs::rename(&draft.0, &path)
+        rename(&draft.0, &path)
             .and_then(|()| sync_dir(&self.dir))
             .map_err(|source| self.failure(source))?;
         Ok(path)
     }
 
     fn write(&self, path: &Path, mut bytes: SnapshotBytes, pace: &Pace) -> Result<(), BackupError> {
-        let file = writable().create_new(true).open(path);
+        let file = open_private(File::options().create_new(true), path);
         let mut file = file.map_err(|source| self.failure(source))?;
         let mut unsynced_len = 0;
         loop {
@@ -211,7 +212,7 @@ impl Folder {
     /// Removes snapshots, and all that is left of learners whose last snapshot is gone.
     pub(super) fn remove(&self, snapshots: &[&Saved]) {
         for Saved { path, .. } in snapshots {
-            if let Err(error) = fs::remove_file(path) {
+            if let Err(error) = remove_file(path) {
                 tracing::warn!(file = %path.display(), %error, "cannot remove an old snapshot");
             }
         }
@@ -221,8 +222,8 @@ impl Folder {
             gone.remove(&node_id);
         }
         for node_id in gone {
-            let _ = fs::remove_file(self.note_path_of(node_id));
-            let _ = fs::remove_file(self.lock_path(node_id));
+            let _ = remove_file(self.note_path_of(node_id));
+            let _ = remove_file(self.lock_path(node_id));
         }
     }
 
@@ -259,18 +260,14 @@ impl Folder {
     }
 }
 
-/// Returns the options of a file for its owner alone.
-pub(super) fn writable() -> OpenOptions {
-    let mut options = OpenOptions::new();
-    options.write(true).mode(FILE_MODE);
-    options
+/// Opens a file for writing. A new one is for its owner alone.
+pub(super) fn open_private(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
+    open_with_mode(options.write(true), path, FILE_MODE)
 }
 
 /// Returns true if `path` still leads to this file.
 fn is_at(file: &File, path: &Path) -> bool {
-    let identity = |found: fs::Metadata| (found.dev(), found.ino());
-    let (open, named) = (file.metadata(), fs::metadata(path));
-    matches!((open.map(identity), named.map(identity)), (Ok(open), Ok(named)) if open == named)
+    matches!((Stamp::of_open(file), Stamp::of(path)), (Ok(open), Ok(named)) if open.identity == named.identity)
 }
 
 /// Returns the name of a snapshot: `hearth-20260301T120000Z-node1.snapshot`.
@@ -301,7 +298,7 @@ fn parse_name(name: &str) -> Option<(SystemTime, u64)> {
 /// Makes the names in a directory durable. Some network file systems cannot, and call the request invalid.
 fn sync_dir(dir: &Path) -> io::Result<()> {
     use io::ErrorKind::{InvalidInput, Unsupported};
-    match File::open(dir)?.sync_all() {
+    match sync_folder(dir) {
         Err(error) if matches!(error.kind(), InvalidInput | Unsupported) => Ok(()),
         synced => synced,
     }
@@ -312,7 +309,7 @@ struct Draft(PathBuf);
 
 impl Drop for Draft {
     fn drop(&mut self) {
-        let _ = fs::remove_file(&self.0);
+        let _ = remove_file(&self.0);
     }
 }
 

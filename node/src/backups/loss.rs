@@ -9,7 +9,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use super::folder::writable;
+use super::folder::open_private;
 use super::retention::Saved;
 use crate::service::counted;
 
@@ -95,7 +95,7 @@ impl LossWatch {
             return None;
         };
         if !*is_noted {
-            let file = writable().create(true).truncate(true).open(&self.note);
+            let file = open_private(fs::File::options().create(true).truncate(true), &self.note);
             let write = |mut file: fs::File| -> io::Result<()> {
                 writeln!(file, "{} {registry}", self.registry)?;
                 file.sync_all()
@@ -126,7 +126,7 @@ impl LossWatch {
 
     fn settle(&self) -> State {
         // Mostly there is none.
-        let _ = fs::remove_file(&self.note);
+        let _ = hearth_platform::remove_file(&self.note);
         State::Settled
     }
 }

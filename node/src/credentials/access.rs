@@ -8,9 +8,9 @@ use hearth_text::TextFile;
 use ipnet::IpNet;
 use parking_lot::RwLock;
 
-use super::file_mode;
 use super::followed::{Found, Replaceable};
 use super::protection::Protection;
+use crate::platform::file_mode;
 
 /// The access rules of a node. Clones share them: [`Self::set`] takes effect on all clones.
 #[derive(Debug, Clone, Default)]
@@ -48,8 +48,8 @@ impl AccessRules {
 /// # Errors
 /// A text for operators for each mistake: the file cannot be read, other users can change it, the line is not valid, or
 /// the storage does not keep what a rule depends on.
-pub(crate) fn read(file: &str, storage: &StorageLocation) -> Result<Access, Vec<String>> {
-    let text = text(file).map_err(|reason| vec![reason])?;
+pub(crate) fn read(file: &str, storage: &StorageLocation) -> Result<Found<Access>, Vec<String>> {
+    let (text, warning) = text(file).map_err(|reason| vec![reason])?;
     let access = Access::parse(&text).map_err(|mistakes| {
         let named = mistakes.iter().map(|mistake| format!("{file}: {mistake}"));
         named.collect::<Vec<_>>()
@@ -60,15 +60,20 @@ pub(crate) fn read(file: &str, storage: &StorageLocation) -> Result<Access, Vec<
              use rocksdb:DIR, or write:PREFIX"
         )]);
     }
-    Ok(access)
+    Ok(Found {
+        value: access,
+        warnings: Vec::from_iter(warning),
+    })
 }
 
-fn text(file: &str) -> Result<String, String> {
+/// Returns the text of the file, and a warning about its rights.
+fn text(file: &str) -> Result<(String, Option<String>), String> {
     // The limit is on the text, and UTF-16 takes two bytes for most characters.
     let source = TextFile::new(file, 2 * FILE_LEN_MAX as u64);
     let (bytes, metadata) = source.read_bytes().map_err(|error| error.to_string())?;
-    file_mode::check_rules(file, &metadata)?;
-    source.decode(&bytes).map_err(|error| error.to_string())
+    let warning = file_mode::check_rules(file, &metadata)?;
+    let text = source.decode(&bytes).map_err(|error| error.to_string())?;
+    Ok((text, warning))
 }
 
 /// The rules in use, and what a server checks new ones against.
@@ -87,9 +92,7 @@ impl Replaceable for InUse {
     }
 
     fn read(&self, file: &str) -> Result<Found<Access>, String> {
-        let value = read(file, &self.storage).map_err(|all| all.join("; "))?;
-        let warnings = Vec::new();
-        Ok(Found { value, warnings })
+        read(file, &self.storage).map_err(|all| all.join("; "))
     }
 
     fn replace(&self, access: Access) -> bool {

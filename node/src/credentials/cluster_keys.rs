@@ -4,8 +4,8 @@ use hearth_admin::proof::KEY_COUNT_MAX;
 use hearth_raft::ClusterKeys;
 use hearth_text::{Secrets, TextFile};
 
-use super::file_mode;
 use super::followed::{Found, Replaceable};
+use crate::platform::file_mode;
 
 /// Length of a secret in bytes below which it could be guessed.
 const LEN_SAFE: usize = 16;
@@ -26,9 +26,10 @@ pub(crate) enum Purpose {
 pub(crate) fn read(file: &str, purpose: Purpose) -> Result<Found<Secrets>, String> {
     let read = TextFile::new(file, Secrets::FILE_LEN_MAX).read_bytes();
     let (bytes, metadata) = read.map_err(|error| error.to_string())?;
-    file_mode::check_secret(file, &metadata)?;
+    let open_to_others = file_mode::check_secret(file, &metadata)?;
     let value = Secrets::parse(&bytes, KEY_COUNT_MAX).map_err(|error| format!("{file} {error}"))?;
-    let warnings = warnings(file, &value, purpose);
+    let mut warnings = warnings(file, &value, purpose);
+    warnings.extend(open_to_others);
     Ok(Found { value, warnings })
 }
 

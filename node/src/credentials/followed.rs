@@ -8,11 +8,11 @@
 
 use std::convert::Infallible;
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearth_platform::Stamp;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -73,11 +73,7 @@ struct Reading {
 /// What changes when the content of a file does, or the right to use it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
-    File {
-        identity: (u64, u64),
-        len: u64,
-        changed: (i64, i64),
-    },
+    File(Stamp),
     Missing,
     /// A pipe, for example.
     Other,
@@ -86,12 +82,10 @@ pub(super) enum State {
 impl State {
     /// Blocks.
     pub(super) fn of(file: impl AsRef<Path>) -> Self {
-        match fs::metadata(file) {
-            Ok(found) if found.is_file() => Self::File {
-                identity: (found.dev(), found.ino()),
-                len: found.len(),
-                changed: (found.ctime(), found.ctime_nsec()),
-            },
+        match fs::metadata(&file) {
+            Ok(found) if found.is_file() => {
+                Stamp::of(file.as_ref()).map_or(Self::Missing, Self::File)
+            }
             Ok(_) => Self::Other,
             Err(_) => Self::Missing,
         }

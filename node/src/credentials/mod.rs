@@ -2,7 +2,6 @@
 
 pub(crate) mod access;
 pub(crate) mod cluster_keys;
-pub(crate) mod file_mode;
 pub(crate) mod followed;
 pub(crate) mod protection;
 pub(crate) mod tls;

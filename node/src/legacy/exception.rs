@@ -117,9 +117,9 @@ fn os_error(error: &io::Error) -> String {
 fn address_error(reason: &str) -> String {
     let text = reason.rsplit(": ").next().unwrap_or(reason);
     let number = match text {
-        "Temporary failure in name resolution" => libc::EAI_AGAIN,
-        _ if text.starts_with("No address associated with") => libc::EAI_NODATA,
-        _ => libc::EAI_NONAME,
+        "Temporary failure in name resolution" => crate::platform::EAI_AGAIN,
+        _ if text.starts_with("No address associated with") => crate::platform::EAI_NODATA,
+        _ => crate::platform::EAI_NONAME,
     };
     format!("socket.gaierror: [Errno {number}] {text}")
 }

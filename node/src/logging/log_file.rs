@@ -4,13 +4,9 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-
-use rustix::fs::OFlags;
-use rustix::io::{Errno, ioctl_fionbio};
 
 use crate::process::Unstopping;
 
@@ -185,7 +181,7 @@ fn make_room(path: &Path, keep_count: usize) -> io::Result<()> {
 
 /// Renames a file. One that is gone needs no other name.
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    match fs::rename(from, to) {
+    match hearth_platform::rename(from, to) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
@@ -197,19 +193,8 @@ fn numbered(path: &Path, number: usize) -> PathBuf {
     name.into()
 }
 
-/// Opens the file. Also returns true if it is a named pipe without a reader, which this process then holds open itself.
 fn append_to(path: &Path) -> io::Result<(File, bool)> {
-    let mut options = OpenOptions::new();
-    options.create(true).append(true).mode(MODE);
-    options.custom_flags(OFlags::NONBLOCK.bits().cast_signed());
-    let (file, has_no_reader) = match options.open(path) {
-        Err(error) if Errno::from_io_error(&error) == Some(Errno::NXIO) => {
-            (options.read(true).open(path)?, true)
-        }
-        opened => (opened?, false),
-    };
-    ioctl_fionbio(&file, false)?;
-    Ok((file, has_no_reader))
+    crate::platform::open_log(OpenOptions::new().create(true).append(true), path, MODE)
 }
 
 #[cfg(test)]

@@ -80,7 +80,8 @@ impl Log {
             }
         }
         let filter = env_filter(&config.filter).map_err(io::Error::other)?;
-        let is_terminal = self.file.is_none() && io::stderr().is_terminal();
+        let is_terminal =
+            self.file.is_none() && io::stderr().is_terminal() && crate::platform::enable_colours();
         let builder = tracing_subscriber::fmt()
             .with_env_filter(filter)
             .with_writer(self.file.as_ref().unwrap_or(&self.stderr).clone())

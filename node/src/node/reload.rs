@@ -4,8 +4,6 @@
 use std::convert::Infallible;
 use std::io;
 
-use tokio::signal::unix::SignalKind;
-
 use crate::config::{LogConfig, NodeConfig};
 use crate::credentials::access;
 use crate::credentials::cluster_keys::{self, Purpose};
@@ -14,6 +12,7 @@ use crate::credentials::tls::{self, Tls};
 use crate::credentials::tokens::Tokens;
 use crate::logging::{self, log_file};
 use crate::node::service_manager::ServiceManager;
+use crate::platform::SignalKind;
 use crate::process::{IgnoredSignals, Listened};
 use crate::settings;
 use crate::settings::FoundFilter;

@@ -7,8 +7,6 @@
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io::{self, Write};
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -16,10 +14,10 @@ use std::time::Duration;
 use futures::FutureExt;
 use hearth_raft::Replica;
 use hearth_storage::{Answer, Query};
-use sd_notify::NotifyState;
 
 use crate::error::NodeError;
 use crate::logging::line_queue::LineQueue;
+use crate::platform;
 use crate::service::counted;
 
 /// Interval at which the status is told again if it has changed.
@@ -37,26 +35,16 @@ pub(crate) struct ServiceManager {
     serves: Arc<AtomicBool>,
 }
 
-/// Sends each write as one message. The crate `sd-notify` would take an abstract socket for a path.
+/// Sends each write as one message.
 struct Socket {
     /// The value of `NOTIFY_SOCKET`: a path, or `@` and an abstract name.
     name: OsString,
     has_failed: bool,
 }
 
-impl Socket {
-    fn send(&self, message: &[u8]) -> io::Result<usize> {
-        let address = match self.name.as_bytes().strip_prefix(b"@") {
-            Some(name) => crate::platform::abstract_address(name)?,
-            None => SocketAddr::from_pathname(&self.name)?,
-        };
-        UnixDatagram::unbound()?.send_to_addr(message, &address)
-    }
-}
-
 impl Write for Socket {
     fn write(&mut self, message: &[u8]) -> io::Result<usize> {
-        self.send(message).inspect_err(|error| {
+        platform::notify(&self.name, message).inspect_err(|error| {
             if !std::mem::replace(&mut self.has_failed, true) {
                 let socket = self.name.display();
                 tracing::warn!(%socket, %error, "cannot reach the service manager that NOTIFY_SOCKET names");
@@ -96,7 +84,7 @@ impl ServiceManager {
     /// Says that the node serves.
     pub(crate) fn ready(&self) {
         self.serves.store(true, Ordering::Relaxed);
-        self.tell(&[NotifyState::Ready]);
+        self.tell(&["READY=1"]);
     }
 
     /// Says that files are read again. [`Self::reloaded`] ends that. A node that still starts says neither, because the
@@ -104,28 +92,28 @@ impl ServiceManager {
     pub(crate) fn reloading(&self) {
         // With `Type=notify-reload`, systemd recognises its own request by the time.
         if self.serves()
-            && let Ok(now) = NotifyState::monotonic_usec_now()
+            && let Some(now) = platform::time_for_manager()
         {
-            self.tell(&[NotifyState::Reloading, now]);
+            self.tell(&["RELOADING=1", &now]);
         }
     }
 
     /// Says that the files were read.
     pub(crate) fn reloaded(&self) {
         if self.serves() {
-            self.tell(&[NotifyState::Ready]);
+            self.tell(&["READY=1"]);
         }
     }
 
     /// Says that the node stops.
     pub(crate) fn stopping(&self) {
         self.serves.store(false, Ordering::Relaxed);
-        self.tell(&[NotifyState::Stopping, NotifyState::Status("stopping")]);
+        self.tell(&["STOPPING=1", "STATUS=stopping"]);
     }
 
     /// Says what the node does, for people.
     pub(crate) fn status(&self, text: &str) {
-        self.tell(&[NotifyState::Status(text)]);
+        self.tell(&[&format!("STATUS={text}")]);
     }
 
     /// Leaves the status of a node that has stopped, which the manager shows until the next start. Waits until all
@@ -145,7 +133,7 @@ impl ServiceManager {
         if !self.is_there() {
             return std::future::pending().await;
         }
-        let watchdog = sd_notify::watchdog_enabled().filter(|limit| !limit.is_zero());
+        let watchdog = platform::watchdog_enabled().filter(|limit| !limit.is_zero());
         let interval = watchdog.map_or(STATUS_INTERVAL, |limit| (limit / 2).min(STATUS_INTERVAL));
         let mut told = String::new();
         loop {
@@ -153,7 +141,7 @@ impl ServiceManager {
             let has_turn = tokio::spawn(std::future::ready(())).await.is_ok();
             let has_failed = replica.failed().now_or_never().is_some();
             if watchdog.is_some() && has_turn && !has_failed {
-                self.tell(&[NotifyState::Watchdog]);
+                self.tell(&["WATCHDOG=1"]);
             }
             if self.serves() {
                 let status = status(&replica);
@@ -170,7 +158,7 @@ impl ServiceManager {
         self.serves.load(Ordering::Relaxed)
     }
 
-    fn tell(&self, states: &[NotifyState<'_>]) {
+    fn tell(&self, states: &[&str]) {
         if let Some(messages) = &self.messages {
             let lines = states.iter().map(|state| format!("{state}\n"));
             messages.push(lines.collect::<String>().as_bytes());

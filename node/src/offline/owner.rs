@@ -1,9 +1,9 @@
 //! The owner of the files that root makes with `recover` and `restore`: the user who runs the server must open them.
 
 use std::fs;
-use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::Path;
 
+use hearth_platform::owner_beside_root;
 use hearth_raft::offline::{NewCluster, OfflineError};
 use hearth_storage::{DataFiles, StoreError};
 
@@ -18,11 +18,9 @@ pub(super) fn keeping(
     let existing = fs::metadata(dir).ok();
     let is_new = existing.is_none();
     let owner = existing.or_else(|| fs::metadata(std::path::absolute(dir).ok()?.parent()?).ok());
-    let is_root = rustix::process::geteuid().is_root();
-    let Some(owner) = owner.filter(|owner| is_root && owner.uid() != 0) else {
+    let Some((user, group)) = owner.as_ref().and_then(owner_beside_root) else {
         return work();
     };
-    let (user, group) = (owner.uid(), owner.gid());
     let done = work();
     if !dir.is_dir() {
         return done;
@@ -30,7 +28,7 @@ pub(super) fn keeping(
     let give = || {
         DataFiles::of(dir).give_to(user, group)?;
         if is_new {
-            lchown(dir, Some(user), Some(group)).map_err(|source| StoreError::Io {
+            hearth_platform::give(dir, (user, group)).map_err(|source| StoreError::Io {
                 path: dir.to_owned(),
                 source,
             })?;

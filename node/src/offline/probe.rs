@@ -4,7 +4,6 @@
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
-use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use crate::config::{Bind, HttpAddress};
@@ -56,8 +55,8 @@ pub(super) fn run_as_configured(settings: &OfflineSettings) -> Result<String, St
         }
         (Some(address), _) => run(address, None),
         (None, Bind::Tcp { host, port }) => knock(or_localhost(Some(host)), *port),
-        (None, Bind::Unix(path)) => match UnixStream::connect(path) {
-            Ok(_) => Ok(format!("{path} accepts connections")),
+        (None, Bind::Unix(path)) => match crate::platform::knock_unix(path) {
+            Ok(()) => Ok(format!("{path} accepts connections")),
             Err(error) => Err(format!("no answer at {path}: {error}")),
         },
     }

@@ -1,8 +1,6 @@
 //! The `hearthd restore` command: turns a snapshot file into a data directory.
 
-use std::fs::File;
 use std::io::{self, IsTerminal};
-use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -54,10 +52,10 @@ fn open(path: &Path) -> Result<Sections<'_>, OfflineError> {
             "{NAME} is a terminal; pipe a snapshot into it, or name a file"
         )));
     }
-    let input = io::stdin().as_fd().try_clone_to_owned();
+    let input = hearth_platform::duplicate(io::stdin());
     let input = input.map_err(|source| OfflineError::Io {
         what: NAME.to_owned(),
         source,
     })?;
-    Ok(Sections::of(Path::new(NAME), File::from(input)))
+    Ok(Sections::of(Path::new(NAME), input))
 }

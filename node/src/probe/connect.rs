@@ -18,7 +18,7 @@ use hearth_net::{Policy, Resolver, first_success};
 use parking_lot::Mutex;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -184,7 +184,7 @@ impl Connector {
     async fn connect_unix(&self, path: &str, plan: Plan) -> Connected {
         self.wait_for_earlier(path, false, plan).await?;
         let near = |verdict| Report::new(verdict, false);
-        let error = match patiently(plan.patience, UnixStream::connect(path)).await {
+        let error = match patiently(plan.patience, hearth_net::platform::connect_unix(path)).await {
             Some(Ok(stream)) => {
                 return Ok((self.claim(path.to_owned(), stream), near(Verdict::Alive)));
             }
@@ -207,7 +207,7 @@ impl Connector {
         if is_far {
             sleep(self.take_turn(to.ip())).await;
         }
-        let verdict = match patiently(plan.patience, TcpStream::connect(to)).await {
+        let verdict = match patiently(plan.patience, hearth_net::platform::connect(to)).await {
             Some(Ok(stream)) if is_its_own_peer(&stream) => Verdict::Refused,
             Some(Ok(stream)) => {
                 prepare(&stream);
@@ -252,11 +252,13 @@ fn verdict_of(error: &io::Error) -> Verdict {
 fn hindrance(error: &io::Error) -> Option<&'static str> {
     use rustix::io::Errno;
     match Errno::from_raw_os_error(error.raw_os_error()?) {
-        Errno::MFILE | Errno::NFILE => Some("too many open files"),
-        Errno::NOBUFS | Errno::NOMEM => Some("no memory for a socket"),
+        it if crate::platform::NO_FILE.contains(&it) => Some("too many open files"),
+        it if crate::platform::NO_MEMORY.contains(&it) => Some("no memory for a socket"),
         Errno::ADDRNOTAVAIL | Errno::AGAIN => Some("no free local port"),
         Errno::NETDOWN | Errno::NETUNREACH => Some(NO_ROUTE),
-        Errno::ACCESS | Errno::PERM => Some("the system forbids the connection"),
+        _ if error.kind() == io::ErrorKind::PermissionDenied => {
+            Some("the system forbids the connection")
+        }
         _ => None,
     }
 }

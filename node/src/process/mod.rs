@@ -2,19 +2,14 @@
 
 pub(crate) mod open_files;
 
-use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, AsRawFd};
-use std::sync::Arc;
+use std::io::{self, Write};
 use std::thread;
 use std::time::Duration;
 
-use mio::unix::SourceFd;
-use mio::{Events, Interest, Poll, Token};
 use parking_lot::RwLock;
-use rustix::process::{Resource, geteuid, getpgrp, getrlimit};
-use rustix::termios::{LocalModes, tcgetattr, tcgetpgrp};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
+
+use crate::platform::{self, AsStream, Signal, SignalKind, discard, is_in_background, signal};
 
 /// Number of threads that RocksDB has while it opens a database. Their stacks are as large as `ulimit -s` says.
 const STORE_THREAD_COUNT: usize = 18;
@@ -37,7 +32,7 @@ const TERMINAL_LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// # Errors
 /// A limit on memory or threads is too low. RocksDB and the allocator would abort the process when they meet it.
 pub fn prepare_process() -> io::Result<()> {
-    signal_hook::flag::register(signal_hook::consts::SIGXFSZ, Arc::default())?;
+    platform::survive_long_files()?;
     workers_within_limits(1).map(drop)
 }
 
@@ -53,14 +48,15 @@ pub(crate) fn worker_count() -> io::Result<usize> {
 }
 
 fn workers_within_limits(mut wanted: usize) -> io::Result<usize> {
-    for (resource, option) in [
-        (Resource::As, "-v, LimitAS="),
-        (Resource::Data, "-d, LimitDATA="),
+    let limits = platform::limits();
+    for (limit, option) in [
+        (limits.address_space_len, "-v, LimitAS="),
+        (limits.data_len, "-d, LimitDATA="),
     ] {
-        let Some(limit) = getrlimit(resource).current else {
+        let Some(limit) = limit else {
             continue;
         };
-        let stack_len = getrlimit(Resource::Stack).current.unwrap_or(STACK_LEN);
+        let stack_len = limits.stack_len.unwrap_or(STACK_LEN);
         let stacks_len = stack_len.saturating_mul(STORE_THREAD_COUNT as u64);
         let needed = stacks_len.saturating_add(RESERVED_LEN + WORKER_RESERVED_LEN);
         let Some(spare) = limit.checked_sub(needed) else {
@@ -75,7 +71,7 @@ fn workers_within_limits(mut wanted: usize) -> io::Result<usize> {
         let further = usize::try_from(spare / 2 / WORKER_RESERVED_LEN).unwrap_or(wanted);
         wanted = wanted.min(1 + further);
     }
-    match startable_threads(OTHER_THREAD_COUNT + wanted) {
+    match startable_threads(OTHER_THREAD_COUNT + wanted, limits.thread_count) {
         count if count > OTHER_THREAD_COUNT => Ok(count - OTHER_THREAD_COUNT),
         count => Err(io::Error::other(format!(
             "at most {count} more threads can be started, and hearthd needs {}; raise the limit on processes (ulimit -u, \
@@ -86,12 +82,9 @@ fn workers_within_limits(mut wanted: usize) -> io::Result<usize> {
 }
 
 /// Returns how many threads can run at once, up to `wanted`. Only a trial shows it: the limits count other processes, too.
-fn startable_threads(wanted: usize) -> usize {
-    // The allocator complains on standard error while a trial has taken all threads. No limit holds for root.
-    let limit = getrlimit(Resource::Nproc).current;
-    if let Some(limit) = limit.filter(|&limit| limit <= OTHER_THREAD_COUNT as u64)
-        && !geteuid().is_root()
-    {
+fn startable_threads(wanted: usize, limit: Option<u64>) -> usize {
+    // The allocator complains on standard error while a trial has taken all threads.
+    if let Some(limit) = limit.filter(|&limit| limit <= OTHER_THREAD_COUNT as u64) {
         return limit.saturating_sub(1) as usize;
     }
     let gate = RwLock::new(());
@@ -107,21 +100,13 @@ fn startable_threads(wanted: usize) -> usize {
     })
 }
 
-/// Returns true if `stream` is the terminal of this process, and another job has it. The system stops the whole process
-/// if it reads from it then, and with `stty tostop` also if it writes.
-fn is_in_background(stream: impl AsFd) -> bool {
-    tcgetpgrp(stream).is_ok_and(|foreground| foreground != getpgrp())
-}
-
 /// A stream that may be a terminal. While a write to it would stop the process, the writing thread waits instead.
 #[derive(Debug)]
 pub(crate) struct Unstopping<W>(pub(crate) W);
 
-impl<W: Write + AsFd> Write for Unstopping<W> {
+impl<W: Write + AsStream> Write for Unstopping<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let stops =
-            |it: &W| tcgetattr(it).is_ok_and(|it| it.local_modes.contains(LocalModes::TOSTOP));
-        while is_in_background(&self.0) && stops(&self.0) {
+        while platform::stops_at_write(&self.0) {
             thread::sleep(TERMINAL_LOOK_INTERVAL);
         }
         self.0.write(bytes)
@@ -140,7 +125,7 @@ pub(crate) struct IgnoredSignals(u64);
 impl IgnoredSignals {
     /// Reads the set from the system. Must be called before any signal is listened for.
     pub(crate) fn at_start() -> Self {
-        Self(crate::platform::ignored_signals())
+        Self(platform::ignored_signals())
     }
 
     /// Returns true if the signal was ignored. Signal 1 is the lowest bit of the mask.
@@ -235,7 +220,7 @@ impl StopSignals {
 /// Reads standard input on a thread of its own, discards it, and reports its end. An error counts as the end.
 ///
 /// The input is that of the process that started this one. The system closes its side however that process ends, on
-/// every Unix. Linux's signal for the death of a parent comes as soon as the thread that started the child ends.
+/// every system. Linux's signal for the death of a parent comes as soon as the thread that started the child ends.
 fn end_of_stdin() -> io::Result<oneshot::Receiver<()>> {
     let (ended, end) = oneshot::channel();
     // Not a thread of the runtime, whose shutdown would wait for it.
@@ -251,34 +236,8 @@ fn end_of_stdin() -> io::Result<oneshot::Receiver<()>> {
     Ok(end)
 }
 
-/// Reads `input` to its end. It may be non-blocking: that is a property of the open file, which other processes share
-/// and may change at any time.
-fn discard(mut input: impl Read + AsRawFd) -> io::Result<()> {
-    loop {
-        match io::copy(&mut input, &mut io::sink()) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => wait_for(&input)?,
-            ended => return ended.map(drop),
-        }
-    }
-}
-
-/// Waits until there is something to read, or the end. It may return early.
-fn wait_for(input: &impl AsRawFd) -> io::Result<()> {
-    let mut poll = Poll::new()?;
-    let fd = input.as_raw_fd();
-    poll.registry()
-        .register(&mut SourceFd(&fd), Token(0), Interest::READABLE)?;
-    match poll.poll(&mut Events::with_capacity(1), None) {
-        Err(error) if error.kind() != io::ErrorKind::Interrupted => Err(error),
-        _ => Ok(()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
-    use std::os::unix::net::UnixStream;
-
     use rustix::process::{Signal, getpid, kill_process};
 
     use super::*;
@@ -303,19 +262,5 @@ mod tests {
         assert!(early.await.is_err());
         terminate();
         signals.second_signal().await;
-    }
-
-    #[test]
-    fn a_non_blocking_input_is_read_to_its_end() {
-        let (mut ours, theirs) = UnixStream::pair().unwrap();
-        theirs.set_nonblocking(true).unwrap();
-        let reader = std::thread::spawn(move || discard(theirs));
-        for _ in 0..2 {
-            std::thread::sleep(Duration::from_millis(50));
-            assert!(!reader.is_finished());
-            ours.write_all(b"a line\n").unwrap();
-        }
-        drop(ours);
-        reader.join().unwrap().unwrap();
     }
 }

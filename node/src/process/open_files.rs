@@ -4,8 +4,6 @@
 //! Other nodes, HTTP clients, checks of daemons and refusals get what they want if the limit is ample, and otherwise a fixed
 //! fraction of it. Pyro clients get the rest.
 
-use rustix::process::{Resource, getrlimit};
-
 use crate::config::NodeConfig;
 
 /// Bounds of the files that are not connections: RocksDB's tables and logs, snapshots, listeners, lookups of host names.
@@ -59,7 +57,7 @@ pub(crate) fn spare_sockets(wanted: usize) -> usize {
 }
 
 fn limit() -> usize {
-    let limit = getrlimit(Resource::Nofile).current;
+    let limit = hearth_platform::open_file_limit();
     let limit = limit.and_then(|limit| usize::try_from(limit).ok());
     limit.unwrap_or(usize::MAX)
 }
@@ -111,6 +109,8 @@ fn room_within(limit: usize, parts: impl Iterator<Item = Part>, peer_count: usiz
 
 #[cfg(test)]
 mod tests {
+    use rustix::process::{Resource, getrlimit};
+
     use super::*;
 
     #[test]

@@ -92,7 +92,10 @@ pub(super) fn access(sources: &mut Sources) -> AccessRules {
     }
     let rules = match read {
         None => AccessRules::default(),
-        Some(Ok(access)) => AccessRules::new(access),
+        Some(Ok(found)) => {
+            sources.notices.extend(found.warnings);
+            AccessRules::new(found.value)
+        }
         Some(Err(reasons)) => {
             for reason in reasons {
                 sources.mistake(&ACCESS, reason);

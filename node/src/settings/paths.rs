@@ -1,7 +1,6 @@
 //! The setting `create-parents`.
 
 use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use hearth_storage::StoreError;
@@ -12,7 +11,7 @@ use hearth_storage::StoreError;
 /// [`StoreError::Io`] with the parent.
 pub(crate) fn create_parents(dir: &Path) -> Result<(), StoreError> {
     let parent = dir.parent().unwrap_or(dir);
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(parent);
+    let created = hearth_platform::create_private_dir(DirBuilder::new().recursive(true), parent);
     created.map_err(|source| StoreError::Io {
         path: parent.to_owned(),
         source,

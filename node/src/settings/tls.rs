@@ -1,6 +1,5 @@
 //! The files that the settings of TLS name.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
@@ -11,8 +10,8 @@ use hearth_text::{TextFile, decode};
 use hearth_tls::TlsError;
 
 use super::config::{Bind, NodeConfig, Tls, TlsFiles, TlsMode};
-use crate::credentials::file_mode;
 use crate::credentials::tls::Background;
+use crate::platform::file_mode;
 
 /// Pyro's item for certificates of clients. It has no option here: naming authorities demands certificates.
 const DEMAND: &str = "PYRO_SSL_REQUIRECLIENTCERT";
@@ -145,12 +144,8 @@ fn origins(sources: &Sources, settings: [&dyn AnySetting; 4]) -> Option<[String;
 /// such modes.
 fn check_key(sources: &mut Sources, files: &TlsFiles) {
     let key = files.key.as_ref().unwrap_or(&files.certificate);
-    let mode = std::fs::metadata(key).map_or(0, |metadata| metadata.mode() & 0o7777);
-    if mode & 0o004 != 0 {
-        let (key, advice) = (key.display(), file_mode::private_key_advice(key));
-        sources.notice(format!(
-            "{key} has mode {mode:04o}, so every user of this machine can read the private key; {advice}"
-        ));
+    if let Some(warning) = file_mode::key_warning(key) {
+        sources.notice(warning);
     }
 }
 

@@ -73,7 +73,7 @@ impl Default for Limits {
 /// Returns the number of connections that a node accepts from other nodes: 1,024, but no more than an eighth of the files
 /// that the process may open.
 pub fn peer_connection_count_max() -> usize {
-    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    let limit = hearth_platform::open_file_limit();
     limit.map_or(1024, |limit| (limit / 8).clamp(16, 1024) as usize)
 }
 

@@ -1,6 +1,5 @@
 //! The `export` command.
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -159,7 +158,7 @@ fn remove_journals(file: &Path) -> io::Result<()> {
     for ending in ["-journal", "-wal", "-shm"] {
         let mut journal = file.as_os_str().to_owned();
         journal.push(ending);
-        match fs::remove_file(journal) {
+        match hearth_platform::remove_file(journal) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }

@@ -19,10 +19,11 @@ use crate::nsctl::args::Format;
 use crate::nsctl::failover;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::formats::sheet;
-use crate::nsctl::interrupt::{output_closed, until_interrupted};
+use crate::nsctl::interrupt::until_interrupted;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output::{error_line, harmless, visible};
 use crate::nsctl::patience::in_turn;
+use crate::nsctl::platform::output_closed;
 use crate::nsctl::session::{Effect, Session};
 
 /// Time without an item after which the node is checked.

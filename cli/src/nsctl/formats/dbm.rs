@@ -3,7 +3,6 @@
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use gdbm_native::OpenOptions;
@@ -53,7 +52,7 @@ pub(super) fn load_dumb(base: &Path) -> Result<Spool, Stop> {
                 return Err(damaged("its .dat file is shorter than its .dir file says"));
             }
             let mut uri = vec![0; checked_len(len)?];
-            values.read_exact_at(&mut uri, offset)?;
+            hearth_platform::read_at(&values, &mut uri, offset)?;
             pairs.push(&name, &uri)?;
         }
         pairs.finish()

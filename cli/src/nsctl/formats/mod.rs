@@ -36,8 +36,10 @@ use std::path::PathBuf;
 /// # Errors
 /// The text begins as another form, which nobody knows.
 pub(crate) fn plain_path(text: &str, forms: &str) -> Result<PathBuf, String> {
+    // One letter is a drive of Windows.
     let is_word = |start: &str| {
-        start.starts_with(|c: char| c.is_ascii_alphabetic())
+        start.len() > 1
+            && start.starts_with(|c: char| c.is_ascii_alphabetic())
             && start.chars().all(|c| c.is_ascii_alphanumeric())
     };
     match text.split_once(':') {

@@ -97,6 +97,9 @@ pub(super) fn no_room(error: io::Error) -> Stop {
             "cannot keep a copy in {}: {error}",
             std::env::temp_dir().display()
         ),
-        "set TMPDIR to a directory with room for a copy of the file",
+        format!(
+            "set {} to a directory with room for a copy of the file",
+            hearth_platform::TEMP_VARIABLE
+        ),
     )
 }

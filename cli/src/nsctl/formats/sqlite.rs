@@ -1,9 +1,8 @@
 //! The sqlite files of `pyro4-ns -s sql:FILE` and `pyro5-ns -s sql:FILE`.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, Permissions};
+use std::fs::{DirBuilder, File};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -79,33 +78,35 @@ fn copy_bytes(path: &Path) -> Result<Connection, Stop> {
             part.into()
         })
     };
-    let sources = parts(&fs::canonicalize(path)?);
+    let sources = parts(&hearth_platform::canonicalize(path)?);
     let folder = steady(&sources, || {
-        let folder = tempfile::Builder::new()
-            .permissions(Permissions::from_mode(0o700))
-            .tempdir()?;
-        for (source, target) in sources.iter().zip(parts(&folder.path().join("copy"))) {
+        let folder = tempfile::tempdir()?;
+        hearth_platform::create_private_dir(&mut DirBuilder::new(), &folder.path().join("own"))?;
+        for (source, target) in sources.iter().zip(parts(&folder.path().join("own/copy"))) {
             if source.is_file() {
                 io::copy(&mut File::open(source)?, &mut File::create(target)?)?;
             }
         }
         Ok(folder)
     })?;
-    let copy = Connection::open(folder.path().join("copy"))?;
-    // After this, sqlite needs the open file only, and the directory can go.
-    copy.pragma_update(None, "journal_mode", "OFF")?;
-    Ok(copy)
+    // Windows would not remove the directory while a file in it is open.
+    Ok(pages_of(&Connection::open(
+        folder.path().join("own/copy"),
+    )?)?)
 }
 
 /// Copies a file that changes too often for [`copy_bytes`]. Its server waits for the copy, as for any reader.
 fn copy_pages(path: &Path) -> rusqlite::Result<Connection> {
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-    let file = Connection::open_with_flags(path, flags)?;
+    pages_of(&Connection::open_with_flags(path, flags)?)
+}
+
+fn pages_of(file: &Connection) -> rusqlite::Result<Connection> {
     // This gives up after some seconds. The backup would wait for as long as a hearthd has the file open.
     file.table_exists(None, NAMES)?;
     // An empty name means a private file that sqlite removes.
     let mut copy = Connection::open("")?;
-    Backup::new(&file, &mut copy)?.run_to_completion(i32::MAX, BUSY_PAUSE, None)?;
+    Backup::new(file, &mut copy)?.run_to_completion(i32::MAX, BUSY_PAUSE, None)?;
     Ok(copy)
 }
 

@@ -1,9 +1,9 @@
 //! Reads files as of one moment, without a lock that their server would meet.
 
-use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Duration;
+
+use hearth_platform::Stamp;
 
 use super::sink::Stop;
 
@@ -18,10 +18,10 @@ pub(super) fn steady<T>(
     mut read: impl FnMut() -> Result<T, Stop>,
 ) -> Result<T, Stop> {
     let stamps = || {
-        let stamp = |file| {
-            fs::metadata(file)
+        let stamp = |file: &PathBuf| {
+            Stamp::of(file)
                 .ok()
-                .map(|it| (it.ino(), it.len(), it.mtime(), it.mtime_nsec()))
+                .map(|it| (it.identity, it.len, it.modified))
         };
         files.iter().map(stamp).collect::<Vec<_>>()
     };
@@ -41,6 +41,8 @@ pub(super) fn steady<T>(
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

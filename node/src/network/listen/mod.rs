@@ -19,10 +19,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 
 use hearth_net::is_loopback_host;
+use hearth_net::platform::UnixListener;
 use hearth_wire::Family;
 use hearth_wire::uri::Location;
 use socket2::Socket;
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::TcpListener;
 
 pub(crate) use self::dns::{Addresses, resolve};
 pub(crate) use self::tcp::{Sockets, is_absent};

@@ -8,10 +8,11 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use hearth_net::platform::UnixStream;
 use hearth_tls::ServerStream;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 
 use crate::credentials::tls::Tls;
 use crate::network::listen::floating::probe_often;

@@ -38,6 +38,14 @@ pub fn open_dbm(path: &Path) -> Result<Box<dyn EntryFile>, StoreError> {
         )),
         Format::Dumb | Format::Missing => Ok(Box::new(DumbFile::open(path)?)),
         Format::Sqlite => Ok(Box::new(DictFile::open(path)?)),
+        Format::Gnu if !hearth_platform::HAS_ADVISORY_LOCKS => Err(StoreError::file(
+            path,
+            format!(
+                "this is a GNU dbm file, which hearthd cannot write on Windows. To move the names, start hearthd on \
+                 another storage, and run `nsctl import dbm:{}`",
+                path.display()
+            ),
+        )),
         Format::Gnu => Ok(Box::new(GnuFile::open(path)?)),
         Format::Other => Err(StoreError::file(path, "this is not a file of Python's dbm")),
     }

@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use hearth_platform::{open_with_mode, read_at, remove_file, write_at};
 use hearth_records::dbm::{Place, read_index_line, with_extension};
 
 use super::dbm::pass_to;
@@ -42,14 +42,9 @@ impl DumbFile {
         let failed = |error| StoreError::file(path, error);
         check_pair(path)?;
         let mut options = File::options();
-        let options = options
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(MODE);
+        let options = options.read(true).write(true).create(true).truncate(false);
         let values = with_extension(path, "dat");
-        let data = options.open(&values).map_err(failed)?;
+        let data = open_with_mode(options, &values, MODE).map_err(failed)?;
         match data.try_lock() {
             Err(TryLockError::WouldBlock) => {
                 return Err(StoreError::Locked {
@@ -60,7 +55,7 @@ impl DumbFile {
             Ok(()) => {}
         }
         let listing = with_extension(path, "dir");
-        options.open(&listing).map_err(failed)?;
+        open_with_mode(options, &listing, MODE).map_err(failed)?;
         let mut held_index = Held::new(&listing).map_err(failed)?;
         let text = fs::read(&listing).map_err(failed)?;
         let index = read_index(&text)
@@ -92,7 +87,7 @@ impl DumbFile {
     fn read(&self, (offset, len): Place) -> io::Result<Vec<u8>> {
         // The length is at most that of the file.
         let mut value = vec![0; usize::try_from(len).map_err(io::Error::other)?];
-        self.data.read_exact_at(&mut value, offset)?;
+        read_at(&self.data, &mut value, offset)?;
         Ok(value)
     }
 
@@ -104,14 +99,14 @@ impl DumbFile {
     fn change(&mut self, changes: &FileChanges<'_>) -> io::Result<()> {
         self.check_both()?;
         // The values that only the backup names may be overwritten now. There may be none.
-        let _ = fs::remove_file(&self.backup);
+        let _ = remove_file(&self.backup);
         let mut gaps = Gaps::between(self.index.values().copied());
         for name in &changes.removed {
             self.index.remove(name.as_bytes());
         }
         for (name, entry) in changes.put() {
             let place = gaps.take(entry.uri.len() as u64);
-            self.data.write_all_at(entry.uri.as_bytes(), place.0)?;
+            write_at(&self.data, entry.uri.as_bytes(), place.0)?;
             self.index.insert(name.as_bytes().to_vec(), place);
         }
         self.data.sync_data()?;

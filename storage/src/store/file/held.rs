@@ -3,19 +3,15 @@
 //! No lock keeps `mv`, `rm` or `cp` from a file. A write to a file that has lost its name succeeds and is gone after
 //! the next start, so each write is preceded and followed by a look at the path.
 
-use std::fs::{self, File, Metadata};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use hearth_platform::{
+    HAS_PROMPT_WRITE_TIMES, Stamp, canonicalize, open_with_mode, pass_rights, remove_file, rename,
+    sync_folder,
+};
 use hearth_records::dbm::with_extension;
-use rustix::fs::{XattrFlags, fsetxattr, getxattr};
-
-/// The extended attribute with a file's access control list, on Linux.
-const ACL: &str = "system.posix_acl_access";
-
-/// Maximum length of an extended attribute in bytes.
-const ATTRIBUTE_LEN_MAX: usize = 64 << 10;
 
 /// A file as this process left it.
 #[derive(Debug)]
@@ -24,7 +20,7 @@ pub(super) struct Held {
     path: PathBuf,
     /// The path without links.
     real: PathBuf,
-    known: Metadata,
+    known: Stamp,
 }
 
 impl Held {
@@ -32,8 +28,8 @@ impl Held {
     pub(super) fn new(path: &Path) -> io::Result<Self> {
         Ok(Self {
             path: std::path::absolute(path)?,
-            real: fs::canonicalize(path)?,
-            known: fs::metadata(path)?,
+            real: canonicalize(path)?,
+            known: Stamp::of(path)?,
         })
     }
 
@@ -49,12 +45,12 @@ impl Held {
 
     /// Returns the length of the file in bytes.
     pub(super) fn len(&self) -> u64 {
-        self.known.len()
+        self.known.len
     }
 
     /// Checks that the path still names the file, and that no other program has written to it.
     pub(super) fn check(&self) -> io::Result<()> {
-        let content = |file: &Metadata| (file.len(), file.mtime(), file.mtime_nsec());
+        let content = |file: &Stamp| (file.len, file.modified.filter(|_| HAS_PROMPT_WRITE_TIMES));
         if content(&self.find(&self.known)?) != content(&self.known) {
             return Err(self.lost("changed"));
         }
@@ -75,24 +71,23 @@ impl Held {
     ) -> Result<T, E> {
         let next = with_extension(&self.real, "hearth-new");
         // A crash may have left one, also of another user. If it stays, creating the new one fails.
-        let _ = fs::remove_file(&next);
-        let mut options = File::options();
-        let options = options.write(true).create_new(true).mode(0o600);
-        let mut file = options.open(&next)?;
+        let _ = remove_file(&next);
+        let mut file = open_with_mode(File::options().write(true).create_new(true), &next, 0o600)?;
         let replaced = fill(&mut file, &next).and_then(|filled| {
-            self.pass_rights_to(&file)?;
+            self.find(&self.known)?;
+            pass_rights(&self.real, &file, &next)?;
             file.sync_all()?;
             self.check()?;
-            fs::rename(&next, &self.real)?;
+            rename(&next, &self.real)?;
             Ok(filled)
         });
         if replaced.is_err() {
             // The first error is the one to report.
-            let _ = fs::remove_file(&next);
+            let _ = remove_file(&next);
         }
         let filled = replaced?;
-        File::open(self.folder())?.sync_all()?;
-        self.known = self.find(&file.metadata()?)?;
+        sync_folder(self.folder())?;
+        self.known = self.find(&Stamp::of_open(&file)?)?;
         Ok(filled)
     }
 
@@ -111,36 +106,10 @@ impl Held {
         )))
     }
 
-    /// Gives `file` the owner, the group and the rights that this file has now.
-    fn pass_rights_to(&self, file: &File) -> io::Result<()> {
-        let old = self.find(&self.known)?;
-        let new = file.metadata()?;
-        if (new.uid(), new.gid()) != (old.uid(), old.gid())
-            && let Err(error) = fchown(file, Some(old.uid()), Some(old.gid()))
-        {
-            // Only root gives files away. Another user writes this one as a member of its group, or as anybody.
-            let keeps_group = fchown(file, None, Some(old.gid())).is_ok();
-            tracing::warn!(
-                file = %self.real.display(), owner = old.uid(), keeps_group, %error,
-                "the file cannot keep its owner, and belongs to the user of this server from now on"
-            );
-        }
-        if file.metadata()?.permissions() != old.permissions() {
-            file.set_permissions(old.permissions())?;
-        }
-        let mut list = vec![0; ATTRIBUTE_LEN_MAX];
-        // Most files have no such list.
-        if let Ok(len) = getxattr(&self.real, ACL, &mut list[..]) {
-            list.truncate(len);
-            fsetxattr(file, ACL, &list, XattrFlags::empty())?;
-        }
-        Ok(())
-    }
-
     /// Returns the present state of `file`, if the path names it.
-    fn find(&self, file: &Metadata) -> io::Result<Metadata> {
-        match fs::metadata(&self.path) {
-            Ok(found) if (found.dev(), found.ino()) == (file.dev(), file.ino()) => Ok(found),
+    fn find(&self, file: &Stamp) -> io::Result<Stamp> {
+        match Stamp::of(&self.path) {
+            Ok(found) if found.identity == file.identity => Ok(found),
             Ok(_) => Err(self.lost("replaced")),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 Err(self.lost("removed or moved"))

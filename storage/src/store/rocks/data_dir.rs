@@ -15,8 +15,9 @@
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+
+use hearth_platform::{command_to_close, create_private_dir, patiently, rename, sync_folder};
 
 use crate::crash::crash_point;
 use crate::error::StoreError;
@@ -65,7 +66,8 @@ impl DataDir {
 
     fn check_format(&self) -> Result<(), StoreError> {
         let file = self.path.join("FORMAT");
-        let text = match fs::read_to_string(&file) {
+        // On Windows, the lock of a node that is just exiting forbids reading.
+        let text = match patiently(|| fs::read_to_string(&file)) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.refuse_remains("FORMAT")?;
@@ -120,7 +122,7 @@ impl DataDir {
         let draft = self.path.join("FORMAT.draft");
         write_synced(&draft, format_text().as_bytes()).map_err(at(&draft))?;
         crash_point("format-drafted");
-        fs::rename(&draft, self.path.join("FORMAT")).map_err(at(&draft))?;
+        rename(&draft, self.path.join("FORMAT")).map_err(at(&draft))?;
         crash_point("format-written");
         sync_folder(&self.path).map_err(at(&self.path))?;
         match self.path.parent() {
@@ -153,10 +155,6 @@ fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = File::create(path)?;
     file.write_all(bytes)?;
     file.sync_all()
-}
-
-pub(super) fn sync_folder(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
 }
 
 fn lock(path: &Path) -> Result<File, StoreError> {
@@ -224,7 +222,7 @@ pub(super) fn manifest(database: &Path) -> Option<PathBuf> {
 /// Creates a directory that only its owner can enter, whatever the umask is. A directory that exists keeps its mode,
 /// with a warning if all users can enter it. Missing parents are not created: there may be a mistake in the path.
 fn create_private(path: &Path) -> io::Result<()> {
-    match DirBuilder::new().mode(0o700).create(path) {
+    match create_private_dir(&mut DirBuilder::new(), path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let parent = path.parent().unwrap_or(path).display();
@@ -238,10 +236,10 @@ fn create_private(path: &Path) -> io::Result<()> {
     if !metadata.is_dir() {
         return Err(io::ErrorKind::NotADirectory.into());
     }
-    if metadata.mode() & 0o007 != 0 {
+    if let Some(command) = command_to_close(path, &metadata) {
         tracing::warn!(
             path = %path.display(),
-            "all users of this machine can look into this data directory; chmod 700 keeps them out"
+            "all users of this machine can look into this data directory; {command} keeps them out"
         );
     }
     Ok(())

@@ -6,11 +6,9 @@
 use std::ffi::CStr;
 use std::fs;
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid, chownat, openat, statat};
-use rustix::io::Errno;
+use hearth_platform::{give_tree, patiently};
 
 use super::data_dir::at;
 use crate::error::StoreError;
@@ -64,11 +62,10 @@ impl DataFiles {
     pub fn remove(&self) -> Result<(), StoreError> {
         for name in self.present()? {
             let path = self.data_dir.join(name);
-            let removed = if path.is_dir() {
-                fs::remove_dir_all(&path)
-            } else {
-                fs::remove_file(&path)
-            };
+            let removed = patiently(|| match path.is_dir() {
+                true => fs::remove_dir_all(&path),
+                false => fs::remove_file(&path),
+            });
             removed.map_err(at(&path))?;
         }
         Ok(())
@@ -80,38 +77,13 @@ impl DataFiles {
     /// # Errors
     /// [`StoreError::Io`].
     pub fn give_to(&self, user: u32, group: u32) -> Result<(), StoreError> {
-        let owner = (Uid::from_raw(user), Gid::from_raw(group));
         let dir = fs::File::open(&self.data_dir).map_err(at(&self.data_dir))?;
         for name in NAMES {
-            give(dir.as_fd(), name, owner).map_err(|errno| StoreError::Io {
+            give_tree(&dir, name, (user, group)).map_err(|source| StoreError::Io {
                 path: self.data_dir.join(&*name.to_string_lossy()),
-                source: errno.into(),
+                source,
             })?;
         }
         Ok(())
     }
-}
-
-/// Gives the entry `name` of `parent`, and all below it, to `owner`.
-fn give(parent: BorrowedFd<'_>, name: &CStr, owner: (Uid, Gid)) -> Result<(), Errno> {
-    let found = match statat(parent, name, AtFlags::SYMLINK_NOFOLLOW) {
-        Err(Errno::NOENT) => return Ok(()),
-        found => found?,
-    };
-    let is_dir = FileType::from_raw_mode(found.st_mode) == FileType::Directory;
-    if is_dir {
-        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let dir = openat(parent, name, flags, Mode::empty())?;
-        for entry in Dir::read_from(&dir)? {
-            let entry = entry?;
-            if ![c".", c".."].contains(&entry.file_name()) {
-                give(dir.as_fd(), entry.file_name(), owner)?;
-            }
-        }
-    }
-    if found.st_uid == 0 && (is_dir || found.st_nlink == 1) {
-        let (user, group) = (Some(owner.0), Some(owner.1));
-        chownat(parent, name, user, group, AtFlags::SYMLINK_NOFOLLOW)?;
-    }
-    Ok(())
 }

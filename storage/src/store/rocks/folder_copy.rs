@@ -6,10 +6,11 @@
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
+
+use hearth_platform::{TEMP_VARIABLE, canonicalize, create_private_dir, link, patiently};
 
 use super::data_dir::{TITLE, at, format_text, in_use};
 use super::{Location, RocksOptions, RocksStore, synced};
@@ -33,7 +34,7 @@ impl FolderCopy {
     /// # Errors
     /// [`StoreError::InUse`]; [`StoreError::Io`] if `original` is no data directory, or from the system.
     pub fn of(original: &Path) -> Result<Self, StoreError> {
-        let original = original.canonicalize().map_err(at(original))?;
+        let original = canonicalize(original).map_err(at(original))?;
         if !original.join("rocksdb").is_dir() {
             let error = io::Error::new(
                 io::ErrorKind::NotFound,
@@ -114,12 +115,8 @@ impl FolderCopy {
     }
 
     fn refill(&self) -> Result<(), StoreError> {
-        fs::remove_dir_all(&self.place).map_err(at(&self.place))?;
-        let mut builder = DirBuilder::new();
-        builder
-            .mode(0o700)
-            .create(&self.place)
-            .map_err(at(&self.place))?;
+        patiently(|| fs::remove_dir_all(&self.place)).map_err(at(&self.place))?;
+        create_private_dir(&mut DirBuilder::new(), &self.place).map_err(at(&self.place))?;
         self.fill()
     }
 
@@ -138,7 +135,7 @@ impl FolderCopy {
 
 impl Drop for FolderCopy {
     fn drop(&mut self) {
-        if let Err(error) = fs::remove_dir_all(&self.place) {
+        if let Err(error) = patiently(|| fs::remove_dir_all(&self.place)) {
             tracing::warn!(%error, place = %self.place.display(), "cannot remove a temporary copy");
         }
     }
@@ -201,7 +198,7 @@ fn make_place() -> Result<PathBuf, StoreError> {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let place = parent.join(format!("hearth-copy-{}-{number}", std::process::id()));
         // The registered names are confidential, so only the owner can enter.
-        match DirBuilder::new().mode(0o700).create(&place) {
+        match create_private_dir(&mut DirBuilder::new(), &place) {
             Ok(()) => return Ok(place),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(error) => return Err(no_room(&parent, &error)),
@@ -217,7 +214,7 @@ fn fill(from: &Path, to: &Path) -> Result<(), StoreError> {
             continue;
         }
         if path.extension().is_some_and(|e| e == "sst") {
-            symlink(&path, to.join(&name)).map_err(at(&path))?;
+            link(&path, &to.join(&name)).map_err(at(&path))?;
         } else {
             copy(&path, &to.join(&name))?;
         }
@@ -238,6 +235,7 @@ fn copy(from: &Path, to: &Path) -> Result<(), StoreError> {
 
 /// Returns the error for a copy that cannot be written at `path`.
 fn no_room(path: &Path, error: &io::Error) -> StoreError {
-    let text = format!("{error}; set TMPDIR to a directory with room for a temporary copy");
+    let text =
+        format!("{error}; set {TEMP_VARIABLE} to a directory with room for a temporary copy");
     at(path)(io::Error::new(error.kind(), text))
 }

@@ -66,7 +66,8 @@ impl SyncRecord {
 
     pub(super) fn after_sync(&mut self) {
         let draft = self.file.with_extension("draft");
-        let written = fs::write(&draft, &self.lens).and_then(|()| fs::rename(&draft, &self.file));
+        let written = fs::write(&draft, &self.lens)
+            .and_then(|()| hearth_platform::rename(&draft, &self.file));
         if let Err(error) = written {
             tracing::warn!(%error, file = %self.file.display(), "cannot record a sync");
         }
@@ -76,7 +77,7 @@ impl SyncRecord {
     pub(super) fn after_settling(&self) {
         let draft = self.file.with_extension("draft");
         let written = fs::copy(self.data_dir.join(synced::FILE), &draft)
-            .and_then(|_| fs::rename(&draft, settled_note(&self.file)));
+            .and_then(|_| hearth_platform::rename(&draft, settled_note(&self.file)));
         if let Err(error) = written {
             tracing::warn!(%error, file = %self.file.display(), "cannot record a note");
         }

@@ -72,8 +72,9 @@ use crate::error::StoreError;
 use crate::store::{Home, LogHome};
 
 /// The path of a database in memory. The `rocksdb` crate creates this directory on the disk although nothing is
-/// written there. It must therefore exist on every system, because most users may not create one.
-const MEMORY_PATH: &str = "/dev";
+/// written there. It must therefore exist on every system, because most users may not create one. RocksDB
+/// would not find its files again below a path that ends in a slash.
+const MEMORY_PATH: &str = "/.";
 
 /// A key of `raft_meta` that has no record, so that deleting it changes nothing.
 const NO_RECORD: &[u8] = b"none";
@@ -118,7 +119,10 @@ impl RocksStore {
     pub fn open(location: &Location, options: &RocksOptions) -> Result<Self, StoreError> {
         let (path, data_dir) = match location {
             Location::Memory => (PathBuf::from(MEMORY_PATH), None),
-            Location::Directory(path) => (path.clone(), Some(DataDir::open(path)?)),
+            Location::Directory(path) => {
+                let path = hearth_platform::simplified(path);
+                (path.to_owned(), Some(DataDir::open(path)?))
+            }
         };
         let database = Arc::new(Database::open(path, data_dir, options)?);
         if !options.keeps_events && database.opened.contains(EVENTS) {

@@ -31,14 +31,15 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::data_dir::{at, sync_folder, wals};
+use hearth_platform::{rename, sync_folder, write_at};
+
+use super::data_dir::{at, wals};
 use crate::crash::crash_point;
 use crate::error::StoreError;
 
@@ -131,11 +132,11 @@ fn create(data_dir: &Path, path: &Path) -> io::Result<()> {
     let draft = data_dir.join(format!("{FILE}.draft"));
     let file = File::create(&draft)?;
     for place in PLACES {
-        file.write_all_at(&Synced::default().note(), place)?;
+        write_at(&file, &Synced::default().note(), place)?;
     }
     file.sync_all()?;
     crash_point("note-drafted");
-    fs::rename(&draft, path)?;
+    rename(&draft, path)?;
     crash_point("note-made");
     sync_folder(data_dir)
 }
@@ -224,8 +225,7 @@ impl Notes {
         if self.before == self.noted {
             return Ok(());
         }
-        self.file
-            .write_all_at(&self.before.note(), PLACES[self.next_place])
+        write_at(&self.file, &self.before.note(), PLACES[self.next_place])
             .map_err(at(&self.path))?;
         self.next_place = 1 - self.next_place;
         self.noted = self.before;

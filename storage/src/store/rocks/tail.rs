@@ -160,7 +160,7 @@ impl Tail {
             if index == damage.index {
                 shorten(&wal.path, len).map_err(at(&wal.path))?;
             } else {
-                fs::remove_file(&wal.path).map_err(at(&wal.path))?;
+                hearth_platform::remove_file(&wal.path).map_err(at(&wal.path))?;
             }
         }
         Ok(cut)

@@ -2,7 +2,6 @@
 
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, DataBlockIndexType};
 use rocksdb::{Env, LogLevel, Options};
-use rustix::process::{Resource, getrlimit};
 
 use super::options::RocksOptions;
 
@@ -19,7 +18,7 @@ const WITHOUT_FUNCTIONS: &str = "track_and_verify_wals=true;db_host_id=hearth";
 /// Returns the number of files that RocksDB may keep open: an eighth of the limit of the process, within bounds. Further
 /// tables are opened for each read.
 fn open_file_count_max() -> i32 {
-    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let limit = hearth_platform::open_file_limit().unwrap_or(u64::MAX);
     i32::try_from(limit / 8).unwrap_or(i32::MAX).clamp(20, 448)
 }
 

@@ -1,14 +1,12 @@
 //! The files of a certificate and its key. They appear whole, and keys belong to their owner alone.
 
-use std::fs::Permissions;
 use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use tempfile::{Builder, NamedTempFile};
 
-use crate::nsctl::draft::{Access, Destination, Draft, named};
+use crate::nsctl::draft::{Access, Destination, Draft, named, temporary};
 use crate::nsctl::exit_code::EXIT_CONFLICT;
 use crate::nsctl::failure::Failure;
 
@@ -70,10 +68,10 @@ impl Pair {
         let key = made.key.as_deref().unwrap_or_default();
         let key = draft(&self.key, key, 0o600)?;
         let certificate = draft(&self.certificate, &made.certificate, 0o644)?;
-        let add = |file: NamedTempFile, path: &Path| match file.persist_noclobber(path) {
-            Ok(_) => Ok(()),
-            Err(failed) if failed.error.kind() == io::ErrorKind::AlreadyExists => Err(exists(path)),
-            Err(failed) => Err(named(path, failed.error)),
+        let add = |file: NamedTempFile, path: &Path| match persist_new(file, path) {
+            Ok(()) => Ok(()),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(exists(path)),
+            Err(error) => Err(named(path, error)),
         };
         add(key, &self.key)?;
         add(certificate, &self.certificate).inspect_err(|_| {
@@ -94,6 +92,18 @@ impl Pair {
     }
 }
 
+/// Gives a file its name, unless another has that.
+fn persist_new(file: NamedTempFile, path: &Path) -> io::Result<()> {
+    let mut left = Some(file);
+    hearth_platform::patiently(|| match left.take().map(|it| it.persist_noclobber(path)) {
+        Some(Err(failed)) => {
+            left = Some(failed.file);
+            Err(failed.error)
+        }
+        _ => Ok(()),
+    })
+}
+
 /// Writes a file without a lasting name beside `path`.
 fn draft(path: &Path, text: &str, mode: u32) -> Result<NamedTempFile, Failure> {
     let dir = match path.parent() {
@@ -102,9 +112,7 @@ fn draft(path: &Path, text: &str, mode: u32) -> Result<NamedTempFile, Failure> {
     };
     let write = || {
         std::fs::create_dir_all(dir)?;
-        let mut file = Builder::new()
-            .permissions(Permissions::from_mode(mode))
-            .tempfile_in(dir)?;
+        let mut file = temporary(&Builder::new(), dir, mode)?;
         file.write_all(text.as_bytes())?;
         file.as_file().sync_all()?;
         Ok(file)

@@ -161,7 +161,7 @@ fn explain(who: &str, label: &str, trouble: &Trouble, has_key: bool) -> Option<F
         Trouble::NoAddress => (
             "no_address",
             format!("{who} cannot find {label}: the host name has no address on this machine."),
-            "Correct the name, or add it to DNS or /etc/hosts.".to_owned(),
+            format!("Correct the name, or add it to DNS or {}.", hearth_net::platform::HOSTS_FILE),
         ),
         Trouble::Silent => (
             "silent",

@@ -7,9 +7,8 @@ use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
 pub(super) use hearth_net::is_loopback_host as is_local;
+use hearth_net::platform::HOSTS_FILE;
 use tokio::time::timeout;
-
-const HOSTS_FILE: &str = "/etc/hosts";
 
 /// Maximum number of bytes of the hosts file that are read.
 const HOSTS_LEN_MAX: u64 = 1 << 20;

@@ -7,7 +7,6 @@ use hearth_cli::{Address, ConnectOptions, Filter, NAME_SERVER, NameServer};
 use hearth_wire::Uri;
 use hearth_wire::uri::Target;
 use serde::Serialize;
-use tokio::net::UnixStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -276,7 +275,7 @@ async fn answers(address: &Address) -> bool {
                 .is_ok()
         }
         Address::Unix(path) => matches!(
-            timeout(DIAL_TIMEOUT, UnixStream::connect(path)).await,
+            timeout(DIAL_TIMEOUT, hearth_net::platform::connect_unix(path)).await,
             Ok(Ok(_))
         ),
     }

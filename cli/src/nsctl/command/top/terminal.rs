@@ -13,13 +13,12 @@ use crossterm::event::{self, Event, KeyEventKind};
 use crossterm::execute;
 use crossterm::terminal::{EnterAlternateScreen, enable_raw_mode};
 use ratatui::DefaultTerminal;
-use rustix::process::{Signal, kill_current_process_group};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 
 use super::reporter::Reporter;
 use super::screen;
 use super::state::{Deed, State};
+use crate::nsctl::platform;
 
 /// Number of reports that may wait for the view.
 const REPORT_COUNT_MAX: usize = 4;
@@ -42,17 +41,12 @@ pub(super) async fn show(
     reporter: Reporter,
     interval: Duration,
 ) -> io::Result<()> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut quit = signal(SignalKind::quit())?;
-    let mut hangup = signal(SignalKind::hangup())?;
-    let mut continued = signal(SignalKind::from_raw(Signal::CONT.as_raw()))?;
+    let (interrupted, gone) = (platform::interruption()?, platform::end_of_terminal()?);
+    let mut continued = platform::Continued::listen()?;
     let mut stop = pin!(async {
         tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-            _ = quit.recv() => {}
-            _ = hangup.recv() => {}
+            () = interrupted => {}
+            () = gone => {}
         }
     });
     let (wish, wishes) = watch::channel(state.wishes());
@@ -84,7 +78,7 @@ pub(super) async fn show(
                 None => return Ok(()),
             },
             Some(report) = reports.recv() => state.take(report, Instant::now()),
-            _ = continued.recv() => screen.reopen()?,
+            () = continued.next() => screen.reopen()?,
             _ = ticks.tick() => {}
             () = &mut stop => return Ok(()),
             () = &mut reporting => return Ok(()),
@@ -145,8 +139,7 @@ impl Screen {
             Deed::Suspend => {
                 give_back();
                 self.terminal.show_cursor()?;
-                // The shell waits for all processes of its job to stop.
-                kill_current_process_group(Signal::TSTP)?;
+                platform::suspend()?;
                 self.reopen()?;
             }
         }

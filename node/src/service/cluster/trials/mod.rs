@@ -322,8 +322,9 @@ impl Service {
 
 /// Returns true if this process lacks a file or memory, which tells nothing about what it has tried.
 fn lacks_resources(error: &io::Error) -> bool {
-    let lacks = [libc::EMFILE, libc::ENFILE, libc::ENOMEM, libc::ENOBUFS];
-    error.raw_os_error().is_some_and(|it| lacks.contains(&it))
+    use crate::platform::{NO_FILE, NO_MEMORY};
+    let mut lacks = NO_FILE.iter().chain(NO_MEMORY);
+    lacks.any(|it| error.raw_os_error() == Some(it.raw_os_error()))
 }
 
 #[cfg(test)]

@@ -84,6 +84,7 @@ impl Apply {
     }
 
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
+        crate::nsctl::platform::check_apply(std::env::consts::OS)?;
         let _lock = directory::lock(&self.dir)?;
         match self.change_hosts(session).await? {
             false => Ok(stopped()),

@@ -1,14 +1,17 @@
 //! Writes files and directories: all of them, or none.
 
-use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use tempfile::{NamedTempFile, TempPath};
+use hearth_platform::{
+    canonicalize, create_private_dir, open_folder_lock, open_with_mode, pass_mode, pass_owner,
+    remove_file, rename, set_mode,
+};
+use tempfile::{Builder, TempPath};
 
 use super::node::{ADMIN, failed};
-use crate::nsctl::draft::named;
+use crate::nsctl::draft::{named, persist, temporary};
 use crate::nsctl::failure::Failure;
 
 /// The mode of a file that only its owner may read.
@@ -40,7 +43,7 @@ pub(super) struct Edit {
 /// Keeps other commands from changing the cluster's directory until the result is dropped.
 pub(super) fn lock(out: &Path) -> Result<Option<File>, Failure> {
     // Reading the plan reports a missing directory, and some file systems have no locks.
-    let admin = File::open(out.join(ADMIN)).ok();
+    let admin = open_folder_lock(&out.join(ADMIN)).ok();
     match admin.as_ref().map(File::try_lock) {
         Some(Err(TryLockError::WouldBlock)) => Err(failed(
             format!("another nsctl is changing {}", out.display()),
@@ -59,7 +62,7 @@ pub(super) fn change(out: &Path, edits: &[Edit], directories: &[Directory]) -> R
         content,
     } in edits
     {
-        let target = path.canonicalize().unwrap_or_else(|_| path.clone());
+        let target = canonicalize(path).unwrap_or_else(|_| path.clone());
         let stage =
             |content: &[u8]| stage(&target, *mode, content).map_err(|error| named(path, error));
         // The way back needs no room on the disk.
@@ -72,8 +75,7 @@ pub(super) fn change(out: &Path, edits: &[Edit], directories: &[Directory]) -> R
     }
     let mut done = Vec::new();
     let replaced = staged.into_iter().try_for_each(|(new, old, target)| {
-        new.persist(&target)
-            .map_err(|it| named(&target, it.error))?;
+        persist(new, &target).map_err(|it| named(&target, it))?;
         done.push((old, target));
         Ok(())
     });
@@ -82,8 +84,8 @@ pub(super) fn change(out: &Path, edits: &[Edit], directories: &[Directory]) -> R
         .inspect_err(|_| {
             for (old, target) in done {
                 match old {
-                    Some(old) => drop(old.persist(target)),
-                    None => drop(fs::remove_file(target)),
+                    Some(old) => drop(persist(old, &target)),
+                    None => drop(remove_file(target)),
                 }
             }
         })
@@ -91,14 +93,20 @@ pub(super) fn change(out: &Path, edits: &[Edit], directories: &[Directory]) -> R
 
 /// Writes a file beside `target`, with its mode and its owner.
 fn stage(target: &Path, mode: u32, content: &[u8]) -> io::Result<TempPath> {
-    let mut draft = NamedTempFile::new_in(target.parent().unwrap_or(Path::new(".")))?;
+    let mut draft = temporary(
+        &Builder::new(),
+        target.parent().unwrap_or(Path::new(".")),
+        SECRET,
+    )?;
     draft.write_all(content)?;
-    let (file, old) = (draft.as_file(), target.metadata().ok());
-    if let Some(old) = &old {
-        // Only root can give a file away, and only root needs to.
-        let _ = fchown(file, Some(old.uid()), Some(old.gid()));
+    let (file, path) = (draft.as_file(), draft.path());
+    match target.metadata() {
+        Ok(old) => {
+            pass_owner(&old, file);
+            pass_mode(target, file, path)?;
+        }
+        Err(_) => set_mode(file, path, mode)?,
     }
-    file.set_permissions(old.map_or(Permissions::from_mode(mode), |it| it.permissions()))?;
     file.sync_all()?;
     Ok(draft.into_temp_path())
 }
@@ -120,7 +128,7 @@ pub(super) fn write_all(out: &Path, directories: &[Directory]) -> Result<(), Fai
 }
 
 fn write_into(out: &Path, directories: &[Directory]) -> Result<(), Failure> {
-    let drafts = tempfile::Builder::new().prefix(".init-").tempdir_in(out);
+    let drafts = Builder::new().prefix(".init-").tempdir_in(out);
     let drafts = drafts.map_err(|error| named(out, error))?;
     let paths = |it: &Directory| (drafts.path().join(&it.name), out.join(&it.name));
     for directory in directories {
@@ -129,10 +137,10 @@ fn write_into(out: &Path, directories: &[Directory]) -> Result<(), Failure> {
     }
     for (done_count, (draft, path)) in directories.iter().map(paths).enumerate() {
         // The system renames a directory neither onto a file nor onto a directory that has files.
-        let moved = fs::rename(draft, &path);
+        let moved = rename(draft, &path);
         if let Err(error) = moved {
             for (draft, path) in directories.iter().take(done_count).map(paths) {
-                let _ = fs::rename(path, draft);
+                let _ = rename(path, draft);
             }
             return Err(named(&path, error));
         }
@@ -141,11 +149,11 @@ fn write_into(out: &Path, directories: &[Directory]) -> Result<(), Failure> {
 }
 
 fn write(path: &Path, directory: &Directory) -> io::Result<()> {
-    DirBuilder::new().mode(0o700).create(path)?;
+    create_private_dir(&mut DirBuilder::new(), path)?;
     for (name, mode, content) in &directory.files {
         let mut options = File::options();
-        options.write(true).create_new(true).mode(*mode);
-        let mut file = options.open(path.join(name))?;
+        options.write(true).create_new(true);
+        let mut file = open_with_mode(&mut options, &path.join(name), *mode)?;
         file.write_all(content)?;
         file.sync_all()?;
     }

@@ -171,8 +171,8 @@ impl Node {
         };
         let is_host = |name: &str| name.eq_ignore_ascii_case(&self.host);
         self.name = match is_host(ADMIN) || others.iter().any(|other| is_host(&other.host)) {
-            true => format!("{}-{}", self.host, self.port),
-            false => self.host.clone(),
+            true => format!("{}-{}", self.host_as_name(), self.port),
+            false => self.host_as_name(),
         };
         if others
             .iter()
@@ -185,6 +185,14 @@ impl Node {
         }
         (self.peer_port, self.http_port) = (peer_port, http_port);
         Ok(self)
+    }
+
+    /// Returns the host as the name of a directory. Windows forbids the colons of an IPv6 address.
+    fn host_as_name(&self) -> String {
+        match hearth_platform::HAS_DRIVES {
+            true => self.host.replace(':', "_"),
+            false => self.host.clone(),
+        }
     }
 
     /// Returns true if clients reach both nodes at one address.
@@ -208,7 +216,8 @@ impl Node {
 
     /// Returns true if the node may be on one machine with another node.
     pub(super) fn has_neighbours(&self) -> bool {
-        self.is_local() || self.name != self.host && !self.host.eq_ignore_ascii_case(ADMIN)
+        self.is_local()
+            || self.name != self.host_as_name() && !self.host.eq_ignore_ascii_case(ADMIN)
     }
 
     /// Returns the host if it is an IP address.

@@ -71,6 +71,7 @@ impl RotateKey {
     }
 
     async fn rotate(&self, session: &Session) -> Result<Outcome, Failure> {
+        crate::nsctl::platform::check_apply(std::env::consts::OS)?;
         let (out, admin) = (self.dir.as_path(), self.dir.join(ADMIN));
         let apply = Apply::plain(out, &self.words);
         let mut step = 0;
@@ -162,7 +163,7 @@ impl RotateKey {
             Step::new("Make the next step:", [cluster_command("rotate-key", out)])
         } else {
             // Beside a single key, the file means nothing.
-            let _ = std::fs::remove_file(admin.join(ROTATION));
+            let _ = hearth_platform::remove_file(admin.join(ROTATION));
             Step::new(
                 "Check that no host still accepts the old key:",
                 [cluster_command("verify", out)],

@@ -12,6 +12,8 @@ use super::document::Document;
 use super::keepalived::KEEPALIVED;
 use super::node::{ADMIN, Node};
 use super::plan::{PACKAGE_DATA_DIR, SETTINGS};
+use crate::nsctl::platform::check_apply;
+pub(super) use crate::nsctl::platform::word;
 
 /// The remark below commands for the service of the Debian package.
 pub(super) const WITHOUT_PACKAGE: &str =
@@ -171,10 +173,11 @@ pub(super) fn cluster_command(name: &str, out: &Path) -> String {
 /// Returns the lines above steps that `cluster apply` can make.
 pub(super) fn offer_apply(out: &Path) -> [String; 2] {
     let apply = cluster_command("apply", out);
-    [
-        String::new(),
-        format!("Run `{apply}`, or follow these steps by hand."),
-    ]
+    let offer = match check_apply(std::env::consts::OS) {
+        Ok(()) => format!("Run `{apply}`, or follow these steps by hand."),
+        Err(_) => "Copy the directory to Linux or into WSL 2 and run `nsctl cluster apply` there, or follow these steps by hand.".to_owned(),
+    };
+    [String::new(), offer]
 }
 
 /// Returns the name of the file if `path` leads to one directly in the directory of the settings.
@@ -188,20 +191,13 @@ pub(super) fn file_name(path: &str) -> Option<&str> {
     }
 }
 
-/// Returns a text as one word for a shell.
-pub(super) fn word(text: String) -> String {
-    // Only a zero byte cannot be quoted, and no argument has one.
-    let quoted = shlex::try_quote(&text).map(String::from);
-    quoted.unwrap_or(text)
-}
-
 /// Returns a path as a word that no program takes for an option, nor `scp` for a host.
 pub(super) fn path_word(path: &Path) -> String {
     let text = path.to_string_lossy();
     let has_host = text
         .split('/')
         .next()
-        .is_some_and(|first| first.contains(':'));
+        .is_some_and(|first| first.contains(':') && !hearth_platform::HAS_DRIVES);
     match has_host || text.starts_with('-') {
         true => word(format!("./{text}")),
         false => word(text.into_owned()),

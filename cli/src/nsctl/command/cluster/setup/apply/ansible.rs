@@ -101,7 +101,7 @@ impl Playbook {
             let link = scratch.path().join(name);
             let linked = target
                 .canonicalize()
-                .and_then(|it| std::os::unix::fs::symlink(it, &link));
+                .and_then(|it| hearth_platform::link(&it, &link));
             linked.map(|()| link).map_err(|error| named(target, error))
         };
         let (dir, admin) = (link(out, "cluster")?, out.join(ADMIN));

@@ -1,17 +1,18 @@
-//! What differs between Linux and macOS: only Linux can run `nsctl lock`.
+//! What differs between Linux, macOS and Windows. See also `hearth_platform` for files.
 
-use std::io;
+#[cfg(any(windows, test))]
+mod powershell;
+#[cfg(unix)]
+mod unix;
+#[cfg(windows)]
+mod windows;
 
-use rustix::time::ClockId;
-
+#[cfg(unix)]
+pub(crate) use self::unix::*;
+#[cfg(windows)]
+pub(crate) use self::windows::*;
 use super::exit_code::EXIT_USAGE;
 use super::failure::Failure;
-
-/// A clock that all processes share, and that goes on while the machine sleeps.
-#[cfg(target_os = "linux")]
-pub(crate) const SLEEPLESS_CLOCK: ClockId = ClockId::Boottime;
-#[cfg(not(target_os = "linux"))]
-pub(crate) const SLEEPLESS_CLOCK: ClockId = ClockId::Monotonic;
 
 /// A locale with UTF-8 that every installation has.
 pub(crate) const UTF8_LOCALE: &str = match cfg!(target_os = "linux") {
@@ -19,17 +20,7 @@ pub(crate) const UTF8_LOCALE: &str = match cfg!(target_os = "linux") {
     false => "en_US.UTF-8",
 };
 
-/// Makes this process the parent of each descendant whose own parent exits.
-pub(crate) fn adopt_orphans() -> io::Result<()> {
-    #[cfg(target_os = "linux")]
-    return Ok(rustix::process::set_child_subreaper(Some(
-        rustix::process::getpid(),
-    ))?);
-    #[cfg(not(target_os = "linux"))]
-    Err(io::ErrorKind::Unsupported.into())
-}
-
-/// Refuses `nsctl lock` on a `system`, as Rust names it, that cannot [`adopt_orphans`].
+/// Refuses `nsctl lock` on a `system`, as Rust names it, that cannot make a process the parent of its orphaned descendants.
 pub(crate) fn check_lock(system: &str) -> Result<(), Failure> {
     match system {
         "linux" => Ok(()),
@@ -43,7 +34,20 @@ pub(crate) fn check_lock(system: &str) -> Result<(), Failure> {
     }
 }
 
+/// Refuses `nsctl cluster apply` on a `system` on which Ansible does not run.
+pub(crate) fn check_apply(system: &str) -> Result<(), Failure> {
+    match system {
+        "windows" => Err(Failure::Explained {
+            reason: "nsctl cluster apply needs Ansible, which does not run on Windows; nothing was changed".into(),
+            hint: "copy the directory to Linux or into WSL 2, and run it there".into(),
+            exit_code: EXIT_USAGE,
+        }),
+        _ => Ok(()),
+    }
+}
+
 #[cfg(test)]
+
 mod tests {
     use super::*;
 

@@ -6,24 +6,24 @@ use std::path::Path;
 
 use rustix::fs::{StatVfsMountFlags, statvfs};
 
-/// Refuses a file that other users can read or change, as ssh does.
+/// Refuses a file that other users can read or change, as ssh does. Only Windows returns a warning instead.
 ///
 /// # Errors
 /// A text for operators.
-pub(crate) fn check_secret(file: &str, metadata: &Metadata) -> Result<(), String> {
+pub(crate) fn check_secret(file: &str, metadata: &Metadata) -> Result<Option<String>, String> {
     // The mode of a pipe, or of a file that a service manager passes, says nothing.
     if !metadata.is_file() {
-        return Ok(());
+        return Ok(None);
     }
     let user = rustix::process::geteuid().as_raw();
-    check_mode(file, metadata.mode() & 0o7777, metadata.uid(), user)
+    check_mode(file, metadata.mode() & 0o7777, metadata.uid(), user).map(|()| None)
 }
 
-/// Refuses a file that other users can change.
+/// Refuses a file that other users can change. Only Windows returns a warning instead.
 ///
 /// # Errors
 /// A text for operators.
-pub(crate) fn check_rules(file: &str, metadata: &Metadata) -> Result<(), String> {
+pub(crate) fn check_rules(file: &str, metadata: &Metadata) -> Result<Option<String>, String> {
     let mode = metadata.mode() & 0o7777;
     if metadata.is_file() && mode & 0o022 != 0 {
         return Err(format!(
@@ -36,17 +36,24 @@ pub(crate) fn check_rules(file: &str, metadata: &Metadata) -> Result<(), String>
             )
         ));
     }
-    Ok(())
+    Ok(None)
 }
 
-/// Returns how a private key that all users can read gets another mode.
-pub(crate) fn private_key_advice(file: &Path) -> String {
-    advice(
-        file,
-        "chmod 600",
-        "defaultMode: 0440 and fsGroup",
-        "mode: 0400",
-    )
+/// Returns the warning about a private key that all users can read.
+pub(crate) fn key_warning(file: &Path) -> Option<String> {
+    let mode = file.metadata().ok()?.mode() & 0o7777;
+    (mode & 0o004 != 0).then(|| {
+        format!(
+            "{} has mode {mode:04o}, so every user of this machine can read the private key; {}",
+            file.display(),
+            advice(
+                file,
+                "chmod 600",
+                "defaultMode: 0440 and fsGroup",
+                "mode: 0400"
+            )
+        )
+    })
 }
 
 /// Returns the advice to run `command`, or for a read-only mount, where that fails, what to write in its description.
