@@ -9,6 +9,7 @@ import tempfile
 from pathlib import Path
 
 from . import proxy
+from .platform import SUFFIX
 from .programs import program
 from .version import __version__
 
@@ -24,6 +25,9 @@ _NAMES = {
 
 #: The line by which a script is known as one of ours.
 _MARK = "# Created by `hearth-ns link`, which may replace this file."
+
+#: What a copy of one of our programs contains, and no launcher that pip writes.
+_PROGRAM_MARK = b"Hearth.Cluster"
 
 #: A Python script and not a symbolic link, because programs also start `pyro5-ns` through the interpreter.
 _SCRIPT = """\
@@ -85,30 +89,37 @@ def link(directory: Path, force: bool = False) -> int:
         raise NotADirectoryError(f"{directory} is not a directory")
     kept = 0
     for name, target in _NAMES.items():
-        path = directory / name
+        path = directory / (name + SUFFIX)
         exists = os.path.lexists(path)
         if exists and not force and not _is_ours(path):
             print(f"kept {path}, which is not from Hearth; --force replaces it")
             kept = 1
             continue
-        _write(path, _SCRIPT.format(shebang=_shebang(sys.executable), mark=_MARK, path=program(target), name=name))
+        _write(path, _content(name, program(target)))
         print(f"{'replaced' if exists else 'created'} {path}, which runs {target}")
     return kept
+
+
+def _content(name: str, target: str) -> bytes:
+    # Windows starts only such files by their bare name, and no process can replace itself there.
+    if SUFFIX:
+        return Path(target).read_bytes()
+    return _SCRIPT.format(shebang=_shebang(sys.executable), mark=_MARK, path=target, name=name).encode()
 
 
 def _is_ours(path: Path) -> bool:
     # A link is not ours, whatever it leads to.
     if path.is_symlink() or not path.is_file():
         return False
-    return _MARK.encode() in path.read_bytes()[:4096]
+    return _PROGRAM_MARK in path.read_bytes() if SUFFIX else _MARK.encode() in path.read_bytes()[:4096]
 
 
-def _write(path: Path, text: str) -> None:
+def _write(path: Path, content: bytes) -> None:
     """Writes a program that is complete when it appears, and replaces a link instead of the file behind it."""
     descriptor, scratch = tempfile.mkstemp(dir=str(path.parent), prefix=f".{path.name}.")
     try:
-        with open(descriptor, "w", encoding="utf-8") as file:
-            file.write(text)
+        with open(descriptor, "wb") as file:
+            file.write(content)
         os.chmod(scratch, 0o755)
         os.replace(scratch, str(path))
     except BaseException:

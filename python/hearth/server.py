@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import atexit
-import contextlib
 import json
 import logging
 import os
@@ -11,11 +10,11 @@ import socket
 import subprocess
 import threading
 import time
-from typing import IO, Mapping, Sequence, cast
+from typing import IO, Callable, Mapping, Sequence
 
 from . import last_stop
-from .channel import readable
 from .errors import ConfigurationError, HearthError, ServerError, server_error
+from .platform import Child, is_readable
 from .programs import BIN_DIR, program
 
 __all__ = ["ConfigurationError", "HearthError", "Server", "ServerError", "inherited_environment"]
@@ -43,7 +42,7 @@ def inherited_environment() -> dict[str, str]:
 class Server:
     """A ``hearthd`` process.
 
-    It ends when this program ends, in whatever way: its standard input is a socket that the system closes then.
+    It ends when this program ends, in whatever way: the system closes its standard input then.
     Its log goes to the logger ``hearth``.
 
     ``arguments`` are options of ``hearthd``, and ``environment`` replaces the environment of this program without its
@@ -56,7 +55,7 @@ class Server:
         self._environment.pop(BIN_DIR, None)
         self._lock = threading.RLock()
         self._process: subprocess.Popen[bytes] | None = None
-        self._lifeline: socket.socket | None = None
+        self._child: Child | None = None
         self._log: _LogReader | None = None
         self._port_option: list[str] = []
         #: True if it stands in for a server inside this process, and so has to outlast the program's last line.
@@ -82,29 +81,13 @@ class Server:
                 raise RuntimeError("the server runs already")
             # What is left of a process that has ended by itself.
             self.kill()
-            ours, theirs = socket.socketpair()
-            # Otherwise socket.setdefaulttimeout() would count for it, too.
-            theirs.setblocking(True)
-            try:
-                with theirs:
-                    self._process = subprocess.Popen(
-                        # The last port counts.
-                        [program("hearthd"), *_OPTIONS, *self._arguments, *self._port_option],
-                        stdin=theirs.fileno(),
-                        stdout=subprocess.PIPE,
-                        stderr=subprocess.PIPE,
-                        bufsize=0,
-                        env=self._environment,
-                        # A Ctrl-C in the terminal is for this program, which may still need its name server.
-                        start_new_session=True,
-                    )
-            except BaseException:
-                ours.close()
-                raise
+            # The last port counts.
+            command = [program("hearthd"), *_OPTIONS, *self._arguments, *self._port_option]
+            self._child = Child(command, self._environment)
+            self._process = self._child.process
             assert self._process.stdout is not None and self._process.stderr is not None
-            self._lifeline = ours
             self._lines = _Lines(self._process.stdout)
-            self._log = _LogReader(self._process.stderr)
+            self._log = _LogReader(self._process.stderr, self._child.note_end)
             self.announcement = []
             self._was_stopped = False
             _running.add(self)
@@ -143,7 +126,7 @@ class Server:
     @property
     def lifeline(self) -> socket.socket | None:
         """The socket that becomes readable when the process ends."""
-        return self._lifeline
+        return None if self._child is None else self._child.lifeline
 
     def announced(self, start: str) -> str | None:
         """Returns the rest of the announced line that begins with ``start``."""
@@ -182,11 +165,8 @@ class Server:
                 return
             self._log.must_go_on = False
             self._was_stopped = True
-            self._process.terminate()
-            # The server ignores SIGTERM if this program does, but never the end of its standard input.
-            assert self._lifeline is not None
-            with contextlib.suppress(OSError):
-                self._lifeline.shutdown(socket.SHUT_WR)
+            assert self._child is not None
+            self._child.ask_to_stop()
             try:
                 self._process.wait(_STOP_TIMEOUT)
             except subprocess.TimeoutExpired:
@@ -201,10 +181,10 @@ class Server:
             if self._process is None or self._log is None:
                 return
             self._process.wait()
-            assert self._process.stdout is not None and self._lifeline is not None
+            assert self._process.stdout is not None and self._child is not None
             self._log.finish()
             self._process.stdout.close()
-            self._lifeline.close()
+            self._child.close()
             self._process = None
 
     def _send_kill(self) -> None:
@@ -226,8 +206,8 @@ class Server:
         """Leaves the server to the process that this one was forked from."""
         self._lock = threading.RLock()
         self._process = None
-        if self._lifeline is not None:
-            self._lifeline.close()
+        if self._child is not None:
+            self._child.close()
 
 
 class _Lines:
@@ -242,7 +222,7 @@ class _Lines:
         a value of :func:`time.monotonic`."""
         while b"\n" not in self._rest:
             # Also without a deadline: under gevent, the pipe does not block.
-            if not _is_readable(self._pipe, None if deadline is None else max(deadline - time.monotonic(), 0)):
+            if not is_readable(self._pipe, None if deadline is None else max(deadline - time.monotonic(), 0)):
                 raise TimeoutError("hearthd does not serve yet")
             received = os.read(self._pipe.fileno(), 65536)
             if not received:
@@ -252,20 +232,16 @@ class _Lines:
         return line.decode(errors="replace")
 
 
-def _is_readable(pipe: IO[bytes], timeout: float | None) -> bool:
-    return bool(readable([cast(socket.socket, pipe)], timeout))
-
-
 class _LogReader(threading.Thread):
     """Passes the log of ``hearthd`` on to the logger, and keeps the sentences that are not part of it: the reasons
     for which ``hearthd`` does not start or has ended."""
 
-    def __init__(self, pipe: IO[bytes]) -> None:
+    def __init__(self, pipe: IO[bytes], at_end: Callable[[], None]) -> None:
         super().__init__(name="hearth-log", daemon=True)
         self.sentences: list[str] = []
         self.must_go_on = False
         """True while an end of the log is news: the server has started, and nobody has stopped it."""
-        self._pipe = pipe
+        self._pipe, self._at_end = pipe, at_end
         self.start()
 
     def run(self) -> None:
@@ -280,6 +256,7 @@ class _LogReader(threading.Thread):
                 continue
             details = "".join(f" {key}={value}" for key, value in record.items() if key not in ("timestamp", "target"))
             log.log(level, "%s%s", message, details)
+        self._at_end()
         if self.must_go_on:
             log.error("the name server has ended: %s", "; ".join(self.sentences) or "killed")
 
@@ -298,9 +275,7 @@ def _stop_all() -> None:
         if not server._is_embedded:
             server.stop()
     if _running:
-        last_stop.arrange(
-            lambda: [(it.pid, it.lifeline.fileno()) for it in _running if it.pid and it.lifeline], _STOP_TIMEOUT
-        )
+        last_stop.arrange(lambda: [it._child for it in _running if it.pid and it._child], _STOP_TIMEOUT)
 
 
 def _forget_all() -> None:
