@@ -8,7 +8,7 @@ SHELL := /bin/bash
 ARGS ?=
 # The port of the first node of `make cluster`.
 PORT := 9090
-# The processor that `make wheel` and `make dist` build for: x86_64 or aarch64.
+# What `make wheel` and `make dist` build for: Linux on x86_64 or aarch64, or windows.
 ARCH := $(shell uname -m)
 # `make install` copies the programs into PREFIX/bin.
 PREFIX := /usr/local
@@ -52,10 +52,12 @@ test-deploy: ## Follow the manual under systemd, Docker and Kubernetes in an emu
 	scripts/setup.sh deploy
 	@exec scripts/deploy/run.py $(ARGS)
 
-test-platforms: ## Lint and link both programs for macOS, and test the Python client under Wine
+test-platforms: ## Lint both programs for Windows and test their wheel under Wine; lint and link them for macOS
 	scripts/setup.sh platforms
+	scripts/release/windows.sh clippy
+	scripts/release/all.sh wheel windows
+	scripts/platforms/wine.sh "$$(ls -t "$$(scripts/build/target_dir.sh)"/wheels/*-win_amd64.whl | head -n 1)"
 	scripts/platforms/macos.sh
-	scripts/platforms/wine.sh
 
 lint: ## rustfmt, clippy, ruff, mypy, shellcheck, ESLint, actionlint and ansible-lint
 	scripts/setup.sh lint
@@ -70,11 +72,11 @@ compare: build ## Measure Hearth beside ZooKeeper, etcd and pyro4-ns, and print 
 	scripts/setup.sh compare
 	@exec scripts/measure/compare.py --programs "$$(scripts/build/target_dir.sh)/release" $(ARGS)
 
-wheel: ## Build the Python wheel for glibc 2.28 into target/wheels; ARCH=aarch64 for Arm
+wheel: ## Build the Python wheel for glibc 2.28 into target/wheels; ARCH=aarch64 for Arm, ARCH=windows for Windows
 	scripts/setup.sh wheel $(ARCH)
 	scripts/release/all.sh wheel $(ARCH)
 
-dist: ## Build wheel, sdist, Debian package, archive, SBOM and checksums into target/dist; ARCH=aarch64 for Arm
+dist: ## Build wheel, sdist, Debian package, archive, SBOM and checksums into target/dist; ARCH=aarch64 or ARCH=windows
 	scripts/setup.sh dist $(ARCH)
 	scripts/release/all.sh dist $(ARCH)
 

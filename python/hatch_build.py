@@ -2,7 +2,7 @@
 
 They come from the folder that HEARTH_BIN_DIR names. Without it, they are built as `make build` does it. The wheel has
 only the Python code, and is for any platform, with HEARTH_NO_PROGRAMS=1, on a Mac that cannot build them, and on other
-systems than Linux and macOS.
+systems than Linux and macOS. If the folder has `hearthd.exe`, the wheel is for Windows.
 """
 
 import json
@@ -19,6 +19,7 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 from packaging.tags import platform_tags
 
 PROGRAMS = ("hearthd", "nsctl")
+WINDOWS = "x86_64-pc-windows-gnu"
 LICENCE_NAMES = ("LICENSE", "LICENCE", "COPYING", "NOTICE", "COPYRIGHT")
 #: Processors by their number in the header of a program.
 PROCESSORS = {62: "x86_64", 183: "aarch64"}
@@ -35,27 +36,29 @@ class ProgramsHook(BuildHookInterface[Any]):
         source = folder_of_programs(workspace)
         if source is None:
             return
-        for program in PROGRAMS:
+        is_for_windows = (source / "hearthd.exe").is_file()
+        programs = [f"{name}.exe" if is_for_windows else name for name in PROGRAMS]
+        for program in programs:
             if not (source / program).is_file():
                 raise RuntimeError(f"HEARTH_BIN_DIR is {source}, which has no {program}; unset it to have one built")
-        machine = processor(source / PROGRAMS[0])
+        machine = processor(source / programs[0])
         strip = "strip" if machine == platform.machine() else f"{machine}-linux-gnu-strip"
         self.scratch = tempfile.TemporaryDirectory()
         scratch = Path(self.scratch.name)
-        for program in PROGRAMS:
-            if sys.platform == "darwin":
-                # A copy keeps the signature without which macOS runs no program.
+        for program in programs:
+            if sys.platform == "darwin" or is_for_windows:
+                # A copy keeps the signature without which macOS runs no program. Those for Windows have no symbols.
                 shutil.copy(source / program, scratch)
             else:
                 subprocess.run([strip, "-o", str(scratch / program), str(source / program)], check=True)
             build_data["shared_scripts"][str(scratch / program)] = program
         licences = scratch / "THIRD-PARTY-LICENSES.txt"
-        licences.write_text(third_party_licences(workspace), encoding="utf-8")
+        licences.write_text(third_party_licences(workspace, WINDOWS if is_for_windows else None), encoding="utf-8")
         build_data["extra_metadata"][str(licences)] = licences.name
         build_data["pure_python"] = False
         # For Linux the general tag, which auditwheel replaces by the oldest glibc that has all symbols.
         system = next(iter(platform_tags())) if sys.platform == "darwin" else f"linux_{machine}"
-        build_data["tag"] = f"py3-none-{system}"
+        build_data["tag"] = "py3-none-win_amd64" if is_for_windows else f"py3-none-{system}"
 
     def finalize(self, version: str, build_data: Dict[str, Any], artifact_path: str) -> None:
         """Removes the copies of the programs."""
@@ -96,12 +99,12 @@ def processor(program: Path) -> str:
     return PROCESSORS.get(int.from_bytes(header[18:], "little"), platform.machine())
 
 
-def third_party_licences(workspace: Path) -> str:
+def third_party_licences(workspace: Path, target: Optional[str] = None) -> str:
     """Returns the licence texts of all crates that are compiled into the programs, each text once."""
     if shutil.which("cargo") is None:
         sys.exit("hearth-ns: cargo is missing, which lists the licences; install Rust from https://rustup.rs")
     host = subprocess.run(["rustc", "-vV"], check=True, capture_output=True, text=True).stdout
-    target = host.split("host: ")[1].split()[0]
+    target = target or host.split("host: ")[1].split()[0]
     command = ["cargo", "metadata", "--format-version=1", "--locked", f"--filter-platform={target}"]
     output = subprocess.run(command, cwd=str(workspace), check=True, capture_output=True, text=True).stdout
     metadata = json.loads(output)

@@ -5,10 +5,10 @@
 # Each prerequisite is tried in the way in which it will be used. If some are missing and cannot be installed from
 # here, one line names them and the command to run, and the exit code is 1.
 #
-# usage: scripts/setup.sh build|test|repeat|full|lint|docs|wheel|dist|compare|deploy|platforms [x86_64|aarch64] [--no-sudo]
+# usage: scripts/setup.sh build|test|repeat|full|lint|docs|wheel|dist|compare|deploy|platforms [x86_64|aarch64|windows] [--no-sudo]
 #
-# `repeat` is for `make test-repeat`, and likewise `full`, `deploy` and `platforms`. The processor is that
-# of `wheel` and `dist`.
+# `repeat` is for `make test-repeat`, and likewise `full`, `deploy` and `platforms`. The processor, or
+# `windows`, is what `wheel` and `dist` build for.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -18,7 +18,7 @@ may_sudo=yes
 for word in "$@"; do
     case $word in
         build | test | repeat | full | lint | docs | wheel | dist | compare | deploy | platforms) what=$word ;;
-        x86_64 | aarch64 | "$(uname -m)") arch=$word ;;
+        x86_64 | aarch64 | windows | "$(uname -m)") arch=$word ;;
         --no-sudo) may_sudo=no ;;
         *)
             echo "setup: '$word' is unknown; $(sed -n 's/^# usage/usage/p' scripts/setup.sh)" >&2
@@ -37,7 +37,7 @@ case $system:$what in
         exit 1
         ;;
     *)
-        echo "setup: Hearth's server is for Linux and macOS, and this is $system; on Windows, use WSL 2 (docs/reference/platforms.md)" >&2
+        echo "setup: this needs Linux or macOS, and this is $system; on Windows, install the wheel or use WSL 2 (docs/reference/platforms.md)" >&2
         exit 1
         ;;
 esac
@@ -45,8 +45,9 @@ if is_for deploy && [ "$(id -u) $(uname -m)" != "0 x86_64" ]; then
     echo "setup: make test-deploy needs root on x86-64, to make a Debian's disk and network namespaces" >&2
     exit 1
 fi
-if is_for platforms && [ "$(uname -m)" != x86_64 ]; then
-    echo "setup: make test-platforms needs x86-64, to run a Python for Windows" >&2
+! is_for platforms || arch=windows
+if [ "$arch" = windows ] && [ "$(uname -m)" != x86_64 ]; then
+    echo "setup: make test-platforms and ARCH=windows need x86-64, to run programs for Windows" >&2
     exit 1
 fi
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth
@@ -148,6 +149,8 @@ is_recent_etcd() { "$1" --version | grep -E '^etcd Version: (3\.([5-9]|[1-9][0-9
 # For the disk of the emulated machine.
 has_mmdebstrap() { mmdebstrap --version && [ -e /usr/share/keyrings/debian-archive-keyring.gpg ] && xz --version; }
 has_wine() { wine --version && command -v wineserver; }
+# rustc calls dlltool for the libraries of Windows.
+has_mingw_tools() { x86_64-w64-mingw32-dlltool --version; }
 # For the programs of another processor: to run them, and to strip them.
 has_emulator() { "qemu-$arch" --version && [ -d "/usr/$arch-linux-gnu/lib" ] && "$arch-linux-gnu-strip" --version; }
 [ "$arch" = aarch64 ] && debian_arch=arm64 || debian_arch=amd64
@@ -178,7 +181,7 @@ look() {
     look_for has_make make make
     look_for has_libclang libclang-dev "libclang with its headers"
     ! is_for compare lint || look_for has_protoc protobuf-compiler protoc
-    ! is_for lint full wheel dist deploy || look_for has_git git git
+    ! is_for lint full wheel dist deploy platforms || look_for has_git git git
     if is_for compare; then
         look_for has_java default-jre-headless Java
         # The jars alone, without a service.
@@ -210,8 +213,10 @@ look() {
         look_for has_ip iproute2 ip
         look_for has_openssl openssl openssl
     fi
-    ! is_for platforms || look_for has_wine "wine wine64" Wine
-    if is_for wheel dist && [ "$arch" != "$(uname -m)" ]; then
+    if [ "$arch" = windows ]; then
+        look_for has_wine "wine wine64" Wine
+        look_for has_mingw_tools binutils-mingw-w64-x86-64 "MinGW's binutils"
+    elif is_for wheel dist && [ "$arch" != "$(uname -m)" ]; then
         look_for has_emulator "qemu-user libc6-$debian_arch-cross binutils-${arch/_/-}-linux-gnu" "qemu-user for $arch"
     fi
 }
@@ -363,10 +368,19 @@ fi
 if is_for repeat && ! cargo nextest show-config version > /dev/null 2>&1; then
     cargo_tool cargo-nextest 0.9.132
 fi
-if is_for dist full deploy; then
+if is_for dist full deploy && [ "$arch" != windows ]; then
     cargo_tool cargo-deb 3.8.0
 fi
-if is_for wheel dist; then
+if [ "$arch" = windows ]; then
+    target=x86_64-pc-windows-gnu
+    if [ ! -d "$(rustc --print target-libdir --target $target)" ] && [ ! -d "$cache/tools/rust-windows/lib/rustlib/src" ]; then
+        echo "setup: fetching Rust's standard library for Windows"
+        # conda-forge has only its sources.
+        rustup target add $target > "$scratch/rust.log" 2>&1 ||
+            scripts/build/conda.sh "$cache/tools/rust-windows" --no-deps rust{,-src,-std-x86_64-unknown-linux-gnu}=1.96.0 > /dev/null 2>&1 ||
+            cannot "Rust for Windows" "$scratch/rust.log" "rustup target add $target"
+    fi
+elif is_for wheel dist; then
     target=$arch-unknown-linux-gnu
     if [ ! -d "$(rustc --print target-libdir --target "$target")" ] && [ ! -d "$cache/debian-rust/usr/lib/rustlib/$target" ]; then
         echo "setup: fetching Rust's standard library for $arch"

@@ -40,17 +40,37 @@ jobs:
       - run: rustup component add clippy rustfmt
       - run: .ci/run
 
-  # hearthd does not run on Windows. The tests that need it run under Wine: scripts/platforms/wine.sh.
+  windows-wheel:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v5
+      - run: git config --global --add safe.directory "$PWD"
+      - run: make wheel ARCH=windows
+      - uses: actions/upload-artifact@v6
+        with:
+          name: windows-wheel
+          path: target/wheels/*-win_amd64.whl
+          if-no-files-found: error
+
+  # The tests that scripts/platforms/wine.sh runs under Wine.
   windows:
+    needs: windows-wheel
     runs-on: windows-2025
-    timeout-minutes: 20
+    timeout-minutes: 60
+    defaults:
+      run:
+        shell: bash
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - run: python -m pip install -r scripts/requirements/test.txt
-      - run: python -m pytest python/tests/test_without_programs.py
-      # After the tests, which load the plugin of pytest from the sources.
-      - run: python -m pip install .
-      - run: hearth-ns --version
+      - uses: actions/download-artifact@v7
+        with:
+          name: windows-wheel
+      - name: The sources give the client without a compiler
+        run: python -m pip install . && hearth-ns --version && python -m pip uninstall --yes hearth-ns
+      - run: python -m pip install -r scripts/requirements/test.txt ./*-win_amd64.whl
+      - run: python -m pytest @python/tests/windows.txt

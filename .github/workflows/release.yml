@@ -15,7 +15,7 @@ jobs:
     container: rust:1.95-bookworm
     strategy:
       matrix:
-        arch: [x86_64, aarch64]
+        arch: [x86_64, aarch64, windows]
     steps:
       - uses: actions/checkout@v5
       - run: git config --global --add safe.directory "$PWD"
@@ -35,9 +35,10 @@ jobs:
       contents: write
     steps:
       - uses: actions/download-artifact@v7
-      - name: Put the files of both processors together
+      - name: Put the files of all platforms together
         run: |
           mkdir dist
+          cp windows/hearth* dist
           cp aarch64/hearth* dist
           cp x86_64/hearth* dist
           cd dist

@@ -16,10 +16,16 @@ import pytest
 
 import hearth
 
-pytest_plugins = ["pytester", "hearth.pytest_plugin"]
-
-#: The folder of the package, for the programs that the tests start.
+#: The folder of the package's sources.
 PACKAGE = Path(__file__).resolve().parent.parent
+#: The folder of the package under test, for the programs that the tests start. On Windows, that is the installed one.
+TESTED = Path(hearth.__file__).resolve().parent.parent
+#: pytest finds the plugin of an installed package by itself.
+PLUGINS = ["hearth.pytest_plugin"] if TESTED == PACKAGE else []
+
+pytest_plugins = ["pytester", *PLUGINS]
+collect_ignore = [] if sys.platform == "win32" else ["test_windows.py"]
+
 #: The times after which a client takes a silent node for a failed one.
 SILENCE_LIMITS = [
     "hearth.nodes.PATIENCE",
@@ -44,7 +50,7 @@ def _environment(monkeypatch: pytest.MonkeyPatch) -> None:
         if name.startswith(("PYRO_", "HEARTH_")) and name != "HEARTH_BIN_DIR":
             monkeypatch.delenv(name)
     monkeypatch.setenv("NSCTL_CONFIG", "")
-    monkeypatch.setenv("PYTHONPATH", str(PACKAGE))
+    monkeypatch.setenv("PYTHONPATH", str(TESTED))
 
 
 @pytest.fixture(autouse=True)
@@ -70,8 +76,7 @@ def reserved_port() -> int:
             holder.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         holder.bind(("", 0))
         port = int(holder.getsockname()[1])
-        # Under Wine, the nodes bind by the rules of Linux.
-        if sys.platform == "linux" or "wine" in sys.modules:
+        if sys.platform == "linux":
             holder.detach()
         return port
 

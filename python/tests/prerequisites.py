@@ -38,9 +38,9 @@ def release(commit):
 
 
 def pytest_sessionstart():
-    # Windows cannot run the finder. For Wine, scripts/platforms/wine.sh has asked it.
+    # Windows cannot run the finder. There, the tests use the installed wheel.
     if sys.platform != "win32":
         require("Pyro4", "Pyro5", "eventlet", "gevent", "msgpack", "xdist")
         os.environ["HEARTH_BIN_DIR"] = find("programs")
-    # Servers, and the workers of xdist, inherit both variables.
-    os.environ["PYTHONPATH"] = str(ROOT / "python")
+        # Servers, and the workers of xdist, inherit both variables.
+        os.environ["PYTHONPATH"] = str(ROOT / "python")

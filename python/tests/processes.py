@@ -8,6 +8,8 @@ import sys
 import pytest
 
 IS_WINDOWS = sys.platform == "win32"
+#: The exit code of a process after `kill`.
+KILLED_CODE = 1 if IS_WINDOWS else -9
 
 
 def needs(what):
@@ -36,16 +38,16 @@ def pause(process):
     if not IS_WINDOWS:
         os.kill(process.pid, signal.SIGSTOP)
         os.waitpid(process.pid, os.WUNTRACED)
-    elif hasattr(process, "_handle"):
-        assert ctypes.windll.ntdll.NtSuspendProcess(ctypes.c_void_p(process._handle)) == 0
     else:
-        process._process.pause()
+        assert ctypes.windll.ntdll.NtSuspendProcess(_handle(process)) == 0
 
 
 def resume(process):
     if not IS_WINDOWS:
         os.kill(process.pid, signal.SIGCONT)
-    elif hasattr(process, "_handle"):
-        assert ctypes.windll.ntdll.NtResumeProcess(ctypes.c_void_p(process._handle)) == 0
     else:
-        process._process.resume()
+        assert ctypes.windll.ntdll.NtResumeProcess(_handle(process)) == 0
+
+
+def _handle(process):
+    return ctypes.c_void_p(getattr(process, "_process", process)._handle)

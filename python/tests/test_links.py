@@ -8,11 +8,17 @@ import sys
 from pathlib import Path
 
 import pytest
+from conftest import reserved_port
+from processes import needs
+from test_programs import started
+from test_start_ns import answers
 
 from hearth.links import _NAMES, main
+from hearth.platform import SUFFIX
 from hearth.programs import program
 
 
+@needs("scripts with an interpreter line")
 def test_the_names_of_pyro_run_hearth_also_through_the_interpreter(tmp_path: Path) -> None:
     assert main(["link", str(tmp_path)]) == 0
     assert sorted(os.listdir(str(tmp_path))) == sorted(_NAMES)
@@ -22,6 +28,25 @@ def test_the_names_of_pyro_run_hearth_also_through_the_interpreter(tmp_path: Pat
         assert "usage: pyro5-nsc" in output.stdout.lower()
 
 
+@pytest.mark.parametrize("family", ["pyro4", "pyro5"])
+def test_a_start_script_finds_and_ends_the_server(family, tmp_path, monkeypatch):
+    original = tmp_path / f"{family}-ns{SUFFIX}"
+    original.write_text("of Pyro")
+    assert main(["link", str(tmp_path)]) == 1 and original.read_text() == "of Pyro"
+    assert main(["link", "--force", str(tmp_path)]) == 0 == main(["link", str(tmp_path)])
+    monkeypatch.setenv("PATH", f"{tmp_path}{os.pathsep}{os.environ['PATH']}")
+    port = reserved_port()
+    address = ["-n", "127.0.0.1", "-p", str(port)]
+    assert f"usage: {family}-ns" in subprocess.check_output([f"{family}-ns", "-h"], text=True).lower()
+    with started([f"{family}-ns", *address], "URI = ") as server:
+        assert "Pyro.NameServer -->" in subprocess.check_output([f"{family}-nsc", *address, "list"], text=True)
+        assert subprocess.call([program("nsctl"), *address, "cluster", "status"]) == 0
+        server.terminate()
+        server.wait()
+        assert not answers(port)
+
+
+@needs("symbolic links for all users")
 def test_a_file_of_another_origin_stays_without_force(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     original = tmp_path / "original"
     original.write_text("of Pyro")
@@ -42,6 +67,7 @@ def test_a_file_of_another_origin_stays_without_force(tmp_path: Path, capsys: py
     assert main(["link", str(tmp_path)]) == 0
 
 
+@needs("scripts with an interpreter line")
 def test_an_interpreter_in_any_folder_can_run_the_scripts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     folder = tmp_path / "with a space"
     folder.mkdir()

@@ -125,7 +125,7 @@ def test_the_proxy_warns_of_an_endpoint_that_it_cannot_reach():
         assert f"{nowhere} fails" in Background(proxy.process.stderr.readline).result()
 
 
-@needs("nsctl")
+@needs("nsctl lock")
 @pytest.mark.slow
 def test_the_clients_work_with_the_first_release_that_has_leases(monkeypatch):
     nsctl = hearth.program("nsctl")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 import socket
 import sys
 import time
@@ -10,10 +9,10 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from conftest import start_python
+from conftest import PLUGINS, start_python
 from test_start_ns import PATIENCE, answers, wait_until
 
-WITH_PLUGIN = ("-p", "hearth.pytest_plugin", "-p", "no:cacheprovider")
+WITH_PLUGIN = (*(f"-p{name}" for name in PLUGINS), "-p", "no:cacheprovider")
 
 PYRO_FINDS_IT = """
 import os, subprocess, sys
@@ -24,7 +23,7 @@ def test_each_test_has_its_own_names(hearth_ns, number):
     assert Pyro5.api.locate_ns().count() == 1
     Pyro4.locateNS().register("a.name", "PYRO:o@h:1")
     other = "import Pyro5.api; print(Pyro5.api.locate_ns().lookup('a.name'))"
-    assert subprocess.check_output([sys.executable, "-c", other]) == b"PYRO:o@h:1\\n"
+    assert subprocess.check_output([sys.executable, "-c", other], text=True) == "PYRO:o@h:1\\n"
     assert os.environ["PYRO_NS_PORT"] == str(hearth_ns.port)
 
 def test_everything_is_as_before():
@@ -126,7 +125,7 @@ def test_nothing_survives_a_killed_test_process(tmp_path: Path) -> None:
     assert program.stdout is not None
     ports = [int(port) for port in program.stdout.readline().split()]
     assert len(ports) == 4 and all(map(answers, ports))
-    program.send_signal(signal.SIGKILL)
+    program.kill()
     killed = time.monotonic()
     wait_until(lambda: not any(map(answers, ports)))
     print(f"all servers ended {time.monotonic() - killed:.2f} s after the test process")
@@ -151,4 +150,5 @@ def test_a_dead_fixture_leads_to_no_other_name_server(pytester, monkeypatch):
             """
         )
         pytester.runpytest_subprocess(*WITH_PLUGIN).assert_outcomes(passed=1)
-        pytest.raises(BlockingIOError, lab.recv, 99, socket.MSG_DONTWAIT)
+        lab.setblocking(False)
+        pytest.raises(BlockingIOError, lab.recv, 99)

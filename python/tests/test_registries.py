@@ -79,7 +79,7 @@ def await_line(program, part):
     assert Background(lambda: any(part in line for line in program.stderr)).result()
 
 
-@pytest.mark.parametrize("kind", [pytest.param("lock", marks=needs("nsctl")), "elect"])
+@pytest.mark.parametrize("kind", [pytest.param("lock", marks=needs("nsctl lock")), "elect"])
 def test_after_a_restart_in_memory_a_standby_lets_the_last_lease_run_out(hearth_ns, programs, kind):
     ns, ttl = hearth.connect(), 10
     lease = ns.grant_lease(ttl)
@@ -96,7 +96,7 @@ def test_after_a_restart_in_memory_a_standby_lets_the_last_lease_run_out(hearth_
 
 
 @pytest.mark.parametrize("options", [[], ["--no-learn"]], ids=["learning", "alone"])
-@pytest.mark.parametrize("kind", [pytest.param("lock", marks=needs("nsctl")), "elect"])
+@pytest.mark.parametrize("kind", [pytest.param("lock", marks=needs("nsctl lock")), "elect"])
 def test_a_standby_does_not_wander_into_a_stray_server(monkeypatch, programs, tmp_path, kind, options):
     with single_node("-s", f"rocksdb:{tmp_path}/data") as real, single_node() as stray, Tap(stray) as tap:
         hearth.connect(real).register("a", URI)
@@ -216,7 +216,7 @@ class Tunnel(Tap):
         return super()._forward(request, node)
 
 
-@needs("nsctl")
+@needs("nsctl lock")
 @allows_for_stalls
 def test_lock_keeps_its_name_over_a_break_of_a_tunnel_beyond_which_all_members_are_silent(programs, ttl=10):
     with contextlib.ExitStack() as stack:
@@ -275,7 +275,7 @@ def test_a_client_follows_the_settings_of_its_program():
             assert ns.count() == 1
 
 
-@needs("nsctl")
+@needs("nsctl lock")
 def test_no_wait_tells_a_held_name_from_a_dead_server(hearth_ns):
     def attempt():
         program = nsctl("lock", "a", "--no-wait", "--", "echo", "ran")
@@ -328,7 +328,7 @@ def keyed(tmp_path):
     return lambda *words: nsctl("--cluster-key-file", tmp_path / "key", *words).communicate(timeout=PATIENCE)
 
 
-@needs("nsctl")
+@needs("nsctl lock")
 def test_only_a_named_server_gets_a_proof_of_the_cluster_key(impostor, keyed, monkeypatch, tmp_path):
     camera = f"PYRONAME:camera@{impostor.location}"
     with single_node() as node, broadcasts(monkeypatch, impostor.location):
@@ -348,7 +348,7 @@ def test_only_a_named_server_gets_a_proof_of_the_cluster_key(impostor, keyed, mo
             impostor.proofs.clear()
 
 
-@needs("nsctl")
+@needs("connections to 0.0.0.0")
 def test_the_key_goes_to_ns_host_although_another_answers_broadcasts(impostor, keyed, monkeypatch):
     with single_node() as stray, broadcasts(monkeypatch, stray.location):
         # Pyro does not take this address for its own machine's.

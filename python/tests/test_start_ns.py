@@ -13,6 +13,7 @@ from typing import Any, Callable
 
 import pytest
 from conftest import reserved_port, start_python
+from processes import KILLED_CODE, needs, press_ctrl_c
 
 import hearth
 
@@ -102,7 +103,7 @@ def test_a_program_can_have_an_event_loop_of_its_own() -> None:
         # An end that nobody asked for is an event, and an error.
         daemon.server._process.kill()  # type: ignore[union-attr]
         assert select.select(sources, [], [], PATIENCE)[0] == daemon.sockets
-        with pytest.raises(hearth.ServerError, match="exit code -9"):
+        with pytest.raises(hearth.ServerError, match=f"exit code {KILLED_CODE}"):
             daemon.events(daemon.sockets)
 
 
@@ -132,6 +133,7 @@ def test_the_settings_of_other_servers_do_not_count(monkeypatch: pytest.MonkeyPa
         assert not data.exists()
 
 
+@needs("Unix sockets")
 def test_the_service_manager_of_the_program_hears_nothing(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         monkeypatch.chdir(tmp_path)
@@ -180,7 +182,7 @@ def test_a_request_loop_ends_with_a_server_that_dies(caplog: pytest.LogCaptureFi
     _, daemon, _ = hearth.start_ns(port=0)
     killer = threading.Timer(0.1, daemon.server._process.kill)  # type: ignore[union-attr]
     killer.start()
-    with pytest.raises(hearth.ServerError, match="exit code -9"):
+    with pytest.raises(hearth.ServerError, match=f"exit code {KILLED_CODE}"):
         daemon.requestLoop()
     daemon.close()
     assert "the name server has ended" in caplog.text
@@ -197,7 +199,7 @@ def test_ctrl_c_ends_the_loop_well() -> None:
     program = start_python("import hearth; hearth.startNSloop(port=0)")
     assert program.stdout is not None
     assert any(line.startswith("URI = ") for line in program.stdout)
-    program.send_signal(signal.SIGINT)
+    press_ctrl_c(program)
     output, errors = program.communicate(timeout=PATIENCE)
     assert (program.returncode, output, errors) == (0, "NS shut down.\n", "")
 
@@ -213,6 +215,7 @@ time.sleep(60)
 """
 
 
+@needs("fork")
 def test_the_server_ends_with_a_program_that_is_killed() -> None:
     import os
 
@@ -230,8 +233,9 @@ def test_the_server_ends_with_a_program_that_is_killed() -> None:
 
 
 def test_it_works_without_pyro() -> None:
-    # Without the folders of installed packages.
+    # Without the folders of installed packages, and without Pyro if it lies beside Hearth.
     program = start_python(
+        "import sys; sys.modules['Pyro4'] = sys.modules['Pyro5'] = None\n"
         "import hearth\n"
         "uri, daemon, _ = hearth.start_ns(port=0)\n"
         "print(uri, uri == f'PYRO:Pyro.NameServer@{daemon.locationStr}')\n"
@@ -283,6 +287,7 @@ def test_a_guard_in_the_class_is_refused(monkeypatch: pytest.MonkeyPatch) -> Non
         hearth.start_ns(port=0)
 
 
+@needs("fork")
 def test_a_key_in_a_forked_child_leaves_no_open_server() -> None:
     program = start_python(
         "import os, hearth\n"
@@ -301,6 +306,7 @@ def test_a_variable_counts_although_it_has_the_default_of_pyro(monkeypatch: pyte
         assert daemon.server._environment["PYRO_PREFER_IP_VERSION"] == "4"
 
 
+@needs("Unix sockets")
 def test_a_program_may_leave_its_directory_and_close_the_sockets(tmp_path: Path) -> None:
     program = start_python(
         f"import os, hearth; os.chdir({str(tmp_path)!r})\n"

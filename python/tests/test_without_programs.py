@@ -1,4 +1,4 @@
-"""What a machine without `hearthd` and `nsctl` does. These tests need neither, and so also run on Windows itself."""
+"""What a machine without `hearthd` and `nsctl` does."""
 
 import contextlib
 import errno
@@ -19,7 +19,7 @@ from hearth.links import main
 WAYS_OUT = {
     "linux": "only the Linux wheels of hearth-ns contain it",
     "darwin": "Xcode's command line tools and Rust.*pip install --force-reinstall --no-cache-dir",
-    "win32": "WSL 2 or on a Linux machine",
+    "win32": "the wheel of hearth-ns for win_amd64.*WSL 2 or on a Linux machine",
 }
 
 

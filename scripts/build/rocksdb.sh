@@ -24,15 +24,24 @@ if [ "${1:-}" = --where ]; then
     shift
 fi
 target=${1:-$(rustc -vV | sed -n 's/^host: //p')}
-[[ $target = *-linux-* ]] || fail "this script is for Linux, not for $target; there, plain cargo compiles RocksDB"
+windows=
+case $target in
+    *-linux-*) ;;
+    *-windows-gnu) windows=scripts/build/rocksdb_windows.cc ;;
+    *) fail "this script is for Linux, not for $target; there, plain cargo compiles RocksDB" ;;
+esac
 
 read -ra compiler <<< "${CXX:-c++}"
 read -ra own_flags <<< "${CXXFLAGS:-}"
-flags=(
-    -std=c++20 -O2 -fPIC -ffunction-sections -fdata-sections -w -include cstdint -DNDEBUG=1 -DLZ4=1
-    -DHAVE_ALIGNED_NEW -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT
-    -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT
-)
+flags=(-std=c++20 -O2 -fPIC -ffunction-sections -fdata-sections -w -include cstdint -DNDEBUG=1 -DLZ4=1 -DHAVE_ALIGNED_NEW)
+if [ -n "$windows" ]; then
+    flags+=(-DOS_WIN -D_MBCS -DWIN64 -DNOMINMAX -DROCKSDB_WINDOWS_UTF8_FILENAMES)
+else
+    flags+=(
+        -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT
+        -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT
+    )
+fi
 case $target in
     x86_64-* | aarch64-* | powerpc64* | riscv64* | s390x-* | loongarch64-*) flags+=(-DHAVE_UINT128_EXTENSION) ;;
     *) flags+=(-D_FILE_OFFSET_BITS=64 -D_LARGEFILE64_SOURCE=1) ;;
@@ -45,7 +54,7 @@ version=$(locked_version librocksdb-sys)
 # The macros say which compiler it is, which C and C++ libraries it has, and which processor it compiles for.
 macros=$("${compiler[@]}" "${flags[@]}" -x c++ -E -dM - <<< '#include <version>' | LC_ALL=C sort) ||
     fail "'${compiler[*]}' is no C++20 compiler; install g++ 11 or newer, or set CXX"
-key=$(printf '%s\n' "$target" "$(locked_version lz4-sys)" "${flags[*]}" "$macros" | sha256sum | cut -c 1-16)
+key=$(printf '%s\n' "$target" "$(locked_version lz4-sys)" "${flags[*]}" "$macros" | cat - ${windows:+"$windows"} | sha256sum | cut -c 1-16)
 cache=$(realpath -ms "${XDG_CACHE_HOME:-$HOME/.cache}/hearth/rocksdb")
 library=$cache/${version#*+}-${target%%-*}-$key
 
@@ -54,7 +63,7 @@ case ${ROCKSDB_COMPILE:-0} in
     1 | [Tt]rue | TRUE) ;;
     0 | [Ff]alse | FALSE)
         recipe=scripts/build/prebuilt_rocksdb.sh
-        if [[ $target = x86_64-*-gnu && -z ${1:-}${CXX:-}${CXXFLAGS:-}${AR:-} ]] && grep -qF "(rocksdb=${version#*+}=" $recipe; then
+        if [[ $target = x86_64-*-linux-gnu && -z ${1:-}${CXX:-}${CXXFLAGS:-}${AR:-} ]] && grep -qF "(rocksdb=${version#*+}=" $recipe; then
             prebuilt=$library-conda-$(cksum < $recipe | cut -d ' ' -f 1)
         fi
         ;;
@@ -97,6 +106,12 @@ includes=(-I "$sources/rocksdb/include" -I "$sources/rocksdb" -I "$sources/rocks
 # The crate has a finished build_version.cc, in place of the one that RocksDB's Makefile generates.
 mapfile -t files < <(grep -vx util/build_version.cc "$sources/rocksdb_lib_sources.txt" | sed -n 's|^.|rocksdb/&|p')
 files+=(build_version.cc)
+include='#include "%s"\n'
+if [ -n "$windows" ]; then
+    mapfile -t files < <(printf '%s\n' "${files[@]}" | grep -vE '/(port|env|fs|io)_posix\.cc$')
+    # An earlier file of the unit may have included windows.h, whose macro has the name of a method.
+    include="#undef GetFreeSpace\n$include"
+fi
 
 # In MB: what is free on the machine, or the limit of this process's control group or of one above it.
 memory() {
@@ -134,7 +149,8 @@ compile() { # the index of the first file, the number of files
     local first=$1 count=$2 unit=$objects/$1-$2
     [ ! -e "$unit.o" ] || return 0
     if [ ! -e "$unit.split" ]; then
-        printf '#include "%s"\n' "${files[@]:first:count}" > "$unit.cc"
+        # shellcheck disable=SC2059 # the format is one of the two above
+        printf "$include" "${files[@]:first:count}" > "$unit.cc"
         if "${compiler[@]}" "${flags[@]}" "${includes[@]}" -c "$unit.cc" -o "$unit.partial.obj" 2> "$unit.log"; then
             mv "$unit.partial.obj" "$unit.o"
             return
@@ -184,6 +200,11 @@ for ((first = 0; first < ${#files[@]}; first += size)); do
     running+=($!)
 done
 while [ ${#running[@]} -gt 0 ]; do await_one; done
+if [ -n "$windows" ]; then
+    # Alone, because other files declare functions with the names of Windows' own.
+    files+=("$PWD/$windows")
+    compile $((${#files[@]} - 1)) 1
+fi
 
 read -ra archiver <<< "${AR:-ar}"
 rm -f "$library/partial.a"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Builds the files of a release for one processor, and tries them. Needs `scripts/setup.sh dist ARCH`.
+# Builds the files of a release for one processor or for Windows, and tries them. Needs `scripts/setup.sh dist ARCH`.
 #
-# usage: scripts/release/all.sh wheel|dist x86_64|aarch64
+# usage: scripts/release/all.sh wheel|dist x86_64|aarch64|windows
 #
 # `wheel` puts the wheel into target/wheels, and beside it the one without programs. `dist` puts both into target/dist,
 # with the sdist and what dist.sh makes.
@@ -11,7 +11,13 @@ cd "$(dirname "$0")/../.."
 what=$1
 arch=$2
 python=${HEARTH_VENV:-${XDG_CACHE_HOME:-$HOME/.cache}/hearth/venv}/bin/python
-HEARTH_BIN_DIR=$(scripts/release/portable.sh "$arch")
+try=("$python" scripts/release/try_files.py "$arch")
+if [ "$arch" = windows ]; then
+    HEARTH_BIN_DIR=$(scripts/release/windows.sh)
+    try=(scripts/platforms/in_wine.sh "${try[@]}")
+else
+    HEARTH_BIN_DIR=$(scripts/release/portable.sh "$arch")
+fi
 # The time of all files in the packages, so that the same programs and commit give the same bytes.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 export HEARTH_BIN_DIR SOURCE_DATE_EPOCH
@@ -20,12 +26,12 @@ output=$(scripts/build/target_dir.sh)/$([ "$what" = wheel ] && echo wheels || ec
 wheel=$(scripts/release/wheel.sh "$python" "$output")
 any_wheel=$(scripts/release/wheel.sh --no-programs "$python" "$output")
 if [ "$what" = wheel ]; then
-    "$python" scripts/release/try_files.py "$arch" "$wheel" "$any_wheel"
+    "${try[@]}" "$wheel" "$any_wheel"
     exit
 fi
 "$python" -m hatchling build --target sdist --directory "$output" > /dev/null 2>&1
 scripts/release/dist.sh "$output" "$arch"
 version=$("$python" -m hatchling version)
+[ "$arch" != windows ] || exec "${try[@]}" "$wheel" "$any_wheel" "$output/hearth-$version-x86_64-windows.zip"
 [ "$arch" = aarch64 ] && debian_arch=arm64 || debian_arch=amd64
-"$python" scripts/release/try_files.py "$arch" "$wheel" "$any_wheel" "$output/hearth-$version-$arch-linux.tar.gz" \
-    "$output/hearth_$version"-*"_$debian_arch.deb"
+"${try[@]}" "$wheel" "$any_wheel" "$output/hearth-$version-$arch-linux.tar.gz" "$output/hearth_$version"-*"_$debian_arch.deb"

@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Packs the programs in HEARTH_BIN_DIR for others: a Debian package, an archive, a list of all components (an SBOM in
-# CycloneDX's format), and the checksums of all files of this version in the directory.
+# CycloneDX's format), and the checksums of all files of this version in the directory. For Windows, the archive is a zip file,
+# and there is no package.
 #
-# usage: scripts/release/dist.sh [--no-deb] OUTPUT_DIRECTORY [x86_64|aarch64]
+# usage: scripts/release/dist.sh [--no-deb] OUTPUT_DIRECTORY [x86_64|aarch64|windows]
 #
 # The same programs and the same commit give the same bytes: all times are SOURCE_DATE_EPOCH, by default the time of the
 # last commit. --no-deb leaves out the Debian package, which needs cargo-deb (scripts/setup.sh dist installs it) and the
@@ -28,6 +29,24 @@ version=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"$/\1/p' Car
 name=hearth-$version-$arch-linux
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
+
+write_checksums() {
+    cd "$output"
+    rm -f SHA256SUMS
+    find . -maxdepth 1 -type f \( -name "hearth[-_]${version}*" -o -name "hearth_ns-${version}*" \) -printf '%P\n' | sort | xargs sha256sum > "$scratch/sums"
+    mv "$scratch/sums" SHA256SUMS
+    cat SHA256SUMS
+}
+
+if [ "$arch" = windows ]; then
+    name=hearth-$version-x86_64-windows
+    install -D -m 644 -t "$scratch/$name" "$programs"/{hearthd,nsctl}.exe LICENSE-APACHE LICENSE-MIT CHANGELOG.md README.md
+    find "$scratch/$name" -exec touch --date="@$SOURCE_DATE_EPOCH" {} +
+    TZ=UTC python3 -m zipfile --create "$output/$name.zip" "$scratch/$name"
+    python3 scripts/release/sbom.py x86_64-pc-windows-gnu > "$output/$name.cdx.json"
+    write_checksums
+    exit
+fi
 
 for program in hearthd nsctl; do
     [ -x "$programs/$program" ] || { echo "dist: there is no $programs/$program; run: make dist" >&2; exit 1; }
@@ -63,8 +82,4 @@ tar --create --directory "$scratch" --sort=name --format=ustar --owner=0 --group
 
 python3 scripts/release/sbom.py > "$output/hearth-$version.cdx.json"
 
-cd "$output"
-rm -f SHA256SUMS
-find . -maxdepth 1 -type f \( -name "hearth[-_]${version}*" -o -name "hearth_ns-${version}*" \) -printf '%P\n' | sort | xargs sha256sum > "$scratch/sums"
-mv "$scratch/sums" SHA256SUMS
-cat SHA256SUMS
+write_checksums

@@ -1,8 +1,8 @@
 """Prints the components of `hearthd` and `nsctl` as an SBOM in the format CycloneDX 1.5.
 
-usage: sbom.py
+usage: sbom.py [TARGET]
 
-The components are the crates that are linked into the programs on this platform, with the licences, checksums and
+The components are the crates that are linked into the programs for this target or platform, with the licences, checksums and
 dependencies that cargo knows. C and C++ libraries are inside of the crates whose names end in `-sys`. The output depends
 on nothing but Cargo.lock, the platform and SOURCE_DATE_EPOCH.
 """
@@ -11,6 +11,7 @@ import json
 import os
 import re
 import subprocess
+import sys
 import time
 import uuid
 
@@ -60,7 +61,7 @@ def component(package, checksum):
 
 def main():
     os.chdir(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", ".."))
-    platform = re.search(r"^host: (.*)$", output("rustc", "-vV"), re.MULTILINE)[1]
+    platform = sys.argv[1] if sys.argv[1:] else re.search(r"^host: (.*)$", output("rustc", "-vV"), re.MULTILINE)[1]
     metadata = json.loads(output("cargo", "metadata", "--locked", "--format-version=1", f"--filter-platform={platform}"))
     packages = {package["id"]: package for package in metadata["packages"]}
     nodes = {node["id"]: node for node in metadata["resolve"]["nodes"]}

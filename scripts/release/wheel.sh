@@ -21,7 +21,7 @@ run() { # a module of Python and its arguments; quiet unless it fails
 }
 
 cd "$(dirname "$0")/../.."
-if [ $HEARTH_NO_PROGRAMS = 1 ]; then
+if [ $HEARTH_NO_PROGRAMS = 1 ] || [ -f "${HEARTH_BIN_DIR:-}/hearthd.exe" ]; then
     run hatchling build --target wheel --directory "$scratch/named"
 else
     run hatchling build --target wheel --directory "$scratch"

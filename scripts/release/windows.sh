@@ -1,0 +1,35 @@
+#!/usr/bin/env bash
+# Builds hearthd.exe and nsctl.exe on Linux, optimised, and prints their directory. They need only the libraries of
+# Windows 10. Needs `scripts/setup.sh dist windows`.
+#
+# usage: scripts/release/windows.sh [clippy]    with `clippy`, it only lints them
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+target=x86_64-pc-windows-gnu
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth
+PATH=${HEARTH_VENV:-$cache/venv}/bin:$PATH
+PATH=$(python -c 'import pathlib, ziglang; print(pathlib.Path(ziglang.__file__).parent)'):$PATH
+# A directory of its own, because the compiler may be another one.
+folder=$(scripts/build/target_dir.sh)/windows
+options=(--release --locked --target "$target" --target-dir "$folder" --package hearth-node --package hearth-cli)
+
+if [ ! -d "$(rustc --print target-libdir --target $target)" ]; then
+    # Without rustup's library for Windows, conda-forge's compiler builds it from its sources.
+    PATH=$cache/tools/rust-windows/bin:$PATH
+    export RUSTC_BOOTSTRAP=1
+    options+=("-Zbuild-std=std,panic_unwind")
+    libraries=$(rustc --print target-libdir --target $target)
+    mkdir -p "$libraries"
+    for name in rsbegin rsend; do
+        [ -e "$libraries/$name.o" ] || rustc --target $target --emit obj -C panic=abort -o "$libraries/$name.o" \
+            "$(rustc --print sysroot)/lib/rustlib/src/rust/library/rtstartup/$name.rs"
+    done
+fi
+
+ROCKSDB_LIB_DIR=$(CXX="zig c++ -target x86_64-windows-gnu -g0" AR="zig ar" scripts/build/rocksdb.sh $target)
+export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1 CXXSTDLIB=c++
+unset ROCKSDB_COMPILE
+[ "${1:-}" != clippy ] || exec cargo-zigbuild clippy "${options[@]}" -- -D warnings
+cargo-zigbuild zigbuild "${options[@]}" >&2
+echo "$folder/$target/release"
