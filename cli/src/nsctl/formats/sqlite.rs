@@ -1,7 +1,7 @@
 //! The sqlite files of `pyro4-ns -s sql:FILE` and `pyro5-ns -s sql:FILE`.
 
 use std::collections::BTreeSet;
-use std::fs::{DirBuilder, File};
+use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -37,7 +37,23 @@ pub(super) enum Tables {
     /// Those of `-s sql:FILE`.
     Names(Names),
     /// That of `-s dbm:FILE` under Python 3.13.
-    Dict(Connection),
+    Dict(Copied),
+}
+
+/// An open copy of a file.
+#[derive(Debug)]
+pub(super) struct Copied {
+    connection: Connection,
+    /// Its directory, which Windows removes only after the connection has closed.
+    _folder: Option<tempfile::TempDir>,
+}
+
+impl std::ops::Deref for Copied {
+    type Target = Connection;
+
+    fn deref(&self) -> &Connection {
+        &self.connection
+    }
 }
 
 impl Tables {
@@ -70,7 +86,7 @@ impl Tables {
 }
 
 /// Copies a file without a lock. What a killed server has left unfinished is undone in the copy.
-fn copy_bytes(path: &Path) -> Result<Connection, Stop> {
+fn copy_bytes(path: &Path) -> Result<Copied, Stop> {
     let parts = |path: &Path| {
         PARTS.map(|ending| {
             let mut part = path.as_os_str().to_owned();
@@ -79,7 +95,7 @@ fn copy_bytes(path: &Path) -> Result<Connection, Stop> {
         })
     };
     let sources = parts(&hearth_platform::canonicalize(path)?);
-    let folder = steady(&sources, || {
+    let mut folder = steady(&sources, || {
         let folder = tempfile::tempdir()?;
         hearth_platform::create_private_dir(&mut DirBuilder::new(), &folder.path().join("own"))?;
         for (source, target) in sources.iter().zip(parts(&folder.path().join("own/copy"))) {
@@ -89,25 +105,30 @@ fn copy_bytes(path: &Path) -> Result<Connection, Stop> {
         }
         Ok(folder)
     })?;
-    // Windows would not remove the directory while a file in it is open.
-    Ok(pages_of(&Connection::open(
-        folder.path().join("own/copy"),
-    )?)?)
+    let connection = Connection::open(folder.path().join("own/copy"))?;
+    // After this, sqlite needs the open file only, and the directory can go where the system allows that.
+    connection.pragma_update(None, "journal_mode", "OFF")?;
+    let _ = fs::remove_dir_all(folder.path().join("own"));
+    folder.disable_cleanup(fs::remove_dir(folder.path()).is_ok());
+    Ok(Copied {
+        connection,
+        _folder: Some(folder),
+    })
 }
 
 /// Copies a file that changes too often for [`copy_bytes`]. Its server waits for the copy, as for any reader.
-fn copy_pages(path: &Path) -> rusqlite::Result<Connection> {
+fn copy_pages(path: &Path) -> rusqlite::Result<Copied> {
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-    pages_of(&Connection::open_with_flags(path, flags)?)
-}
-
-fn pages_of(file: &Connection) -> rusqlite::Result<Connection> {
+    let file = Connection::open_with_flags(path, flags)?;
     // This gives up after some seconds. The backup would wait for as long as a hearthd has the file open.
     file.table_exists(None, NAMES)?;
     // An empty name means a private file that sqlite removes.
     let mut copy = Connection::open("")?;
-    Backup::new(file, &mut copy)?.run_to_completion(i32::MAX, BUSY_PAUSE, None)?;
-    Ok(copy)
+    Backup::new(&file, &mut copy)?.run_to_completion(i32::MAX, BUSY_PAUSE, None)?;
+    Ok(Copied {
+        connection: copy,
+        _folder: None,
+    })
 }
 
 impl From<rusqlite::Error> for Stop {
@@ -129,7 +150,7 @@ impl From<rusqlite::Error> for Stop {
 /// A copy of the names in a file.
 #[derive(Debug)]
 pub(super) struct Names {
-    copy: Connection,
+    copy: Copied,
     has_metadata: bool,
     /// The number of names.
     pub(super) count: u64,
