@@ -52,7 +52,7 @@ impl ConfigFile {
     fn read(path: &Path) -> Result<Self, Vec<String>> {
         let table = read_toml(path).map_err(|mistake| vec![mistake])?;
         // The keys and certificates lie beside the file that a link leads to.
-        let target = hearth_platform::canonicalize(&path)
+        let target = hearth_platform::canonicalize(path)
             .ok()
             .filter(|_| path.is_symlink());
         let dir = target.as_deref().unwrap_or(path).parent();

@@ -4,6 +4,8 @@
 //! keeps other users out becomes an access control list. The crate serves only Hearth's own, and its items may change in any
 //! release.
 
+#[cfg(any(windows, test))]
+pub mod powershell;
 #[cfg(unix)]
 mod unix;
 #[cfg(windows)]

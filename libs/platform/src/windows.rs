@@ -106,7 +106,8 @@ pub fn allocate(file: &File, len: u64) -> io::Result<bool> {
 pub fn open_with_mode(options: &mut OpenOptions, path: &Path, mode: u32) -> io::Result<File> {
     let is_new = !path.exists();
     let file = options.open(path)?;
-    if is_new {
+    // A device, such as NUL, does not seem to exist either.
+    if is_new && path.is_file() {
         set_mode(&file, path, mode)?;
     }
     Ok(file)
@@ -129,7 +130,7 @@ pub fn create_private_dir(builder: &mut DirBuilder, path: &Path) -> io::Result<(
 }
 
 /// Leaves a file to this user, the system and the administrators. `inheritance` has the flags by which a directory passes
-/// that on. FAT and some shares have no such lists, so a server checks the files that it reads.
+/// that on. FAT and some shares have no such lists, so callers check the result.
 fn protect(path: &Path, inheritance: &str) {
     let _ = current_process_sid().and_then(|user| {
         let entries =
@@ -166,10 +167,13 @@ pub fn command_to_revoke(path: &Path, rights: u32) -> Option<String> {
                 .filter(|it| *it != user && !TRUSTED.contains(&it.as_str())),
         ),
     }
-    let (shown, others) = (path.display(), others.join(" *"));
+    let shown = crate::powershell::word(&path.components().as_path().to_string_lossy());
+    let others = others.join(" *");
     let inheritance = if path.is_dir() { "(OI)(CI)" } else { "" };
     (!others.is_empty()).then(|| {
-        format!("icacls \"{shown}\" /inheritance:r /grant:r \"*{user}:{inheritance}F\" /remove:g *{others}")
+        format!(
+            "icacls {shown} /inheritance:r /grant:r \"*{user}:{inheritance}F\" /remove:g *{others}"
+        )
     })
 }
 

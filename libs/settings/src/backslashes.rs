@@ -2,15 +2,20 @@
 
 use hearth_platform::HAS_DRIVES;
 
+pub(crate) const ADVICE: &str = r"between double quotes, a backslash begins an escape; put the path in single quotes, as in 'C:\names'";
+
+/// Returns true if a path has what only an escape can have put there, because Windows allows no control characters.
+pub(crate) fn has_escape(path: &str) -> bool {
+    HAS_DRIVES && path.contains(|c: char| c.is_ascii_control())
+}
+
 /// Returns the mistake in a text that has such a path. `is_valid` says whether it is TOML at all.
 ///
 /// On other systems a valid text may mean what it says, as in a key.
 pub fn check_backslashes(text: &str, is_valid: bool) -> Result<(), String> {
     let mut lines = (1..).zip(text.lines());
     match lines.find(|(_, line)| has_escaped_path(line)) {
-        Some((number, _)) if HAS_DRIVES || !is_valid => Err(format!(
-            r"line {number}: between double quotes, a backslash begins an escape; put the path in single quotes, as in 'C:\names'"
-        )),
+        Some((number, _)) if HAS_DRIVES || !is_valid => Err(format!("line {number}: {ADVICE}")),
         _ => Ok(()),
     }
 }

@@ -10,6 +10,7 @@ use std::fmt;
 
 use hearth_text::TextFile;
 
+use super::backslashes::{ADVICE, check_backslashes, has_escape};
 use super::links;
 use super::parse::truth;
 use super::pyro_items::{self, Meaning};
@@ -258,7 +259,7 @@ impl Sources {
 
     fn read_toml(&mut self, file: &str, text: &str) {
         let parsed = text.parse::<toml::Table>();
-        if let Err(mistake) = crate::check_backslashes(text, parsed.is_ok()) {
+        if let Err(mistake) = check_backslashes(text, parsed.is_ok()) {
             return self.mistakes.push(format!("{file}: {mistake}"));
         }
         let table = match parsed {
@@ -282,6 +283,9 @@ impl Sources {
             };
             let row = setting.row();
             match text_of(&value) {
+                Some(text) if setting.path_in(&text).is_some_and(|it| has_escape(it.1)) => {
+                    self.mistakes.push(format!("{file}: {key}: {ADVICE}"));
+                }
                 Some(text) => {
                     self.in_file.insert(row.name, text.clone());
                     self.offer(row, text, Origin::File(file.to_owned(), row.name));

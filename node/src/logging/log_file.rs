@@ -61,13 +61,14 @@ impl LogFile {
         if had_no_reader {
             tracing::warn!(file = %path.display(), "{NO_READER}");
         }
-        let metadata = file.metadata()?;
+        // Windows has none for a device.
+        let metadata = file.metadata().ok().filter(|it| it.is_file());
         Ok(Self {
             path: path.to_owned(),
-            len: metadata.len(),
+            len: metadata.as_ref().map_or(0, |it| it.len()),
             file,
             // A pipe or a terminal has no length.
-            rotation: rotation.filter(|_| metadata.is_file()),
+            rotation: rotation.filter(|_| metadata.is_some()),
             generation,
             is_mid_line: false,
             has_failed: Arc::default(),

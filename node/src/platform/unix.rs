@@ -139,6 +139,8 @@ pub(crate) fn notify(socket: &OsStr, message: &[u8]) -> io::Result<usize> {
         [b'@', name @ ..] => {
             <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name)?
         }
+        #[cfg(not(target_os = "linux"))]
+        [b'@', ..] => return Err(io::Error::other("only Linux has abstract sockets")),
         _ => SocketAddr::from_pathname(socket)?,
     };
     UnixDatagram::unbound()?.send_to_addr(message, &address)

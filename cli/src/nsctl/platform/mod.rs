@@ -1,7 +1,5 @@
 //! What differs between Linux, macOS and Windows. See also `hearth_platform` for files.
 
-#[cfg(any(windows, test))]
-mod powershell;
 #[cfg(unix)]
 mod unix;
 #[cfg(windows)]
@@ -47,7 +45,6 @@ pub(crate) fn check_apply(system: &str) -> Result<(), Failure> {
 }
 
 #[cfg(test)]
-
 mod tests {
     use super::*;
 

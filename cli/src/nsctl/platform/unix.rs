@@ -117,3 +117,14 @@ pub(crate) fn word(text: String) -> String {
     let quoted = shlex::try_quote(&text).map(String::from);
     quoted.unwrap_or(text)
 }
+
+/// Returns the command that gives these variables their values in the user's shell.
+pub(crate) fn set_variables(variables: &[(&str, &str)]) -> String {
+    let pairs = variables
+        .iter()
+        .map(|(name, value)| format!(" {name}={value}"));
+    format!("export{}", String::from_iter(pairs))
+}
+
+/// Warns if a key that was just written is open to other users. Here, `hearthd` judges its mode.
+pub(crate) fn warn_if_open(_secret: &Path) {}

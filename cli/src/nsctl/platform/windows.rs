@@ -2,9 +2,10 @@
 
 use std::fs::{File, FileType, Metadata};
 use std::future::pending;
-use std::io;
+use std::io::{self, Write};
 use std::path::{Component, Path, Prefix};
 
+use hearth_platform::{RIGHTS_TO_USE, command_to_revoke, powershell};
 use tokio::signal::windows::{ctrl_break, ctrl_c, ctrl_close};
 
 pub(crate) const USERS_SETTINGS: (&str, &str) = ("APPDATA", "");
@@ -72,5 +73,22 @@ pub(crate) fn has_record_lock(_: &File) -> bool {
 }
 
 pub(crate) fn word(text: String) -> String {
-    super::powershell::word(&text)
+    powershell::word(&text)
+}
+
+pub(crate) fn set_variables(variables: &[(&str, &str)]) -> String {
+    let set =
+        |(name, value): &(&str, &str)| format!("$env:{name} = {}", powershell::literal(value));
+    Vec::from_iter(variables.iter().map(set)).join("; ")
+}
+
+/// FAT and some shares keep no access control lists.
+pub(crate) fn warn_if_open(secret: &Path) {
+    if let Some(command) = command_to_revoke(secret, RIGHTS_TO_USE) {
+        let _ = writeln!(
+            io::stderr(),
+            "warning: other users of this machine can use {}; move it to another disk, or run {command}",
+            secret.display()
+        );
+    }
 }

@@ -219,8 +219,8 @@ pub(super) fn manifest(database: &Path) -> Option<PathBuf> {
     path.exists().then_some(path)
 }
 
-/// Creates a directory that only its owner can enter, whatever the umask is. A directory that exists keeps its mode,
-/// with a warning if all users can enter it. Missing parents are not created: there may be a mistake in the path.
+/// Creates a directory that only its owner can enter, whatever the umask is. A directory that exists keeps its mode.
+/// Either gets a warning if all users can enter it. Missing parents are not created: there may be a mistake in the path.
 fn create_private(path: &Path) -> io::Result<()> {
     match create_private_dir(&mut DirBuilder::new(), path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
@@ -230,7 +230,8 @@ fn create_private(path: &Path) -> io::Result<()> {
                 format!("there is no directory {parent}; correct the path, or create it first");
             return Err(io::Error::new(error.kind(), text));
         }
-        other => return other,
+        // Not every file system keeps the rights.
+        other => other?,
     }
     let metadata = fs::metadata(path)?;
     if !metadata.is_dir() {

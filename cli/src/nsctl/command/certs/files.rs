@@ -74,6 +74,7 @@ impl Pair {
             Err(error) => Err(named(path, error)),
         };
         add(key, &self.key)?;
+        crate::nsctl::platform::warn_if_open(&self.key);
         add(certificate, &self.certificate).inspect_err(|_| {
             // A key without a certificate is of no use. One that cannot be removed will be named by the next attempt.
             let _ = std::fs::remove_file(&self.key);

@@ -16,6 +16,7 @@ pub(super) use self::files::{Made, Pair};
 use crate::nsctl::exit_code::EXIT_USAGE;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
+use crate::nsctl::platform::set_variables;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -234,8 +235,15 @@ fn node_lines(dir: &Path, subject: &Subject, pair: &Pair) -> Vec<String> {
         "In a cluster, TLS between the nodes needs these options as well:".to_owned(),
         format!("  --peer-tls-cert {certificate} --peer-tls-key {key} --peer-tls-ca {authority}"),
         "Pyro programs and nsctl need these variables:".to_owned(),
-        format!("  export PYRO_SSL=1 PYRO_SSL_CACERTS={authority}"),
+        trust_line(&authority.to_string()),
     ]
+}
+
+fn trust_line(authority: &str) -> String {
+    format!(
+        "  {}",
+        set_variables(&[("PYRO_SSL", "1"), ("PYRO_SSL_CACERTS", authority)])
+    )
 }
 
 fn client_lines(dir: &Path, pair: &Pair) -> Vec<String> {
@@ -245,8 +253,14 @@ fn client_lines(dir: &Path, pair: &Pair) -> Vec<String> {
     vec![
         String::new(),
         "The program needs these variables:".to_owned(),
-        format!("  export PYRO_SSL=1 PYRO_SSL_CACERTS={authority}"),
-        format!("  export PYRO_SSL_CLIENTCERT={certificate} PYRO_SSL_CLIENTKEY={key}"),
+        trust_line(&authority.to_string()),
+        format!(
+            "  {}",
+            set_variables(&[
+                ("PYRO_SSL_CLIENTCERT", &certificate.to_string()),
+                ("PYRO_SSL_CLIENTKEY", &key.to_string())
+            ])
+        ),
         "A name server demands certificates of its clients with this option:".to_owned(),
         format!("  --tls-client-ca {authority}"),
     ]

@@ -15,7 +15,7 @@ impl Lock {
     pub(crate) async fn run(self, session: &Session) -> Result<Outcome, Failure> {
         check_lock(std::env::consts::OS)?;
         self.check_name()?;
-        platform::run(&self, session).await
+        platform::run(&self, session).await.map(Outcome::Exited)
     }
 
     /// Refuses `lock -- python dome.py`, as with an empty variable for the name. It would lock `python` and run `dome.py`.

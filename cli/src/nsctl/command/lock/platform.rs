@@ -11,7 +11,7 @@ pub(crate) use self::holder::{run, run_helper};
 pub(crate) async fn run(
     _: &super::options::Lock,
     _: &crate::nsctl::session::Session,
-) -> Result<crate::nsctl::outcome::Outcome, crate::nsctl::failure::Failure> {
+) -> Result<u8, crate::nsctl::failure::Failure> {
     Err(std::io::Error::from(std::io::ErrorKind::Unsupported).into())
 }
 

@@ -145,6 +145,11 @@ fn write_into(out: &Path, directories: &[Directory]) -> Result<(), Failure> {
             return Err(named(&path, error));
         }
     }
+    for directory in directories {
+        for (name, ..) in directory.files.iter().filter(|it| it.1 == SECRET) {
+            crate::nsctl::platform::warn_if_open(&out.join(&directory.name).join(name));
+        }
+    }
     Ok(())
 }
 

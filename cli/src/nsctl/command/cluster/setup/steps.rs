@@ -14,6 +14,7 @@ use super::target::{
 };
 use crate::nsctl::command::certs::date;
 use crate::nsctl::outcome::Outcome;
+use crate::nsctl::platform::set_variables;
 
 /// The output about some new nodes, while it is put together.
 pub(super) struct Steps<'a> {
@@ -247,11 +248,10 @@ impl<'a> Steps<'a> {
         } else {
             self.say("Pyro clients cannot find these addresses by broadcast. They need:");
             let floating = self.plan.floating_address.map(|it| it.to_string());
-            self.command(format!(
-                "export PYRO_NS_HOST={} PYRO_NS_PORT={}",
-                floating.as_ref().unwrap_or(&first.host),
-                first.port
-            ));
+            self.command(set_variables(&[
+                ("PYRO_NS_HOST", floating.as_ref().unwrap_or(&first.host)),
+                ("PYRO_NS_PORT", &first.port.to_string()),
+            ]));
         }
         if self.plan.requires_tls() {
             let admin = self.out.join(ADMIN);
@@ -259,10 +259,16 @@ impl<'a> Steps<'a> {
                 "For TLS they need a copy of {}, and:",
                 admin.join(CA).display()
             ));
-            self.command(format!("export PYRO_SSL=1 PYRO_SSL_CACERTS={CA}"));
+            self.command(set_variables(&[
+                ("PYRO_SSL", "1"),
+                ("PYRO_SSL_CACERTS", CA),
+            ]));
             self.say("A client that serves objects also needs a certificate for its own host:");
             self.command(format!("nsctl certs node HOST --dir {}", path_word(&admin)));
-            self.command("export PYRO_SSL_SERVERCERT=HOST.pem PYRO_SSL_SERVERKEY=HOST-key.pem");
+            self.command(set_variables(&[
+                ("PYRO_SSL_SERVERCERT", "HOST.pem"),
+                ("PYRO_SSL_SERVERKEY", "HOST-key.pem"),
+            ]));
         }
     }
 

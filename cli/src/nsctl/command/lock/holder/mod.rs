@@ -21,16 +21,15 @@ use self::signals::{Signals, code_of_signal};
 use crate::nsctl::command::lock::options::Lock;
 use crate::nsctl::exit_code::{EXIT_TIMED_OUT, EXIT_UNREACHABLE};
 use crate::nsctl::failure::Failure;
-use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
 
-pub(crate) async fn run(lock: &Lock, session: &Session) -> Result<Outcome, Failure> {
+/// Returns the exit code of the job.
+pub(crate) async fn run(lock: &Lock, session: &Session) -> Result<u8, Failure> {
     let mut signals = Signals::new()?;
     let mut claim = Claim::new(&lock.name, lock.ttl, session)?;
     let code = lock.hold(&mut claim, &mut signals, session).await;
     claim.release().await;
     code.inspect(|code| signals.repeat_interrupt(*code))
-        .map(Outcome::Exited)
 }
 
 impl Lock {
