@@ -17,6 +17,7 @@ from .channel import readable
 if sys.platform == "win32":
     import _winapi
     import ctypes
+    import io
     import msvcrt
 
     #: The end of a program's name.
@@ -28,21 +29,28 @@ if sys.platform == "win32":
         """Windows can neither give a child a socket as its input nor select on a pipe, so it needs both."""
 
         def __init__(self, command: list[str], environment: Mapping[str, str]) -> None:
-            pipe = subprocess.PIPE
             # No socket works without this variable.
             system = {"SYSTEMROOT": os.environ.get("SYSTEMROOT", r"C:\Windows")}
-            self.process = subprocess.Popen(
-                command,
-                stdin=pipe,
-                stdout=pipe,
-                stderr=pipe,
-                bufsize=0,
-                env={**system, **{name.upper(): value for name, value in environment.items()}},
-                # A console of its own, without a window.
-                creationflags=subprocess.CREATE_NO_WINDOW,
-            )
+            # A pipe of `subprocess` would need gevent's event loop to close.
+            theirs, ours = os.pipe()
+            self._input = io.FileIO(ours, "w")
+            try:
+                self.process = subprocess.Popen(
+                    command,
+                    stdin=theirs,
+                    stdout=subprocess.PIPE,
+                    stderr=subprocess.PIPE,
+                    bufsize=0,
+                    env={**system, **{name.upper(): value for name, value in environment.items()}},
+                    # A console of its own, without a window.
+                    creationflags=subprocess.CREATE_NO_WINDOW,
+                )
+            except BaseException:
+                self._input.close()
+                raise
+            finally:
+                os.close(theirs)
             self.lifeline, self._other_end = socket.socketpair()
-            self._input = cast(IO[bytes], self.process.stdin)
 
         def ask_to_stop(self) -> None:
             self._input.close()

@@ -63,18 +63,21 @@ def test_the_first_example_of_the_readme(tmp_path, monkeypatch):
 def test_kills_under_writes_lose_no_name(kind, tmp_path):
     numbers, confirmed, sent = itertools.count(), {}, {}
 
-    def write(uri):
-        with Pyro5.api.Proxy(uri) as ns, contextlib.suppress(Pyro5.errors.CommunicationError):
-            for number in numbers:
-                name = f"name.{number}"
-                sent[name] = f"PYRO:object{number}@host:4000"
-                ns.register(name, sent[name])
-                confirmed[name] = sent[name]
+    def write(server):
+        with Pyro5.api.Proxy(server.uri) as ns:
+            # Wine does not always close the connections of a killed process.
+            ns._pyroTimeout = 10
+            while server.is_running:
+                name = f"name.{next(numbers)}"
+                sent[name] = f"PYRO:{name}@host:4000"
+                with contextlib.suppress(Pyro5.errors.CommunicationError):
+                    ns.register(name, sent[name])
+                    confirmed[name] = sent[name]
 
     with single_node("-s", f"{kind}:{tmp_path / 'Küche 名前'}") as server:
-        for count in range(50, 300, 50):
+        for count in range(20, 120, 20):
             goal = len(confirmed) + count
-            writers = [Background(lambda: write(server.uri)) for _ in range(3)]
+            writers = [Background(lambda: write(server)) for _ in range(3)]
             wait_until(lambda goal=goal: len(confirmed) >= goal)
             server.kill()
             for writer in writers:

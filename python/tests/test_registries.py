@@ -134,6 +134,7 @@ def changed(hearth_cluster):
     return change
 
 
+@needs("nsctl lock")
 def test_a_learned_node_that_denies_a_client_is_left(hearth_cluster, changed, programs, tmp_path):
     (tmp_path / "access.toml").write_text('[[rule]]\nwho = "anyone"\nmay = ["read"]\n')
     with changed("--access", f"{tmp_path}/access.toml") as tap, proxy_for(tap.location, "--timeout", "120") as proxy:
@@ -172,6 +173,7 @@ def test_if_each_node_that_answers_denies_a_call_the_caller_gets_the_denial(tmp_
             hearth.elect("a", URI, 600, ns, timeout=ttl).start()
 
 
+@needs("nsctl lock")
 @allows_for_stalls
 def test_a_renewal_that_one_node_denies_goes_to_another(hearth_cluster, programs, tmp_path, ttl=12):
     """`write:own` has this effect if only one of them knows the holder as `loopback`."""

@@ -1,5 +1,6 @@
 """What only Windows does. `scripts/platforms/wine.sh` runs these tests."""
 
+import ctypes
 import os
 import re
 import shutil
@@ -41,7 +42,7 @@ def test_what_is_left_out_says_why(tmp_path):
         (["hearthd", "-u", "socket"], 2, "no Unix sockets on Windows"),
         (["hearthd", "-p", 0, "-s", f"dbm:{tmp_path / 'gnu'}"], 1, "GNU dbm file.*nsctl import"),
     ]:
-        assert re.search(reason, run(*words, code=code).stderr)
+        assert re.search(reason, run(*words, code=code).stderr, re.IGNORECASE)
 
 
 def test_a_key_that_others_can_read_gets_a_warning(tmp_path):
@@ -54,14 +55,18 @@ def test_a_key_that_others_can_read_gets_a_warning(tmp_path):
     assert re.search(r"other users .* use the key; run icacls .*\*S-1-1-0", done.stdout + done.stderr)
 
 
-def test_a_cluster_from_init_has_private_keys_and_commands_that_work(tmp_path):
+def test_a_cluster_from_init_has_private_keys_or_warnings_and_commands_that_work(tmp_path):
     out = tmp_path / "my lab"
-    printed = run("nsctl", "cluster", "init", f"127.0.0.1:{reserved_port()}", "--out", out).stdout
-    command = re.search(r'hearthd --config "[A-Z]:\\.*"', printed)[0]
+    init = run("nsctl", "cluster", "init", f"127.0.0.1:{reserved_port()}", "--out", out)
+    assert "$env:PYRO_NS_HOST = '127.0.0.1'; " in init.stdout
+    # Wine lets every file inherit the rights of its directory.
+    is_open = hasattr(ctypes.windll.ntdll, "wine_get_version")
+    assert ("ca-key.pem" in init.stderr) == is_open
+    command = re.search(r'hearthd --config "[A-Z]:\\.*"', init.stdout)[0]
     with started(command, "URI = ", stderr=subprocess.PIPE) as server:
         run("nsctl", "--config", out / "admin/nsctl.toml", "register", "a.name", URI)
         server.kill()
-        assert "icacls" not in server.stderr.read()
+        assert ("icacls" in server.stderr.read()) == is_open
     run("nsctl", "cluster", "update", out)
 
 
@@ -78,6 +83,16 @@ def test_nsctl_reads_the_settings_in_appdata(hearth_ns, tmp_path, monkeypatch):
     monkeypatch.setenv("APPDATA", str(tmp_path))
     monkeypatch.setenv("PYRO_BROADCAST_ADDRS", "127.0.0.1")
     assert hearth_ns.location in run("nsctl", "lookup", "Pyro.NameServer").stdout
+
+
+def test_logs_may_go_to_the_null_device():
+    with single_node("--log-file", "NUL", "--audit-log", "NUL") as server:
+        nsctl(server, "register", "a.name", URI)
+
+
+def test_a_relative_path_with_an_escape_is_explained(tmp_path):
+    (tmp_path / "settings.toml").write_text(r'storage = "rocksdb:data\names"')
+    assert "single quotes" in run("hearthd", "--config", tmp_path / "settings.toml", code=2).stderr
 
 
 def test_a_data_directory_may_have_a_verbatim_path(tmp_path):

@@ -2,7 +2,7 @@
 
 import contextlib
 import errno
-import runpy
+import importlib
 import socket
 import sys
 import threading
@@ -40,7 +40,7 @@ def test_whatever_needs_a_server_names_the_way_out(way_out, request, tmp_path, c
         with pytest.raises(FileNotFoundError, match=way_out):
             request.getfixturevalue(fixture)
     with pytest.raises(SystemExit, match=way_out):
-        runpy.run_module("hearth")
+        importlib.import_module("hearth.__main__")
     assert main(["link", str(tmp_path)]) == 1
     with pytest.raises(SystemExit, match=way_out):
         sys.exit(capsys.readouterr().err)

@@ -27,8 +27,8 @@ GLIBC = (2, 28)
 LIBRARIES = re.compile(r"lib(c|m|dl|pthread|rt|util)\.so\.\d|ld-linux-.*")
 #: Libraries that come with Windows 10.
 WINDOWS_LIBRARIES = re.compile(
-    r"(api-ms-win-.*|advapi32|bcrypt(primitives)?|crypt32|iphlpapi|kernel32|ntdll|rpcrt4|shlwapi|user32|userenv|ws2_32)"
-    r"\.dll",
+    r"(api-ms-win-.*|advapi32|bcrypt(primitives)?|crypt32|iphlpapi|kernel32|ktmw32|ncrypt|ntdll|oleaut32|rpcrt4"
+    r"|secur32|shlwapi|user32|userenv|ws2_32)\.dll",
     re.IGNORECASE,
 )
 EMULATE = str(Path(__file__).with_name("emulate.sh"))

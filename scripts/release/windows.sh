@@ -30,6 +30,7 @@ fi
 ROCKSDB_LIB_DIR=$(CXX="zig c++ -target x86_64-windows-gnu -g0" AR="zig ar" scripts/build/rocksdb.sh $target)
 export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1 CXXSTDLIB=c++
 unset ROCKSDB_COMPILE
-[ "${1:-}" != clippy ] || exec cargo-zigbuild clippy "${options[@]}" -- -D warnings
+# For this target, the one lint that is allowed also fires where `const` already stands.
+[ "${1:-}" != clippy ] || exec cargo-zigbuild clippy "${options[@]}" -- -D warnings -A clippy::missing_const_for_thread_local
 cargo-zigbuild zigbuild "${options[@]}" >&2
 echo "$folder/$target/release"
