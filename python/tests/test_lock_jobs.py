@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 from differences import compare
 from faults import PATIENCE, single_node
+from machines import run_apart
 from prerequisites import ROOT
 from test_lock import runs
 from test_start_ns import wait_until
@@ -192,12 +193,61 @@ def test_no_process_outlives_a_lost_name(hearth_ns, tmp_path, job, fault):
     assert wrapper.returncode == (5 if fault in ("removed", "guard killed") else -9)
 
 
-def test_a_process_that_keeps_forking_does_not_escape(hearth_ns, tmp_path):
-    place = Place("nsctl", tmp_path)
-    code = "import os, signal, time\nsignal.signal(15, signal.SIG_IGN); os.setsid(); end = time.time() + 100\n"
-    code += "while time.time() < end and not os.fork(): pass"
-    wrapper = place.popen([*place.words()[:4], "30", "--", sys.executable, "-c", code], stdout=subprocess.PIPE)
-    assert (wrapper.communicate(timeout=PATIENCE / 2)[0], wrapper.returncode) == (b"", 0)
+FORKING = """import os, signal, sys, time
+signal.signal(signal.SIGTERM, signal.SIG_IGN)
+end = time.monotonic() + 60
+exec(sys.argv[1])
+while time.monotonic() < end:
+    if os.fork():
+        os._exit(0)
+    exec(sys.argv[2])
+print("escaped")
+"""
+#: The ids have started again from the lowest, so /proc lists many processes after the newest.
+AFTER_THE_HIGHEST_ID = """
+echo $(($(cat /proc/sys/kernel/pid_max) - 400)) > /proc/sys/kernel/ns_last_pid || exit
+for _ in {1..300}; do sleep 1000 & done
+echo 1000 > /proc/sys/kernel/ns_last_pid
+"""
+
+
+def with_own_processes(script, folder, **variables):
+    path = os.pathsep.join([os.path.dirname(hearth.program("nsctl")), os.environ["PATH"]])
+    start = "hearthd &> log & until nsctl ping &> /dev/null; do sleep 0.1; done"
+    done = run_apart(f"{start}\n{script}", folder, PATH=path, PYTHON=sys.executable, **variables)
+    assert "still running" not in done.stderr
+    return done.stdout
+
+
+@pytest.mark.skipif(not os.path.exists("/proc/sys/kernel/ns_last_pid"), reason="the next process id cannot be chosen")
+@pytest.mark.parametrize(
+    "first, each, fault, code",
+    [
+        ("os.setsid()", "", "true", 0),
+        ("", "", "true", 0),
+        ("", "os.setsid()", "nsctl remove a > /dev/null; sleep 300", 5),
+        ("", "", "kill -9 $PPID", 5),
+    ],
+)
+def test_a_process_that_keeps_forking_does_not_escape(tmp_path, first, each, fault, code):
+    job = f'"$PYTHON" -c "$FORKING" "{first}" "{each}"; {fault}'
+    # `cat` ends with the last process of the job.
+    script = f"{AFTER_THE_HIGHEST_ID}nsctl lock a --ttl 30 -- sh -c '{job}' | cat; echo ${{PIPESTATUS[0]}}"
+    assert with_own_processes(script, tmp_path, FORKING=FORKING) == f"{code}\n"
+
+
+def test_an_earlier_child_that_starts_threads_is_not_taken_for_the_job(tmp_path):
+    threads = "import threading, time\nopen('ready', 'w')\nwhile True:\n"
+    threads += "    threading.Thread(target=time.sleep, args=[0.02]).start(); time.sleep(0.0001)"
+    script = """
+    (
+        "$PYTHON" -c "$THREADS" & echo $! > pid
+        until test -e ready; do sleep 0.1; done
+        exec nsctl lock a --ttl 600 -- sh -c 'kill -9 $PPID'
+    )
+    echo $?; sleep 0.2; grep -c '^State:.[RSD]' /proc/$(cat pid)/status
+    """
+    assert with_own_processes(script, tmp_path, THREADS=threads) == "5\n1\n"
 
 
 def test_what_the_command_leaves_behind(both):

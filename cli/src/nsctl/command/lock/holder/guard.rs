@@ -364,7 +364,7 @@ impl Guard {
 
     /// Returns the processes that may not be signalled.
     fn kill(&mut self) -> Vec<Process> {
-        // A process that keeps forking and exiting can escape many looks.
+        // A process that keeps forking and exiting can escape a look.
         for _ in 0..KILL_TRY_COUNT {
             let left = processes::kill_all(|_| true);
             if !left.is_empty() || !self.reap() {

@@ -1,6 +1,6 @@
 //! The descendants of this process, as `/proc` shows them.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 use std::{fmt, fs, io};
 
@@ -40,6 +40,8 @@ pub(super) struct Process {
     ignored: u64,
     caught: u64,
     has_exited: bool,
+    /// True for a later thread of a process, which `/proc` shows only to those who ask for its id.
+    is_thread: bool,
 }
 
 impl Process {
@@ -78,6 +80,7 @@ impl Process {
             caught: field(34)?.parse().ok()?,
             // A zombie with more threads has only lost its first.
             has_exited: matches!(*field(3)?, "Z" | "X") && matches!(*field(20)?, "0" | "1"),
+            is_thread: *field(38)? == "-1",
         })
     }
 
@@ -140,8 +143,10 @@ pub(super) fn descendants(chooses: impl Fn(&Process) -> bool) -> Vec<Process> {
 pub(super) fn kill_all(chooses: impl Fn(&Process) -> bool) -> Vec<Process> {
     let mut quiet_count = 0;
     loop {
+        let newest = newest_id();
         let left = descendants(&chooses);
-        let killed_count = left.iter().filter(|it| it.signal(Signal::KILL)).count();
+        let killed_count = left.iter().filter(|it| it.signal(Signal::KILL)).count()
+            + newest.map_or(0, |newest| kill_newer(newest, &left, &chooses));
         quiet_count = if killed_count == 0 {
             quiet_count + 1
         } else {
@@ -152,6 +157,38 @@ pub(super) fn kill_all(chooses: impl Fn(&Process) -> bool) -> Vec<Process> {
         }
         std::thread::sleep(TICK / 2);
     }
+}
+
+/// Returns the id that the kernel has given out last.
+fn newest_id() -> Option<i32> {
+    let line = fs::read_to_string("/proc/loadavg").ok()?;
+    line.split_whitespace().nth(4)?.parse().ok()
+}
+
+/// Kills the descendants whose ids follow `last`, until no more appear. Returns their number.
+///
+/// A process that keeps forking and exiting has a new id long before all of `/proc` is read. The kernel gives ids out in
+/// order, so this follows them, and kills each process as soon as it has read it.
+fn kill_newer(mut last: i32, known: &[Process], chooses: impl Fn(&Process) -> bool) -> usize {
+    let own = sys::getpid().as_raw_pid();
+    let mut parents: HashSet<i32> = known.iter().map(|it| it.id).collect();
+    let mut count = 0;
+    // When the ids start again from the lowest, the next look goes on.
+    while let Some(newest) = newest_id() {
+        let count_before = count;
+        let processes = (last + 1..=newest).filter_map(|id| Process::read(&id.to_string()));
+        for process in processes.filter(|it| !it.is_thread) {
+            if parents.contains(&process.parent) || process.parent == own && chooses(&process) {
+                count += usize::from(process.signal(Signal::KILL));
+                parents.insert(process.id);
+            }
+        }
+        if count == count_before {
+            break;
+        }
+        last = newest;
+    }
+    count
 }
 
 /// Names some processes in a message.
