@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use hearth_platform::{allocate, disk_space, remove_file};
+use hearth_platform::{allocate, disk_full, disk_space, remove_file};
 
 /// Name of the reserve in a data directory.
 const RESERVE: &str = "RESERVE";
@@ -76,10 +76,7 @@ impl Reserve {
         if let Some(data_dir) = self.path.parent()
             && DiskSpace::of(data_dir)?.free < len
         {
-            return Err(io::Error::new(
-                io::ErrorKind::StorageFull,
-                "No space left on device",
-            ));
+            return Err(disk_full());
         }
         let file = File::options()
             .write(true)
@@ -156,7 +153,8 @@ mod tests {
         assert!(0 < space.free && space.free <= space.total, "{space:?}");
         let reserve = Reserve::new(data_dir.path());
         let held = reserve.hold(space.total.saturating_mul(4));
-        assert!(!matches!(held, Ok(true)), "{held:?}");
+        // ENOSPC.
+        assert_eq!(held.unwrap_err().raw_os_error(), Some(28));
         assert!(reserve.is_empty());
     }
 }

@@ -105,6 +105,11 @@ pub fn disk_space(path: &Path) -> io::Result<(u64, u64)> {
     Ok((len(found.f_bavail), len(found.f_blocks)))
 }
 
+/// Returns the system's error for a full disk.
+pub fn disk_full() -> io::Error {
+    Errno::NOSPC.into()
+}
+
 /// Lets an empty file take `len` bytes of the disk. Returns false if the file system cannot preallocate.
 pub fn allocate(file: &File, len: u64) -> io::Result<bool> {
     match fallocate(file, FallocateFlags::empty(), 0, len) {

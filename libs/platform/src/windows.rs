@@ -98,6 +98,11 @@ pub fn disk_space(path: &Path) -> io::Result<(u64, u64)> {
     fs4::statvfs(path).map(|it| (it.available_space(), it.total_space()))
 }
 
+/// `ERROR_DISK_FULL`.
+pub fn disk_full() -> io::Error {
+    io::Error::from_raw_os_error(112)
+}
+
 /// A file has no holes unless it asks for them.
 pub fn allocate(file: &File, len: u64) -> io::Result<bool> {
     file.set_len(len).map(|()| true)
