@@ -143,7 +143,7 @@ pub(crate) fn read_toml(path: &Path) -> Result<Table, String> {
             .map(|it| format!(" {it:?}; keep the first, and move what belongs to this one there"));
         format!(
             "{path}: line {line}: invalid TOML: {reason}{}",
-            advice.unwrap_or_default()
+            advice.unwrap_or_else(|| hearth_admin::spaces::advice(&text, &error))
         )
     })
 }

@@ -187,6 +187,10 @@ fn a_mistake_names_the_file_and_the_key() {
         assert!(told.stderr.starts_with(&start), "{told:?}");
         assert!(!told.stderr.contains("secret"), "{told:?}");
     }
+    write(&file, "key =\u{a0}'secret'");
+    let told = run(&nsctl(), &ping, &[], "").stderr;
+    assert!(told.contains("special space U+00A0"), "{told}");
+    assert!(!told.contains("secret"), "{told}");
 }
 
 #[test]

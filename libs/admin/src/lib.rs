@@ -5,3 +5,6 @@
 pub mod access;
 pub mod proof;
 pub mod snapshot;
+// Only for Hearth's own readers of TOML.
+#[doc(hidden)]
+pub mod spaces;

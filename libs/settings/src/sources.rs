@@ -265,10 +265,10 @@ impl Sources {
         let table = match parsed {
             Ok(table) => table,
             Err(error) => {
+                let advice = hearth_admin::spaces::advice(text, &error);
                 let error = error.to_string();
-                return self
-                    .mistakes
-                    .push(format!("{file}: invalid TOML: {}", error.trim_end()));
+                let mistake = format!("{file}: invalid TOML: {}{advice}", error.trim_end());
+                return self.mistakes.push(mistake);
             }
         };
         for (key, value) in table {

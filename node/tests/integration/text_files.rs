@@ -288,6 +288,24 @@ fn settings_are_read_in_every_form_and_a_misspelled_key_is_corrected() {
 }
 
 #[test]
+fn a_no_break_space_is_named_in_settings_and_in_rules() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("file.toml");
+    for (option, text) in [
+        ("--config", "# Büro\nport =\u{a0}9191\n"),
+        ("--config", "\u{a0}\u{a0}port = 9191\n"),
+        ("--access", "[[rule]]\nwho =\u{a0}'anyone'\nmay = 'read'\n"),
+    ] {
+        write(&file, text);
+        let told = refusal(check(&[option], &file));
+        assert!(told.contains("special space U+00A0"), "{told}");
+        write(&file, format!("# a\u{a0}comment\nnot TOML\n{text}"));
+        let told = refusal(check(&[option], &file));
+        assert!(!told.contains("special space"), "{told}");
+    }
+}
+
+#[test]
 fn the_advice_for_a_read_only_mount_can_be_followed() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");

@@ -49,7 +49,8 @@ pub(super) fn parse(text: &str) -> Result<Access, Vec<Mistake>> {
     let rules = match DeTable::parse(text) {
         Ok(table) => reader.rules(table.get_ref()),
         Err(error) => {
-            reader.mistake(error.span().unwrap_or_default(), error.message());
+            let reason = error.message().to_owned() + &crate::spaces::advice(text, &error);
+            reader.mistake(error.span().unwrap_or_default(), reason);
             Vec::new()
         }
     };
