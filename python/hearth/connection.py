@@ -36,7 +36,10 @@ class Connection:
         timeout: float,
         tls: Callable[[], Any] | None = None,
     ) -> None:
-        """``tls`` replaces Pyro's settings for TLS. It returns a context, or ``None`` for no TLS."""
+        """Connects within ``patience`` seconds. The connection closes within ``timeout`` seconds if its packets vanish.
+
+        ``tls`` replaces Pyro's settings for TLS. It returns a context, or ``None`` for no TLS.
+        """
         self.endpoint = endpoint
         self._errors = pyro.errors
         self._proxy = pyro.Proxy(f"PYRO:{NAME_SERVER}@{endpoint}")

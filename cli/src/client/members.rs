@@ -71,7 +71,8 @@ impl Learned {
     }
 }
 
-/// Brings the offer up to date, which only a given node may change. Returns false if the node has no part in it.
+/// Stores the offer of a node that the caller has given. For any other node, returns false if it belongs to another cluster
+/// or has weaker reads.
 pub(super) async fn learn_offer(
     server: &mut NameServer,
     is_given: bool,

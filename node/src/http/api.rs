@@ -184,8 +184,8 @@ pub(super) async fn list_names(
     Ok(reply(StatusCode::OK, json, memory))
 }
 
-/// Returns the text after which the names behind `name` begin. That of a very long name is shorter, so that a client can
-/// send it. It leaves out names with the same long beginning.
+/// Returns the cursor for the page that follows `name`. A very long name is cut, so that a client can send the cursor. The
+/// next page then skips other names with the same long beginning.
 fn cursor(mut name: Name) -> Name {
     if name.len() > CURSOR_LEN_MAX {
         let mut end = CURSOR_LEN_MAX;

@@ -142,7 +142,7 @@ impl Recovery {
         Ok(lines)
     }
 
-    /// Does it.
+    /// Makes this node the only voter of a new cluster. This cannot be undone.
     ///
     /// # Errors
     /// [`OfflineError`]; the data directory can be recovered again then.

@@ -1,4 +1,4 @@
-//! The links of entries, for readers.
+//! An index in memory that tells a reader which lease an entry belongs to.
 
 use std::collections::{BTreeMap, VecDeque};
 
