@@ -68,7 +68,7 @@ fn readiness(out: &mut Writer<'_>, is_ready: bool) -> fmt::Result {
     )?;
     out.gauge(
         "hearth_ready",
-        "1 if linearizable reads and writes can be served now, otherwise 0",
+        "1 if the node reaches a majority, has caught up and has a working disk, otherwise 0",
         Some(u64::from(is_ready)),
     )
 }
