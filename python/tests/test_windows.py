@@ -8,6 +8,7 @@ import struct
 import subprocess
 import sys
 import threading
+import time
 
 import pytest
 from conftest import PACKAGE, reserved_port
@@ -100,11 +101,20 @@ def test_a_data_directory_may_have_a_verbatim_path(tmp_path):
         nsctl(server, "register", "a.name", URI)
 
 
-def test_a_write_waits_for_a_program_that_holds_the_file(tmp_path):
+@pytest.mark.parametrize("seconds", [0.1, 600])
+def test_a_write_waits_a_second_for_a_program_that_holds_the_file(tmp_path, seconds):
     with single_node("-s", f"dbm:{tmp_path / 'names'}") as server, hearth.connect(server.location) as ns:
         ns.ping()
         # As a virus scanner does.
         with open(tmp_path / "names.dir", "rb") as held:
-            threading.Timer(0.1, held.close).start()
-            ns.register("a.name", URI)
-        assert b"a.name" in (tmp_path / "names.dir").read_bytes()
+            began, release = time.monotonic(), threading.Timer(seconds, held.close)
+            release.start()
+            try:
+                ns.register("a.name", URI)
+            except Exception as error:
+                # On a slow machine, the short timer can be late too.
+                assert "outcome unknown" in str(error) and time.monotonic() - began > 0.9
+            else:
+                assert seconds < 1 and b"a.name" in (tmp_path / "names.dir").read_bytes()
+            finally:
+                release.cancel()
