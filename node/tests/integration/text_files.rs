@@ -299,7 +299,7 @@ fn a_no_break_space_is_named_in_settings_and_in_rules() {
         write(&file, text);
         let told = refusal(check(&[option], &file));
         assert!(told.contains("special space U+00A0"), "{told}");
-        write(&file, format!("# a\u{a0}comment\nnot TOML\n{text}"));
+        write(&file, format!("a = 'b\u{a0}c' d # e\u{a0}f\n{text}"));
         let told = refusal(check(&[option], &file));
         assert!(!told.contains("special space"), "{told}");
     }
