@@ -26,7 +26,7 @@ def probe(host, route):
 
 
 def a_node_whose_syncs_hang_gives_up_the_leadership_and_the_address():
-    cluster = Cluster(lab, Setup(), random.Random())
+    cluster = Cluster(lab, Setup(), random.Random(1))
     holder = cluster.holder()
     until(
         "the holder leads",
@@ -89,7 +89,7 @@ def trials_are_no_clients_and_an_idle_node_does_not_sync():
 
 
 def a_container_on_the_holder_is_no_other_machine():
-    cluster = Cluster(lab, Setup(), random.Random())
+    cluster = Cluster(lab, Setup(), random.Random(1))
     holder, inner = cluster.holder(), lab.hosts["desk"].holder.pid
     lab.run(holder, f"ip link add docker0 up type veth peer eth1 netns {inner}")
     lab.run(holder, "ip address add 172.17.0.1/16 dev docker0")
@@ -181,7 +181,7 @@ def verify_fails_until_keepalived_runs_the_directorys_file():
 def a_cluster_of_0_5_0_upgrades_behind_a_firewall_with_health_as_its_gate():
     new_path = os.environ["PATH"]
     os.environ["PATH"] = f"{sys.argv[3]}:{new_path}"
-    cluster = Cluster(lab, Setup(), random.Random())
+    cluster = Cluster(lab, Setup(), random.Random(1))
     os.environ["PATH"] = new_path
     with KINDS["only_clients_at_client_port"].inject(cluster, VOTERS):
         for host in VOTERS:

@@ -112,7 +112,7 @@ async fn nothing_acknowledged_is_lost_when_all_lose_power() {
     let mut settings = Settings::new().unwrap();
     settings.notes_syncs = true;
     let mut cluster = Cluster::found("power", 3, settings).await.unwrap();
-    let mut random = SmallRng::from_os_rng();
+    let mut random = SmallRng::seed_from_u64(hearth_test_support::seed());
     let mut seen = Seen::default();
     let rounds = amount(4, 20);
     for round in 0..rounds {
@@ -161,7 +161,7 @@ async fn a_node_alone_starts_whichever_pages_a_power_failure_took() {
         .wait_until_it_serves(RECOVERY_TIMEOUT)
         .await
         .unwrap();
-    let seed: u64 = rand::random();
+    let seed = hearth_test_support::seed();
     figure(format!("power failures of seed {seed}"));
     let mut random = SmallRng::seed_from_u64(seed);
     let mut seen = Seen::default();

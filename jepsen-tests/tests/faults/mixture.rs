@@ -1,7 +1,7 @@
 //! The program as a whole: runs with all workloads and nemeses, strangers among honest clients, and the
 //! violations that it must detect, the arguments that it must refuse, and the processes that it must clean up.
 //!
-//! `HEARTH_SEED` repeats the random choices of an earlier run; each run prints its seed.
+//! `HEARTH_SEED` selects other random choices; each run prints its seed.
 
 // A panic in a helper fails its test, as it should.
 #![allow(clippy::unwrap_used)]
@@ -47,13 +47,10 @@ impl Drop for Scratch {
 }
 
 fn options(folder: &Path) -> Options {
-    let seed = std::env::var("HEARTH_SEED").ok();
-    let seed = seed.map_or_else(rand::random, |seed| seed.parse().unwrap());
-    eprintln!("HEARTH_SEED={seed}");
     Options {
         nodes: 5,
         seconds: 30,
-        seed,
+        seed: hearth_test_support::seed(),
         swarm: true,
         rate: Some(200),
         clients: 3,

@@ -81,7 +81,7 @@ async fn assert_seen(hearthd: &Path, mutant: &str, sizes: &[u64], nemeses: &[&st
         let options = Options {
             nodes,
             seconds: 10,
-            seed: rand::random(),
+            seed: hearth_test_support::seed().wrapping_add(attempt),
             swarm: false,
             rate: load.rate,
             clients: load.clients,

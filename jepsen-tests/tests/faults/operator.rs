@@ -1,4 +1,4 @@
-//! A short run with an operator as the nemesis. `HEARTH_SEED` repeats the random choices of an earlier run.
+//! A short run with an operator as the nemesis. `HEARTH_SEED` selects other random choices.
 
 use std::time::Duration;
 
@@ -16,14 +16,12 @@ async fn no_step_of_an_operator_fools_health_or_loses_more_than_it_must() {
         return hearth_test_support::skipped(reason);
     }
     let _alone = alone().await;
-    let seed = std::env::var("HEARTH_SEED").ok();
-    let seed = seed.map_or_else(rand::random, |seed| seed.parse().unwrap());
     let folder = tempfile::tempdir().unwrap().keep();
-    eprintln!("HEARTH_SEED={seed}; a failure keeps {}", folder.display());
+    eprintln!("a failure keeps {}", folder.display());
     let options = Options {
         voters: 3,
         time: Duration::ZERO,
-        seed,
+        seed: hearth_test_support::seed(),
         steps: Step::all(),
         folder,
     };

@@ -44,8 +44,7 @@ fn outcome(family: Family, words: &[String]) -> (Value, Value) {
 fn generated_command_lines_are_read_as_by_the_originals() {
     let python = hearth_test_support::python();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/originals/command_lines.py");
-    let seed = std::env::var("HEARTH_TEST_SEED").unwrap_or_else(|_| std::process::id().to_string());
-    println!("HEARTH_TEST_SEED={seed}");
+    let seed = hearth_test_support::seed().to_string();
     for (family, digit) in [(Family::Pyro4, "4"), (Family::Pyro5, "5")] {
         let output = Command::new(&python)
             .arg(&script)

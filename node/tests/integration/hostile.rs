@@ -223,12 +223,6 @@ fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
-fn seed() -> u64 {
-    let seed = number("HEARTH_SEED").unwrap_or_else(rand::random);
-    println!("HEARTH_SEED={seed}");
-    seed
-}
-
 /// The time for which clients misbehave.
 fn duration() -> Duration {
     Duration::from_secs(number("HEARTH_HOSTILE_SECONDS").unwrap_or(8))
@@ -238,7 +232,7 @@ fn duration() -> Duration {
 #[ignore = "slow"]
 fn misbehaving_clients_harm_nobody_and_memory_stays_bounded() {
     allow_many_sockets();
-    let seed = seed();
+    let seed = hearth_test_support::seed();
     // Among these clients, a call to an unoptimised server on a busy machine can outlast the default timeout.
     let server = Server::start(&[
         "-n",
@@ -479,7 +473,7 @@ fn fill(port: u16, first: u64, step: u64) {
 #[test]
 #[ignore = "slow"]
 fn whatever_is_called_a_full_cluster_serves_and_memory_stays_bounded() {
-    let seed = seed();
+    let seed = hearth_test_support::seed();
     // All fillers together have 15,000 writes under way, which outlast the default timeout on a busy machine.
     let mut cluster = Cluster::found_with(3, |_| vec!["--call-timeout=120"]);
     let ports: Vec<u16> = cluster

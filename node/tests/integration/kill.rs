@@ -8,8 +8,7 @@
 //! With a data directory, every second round also simulates a power failure: writes after the last sync are cut off.
 //! With a file of Pyro, each round ends with sqlite's own check of the file.
 //!
-//! `HEARTH_KILL_ROUNDS=100` sets the number of rounds, `HEARTH_KILL_SEED=n` repeats the random choices of a
-//! run.
+//! `HEARTH_KILL_ROUNDS=100` sets the number of rounds, and `HEARTH_SEED` selects other random choices.
 
 // A helper may panic, which fails its test.
 #![allow(clippy::unwrap_used)]
@@ -151,8 +150,8 @@ fn setting(name: &str) -> Option<u64> {
 /// Kills a server on `storage` again and again, and calls `killed` with the number of the round each time.
 fn kill_under_load(storage: &str, record: &Path, killed: impl Fn(u32)) {
     let rounds = setting("HEARTH_KILL_ROUNDS").map_or(ROUNDS, |rounds| rounds as u32);
-    let seed = setting("HEARTH_KILL_SEED").unwrap_or_else(rand::random);
-    println!("HEARTH_KILL_SEED={seed} HEARTH_KILL_ROUNDS={rounds}");
+    let seed = hearth_test_support::seed();
+    println!("HEARTH_KILL_ROUNDS={rounds}");
     let mut rng = StdRng::seed_from_u64(seed);
     let start = || {
         let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0", "-s", storage]);

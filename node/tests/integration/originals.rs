@@ -34,6 +34,7 @@ fn compare(storage: &str, calls: u32) {
         .arg(script)
         .arg(env!("CARGO_BIN_EXE_hearthd"))
         .args(["--storage", storage, "--calls", &calls.to_string()])
+        .args(["--seed", &hearth_test_support::seed().to_string()])
         .output()
         .unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -28,6 +28,7 @@ const LINES_MAX: usize = 200_000;
 /// The longest time to wait for each line of a writer.
 const DEADLINE: Duration = hearth_test_support::PATIENCE;
 const FOLDER: &str = "HEARTH_TEST_FOLDER";
+/// The variable in which a writer gets its own seed.
 const SEED: &str = "HEARTH_TEST_SEED";
 
 fn record(folder: &Path) -> PathBuf {
@@ -418,18 +419,15 @@ fn assert_tagged(registry: &Registry, name: &str, entry: &Entry) {
     }
 }
 
+/// Returns a state for [`Random`], which must not be zero.
 fn seed() -> u64 {
-    match std::env::var(SEED) {
-        Ok(seed) => seed.parse().unwrap(),
-        Err(_) => u64::from(std::process::id()) << 20 | 1,
-    }
+    hearth_test_support::seed() << 20 | 1
 }
 
 /// Kills and restarts a writer on one data directory, `count` times. `damage` does to the directory what else
 /// the crash took.
 fn rounds(count: u64, damage: impl Fn(&Path, &mut Random)) {
-    let seed = seed();
-    let mut random = Random(seed);
+    let mut random = Random(seed());
     let folder = tempfile::tempdir().unwrap();
     let mut expected = Expected::new();
     let (mut acknowledged, mut voted) = (0, 0);
@@ -439,7 +437,7 @@ fn rounds(count: u64, damage: impl Fn(&Path, &mut Random)) {
         acknowledged = last(&lines, "acknowledged").unwrap().max(acknowledged);
         voted = last(&lines, "voted").unwrap_or(0).max(voted);
         damage(folder.path(), &mut random);
-        let case = format!("round {round} of {SEED}={seed}");
+        let case = format!("round {round}");
         check(folder.path(), acknowledged, voted, &mut expected, &case);
     }
 }
@@ -548,13 +546,12 @@ const CRASHES: &[&[&str]] = &[
 /// Ends a writer at each of these crash points, on one data directory; or on a new one for the crash points
 /// that only a new one reaches.
 fn crash_everywhere(damage: impl Fn(&Path)) {
-    let seed = seed();
-    let mut random = Random(seed);
+    let mut random = Random(seed());
     let folder = tempfile::tempdir().unwrap();
     let mut expected = Expected::new();
     let (mut acknowledged, mut voted) = (0, 0);
     for plans in CRASHES {
-        let case = format!("{plans:?} of {SEED}={seed}");
+        let case = format!("{plans:?}");
         let first = ["format-", "open-first", "note-"];
         if first.iter().any(|place| plans[0].starts_with(place)) {
             let folder = tempfile::tempdir().unwrap();
