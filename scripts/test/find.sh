@@ -4,6 +4,7 @@
 #
 # usage: scripts/test/find.sh python [MODULE...]           a Python with Pyro, and with these modules of the slow tests
 #        scripts/test/find.sh tool PURPOSE NAME...         programs that `scripts/setup.sh PURPOSE` installs
+#        scripts/test/find.sh sshd                         the tree with sshd that the tests' hosts lay over /usr
 #        scripts/test/find.sh programs [dev|release|test]  the directory of hearthd and nsctl, in this profile
 #        scripts/test/find.sh mutants                      that of the programs with injected bugs
 #        scripts/test/find.sh releases                     those of the earlier releases, separated by colons
@@ -51,6 +52,10 @@ case ${1:-} in
             PATH=$cache/tools/bin:$venv/bin:$cache/eslint/node_modules/.bin:$PATH:/usr/sbin:/sbin command -v "$name" ||
                 fail "there is no $name; run: scripts/setup.sh $2"
         done
+        ;;
+    sshd)
+        [ -x "$cache/tools/sshd/usr/sbin/sshd" ] || fail "there is no sshd in $cache/tools; run: scripts/setup.sh full"
+        echo "$cache/tools/sshd/usr"
         ;;
     programs)
         exit_if_given HEARTH_BIN_DIR hearthd nsctl

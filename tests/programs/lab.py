@@ -45,6 +45,8 @@ def isolated(programs):
             path = f"{Path(programs).resolve()}:{Path(sys.executable).parent}:{os.environ['PATH']}:/usr/sbin"
             variables = {"PATH": path, "PYTHONPATH": str(HERE.parents[1] / "python"), "TMPDIR": scratch}
             variables |= {"NSCTL_CONFIG": "", "PYTHONUNBUFFERED": "1", "PYTHONDONTWRITEBYTECODE": "1"}
+            # For scripts/test/find.sh, because HOME is not passed on.
+            variables["XDG_CACHE_HOME"] = os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
             sys.exit(subprocess.run([*apart, sys.executable, *sys.argv], env=variables).returncode)
     os.chdir(os.environ["TMPDIR"])
     Path("hosts").touch()

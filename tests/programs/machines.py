@@ -5,7 +5,6 @@ runs, so `systemctl.py` stands in for it; `make test-deploy` has the real one. T
 """
 
 import os
-import pwd
 import shlex
 import shutil
 import subprocess
@@ -17,9 +16,8 @@ PATIENCE = 1200
 #: A shell function with which a node has more than the usual minute to return.
 PATIENT_NSCTL = 'nsctl() { [[ $2 =~ ^(apply|wait|rotate-key)$ ]] && set -- --timeout 300 "$@"; command nsctl "$@"; }'
 
-# `scripts/setup.sh full` unpacks sshd here. A page's HOME is its scratch directory.
-CACHE = os.environ.get("XDG_CACHE_HOME") or f"{pwd.getpwuid(0).pw_dir}/.cache"
-SSHD = Path(CACHE, "hearth/tools/sshd/usr")
+#: Read before a test makes its scratch directory HOME.
+ENVIRONMENT = dict(os.environ)
 
 EQUIP = """
 set -e
@@ -48,7 +46,8 @@ def equip(hosts, programs):
 
     The working directory must be HOME.
     """
-    assert SSHD.exists(), "sshd is missing; run scripts/setup.sh full"
+    finder = HERE.parents[1] / "scripts/test/find.sh"
+    sshd = subprocess.check_output([finder, "sshd"], env=ENVIRONMENT, text=True).rstrip("\n")
     keys = Path("ssh").resolve()
     keys.mkdir()
     for name in "host", "user":
@@ -62,7 +61,7 @@ def equip(hosts, programs):
         (programs / name).chmod(0o755)
     # Ansible's usual options, but without compression, which takes most of the time for a test's large programs.
     Path(".ansible.cfg").write_text("[ssh_connection]\nssh_args = -o ControlMaster=auto -o ControlPersist=60s\n")
-    variables = {"SSHD": str(SSHD), "KEYS": str(keys), "STAND_IN": str(HERE / "systemctl.py")}
+    variables = {"SSHD": sshd, "KEYS": str(keys), "STAND_IN": str(HERE / "systemctl.py")}
     variables["PATH"] = "/usr/sbin:/usr/bin:/sbin:/bin"
     for host in hosts.values():
         words = host.enter()

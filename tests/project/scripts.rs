@@ -246,6 +246,7 @@ fn the_finder_names_the_way_out_and_returns_no_stale_programs() {
             "HEARTH_PREVIOUS_BIN_DIR",
             "'/nowhere', which has no hearthd",
         ),
+        ("sshd", "XDG_CACHE_HOME", "no sshd in /nowhere/hearth"),
         ("programs dev", "NONE", "does not compile"),
         ("programs", "NONE", "does not compile"),
     ] {
