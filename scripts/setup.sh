@@ -181,7 +181,7 @@ look() {
     look_for has_make make make
     look_for has_libclang libclang-dev "libclang with its headers"
     ! is_for compare lint || look_for has_protoc protobuf-compiler protoc
-    ! is_for lint full wheel dist deploy platforms || look_for has_git git git
+    ! is_for lint full deploy || look_for has_git git git
     if is_for compare; then
         look_for has_java default-jre-headless Java
         # The jars alone, without a service.

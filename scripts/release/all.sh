@@ -18,8 +18,7 @@ if [ "$arch" = windows ]; then
 else
     HEARTH_BIN_DIR=$(scripts/release/portable.sh "$arch")
 fi
-# The time of all files in the packages, so that the same programs and commit give the same bytes.
-SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
+SOURCE_DATE_EPOCH=$(scripts/release/source_date.sh)
 export HEARTH_BIN_DIR SOURCE_DATE_EPOCH
 output=$(scripts/build/target_dir.sh)/$([ "$what" = wheel ] && echo wheels || echo dist)
 

@@ -5,8 +5,8 @@
 #
 # usage: scripts/release/dist.sh [--no-deb] OUTPUT_DIRECTORY [x86_64|aarch64|windows]
 #
-# The same programs and the same commit give the same bytes: all times are SOURCE_DATE_EPOCH, by default the time of the
-# last commit. --no-deb leaves out the Debian package, which needs cargo-deb (scripts/setup.sh dist installs it) and the
+# The same programs and the same commit give the same bytes: all times are that of source_date.sh.
+# --no-deb leaves out the Debian package, which needs cargo-deb (scripts/setup.sh dist installs it) and the
 # programs of scripts/release/portable.sh in their place.
 set -euo pipefail
 
@@ -21,7 +21,7 @@ mkdir -p "$1"
 output=$(cd "$1" && pwd)
 cd "$(dirname "$0")/../.."
 programs=${HEARTH_BIN_DIR:?names the programs to pack; make dist builds them}
-SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
+SOURCE_DATE_EPOCH=$(scripts/release/source_date.sh)
 export SOURCE_DATE_EPOCH LC_ALL=C
 # Packages are for everybody to read, whatever the umask of who makes them.
 umask 022

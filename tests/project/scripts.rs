@@ -372,8 +372,10 @@ fn the_linters_find_a_mistake_in_each_language() {
 }
 
 #[test]
-fn packages_of_the_same_programs_have_the_same_checksums() {
+fn packages_of_the_same_programs_have_the_same_checksums_also_without_git() {
     let folder = tempfile::tempdir().unwrap();
+    write_program(&folder.path().join("git"), "exit 128\n");
+    let path = std::env::var("PATH").unwrap();
     let programs = folder.path().join("programs");
     fs::create_dir(&programs).unwrap();
     let text = "#!/bin/sh\nif [ \"$1\" = man ]; then echo page > \"$2/$(basename \"$0\").1\"; else echo \"$@\"; fi\n";
@@ -387,7 +389,8 @@ fn packages_of_the_same_programs_have_the_same_checksums() {
             .arg("--no-deb")
             .arg(folder.path().join(name))
             .env("HEARTH_BIN_DIR", &programs)
-            .env("SOURCE_DATE_EPOCH", "1700000000")
+            .env("PATH", format!("{}:{path}", folder.path().display()))
+            .env_remove("SOURCE_DATE_EPOCH")
             .output()
             .unwrap();
         assert!(output.status.success(), "{}", errors(&output));
