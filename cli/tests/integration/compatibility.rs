@@ -93,7 +93,6 @@ const STEPS: &[Step] = &[
     (&["lookup", "--long"], ""),
     (&["lookup", "-5"], ""),
     (&["lookup", "-"], ""),
-    (&["-vx", "ping"], ""),
 ];
 
 const PYRO4_STEPS: &[Step] = &[
@@ -104,6 +103,8 @@ const PYRO4_STEPS: &[Step] = &[
     (&["listmeta_all"], ""),
     (&["listmeta_any"], ""),
     (&["yplookup_all", "t1"], ""),
+    // Not for Pyro5, because argparse's answer depends on the version of Python.
+    (&["-vx", "ping"], ""),
 ];
 
 const PYRO5_STEPS: &[Step] = &[

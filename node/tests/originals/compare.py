@@ -18,6 +18,7 @@ import argparse
 import dbm.dumb
 import os
 import random
+import re
 import socket
 import subprocess
 import sys
@@ -208,6 +209,9 @@ class Side:
         return results
 
     def normal(self, text):
+        # Python 3.14 puts more words around this error, and 3.13 adds a guess to another.
+        text = re.sub(r"cannot use '[\w.]+' as a (?:dict key|set element) \((unhashable type: '\w+')\)", r"\1", text)
+        text = re.sub(r"(unexpected keyword argument '\w+')\. Did you mean '\w+'\?", r"\1", text)
         return text.replace(self.location, "<location>")
 
     def shown(self, value):
