@@ -2,7 +2,7 @@
 # Runs the README's two commands on a fresh machine: a minimal Debian that has only what the README asks for, a
 # Rust toolchain and make.
 #
-# usage: [TIMES=1] scripts/fresh_machine.sh [--first] [--prebuilt] [bookworm|trixie] [PACKAGE...]
+# usage: [TIMES=1] scripts/fresh_machine.sh [--first] [--prebuilt] [--user] [bookworm|trixie] [PACKAGE...]
 #
 # debootstrap creates the Debian in a directory (below TMPDIR, or /var/tmp), apt-get adds the PACKAGEs, and a clean
 # clone of HEAD is copied in. All caches are empty. The server of `make run` has to answer a Pyro5 program,
@@ -10,6 +10,7 @@
 # `pip install git+…` has to install working programs; it reuses the compiled dependencies. The Rust toolchain is
 # this machine's, mounted read-only. The settings that reach package sources (proxies, certificates, those of pip, cargo
 # and apt) are this machine's too. With --prebuilt it also gets this machine's micromamba, and must use conda-forge's RocksDB.
+# With --user, an ordinary user with sudo runs the commands, and the tests that need root skip themselves.
 #
 # Needs root, debootstrap, git and pip. At the end, also after a failure, everything is unmounted and removed. The exit
 # code is 0 if all commands did what the README says; the last line reports the result and the times.
@@ -31,17 +32,25 @@ inside() { # the directory, this machine's toolchain, yes for the first command 
     # Not chroot: a process in a chroot may not create user namespaces.
     pivot_root . old
     umount -l /old
-    cd /root/hearth
+    cd "$HOME/hearth"
 
     say "apt-get install make $*"
     export DEBIAN_FRONTEND=noninteractive
     apt-get update -qq
     apt-get install -y -qq --no-install-recommends make "$@" > /dev/null
+    as_user=()
+    if [ "$HOME" != /root ]; then
+        apt-get install -y -qq --no-install-recommends sudo > /dev/null
+        useradd --home-dir "$HOME" --shell /bin/bash user
+        chown -R user: "$HOME"
+        echo 'user ALL=NOPASSWD: ALL' > /etc/sudoers.d/user
+        as_user=(setpriv --reuid user --regid user --init-groups env -u CI USER=user PATH=/opt/rust/bin:/usr/local/bin:/usr/bin:/bin)
+    fi
 
     say "make run"
     SECONDS=0
     : > /root/run.log
-    setsid make run > >(tee /root/run.log) 2>&1 &
+    setsid "${as_user[@]}" make run > >(tee /root/run.log) 2>&1 &
     local run=$!
     until grep -q '^URI = ' /root/run.log; do
         kill -0 $run 2> /dev/null || fail "make run ended"
@@ -61,7 +70,7 @@ inside() { # the directory, this machine's toolchain, yes for the first command 
 
     if [ "$only_first" = no ]; then
         for _ in $(seq "$TIMES"); do
-            timed "make test" make test
+            timed "make test" "${as_user[@]}" make test
         done
         timed "pip install" pip_install
     fi
@@ -77,9 +86,9 @@ timed() { # the name of a step, its command
 
 pip_install() {
     apt-get install -y -qq --no-install-recommends git python3-venv > /dev/null &&
-        python3 -m venv /root/user &&
-        CARGO_TARGET_DIR=$PWD/target /root/user/bin/pip install "git+file://$PWD" &&
-        /root/user/bin/python -I -c 'import hearth, subprocess
+        "${as_user[@]}" python3 -m venv "$HOME/venv" &&
+        CARGO_TARGET_DIR=$PWD/target "${as_user[@]}" "$HOME/venv/bin/pip" install "git+file://$PWD" &&
+        "${as_user[@]}" "$HOME/venv/bin/python" -I -c 'import hearth, subprocess
 server = hearth.Server(["-p", "0"])
 server.start()
 subprocess.run([hearth.program("nsctl"), "--endpoints", server.location, "list"], check=True)'
@@ -98,11 +107,17 @@ if [ "${1:-}" = inside ]; then
     exit
 fi
 
-usage="usage: [TIMES=1] scripts/fresh_machine.sh [--first] [--prebuilt] [bookworm|trixie] [PACKAGE...]"
+usage="usage: [TIMES=1] scripts/fresh_machine.sh [--first] [--prebuilt] [--user] [bookworm|trixie] [PACKAGE...]"
 only_first=no
 conda=
-while [[ ${1:-} =~ ^--(first|prebuilt)$ ]]; do
-    [ "$1" = --first ] && only_first=yes || conda=micromamba
+home=/root
+while :; do
+    case ${1:-} in
+        --first) only_first=yes ;;
+        --prebuilt) conda=micromamba ;;
+        --user) home=/home/user ;;
+        *) break ;;
+    esac
     shift
 done
 suite=${1:-bookworm}
@@ -148,7 +163,7 @@ debootstrap --variant=minbase "$suite" "$folder" ${mirror:+"$mirror"} > "$folder
 }
 rm -f "$folder.log"
 python3 -m pip install --quiet --target "$folder/opt/pyro" Pyro5 2> /dev/null || { echo "fresh_machine: pip cannot fetch Pyro5" >&2; exit 1; }
-git clone --quiet --no-hardlinks "$(dirname "$self")/.." "$folder/root/hearth"
+git clone --quiet --no-hardlinks "$(dirname "$self")/.." "$folder$home/hearth"
 [ -z "$conda" ] || cp -L "$(command -v $conda)" "$folder/usr/local/bin"
 
 # /etc/hosts as the Debian installer writes it.
@@ -169,18 +184,18 @@ apt-config dump 2> /dev/null | grep -E '^Acquire::(https?::.*Proxy|Check-|Retrie
 for file in /etc/pip.conf "$HOME/.config/pip/pip.conf" "${CARGO_HOME:-$HOME/.cargo}/config.toml"; do
     [ -r "$file" ] || continue
     case $file in
-        */config.toml) target=/root/.cargo/config.toml ;;
+        */config.toml) target=$home/.cargo/config.toml ;;
         /etc/*) target=$file ;;
-        *) target=/root/.config/pip/pip.conf ;;
+        *) target=$home/.config/pip/pip.conf ;;
     esac
-    mkdir -p "$folder$(dirname $target)"
+    mkdir -p "$folder$(dirname "$target")"
     cp -L "$file" "$folder$target"
 done
 while IFS= read -r -d '' item; do
     settings+=("$item")
 done < <(env -0 | grep -z -iE '^((https?|no|all)_proxy|PIP_(INDEX|EXTRA_INDEX|TRUSTED|DEFAULT)[A-Z_]*|CARGO_(NET|REGISTRY|REGISTRIES|SOURCE)_[A-Z_]*|CARGO_HTTP_(PROXY|MULTIPLEXING))=')
 
-env -i HOME=/root PATH=/opt/rust/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C.UTF-8 \
+env -i HOME=$home PATH=/opt/rust/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C.UTF-8 \
     TIMES="$TIMES" ${CI:+CI="$CI"} "${settings[@]}" \
     "$(command -v unshare)" --mount --pid --fork --kill-child \
     "$self" inside "$folder" "$(rustc --print sysroot)" "$only_first" "$@" &
