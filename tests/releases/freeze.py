@@ -54,6 +54,11 @@ def store(release: Installation, facts: set[str], folder: Path) -> None:
         if release.has_http:
             with server.proxy("Hearth.Registry") as registry:
                 (folder / "events.json").write_text(json.dumps(registry.events("0.0"), indent=1))
+        if "command nsctl undo" in facts:
+            with server.proxy("Hearth.Registry") as registry:
+                revisions = [registry.history(name, 1)[0]["revision"] for name in ("lab.9", "lab.1", "lab.20")]
+                removals = {revision: registry.undo(revision, dry_run=True)["restored"] for revision in revisions}
+            (folder / "removals.json").write_text(json.dumps(removals, indent=1))
         # This one stops in good order. The nodes of the cluster are killed.
         server.process.terminate()
         server.process.wait()

@@ -37,6 +37,11 @@ mod release_08849d7c {
 }
 
 #[allow(warnings, clippy::all)]
+mod release_7cedfdae {
+    include!("7cedfdae/api.rs");
+}
+
+#[allow(warnings, clippy::all)]
 #[rustfmt::skip]
 #[path = "f65d5bb/own_event_loop.rs"]
 mod own_event_loop_f65d5bb;

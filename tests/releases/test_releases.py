@@ -87,6 +87,17 @@ def test_the_history_of_changes_stays(data):
         assert registry.events("0.0")["events"] == stored
 
 
+@releases_with("removals.json")
+def test_its_removals_are_taken_back(data):
+    stored = json.loads((data / "removals.json").read_text())
+    removed = [[entry["name"], entry["uri"], sorted(entry["metadata"])] for taken in stored.values() for entry in taken]
+    assert len(removed) == 14
+    with TODAY.server("-s", f"rocksdb:{data}/single") as server:
+        for revision in stored:
+            TODAY.nsctl(server, "--yes", "undo", revision)
+        assert sorted(server.names()) == sorted(names(data) + removed)
+
+
 @releases_with("names.snapshot")
 def test_a_snapshot_is_restored(data):
     storage = ("-s", f"rocksdb:{data}/restored")
