@@ -20,16 +20,17 @@ fi
 
 echo "earlier: building $1, once, into $programs" >&2
 # The releases share their compiled dependencies, one build at a time. Cargo tells their own crates apart only by the times
-# of the files, so each tree is extracted with the present time, and the checkout's build directory is not used.
+# of the files, so each tree is extracted with the present time, and the checkout's build directory is only copied.
 shared=$(dirname "$programs")/build
 mkdir -p "$shared"
 exec 9> "$shared/lock"
 flock 9
+[ -d "$shared/release" ] || scripts/build/dependencies.sh copy "$shared"
 source=$(mktemp -d)
 trap 'rm -rf "$source"' EXIT
 git archive "$commit" | tar --extract --touch --directory "$source"
 cd "$source"
-# Today's way to build, which is faster: the profiles, and RocksDB in the version of that commit from the cache.
+# Today's way to build, which is faster: the tests' profile, and RocksDB in the version of that commit from the cache.
 sed -i '/^\[profile/,$d' Cargo.toml
 sed -n '/^\[profile/,$p' "$root/Cargo.toml" >> Cargo.toml
 install -D -t scripts/build "$root"/scripts/build/*.sh
@@ -39,18 +40,18 @@ if [ -z "${ROCKSDB_LIB_DIR:-}" ]; then
     unset ROCKSDB_COMPILE
 fi
 export CARGO_TARGET_DIR=$source/target CARGO_BUILD_BUILD_DIR=$shared CARGO_INCREMENTAL=0 CFLAGS=${CFLAGS:--g0}
-packages=(--package hearth-node --package hearth-cli)
+packages=(--package hearth-node --package hearth-cli --release --config "$root/.cargo/tests.toml")
 # Optimising hearth-raft takes longer than all tests of these programs.
-packages+=(--config profile.dev.package.hearth-raft.opt-level=0 --config profile.dev.package.hearth-raft.codegen-units=16)
+packages+=(--config profile.release.package.hearth-raft.opt-level=0 --config profile.release.package.hearth-raft.codegen-units=16)
 build() { cargo "$@" --quiet --locked "${packages[@]}" 2> log || { cat log >&2 && exit 1; }; }
 build build
 mkdir -p "$programs"
-cp target/debug/nsctl "$programs"
-cp target/debug/hearthd "$programs/partial"
+cp target/release/nsctl "$programs"
+cp target/release/hearthd "$programs/partial"
 mv "$programs/partial" "$programs/hearthd"
 
 if [ -n "$api" ]; then
-    for crate in wire text originals tls records storage raft; do
+    for crate in admin wire text originals tls records storage raft; do
         [[ ! -d $crate && ! -d libs/$crate ]] || packages+=(--package "hearth-$crate")
     done
     # rustdoc writes JSON only for a nightly compiler, or with this variable.

@@ -52,6 +52,8 @@ sed -n 's|^+++ b/||p' "$patch" | while IFS= read -r file; do
     touch --reference="$newer" "$source/$file"
 done
 
+# Its path is a part of the artifacts' names.
+export RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/test/rustc.sh
 cd "$source"
 # The two trees share the intermediate files, and with them all dependencies. The feature keeps their artifacts apart.
 CARGO_TARGET_DIR=$target/mutants CARGO_BUILD_BUILD_DIR=$shared scripts/test/cargo.sh build --quiet --locked --workspace --bins \
