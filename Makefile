@@ -13,7 +13,7 @@ ARCH := $(shell uname -m)
 # `make install` copies the programs into PREFIX/bin.
 PREFIX := /usr/local
 
-.PHONY: run cluster build install test test-full test-repeat test-deploy test-platforms lint docs compare wheel dist help
+.PHONY: run cluster build install test test-ci test-full test-search test-repeat test-deploy test-platforms lint docs compare wheel dist help
 
 # Both packages also for one program, so that their dependencies are compiled with the same features, once.
 BUILD := scripts/cargo.sh build --release --locked --package hearth-node --package hearth-cli
@@ -40,9 +40,17 @@ test: ## Unit and integration tests with the real Pyro4 and Pyro5, the Python cl
 	scripts/setup.sh test
 	scripts/test/run.sh quick
 
-test-full: ## What make test leaves out: docs, mutants, long simulations, browser, upgrades, packages
+test-ci: ## What .ci/run adds: fixed scenarios, the browser, cluster apply, the upgrade from the last release
+	scripts/setup.sh ci
+	scripts/test/run.sh ci
+
+test-full: ## The rest: packages, older releases, models, mutants, the search; PARTS="..." or TESTS=FILTER picks some
 	scripts/setup.sh full
 	scripts/test/run.sh full
+
+test-search: ## Search for faults with new seeds for MINUTES=20, beside BUSY=2 busy loops
+	scripts/setup.sh repeat
+	scripts/test/search.sh
 
 test-repeat: ## Look for flaky tests: run them TIMES=10 times; TESTS=FILTER picks some, BUSY=2 adds load
 	scripts/setup.sh repeat
@@ -59,7 +67,7 @@ test-platforms: ## Lint both programs for Windows and test their wheel under Win
 	scripts/platforms/wine.sh "$$(ls -t "$$(scripts/build/target_dir.sh)"/wheels/*-win_amd64.whl | head -n 1)"
 	scripts/platforms/macos.sh
 
-lint: ## rustfmt, clippy, ruff, mypy, shellcheck, ESLint, actionlint and ansible-lint
+lint: ## rustfmt, clippy, rustdoc, ruff, mypy, shellcheck, ESLint, actionlint and ansible-lint
 	scripts/setup.sh lint
 	scripts/test/lint.sh
 
@@ -81,4 +89,4 @@ dist: ## Build wheel, sdist, Debian package, archive, SBOM and checksums into ta
 	scripts/release/all.sh dist $(ARCH)
 
 help: ## List these targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-10s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-14s %s\n", $$1, $$2 }' Makefile

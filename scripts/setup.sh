@@ -5,9 +5,9 @@
 # Each prerequisite is tried in the way in which it will be used. If some are missing and cannot be installed from
 # here, one line names them and the command to run, and the exit code is 1.
 #
-# usage: scripts/setup.sh build|test|repeat|full|lint|docs|wheel|dist|compare|deploy|platforms [x86_64|aarch64|windows] [--no-sudo]
+# usage: scripts/setup.sh build|test|repeat|ci|full|lint|docs|wheel|dist|compare|deploy|platforms [x86_64|aarch64|windows] [--no-sudo]
 #
-# `repeat` is for `make test-repeat`, and likewise `full`, `deploy` and `platforms`. The processor, or
+# `repeat` is for `make test-repeat` and `test-search`, and likewise `ci`, `full`, `deploy` and `platforms`. The processor, or
 # `windows`, is what `wheel` and `dist` build for.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -17,7 +17,7 @@ arch=$(uname -m)
 may_sudo=yes
 for word in "$@"; do
     case $word in
-        build | test | repeat | full | lint | docs | wheel | dist | compare | deploy | platforms) what=$word ;;
+        build | test | repeat | ci | full | lint | docs | wheel | dist | compare | deploy | platforms) what=$word ;;
         x86_64 | aarch64 | windows | "$(uname -m)") arch=$word ;;
         --no-sudo) may_sudo=no ;;
         *)
@@ -99,6 +99,7 @@ has_make() { make --version; }
 # The Python packages of each step, and a file that says which of them are installed.
 case $what in
     repeat) requirements=scripts/requirements/test.txt ;;
+    ci) requirements=scripts/requirements/full.txt ;;
     wheel | deploy) requirements=scripts/requirements/dist.txt ;;
     *) requirements=scripts/requirements/$what.txt ;;
 esac
@@ -180,14 +181,14 @@ look() {
     look_for has_compilers g++ "a C++20 compiler"
     look_for has_make make make
     look_for has_libclang libclang-dev "libclang with its headers"
-    ! is_for compare lint || look_for has_protoc protobuf-compiler protoc
-    ! is_for lint full deploy || look_for has_git git git
+    ! is_for compare lint full || look_for has_protoc protobuf-compiler protoc
+    ! is_for lint ci full deploy || look_for has_git git git
     if is_for compare; then
         look_for has_java default-jre-headless Java
         # The jars alone, without a service.
         look_for has_zookeeper libzookeeper-java ZooKeeper
     fi
-    if is_for test repeat full; then
+    if is_for test repeat ci full; then
         look_for has_dbm python3-gdbm "Python's dbm.gnu"
         look_for has_ip iproute2 ip
         look_for has_nft nftables nft
@@ -197,11 +198,11 @@ look() {
         look_for has_curl curl curl
         look_for has_openssl openssl openssl
     fi
-    if is_for lint full; then
+    if is_for lint ci full; then
         look_for has_shellcheck shellcheck shellcheck
         look_for has_npm npm npm
     fi
-    if is_for full; then
+    if is_for ci full; then
         look_for has_pgrep procps pgrep
         look_for has_patch patch patch
         look_for has_ansible "ansible-core openssh-client sudo" "Ansible, ssh and sudo"
@@ -355,7 +356,7 @@ if [ "$what" != build ] && ! has_packages > /dev/null 2>&1; then
     touch "$stamp"
 fi
 oldest=scripts/requirements/oldest-pyro.txt
-if is_for full && ! cmp -s $oldest "$cache/oldest-pyro/installed.txt"; then
+if is_for ci full && ! cmp -s $oldest "$cache/oldest-pyro/installed.txt"; then
     echo "setup: installing $oldest into $cache/oldest-pyro"
     rm -rf "$cache/oldest-pyro"
     "$venv/bin/python" -m pip install --quiet --no-deps --target "$cache/oldest-pyro" -r $oldest > "$scratch/pip.log" 2>&1 ||
@@ -365,7 +366,7 @@ fi
 if [ "$what" = compare ] && ! { is_recent_etcd "$cache/etcd/etcd" || is_recent_etcd etcd || fetch_etcd; } > /dev/null 2>&1; then
     echo "setup: cannot get etcd 3.5 or newer from this system's packages; name one with ARGS=\"--etcd PATH\""
 fi
-if is_for repeat && ! cargo nextest show-config version > /dev/null 2>&1; then
+if is_for repeat ci full && ! cargo nextest show-config version > /dev/null 2>&1; then
     cargo_tool cargo-nextest 0.9.132
 fi
 if is_for dist full deploy && [ "$arch" != windows ]; then
@@ -398,7 +399,7 @@ if is_for platforms; then
             cannot "Rust for macOS" "$scratch/rust.log" "rustup target add $target"
     fi
 fi
-if is_for lint full; then
+if is_for lint ci full; then
     if ! cmp -s scripts/test/package.json "$cache/eslint/installed.json"; then
         echo "setup: installing ESLint into $cache/eslint"
         install -D -m 644 scripts/test/package.json "$cache/eslint/package.json"
@@ -413,8 +414,8 @@ if is_for lint && ! has_version actionlint 1.7.12; then
     from_conda actionlint 1.7.12 || GOBIN=$cache/tools/bin go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12 > /dev/null 2>&1 ||
         echo "setup: cannot fetch actionlint with conda or go, so the check of the workflows is skipped"
 fi
-if is_for full; then
-    cargo_tool cargo-deny 0.19.0
+! is_for full || cargo_tool cargo-deny 0.19.0
+if is_for ci full; then
     # promtool checks the alerts. It is taken out of Debian's package, because installing that starts a Prometheus at port
     # 9090, which is Pyro's.
     if ! promtool --version > /dev/null 2>&1; then
@@ -436,7 +437,7 @@ if is_for full; then
             echo "setup: no browser for the tests of the web page ($(tail -n 1 "$scratch/browser.log")); run: $(apt_command chromium)"
     fi
 fi
-if is_for test repeat full; then
+if is_for test repeat ci full; then
     # Prepares RocksDB, and leads plain cargo to it.
     scripts/cargo.sh --version > /dev/null
 fi

@@ -32,9 +32,7 @@ def require(*modules):
 
 def release(commit):
     """Returns the directory with the programs of an earlier release."""
-    found = [folder for folder in find("releases").split(":") if commit in folder]
-    assert found, f"HEARTH_PREVIOUS_BIN_DIR names no build of {commit}; unset it to have one built"
-    return found[0]
+    return find("release", commit)
 
 
 def pytest_sessionstart():

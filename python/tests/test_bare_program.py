@@ -78,6 +78,7 @@ def run(wrapper, before, inside, number=None):
         program.kill()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_a_program_ends_as_it_does_without_a_name(hearth_ns, name, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)

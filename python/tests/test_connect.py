@@ -172,6 +172,7 @@ def test_a_forked_child_leaves_the_connections_of_its_parent_alone(hearth_ns: he
         assert tap.count(b"'handshake'") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("work", ["hearth.connect().ping()", f"hearth.publish('a', {URI!r}).start().close()"])
 @needs("fork")
 def test_a_fork_waits_for_the_destructors_of_finished_threads(hearth_ns, work):

@@ -13,8 +13,6 @@ from test_start_ns import wait_until
 
 import hearth
 
-pytestmark = pytest.mark.slow
-
 PROGRAM = """
 import os, sys, threading, hearth
 assert hearth.__file__.startswith(os.environ["PYTHONPATH"])
@@ -36,8 +34,9 @@ if hasattr(hearth, "serve"):
 """
 
 
+@pytest.mark.slow
 @both_pyros
-@pytest.mark.parametrize("commit", ["c15e71a", "c7fc9d8", "08849d7c"])
+@pytest.mark.parametrize("commit", ["c15e71a", "c7fc9d8", "08849d7c", "7cedfdae"])
 def test_the_package_of_a_release_works(cluster, commit, pyro, tmp_path, monkeypatch):
     archive = subprocess.check_output(["git", "archive", f"{commit}:python", "hearth"], cwd=ROOT)
     subprocess.run(["tar", "--extract"], input=archive, cwd=tmp_path, check=True)
@@ -46,6 +45,7 @@ def test_the_package_of_a_release_works(cluster, commit, pyro, tmp_path, monkeyp
     subprocess.run(command, cwd=tmp_path, check=True, timeout=2 * PATIENCE)
 
 
+@pytest.mark.full
 def test_the_first_cluster_toml_is_read_and_its_directories_are_accepted(tmp_path):
     def run(*command):
         subprocess.run(command, cwd=tmp_path, check=True)
@@ -60,12 +60,14 @@ def test_the_first_cluster_toml_is_read_and_its_directories_are_accepted(tmp_pat
 
 
 @on_own_machine
-def test_a_node_answers_the_checks_of_the_first_keepalived_conf(tmp_path):
-    with tarfile.open(ROOT / "tests/releases/08849d7c/data.tar.xz") as archive:
+@pytest.mark.parametrize(("commit", "count"), [("08849d7c", 2), ("7cedfdae", 3)])
+def test_a_node_answers_the_checks_of_a_released_keepalived_conf(tmp_path, commit, count):
+    with tarfile.open(ROOT / f"tests/releases/{commit}/data.tar.xz") as archive:
         checks = re.findall(r'^ +script "(.*)"', archive.extractfile("./keepalived.conf").read().decode(), re.MULTILINE)
     ip("address add 192.0.2.2/24 dev lan")
     options = f"-n 192.0.2.2 --http 9093 -s rocksdb:{tmp_path}/data --initial-cluster 1=192.0.2.2:9092 --insecure-peers"
     with single_node(*options.split(), "--floating-address", "192.0.2.9"):
-        wait_until(lambda: [subprocess.call(it, shell=True) for it in checks] == [0, 0])
+        wait_until(lambda: [subprocess.call(it, shell=True) for it in checks] == [0] * count)
     with single_node(*options.split()):
-        assert [subprocess.call(it, shell=True) for it in checks] == [1, 1]
+        # The third check only asks whether the node has exited.
+        assert [subprocess.call(it, shell=True) for it in checks] == [1, 1, 0][:count]

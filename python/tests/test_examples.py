@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
 from conftest import PACKAGE
 from faults import URI, both_pyros
 
@@ -19,6 +20,7 @@ OUTPUTS = {
 }
 
 
+@pytest.mark.slow
 @both_pyros
 def test_they_run_without_this_pyro_and_leave_real_names_alone(hearth_ns, pyro, tmp_path, monkeypatch):
     (tmp_path / f"{pyro}.py").write_text("raise ImportError")

@@ -47,6 +47,7 @@ def test_a_wait_can_be_ended(hearth_ns, caplog, is_up):
         Background(lambda: asyncio.run(stand_by())).result()
 
 
+@pytest.mark.slow
 def test_full_tables_only_delay_a_standby(caplog):
     with single_node("--max-leases", "1") as node, stock_proxy("Pyro5", node.location, "Hearth.Registry") as registry:
         ns, name = hearth.connect(node), "a" * 1024
@@ -90,6 +91,7 @@ def test_each_ordinary_exit_gives_up_the_name(hearth_ns, first, ending, code):
     assert (program.returncode, events) == (code, ["remove", "register"]), log
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("patch", GREEN)
 def test_a_standby_takes_over_among_green_threads(hearth_ns, patch):
     program = start_python(
@@ -101,6 +103,7 @@ def test_a_standby_takes_over_among_green_threads(hearth_ns, patch):
     assert (output, program.returncode) == ("remove\n", 0) and "Traceback" not in log, log
 
 
+@pytest.mark.slow
 def test_a_call_that_holds_the_gil_is_logged(hearth_ns):
     sleep = "ctypes.PyDLL('kernel32').Sleep(5000)" if IS_WINDOWS else "ctypes.PyDLL(None).sleep(5)"
     program = start_python(

@@ -82,6 +82,7 @@ def test_a_published_name_returns_but_yields_to_a_successor(monkeypatch: pytest.
         assert str(ns.lookup("a")) == OTHER_URI
 
 
+@pytest.mark.slow
 @allows_for_stalls
 def test_names_outlive_their_ttl_while_a_node_hangs(cluster: hearth.Cluster, ttl: float = 15) -> None:
     first, second = followers(cluster)

@@ -80,6 +80,7 @@ def test_each_address_of_a_name_and_each_item_of_ns_host_is_a_node(pyro, monkeyp
             assert subprocess.check_output([hearth.program("nsctl"), "count"]) == b"1\n"
 
 
+@pytest.mark.slow
 @allows_for_stalls
 def test_an_unanswered_renewal_is_repeated_on_a_new_connection(hearth_ns, ttl=15):
     name = f"a.{ttl}"
@@ -90,6 +91,7 @@ def test_an_unanswered_renewal_is_repeated_on_a_new_connection(hearth_ns, ttl=15
         assert len(hearth.connect().history(name)) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reads", ["available", "stale"])
 def test_what_needs_a_majority_leaves_a_node_without_one(hearth_ns, reads):
     """The single node stands for the majority."""
@@ -126,7 +128,7 @@ def test_the_proxy_warns_of_an_endpoint_that_it_cannot_reach():
 
 
 @needs("nsctl lock")
-@pytest.mark.slow
+@pytest.mark.full
 def test_the_clients_work_with_the_first_release_that_has_leases(monkeypatch):
     nsctl = hearth.program("nsctl")
     monkeypatch.setenv("HEARTH_BIN_DIR", release("c15e71a"))

@@ -84,6 +84,7 @@ def test_programs_see_no_error_while_each_node_is_killed_in_turn(cluster: hearth
     assert all(f"{node.location} fails: " in proxy.log for node in cluster.nodes)
 
 
+@pytest.mark.slow
 def test_it_leaves_a_hung_node_also_during_a_wait_or_a_watch(cluster: hearth.Cluster) -> None:
     first, second = followers(cluster)
     with Tap(first) as tap, Tap(second) as spare, proxy_for(endpoints(tap, spare), "--timeout", str(PATIENCE)) as proxy:

@@ -132,6 +132,7 @@ def test_nothing_survives_a_killed_test_process(tmp_path: Path) -> None:
     program.communicate()
 
 
+@pytest.mark.slow
 def test_a_dead_fixture_leads_to_no_other_name_server(pytester, monkeypatch):
     with socket.socket(type=socket.SOCK_DGRAM) as lab:
         lab.bind(("127.0.0.1", 0))

@@ -79,6 +79,7 @@ def await_line(program, part):
     assert Background(lambda: any(part in line for line in program.stderr)).result()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [pytest.param("lock", marks=needs("nsctl lock")), "elect"])
 def test_after_a_restart_in_memory_a_standby_lets_the_last_lease_run_out(hearth_ns, programs, kind):
     ns, ttl = hearth.connect(), 10
@@ -134,6 +135,7 @@ def changed(hearth_cluster):
     return change
 
 
+@pytest.mark.slow
 @needs("nsctl lock")
 def test_a_learned_node_that_denies_a_client_is_left(hearth_cluster, changed, programs, tmp_path):
     (tmp_path / "access.toml").write_text('[[rule]]\nwho = "anyone"\nmay = ["read"]\n')
@@ -153,6 +155,7 @@ def test_a_learned_node_that_denies_a_client_is_left(hearth_cluster, changed, pr
         assert sorted(ns.list(regex="[a-z]")) == ["b", "c"]
 
 
+@pytest.mark.slow
 @allows_for_stalls
 def test_if_each_node_that_answers_denies_a_call_the_caller_gets_the_denial(tmp_path, ttl=3):
     (tmp_path / "access.toml").write_text('[[rule]]\nwho = "anyone"\nmay = ["read"]\n')
@@ -173,6 +176,7 @@ def test_if_each_node_that_answers_denies_a_call_the_caller_gets_the_denial(tmp_
             hearth.elect("a", URI, 600, ns, timeout=ttl).start()
 
 
+@pytest.mark.slow
 @needs("nsctl lock")
 @allows_for_stalls
 def test_a_renewal_that_one_node_denies_goes_to_another(hearth_cluster, programs, tmp_path, ttl=12):
@@ -218,6 +222,7 @@ class Tunnel(Tap):
         return super()._forward(request, node)
 
 
+@pytest.mark.slow
 @needs("nsctl lock")
 @allows_for_stalls
 def test_lock_keeps_its_name_over_a_break_of_a_tunnel_beyond_which_all_members_are_silent(programs, ttl=10):
@@ -238,6 +243,7 @@ def test_lock_keeps_its_name_over_a_break_of_a_tunnel_beyond_which_all_members_a
         assert programs[-1].communicate("ran", PATIENCE)[0] == "ran" and programs[-1].returncode == 0
 
 
+@pytest.mark.slow
 def test_a_learned_node_that_reads_more_weakly_is_not_used(hearth_cluster, changed, programs):
     with changed("--reads", "stale") as tap, proxy_for(tap.location, "--timeout", "2") as proxy:
         ns = learned(hearth.connect(tap.location, timeout=2, pyro="Pyro5"))

@@ -79,6 +79,7 @@ def test_a_data_directory_that_stays_in_use_is_refused(server, caplog):
     assert WAITING not in caplog.text and error.value.errno is None and hearth.connect(old).count() == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", ["-p {} -s dbm:names", "-p 0 --http {}", "-u socket"])
 @allows_for_stalls
 def test_it_gets_what_its_predecessor_holds_to_the_end(server, options, ttl=5):

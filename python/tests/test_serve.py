@@ -145,6 +145,7 @@ def test_new_clients_are_refused_during_the_last_calls_where_shutdown_leaves_a_l
         program.kill()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["thread", "multiplex"])
 @pytest.mark.parametrize("patch", GREEN)
 def test_it_serves_and_stops_among_green_threads(hearth_ns, patch, kind, monkeypatch):
@@ -177,6 +178,7 @@ hub.add = add
 """
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(IS_WINDOWS, reason="needs SIGTERM")
 def test_it_stops_if_the_signal_arrives_while_eventlet_begins_a_wait(hearth_ns, monkeypatch, tmp_path):
     monkeypatch.setenv("PYRO_SERVERTYPE", "multiplex")

@@ -138,6 +138,7 @@ def test_the_last_standby_gets_a_lease_at_its_first_request(contest: Contest) ->
             assert tap.count(b"grant_lease") == 1
 
 
+@pytest.mark.slow
 def test_a_standby_that_hangs_before_it_registers_is_passed_over(contest: Contest) -> None:
     with Tap(contest.node) as tap:
         tap.hold = b"get_next_stream_item"

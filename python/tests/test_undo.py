@@ -108,6 +108,7 @@ def test_after_random_changes_an_undo_at_any_node_gives_the_registry_as_before(t
         assert [state(ns) for ns, _ in nodes] == [expected] * 3
 
 
+@pytest.mark.slow
 def test_registrations_that_race_with_the_undo_of_a_large_removal_win(three):
     ns, registry = proxies(three[0])
     names = [f"race.{number:04}" for number in range(3000)]
@@ -308,8 +309,8 @@ def test_init_puts_each_audit_log_where_its_node_may_write(tmp_path):
         assert ("would not start" in done.stdout + done.stderr) == is_refused
 
 
-@pytest.mark.slow
-def test_the_last_release_and_this_one_read_each_others_history(tmp_path, monkeypatch):
+@pytest.mark.full
+def test_release_0_5_0_and_this_one_read_each_others_history(tmp_path, monkeypatch):
     @contextlib.contextmanager
     def earlier():
         with contextlib.ExitStack() as stack:

@@ -18,7 +18,7 @@ from test_start_ns import wait_until
 
 import hearth
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.full
 
 
 def setup_module():

@@ -2,9 +2,6 @@
 # Builds hearthd and nsctl for every Linux with glibc 2.28 or newer, and prints their directory. They contain the C++
 # library. Needs `scripts/setup.sh dist ARCH`.
 #
-# With HEARTH_KEEP_PROGRAMS=1 they stay in the user's cache, for another clean clone of the same sources. Documents
-# and tests may differ.
-#
 # usage: scripts/release/portable.sh x86_64|aarch64
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -27,24 +24,5 @@ fi
 export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1
 # jemalloc runs only on pages up to the size that it was built for. Kernels for Arm have 4, 16 (Raspberry Pi 5) or 64 KiB.
 [ "$arch" != aarch64 ] || export JEMALLOC_SYS_WITH_LG_PAGE=16
-programs=$(scripts/build/target_dir.sh)/$target/release
-kept=
-if [ "${HEARTH_KEEP_PROGRAMS:-}" = 1 ] && changes=$(git status --porcelain) && [ -z "$changes" ]; then
-    sources=$(git ls-files --stage -- ':!*.md' ':(exclude,glob)**/tests/**' ':!scripts/test' ':!.config' ':!.ci')
-    inputs=$(echo "$sources" && "${RUSTC:-rustc}" -vV && zig version && echo "$ROCKSDB_LIB_DIR ${RUSTFLAGS:-}")
-    kept=$cache/portable/$target/$(git hash-object --stdin <<< "$inputs")
-    if [ -d "$kept" ]; then
-        echo "portable: using the programs in $kept, which were built from the same sources" >&2
-        # cargo-deb looks for them there.
-        install -D -t "$programs" "$kept"/{hearthd,nsctl}
-        echo "$programs"
-        exit
-    fi
-fi
 scripts/cargo.sh zigbuild --release --locked --target "$target.$glibc" --package hearth-node --package hearth-cli >&2
-if [ -n "$kept" ]; then
-    rm -rf "${kept%/*}"
-    install -D -t "$kept.partial" "$programs"/{hearthd,nsctl}
-    mv "$kept.partial" "$kept"
-fi
-echo "$programs"
+echo "$(scripts/build/target_dir.sh)/$target/release"

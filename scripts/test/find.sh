@@ -7,7 +7,8 @@
 #        scripts/test/find.sh sshd                         the tree with sshd that the tests' hosts lay over /usr
 #        scripts/test/find.sh programs [dev|release|test]  the directory of hearthd and nsctl, in this profile
 #        scripts/test/find.sh mutants                      that of the programs with injected bugs
-#        scripts/test/find.sh releases                     those of the earlier releases, separated by colons
+#        scripts/test/find.sh release COMMIT|last          that of one earlier release
+#        scripts/test/find.sh releases                     those of all, from the oldest on, separated by colons
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth
@@ -31,6 +32,9 @@ exit_if_given() { # a variable, the programs that each directory must have
     realpath -s "${folders[@]}" | paste -s -d :
     exit
 }
+
+# From the oldest on. A test compares this table with tests/releases.
+released_commits() { grep -oP '\| commit .\K[0-9a-f]+' docs/reference/stability.md; }
 
 # Cargo sets these for a test. Build scripts watch them, so another cargo would compile their crates again.
 unset "${!CARGO_PKG_@}" "${!CARGO_MANIFEST_@}" OUT_DIR
@@ -76,10 +80,21 @@ case ${1:-} in
         programs=$(scripts/build/target_dir.sh)/mutants/bin
         scripts/test/mutants.sh "$programs" && echo "$programs"
         ;;
+    release)
+        commit=${2:?a commit, or last}
+        if [ -z "${HEARTH_PREVIOUS_BIN_DIR:-}" ]; then
+            [ "$commit" != last ] || commit=$(released_commits | tail -n 1)
+            exec scripts/release/earlier.sh "$commit"
+        fi
+        given=$(scripts/test/find.sh releases | tr : '\n')
+        [ "$commit" != last ] || exec tail -n 1 <<< "$given"
+        grep -m 1 -F "$commit" <<< "$given" ||
+            fail "HEARTH_PREVIOUS_BIN_DIR names no build of $commit; unset it to have one built. make test-ci has only the last release"
+        ;;
     releases)
         exit_if_given HEARTH_PREVIOUS_BIN_DIR hearthd nsctl
-        for release in tests/releases/*/surface.txt; do
-            scripts/release/earlier.sh "$(basename "$(dirname "$release")")"
+        for commit in $(released_commits); do
+            scripts/release/earlier.sh "$commit"
         done | paste -s -d :
         ;;
     *)

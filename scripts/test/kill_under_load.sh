@@ -4,4 +4,4 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export HEARTH_KILL_ROUNDS=${1:-100} HEARTH_SEED=${HEARTH_SEED:-$RANDOM}
-exec scripts/cargo.sh test -p hearth-node --test integration kill:: -- --nocapture
+exec scripts/cargo.sh test -p hearth-node --test integration kill:: -- --include-ignored --nocapture

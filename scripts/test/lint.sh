@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs ruff, mypy, shellcheck and ESLint on all files that lint-exempt.txt does not list, actionlint on the workflows, and
-# ansible-lint on the playbook; without FILEs, also rustfmt and clippy. Tests need no type annotations. Needs `scripts/setup.sh lint`.
+# ansible-lint on the playbook; without FILEs, also rustfmt, clippy and rustdoc. Tests need no type annotations.
+# Needs `scripts/setup.sh lint`.
 #
 # usage: scripts/test/lint.sh [FILE...]
 set -euo pipefail
@@ -37,16 +38,6 @@ check() { # the name of a list of files, a command
     echo "$2: ${#list[@]} files"
     [ ${#list[@]} = 0 ] || "${@:2}" "${list[@]}" || status=1
 }
-if [ $# = 0 ]; then
-    echo "rustfmt, clippy: the workspace"
-    cargo fmt --all --check || status=1
-    scripts/test/cargo.sh clippy --quiet --locked --workspace --all-targets -- -D warnings || status=1
-    echo "rustfmt, clippy: the load generator"
-    loadgen=(--manifest-path scripts/measure/loadgen/Cargo.toml)
-    cargo fmt "${loadgen[@]}" --check || status=1
-    cargo clippy "${loadgen[@]}" --target-dir "$(scripts/build/target_dir.sh)/loadgen" --quiet --locked --all-targets -- -D warnings ||
-        status=1
-fi
 check python ruff check --quiet --no-cache
 check typed mypy --cache-dir=/dev/null --follow-imports=silent --no-error-summary
 check shell shellcheck
@@ -63,4 +54,17 @@ else
     echo "skipped: there is no actionlint"
     [ "${CI:-}" != true ] || status=1
 fi
+[ $# = 0 ] || exit $status
+
+loadgen=(--manifest-path scripts/measure/loadgen/Cargo.toml)
+echo "rustfmt: the workspace, the load generator"
+cargo fmt --all --check || status=1
+cargo fmt "${loadgen[@]}" --check || status=1
+# The rest takes minutes.
+[ $status = 0 ] || exit $status
+echo "clippy: the workspace, the load generator"
+scripts/test/cargo.sh clippy --quiet --locked --workspace --all-targets -- -D warnings || status=1
+cargo clippy "${loadgen[@]}" --target-dir "$(scripts/build/target_dir.sh)/loadgen" --quiet --locked --all-targets -- -D warnings || status=1
+echo "rustdoc: the workspace"
+RUSTDOCFLAGS="-D warnings" scripts/test/cargo.sh doc --quiet --locked --workspace --no-deps || status=1
 exit $status

@@ -1,98 +1,164 @@
 #!/usr/bin/env bash
-# Runs the tests of `make test` (quick), or the checks and the slow tests of `make test-full` (full). The two have no test
-# in common, and together they have all. `repeat` runs Rust's tests TIMES times, by default the quick ones; TESTS is a
-# filter of nextest. BUSY is a number of busy loops that run beside the tests. With nextest, APPLY_SCENES is a regular
-# expression that picks among the scenes of tests/project/applying.rs; by default all run.
+# Runs one tier: that of `make test` (quick), `make test-ci` (ci) or `make test-full` (full). They have no test in common,
+# and together they have all. `repeat` runs Rust's tests TIMES times: the quick ones, or those of any tier that TESTS picks.
 #
-# usage: [BUSY=0] scripts/test/run.sh quick|full
+# PARTS picks among the parts of a tier. TESTS is a filter of nextest, and runs only those Rust tests of the tier. BUSY is
+# a number of busy loops that run beside the tests. The time of each test goes to target/test-times.
+#
+# usage: [BUSY=0] [PARTS='rust python' | TESTS='test(plateau::)'] scripts/test/run.sh quick|ci|full
 #        [BUSY=0] [TIMES=10] [TESTS='test(plateau::)'] scripts/test/run.sh repeat
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-what=${1:-}
-if ! [[ $what =~ ^(quick|full|repeat)$ ]]; then
-    sed -n 's/^# \(usage: \|       \)/\1/p' scripts/test/run.sh >&2
+refuse() {
+    echo "$*" >&2
     exit 2
-elif ! [[ ${BUSY:=0} =~ ^(0|[1-9][0-9]?)$ ]]; then
-    echo "invalid BUSY '$BUSY': expected 0 to 99" >&2
-    exit 2
-fi
+}
+
+# `default()` is the list of the profile `full` in .config/nextest.toml.
+slow=(--run-ignored only --profile full --ignore-default-filter)
+tier=${1:-}
+case $tier in
+    quick) parts="rust examples python" options=() filter="all()" marks="not slow and not full" ;;
+    ci) parts="rust python ansible seeds" options=("${slow[@]}") filter="not default()" marks="slow and not full" ;;
+    full) parts="dependencies loadgen packages rust python ansible search" options=("${slow[@]}") filter="default()" marks=full ;;
+    repeat) parts=rust options=(--stress-count "${TIMES:-10}" ${TESTS:+--run-ignored all}) filter="all()" ;;
+    *) refuse "$(sed -n 's/^# \(usage: \|       \)/\1/p' scripts/test/run.sh)" ;;
+esac
+has_part() { [[ " $parts " = *" $1 "* ]]; }
+
 PATH=${XDG_CACHE_HOME:-$HOME/.cache}/hearth/tools/bin:$PATH
+cargo nextest show-config version > /dev/null 2>&1 && has_nextest=yes || has_nextest=no
+[[ ${BUSY:-0} =~ ^(0|[1-9][0-9]?)$ ]] || refuse "invalid BUSY '$BUSY': expected 0 to 99"
+[[ ${MINUTES:-1} =~ ^[1-9][0-9]{0,3}$ ]] || refuse "invalid MINUTES '$MINUTES': expected 1 to 9999"
+[ -z "${APPLY_SCENES:-}" ] || refuse "APPLY_SCENES has no effect; use TESTS='test(applying::NAME)'"
+[[ $has_nextest = yes || $tier${TESTS:-} = quick ]] || refuse "this needs nextest; run: scripts/setup.sh repeat"
+if [ -n "${PARTS:-}" ]; then
+    [ -z "${TESTS:-}" ] || refuse "give either PARTS or TESTS"
+    read -ra chosen <<< "$PARTS"
+    for part in "${chosen[@]:-}"; do
+        has_part "$part" || refuse "invalid part '$part' in PARTS: expected some of: $parts"
+    done
+    parts=${chosen[*]}
+fi
+picked=${TESTS:-}
+[ -z "$picked" ] || parts=rust
+# Tests with Ansible may be among them.
+[[ -z $picked || ! $tier =~ ^(ci|full)$ ]] || options+=(--test-threads 3)
+# Tests and the search run this script too.
+unset PARTS TESTS
+
 python=$(scripts/test/find.sh python)
+times=$(scripts/build/target_dir.sh)/test-times
+mkdir -p "$times"
+scratch=$(mktemp -d)
+trap 'jobs -p | xargs -r kill 2> /dev/null || true; rm -rf "$scratch"' EXIT
+# nextest catches Ctrl-C and only fails.
+trap 'exit 130' INT
+status=0
 
 step() { printf '\n== %s (after %d s)\n' "$*" "$SECONDS"; }
 
-if [ "$what" = full ]; then
-    step "documentation"
-    RUSTDOCFLAGS="-D warnings" scripts/test/cargo.sh doc --quiet --locked --workspace --no-deps
+# `timeout` ends a hang. Tests send the signals that nohup and `&` ignore.
+limit=(timeout --foreground --verbose --kill-after=30 3h env "--default-signal=HUP,INT,QUIT")
 
+nextest() { # the name of the part, a filter, further options
+    printf '[profile.default.junit]\npath = "%s"\n' "$times/$tier-$1.xml" > "$scratch/times.toml"
+    "${limit[@]}" scripts/test/cargo.sh nextest run --locked --workspace --tests --no-tests=fail \
+        --tool-config-file "hearth:$scratch/times.toml" "${options[@]}" -E "($filter) & ($2)" "${@:3}"
+}
+
+# Rust's own runner prints times only for a nightly compiler, or with this variable, which the compiler must not see.
+cargo_test() {
+    "${limit[@]}" scripts/test/cargo.sh test --locked --workspace --tests --no-fail-fast \
+        --config 'target."cfg(unix)".runner = "env RUSTC_BOOTSTRAP=1"' -- -Z unstable-options --report-time | tee "$times/$tier-rust.txt"
+}
+
+if has_part dependencies; then
     step "dependencies: licences, sources, bans, advisories"
-    cargo-deny --log-level error check licenses sources bans
+    cargo-deny --log-level error check licenses sources bans || status=$?
     if fetched=$(cargo-deny fetch db 2>&1); then
-        cargo-deny --log-level error check advisories
+        cargo-deny --log-level error check advisories || status=$?
     else
         # Offline there is no database to compare with; the next run with a network finds the advisories.
         echo "skipped: the advisory database cannot be fetched: $(tail -n 1 <<< "$fetched")"
     fi
-
+fi
+if has_part loadgen; then
+    step "the load generator"
+    cargo test --quiet --locked --manifest-path scripts/measure/loadgen/Cargo.toml \
+        --target-dir "$(scripts/build/target_dir.sh)/loadgen" || status=$?
+fi
+shipped=${HEARTH_BIN_DIR:-}
+if has_part packages; then
     step "the files of a release"
-    scripts/release/all.sh dist "$(uname -m)"
-    shipped=${HEARTH_BIN_DIR:-$(scripts/release/portable.sh "$(uname -m)")}
-
-    step "the programs of earlier releases, and those with injected bugs"
-    HEARTH_PREVIOUS_BIN_DIR=$(scripts/test/find.sh releases)
-    HEARTH_MUTANT_BIN_DIR=$(scripts/test/find.sh mutants)
-    export HEARTH_PREVIOUS_BIN_DIR HEARTH_MUTANT_BIN_DIR
+    scripts/release/all.sh dist "$(uname -m)" && shipped=${shipped:-$(scripts/release/portable.sh "$(uname -m)")} || status=$?
 fi
 
-step "compiling the tests"
-scripts/test/cargo.sh build --quiet --locked --workspace --bins --tests
-# This spares each test the question whether the programs are up to date.
-HEARTH_BIN_DIR=$(scripts/test/find.sh programs test)
-export HEARTH_BIN_DIR
+if has_part rust || has_part python || has_part ansible; then
+    step "compiling the tests"
+    scripts/test/cargo.sh build --quiet --locked --workspace --bins --tests
+    # Hundreds of programs import the package, and none of them writes bytecode.
+    "$python" -m compileall -q --invalidation-mode checked-hash python/hearth
+    # This spares each test the question whether the programs are up to date.
+    HEARTH_BIN_DIR=$(scripts/test/find.sh programs test)
+    export HEARTH_BIN_DIR
+    if [ "$tier" = ci ]; then
+        scripts/test/filters.sh
+        step "the programs of the last release"
+        # With these, a test that asks for a further build fails.
+        HEARTH_PREVIOUS_BIN_DIR=$(scripts/test/find.sh release last)
+        export HEARTH_PREVIOUS_BIN_DIR HEARTH_MUTANT_BIN_DIR=/only/for/make/test-full
+    elif [ "$tier$picked" = full ] && has_part rust; then
+        # A test would build them too, but would then starve the others.
+        step "the programs of earlier releases, and those with injected bugs"
+        HEARTH_PREVIOUS_BIN_DIR=$(scripts/test/find.sh releases)
+        HEARTH_MUTANT_BIN_DIR=$(scripts/test/find.sh mutants)
+        export HEARTH_PREVIOUS_BIN_DIR HEARTH_MUTANT_BIN_DIR
+    fi
+fi
 
-log=$(mktemp)
-trap 'jobs -p | xargs -r kill 2> /dev/null || true; rm -f "$log"' EXIT
-for ((loop = 0; loop < BUSY; loop++)); do
+for ((loop = 0; loop < ${BUSY:-0}; loop++)); do
     while kill -0 $$ 2> /dev/null; do :; done &
 done
 
-if [ "$what" = repeat ]; then
-    scripts/test/cargo.sh nextest run --locked --workspace --stress-count "${TIMES:-10}" ${TESTS:+--run-ignored all -E "$TESTS"}
-    exit
-fi
-
-# `timeout` ends a hang. It also restores the signals that nohup and `&` ignore, which tests send.
-limit=(timeout --foreground --verbose --kill-after=30 3h)
-runner=(nextest run)
-cargo nextest show-config version > /dev/null 2>&1 || runner=(test)
-[ "$what" = quick ] && slow= || slow=slow
-status=0
-
-# The tests with Ansible run afterwards, three at a time. Each login on their hosts is a session, and the kernel shares the
+# The tests with Ansible run after the others. Each login on their hosts is a session, and the kernel shares the
 # processors among sessions, so beside them the other tests would get only a small part.
-with_ansible='package(hearth-tests) & test(/^applying::|^guide::(readme|cluster|changing|failover|migration)$/)'
-others=()
-[ "$what ${runner[0]}" != "full nextest" ] || others=(-E "not ($with_ansible)")
+with_ansible='test(/^applying::/) | test(/^guide::readme$/) | test(/^guide::cluster$/) | test(/^guide::changing$/)
+    | test(/^guide::failover$/) | test(/^guide::migration$/)'
+[[ $tier =~ ^(ci|full)$ ]] || with_ansible="none()"
 
-step "cargo ${runner[*]}"
-# Python's tests mostly wait, so they run beside Rust's.
-"${limit[@]}" "$python" -B -m pytest -q -n 3 ${slow:+-m slow} > "$log" 2>&1 &
-pytest=$!
-"${limit[@]}" scripts/test/cargo.sh "${runner[@]}" --locked --workspace --tests --no-fail-fast "${others[@]}" ${slow:+-- --ignored} || status=$?
-if [ "$what" = quick ]; then
+if has_part python; then
+    # Python's tests mostly wait, so they run beside Rust's.
+    "${limit[@]}" "$python" -B -m pytest -q -n 3 -m "$marks" --junit-xml "$times/$tier-python.xml" > "$scratch/pytest.log" 2>&1 &
+    pytest=$!
+fi
+if has_part examples; then
     step "examples in the documentation"
     "${limit[@]}" scripts/test/cargo.sh test --quiet --locked --workspace --doc --no-fail-fast || status=$?
 fi
-step "pytest"
-wait $pytest || status=$?
-cat "$log"
-if [ ${#others[@]} != 0 ]; then
-    step "the tests with Ansible${APPLY_SCENES:+: the guides, and only the scenes $APPLY_SCENES}"
-    # They install the programs of the release, as an operator does.
-    HEARTH_BIN_DIR=$(realpath "$shipped")
-    "${limit[@]}" scripts/test/cargo.sh nextest run --locked --workspace --tests --no-fail-fast --test-threads 3 \
-        -E "$with_ansible & test(/^guide::|${APPLY_SCENES:-.}/)" -- --ignored || status=$?
+if has_part rust; then
+    step "the Rust tests"
+    if [ "$has_nextest" = yes ]; then nextest rust "${picked:-not ($with_ansible)}"; else cargo_test; fi || status=$?
+fi
+if has_part python; then
+    step "pytest"
+    wait "$pytest" || status=$?
+    cat "$scratch/pytest.log"
+fi
+if has_part ansible; then
+    step "the tests with Ansible"
+    # They install the programs of the release, as an operator does, if those were built.
+    HEARTH_BIN_DIR=$(realpath "${shipped:-$HEARTH_BIN_DIR}") nextest ansible "$with_ansible" --test-threads 3 || status=$?
+fi
+# The search starts its own busy loops.
+jobs -p | xargs -r kill 2> /dev/null || true
+if has_part seeds; then
+    step "the seeds that have found a fault"
+    env -u HEARTH_SEED scripts/test/search.sh --replay scripts/test/seeds.txt || status=$?
+fi
+if has_part search; then
+    env -u HEARTH_SEED scripts/test/search.sh || status=$?
 fi
 step "$([ $status = 0 ] && echo passed || echo "FAILED; see above")"
 exit $status

@@ -545,6 +545,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_rare_name_among_many_is_found_in_several_bounded_calls() {
         let count = u64::from(STEP_COUNT_MAX) * 5 / 2;
         let registry = registry(count);

@@ -1,6 +1,6 @@
 """Scenes about `nsctl cluster apply`, with the real Ansible and sshd.
 
-usage: applying.py DIRECTORY_OF_HEARTHD 'SCENE [ARGUMENT] [debian]' DIRECTORY_OF_0.5.0
+usage: applying.py DIRECTORY_OF_HEARTHD 'SCENE [ARGUMENT] [debian]' [DIRECTORY_OF_AN_EARLIER_RELEASE]
 
 `docs/guides/change-a-cluster.md` shows the ordinary changes, and its test makes them.
 """
@@ -334,6 +334,18 @@ def a_cluster_of_0_5_0_is_upgraded_while_a_program_calls():
         calls = callers.calls()
     assert all(len(it) > 10 and not any(call["error"] for call in it) for it in calls.values()), calls
     assert '"0.5.0"' not in lab.nsctl("-o json cluster status")
+
+
+def hosts_that_the_last_release_has_set_up_are_upgraded():
+    earlier = f"PATH={shlex.quote(sys.argv[3])}:$PATH"
+    nsctl(f"cluster init {' '.join(VOTERS)} --out lab --floating-address {FLOATING}", variables=earlier)
+    apply(variables=earlier)
+    lab.nsctl("register lab.lamp PYRO:lamp@bench:4002")
+    version = f'"{nsctl("--version", variables=earlier).split()[-1]}"'
+    assert lab.nsctl("-o json cluster status").count(version) == 3
+    assert "3 of 3; 1 may fail" in apply(f"--program {shutil.which('hearthd')}")
+    assert version not in lab.nsctl("-o json cluster status")
+    assert "PYRO:lamp" in lab.run("pc", f"nsctl -n {FLOATING} lookup lab.lamp")
 
 
 # Each login has a session of its own, so a busy machine leaves little to this program.

@@ -9,8 +9,7 @@ macro_rules! scenes {
         #[test]
         #[ignore = "slow"]
         fn $test() {
-            let earlier = hearth_test_support::release("08849d7c");
-            run("applying.py", &[$scene.as_ref(), earlier.as_os_str()], "all is well");
+            run("applying.py", &[$scene.as_ref()], "all is well");
         }
     )*};
 }
@@ -27,5 +26,31 @@ scenes! {
     a_recovered_node_gets_the_others_back: "a_recovered_node_gets_the_others_back debian",
     one_voter_gets_out_of_interrupted_and_wrong_changes: "one_voter_gets_out_of_interrupted_and_wrong_changes debian",
     killed_at_each_step_it_ends_verified: "killed_at_each_step_it_ends_verified",
-    a_cluster_of_0_5_0_is_upgraded: "a_cluster_of_0_5_0_is_upgraded_while_a_program_calls",
+}
+
+fn upgrade(scene: &str, release: &str) {
+    let earlier = hearth_test_support::release(release);
+    run(
+        "applying.py",
+        &[scene.as_ref(), earlier.as_os_str()],
+        "all is well",
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_cluster_of_0_5_0_is_upgraded() {
+    upgrade(
+        "a_cluster_of_0_5_0_is_upgraded_while_a_program_calls",
+        "08849d7c",
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn hosts_of_the_last_release_are_upgraded() {
+    upgrade(
+        "hosts_that_the_last_release_has_set_up_are_upgraded debian",
+        "last",
+    );
 }

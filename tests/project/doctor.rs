@@ -385,6 +385,7 @@ fn a_second_registry_is_found_wherever_it_is() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_with_one_serializer_is_examined() {
     each_finds_its_cause(
         5,

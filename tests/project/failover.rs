@@ -54,16 +54,21 @@ scenes! {
     a_check_that_stalls_does_not_move_the_address,
     #[ignore = "slow"]
     a_killed_holder_resigns_and_a_dead_cluster_refuses_clients,
+    #[ignore = "slow"]
     the_file_may_be_merged_with_one_that_has_vrrp_strict,
+    #[ignore = "slow"]
     the_interface_may_appear_after_keepalived_has_started,
     #[ignore = "slow"]
     unicast_works_where_multicast_is_dropped,
     #[ignore = "slow"]
     unicast_works_with_ipv6,
+    #[ignore = "slow"]
     a_stopping_node_serves_until_the_address_has_left,
+    #[ignore = "slow"]
     without_keepalived_broadcasts_lead_to_the_nodes,
     #[ignore = "slow"]
     a_firewall_that_drops_vrrp_raises_an_alarm,
+    #[ignore = "slow"]
     an_unusable_address_is_refused_with_the_way_out,
     #[ignore = "slow"]
     a_running_cluster_gets_an_address_and_loses_it,
@@ -73,9 +78,11 @@ scenes! {
     the_address_may_be_ipv6,
     #[ignore = "slow"]
     the_address_works_with_tls_a_key_rules_checks_and_leases,
+    #[ignore = "slow"]
     programs_on_the_holder_use_the_address_of_their_machine,
     #[ignore = "slow"]
     doctor_says_whether_programs_survive,
+    #[ignore = "slow"]
     a_local_learner_needs_no_disk_and_attracts_nobody,
 }
 

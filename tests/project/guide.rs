@@ -88,10 +88,15 @@ pages! {
     readme: "README.md",
     getting_started: "docs/getting-started.md",
     names: "docs/guides/register-and-look-up.md",
+    #[ignore = "slow"]
     dead_programs: "docs/guides/dead-programs.md",
+    #[ignore = "slow"]
     worker_pools: "docs/guides/worker-pools.md",
+    #[ignore = "slow"]
     worker_out_of_its_pool: "docs/guides/take-a-worker-out-of-its-pool.md",
+    #[ignore = "slow"]
     standbys: "docs/guides/standbys.md",
+    #[ignore = "slow"]
     wait_and_watch: "docs/guides/wait-and-watch.md",
     find_or_start: "docs/guides/find-or-start-a-name-server.md",
     pytest: "docs/guides/pytest.md",
@@ -103,12 +108,16 @@ pages! {
     failover: "docs/guides/client-failover.md",
     #[ignore = "slow"]
     changing: "docs/guides/change-a-cluster.md",
+    #[ignore = "slow"]
     by_hand: "docs/guides/cluster-without-ansible.md",
+    #[ignore = "slow"]
     deployment: "docs/guides/run-as-a-service.md",
     learners: "docs/guides/learners.md",
     containers: "docs/guides/containers.md",
+    #[ignore = "slow"]
     tls: "docs/guides/tls.md",
     access: "docs/guides/access-control.md",
+    #[ignore = "slow"]
     one_prefix: "docs/guides/one-machine-one-prefix.md",
     monitoring: "docs/guides/monitoring.md",
     backups: "docs/guides/backup-and-restore.md",
@@ -119,13 +128,16 @@ pages! {
     hearthd: "docs/reference/hearthd.md",
     nsctl: "docs/reference/nsctl.md",
     access_rules: "docs/reference/access-rules.md",
+    #[ignore = "slow"]
     health_checks_and_leases: "docs/reference/health-checks-and-leases.md",
     import_and_export: "docs/reference/import-and-export.md",
     http: "docs/reference/http.md",
     pyro_api: "docs/reference/pyro-api.md",
     compatibility: "docs/reference/compatibility.md",
     readme_programs: "tests/project/readme_programs.md",
+    #[ignore = "slow"]
     cluster_key: "tests/project/cluster_init/key.md",
+    #[ignore = "slow"]
     package_settings: "tests/project/package_settings.md",
     python: "python/README.md",
     #[ignore = "slow"]

@@ -14,4 +14,5 @@ mod recovery_guide;
 mod rocksdb;
 mod scripts;
 mod skips;
+mod tiers;
 mod workspace;

@@ -60,8 +60,11 @@ macro_rules! cases {
 cases! {
     run_case:
     disk_hangs_at_followers,
+    #[ignore = "slow"]
     other_ca_at_all,
+    #[ignore = "slow"]
     address_dropped_at_all,
+    #[ignore = "slow"]
     only_clients_at_client_port,
     #[ignore = "slow"]
     disk_hangs_at_leader,
@@ -79,6 +82,12 @@ cases! {
     slow_syncs,
 }
 
+#[test]
+#[ignore = "slow"]
+fn a_drawn_case() {
+    run_case(&hearth_test_support::seed().to_string());
+}
+
 cases! {
     run_scene:
     #[ignore = "slow"]
@@ -87,8 +96,10 @@ cases! {
     trials_are_no_clients_and_an_idle_node_does_not_sync,
     #[ignore = "slow"]
     a_container_on_the_holder_is_no_other_machine,
+    #[ignore = "slow"]
     other_hosts_cannot_crowd_out_the_checks_of_keepalived,
     the_address_avoids_a_restored_node_that_refuses_writes,
+    #[ignore = "slow"]
     a_machine_that_has_the_address_gets_no_rights_and_no_rival,
     #[ignore = "slow"]
     verify_fails_until_keepalived_runs_the_directorys_file,

@@ -233,6 +233,7 @@ fn every_section_with_commands_is_run_here() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_minority_is_lost() {
     run_case(
         "founders; crash gamma; rm -r /mnt/gamma/hearth/names",
@@ -261,6 +262,7 @@ const CHANGES_AFTER_A_BACKUP: &str = "
     nsctl -n alpha export changed.jsonl";
 
 #[test]
+#[ignore = "slow"]
 fn a_running_cluster_returns_to_a_backup() {
     run_case(
         CHANGES_AFTER_A_BACKUP,
@@ -272,6 +274,7 @@ fn a_running_cluster_returns_to_a_backup() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_return_to_the_wrong_backup_is_taken_back() {
     let blocks = &guide()["Return a cluster to a backup"];
     let way_back = blocks[1..].concat().replace("names.snap", "before.snap");
@@ -283,6 +286,7 @@ fn a_return_to_the_wrong_backup_is_taken_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn everything_is_lost() {
     run_case(
         "founders; nsctl --config lab/admin/nsctl.toml snapshot save names.snap
@@ -293,6 +297,7 @@ fn everything_is_lost() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_members_directory_is_damaged() {
     run_case(
         "founders; crash gamma; rm /mnt/gamma/hearth/names/rocksdb/CURRENT
@@ -303,6 +308,7 @@ fn a_members_directory_is_damaged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_single_nodes_directory_is_damaged() {
     run_case(
         "printf 'host = \"0.0.0.0\"\\nstorage = \"rocksdb:/var/lib/hearth/names\"\\n' > /mnt/etc-alpha/hearthd.toml
@@ -319,6 +325,7 @@ fn a_single_nodes_directory_is_damaged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_member_is_permanently_gone() {
     run_case(
         "founders; crash gamma",
@@ -328,6 +335,7 @@ fn a_member_is_permanently_gone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_disk_is_full() {
     run_case(
         "mount -t tmpfs -o size=96m tmpfs /mnt/gamma; mkdir /mnt/gamma/hearth; founders

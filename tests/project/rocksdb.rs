@@ -62,6 +62,7 @@ fn whole_library(output: &Output) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rocksdb_is_compiled_once_for_each_compiler_and_set_of_flags() {
     let folder = tempfile::tempdir().unwrap();
     let (output, units) = rocksdb(folder.path(), &[]);
@@ -131,6 +132,7 @@ fn beside_conda(folder: &Path, conda: &str, variable: (&str, &str)) -> Output {
 
 #[test]
 #[cfg(target_arch = "x86_64")]
+#[ignore = "slow"]
 fn rocksdb_is_compiled_if_the_prebuilt_one_fails() {
     let altered = r#"while [ $1 != --prefix ]; do shift; done; mkdir -p "$2/lib"; echo other > "$2/lib/librocksdb.a""#;
     for (conda, reason) in [
@@ -161,6 +163,7 @@ fn rocksdb_is_compiled_if_the_prebuilt_one_fails() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_is_fetched_for_a_particular_build() {
     let folder = tempfile::tempdir().unwrap();
     for request in [("ROCKSDB_COMPILE", "1"), ("CXXFLAGS", "-O3")] {

@@ -24,7 +24,7 @@ pub(crate) fn write_program(path: &Path, text: &str) {
 }
 
 /// Returns a command for a script, with a shell script in place of cargo and with a RocksDB that is compiled.
-fn over_a_cargo(folder: &Path, text: &str, name: &str) -> Command {
+pub(crate) fn over_a_cargo(folder: &Path, text: &str, name: &str) -> Command {
     let metadata = r#"[ "$1" != metadata ] ||
         exec printf '"%s_directory":"%s"\n' target "$CARGO_TARGET_DIR" build "$CARGO_TARGET_DIR""#;
     write_program(&folder.join("cargo"), &format!("{metadata}\n{text}"));
@@ -39,25 +39,15 @@ fn over_a_cargo(folder: &Path, text: &str, name: &str) -> Command {
         .env("ROCKSDB_STATIC", "1")
         .env_remove("HEARTH_BIN_DIR")
         .env_remove("HEARTH_VENV")
+        .env_remove("HEARTH_PREVIOUS_BIN_DIR")
+        .env_remove("HEARTH_SEED")
         .env_remove("BUSY")
         .env_remove("CI");
     command
 }
 
-/// Returns the command of `make test`, with one shell script in place of cargo and pytest.
-fn quick_tests(folder: &Path, text: &str) -> Command {
-    let mut command = over_a_cargo(folder, text, "test/run.sh");
-    write_program(
-        &folder.join("python"),
-        &format!("[ $1 != -c ] || exit 0\n{text}"),
-    );
-    command
-        .arg("quick")
-        .env("HEARTH_TEST_PYTHON", folder.join("python"));
-    command
-}
-
 #[test]
+#[ignore = "slow"]
 fn the_library_of_graphics_drivers_is_not_taken_for_libclang() {
     let folder = tempfile::tempdir().unwrap();
     let needs = folder.path().join("needs");
@@ -179,25 +169,6 @@ fn built() -> tempfile::TempDir {
 }
 
 #[test]
-fn a_failure_in_any_part_fails_the_test_command() {
-    let folder = built();
-    for (failing, code) in [
-        ("build*", 101),
-        ("nextest?run*", 101),
-        ("*--doc*", 101),
-        ("*pytest*", 101),
-        // `cargo test` runs the tests if there is no nextest, and only then.
-        ("nextest*|install*", 0),
-        ("nextest*|test*--tests*", 101),
-        ("test*--tests*", 0),
-    ] {
-        let text = format!("case $* in {failing}) exit 101 ;; esac\n");
-        let output = quick_tests(folder.path(), &text).output().unwrap();
-        assert_eq!(output.status.code(), Some(code), "{failing}: {output:?}");
-    }
-}
-
-#[test]
 fn a_finding_of_rustfmt_or_clippy_fails_the_lint_command() {
     let folder = built();
     for linter in ["ruff", "mypy", "shellcheck", "eslint", "actionlint", "git"] {
@@ -209,6 +180,7 @@ fn a_finding_of_rustfmt_or_clippy_fails_the_lint_command() {
         ("clippy*--workspace", 1),
         ("fmt*loadgen", 1),
         ("clippy*loadgen", 1),
+        ("doc*--workspace", 1),
     ] {
         let text = format!("case $* in {failing}*) exit 1 ;; esac\n");
         let output = over_a_cargo(folder.path(), &text, "test/lint.sh").output();
@@ -291,7 +263,7 @@ fn the_manual_needs_no_compiler() {
     }
     write_program(
         &folder.path().join("python3"),
-        "mkdir -p $3/bin && ln -s /bin/true $3/bin/python",
+        "mkdir -p $3/bin && echo '#!/bin/sh' > $3/bin/python && chmod +x $3/bin/python",
     );
     let output = over_a_cargo(folder.path(), &note, "setup.sh")
         .arg("docs")
@@ -313,14 +285,6 @@ fn python_packages_are_pinned() {
             );
         }
     }
-}
-
-#[test]
-fn programs_can_be_interrupted_in_every_part() {
-    let folder = built();
-    let text = "[ $1 = build ] || ! sh -c 'kill -INT $$'\n";
-    let output = quick_tests(folder.path(), text).output();
-    assert_eq!(output.unwrap().status.code(), Some(0));
 }
 
 #[test]
@@ -372,6 +336,7 @@ fn the_linters_find_a_mistake_in_each_language() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn packages_of_the_same_programs_have_the_same_checksums_also_without_git() {
     let folder = tempfile::tempdir().unwrap();
     write_program(&folder.path().join("git"), "exit 128\n");

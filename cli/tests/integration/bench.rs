@@ -140,6 +140,7 @@ async fn a_load_can_outlive_a_server() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_longest_time_without_an_answer_is_reported() {
     assert!(longest_gap("1").await >= 400.0);
     // A second connection may read its last answer at any time during the pause.

@@ -43,6 +43,7 @@ fn mode(path: &str) -> u32 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn python_accepts_the_certificates_under_its_strictest_rules() {
     let python = Python::find();
     let lab = Lab::new();

@@ -270,6 +270,7 @@ fn a_key_of_the_cluster_is_proved_before_a_change() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_name_server_that_is_not_hearth_is_named_as_such() {
     let python = Python::find();
     for program in ["pyro4-ns", "pyro5-ns"] {
@@ -341,6 +342,7 @@ const WRITE: [&str; 3] = ["register", "a", "PYRO:o@h:1"];
 const CHANGE: [&str; 3] = ["cluster", "promote", "4"];
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_endpoint_that_cannot_serve_is_passed_over() {
     let good = Scripted::start(|frame| healthy(frame, &Value::None)).await;
     let closed = format!("127.0.0.1:{}", reserved_port());

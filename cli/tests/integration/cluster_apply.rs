@@ -135,6 +135,7 @@ fn bare_hosts_start_together_and_keepalived_waits_for_a_free_address() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unfit_host_is_refused_with_the_way_out() {
     let out = lab();
     for (facts, reason) in [
@@ -192,6 +193,7 @@ fn founders_that_have_changed_before_their_first_start_are_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_empty_founder_forms_no_second_cluster() {
     let out = Out::new();
     out.json(&[HOSTS[1]]);

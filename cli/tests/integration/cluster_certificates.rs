@@ -101,6 +101,7 @@ impl Out {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_new_ca_in_place_of_the_old_one_is_refused_with_the_way_out() {
     let out = Out::lab();
     let new = out.new_ca();
@@ -125,6 +126,7 @@ fn a_new_ca_in_place_of_the_old_one_is_refused_with_the_way_out() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_two_steps_of_a_replacement_pass_as_one() {
     let out = Out::lab();
     let (old, new) = (out.read(CA), out.new_ca());
@@ -185,6 +187,7 @@ fn a_hosts_own_file_of_cas_counts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sites_ca_works_without_its_key_and_its_certificates_stay() {
     let (out, root) = (Out::lab(), Site::new("Site", None));
     let (own, between) = (out.read(CA), Site::new("Site 2", Some(&root)));
@@ -211,6 +214,7 @@ fn a_sites_ca_works_without_its_key_and_its_certificates_stay() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_do_not_demand_tls_are_not_stopped() {
     for (mode, is_warned) in [("off", false), ("optional", true)] {
         let out = Out::lab();
@@ -238,6 +242,7 @@ fn a_single_node_is_warned_of_a_new_ca() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_has_expired_holds_up_no_other_change() {
     let out = Out::lab();
     out.sign("b", &out.issuer(), |it| {
@@ -261,6 +266,7 @@ fn what_has_expired_holds_up_no_other_change() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_expired_ca_is_replaced_in_one_step() {
     let out = Out::lab();
     out.put_ca_everywhere(&out.ca_until(2001));

@@ -140,6 +140,7 @@ fn ports_and_directories_follow_from_the_hosts() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn it_says_how_many_nodes_may_fail() {
     let hosts = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
     for (count, sentence) in [
@@ -273,6 +274,7 @@ fn an_added_node_takes_the_choices_and_the_current_files_of_the_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn health_checks_are_off_unless_asked_for_and_an_added_node_has_those_of_its_cluster() {
     let out = Out::new();
     let printed = out.init(&["a"]).done();

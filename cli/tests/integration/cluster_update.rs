@@ -178,6 +178,7 @@ fn hosts_are_adopted_added_replaced_and_removed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_mistake_changes_nothing() {
     for (file, old, new, reason) in [
         (PLAN, "false", "'maybe'", "\"optional\""),
@@ -245,6 +246,7 @@ fn covered(out: &Out, host: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_floating_address_comes_and_goes_and_reaches_only_voters() {
     let out = Out::lab();
     out.json(&["--add", "pc", "--learner"]);
@@ -302,6 +304,7 @@ fn a_floating_address_comes_and_goes_and_reaches_only_voters() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn edits_of_keepalived_conf_stay_until_its_settings_change() {
     let out = Out::new();
     out.json(&["a", "b", "c", "--floating-address", "192.0.2.9"]);
@@ -331,6 +334,7 @@ fn edits_of_keepalived_conf_stay_until_its_settings_change() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_earlier_keepalived_conf_is_replaced_unless_it_was_edited() {
     let out = Out::earlier([204; 3]);
     out.edit("c/keepalived.conf", "/dev/tcp/b/", "/dev/tcp/127.0.0.1/");
@@ -352,6 +356,7 @@ fn an_earlier_keepalived_conf_is_replaced_unless_it_was_edited() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_edited_vrrp_id_moves_into_the_plan_and_reaches_every_voter() {
     // The last voter came after the edit.
     let out = Out::earlier([7, 7, 204]);
@@ -387,6 +392,7 @@ fn an_edited_vrrp_id_moves_into_the_plan_and_reaches_every_voter() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn vrrp_ids_that_differ_or_are_out_of_range_are_refused() {
     let out = Out::earlier([7, 9, 7]);
     let (before, plan) = (out.all(), out.read(PLAN));
@@ -402,6 +408,7 @@ fn vrrp_ids_that_differ_or_are_out_of_range_are_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unicast_needs_an_address_for_each_voter() {
     let out = Out::earlier([204; 3]);
     out.edit("b/keepalived.conf", "advert_int 0.05", "advert_int 0.2");
@@ -486,6 +493,7 @@ fn a_renewal_changes_only_the_certificates() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_steps_name_single_files_and_follow_each_hosts_own_data_directory() {
     let out = Out::lab();
     out.json(&[
@@ -524,6 +532,7 @@ fn if_no_voter_stays_both_ways_are_named_and_no_host_is_touched() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_directory_with_an_invalid_host_is_ignored() {
     for host in ["d;id", "-oProxyCommand=id", "d e", "d\nid"] {
         let out = Out::lab();
@@ -543,6 +552,7 @@ fn a_directory_with_an_invalid_host_is_ignored() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn it_warns_if_the_voters_that_stay_are_no_majority() {
     let out = Out::lab();
     out.edit(PLAN, "\"c\"", "\"d\"");
@@ -552,6 +562,7 @@ fn it_warns_if_the_voters_that_stay_are_no_majority() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_plan_whose_address_cannot_float_changes_nothing() {
     for (old, new, expected) in [
         (
@@ -590,6 +601,7 @@ fn a_plan_whose_address_cannot_float_changes_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_local_learner_stays_one() {
     let out = Out::lab();
     let told = out.json(&["--add", "pc", "--learner", "--local"]);

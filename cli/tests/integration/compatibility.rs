@@ -248,6 +248,7 @@ fn every_serializer_of_pyro4_nsc() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_serializer_of_pyro5_nsc() {
     let pair = Pair::new("pyro5-nsc");
     for serializer in ["json", "marshal", "msgpack"] {
@@ -289,6 +290,7 @@ fn no_name_server() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_server_may_be_found_through_the_environment_or_a_unix_socket() {
     for (tool, server) in [("pyro4-nsc", "pyro4-ns"), ("pyro5-nsc", "pyro5-ns")] {
         let pair = Pair::new(tool);
@@ -380,6 +382,7 @@ fn tls_as_the_originals_configure_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn mistakes_in_the_environment() {
     for tool in ["pyro4-nsc", "pyro5-nsc"] {
         let pair = Pair::new(tool);
@@ -408,13 +411,12 @@ fn mistakes_in_the_environment() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn help_texts() {
     for tool in ["pyro4-nsc", "pyro5-nsc"] {
         let pair = Pair::new(tool);
         // The layout of Python's help texts changed in 3.10 and 3.13.
-        let version =
-            "import sys; print(sys.version_info[:2] >= (3, 10) and sys.version_info < (3, 13))";
-        if tool == "pyro5-nsc" && pair.python.evaluate(version).trim() != "True" {
+        if tool == "pyro5-nsc" && !(10..13).contains(&hearth_test_support::python_minor()) {
             hearth_test_support::skipped("this Python writes help texts in another layout");
             continue;
         }

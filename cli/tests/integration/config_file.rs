@@ -87,6 +87,7 @@ fn the_command_line_overrides_the_environment_and_that_overrides_the_file() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn certificates_are_found_beside_the_file_however_it_is_saved() {
     let python = Python::find();
     let lab = Lab::new();

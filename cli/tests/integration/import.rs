@@ -94,6 +94,7 @@ fn the_files_of_real_servers_are_recognised_and_stay_as_they_are() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sqlite_file_is_read_as_of_its_last_commit_whoever_holds_it() {
     let served = Bench::start(&["-s", "sql:FOLDER/names"]);
     let bench = empty_bench(&[]);
@@ -212,6 +213,7 @@ fn unknown_keys_and_repeated_names_are_warnings() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn other_files_get_one_message_and_change_nothing() {
     let bench = empty_bench(&[]);
     let other = rusqlite::Connection::open(bench.file("other")).expect("a new file");
@@ -247,6 +249,7 @@ fn other_files_get_one_message_and_change_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_snapshot_brings_names_back_into_a_running_server() {
     let python = Python::find();
     let bench = empty_bench(&[]);
@@ -351,6 +354,7 @@ fn a_snapshot_is_verified_before_anything_is_registered() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_is_not_imported_into_itself() {
     let python = Python::find();
     let (bench, twin) = (Bench::start(&[]), Bench::start(&[]));

@@ -99,6 +99,7 @@ fn names_end_with_their_lease() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lease_lives_as_long_as_it_is_kept_alive() {
     let node = Node::start(&[]);
     let lease = node.done(&["lease", "grant", "9"]);
@@ -118,6 +119,7 @@ fn a_lease_lives_as_long_as_it_is_kept_alive() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_copy_makes_a_leased_name_permanent() {
     let (source, target) = (Node::start(&[]), Node::start(&[]));
     let lease = source.done(&["lease", "grant", "600"]);

@@ -206,6 +206,7 @@ async fn batches_and_oneway_calls_are_understood() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_daemon_is_an_object_like_any_other() {
     let python = Python::find();
     for (program, _) in SERVERS {

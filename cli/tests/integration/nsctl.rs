@@ -217,6 +217,7 @@ fn the_protocol_is_found_out_or_demanded() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_invalid_uri_gets_its_form_as_a_hint() {
     for setup in Setup::each() {
         for (arguments, hint) in [
@@ -267,6 +268,7 @@ fn list_combines_tags_with_a_prefix() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn count_and_status_tell_the_own_entry_from_the_others() {
     for (setup, protocol) in Setup::each().iter().zip(["pyro4", "pyro5"]) {
         setup.done(&["register", "a", "PYRO:o@h:1"]);
@@ -297,6 +299,7 @@ fn every_serializer_reaches_both_servers() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_format_that_is_meant_for_others_stops_nobody() {
     let folder = tempfile::tempdir().expect("a folder");
     for setup in Setup::each() {
@@ -358,6 +361,7 @@ fn endpoints_are_tried_in_turn() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_port_without_a_host_leads_to_no_other_server() {
     for setup in Setup::each() {
         setup.done(&["register", "a", "PYRO:o@h:1"]);

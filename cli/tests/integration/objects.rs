@@ -34,6 +34,7 @@ fn ping_reaches_the_object_behind_a_name() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn ping_tells_why_an_object_does_not_respond() {
     let python = Python::find();
     let server = RealServer::start(&python, "pyro5-ns");

@@ -152,6 +152,7 @@ fn a_chosen_serializer_is_not_replaced() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pyro4_nsc_uses_the_pickle_of_its_environment() {
     let python = Python::find();
     let folder = tempfile::tempdir().expect("a directory");

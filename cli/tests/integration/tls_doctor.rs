@@ -15,6 +15,8 @@ const RECIPES: &str = "
     openssl x509 -in ca.pem -signkey ca.key -days 3 -out soon.pem
     openssl ec -in own.key -aes256 -passout pass:secret -out outdated.key
     iconv -f UTF-8 -t UTF-16 ca.pem >utf16.pem
+    # The doctor verifies as Python 3.12 does. Later versions are stricter by default.
+    echo 'import ssl, _ssl; _ssl.VERIFY_X509_STRICT = 0' >sitecustomize.py
     mkdir folder
     cp ca.pem folder
     sleep 1";
@@ -32,7 +34,9 @@ fn the_doctor_tells_what_programs_get() {
     assert!(made.as_ref().unwrap().status.success(), "{made:?}");
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     let (ca, own, key) = (path("ca.pem"), path("own.pem"), path("own.key"));
+    let customized = ("PYTHONPATH", folder.path().to_str().unwrap());
     let variables = [
+        customized,
         ("PYRO_SSL", "1"),
         ("PYRO_SSL_SERVERCERT", &*own),
         ("PYRO_SSL_SERVERKEY", &*key),
@@ -56,6 +60,7 @@ fn the_doctor_tells_what_programs_get() {
     for (trusted, key, program_works, nsctl_works, expected) in table {
         let (trusted, key) = (path(trusted), path(key));
         let variables = [
+            customized,
             ("PYRO_SSL", "1"),
             ("PYRO_PREFER_IP_VERSION", "4"),
             ("PYRO_SSL_CACERTS", &*trusted),

@@ -65,6 +65,7 @@ async fn calls_are_made_over_tls_and_its_end_is_noticed() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_untrusted_server_gets_no_byte_of_pyro() {
     let (lab, other) = (Lab::new(), Lab::new());
     let address = serve_tls("127.0.0.1", lab.server(false), |_| unreachable!()).await;
@@ -84,6 +85,7 @@ async fn an_untrusted_server_gets_no_byte_of_pyro() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn each_failure_of_tls_has_its_own_way_out() {
     let (lab, other) = (Lab::new(), Lab::new());
     let script = |frame: &_| healthy(frame, &Value::Int(1));
@@ -170,6 +172,7 @@ fn expired(lab: &Lab) -> std::sync::Arc<hearth_cli::tls::rustls::ServerConfig> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn mistakes_in_the_files_are_one_line_and_wrong_usage() {
     let lab = Lab::new();
     let (ca, key) = (lab.path("ca.pem"), lab.path("ca-key.pem"));
@@ -225,6 +228,7 @@ fn mistakes_in_the_files_are_one_line_and_wrong_usage() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn real_servers_are_asked_over_tls() {
     let python = Python::find();
     let lab = Lab::new();

@@ -358,6 +358,7 @@ fn a_search_covers_names_hosts_and_tags_in_any_case() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_names_of_a_pyro_name_server_are_searched_too() {
     let python = Python::find();
     for program in ["pyro4-ns", "pyro5-ns"] {
@@ -368,6 +369,7 @@ fn the_names_of_a_pyro_name_server_are_searched_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_names_of_an_earlier_version_are_searched_too() {
     let (python, node) = (Python::find(), Node::start(&[]));
     let earlier = RealServer::start_script(&python, "without_search.py", &[&node.port]);

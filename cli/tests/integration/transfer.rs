@@ -155,6 +155,7 @@ fn files_of_the_first_schema_are_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_rule_for_conflicts_decides() {
     let python = Python::find();
     let old = "{\"name\":\"a\",\"uri\":\"PYRO:old@h:1\",\"metadata\":[]}\n\
@@ -404,6 +405,7 @@ impl Bench {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_import_waits_for_a_server_that_limits_calls() {
     let bench = Bench::start(&["--limit-calls", "1000"]);
     let lines = |uri: &str| -> String {
@@ -613,6 +615,7 @@ async fn a_server_that_refuses_every_list_is_given_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_import_reads_lines_as_windows_and_python_save_them() {
     let bench = Bench::start(&[]);
     let text = "\u{feff}{\"name\":\"büro\",\"uri\":\"PYRO:o@h:1\",\"metadata\":null}\r\n\r\n\

@@ -21,6 +21,7 @@ fn change(line: &str) -> &str {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wait_begins_before_the_server_and_outlasts_its_restart() {
     let port = reserved_port();
     let address = format!("127.0.0.1:{port}");
@@ -196,6 +197,7 @@ fn a_watch_ends_when_its_reader_does_although_nothing_changes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_watch_reports_a_reset_and_says_where_it_gave_up() {
     let port = reserved_port();
     let node = Node::spawn(port, &[]);
@@ -224,6 +226,7 @@ fn a_watch_reports_a_reset_and_says_where_it_gave_up() {
 
 /// The stream of the first connection never delivers, as behind a firewall that has forgotten it.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_stream_that_stalls_is_opened_again_behind_the_changes_of_other_names() {
     let event = |revision: &str, name: &str| {
         dict([
@@ -278,6 +281,7 @@ async fn a_stream_that_stalls_is_opened_again_behind_the_changes_of_other_names(
 }
 
 #[test]
+#[ignore = "slow"]
 fn watch_wait_and_keep_alive_go_on_when_a_node_hangs_and_when_one_dies() {
     let folder = tempfile::tempdir().expect("a folder");
     let peers = [1, 2, 3].map(|id| format!("{id}=127.0.0.1:{}", reserved_port()));

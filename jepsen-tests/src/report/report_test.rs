@@ -242,6 +242,7 @@ fn times_and_numbers_are_readable() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_run_makes_no_long_page() {
     let mut lines = Vec::new();
     for number in 0..200_000_u64 {

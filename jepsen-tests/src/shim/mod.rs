@@ -273,6 +273,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn waits_are_as_long_as_the_clocks_say() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();

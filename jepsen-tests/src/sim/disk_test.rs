@@ -28,6 +28,7 @@ fn append(log: &LogHome, indexes: std::ops::RangeInclusive<u64>) {
 
 /// The same calls on both logs give the same answers.
 #[test]
+#[ignore = "slow"]
 fn its_log_answers_as_that_in_rocksdb() {
     for seed in 0..40 {
         let mut random = SmallRng::seed_from_u64(seed);

@@ -65,6 +65,7 @@ impl Cluster {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_voter_behind_a_slow_link_catches_up_and_shows_its_progress() {
     for (kbits, count, sync, is_needed) in [
         (256, 200, 1, false),
@@ -98,6 +99,7 @@ async fn a_voter_behind_a_slow_link_catches_up_and_shows_its_progress() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_large_entry_or_a_snapshot_passes_the_slowest_link_once() {
     let mut short_log = Tuning::default();
     (
@@ -123,6 +125,7 @@ async fn a_large_entry_or_a_snapshot_passes_the_slowest_link_once() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_hand_over_on_slow_disks_takes_one_election() {
     for (count, slow_count) in [(3, 3), (3, 1), (5, 5)] {
         let cluster = Cluster::of(count, LAN).await;
@@ -173,6 +176,7 @@ async fn a_successor_that_fails_leaves_a_leader_and_no_false_success() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_learner_talks_only_to_the_voters_unless_it_is_asked_for_a_status() {
     let cluster = Cluster::of(3, LAN).await;
     let (mut learners, mut counts) = (Vec::new(), Vec::new());

@@ -239,6 +239,7 @@ async fn a_follower_that_hears_its_leader_again_defends_it_again() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_leader_is_replaced_within_three_seconds_when_syncs_take_600_ms() {
     for count in [3, 5] {
         check_slow_disks(Cluster::of(count, LAN).await, MILLIS(600)).await;
@@ -246,6 +247,7 @@ async fn a_leader_is_replaced_within_three_seconds_when_syncs_take_600_ms() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_new_leader_stays_when_syncs_outlast_its_lease() {
     for (count, sync) in [(3, 900), (5, 900), (3, 1500), (5, 1500)] {
         check_slow_disks(Cluster::of(count, LAN).await, MILLIS(sync)).await;
@@ -385,6 +387,7 @@ async fn a_longer_election_timeout_allows_a_longer_round_trip() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_distant_node_hands_over_and_does_not_set_the_timeout() {
     let cluster = Cluster::of(3, LAN).await;
     let far = cluster.leader();

@@ -346,6 +346,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn strangers_change_only_what_is_theirs() {
         let mut random = SmallRng::seed_from_u64(1);
         for _ in 0..20_000 {

@@ -165,6 +165,7 @@ async fn a_killed_leader_is_replaced_without_an_election_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_leader_that_stops_hands_over_first() {
     let _alone = alone().await;
     let (mut gaps, mut of_its_clients) = end_the_leader(amount(2, 10), End::Terminate).await;
@@ -180,6 +181,7 @@ async fn a_leader_that_stops_hands_over_first() {
 
 /// `sim/timing_test.rs` judges the length of the pause, in virtual time.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_leader_that_is_cut_off_is_replaced() {
     skip_if!(Net::why_not());
     let _alone = alone().await;

@@ -1,5 +1,6 @@
 //! Rolling restarts: every node is stopped and started again, one after the other, and no call fails.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -80,8 +81,20 @@ async fn a_rolling_restart_fails_no_call() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
-async fn a_cluster_of_the_previous_build_is_upgraded_node_by_node() {
-    let previous = hearth_test_support::releases();
+async fn a_cluster_of_the_last_release_is_upgraded_node_by_node() {
+    upgrade_from(vec![hearth_test_support::release("last")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn clusters_of_older_releases_are_upgraded_node_by_node() {
+    let mut older = hearth_test_support::releases();
+    older.pop();
+    assert!(!older.is_empty(), "HEARTH_PREVIOUS_BIN_DIR names only one");
+    upgrade_from(older).await;
+}
+
+async fn upgrade_from(previous: Vec<PathBuf>) {
     let _alone = alone().await;
     let mut lease_release_count = 0;
     for folder in previous {

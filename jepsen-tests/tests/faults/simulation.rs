@@ -1,6 +1,6 @@
 //! Simulated clusters: a seed gives the same run each time, Hearth holds on every seed, and no mutant does.
 //!
-//! `HEARTH_SIM_SEEDS=A..B` selects other seeds than the default ones.
+//! `HEARTH_SIM_SEEDS=A..B` selects other seeds for the long run, and `HEARTH_SEED` the first one of the short run.
 
 #![allow(clippy::unwrap_used)]
 
@@ -37,8 +37,18 @@ fn a_seed_is_the_same_each_time_and_no_other_is() {
 
 #[test]
 #[ignore = "slow"]
+fn forty_seeds_hold() {
+    let first = hearth_test_support::seed();
+    assert_all_hold(first..first + 40);
+}
+
+#[test]
+#[ignore = "slow"]
 fn whatever_goes_wrong_it_holds() {
-    let seeds = seeds();
+    assert_all_hold(seeds());
+}
+
+fn assert_all_hold(seeds: Range<u64>) {
     println!("seeds {seeds:?}");
     let mut reports: Vec<Report> = Vec::new();
     simulator().run_all(seeds.clone(), |report| {

@@ -46,6 +46,11 @@ fn generated_command_lines_are_read_as_by_the_originals() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/originals/command_lines.py");
     let seed = hearth_test_support::seed().to_string();
     for (family, digit) in [(Family::Pyro4, "4"), (Family::Pyro5, "5")] {
+        if family == Family::Pyro5 && hearth_test_support::python_minor() != 11 {
+            return hearth_test_support::skipped(
+                "the link pyro5-ns reads options as Python 3.11 does",
+            );
+        }
         let output = Command::new(&python)
             .arg(&script)
             .args([digit, &seed, &COUNT.to_string()])

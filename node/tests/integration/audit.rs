@@ -143,6 +143,7 @@ fn a_log_that_is_long_enough_is_renamed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_log_on_a_full_disk_is_an_alarm() {
     let server = Server::run(auditing(Path::new("/dev/full")));
     let mut client = Client::connect(server.port()).unwrap();
@@ -154,6 +155,7 @@ fn a_log_on_a_full_disk_is_an_alarm() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_log_that_nobody_takes_delays_no_client_and_losses_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("pipe");

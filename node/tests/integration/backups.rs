@@ -149,6 +149,7 @@ fn a_directory_that_vanishes_is_an_alarm_until_it_is_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restart_does_not_begin_the_schedule_anew() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("backups");
@@ -237,6 +238,7 @@ fn save_fifty(location: StorageLocation, dir: &Path, keep_count: usize) {
 const LOSS: &str = "began without the 50 names";
 
 #[test]
+#[ignore = "slow"]
 fn a_new_store_keeps_the_snapshots_of_the_old_one_and_is_an_alarm_until_a_restore() {
     let folder = tempfile::tempdir().unwrap();
     let [dir, lost, new, restored] =
@@ -279,6 +281,7 @@ fn a_new_store_keeps_the_snapshots_of_the_old_one_and_is_an_alarm_until_a_restor
 }
 
 #[test]
+#[ignore = "slow"]
 fn restarts_in_memory_keep_the_good_snapshot_and_few_others() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path();
@@ -307,6 +310,7 @@ fn restarts_in_memory_keep_the_good_snapshot_and_few_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn restarts_on_a_file_of_pyro_are_no_alarm_and_leave_few_snapshots() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("backups");
@@ -322,6 +326,7 @@ fn restarts_on_a_file_of_pyro_are_no_alarm_and_leave_few_snapshots() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keeping_fewer_snapshots_frees_a_full_disk() {
     let disk = match SmallDisk::tmpfs(16) {
         Ok(disk) => disk,
@@ -340,6 +345,7 @@ fn keeping_fewer_snapshots_frees_a_full_disk() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn learners_in_memory_leave_no_more_files_than_one_of_them() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path();
@@ -387,6 +393,7 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
 ";
 
 #[test]
+#[ignore = "slow"]
 fn a_jump_of_the_clock_makes_no_snapshot_overdue() {
     let dir = tempfile::tempdir().unwrap();
     let (source, library) = (dir.path().join("clock.c"), dir.path().join("clock.so"));

@@ -49,6 +49,7 @@ fn printed(top: &Path, words: &[&str], code: i32) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn starts_reloads_and_offline_commands_find_the_files_beside_it() {
     let top = tempfile::tempdir().unwrap();
     let (top, dir) = (top.path(), top.path().join("node"));

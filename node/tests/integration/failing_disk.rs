@@ -105,11 +105,13 @@ fn a_failed_write_ends_the_server() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_end_of_the_disk_ends_the_server_if_it_comes_without_notice() {
     fail_under_load("write", ENOSPC, 1_000_000, "No space left on device");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_whose_disk_fails_from_the_start_does_not_start() {
     let shim = match FailingDisk::compile() {
         Ok(shim) => shim,

@@ -143,6 +143,7 @@ fn a_disk_that_fills_up_is_announced_and_left_room_to_recover() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_starts_on_a_full_disk_if_it_has_its_reserve() {
     on_each_disk(|disk| {
         let server = start(disk);
@@ -199,6 +200,7 @@ fn a_server_starts_on_a_full_disk_if_it_has_its_reserve() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_alarm_is_logged_when_it_comes_and_when_it_goes() {
     on_each_disk(|disk| {
         let server = start(disk);
@@ -225,6 +227,7 @@ fn the_alarm_is_logged_when_it_comes_and_when_it_goes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_acknowledged_is_lost_while_a_disk_fills_under_load() {
     on_each_disk(|disk| {
         let server = start(disk);
@@ -317,6 +320,7 @@ fn a_full_disk_under_a_sqlite_file_ends_no_lookup() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_removal_that_has_no_room_in_a_file_is_refused_and_the_server_goes_on() {
     // sqlite keeps longer names in pages of their own, which it frees without a journal.
     let long = |index: usize| format!("name.{index:03}.{}", "n".repeat(900));

@@ -158,6 +158,7 @@ fn a_preferred_ip_version_and_an_address_are_kept_to() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_learner_on_the_same_machine_is_found_by_both() {
     let Some(python) = namespaces() else { return };
     let dir = tempfile::tempdir().unwrap();
@@ -275,6 +276,7 @@ fn run_scene(scene: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_forms_and_grows_while_names_are_slow_to_resolve() {
     run_scene("slow_names");
 }
@@ -285,36 +287,43 @@ fn all_interfaces_are_ipv4_and_ipv6() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_with_the_hosts_file_of_debian_serves_other_machines() {
     run_scene("debian");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_machine_with_a_new_address_keeps_its_names_and_its_copy_gets_none() {
     run_scene("owners");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_named_node_serves_localhost_too_without_more_rights() {
     run_scene("localhost");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_joining_node_announces_what_its_certificate_covers_or_refuses() {
     run_scene("certificates");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_learner_follows_a_change_of_its_address() {
     run_scene("new_address");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_follows_its_name_to_a_new_address() {
     run_scene("new_address_of_name");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_follows_its_name_also_with_ip_nonlocal_bind() {
     run_scene("new_address_where_any_can_be_bound");
 }
@@ -325,11 +334,13 @@ fn a_page_on_all_interfaces_opens_under_the_name_of_the_machine() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn founders_find_their_entries_and_restart_while_no_name_resolves() {
     run_scene("founders_by_name");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_forms_where_ipv6_is_dropped_in_silence() {
     run_scene("silent_ipv6");
 }

@@ -41,6 +41,7 @@ fn a_learner_tells_the_first_members_and_their_addresses() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_standbys_of_all_learners_share_one_head_start() {
     let (cluster, mut round) = (with_learners(), 0);
     // On a machine that stalls, a head start may run out.

@@ -125,6 +125,7 @@ fn leases_survive_a_restart_and_over_sql_their_names_do_not() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_lease_expires_while_its_only_node_waits_for_a_slow_reader_to_stop() {
     let folder = tempfile::tempdir().unwrap();
     let storage = format!("rocksdb:{}", folder.path().join("data").display());

@@ -128,8 +128,6 @@ fn last_line(errors: &str) -> String {
 
 /// Command lines that end both programs.
 const ENDS: &[&[&str]] = &[
-    &["--help"],
-    &["-xh", "word"],
     &["-p", "x"],
     &["--bogus"],
     &["-p", "99999"],
@@ -156,6 +154,14 @@ const WRONG_VARIABLES: &[(&str, &str)] = &[
 ];
 
 fn ends_are_equal(pair: &Pair) {
+    if pair.original.ends_with("pyro4-ns")
+        || (10..13).contains(&hearth_test_support::python_minor())
+    {
+        pair.compare_ends(&["--help"], &[]);
+        pair.compare_ends(&["-xh", "word"], &[]);
+    } else {
+        hearth_test_support::skipped("this Python writes help texts in another layout");
+    }
     for words in ENDS {
         pair.compare_ends(words, &[]);
     }

@@ -129,6 +129,7 @@ fn a_registration_that_is_too_large_is_refused_with_the_option() {
 /// Regression test: refused registrations must not leave the URI of their name in the state of all nodes, in
 /// records that no restart can read.
 #[test]
+#[ignore = "slow"]
 fn refused_registrations_leave_nothing_that_grows() {
     const URI_LEN: usize = 7_000_000;
     const COUNT: usize = 60;
@@ -291,6 +292,7 @@ fn patterns_of_clients_that_have_gone_hold_up_no_list() {
 
 /// Regression test: Pyro5's own default limit must not let a client register what nodes cannot send each other.
 #[test]
+#[ignore = "slow"]
 fn a_message_that_cannot_be_replicated_is_refused_whatever_pyro_allows() {
     let mut cluster = Cluster::found(3);
     for id in cluster.ids() {
@@ -348,6 +350,7 @@ fn a_limit_that_does_not_fit_another_is_a_mistake() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_removal_by_pattern_is_one_step_while_names_come() {
     // Each call is tried once, also on a busy machine.
     let options = ["--election-timeout=3000-5000", "--call-timeout=30"];
@@ -533,6 +536,7 @@ fn batches_that_look_up_much_end_before_they_take_much() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_kinds_of_connections_together_leave_the_store_its_files() {
     let folder = tempfile::tempdir().unwrap();
     let storage = format!("rocksdb:{}", folder.path().join("data").display());

@@ -138,6 +138,7 @@ fn slow_calls_are_logged_with_their_name() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_resumed_node_is_ready_only_with_what_it_has_missed() {
     let addr = &reserved_addr();
     let mut cluster = Cluster::found(1);

@@ -34,16 +34,19 @@ fn tag_queries_leave_out_dead_hung_and_missing_objects() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn marks_outlast_a_restart_but_not_their_names_or_the_checks() {
     run("single.py", &["marks".to_owned()]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_missing_object_stays_hidden_while_its_daemon_is_too_slow_to_tell() {
     run("single.py", &["hesitation".to_owned()]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_daemon_is_checked_once_for_all_its_names_and_for_autoclean() {
     run("single.py", &["sharing".to_owned()]);
 }
@@ -66,6 +69,7 @@ fn a_hung_daemon_with_a_full_queue_outlasts_a_restart_of_the_node() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_nodes_hide_the_same_and_a_new_leader_writes_nothing() {
     run(
         "cluster.py",
@@ -74,6 +78,7 @@ fn all_nodes_hide_the_same_and_a_new_leader_writes_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_with_other_settings_are_reported_and_the_leaders_apply() {
     run(
         "cluster.py",
@@ -82,6 +87,7 @@ fn nodes_with_other_settings_are_reported_and_the_leaders_apply() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_daemon_that_only_a_follower_reaches_is_not_hidden() {
     run_on_two_machines("opinion");
 }
@@ -99,6 +105,7 @@ fn a_missing_object_stays_hidden_while_a_follower_gets_no_answer_about_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_check_that_fails_on_the_node_brings_no_dead_daemon_back() {
     run_on_two_machines("hindrance");
 }

@@ -164,6 +164,7 @@ fn a_founder_of_a_cluster_that_ran_is_not_bootstrapping() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_leaves_the_files_of_a_volume_alone_also_when_it_fails() {
     let folder = tempfile::tempdir().unwrap();
     let (file, dir) = (snapshot(folder.path()), folder.path().join("volume"));
@@ -192,6 +193,7 @@ fn a_restore_leaves_the_files_of_a_volume_alone_also_when_it_fails() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_reads_standard_input() {
     let folder = tempfile::tempdir().unwrap();
     let bytes = fs::read(snapshot(folder.path())).unwrap();
@@ -213,6 +215,7 @@ fn a_restore_reads_standard_input() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_root_restores_or_recovers_belongs_to_the_owner_of_the_directory() {
     if !rustix::process::geteuid().is_root() {
         return hearth_test_support::skipped("only root can give files away");

@@ -173,6 +173,7 @@ fn refusal(server: Server) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn directories_that_never_held_a_name_found_and_join_as_asked() {
     let (cluster, late) = (Founders::new(2), Machine::new());
     for machine in cluster.machines.iter().chain([&late]) {
@@ -217,6 +218,7 @@ fn a_directory_with_names_of_its_own_does_not_start_for_another_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_registries_whose_settings_name_each_other_are_not_healthy_and_take_no_writes() {
     let cluster = Founders::new(2);
     let [alpha, beta] = &cluster.machines[..] else {
@@ -250,6 +252,7 @@ fn two_registries_whose_settings_name_each_other_are_not_healthy_and_take_no_wri
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fenced_node_renews_no_lease_and_takes_no_write_from_its_learner() {
     let (cluster, gamma) = (Founders::new(2), Machine::new());
     let [alpha, beta] = &cluster.machines[..] else {
@@ -325,6 +328,7 @@ fn a_node_that_is_recovered_beside_its_working_cluster_takes_no_writes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_founder_whose_directory_was_emptied_notices_the_members_that_call_it() {
     let (cluster, beta) = (Founders::new(1), Machine::new());
     let alpha = &cluster.machines[0];
@@ -340,6 +344,7 @@ fn a_founder_whose_directory_was_emptied_notices_the_members_that_call_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_sole_founder_serves_nobody_while_the_handshakes_of_its_callers_time_out() {
     use std::time::{Duration, Instant};
     let cluster = Founders::new(1);
@@ -388,6 +393,7 @@ fn fencing_tokens_grow_when_the_operator_returns_to_an_older_registry() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_voter_that_has_gone_back_in_time_is_an_alarm_and_catches_up() {
     let (cluster, copy) = (Founders::new(3), Machine::new());
     let mut servers = cluster.start();
@@ -423,6 +429,7 @@ fn a_voter_that_has_gone_back_in_time_is_an_alarm_and_catches_up() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_does_not_take_the_place_of_a_member_that_runs() {
     let (cluster, clone) = (Founders::new(3), Machine::new());
     let mut servers = cluster.start();
@@ -460,6 +467,7 @@ fn a_copy_does_not_take_the_place_of_a_member_that_runs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_does_not_take_the_place_of_a_member_that_is_slow() {
     let (cluster, clone) = (Founders::new(3), Machine::new());
     let mut servers = cluster.start();
@@ -484,6 +492,7 @@ fn a_copy_does_not_take_the_place_of_a_member_that_is_slow() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn another_name_for_the_same_address_is_no_copy() {
     let (cluster, mut beta) = (Founders::new(1), Machine::new());
     let _servers = cluster.start();
@@ -499,6 +508,7 @@ fn another_name_for_the_same_address_is_no_copy() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_learner_in_memory_follows_its_cluster_through_a_recovery() {
     let (cluster, laptop) = (Founders::new(2), Machine::new());
     let alpha = &cluster.machines[0];
@@ -529,6 +539,7 @@ fn a_learner_in_memory_leaves_when_it_stops_and_one_with_a_disk_stays() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_learner_that_was_removed_while_it_slept_joins_again() {
     let (cluster, laptop) = (Founders::new(1), Machine::new());
     let alpha = &cluster.machines[0];
@@ -545,6 +556,7 @@ fn a_learner_that_was_removed_while_it_slept_joins_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_first_name_with_an_owner_needs_neither_a_learner_nor_all_voters() {
     let (cluster, laptop) = (Founders::new(3), Machine::new());
     let servers = cluster.start();

@@ -47,6 +47,7 @@ fn compare(storage: &str, calls: u32) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_sees_the_same_effects_of_the_configuration() {
     let python = python();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/originals/effects.py");

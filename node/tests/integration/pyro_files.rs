@@ -209,6 +209,7 @@ fn a_file_of_the_first_schema_is_upgraded() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_servers_never_share_a_file() {
     let dir = tempfile::tempdir().unwrap();
     let (file, storage) = file_in(&dir);
@@ -372,6 +373,7 @@ fn refusal(command: std::process::Command) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_write_is_acknowledged_into_a_file_that_was_replaced_or_removed() {
     let uri = entry("PYRO:o@h:1", &[]);
     for kind @ (_, name, endings) in KINDS {
@@ -408,6 +410,7 @@ fn no_write_is_acknowledged_into_a_file_that_was_replaced_or_removed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn links_owners_and_modes_of_the_files_stay() {
     for kind @ (option, name, endings) in KINDS {
         let (real, links) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());

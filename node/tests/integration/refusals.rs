@@ -52,6 +52,7 @@ fn line(args: &[&str], variables: &[(&str, &str)], client: impl FnOnce(u16)) -> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_failure_of_a_pyro_client_has_one_line_with_its_fix() {
     let python = python();
     let key = ("PYRO_HMAC_KEY", "right");

@@ -44,6 +44,7 @@ fn sighup_reloads_under_nohup_and_a_token_file_is_reason_enough() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_tokens_and_rules_follow_a_volume_of_kubernetes() {
     let dir = tempfile::tempdir().unwrap();
     let at = |name: &str| dir.path().join(name);
@@ -103,6 +104,7 @@ fn a_secret_that_is_withdrawn_ends_for_those_who_are_connected() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_file_that_is_half_written_or_bad_changes_nothing_until_it_is_mended() {
     let dir = tempfile::tempdir().unwrap();
     let at = |name: &str| dir.path().join(name);

@@ -661,6 +661,7 @@ fn a_limit_that_is_too_low_is_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_last_node_to_stop_answers_its_writers_and_waits_for_no_majority() {
     for is_leader in [true, false] {
         let mut cluster = Cluster::found_with(3, |_| vec!["--call-timeout", "60"]);

@@ -61,6 +61,7 @@ fn answer(stream: &mut TcpStream) -> u8 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn thousands_of_silent_connections_leave_room_for_others_and_for_the_operator() {
     let limit = getrlimit(Resource::Nofile);
     let all = Rlimit {

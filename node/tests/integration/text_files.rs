@@ -138,6 +138,7 @@ const WITH_KEY: &[&str] = &["--learner", "--join", "127.0.0.1:1", "--cluster-key
 const WITH_TOKEN: &[&str] = &["--http", "0", "--http-token-file"];
 
 #[test]
+#[ignore = "slow"]
 fn every_form_gives_the_same_key_token_and_rules_and_a_comment_gives_nothing() {
     for form in FORMS {
         let dir = tempfile::tempdir().unwrap();
@@ -176,6 +177,7 @@ fn a_node_joins_whatever_form_its_key_has() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_joins_one_that_reads_the_same_file_without_decoding_it() {
     for content in [FORMS[1](KEY), FORMS[2](KEY)] {
         let dir = tempfile::tempdir().unwrap();

@@ -109,11 +109,13 @@ fn thousands_of_streams_are_small_and_have_limits() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_watcher_loses_nothing_and_gets_a_reset_for_what_is_gone() {
     Node::start(&[], &[]).run("resets");
 }
 
 #[test]
+#[ignore = "slow"]
 fn timeouts_and_the_limit_on_calls_do_not_cut_waits_and_streams() {
     let options = ["--call-timeout", "5", "--limit-calls", "20"];
     Node::start(&options, &[("PYRO_COMMTIMEOUT", "5")]).run("timeouts");

@@ -393,7 +393,7 @@ def main():
     parser.add_argument("--storage", choices=("memory", "sql", "dbm"), default="memory")
     parser.add_argument("--family", choices=("pyro4", "pyro5"))
     parser.add_argument("--serializer", choices=SERIALIZERS + PICKLES)
-    parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1 << 32))
+    parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--calls", type=int, default=400, help="random calls for each family and serializer")
     parser.add_argument("-v", "--verbose", action="store_true", help="show the differences that are meant, too")
     options = parser.parse_args()

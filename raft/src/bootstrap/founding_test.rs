@@ -238,6 +238,7 @@ async fn a_founder_alone_is_a_cluster() {
 
 /// Crashes each founder, before and after each of its messages arrives.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn founding_goes_on_after_a_crash_at_any_step() {
     for victim in 1..=3 {
         for left in 0..8 {

@@ -321,6 +321,7 @@ fn a_snapshot_arrives_whole_and_survives_a_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_that_may_happen_on_the_way_changes_what_arrives() {
     for seed in 1..=6 {
         on_one_thread(async move {
@@ -353,6 +354,7 @@ fn nothing_that_may_happen_on_the_way_changes_what_arrives() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_broken_connection_costs_no_more_than_the_chunks_under_way() {
     on_one_thread(async {
         let from = source(3000, 70);

@@ -371,6 +371,7 @@ async fn carry(
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn a_large_request_passes_a_slow_network_on_one_connection() {
     let limits = Limits {
         silence: millis(800),
@@ -615,6 +616,7 @@ async fn whoever_greets_slowly_is_closed() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn nonsense_after_the_greeting_ends_the_connection_and_nothing_else() {
     let node = Node::start(credentials(2)).await;
     let other = link(2, node.addr);

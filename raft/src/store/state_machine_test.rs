@@ -70,6 +70,7 @@ async fn openrafts_suite_passes_on_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn openrafts_suite_passes_in_memory() {
     Suite::test_all(InMemory).await.unwrap();
 }

@@ -537,6 +537,7 @@ async fn nobody_becomes_a_voter_while_one_is_away() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn nobody_votes_among_others_from_memory() {
     let mut cluster = TestCluster::founded(1).await;
     let mut config = cluster.joiner(None, true);
@@ -618,6 +619,7 @@ impl Listener for Inside {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_learner_that_is_there_keeps_its_place_from_others_with_its_address() {
     let mut cluster = TestCluster::founded(1).await;
     let first = cluster.join(None, true).await;

@@ -195,6 +195,7 @@ async fn handing_over_waits_for_no_election_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn without_a_majority_nothing_is_promised_and_nothing_done_later() {
     let mut cluster = TestCluster::founded(3).await;
     let leader = cluster.leader().await;

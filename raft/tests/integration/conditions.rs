@@ -179,6 +179,7 @@ impl Listener for Behind {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_registration_that_returns_inside_a_snapshot_has_no_wrong_revisions() {
     let mut cluster = TestCluster::new(1);
     cluster.tuning.snapshot_entry_count = 20;

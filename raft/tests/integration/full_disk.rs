@@ -148,6 +148,7 @@ async fn the_leader_hands_over_and_a_cluster_without_room_takes_removals() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn leases_are_renewed_and_expire_while_no_disk_takes_writes() {
     let Some((cluster, disks)) = founded().await else {
         return;

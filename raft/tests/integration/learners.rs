@@ -64,6 +64,7 @@ async fn join_in_vain(cluster: &mut TestCluster) -> ReplicaConfig {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_that_never_caught_up_changes_its_address() {
     let mut cluster = TestCluster::founded(1).await;
     cluster.register(1, "lamp").await;
@@ -78,6 +79,7 @@ async fn a_node_that_never_caught_up_changes_its_address() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_node_that_never_caught_up_learns_that_it_was_removed() {
     let mut cluster = TestCluster::founded(1).await;
     let config = join_in_vain(&mut cluster).await;

@@ -166,6 +166,7 @@ async fn the_time_for_which_a_leader_was_paused_does_not_count() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn leases_outlive_snapshots_a_recovery_and_a_restore_and_marks_all_but_the_last() {
     let mut cluster = TestCluster::new(2);
     cluster.tuning.snapshot_entry_count = 5;

@@ -386,6 +386,7 @@ async fn a_saved_state_is_restored_with_the_same_hash_as_another_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn looking_into_a_folder_changes_nothing_and_finds_damage() {
     let mut cluster = TestCluster::founded(1).await;
     for number in 0..300 {
@@ -456,6 +457,7 @@ async fn looking_into_a_folder_changes_nothing_and_finds_damage() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn without_a_majority_a_node_serves_what_it_has_if_it_is_told_so() {
     let mut cluster = TestCluster::founded(3).await;
     cluster.register(1, "a").await;

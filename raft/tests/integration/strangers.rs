@@ -109,6 +109,7 @@ async fn a_node_starts_although_somebody_at_a_members_address_says_it_was_remove
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn one_member_does_not_end_a_node_and_a_majority_does() {
     let mut cluster = TestCluster::founded(3).await;
     let victim = cluster.follower().await;

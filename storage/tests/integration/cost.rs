@@ -186,6 +186,7 @@ fn steps<T>(work: impl FnOnce() -> T) -> (u64, T) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_brief_list_gives_up_among_removed_names() {
     // The names are hidden in the one case, and tombstones in the other.
     for at_once in [true, false] {
@@ -212,6 +213,7 @@ fn a_brief_list_gives_up_among_removed_names() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn lists_become_cheap_again_after_many_removals() {
     for (at_once, restarts) in [(true, false), (false, false), (false, true)] {
         let folder = tempfile::tempdir().unwrap();
@@ -267,6 +269,7 @@ fn eventually(mut condition: impl FnMut() -> bool) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_scan_that_meets_the_past_makes_the_next_ones_cheap() {
     let registry = filled();
     let list = |filter| drop(registry.list(&filter, Bounds::default()).unwrap());
@@ -320,6 +323,7 @@ fn the_records_of_ended_leases_are_compacted_too() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_tables_of_many_starts_are_merged() {
     let folder = tempfile::tempdir().unwrap();
     let open = |compacts| {

@@ -167,6 +167,7 @@ fn memory_folder() -> tempfile::TempDir {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_altered_bit_of_wal_or_manifest_goes_unnoticed() {
     let original = memory_folder();
     written(original.path(), 4);

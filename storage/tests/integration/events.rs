@@ -265,6 +265,7 @@ fn a_history_with_a_hole_begins_anew() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn old_events_go_and_the_latest_stay() {
     let folder = tempfile::tempdir().unwrap();
     let location = on_disk(folder.path());

@@ -300,6 +300,7 @@ fn odd_rows(file: &Path, column: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_row_of_a_sqlite_file_makes_a_write_fail() {
     for column in ["nvarchar", ""] {
         let folder = tempfile::tempdir().unwrap();

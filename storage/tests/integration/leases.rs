@@ -247,6 +247,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(5))]
 
     #[test]
+    #[ignore = "slow"]
     fn files_of_other_programs_never_hold_a_leased_name(batches in batches()) {
         keeps_plain_names(|path| Box::new(SqliteFile::open(path).unwrap()), &batches);
         keeps_plain_names(|path| open_dbm(path).unwrap(), &batches);

@@ -66,6 +66,7 @@ fn write(store: &RocksStore, from: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn steady_overwriting_ends_at_a_steady_size() {
     let folder = tempfile::tempdir().unwrap();
     let mut next = 1;
@@ -107,6 +108,7 @@ fn steady_overwriting_ends_at_a_steady_size() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn installs_leave_nothing_behind() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path());
@@ -143,6 +145,7 @@ fn memory_tables_are_written_out_where_there_is_room() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn logs_are_freed_although_a_memory_table_is_being_written_out() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path());

@@ -188,6 +188,7 @@ fn a_removal_of_200_000_names_is_one_small_batch_and_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_hidden_stays_hidden_over_restarts_and_makes_room_for_the_new() {
     let folder = tempfile::tempdir().unwrap();
     let mut log = Log::new(Arc::new(open(folder.path(), LATE)));
@@ -244,6 +245,7 @@ fn what_is_hidden_stays_hidden_over_restarts_and_makes_room_for_the_new() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_removals_are_finished_before_more_are_hidden() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(folder.path(), LATE);

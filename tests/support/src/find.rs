@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::env;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
@@ -56,6 +56,15 @@ pub fn python() -> String {
     required(try_python())
 }
 
+/// Returns the minor version of [`python`], such as 11.
+#[track_caller]
+pub fn python_minor() -> u32 {
+    let program = "import sys; print(sys.version_info.minor, end='')";
+    let output = Command::new(python()).args(["-c", program]).output();
+    let printed = output.expect("Python runs").stdout;
+    String::from_utf8_lossy(&printed).parse().expect("a number")
+}
+
 /// Returns [`python`] for a slow test that needs further modules.
 #[track_caller]
 pub fn python_with(modules: &[&str]) -> String {
@@ -95,20 +104,16 @@ pub fn mutants() -> PathBuf {
     required(ask(&["mutants"])).into()
 }
 
-/// Returns the directories with the programs of the earlier releases.
+/// Returns the directories with the programs of the earlier releases, from the oldest on.
 #[track_caller]
 pub fn releases() -> Vec<PathBuf> {
     env::split_paths(&required(ask(&["releases"]))).collect()
 }
 
-/// Returns the directory with the programs of the release at this commit.
+/// Returns the directory with the programs of the release at this commit, or of the `"last"` one.
 #[track_caller]
 pub fn release(commit: &str) -> PathBuf {
-    let is_it = |folder: &Path| folder.to_string_lossy().contains(commit);
-    let found = releases().into_iter().find(|folder| is_it(folder));
-    required(found.ok_or_else(|| {
-        format!("HEARTH_PREVIOUS_BIN_DIR names no build of {commit}; unset it to have one built")
-    }))
+    required(ask(&["release", commit])).into()
 }
 
 /// Returns `PATH` with the directories in which Debian has nft and mkfs, and which ordinary users lack.

@@ -515,6 +515,7 @@ fn a_file_of_another_kind_gets_one_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_input_without_an_end_is_not_held() {
     for (start, filler, message) in [
         ("", b'x', "not recognised"),

@@ -119,6 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn large_entries_do_not_pile_up() {
         let (sender, mut receiver) = mpsc::channel(512);
         let tally = Arc::new(Tally::new(None, false));

@@ -275,11 +275,13 @@ async fn authorities_are_judged_as_python_judges_them() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn name_constraints_hold_as_in_python() {
     compare(table::CONSTRAINTS).await;
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn keys_and_files_are_read_as_python_reads_them() {
     compare(table::KEYS_AND_FILES).await;
 }
@@ -300,6 +302,7 @@ async fn what_only_hearth_accepts_is_known_to_fail_in_python() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn what_only_python_accepts_is_refused_with_its_real_reason() {
     let Some(mut lab) = Lab::new() else { return };
     for (recipe, reason) in table::ONLY_PYTHON {

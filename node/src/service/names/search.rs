@@ -138,6 +138,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn without_a_total_a_search_reads_little_more_than_it_passes() {
         let (registry, read_count) = (registry(), std::cell::Cell::new(0));
         let find = |selection: &Selection, after: Option<&str>, count_max| {
@@ -174,6 +175,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn finds_each_name_once_in_bounded_calls() {
         let registry = registry();
         let find = |selection: &Selection, after: Option<&str>, count_max| {

@@ -115,6 +115,7 @@ fn table_at(history: &History) -> Table {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_change_arrives_once_and_in_order_whatever_the_pace() {
     for seed in 0..30 {
         println!("seed {seed}");

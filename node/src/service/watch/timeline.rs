@@ -305,6 +305,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn years_of_changes_take_little_memory_and_stay_precise() {
         let timeline = Timeline::new(0);
         let end = 3_000_000;

@@ -76,6 +76,7 @@ fn a_change_beyond_the_limit_of_calls_has_a_line_by_every_protocol() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_flood_of_refused_changes_is_counted_in_few_lines() {
     let began = Instant::now();
     let node = start(Plan::new().options(&["--limit-calls", "1"]));

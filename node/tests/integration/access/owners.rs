@@ -96,6 +96,7 @@ fn may_register(server: &Server, name: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn programs_keep_their_names_when_their_learner_starts_again() {
     let lab = Lab::new();
     let (alpha, beta, gamma) = (machine(2), machine(3), machine(4));
@@ -130,6 +131,7 @@ fn programs_keep_their_names_when_their_learner_starts_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_a_restore_names_belong_to_the_machines_that_registered_them() {
     let lab = Lab::new();
     let (alpha, beta) = (machine(2), machine(3));
@@ -148,6 +150,7 @@ fn after_a_restore_names_belong_to_the_machines_that_registered_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn names_stay_with_a_node_that_was_alone_when_it_grows_or_is_restored() {
     let lab = Lab::new();
     let storage = lab.storage("alone");

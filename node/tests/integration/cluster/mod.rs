@@ -100,6 +100,7 @@ fn strangers_change_no_cluster_and_those_who_prove_its_key_do() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leader_that_is_stopped_hands_over_first() {
     let mut cluster = Cluster::found(3);
     let leader = cluster.leader(1);
@@ -196,6 +197,7 @@ fn a_node_that_waits_for_the_others_serves_nobody_and_stops_when_told() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_founder_that_waits_long_warns_once_and_names_the_others() {
     let addrs = reserved_addrs(3);
     let founders = support::cluster::founders(&addrs);
@@ -215,6 +217,7 @@ fn a_founder_that_waits_long_warns_once_and_names_the_others() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_learner_in_memory_returns_without_a_warning() {
     let cluster = Cluster::found(1);
     let join = cluster.addrs[0].clone();
@@ -442,6 +445,7 @@ fn a_node_answers_broadcasts_with_its_own_address_while_it_can_serve() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_pyro_address_that_is_given_to_join_is_told() {
     let cluster = Cluster::found(1);
     let pyro_addr = format!("127.0.0.1:{}", cluster.node(1).port());

@@ -464,6 +464,7 @@ fn the_description_covers_the_cluster() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_with_stale_reads_is_ready_without_a_majority() {
     let addresses = reserved_addrs(2);
     let options = |id: u64| -> Vec<&'static str> {
@@ -496,6 +497,7 @@ fn a_node_with_stale_reads_is_ready_without_a_majority() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_without_a_majority_is_not_ready() {
     let address = reserved_addr();
     let http: &'static str = address.leak();
@@ -514,6 +516,7 @@ fn a_node_without_a_majority_is_not_ready() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn clients_that_take_their_time_delay_nobody() {
     let (server, http) = server(&[]);
     let mut stalled = Vec::new();
@@ -546,6 +549,7 @@ fn clients_that_take_their_time_delay_nobody() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn answers_that_nobody_reads_stop_nobody() {
     let (_server, http) = server(&[]);
     let large = json!({"uri": URI, "metadata": ["x".repeat(900_000)]});
@@ -660,6 +664,7 @@ fn with_a_certificate_the_port_speaks_tls_only_unless_tls_is_optional() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_port_in_use_and_a_missing_host_are_named() {
     let held = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = held.local_addr().unwrap().to_string();

@@ -180,6 +180,7 @@ fn the_metrics_of_a_node_that_joins_are_for_those_who_may_read() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_is_alive_while_it_starts_anew() {
     let (mut cluster, http) = (Cluster::found(2), reserved_addr());
     let mut learner = hearthd(&["-n", "127.0.0.1", "-p", "0", "--learner", "--http", &http]);

@@ -48,6 +48,7 @@ fn the_run_changes_with_the_registry_and_not_with_the_process() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stream_ends_on_a_node_without_a_majority_unless_its_reads_may_be_stale() {
     let http: [&'static str; 2] = [(); 2].map(|()| &*reserved_addr().leak());
     let mut cluster = Cluster::found(1);
@@ -117,6 +118,7 @@ fn assert_reset(server: &Server, http: &str, old: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_revision_from_before_a_start_without_a_data_directory_gets_a_reset() {
     let folder = tempfile::tempdir().unwrap();
     let file = |kind: &str| format!("{kind}:{}", folder.path().join(kind).display());
@@ -129,6 +131,7 @@ fn a_revision_from_before_a_start_without_a_data_directory_gets_a_reset() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_revision_from_before_a_restore_gets_a_reset() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).display().to_string();
@@ -158,6 +161,7 @@ fn a_revision_from_before_a_restore_gets_a_reset() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_revision_holds_on_every_node_and_gets_a_reset_after_a_recovery() {
     let http: [&'static str; 2] = [(); 2].map(|()| &*reserved_addr().leak());
     let mut cluster = Cluster::found_with(3, |id| match http.get(id as usize - 1) {

@@ -95,6 +95,7 @@ fn a_stream_can_begin_with_the_latest_changes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_time_of_a_change_survives_a_stop_and_a_kill() {
     let folder = tempfile::tempdir().unwrap();
     let storage = format!("rocksdb:{}", folder.path().join("data").display());

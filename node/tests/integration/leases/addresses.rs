@@ -47,6 +47,7 @@ fn only_an_address_that_is_known_and_only_with_the_option_repairs_a_uri() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_node_reports_a_loopback_uri_from_another_machine_also_after_a_restart() {
     let https: &[String] = reserved_addrs(2).leak();
     let options = |id: u64| vec!["--http", &*https[id as usize - 1], TRUST[0], TRUST[1]];

@@ -161,6 +161,7 @@ fn a_certificate_gives_its_owner_rights() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_certificate_keeps_a_name_for_its_owner() {
     let python = python();
     let folder = tempfile::tempdir().unwrap();
@@ -246,6 +247,7 @@ fn a_new_certificate_is_used_without_one_failed_call() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn handshakes_that_never_end_delay_nobody() {
     let python = python();
     let folder = tempfile::tempdir().unwrap();

@@ -43,6 +43,7 @@ fn save(stem: &std::path::Path, certificate: &rcgen::Certificate, key: &KeyPair)
 }
 
 #[test]
+#[ignore = "slow"]
 fn neither_a_trusted_client_nor_an_expired_authority_admits_others() {
     let python = python();
     let folder = tempfile::tempdir().unwrap();

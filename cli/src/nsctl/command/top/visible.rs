@@ -114,6 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "slow"]
     fn nothing_that_a_terminal_obeys_remains() {
         for (text, expected) in [
             ("lab.lamp", "lab.lamp"),

@@ -1,0 +1,144 @@
+//! The scripts that choose and run the tests lose no test and no failure.
+
+#![allow(clippy::unwrap_used)]
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Output};
+
+use crate::scripts::{errors, over_a_cargo, write_program};
+use crate::workspace::read;
+
+/// Returns a command for a script of `scripts/test`, with one shell script in place of cargo and pytest.
+fn with_runners(folder: &Path, text: &str, name: &str) -> Command {
+    let mut command = over_a_cargo(folder, text, &format!("test/{name}"));
+    let python = folder.join("python");
+    write_program(
+        &python,
+        &format!("case $* in -c* | *compileall*) exit 0 ;; esac\n{text}"),
+    );
+    command.env("HEARTH_TEST_PYTHON", python);
+    command
+}
+
+fn quick_tests(folder: &Path, text: &str) -> Command {
+    let mut command = with_runners(folder, text, "run.sh");
+    command.arg("quick");
+    command
+}
+
+fn printed(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+#[test]
+fn a_failure_in_any_part_fails_the_test_command() {
+    let folder = tempfile::tempdir().unwrap();
+    for (failing, code) in [
+        ("build*", 101),
+        ("nextest?run*", 101),
+        ("*--doc*", 101),
+        ("*pytest*", 101),
+        // `cargo test` runs the tests if there is no nextest, and only then.
+        ("nextest*|install*", 0),
+        ("nextest*|test*--tests*", 101),
+        ("test*--tests*", 0),
+    ] {
+        let text = format!("case $* in {failing}) exit 101 ;; esac\n");
+        let output = quick_tests(folder.path(), &text).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{failing}: {output:?}");
+    }
+}
+
+#[test]
+fn programs_can_be_interrupted_in_every_part() {
+    let folder = tempfile::tempdir().unwrap();
+    let text = "[ $1 = build ] || ! sh -c 'kill -INT $$'\n";
+    let output = quick_tests(folder.path(), text).output();
+    assert_eq!(output.unwrap().status.code(), Some(0));
+}
+
+#[test]
+fn a_wrong_choice_of_tests_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    for (variable, value, expected) in [
+        ("PARTS", "rust pyton", "invalid part 'pyton'"),
+        ("PARTS", " ", "invalid part ''"),
+        ("TESTS", "test(a)", "needs nextest"),
+        ("APPLY_SCENES", "bad_input", "use TESTS="),
+    ] {
+        let mut command = quick_tests(folder.path(), "[ $1 != nextest ]");
+        let output = command.env(variable, value).output().unwrap();
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        assert!(errors(&output).contains(expected), "{output:?}");
+    }
+}
+
+#[test]
+fn one_pattern_that_matches_nothing_fails_a_filter() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("filters");
+    for (second, code) in [("::two$", 0), ("^two", 1)] {
+        fs::write(&file, format!("test(/^one::/) | test(/{second}/)")).unwrap();
+        let mut command = with_runners(folder.path(), "echo crate one::two", "filters.sh");
+        let output = command.arg(&file).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        assert_eq!(errors(&output).contains(second), code == 1, "{output:?}");
+    }
+}
+
+#[test]
+fn each_recorded_seed_is_run_and_a_failure_says_how_to_repeat_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("seeds.txt");
+    let cargo = "[ $2 = run ] || exit 0\necho ran $HEARTH_SEED $PROPTEST_RNG_SEED\n[ $HEARTH_SEED != 7 ] || exit 100";
+    for (cases, code, expected) in [
+        ("# why\r\nfaults 5 # why\r\n\r\noracle 6", 0, "0 of 2 cases"),
+        ("faults 7\noracle 6\n", 1, "search.sh faults 7\n"),
+        ("faults 7\noracle 6\n", 1, "ran 6 6"),
+        ("falts 5\n", 2, "unknown suite 'falts'"),
+        ("faults\n", 2, "invalid seed ''"),
+    ] {
+        fs::write(&file, cases).unwrap();
+        let mut command = with_runners(folder.path(), cargo, "search.sh");
+        let output = command.arg("--replay").arg(&file).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        let said = printed(&output) + &errors(&output);
+        assert!(said.contains(expected), "{said}");
+    }
+}
+
+#[test]
+fn asking_for_one_release_builds_no_other() {
+    let folder = tempfile::tempdir().unwrap();
+    let page = read("docs/reference/stability.md");
+    let (_, last) = page.rsplit_once("| commit `").unwrap();
+    let (last, _) = last.split_once('`').unwrap();
+    write_program(&folder.path().join("git"), "echo $4 >&2; exit 1");
+    for (wanted, commit) in [("last", last), ("c15e71a", "c15e71a")] {
+        let mut command = with_runners(folder.path(), "", "find.sh");
+        let said = errors(&command.args(["release", wanted]).output().unwrap());
+        assert!(said.starts_with(&format!("{commit}^{{commit}}")), "{said}");
+        assert_eq!(said.matches("{commit}").count(), 1, "{said}");
+    }
+}
+
+#[test]
+fn the_cache_returns_the_dependencies_and_none_of_hearths_crates() {
+    let folder = tempfile::tempdir().unwrap();
+    let target = folder.path().join("target");
+    let files = ["libtokio-1.rlib", "libhearth_raft-1.rlib"]
+        .map(|name| target.join("release/deps").join(name));
+    fs::create_dir_all(target.join("release/deps")).unwrap();
+    for file in &files {
+        fs::write(file, "").unwrap();
+    }
+    let run = |action| {
+        let mut command = over_a_cargo(folder.path(), "", "build/dependencies.sh");
+        assert!(command.arg(action).status().unwrap().success());
+    };
+    run("save");
+    fs::remove_dir_all(&target).unwrap();
+    run("restore");
+    assert_eq!(files.map(|file| file.exists()), [true, false]);
+}
