@@ -29,16 +29,28 @@ jobs:
         with:
           go-version: stable
           cache: false
-      - uses: actions/cache@v5
-        with:
-          path: |
-            ~/.cache/hearth/rocksdb
-            ~/.cache/hearth/releases/*-x86_64
-          key: test-${{ hashFiles('Cargo.lock', 'scripts/build/*rocksdb.sh', 'tests/releases/*/surface.txt') }}
-          restore-keys: test-
-      - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
-      - run: .ci/run
+      - uses: ./.github/actions/check
+        with:
+          name: ci
+          command: timeout 80m .ci/run
+
+  # The README's test command on the newest Ubuntu, which has Python 3.14 and the Rust coreutils.
+  newest:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: ubuntu:26.04
+      options: --privileged --init
+    steps:
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make rustup
+      - run: rustup default 1.95
+      - uses: actions/checkout@v5
+      - uses: ./.github/actions/check
+        with:
+          name: newest
+          # As for a user, the comparisons that need another OpenSSL or Python may skip themselves.
+          command: CI=false timeout 80m make test
 
   windows-wheel:
     runs-on: ubuntu-24.04

@@ -1,0 +1,28 @@
+# The tests that a push leaves out. CONTRIBUTING.md describes the tiers.
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  full:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 330
+    container:
+      image: rust:1.95-bookworm
+      # The tests make network namespaces and mount file systems.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The earlier releases are built from the history.
+          fetch-depth: 0
+      - uses: ./.github/actions/check
+        with:
+          name: full
+          command: timeout 5h make test-full MINUTES=60
