@@ -21,7 +21,7 @@ from hearth.leases import Election
 from hearth.nodes import REGISTRY, Nodes
 
 pytestmark = pytest.mark.usefixtures("patient")
-crowds = pytest.mark.parametrize("count", [20, pytest.param(200, marks=pytest.mark.slow)])
+crowds = pytest.mark.parametrize("count", [20, pytest.param(200, marks=pytest.mark.full)])
 
 #: Longer than any test, where nothing may expire.
 LONG = 600

@@ -13,7 +13,7 @@ from machines import run_apart
 
 import hearth
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.full
 
 KILLED = ("all_in_a_child", "goes_to_the_background")
 
