@@ -57,6 +57,14 @@ class Event(threading.Event):
         return self.is_set()
 
 
+class _EventletThread(threading.Thread):
+    """From Python 3.13 on, eventlet's ``join`` raises an exception when it times out. This one returns."""
+
+    def join(self, timeout: float | None = None) -> None:
+        with sys.modules["eventlet"].Timeout(timeout, False):
+            super().join()
+
+
 def start(name: str, work: Callable[[], object]) -> threading.Thread:
     """Runs a function in a daemon thread."""
     starter = _native_id()
@@ -76,7 +84,8 @@ def start(name: str, work: Callable[[], object]) -> threading.Thread:
             with _gate:
                 _finished[:] = [*filter(_exists, _finished), _native_id()]
 
-    thread = threading.Thread(target=run, name=f"hearth-{name}", daemon=True)
+    kind = _EventletThread if sys.version_info >= (3, 13) and _eventlet_has_patched("thread") else threading.Thread
+    thread = kind(target=run, name=f"hearth-{name}", daemon=True)
     thread.start()
     return thread
 
@@ -94,12 +103,18 @@ def drop_interrupted_waits() -> None:
 
     Otherwise eventlet raises ``IOClosed`` in a later wait of this thread, once the socket's number is used again.
     """
-    eventlet = sys.modules.get("eventlet")
-    if eventlet is not None and eventlet.patcher.is_monkey_patched("socket"):
+    if _eventlet_has_patched("socket"):
+        eventlet = sys.modules["eventlet"]
         hub = eventlet.hubs.get_hub()
         for listener in [*hub.get_readers(), *hub.get_writers()]:
             if listener.greenlet is eventlet.getcurrent():
                 hub.remove(listener)
+
+
+def _eventlet_has_patched(module: str) -> bool:
+    # Another thread may be importing eventlet just now.
+    is_patched = getattr(sys.modules.get("eventlet.patcher"), "is_monkey_patched", None)
+    return bool(is_patched and is_patched(module))
 
 
 def _native_id() -> int:

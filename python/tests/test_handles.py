@@ -91,6 +91,21 @@ def test_each_ordinary_exit_gives_up_the_name(hearth_ns, first, ending, code):
     assert (program.returncode, events) == (code, ["remove", "register"]), log
 
 
+@needs("SIGTERM")
+@pytest.mark.parametrize("patch", GREEN)
+def test_a_wait_for_a_green_thread_times_out_quietly_and_lets_the_programs_timeout_pass(patch):
+    program = start_python(
+        f"{patch}\nfrom {'gevent' if 'gevent' in patch else 'eventlet'} import Timeout\n"
+        "from hearth import threads\n"
+        "done = threads.Event(); thread = threads.start('a', done.wait)\n"
+        "thread.join(0); thread.join(0.01); print(thread.is_alive())\n"
+        "with Timeout(0.01, False): thread.join(600); print('swallowed')\n"
+        "done.set(); thread.join(600); print(thread.is_alive())"
+    )
+    output, log = program.communicate(timeout=PATIENCE)
+    assert output.split() == ["True", "False"], log
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("patch", GREEN)
 def test_a_standby_takes_over_among_green_threads(hearth_ns, patch):
