@@ -3,8 +3,6 @@
 # optimising them takes longer than running them. A profile cannot tell a crate's tests from its library, which nodes run.
 # Not sh: dash drops the variables with a hyphen in their names, which cargo sets.
 case " $* " in
-    # Its tests bound the stack that optimised code needs.
-    *" --crate-name hearth_wire "*) exec "$@" ;;
     *" --test "*) exec "$@" -C opt-level=0 ;;
     *) exec "$@" ;;
 esac

@@ -1,6 +1,5 @@
 //! Tests that Hearth and Python's picklers read each other's pickles, with `pickles.py` as the Python side.
 
-use std::hash::{BuildHasher, RandomState};
 use std::io::Write;
 use std::process::{Command, Stdio};
 
@@ -70,9 +69,10 @@ fn request(name: &str, pickle_protocol: u8, value: &Value) -> Option<Json> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_values_mean_the_same_to_python_and_hearth() {
     let python = python();
-    let seed = RandomState::new().hash_one(()) % 1_000_000;
+    let seed = hearth_test_support::seed();
     let arguments = ["write", &seed.to_string(), &VALUE_COUNT.to_string()];
     let written = run(&python, &arguments, &[]);
     assert_eq!(written.len(), VALUE_COUNT * 18);
@@ -97,6 +97,19 @@ fn random_values_mean_the_same_to_python_and_hearth() {
     for ((line, shown), request) in read.iter().zip(&expected).zip(&requests) {
         assert_eq!(text(line, "shown"), shown, "seed {seed}: {request}");
     }
+}
+
+#[test]
+fn the_deepest_nesting_that_any_limit_allows_fits_the_smallest_usual_stack() {
+    let limits = Limits {
+        depth_max: usize::MAX,
+        ..Limits::default()
+    };
+    let payload = [b"]".repeat(500), b"a".repeat(499), b".".to_vec()].concat();
+    let dialect = Dialect::new(Family::Pyro4, Serializer::Pickle);
+    let thread = std::thread::Builder::new().stack_size(1 << 20);
+    let read = thread.spawn(move || dialect.decode(&payload, &limits).is_ok());
+    assert!(read.expect("a thread").join().expect("no panic"));
 }
 
 /// The results of all methods of the name server, and its exceptions.

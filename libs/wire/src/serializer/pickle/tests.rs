@@ -398,15 +398,6 @@ fn nesting_is_limited_and_freed_without_recursion() {
         refusal(&nested(1_000_000)),
         "RecursionError: maximum recursion depth exceeded"
     );
-    // The highest nesting that any limit allows, in a thread with the smallest usual stack.
-    let limits = Limits {
-        depth_max: usize::MAX,
-        ..Limits::default()
-    };
-    let payload = nested(500);
-    let thread = std::thread::Builder::new().stack_size(1 << 20);
-    let read = thread.spawn(move || decode(DIALECT, &payload, &limits).is_ok());
-    assert!(read.unwrap().join().unwrap());
 }
 
 #[test]
