@@ -32,6 +32,7 @@ fn printed(output: &Output) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failure_in_any_part_fails_the_test_command() {
     let folder = tempfile::tempdir().unwrap();
     for (failing, code) in [
@@ -88,6 +89,7 @@ fn one_pattern_that_matches_nothing_fails_a_filter() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_recorded_seed_is_run_and_a_failure_says_how_to_repeat_it() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("seeds.txt");

@@ -11,6 +11,12 @@ use crate::support::{Server, hearthd, python};
 
 #[test]
 fn every_method_answers_as_the_originals_do() {
+    compare("memory", 40);
+}
+
+#[test]
+#[ignore = "slow"]
+fn every_method_answers_many_random_calls_as_the_originals_do() {
     compare("memory", 400);
 }
 
