@@ -33,7 +33,6 @@ run_case() { # a suite, a seed
     [ -n "${suites[${1:-none}]:-}" ] || refuse "unknown suite '$1': expected one of: ${!suites[*]}"
     [[ $2 =~ ^[0-9]{1,19}$ ]] || refuse "invalid seed '$2' for $1: expected a number of at most 19 digits"
     printf '\n== search: %s %s\n' "$1" "$2"
-    count=$((count + 1))
     local code=0
     HEARTH_SEED=$2 PROPTEST_RNG_SEED=$2 TIMES=1 TESTS=${suites[$1]} "$scripts/run.sh" repeat < /dev/null || code=$?
     # nextest exits with 100 if a test has failed. Any other error would come again with each seed.
@@ -42,6 +41,7 @@ run_case() { # a suite, a seed
         100) failed+=("$1 $2") ;;
         *) exit $code ;;
     esac
+    count=$((count + 1))
 }
 
 report() {
