@@ -67,7 +67,7 @@ class Service:
 
     def start(self, command, **settings):
         """Starts a command as a process in the surroundings of the service."""
-        script = "mount -t tmpfs tmpfs /srv\nmount -t tmpfs tmpfs /run\nmkdir -p /run/secrets /var/lib/hearth\n"
+        script = "mount -t tmpfs tmpfs /run\nmkdir -p /run/srv /run/secrets /var/lib/hearth\n"
         for source, target in self.mounts:
             make = "mkdir -p" if os.path.isdir(source) else "touch"
             script += f"{make} {target}\nmount --bind {source} {target}\n"
@@ -107,7 +107,8 @@ def up(services):
 
 def main():
     with open("compose.yml") as file:
-        content = yaml.safe_load(file)
+        # A mount over /srv could hide the clone, or Python.
+        content = yaml.safe_load(file.read().replace("/srv/", "/run/srv/"))
     secrets = content.get("secrets", {})
     built = [items["image"] for items in content["services"].values() if "build" in items and "image" in items]
     if len(built) != len(set(built)):

@@ -13,12 +13,11 @@ use serde_json::Value as Json;
 /// The shell script that makes the hosts and defines the functions of the cases.
 const STAGE: &str = r#"
 set -eu
-mount -t tmpfs tmpfs /mnt
-mkdir -p /mnt/etc /mnt/run/netns
-for file in passwd group nsswitch.conf ld.so.cache ssl; do cp -a /etc/$file /mnt/etc/ 2> /dev/null || true; done
-mount --bind /mnt/etc /etc
+mount -t tmpfs tmpfs /run
+mkdir -p /run/etc /run/netns
+for file in passwd group nsswitch.conf ld.so.cache ssl; do cp -a /etc/$file /run/etc/ 2> /dev/null || true; done
+mount --bind /run/etc /etc
 touch /etc/hosts
-mount --bind /mnt/run /run
 ip link set lo up
 ip link add net type bridge
 ip address add 10.9.0.254/24 dev net
@@ -49,7 +48,7 @@ on() {
 
 # Starts a server on a host, and waits until it prints its URI.
 start() {
-    log=/mnt/log.$(ls /mnt | wc -l)
+    log=/run/log.$(ls /run | wc -l)
     become "$@" > $log 2>&1 &
     servers="$servers $!"
     until_printed 'URI = ' "$@"
@@ -74,8 +73,8 @@ stop() {
 doctor() {
     label=$1; shift
     code=0
-    on "$@" > /mnt/document || code=$?
-    echo "RESULT$label|$code|$(tr -d '\n' < /mnt/document)"
+    on "$@" > /run/document || code=$?
+    echo "RESULT$label|$code|$(tr -d '\n' < /run/document)"
 }
 "#;
 
@@ -182,16 +181,16 @@ fn nothing_is_wrong_with_healthy_servers() {
             start beta $server -n beta; doctor '' alpha nsctl doctor; stop
         done
         start beta hearthd -n 0.0.0.0; doctor '' beta nsctl doctor; stop
-        echo 5f1c6a8f9a0d4c0f8d2f5f1c6a8f9a0d > /mnt/key; chmod 600 /mnt/key
+        echo 5f1c6a8f9a0d4c0f8d2f5f1c6a8f9a0d > /run/key; chmod 600 /run/key
         number=0
         for host in alpha beta gamma; do
             number=$((number + 1))
-            log=/mnt/log.$host
-            become $host hearthd -n $host -s rocksdb:/mnt/data.$host --node-id $number --cluster-key-file /mnt/key \
+            log=/run/log.$host
+            become $host hearthd -n $host -s rocksdb:/run/data.$host --node-id $number --cluster-key-file /run/key \
                 --initial-cluster 1=alpha:9092,2=beta:9092,3=gamma:9092 > $log 2>&1 &
             servers="$servers $!"
         done
-        for host in alpha beta gamma; do log=/mnt/log.$host; until_printed 'URI = '; done
+        for host in alpha beta gamma; do log=/run/log.$host; until_printed 'URI = '; done
         doctor '' alpha nsctl --endpoints alpha,beta,gamma doctor
         kill -9 $!
         # The others may have to elect a leader.
@@ -251,7 +250,7 @@ fn servers_that_refuse_programs_are_explained() {
     each_finds_its_cause(
         17,
         r#"
-        openssl req -x509 -newkey rsa:2048 -nodes -keyout /mnt/key -out /mnt/cert -subj /CN=beta 2> /dev/null
+        openssl req -x509 -newkey rsa:2048 -nodes -keyout /run/key -out /run/cert -subj /CN=beta 2> /dev/null
         start beta PYRO_HMAC_KEY=right hearthd -n beta
         doctor hmac_key alpha nsctl doctor
         doctor hmac_key alpha PYRO_HMAC_KEY=wrong nsctl doctor
@@ -267,18 +266,18 @@ fn servers_that_refuse_programs_are_explained() {
         doctor serializer alpha PYRO_SERIALIZER=dill nsctl doctor --protocol pyro4
         doctor tls alpha PYRO_SSL=1 nsctl doctor
         stop
-        printf '[[rule]]\nwho = "10.9.0.2"\nmay = ["read"]\n' > /mnt/access
-        start beta hearthd -n beta --access /mnt/access
+        printf '[[rule]]\nwho = "10.9.0.2"\nmay = ["read"]\n' > /run/access
+        start beta hearthd -n beta --access /run/access
         doctor denied alpha nsctl doctor
         stop
-        start beta PYRO_SSL=1 PYRO_SSL_SERVERCERT=/mnt/cert PYRO_SSL_SERVERKEY=/mnt/key pyro5-ns -n beta
+        start beta PYRO_SSL=1 PYRO_SSL_SERVERCERT=/run/cert PYRO_SSL_SERVERKEY=/run/key pyro5-ns -n beta
         doctor tls alpha nsctl doctor
         doctor tls alpha PYRO_SSL=1 nsctl doctor
-        doctor '' alpha PYRO_SSL=1 PYRO_SSL_CACERTS=/mnt/cert nsctl doctor
-        doctor tls alpha PYRO_SSL=1 PYRO_SSL_CACERTS=/mnt/none nsctl doctor
+        doctor '' alpha PYRO_SSL=1 PYRO_SSL_CACERTS=/run/cert nsctl doctor
+        doctor tls alpha PYRO_SSL=1 PYRO_SSL_CACERTS=/run/none nsctl doctor
         stop
         start beta PYRO_THREADPOOL_SIZE=1 PYRO_THREADPOOL_SIZE_MIN=1 pyro4-ns -n beta
-        log=/mnt/log.greedy
+        log=/run/log.greedy
         become alpha python -c "
 import Pyro4, time
 kept = Pyro4.locateNS('beta')
@@ -287,12 +286,12 @@ time.sleep(60)" > $log 2>&1 & servers="$servers $!"
         until_printed kept
         doctor busy alpha nsctl doctor
         stop
-        log=/mnt/log.web
+        log=/run/log.web
         become beta python -m http.server 9090 > $log 2>&1 & servers=$!
         until_printed Serving
         doctor no_pyro alpha nsctl -n beta doctor
         stop
-        log=/mnt/log.old
+        log=/run/log.old
         become beta python -c "
 import socket
 server = socket.create_server(('', 9090))
@@ -334,8 +333,8 @@ print('URI = none')
 time.sleep(3600)"
         doctor mute alpha PYRO_NS_HOST=beta nsctl --timeout 1 doctor
         stop
-        start beta pyro5-ns -n beta -x -s sql:/mnt/names
-        head -c 100 /dev/zero > /mnt/names
+        start beta pyro5-ns -n beta -x -s sql:/run/names
+        head -c 100 /dev/zero > /run/names
         doctor refused alpha PYRO_NS_HOST=beta nsctl doctor
         on beta nft 'add table inet f; add chain inet f in { type filter hook input priority 0; policy drop; }'
         doctor silent alpha PYRO_NS_HOST=beta nsctl --timeout 1 doctor
@@ -375,9 +374,9 @@ fn a_second_registry_is_found_wherever_it_is() {
             stop
         done
         # A learner on this machine, and a voter on another.
-        echo 5f1c6a8f9a0d4c0f8d2f5f1c6a8f9a0d > /mnt/key; chmod 600 /mnt/key
-        start beta hearthd -n beta -s rocksdb:/mnt/beta --cluster-key-file /mnt/key --node-id 1 --initial-cluster 1=beta:9092
-        start alpha hearthd -s rocksdb:/mnt/alpha --cluster-key-file /mnt/key --join beta:9092 --learner
+        echo 5f1c6a8f9a0d4c0f8d2f5f1c6a8f9a0d > /run/key; chmod 600 /run/key
+        start beta hearthd -n beta -s rocksdb:/run/beta --cluster-key-file /run/key --node-id 1 --initial-cluster 1=beta:9092
+        start alpha hearthd -s rocksdb:/run/alpha --cluster-key-file /run/key --join beta:9092 --learner
         doctor '' alpha PYRO_NS_HOST=beta nsctl doctor
         doctor '' alpha nsctl doctor
         "#,

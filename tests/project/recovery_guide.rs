@@ -64,19 +64,19 @@ fn steps(section: &str) -> String {
 const STAGE: &str = r#"
 set -eu
 ip link set lo up
-mount -t tmpfs tmpfs /mnt
-mkdir -p /mnt/etc/hearth
-for file in passwd group nsswitch.conf ld.so.cache; do cp -a /etc/$file /mnt/etc/ 2>/dev/null || true; done
-mount --bind /mnt/etc /etc
+mount -t tmpfs tmpfs /run
+mkdir -p /run/etc/hearth
+for file in passwd group nsswitch.conf ld.so.cache; do cp -a /etc/$file /run/etc/ 2>/dev/null || true; done
+mount --bind /run/etc /etc
 printf '127.0.0.1 localhost\n10.9.0.1 alpha\n10.9.0.2 beta\n10.9.0.3 gamma\n' > /etc/hosts
 for number in 1 2 3; do ip address add 10.9.0.$number/32 dev lo; done
-for host in alpha beta gamma admin; do mkdir -p /mnt/$host/hearth /mnt/etc-$host; done
-mkdir /mnt/home
-cd /mnt/home
+for host in alpha beta gamma admin; do mkdir -p /run/$host/hearth /run/etc-$host; done
+mkdir /run/home
+cd /run/home
 
 # Runs commands on a host, in place of this shell; its /var/lib and /etc/hearth are its own.
 become() {
-    exec unshare -m sh -c 'mount --bind /mnt/$1 /var/lib && mount --bind /mnt/etc-$1 /etc/hearth && exec sh -eu -c "$2"' sh "$1" "$2"
+    exec unshare -m sh -c 'mount --bind /run/$1 /var/lib && mount --bind /run/etc-$1 /etc/hearth && exec sh -eu -c "$2"' sh "$1" "$2"
 }
 
 on() {
@@ -85,8 +85,8 @@ on() {
 
 # Starts a node on a host; its process has the number that is kept.
 begin() {
-    (become "$1" "exec $SERVICE") > /mnt/$1.log 2>&1 &
-    echo $! > /mnt/$1.pid
+    (become "$1" "exec $SERVICE") > /run/$1.log 2>&1 &
+    echo $! > /run/$1.pid
 }
 
 start() {
@@ -99,25 +99,25 @@ answers() {
         if nsctl -n "$1" --timeout 5 ping > /dev/null 2>&1; then return; fi
         sleep 0.2
     done
-    echo "$1 does not answer:"; cat /mnt/$1.log; exit 1
+    echo "$1 does not answer:"; cat /run/$1.log; exit 1
 }
 
 # Ends a node at once.
 crash() {
-    kill -9 "$(cat /mnt/$1.pid)"; wait "$(cat /mnt/$1.pid)" || true
+    kill -9 "$(cat /run/$1.pid)"; wait "$(cat /run/$1.pid)" || true
 }
 
 stop() {
-    if kill "$(cat /mnt/$1.pid)" 2> /dev/null; then wait "$(cat /mnt/$1.pid)"; fi
+    if kill "$(cat /run/$1.pid)" 2> /dev/null; then wait "$(cat /run/$1.pid)"; fi
 }
 
 # Waits until this holds.
 until_true() {
     for i in $(seq 1200); do
-        if sh -c "$1" > /mnt/last 2>&1; then return; fi
+        if sh -c "$1" > /run/last 2>&1; then return; fi
         sleep 0.2
     done
-    echo "never: $1"; cat /mnt/last; exit 1
+    echo "never: $1"; cat /run/last; exit 1
 }
 
 fails() {
@@ -137,7 +137,7 @@ healthy() {
 founders() {
     nsctl cluster init alpha beta gamma --out lab --data-dir /var/lib/hearth > /dev/null
     for host in alpha beta gamma; do
-        install -m 600 lab/$host/* /mnt/etc-$host/
+        install -m 600 lab/$host/* /run/etc-$host/
         begin $host
     done
     for host in alpha beta gamma; do answers $host; done
@@ -147,13 +147,13 @@ founders() {
 
 # The way by hand in place of `apply --rejoin`, which needs root. `programs/applying.py` has the real one.
 rejoin() {
-    if kill -0 "$(cat /mnt/alpha.pid)" 2> /dev/null; then
+    if kill -0 "$(cat /run/alpha.pid)" 2> /dev/null; then
         nsctl --config lab/admin/nsctl.toml --yes cluster remove gamma
     fi
     nsctl cluster update lab --rejoin
     for host in alpha beta gamma; do
-        install -m 600 lab/$host/*.* /mnt/etc-$host/
-        kill -0 "$(cat /mnt/$host.pid)" 2> /dev/null || start $host
+        install -m 600 lab/$host/*.* /run/etc-$host/
+        kill -0 "$(cat /run/$host.pid)" 2> /dev/null || start $host
     done
 }
 
@@ -185,7 +185,7 @@ fn run_case(before: &str, steps: &str, after: &str) {
     ];
     let tried = Command::new("unshare")
         .args(apart)
-        .args(["mount", "-t", "tmpfs", "tmpfs", "/mnt"])
+        .args(["mount", "-t", "tmpfs", "tmpfs", "/run"])
         .output();
     if !tried.is_ok_and(|output| output.status.success()) {
         return hearth_test_support::skipped(
@@ -236,7 +236,7 @@ fn every_section_with_commands_is_run_here() {
 #[ignore = "slow"]
 fn a_minority_is_lost() {
     run_case(
-        "founders; crash gamma; rm -r /mnt/gamma/hearth/names",
+        "founders; crash gamma; rm -r /run/gamma/hearth/names",
         &steps("A minority is lost"),
         "healthy 3; all_there gamma",
     );
@@ -245,7 +245,7 @@ fn a_minority_is_lost() {
 #[test]
 fn a_majority_is_lost() {
     run_case(
-        "founders; crash alpha; crash beta; crash gamma; rm -r /mnt/beta/hearth/names /mnt/gamma/hearth/names",
+        "founders; crash alpha; crash beta; crash gamma; rm -r /run/beta/hearth/names /run/gamma/hearth/names",
         &steps("A majority is lost"),
         "healthy 3; all_there beta; all_there gamma; until_true 'nsctl cluster verify lab'",
     );
@@ -290,7 +290,7 @@ fn a_return_to_the_wrong_backup_is_taken_back() {
 fn everything_is_lost() {
     run_case(
         "founders; nsctl --config lab/admin/nsctl.toml snapshot save names.snap
-         crash alpha; crash beta; crash gamma; rm -r /mnt/*/hearth/names",
+         crash alpha; crash beta; crash gamma; rm -r /run/*/hearth/names",
         &steps("Everything is lost"),
         "healthy 3; all_there alpha; all_there beta; nsctl -n beta list | grep name.1",
     );
@@ -300,7 +300,7 @@ fn everything_is_lost() {
 #[ignore = "slow"]
 fn a_members_directory_is_damaged() {
     run_case(
-        "founders; crash gamma; rm /mnt/gamma/hearth/names/rocksdb/CURRENT
+        "founders; crash gamma; rm /run/gamma/hearth/names/rocksdb/CURRENT
          fails on gamma \"$SERVICE\"",
         &(steps("A member's directory is damaged") + &steps("A minority is lost")),
         "healthy 3; all_there gamma",
@@ -311,13 +311,13 @@ fn a_members_directory_is_damaged() {
 #[ignore = "slow"]
 fn a_single_nodes_directory_is_damaged() {
     run_case(
-        "printf 'host = \"0.0.0.0\"\\nstorage = \"rocksdb:/var/lib/hearth/names\"\\n' > /mnt/etc-alpha/hearthd.toml
+        "printf 'host = \"0.0.0.0\"\\nstorage = \"rocksdb:/var/lib/hearth/names\"\\n' > /run/etc-alpha/hearthd.toml
          start alpha
          for number in 1 2 3; do nsctl -n alpha register name.$number PYRO:object@alpha:$number; done
          nsctl -n alpha setmeta name.1 a b
          nsctl -n localhost snapshot save names.snap
          for number in 4 5; do nsctl -n alpha register name.$number PYRO:object@alpha:$number; done
-         crash alpha; rm /mnt/alpha/hearth/names/rocksdb/CURRENT
+         crash alpha; rm /run/alpha/hearth/names/rocksdb/CURRENT
          fails on alpha \"$SERVICE\"",
         &steps("A single node's directory is damaged"),
         "all_there alpha; nsctl -n alpha lookup name.1 | grep a",
@@ -338,12 +338,12 @@ fn a_member_is_permanently_gone() {
 #[ignore = "slow"]
 fn a_disk_is_full() {
     run_case(
-        "mount -t tmpfs -o size=96m tmpfs /mnt/gamma; mkdir /mnt/gamma/hearth; founders
+        "mount -t tmpfs -o size=96m tmpfs /run/gamma; mkdir /run/gamma/hearth; founders
          # Only what is free now: the node releases its reserve meanwhile, and that must stay free.
-         dd if=/dev/zero of=/mnt/gamma/filler bs=$(stat -f -c %S /mnt/gamma) count=$(stat -f -c %a /mnt/gamma) 2>/dev/null || true
+         dd if=/dev/zero of=/run/gamma/filler bs=$(stat -f -c %S /run/gamma) count=$(stat -f -c %a /run/gamma) 2>/dev/null || true
          until_true 'nsctl -n alpha cluster health 2>&1 | grep -q \"nearly full\"'
          nsctl -n alpha register accepted PYRO:object@alpha:1",
         &steps("A disk is full"),
-        "rm /mnt/gamma/filler; until_true 'nsctl -n gamma register --replace taken PYRO:object@alpha:1'; all_there gamma",
+        "rm /run/gamma/filler; until_true 'nsctl -n gamma register --replace taken PYRO:object@alpha:1'; all_there gamma",
     );
 }
