@@ -53,8 +53,19 @@ impl Patience {
 pub(crate) fn may_pass(exception: &Exception) -> bool {
     match NamingErrorKind::of(exception) {
         Some(kind) => kind.is_unserved() || kind == NamingErrorKind::OutcomeUnknown,
-        None => exception.is_busy() || exception.class.name() == "TimeoutError",
+        None => {
+            exception.is_busy()
+                || exception.class.name() == "TimeoutError"
+                || is_database_locked(exception)
+        }
     }
+}
+
+/// Returns true if an original name server has waited in vain for its sqlite file. On a slow disk, the registrations of
+/// one connection can keep the lookups of another from it for that long.
+fn is_database_locked(exception: &Exception) -> bool {
+    let text = exception.text();
+    text.starts_with("sqlite error in ") && text.ends_with(": database is locked")
 }
 
 /// Repeats a call while the server is too busy for it.

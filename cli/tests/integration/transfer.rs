@@ -6,6 +6,8 @@ use std::io::Write;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::thread;
+use std::time::Duration;
 
 use crate::support::fake::{Reaction, healthy, reply, serve};
 use crate::support::node::{Node, at, wait_until};
@@ -287,8 +289,43 @@ fn an_interrupted_import_is_repeated() {
     let document = document(&again);
     let number = |key: &str| document[key].as_u64().expect("a number");
     assert!(number("equal") > 0, "{document}");
-    assert_eq!(number("equal") + number("added"), count, "{document}");
+    assert_eq!(number("equal") + number("added"), count, "{again:?}");
     assert_eq!(on(&server, &["export"], "").done(), registry);
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_import_waits_while_pyros_database_is_locked() {
+    let python = Python::find();
+    let lines = ["new", "old"].map(|name| json_line(name, "PYRO:o@h:1", &[]) + "\n");
+    let import = |program: &str, options: &[&str]| {
+        let folder = tempfile::tempdir().expect("a folder");
+        let file = path(&folder, "names.sqlite");
+        let (port, sql) = (reserved_port().to_string(), format!("sql:{file}"));
+        let arguments = ["-n", "127.0.0.1", "-p", &port, "-s", &sql];
+        let server = RealServer::start_with(&python, program, &arguments, &[]);
+        on(&server, &["import", "-"], &lines[1]).done();
+        let writer = rusqlite::Connection::open(&file).expect("the database");
+        writer.execute_batch("BEGIN EXCLUSIVE").expect("the lock");
+        thread::spawn(move || {
+            // Pyro gives up after five seconds.
+            thread::sleep(Duration::from_secs(8));
+            drop(writer);
+        });
+        let arguments = [&["-o", "json", "import", "-"], options].concat();
+        let finished = on(&server, &arguments, &lines.concat());
+        let mut expected = counts(1, 1, 0, 0, 0);
+        expected["dry_run"] = json!(!options.is_empty());
+        assert_eq!(document(&finished), expected, "{program}: {finished:?}");
+    };
+    thread::scope(|scope| {
+        for program in SERVERS {
+            // An import begins with registrations, and a dry run with lookups.
+            for options in [&[][..], &["--dry-run"]] {
+                scope.spawn(move || import(program, options));
+            }
+        }
+    });
 }
 
 #[test]
