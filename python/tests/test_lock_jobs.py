@@ -319,6 +319,9 @@ class Terminal:
             # The shell knows only of the wrapper. Until the command has stopped too, it could read what is typed.
             stats = [Path(f"/proc/{pid}/stat") for pid in tree(self.shell.pid)]
             wait_until(lambda: any(" (sh) T " in stat.read_text() for stat in stats))
+        if pattern == INTERRUPTED and self.place.tool == "flock":
+            # Unlike nsctl, flock dies before its command, which could still read what is typed.
+            wait_until(lambda: not self.place.is_held())
         return found[0]
 
     def converse(self, *steps):
@@ -328,6 +331,7 @@ class Terminal:
 
 ASKS = "sh -c 'echo ask$?; read x < /dev/tty; echo got$?$x'"
 SAYS = r"got\d+\w*\r"
+INTERRUPTED = "ready> |again"
 DIALOGUES = {
     "password prompt": [f"LOCK {ASKS} < /dev/null\n", "ask0", "word\n", SAYS],
     "Ctrl-Z, bg and fg": [f"LOCK {ASKS}\n", "ask0", "\x1a", "Stopped", "bg\n", "Stopped", "fg\nword\n", SAYS],
@@ -335,7 +339,7 @@ DIALOGUES = {
     "pager": [f"LOCK yes | (read x; {ASKS})\n", "ask0", "word\n", SAYS],
     "shell": ["LOCK bash --norc -i\n", "ready> ", f"{ASKS}\n", "ask0", "\x1a", "Stopped", "fg\nword\n", SAYS,
               "exit 3\n", "exit\r\nready> ", "echo code$?\n", r"code\d+"],
-    "Ctrl-C ends a loop": ["bash loop\n", "ask0", "\x03", "ready> |again", "echo code$?\n", r"code\d+"],
+    "Ctrl-C ends a loop": ["bash loop\n", "ask0", "\x03", INTERRUPTED, "echo code$?\n", r"code\d+"],
 }  # fmt: skip
 
 
