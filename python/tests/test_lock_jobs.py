@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 from differences import compare
-from faults import PATIENCE, single_node
+from faults import PATIENCE, hung, single_node
 from machines import run_apart
 from prerequisites import ROOT
 from test_lock import runs
@@ -354,6 +354,28 @@ def test_the_terminal_stays_the_command_s(both, name):
         return seen
 
     compare(*both(scene))
+
+
+def test_ctrl_c_ends_a_loop_also_if_the_end_of_the_command_is_seen_first(tmp_path):
+    place = Place("nsctl", tmp_path)
+    with single_node() as node:
+        program, *words = place.words()
+        lock = [program, "--endpoints", node.location, *words, "sh", "-c", "echo $PPID asks; read x; kill -INT $$"]
+        place.script("loop", f"for _ in 1 2; do {shlex.join(lock)}; echo again; done")
+        terminal = Terminal(place)
+        try:
+            terminal.type("bash loop\n")
+            guard = Path("/proc", terminal.expect(r"\d+(?= asks)"))
+            # nsctl cannot exit meanwhile: it waits for the node, and after that Ctrl-S blocks its warning.
+            with hung(node):
+                terminal.type("\x13\n")
+                wait_until(lambda: not guard.exists())
+                terminal.type("\x03")
+                terminal.expect(r"\^C")
+            assert terminal.expect(INTERRUPTED) == "ready> "
+        finally:
+            os.close(terminal.master)
+            terminal.shell.wait(PATIENCE)
 
 
 @pytest.mark.parametrize("job", ["exec", "start script", "pipeline", "timeout", "own session"])

@@ -4,6 +4,8 @@ use std::future::poll_fn;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -34,7 +36,8 @@ pub(super) fn code_of_signal(signal: i32) -> u8 {
 /// Receives the signals of [`PASSED_ON`].
 pub(super) struct Signals {
     streams: Vec<(Signal, unix::Signal)>,
-    was_interrupted: bool,
+    /// The handler itself sets this, because the end of the command can be seen before the signal is read.
+    was_interrupted: Arc<AtomicBool>,
 }
 
 impl Signals {
@@ -43,9 +46,14 @@ impl Signals {
         let own = Process::own()?;
         let listen = |it: Signal| Ok((it, unix::signal(SignalKind::from_raw(it.as_raw()))?));
         let heard = PASSED_ON.into_iter().filter(|it| !own.ignores(*it));
+        let streams = heard.map(listen).collect::<io::Result<_>>()?;
+        let was_interrupted = Arc::default();
+        if !own.ignores(Signal::INT) {
+            signal_hook::flag::register(Signal::INT.as_raw(), Arc::clone(&was_interrupted))?;
+        }
         Ok(Self {
-            streams: heard.map(listen).collect::<io::Result<_>>()?,
-            was_interrupted: false,
+            streams,
+            was_interrupted,
         })
     }
 
@@ -58,7 +66,9 @@ impl Signals {
             found.map_or(Poll::Pending, Poll::Ready)
         })
         .await;
-        self.was_interrupted |= signal == Signal::INT;
+        // The signal may have come before the flag was registered.
+        self.was_interrupted
+            .fetch_or(signal == Signal::INT, Ordering::SeqCst);
         signal
     }
 
@@ -66,7 +76,8 @@ impl Signals {
     pub(super) fn repeat_interrupt(&self, code: u8) {
         let interrupt = Signal::INT.as_raw();
         let is_at_terminal = || Process::own().is_ok_and(|it| it.foreground == it.group);
-        if self.was_interrupted && code == code_of_signal(interrupt) && is_at_terminal() {
+        let was_interrupted = self.was_interrupted.load(Ordering::SeqCst);
+        if was_interrupted && code == code_of_signal(interrupt) && is_at_terminal() {
             let _ = signal_hook::low_level::emulate_default_handler(interrupt);
         }
     }
