@@ -8,10 +8,10 @@ mod health;
 mod leases;
 mod metrics;
 mod own_runtime;
+mod probes;
 mod reads;
 mod shutdown;
 mod stopping;
-mod trials;
 mod writes;
 
 use std::fmt;

@@ -2,7 +2,7 @@
 //!
 //! A question is a [`Question`] in JSON. The answer is [`Settings`], or a list with an [`Outcome`] for each daemon; it is
 //! empty if the question cannot be read. A replica has one handler of questions, so [`answer`] also serves those about
-//! loopback URIs, enforced settings, the floating address and trials.
+//! loopback URIs, enforced settings, the floating address and probes.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -122,7 +122,7 @@ pub(super) fn answer(context: &Arc<Context>) {
                 }
                 (Some(context), _) => Ok(match context.service.standbys_answer(&question) {
                     Some(answer) => answer,
-                    None => context.service.trials_answer(&question).await,
+                    None => context.service.probes_answer(&question).await,
                 }),
                 (None, _) => Ok(Vec::new()),
             };

@@ -69,7 +69,7 @@ pub(crate) fn run(
             never = context.take_turns() => match never {},
             never = context.count_unhealthy() => match never {},
             never = context.service.compare_members() => match never {},
-            never = context.service.keep_trying() => match never {},
+            never = context.service.run_probes() => match never {},
             never = members::compare_settings(&context) => match never {},
         }
     }

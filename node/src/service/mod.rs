@@ -108,7 +108,7 @@ pub(crate) struct Service {
     gate: Gate,
     snapshots: Arc<Snapshots>,
     /// The last status of the cluster, and the time when the nodes gave it.
-    report: tokio::sync::Mutex<Option<(Instant, cluster::verdict::Survey)>>,
+    report: tokio::sync::Mutex<Option<(Instant, cluster::health_status::Survey)>>,
     timeline: Arc<Timeline>,
     hub: watch::Hub,
     health: health::Board,
@@ -117,7 +117,7 @@ pub(crate) struct Service {
     /// The peer address that the node was started with, if any.
     peer_addr: OnceLock<String>,
     floating: OnceLock<cluster::floating::Floating>,
-    trials: cluster::trials::Trials,
+    probes: cluster::probes::Probes,
     provenance: OnceLock<Provenance>,
     /// True if this node has no access rules, and a voter had some when it was last asked.
     lacks_rules: AtomicBool,
@@ -160,7 +160,7 @@ impl Service {
             directions: OnceLock::new(),
             peer_addr: OnceLock::new(),
             floating: OnceLock::new(),
-            trials: cluster::trials::Trials::default(),
+            probes: cluster::probes::Probes::default(),
             provenance: OnceLock::new(),
             lacks_rules: AtomicBool::new(false),
             machine: OnceLock::new(),

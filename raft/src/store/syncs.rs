@@ -44,11 +44,11 @@ impl Syncs {
 
     /// Returns the time that the last append has taken, or the present wait if that is longer.
     pub(crate) fn present_duration(&self) -> Duration {
-        Duration::from_millis(self.last_millis.load(Ordering::Relaxed)).max(self.standstill())
+        Duration::from_millis(self.last_millis.load(Ordering::Relaxed)).max(self.stall())
     }
 
     /// Returns the time for which writes have waited without any of them becoming durable.
-    pub(crate) fn standstill(&self) -> Duration {
+    pub(crate) fn stall(&self) -> Duration {
         match self.waiting_count.load(Ordering::Acquire) {
             0 => Duration::ZERO,
             _ => self.progress.age().unwrap_or_default(),
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_wait_without_progress_is_a_standstill() {
+    async fn only_a_wait_without_progress_is_a_stall() {
         let (syncs, second) = (Syncs::default(), Duration::from_secs(1));
         let mut seen = Vec::new();
         for step in "-bb-ebee-b".chars() {
@@ -71,7 +71,7 @@ mod tests {
                 _ => {}
             }
             tokio::time::advance(second).await;
-            seen.push(syncs.standstill().as_secs());
+            seen.push(syncs.stall().as_secs());
         }
         assert_eq!(seen, [0, 1, 2, 3, 1, 2, 1, 0, 0, 1]);
     }

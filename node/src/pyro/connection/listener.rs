@@ -21,7 +21,7 @@ use super::{Connection, End, log_end};
 use crate::metrics::Dropped;
 use crate::network::listen::Listener;
 use crate::pyro::Front;
-use crate::service::cluster::trials::GREETING;
+use crate::service::cluster::probes::GREETING;
 use crate::service::{Peer, counted};
 
 /// Pause after the first accept that failed for lack of resources. It doubles up to [`BACKOFF_MAX`].
@@ -115,7 +115,7 @@ pub(crate) async fn serve_as(
         let peer = match (peer, source) {
             (Peer::Tcp(from), Some(ip)) => Peer::Tcp(SocketAddr::new(ip, from.port())),
             (Peer::Tcp(from), None) if !from.ip().is_loopback() => match socket.own_ip() {
-                Some(to) if front.service.is_trial(from, to) => {
+                Some(to) if front.service.is_probe(from, to) => {
                     socket.send_at_once(GREETING);
                     return false;
                 }

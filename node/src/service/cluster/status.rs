@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 
 use crate::service::cluster::contacts::ns_addr;
 use crate::service::cluster::enforced::Enforced;
-use crate::service::cluster::verdict::{Health, Survey};
+use crate::service::cluster::health_status::{Health, Survey};
 use crate::service::health::HealthSummary;
 use crate::service::names::pages::count_max;
 use crate::service::names::revisions::Revisions;
@@ -149,7 +149,7 @@ impl Reader<'_> {
         Ok(survey.health(service.replica.is_ready(), &service.reads))
     }
 
-    /// Returns the verdict for the metrics. A learner has none, because there may be a hundred of them to ask all others.
+    /// Returns the health status for the metrics. A learner has none, because there may be a hundred of them to ask all others.
     pub(in crate::service) async fn voters_health(self) -> Option<Health> {
         let service = Some(self.service).filter(|it| it.votes())?;
         let survey = self.shared_survey().await.ok()?;
@@ -190,18 +190,18 @@ impl Reader<'_> {
         })
     }
 
-    async fn ask_all(self, with_trials: bool) -> Result<Survey, ServiceError> {
-        let trials = with_trials.then(|| self.service.trial_facts(STATUS_TIMEOUT));
-        let (status, enforcers, mut floating, trials) = tokio::join!(
+    async fn ask_all(self, with_probes: bool) -> Result<Survey, ServiceError> {
+        let probes = with_probes.then(|| self.service.probe_facts(STATUS_TIMEOUT));
+        let (status, enforcers, mut floating, probes) = tokio::join!(
             self.service.replica.cluster_status(STATUS_TIMEOUT),
             self.service.enforcers(STATUS_TIMEOUT),
             self.service.floating_reports(STATUS_TIMEOUT),
-            OptionFuture::from(trials)
+            OptionFuture::from(probes)
         );
-        let trials = trials.unwrap_or_default();
+        let probes = probes.unwrap_or_default();
         // These reports are later, and have the attempts that the question has caused.
         for (member, report) in &mut floating {
-            let facts = trials.get(&member.id).and_then(Option::as_ref);
+            let facts = probes.get(&member.id).and_then(Option::as_ref);
             if let Some(later) = facts.and_then(|it| it.floating.as_ref()) {
                 report.clone_from(later);
             }
@@ -212,7 +212,7 @@ impl Reader<'_> {
             status,
             enforcers,
             floating,
-            trials,
+            probes,
         })
     }
 }
@@ -301,11 +301,11 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::service::cluster::trials::{Facts, Outcome};
-    use crate::service::cluster::verdict::tests::{member_of, report};
+    use crate::service::cluster::health_status::tests::{member_of, report};
+    use crate::service::cluster::probes::{Facts, Outcome};
     use crate::service::names::reads::ReadPolicy;
 
-    /// Returns a survey in which all members enforce the same, and all trials have passed.
+    /// Returns a survey in which all members enforce the same, and all probes have passed.
     fn survey(status: &ClusterStatus) -> Survey {
         let same = Enforced {
             access: "a".into(),
@@ -325,7 +325,7 @@ mod tests {
             ..Facts::default()
         };
         Survey {
-            trials: ids().map(|id| (id, Some(facts.clone()))).collect(),
+            probes: ids().map(|id| (id, Some(facts.clone()))).collect(),
             enforcers: enforcers.collect(),
             floating: Vec::new(),
             transfers: [].into(),

@@ -14,7 +14,7 @@ use tokio::time::timeout_at;
 use utoipa::ToSchema;
 
 pub(super) use self::rights::Use;
-pub(super) use self::standbys::HeadStarts;
+pub(super) use self::standbys::Reservations;
 use super::audit::audited::Audited;
 use super::{
     AuditRecord, Caller, Changed, Reader, Service, ServiceError, names::pages, names::reads,

@@ -1,7 +1,7 @@
 //! Lets one standby at a time try for a free name, so that the others write nothing.
 //!
-//! The removal of a name wakes all of its standbys, and each asks for a lease. The first gets one, and with it a head
-//! start, during which the others get none. Each node decides that for its own clients, in memory. A learner also asks
+//! The removal of a name wakes all of its standbys, and each asks for a lease. The first gets one, and with it a
+//! reservation, during which the others get none. Each node decides that for its own clients, in memory. A learner also asks
 //! its leader, because there may be one for each standby. Exclusion does not depend on any of this: the conditional
 //! registration alone decides who holds the name.
 
@@ -18,11 +18,11 @@ use super::{LeaseRecord, duration};
 use crate::service::access::permission::Reach;
 use crate::service::{Caller, Service, ServiceError};
 
-/// A head start lasts a fifth of its lease, within these bounds. A standby that dies in it delays the others so long.
-const HEAD_START_MIN: Duration = Duration::from_secs(1);
-const HEAD_START_MAX: Duration = Duration::from_secs(10);
+/// A reservation lasts a fifth of its lease, within these bounds. A standby that dies in it delays the others so long.
+const RESERVATION_MIN: Duration = Duration::from_secs(1);
+const RESERVATION_MAX: Duration = Duration::from_secs(10);
 
-/// Maximum number of head starts. The standbys of further names all get a lease.
+/// Maximum number of reservations. The standbys of further names all get a lease.
 const COUNT_MAX: usize = 4096;
 
 /// The time after which a learner does without its leader's answer.
@@ -31,19 +31,19 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The answer that refuses. A leader of an earlier release gives an empty one.
 const NO: &[u8] = b"no";
 
-/// What a learner tells its leader, in JSON: a name, a lease, and the length of the head start.
+/// What a learner tells its leader, in JSON: a name, a lease, and the length of the reservation.
 #[derive(Debug, Serialize, Deserialize)]
 enum Question {
     BeginHeadStart(Name, u128, Duration),
     EndGranting(Name, u128, Duration),
 }
 
-/// The latest head starts, by the hash of the name, which may be long.
+/// The latest reservations, by the hash of the name, which may be long.
 #[derive(Debug, Default)]
-pub(in crate::service) struct HeadStarts(Mutex<HashMap<u64, HeadStart>>);
+pub(in crate::service) struct Reservations(Mutex<HashMap<u64, Reservation>>);
 
 #[derive(Debug)]
-struct HeadStart {
+struct Reservation {
     lease: LeaseId,
     /// True until the grant has succeeded or failed.
     is_granting: bool,
@@ -52,7 +52,7 @@ struct HeadStart {
 
 impl Service {
     /// Grants a lease with which `caller` means to take `name`. Returns `None`, and writes nothing, if this node's own
-    /// copy has the name or another client has a head start.
+    /// copy has the name or another client has a reservation.
     ///
     /// # Errors
     /// Those of [`Self::grant_lease`], and [`ServiceError::Store`].
@@ -68,9 +68,9 @@ impl Service {
         let Some(lasts) = duration(seconds).ok().filter(|_| may_compete) else {
             return self.grant_lease(caller, seconds).await.map(Some);
         };
-        let length = (lasts / 5).clamp(HEAD_START_MIN, HEAD_START_MAX);
+        let length = (lasts / 5).clamp(RESERVATION_MIN, RESERVATION_MAX);
         let id = LeaseId(rand::random());
-        if !self.begin_head_start(name.clone(), id, length)? {
+        if !self.begin_reservation(name.clone(), id, length)? {
             return Ok(None);
         }
         let mut result = None;
@@ -103,40 +103,40 @@ impl Service {
     pub(crate) fn standbys_answer(&self, question: &[u8]) -> Option<Vec<u8>> {
         match serde_json::from_slice(question).ok()? {
             Question::BeginHeadStart(name, lease, length) => {
-                if self.begin_head_start(name, LeaseId(lease), length.min(HEAD_START_MAX))
+                if self.begin_reservation(name, LeaseId(lease), length.min(RESERVATION_MAX))
                     == Ok(false)
                 {
                     return Some(NO.into());
                 }
             }
             Question::EndGranting(name, lease, length) => {
-                self.end_granting(&name, LeaseId(lease), length.min(HEAD_START_MAX));
+                self.end_granting(&name, LeaseId(lease), length.min(RESERVATION_MAX));
             }
         }
         Some(Vec::new())
     }
 
     fn end_granting(&self, name: &Name, lease: LeaseId, length: Duration) {
-        let mut starts = self.hub.head_starts.0.lock();
-        let key = starts.hasher().hash_one(name);
-        if let Some(start) = starts.get_mut(&key).filter(|start| start.lease == lease) {
-            start.is_granting = false;
-            start.until = Instant::now() + length;
+        let mut reservations = self.hub.reservations.0.lock();
+        let key = reservations.hasher().hash_one(name);
+        if let Some(held) = reservations.get_mut(&key).filter(|it| it.lease == lease) {
+            held.is_granting = false;
+            held.until = Instant::now() + length;
         }
     }
 
     /// Returns false if the name is taken or about to be.
-    fn begin_head_start(
+    fn begin_reservation(
         &self,
         name: Name,
         lease: LeaseId,
         length: Duration,
     ) -> Result<bool, ServiceError> {
-        let mut starts = self.hub.head_starts.0.lock();
-        let (key, now) = (starts.hasher().hash_one(&name), Instant::now());
-        // A head start is over once its lease has ended or has a name. So the name must be read after the lease.
-        if let Some(start) = starts.get(&key).filter(|start| now < start.until)
-            && (start.is_granting || matches!(self.replica.lease_head(start.lease)?, Some((_, 0))))
+        let mut reservations = self.hub.reservations.0.lock();
+        let (key, now) = (reservations.hasher().hash_one(&name), Instant::now());
+        // A reservation is over once its lease has ended or has a name. So the name must be read after the lease.
+        if let Some(held) = reservations.get(&key).filter(|it| now < it.until)
+            && (held.is_granting || matches!(self.replica.lease_head(held.lease)?, Some((_, 0))))
         {
             return Ok(false);
         }
@@ -145,16 +145,16 @@ impl Service {
             Err(ServiceError::UnknownName(_)) => {}
             Err(error) => return Err(error),
         }
-        if starts.len() >= COUNT_MAX {
-            starts.retain(|_, start| now < start.until);
+        if reservations.len() >= COUNT_MAX {
+            reservations.retain(|_, it| now < it.until);
         }
-        if starts.len() < COUNT_MAX || starts.contains_key(&key) {
-            let start = HeadStart {
+        if reservations.len() < COUNT_MAX || reservations.contains_key(&key) {
+            let held = Reservation {
                 lease,
                 is_granting: true,
                 until: now + length,
             };
-            starts.insert(key, start);
+            reservations.insert(key, held);
         }
         Ok(true)
     }

@@ -22,7 +22,7 @@ pub(crate) use self::subscription::Subscription;
 use self::table::Table;
 pub(crate) use self::wait::{Wait, wait_duration};
 pub(crate) use super::watch::events::News;
-use super::{Service, ServiceError, Shares, leases::HeadStarts};
+use super::{Service, ServiceError, Shares, leases::Reservations};
 
 /// Maximum number of subscriptions of clients on other hosts, and on one of them.
 const SUBSCRIPTION_COUNT_MAX: usize = 20_000;
@@ -42,7 +42,7 @@ pub(crate) struct Hub {
     /// Tells the feeder that a subscriber is behind, or that none is left.
     work: Notify,
     /// Which of the subscribers that a removal has woken may try for the name.
-    pub(super) head_starts: HeadStarts,
+    pub(super) reservations: Reservations,
 }
 
 #[derive(Debug, Default)]
@@ -60,7 +60,7 @@ impl Default for Hub {
             places: Shares::new(SUBSCRIPTION_COUNT_MAX, SUBSCRIPTION_SHARE_MAX),
             long_topics: Shares::new(TOPIC_KIB_MAX, TOPIC_KIB_SHARE_MAX),
             work: Notify::new(),
-            head_starts: HeadStarts::default(),
+            reservations: Reservations::default(),
         }
     }
 }

@@ -8,9 +8,9 @@ use hearth_cli::Cluster;
 use super::cells::leader_text;
 use crate::nsctl::exit_code::EXIT_UNREACHABLE;
 use crate::nsctl::failure::Failure;
+use crate::nsctl::health_status::{self, PROBE_TIMEOUT, Trials, spares_text};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::{Effect, Session};
-use crate::nsctl::verdict::{self, TRIAL_TIMEOUT, Trials, spares_text};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -33,10 +33,10 @@ impl Health {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
         // If a node is not healthy, its answer is kept and the next endpoint is asked.
         let mut ailing = None;
-        let patience = session.wait_limit.unwrap_or(TRIAL_TIMEOUT);
-        let deadline = Instant::now() + patience.min(TRIAL_TIMEOUT);
+        let patience = session.wait_limit.unwrap_or(PROBE_TIMEOUT);
+        let deadline = Instant::now() + patience.min(PROBE_TIMEOUT);
         let work = async |cluster: &mut Cluster<'_>| {
-            let health = verdict::ask(cluster, deadline).await?;
+            let health = health_status::ask(cluster, deadline).await?;
             if health.healthy {
                 return Ok(health);
             }

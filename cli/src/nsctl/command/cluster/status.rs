@@ -9,9 +9,9 @@ use super::cells::{label, leader_text, or_absent, yes_or_no};
 use super::enforced::Enforced;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::floating;
+use crate::nsctl::health_status::{Trials, headline};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::{Effect, Session};
-use crate::nsctl::verdict::{Trials, headline};
 
 /// Number of digits of a state hash that are shown. They suffice to tell states apart at a glance.
 const HASH_LEN_SHOWN: usize = 12;

@@ -12,7 +12,7 @@ use super::hosts;
 use super::server::{Server, State, Trouble};
 use super::survey::{Broadcast, Place, Source, Survey, address_of};
 use crate::nsctl::failure::tls_hint;
-use crate::nsctl::verdict::Trials;
+use crate::nsctl::health_status::Trials;
 
 /// Judges the facts.
 pub(super) fn findings(survey: &Survey, has_key: bool) -> Vec<Finding> {

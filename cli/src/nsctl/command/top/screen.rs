@@ -15,8 +15,8 @@ use super::numbers::{bytes, count};
 use super::reporter::Survey;
 use super::state::{Overlay, Pane, State};
 use super::visible::{excerpt, visible, width, wrapped};
+use crate::nsctl::health_status::Trials;
 use crate::nsctl::output::counted;
-use crate::nsctl::verdict::Trials;
 
 /// Number of columns below which the layout is the narrow one.
 const MEDIUM_WIDTH: u16 = 60;

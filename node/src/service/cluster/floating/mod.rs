@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::tracker::Tracker;
-use super::trials::AddressFacts;
+use super::probes::AddressFacts;
 use crate::service::{Peer, Service};
 use crate::settings::floating::{Interfaces, Misplaced};
 
@@ -51,12 +51,12 @@ pub(in crate::service) struct Report {
     /// The digest of the `keepalived.conf` whose checks have lately asked, if they tell it.
     #[serde(default)]
     pub(in crate::service) file: Option<String>,
-    /// `None` from a release without trials.
+    /// `None` from a release without probes.
     #[serde(default)]
     pub(in crate::service) tried: Option<AddressFacts>,
 }
 
-/// The holder of the address, as far as it decides this node's trials.
+/// The holder of the address, as far as it decides this node's probes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Holder {
     Nobody,
@@ -187,7 +187,7 @@ impl Service {
     }
 
     /// Returns true for a source whose packets need not pass the network of the floating address: this machine, as when the
-    /// address has moved here during a trial, and its other subnets, such as that of its containers.
+    /// address has moved here during a probe, and its other subnets, such as that of its containers.
     pub(super) fn is_beside_floating(&self, source: IpAddr) -> bool {
         self.floating.get().is_some_and(|it| {
             let state = it.state.lock();

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{GRACE, Holder, Reports};
 use crate::service::Service;
-use crate::service::cluster::verdict::address::State;
+use crate::service::cluster::health_status::address::State;
 use crate::settings::floating::Interfaces;
 
 /// Time between two looks at the holder, and the longest wait for a voter's answer.
@@ -116,7 +116,7 @@ impl<'a> Tracker<'a> {
             let mut own = own.state.lock();
             (own.is_abandoned, own.is_disputed) = (is_abandoned, is_disputed);
             if std::mem::replace(&mut own.holder, holder) != holder {
-                service.trials.hurry.notify_one();
+                service.probes.hurry.notify_one();
             }
         }
         *service.metrics.floating.lock() = Some((address.ip(), is_held_here));

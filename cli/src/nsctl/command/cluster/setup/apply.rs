@@ -24,7 +24,7 @@ use super::directory;
 use super::node::{ADMIN, invalid, refused};
 use super::update::{Extras, Lab};
 use super::verify::Verify;
-use super::views::{Asker, admin_session};
+use super::views::{AdminClient, admin_session};
 use super::wait::patience;
 use crate::nsctl::args::Format;
 use crate::nsctl::command::cluster::cells::label;
@@ -150,7 +150,7 @@ impl Apply {
         if lab.hosts.removed.is_empty() && !self.extras.rejoin {
             return Ok(Vec::new());
         }
-        let views = Asker::new(&self.dir)?.ask_patiently().await;
+        let views = AdminClient::new(&self.dir)?.ask_until_known().await;
         let mut agreed = Vec::new();
         for member in views.best().iter().flat_map(|it| &it.status.members) {
             let addr = member.peer_addr.clone().unwrap_or_default();

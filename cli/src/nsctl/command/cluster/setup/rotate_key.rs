@@ -21,7 +21,7 @@ use super::plan::Plan;
 use super::rollout::{Applied, Changed, Rollout, Step};
 use super::target::{Target, cluster_command};
 use super::verify::RELOAD_TIMEOUT;
-use super::views::{Asker, admin_session};
+use super::views::{AdminClient, admin_session};
 use crate::nsctl::command::cluster::cells::label;
 use crate::nsctl::command::cluster::enforced::Enforced;
 use crate::nsctl::exit_code::EXIT_CONFLICT;
@@ -225,7 +225,7 @@ async fn is_last_step_unfinished(out: &Path) -> Result<bool, Failure> {
     let [key] = &Shared::read(&out.join(ADMIN))?.keys()?[..] else {
         return Ok(false);
     };
-    let views = Asker::new(out)?.ask_patiently().await;
+    let views = AdminClient::new(out)?.ask_until_known().await;
     Ok(views.best().is_some_and(|view| {
         let expected = [fingerprint(
             key,

@@ -20,9 +20,9 @@ use crate::nsctl::command::cluster::enforced::Enforced;
 use crate::nsctl::exit_code::EXIT_CONFLICT;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::floating;
+use crate::nsctl::health_status::{self, PROBE_TIMEOUT, Trials};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
-use crate::nsctl::verdict::{self, TRIAL_TIMEOUT, Trials};
 
 const EXAMPLES: &str = r#"Examples:
   nsctl cluster verify lab    the last step of every change
@@ -60,7 +60,7 @@ impl Verify {
         let began = Instant::now();
         loop {
             let work = async |cluster: &mut Cluster<'_>| {
-                let health = verdict::ask(cluster, began + 2 * TRIAL_TIMEOUT).await?;
+                let health = health_status::ask(cluster, began + 2 * PROBE_TIMEOUT).await?;
                 Ok((cluster.status().await?, health))
             };
             let (mut report, exit_code) = match session.on_cluster_as_admin(work).await {
@@ -71,9 +71,9 @@ impl Verify {
                 Err(failure) => (Report::of_silent(&lab, &failure), failure.exit_code()),
             };
             let patience = match (report.trials.not_known.is_empty(), report.may_pass) {
-                _ if report.is_verified() && report.is_unsettled => 2 * TRIAL_TIMEOUT,
+                _ if report.is_verified() && report.is_unsettled => 2 * PROBE_TIMEOUT,
                 _ if report.is_verified() => Duration::ZERO,
-                (false, _) if report.trials.failed.is_empty() => 2 * TRIAL_TIMEOUT,
+                (false, _) if report.trials.failed.is_empty() => 2 * PROBE_TIMEOUT,
                 (_, true) => RELOAD_TIMEOUT,
                 (_, false) => Duration::ZERO,
             };
@@ -154,7 +154,7 @@ impl Report {
         report.trials = Trials::of(&health);
         // A learner that is switched off is not worth a wait.
         let mut answering = status.members.iter().filter(|it| it.reachable);
-        report.is_unsettled = !verdict::are_voters_ready(&health) || !answering.all(serves);
+        report.is_unsettled = !health_status::are_voters_ready(&health) || !answering.all(serves);
         report.health = Some(health);
         // What has just been mended may not have been tried again.
         report.may_pass = !report.trials.failed.is_empty();
@@ -267,9 +267,9 @@ impl Report {
             return Vec::new();
         };
         let alarms = health.alarms.iter().map(|it| format!("alarm: {it}"));
-        let lines = [String::new(), verdict::headline(health)]
+        let lines = [String::new(), health_status::headline(health)]
             .into_iter()
-            .chain(verdict::other_reasons(health).map(|it| format!("reason: {it}")))
+            .chain(health_status::other_reasons(health).map(|it| format!("reason: {it}")))
             .chain(alarms);
         lines.chain(self.trials.open_lines()).collect()
     }

@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 use super::contents::{EARLIER_NSCTL, NSCTL};
 use super::node::{ADMIN, Node, failed};
 use crate::nsctl::failure::Failure;
+use crate::nsctl::health_status::{PROBE_TIMEOUT, Trials};
 use crate::nsctl::session::{ENDPOINT_TIMEOUT, Place, Session};
-use crate::nsctl::verdict::{TRIAL_TIMEOUT, Trials};
 
 /// The longest wait for one answer. A voter takes some seconds to give up on a member that is silent.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -91,11 +91,11 @@ impl Views {
 }
 
 /// The administrator's ways to the voters: by `nsctl.toml`, and by that file as it was before its last change.
-pub(super) struct Asker {
+pub(super) struct AdminClient {
     sessions: Vec<Session>,
 }
 
-impl Asker {
+impl AdminClient {
     pub(super) fn new(out: &Path) -> Result<Self, Failure> {
         let earlier = Session::of_file(&out.join(ADMIN).join(EARLIER_NSCTL));
         let sessions = [admin_session(out)?].into_iter().chain(earlier.ok());
@@ -105,14 +105,14 @@ impl Asker {
     }
 
     /// Asks again for a while if the voters may only be slow, or their trials have no result yet.
-    pub(super) async fn ask_patiently(&self) -> Views {
+    pub(super) async fn ask_until_known(&self) -> Views {
         let began = Instant::now();
         loop {
             let views = self.ask().await;
             let is_open = views.best().map_or(views.has_timed_out, |it| {
                 Some(it.may_fail()) < it.surplus() && !Trials::of(&it.health).not_known.is_empty()
             });
-            if !is_open || began.elapsed() >= TRIAL_TIMEOUT {
+            if !is_open || began.elapsed() >= PROBE_TIMEOUT {
                 return views;
             }
             tokio::time::sleep(ASK_INTERVAL).await;

@@ -12,18 +12,18 @@ use super::comparison::{Comparison, running};
 use super::hosts::{Hosts, Member};
 use super::node::{ADMIN, Node, invalid, refused};
 use super::plan::Plan;
-use super::views::{ASK_INTERVAL, Asker, View, Views, serves};
+use super::views::{ASK_INTERVAL, AdminClient, View, Views, serves};
 use crate::nsctl::command::cluster::cells::label;
 use crate::nsctl::failure::Failure;
+use crate::nsctl::health_status::{PROBE_TIMEOUT, Trials};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
-use crate::nsctl::verdict::{TRIAL_TIMEOUT, Trials};
 
 /// The longest wait, unless `--timeout` gives another.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The time after which the voters repeat a trial that has passed, while somebody asks.
-const TRIAL_INTERVAL: Duration = Duration::from_secs(6);
+const PROBE_INTERVAL: Duration = Duration::from_secs(6);
 
 const EXAMPLES: &str = r#"Examples:
   nsctl cluster wait lab beta --may-stop && ssh beta 'sudo systemctl stop hearthd && sudo reboot'
@@ -73,10 +73,10 @@ impl Wait {
             let reason = format!("{} has no node {:?}", out.display(), self.name);
             return Err(invalid(reason, &format!("name one of these: {names}")));
         };
-        let (asker, name, began) = (Asker::new(out)?, &member.node.name, Instant::now());
+        let (client, name, began) = (AdminClient::new(out)?, &member.node.name, Instant::now());
         let mut passed_since = None;
         loop {
-            let (asked, views) = (Instant::now(), asker.ask().await);
+            let (asked, views) = (Instant::now(), client.ask().await);
             let found = match self.may_stop {
                 true => may_stop(&views, &member.node, hosts.voters().count()),
                 false => self.is_back(&views, member, out),
@@ -89,10 +89,10 @@ impl Wait {
                         // Such as whether the floating address could move to the node before.
                         true => {
                             !Trials::of(&view.health).not_known.is_empty()
-                                && lasted < TRIAL_TIMEOUT
+                                && lasted < PROBE_TIMEOUT
                                 && !is_late
                         }
-                        false => self.anew && lasted < TRIAL_INTERVAL,
+                        false => self.anew && lasted < PROBE_INTERVAL,
                     };
                     if !is_early {
                         let state = if self.may_stop {

@@ -18,7 +18,7 @@ use super::super::plan::{PLAN, SETTINGS};
 use super::super::rollout::{Applied, Changed, PAUSE_WARNING, Rollout};
 use super::super::target::cluster_command;
 use super::super::update::{Draft, Extras, Lab};
-use super::super::views::{Asker, View, Views, serves};
+use super::super::views::{AdminClient, View, Views, serves};
 use super::ansible::{self, INVENTORY};
 use super::checks::{self, Unseen};
 use super::facts::{Facts, Visit, Wanted, digest};
@@ -85,7 +85,7 @@ pub(super) async fn plan(out: &Path, choices: &Choices) -> Result<Json, Failure>
             .is_some_and(|it| it.inspection.rc == Some(0))
     };
     let mut draft = draft_for(&is_seen)?;
-    let views = Asker::new(out)?.ask_patiently().await;
+    let views = AdminClient::new(out)?.ask_until_known().await;
     if views.are_all_earlier() {
         draft.keep_earlier_config();
     }

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::super::node::{failed, refused};
-use super::super::views::{ASK_INTERVAL, Asker, admin_session};
+use super::super::views::{ASK_INTERVAL, AdminClient, admin_session};
 use super::plan::{Choices, plan};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
@@ -60,10 +60,10 @@ async fn change_members(
     remove: &[String],
     patience: Duration,
 ) -> Result<Json, Failure> {
-    let (asker, session, began) = (Asker::new(out)?, admin_session(out)?, Instant::now());
+    let (client, session, began) = (AdminClient::new(out)?, admin_session(out)?, Instant::now());
     let mut removed = Vec::new();
     loop {
-        let views = asker.ask_patiently().await;
+        let views = client.ask_until_known().await;
         let Some(view) = views.best() else {
             let reason = format!(
                 "no voter answers the administrator: {}",

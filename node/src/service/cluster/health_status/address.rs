@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use hearth_raft::MemberInfo;
 
-use super::findings::{CLIENT_VALIDITY, Findings, error_of};
+use super::voters::{CLIENT_VALIDITY, Findings, error_of};
 use crate::service::cluster::enforced::{label, labels};
 use crate::service::cluster::floating::{GRACE, Reports};
-use crate::service::cluster::trials::{AddressFacts, Fault, Outcome, VALIDITY};
+use crate::service::cluster::probes::{AddressFacts, Fault, Outcome, VALIDITY};
 
 /// The time by which the answers of two voters to one question may lie apart.
 const SKEW_MAX: Duration = Duration::from_millis(1500);
@@ -49,7 +49,7 @@ impl State {
                     holder,
                     &others,
                     tried().filter_map(|it| it.client_age).min(),
-                    tried().filter_map(|it| it.trial_age).min(),
+                    tried().filter_map(|it| it.probe_age).min(),
                 )
             }
             ref all @ [_, _, ..] if reports.iter().any(|(_, it)| it.is_disputed) => {
@@ -59,13 +59,13 @@ impl State {
         }
     }
 
-    /// `client_age` is the time since a client of another machine last arrived by the address, and `trial_age` since a
+    /// `client_age` is the time since a client of another machine last arrived by the address, and `probe_age` since a
     /// voter did.
     fn with_holder(
         holder: &MemberInfo,
         others: &[&AddressFacts],
         client_age: Option<Duration>,
-        trial_age: Option<Duration>,
+        probe_age: Option<Duration>,
     ) -> Self {
         let current = others.iter().filter(|it| it.holder == Some(holder.id));
         let has = |outcome: Outcome| current.clone().any(|it| it.outcome == outcome);
@@ -75,13 +75,13 @@ impl State {
         if others.is_empty() || has(Outcome::Passed) {
             return Self::Works;
         }
-        // A client that has arrived while the voters could not shows that their trials tell nothing here.
+        // A client that has arrived while the voters could not shows that their probes tell nothing here.
         let is_later = |age: &Duration| {
             let mut reached = others.iter().filter(|it| it.has_reached).peekable();
             match reached.peek() {
                 Some(_) => reached.all(|it| Some(*age + SKEW_MAX) < it.unreached_for),
                 // Those that reached it may have died or restarted since.
-                None => trial_age.is_none_or(|it| *age + VALIDITY < it),
+                None => probe_age.is_none_or(|it| *age + VALIDITY < it),
             }
         };
         let client_age = client_age.filter(is_later);
@@ -229,17 +229,17 @@ mod tests {
             };
         });
         assert_eq!(early, State::Untried, "a client spares no trial");
-        // A kept proxy came before the first trial, which has never passed.
+        // A kept proxy came before the first probe, which has never passed.
         let never = unreached(|_, it| {
             (it.has_reached, it.client_age) = (false, Some(Duration::from_secs(70)))
         });
         assert!(matches!(never, State::Undecided(..)));
-        // The voters have restarted, so only the holder knows that a trial has arrived.
+        // The voters have restarted, so only the holder knows that a probe has arrived.
         let forgotten = |seconds| {
             unreached(|id, it| {
                 it.has_reached = false;
                 it.client_age = (id == 1).then_some(Duration::from_secs(70));
-                it.trial_age = (id == 1).then_some(Duration::from_secs(seconds));
+                it.probe_age = (id == 1).then_some(Duration::from_secs(seconds));
             })
         };
         assert!(matches!(forgotten(75), State::Unreached(..)));

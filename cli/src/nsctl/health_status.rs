@@ -7,7 +7,7 @@ use serde::Deserialize;
 use tokio::task::JoinSet;
 
 /// The longest wait for trials. A node takes up to 12 s to find that a connection fails, or that an address has no holder.
-pub(crate) const TRIAL_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The time that the nodes take to learn from each other of a client that has arrived.
 const NEWS_DURATION: Duration = Duration::from_secs(4);

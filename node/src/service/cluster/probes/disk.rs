@@ -1,4 +1,4 @@
-//! The trial of this node's disk, and the hand-over of a leader whose disk has failed it.
+//! The probe of this node's disk, and the hand-over of a leader whose disk has failed it.
 
 use std::convert::Infallible;
 use std::fs::File;
@@ -10,7 +10,7 @@ use hearth_raft::ClusterChange;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use super::board::{Attempt, Fault, Outcome, Trial};
+use super::scheduler::{Attempt, Fault, Outcome, Probe};
 use super::{STEP_TIMEOUT, lacks_resources};
 use crate::service::Service;
 
@@ -18,7 +18,7 @@ use crate::service::Service;
 const SYNC_DURATION_MAX: Duration = Duration::from_secs(5);
 
 /// Time between two looks at the outcome.
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Writes and syncs a file without a name. A failure of the log's own files would end the node, and a wait for them would
 /// hold its reads up. The thread is none of the runtime's, which would wait for it at its end.
@@ -38,7 +38,7 @@ pub(super) async fn attempt(data_dir: &Path) -> Attempt {
         Ok(Err(error)) if !lacks_resources(&error) => Attempt::Failed(Fault::Error(format!(
             "a write to its data directory fails: {error}"
         ))),
-        _ => Attempt::Void,
+        _ => Attempt::Inconclusive,
     }
 }
 
@@ -48,18 +48,18 @@ fn too_slow() -> Fault {
 }
 
 impl Service {
-    /// Returns what the trial and the log's own syncs show of this node's disk.
+    /// Returns what the probe and the log's own syncs show of this node's disk.
     pub(super) fn disk_outcome(&self) -> Outcome {
-        let board = self.trials.board.borrow();
+        let scheduler = self.probes.scheduler.borrow();
         // A write to the log may wait for two syncs.
-        let waited = board
-            .running_for(Trial::Disk)
+        let waited = scheduler
+            .running_for(Probe::Disk)
             .max(self.replica.sync_standstill() / 2);
         if waited >= SYNC_DURATION_MAX {
             return Outcome::Failed(too_slow());
         }
-        match self.trials.data_dir.get() {
-            Some(_) => board.outcome(Trial::Disk),
+        match self.probes.data_dir.get() {
+            Some(_) => scheduler.outcome(Probe::Disk),
             None => Outcome::Skipped,
         }
     }
@@ -76,7 +76,7 @@ impl Service {
     pub(super) async fn watch_disk(&self) -> Infallible {
         let mut had_failed = false;
         loop {
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
             let fault = self.disk_fault();
             match (&fault, had_failed) {
                 (Some(reason), false) => tracing::error!(
@@ -100,7 +100,7 @@ impl Service {
 
     /// An election needs a majority that can sync its votes. Without one, this leader still serves lookups, so it stays.
     async fn hand_over_to_a_sound_voter(&self) {
-        let (count, told) = (self.voters().len(), self.trial_facts(STEP_TIMEOUT).await);
+        let (count, told) = (self.voters().len(), self.probe_facts(STEP_TIMEOUT).await);
         let is_sound = |disk: &Outcome| matches!(disk, Outcome::Passed | Outcome::Skipped);
         let sound = told
             .iter()

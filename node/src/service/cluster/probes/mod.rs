@@ -1,12 +1,12 @@
-//! What each voter tries, so that the verdict need not be inferred: its disk, new connections to the other voters, and the name
+//! What each voter tries, so that the health status need not be inferred: its disk, new connections to the other voters, and the name
 //! service at their addresses and at the floating one.
 //!
-//! This module only gathers facts, and `verdict` judges them. A question between nodes is a [`Question`] in JSON. Nodes of
+//! This module only gathers facts, and `health_status` judges them. A question between nodes is a [`Question`] in JSON. Nodes of
 //! earlier releases give an empty answer, or none.
 
-mod board;
 mod disk;
-mod door;
+mod scheduler;
+mod tcp;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -25,11 +25,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use self::board::{Attempt, Board, Task, Trial, USUAL_DURATION_MAX};
-pub(in crate::service) use self::board::{Fault, Outcome, VALIDITY};
-use self::door::Arrivals;
-pub(crate) use self::door::GREETING;
-pub(in crate::service) use self::door::client_address;
+use self::scheduler::{Attempt, Probe, Scheduler, Task, USUAL_DURATION_MAX};
+pub(in crate::service) use self::scheduler::{Fault, Outcome, VALIDITY};
+use self::tcp::Arrivals;
+pub(crate) use self::tcp::GREETING;
+pub(in crate::service) use self::tcp::client_address;
 use super::enforced::label;
 use super::floating::{Holder, Report};
 use crate::service::Service;
@@ -37,16 +37,17 @@ use crate::service::Service;
 /// The timeout of each step of an attempt.
 const STEP_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Time between two looks for trials that are due: while all pass, and while one does not.
-const LOOK_INTERVALS: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(1));
+/// Time between two polls for probes that are due: while all pass, and while one does not.
+const POLL_INTERVALS: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(1));
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Question {
-    /// Makes the trials that are due for a verdict. The answer is [`Facts`].
-    Trials,
+    /// Makes the probes that are due for a health status. The answer is [`Facts`].
+    #[serde(rename = "Trials")]
+    Probes,
     /// The answer is [`Facts::client_port`].
     ClientPort,
-    /// Announces a trial from this source. The answer is true if it will be recognised.
+    /// Announces a probe from this source. The answer is true if it will be recognised.
     Expect(SocketAddr),
 }
 
@@ -89,18 +90,19 @@ pub(in crate::service) struct AddressFacts {
     pub(in crate::service) is_taken: bool,
     /// The time since a client of another machine last arrived here by the floating address.
     pub(in crate::service) client_age: Option<Duration>,
-    /// The same for the trial of another voter.
-    pub(in crate::service) trial_age: Option<Duration>,
+    /// The same for the probe of another voter.
+    #[serde(rename = "trial_age")]
+    pub(in crate::service) probe_age: Option<Duration>,
 }
 
 /// The voters that have answered, by their ids. One of an earlier release has no facts.
-pub(in crate::service) type Told = BTreeMap<u64, Option<Facts>>;
+pub(in crate::service) type Responses = BTreeMap<u64, Option<Facts>>;
 
-/// The trials of this node.
+/// The probes of this node.
 #[derive(Debug, Default)]
-pub(in crate::service) struct Trials {
-    board: watch::Sender<Board>,
-    /// Notified when trials may be due before their time.
+pub(in crate::service) struct Probes {
+    scheduler: watch::Sender<Scheduler>,
+    /// Notified when probes may be due before their time.
     pub(super) hurry: Notify,
     arrivals: Mutex<Arrivals>,
     data_dir: OnceLock<PathBuf>,
@@ -109,17 +111,17 @@ pub(in crate::service) struct Trials {
 
 impl Service {
     /// Tells the data directory, and the address at which other machines reach the name service without a NAT.
-    pub(crate) fn set_trial_places(
+    pub(crate) fn set_probe_places(
         &self,
         data_dir: Option<PathBuf>,
         client_port: Option<SocketAddr>,
     ) {
-        let _ = data_dir.map(|it| self.trials.data_dir.set(it));
-        let _ = client_port.map(|it| self.trials.client_port.set(it));
+        let _ = data_dir.map(|it| self.probes.data_dir.set(it));
+        let _ = client_port.map(|it| self.probes.client_port.set(it));
     }
 
-    /// Makes the trials when they are due.
-    pub(crate) async fn keep_trying(&self) -> Infallible {
+    /// Makes the probes when they are due.
+    pub(crate) async fn run_probes(&self) -> Infallible {
         tokio::select! {
             never = self.make_attempts() => never,
             never = self.watch_disk() => never,
@@ -127,21 +129,21 @@ impl Service {
     }
 
     async fn make_attempts(&self) -> Infallible {
-        let (board, mut attempts) = (&self.trials.board, FuturesUnordered::new());
+        let (scheduler, mut attempts) = (&self.probes.scheduler, FuturesUnordered::new());
         loop {
             let (tasks, mut due) = (self.tasks(), Vec::new());
-            board.send_modify(|board| due = board.begin(tasks));
+            scheduler.send_modify(|scheduler| due = scheduler.begin(tasks));
             attempts.extend(
                 due.into_iter()
                     .map(async |task| (task, self.attempt(task).await)),
             );
-            let interval = match board.borrow().is_unsettled() {
-                false => LOOK_INTERVALS.0,
-                true => LOOK_INTERVALS.1,
+            let interval = match scheduler.borrow().is_unsettled() {
+                false => POLL_INTERVALS.0,
+                true => POLL_INTERVALS.1,
             };
             tokio::select! {
                 Some((task, attempt)) = attempts.next() => self.end_attempt(task, attempt),
-                () = self.trials.hurry.notified() => {}
+                () = self.probes.hurry.notified() => {}
                 () = sleep(interval) => {}
             }
         }
@@ -165,29 +167,29 @@ impl Service {
         if !voters.iter().any(|it| it.id == own) {
             return Vec::new();
         }
-        let task = |trial, is_periodic| Task {
-            trial,
+        let task = |probe, is_periodic| Task {
+            probe,
             holder: None,
             is_periodic,
         };
-        let board = self.trials.board.borrow();
+        let scheduler = self.probes.scheduler.borrow();
         // An idle node that nobody asks does not write to its disk, unless that must show a recovery.
-        let has_failed = matches!(board.outcome(Trial::Disk), Outcome::Failed(_));
+        let has_failed = matches!(scheduler.outcome(Probe::Disk), Outcome::Failed(_));
         let mut tasks = Vec::from_iter(
-            self.trials
+            self.probes
                 .data_dir
                 .get()
-                .map(|_| task(Trial::Disk, has_failed)),
+                .map(|_| task(Probe::Disk, has_failed)),
         );
         for id in voters.iter().map(|it| it.id).filter(|id| *id != own) {
-            tasks.push(task(Trial::Peer(id), true));
-            tasks.push(task(Trial::ClientPort(id), board.doubts_address()));
+            tasks.push(task(Probe::Peer(id), true));
+            tasks.push(task(Probe::ClientPort(id), scheduler.doubts_address()));
         }
         match self.floating_holder() {
-            Holder::Nobody => tasks.push(task(Trial::Vacancy, true)),
+            Holder::Nobody => tasks.push(task(Probe::AddressConflict, true)),
             Holder::Another(id) => tasks.push(Task {
                 holder: Some(id),
-                ..task(Trial::Address, true)
+                ..task(Probe::Address, true)
             }),
             Holder::NotToBeTried => {}
         }
@@ -198,36 +200,36 @@ impl Service {
         let floating = self.floating_address();
         let voter = |id| self.voters().into_iter().find(|it| it.id == id);
         let tried = async {
-            match task.trial {
-                Trial::Disk => Some(disk::attempt(self.trials.data_dir.get()?).await),
-                Trial::Peer(id) => {
+            match task.probe {
+                Probe::Disk => Some(disk::attempt(self.probes.data_dir.get()?).await),
+                Probe::Peer(id) => {
                     Some(match self.replica.try_connection(id, STEP_TIMEOUT).await {
                         Ok(()) => Attempt::Passed,
                         Err(reason) => Attempt::Failed(Fault::Error(reason)),
                     })
                 }
-                Trial::ClientPort(id) => Some(
+                Probe::ClientPort(id) => Some(
                     self.try_client_port(&voter(id)?)
                         .await
                         .unwrap_or_else(|early| early),
                 ),
-                Trial::Address => {
+                Probe::Address => {
                     let tried = self.try_address(floating?, task.holder?).await;
                     Some(tried.unwrap_or_else(|early| early))
                 }
-                Trial::Vacancy => Some(self.try_vacancy(floating?).await),
+                Probe::AddressConflict => Some(self.try_address_conflict(floating?).await),
             }
         };
-        tried.await.unwrap_or(Attempt::Void)
+        tried.await.unwrap_or(Attempt::Inconclusive)
     }
 
     /// Records an attempt, and logs a voter to which only the open connection still works.
     fn end_attempt(&self, task: Task, attempt: Attempt) {
-        let board = &self.trials.board;
-        let had_failed = matches!(board.borrow().outcome(task.trial), Outcome::Failed(_));
-        board.send_modify(|board| board.end(task, attempt));
-        let outcome = board.borrow().outcome(task.trial);
-        if let (Trial::Peer(id), Outcome::Failed(Fault::Error(reason))) = (task.trial, outcome)
+        let scheduler = &self.probes.scheduler;
+        let had_failed = matches!(scheduler.borrow().outcome(task.probe), Outcome::Failed(_));
+        scheduler.send_modify(|scheduler| scheduler.end(task, attempt));
+        let outcome = scheduler.borrow().outcome(task.probe);
+        if let (Probe::Peer(id), Outcome::Failed(Fault::Error(reason))) = (task.probe, outcome)
             && !had_failed
             && self.replica.is_connected_to(id)
             && let Some(voter) = self.voters().iter().find(|it| it.id == id)
@@ -240,30 +242,32 @@ impl Service {
         }
     }
 
-    /// Makes the trials that are due for a verdict, and waits for them as long as they usually take.
+    /// Makes the probes that are due for a health status, and waits for them as long as they usually take.
     async fn own_facts(&self) -> Facts {
-        let trials = &self.trials;
-        trials.board.send_modify(|board| board.is_asked = true);
-        trials.hurry.notify_one();
-        let mut board = trials.board.subscribe();
-        let known = async { drop(board.wait_for(|it| !it.is_about_to_know()).await) };
+        let probes = &self.probes;
+        probes
+            .scheduler
+            .send_modify(|scheduler| scheduler.is_asked = true);
+        probes.hurry.notify_one();
+        let mut scheduler = probes.scheduler.subscribe();
+        let known = async { drop(scheduler.wait_for(|it| !it.is_about_to_know()).await) };
         let _ = timeout(USUAL_DURATION_MAX, known).await;
         let (voters, own) = (self.voters(), self.replica.node_id());
-        let of_each = |trial: fn(u64) -> Trial| {
-            let (board, others) = (
-                trials.board.borrow(),
+        let of_each = |probe: fn(u64) -> Probe| {
+            let (scheduler, others) = (
+                probes.scheduler.borrow(),
                 voters.iter().filter(|it| it.id != own),
             );
             others
-                .map(|it| (it.id, board.outcome(trial(it.id))))
+                .map(|it| (it.id, scheduler.outcome(probe(it.id))))
                 .collect()
         };
-        let client_age = trials.arrivals.lock().at_own.as_ref().map(Instant::elapsed);
+        let client_age = probes.arrivals.lock().at_own.as_ref().map(Instant::elapsed);
         Facts {
             disk: self.disk_outcome(),
-            peers: of_each(Trial::Peer),
-            client_ports: of_each(Trial::ClientPort),
-            client_port: trials.client_port.get().copied(),
+            peers: of_each(Probe::Peer),
+            client_ports: of_each(Probe::ClientPort),
+            client_port: probes.client_port.get().copied(),
             client_age,
             floating: self.floating_report(),
         }
@@ -271,31 +275,34 @@ impl Service {
 
     /// Returns what this node has tried at the floating address.
     pub(super) fn address_facts(&self) -> AddressFacts {
-        let [client_age, trial_age] = {
-            let arrivals = self.trials.arrivals.lock();
-            [arrivals.at_floating, arrivals.trial_at_floating].map(|it| Some(it?.elapsed()))
+        let [client_age, probe_age] = {
+            let arrivals = self.probes.arrivals.lock();
+            [arrivals.at_floating, arrivals.probe_at_floating].map(|it| Some(it?.elapsed()))
         };
-        let board = self.trials.board.borrow();
-        let (holder, unreached_for) = board.address();
+        let scheduler = self.probes.scheduler.borrow();
+        let (holder, unreached_for) = scheduler.address();
         AddressFacts {
             holder,
-            outcome: board.outcome(Trial::Address),
-            has_reached: board.has_reached_address,
+            outcome: scheduler.outcome(Probe::Address),
+            has_reached: scheduler.has_reached_address,
             unreached_for,
-            is_admitted: board.is_admitted(),
-            is_taken: matches!(board.outcome(Trial::Vacancy), Outcome::Failed(_)),
+            is_admitted: scheduler.is_admitted(),
+            is_taken: matches!(
+                scheduler.outcome(Probe::AddressConflict),
+                Outcome::Failed(_)
+            ),
             client_age,
-            trial_age,
+            probe_age,
         }
     }
 
-    /// Asks all voters for their trials. `timeout` begins when these have had their usual time.
-    pub(super) async fn trial_facts(&self, timeout: Duration) -> Told {
+    /// Asks all voters for their probes. `timeout` begins when these have had their usual time.
+    pub(super) async fn probe_facts(&self, timeout: Duration) -> Responses {
         let ask = async |voter: MemberInfo| {
             if voter.id == self.replica.node_id() {
                 return Some((voter.id, Some(self.own_facts().await)));
             }
-            let (question, timeout) = (Question::Trials.bytes(), USUAL_DURATION_MAX + timeout);
+            let (question, timeout) = (Question::Probes.bytes(), USUAL_DURATION_MAX + timeout);
             match self.replica.ask_member(voter.id, question, timeout).await {
                 Ok(answer) => Some((voter.id, serde_json::from_slice(&answer).ok())),
                 Err(AskMemberError::Unsupported(_)) => Some((voter.id, None)),
@@ -307,12 +314,12 @@ impl Service {
     }
 
     /// Answers a [`Question`]. The answer to any other bytes is empty.
-    pub(crate) async fn trials_answer(&self, question: &[u8]) -> Vec<u8> {
+    pub(crate) async fn probes_answer(&self, question: &[u8]) -> Vec<u8> {
         let answer = match serde_json::from_slice(question) {
-            Ok(Question::Trials) => serde_json::to_vec(&self.own_facts().await),
-            Ok(Question::ClientPort) => serde_json::to_vec(&self.trials.client_port.get()),
+            Ok(Question::Probes) => serde_json::to_vec(&self.own_facts().await),
+            Ok(Question::ClientPort) => serde_json::to_vec(&self.probes.client_port.get()),
             Ok(Question::Expect(source)) => {
-                serde_json::to_vec(&self.trials.arrivals.lock().expect(source))
+                serde_json::to_vec(&self.probes.arrivals.lock().expect(source))
             }
             Err(_) => Ok(Vec::new()),
         };
@@ -332,9 +339,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_messages_of_the_first_release_with_trials_are_understood() {
+    fn the_messages_of_the_first_release_with_probes_are_understood() {
         let questions = [
-            Question::Trials,
+            Question::Probes,
             Question::ClientPort,
             Question::Expect(([10, 0, 0, 2], 7).into()),
         ];

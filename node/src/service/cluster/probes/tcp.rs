@@ -1,7 +1,7 @@
-//! The trials of the name service: at a voter's own address, and at the floating one.
+//! The probes of the name service: at a voter's own address, and at the floating one.
 //!
 //! The voter that tries first tells the other one from which address and port it will come. That node then answers the
-//! connection with [`GREETING`] and closes it. So a trial needs no key, certificate or right, and is no client.
+//! connection with [`GREETING`] and closes it. So a probe needs no key, certificate or right, and is no client.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -15,15 +15,15 @@ use tokio::io::AsyncReadExt;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout};
 
-use super::board::{Attempt, Fault};
+use super::scheduler::{Attempt, Fault};
 use super::{Question, STEP_TIMEOUT, lacks_resources};
 use crate::service::Service;
 use crate::service::cluster::floating::{self, Report};
 
-/// What a node sends to the connection of a trial.
+/// What a node sends to the connection of a probe.
 pub(crate) const GREETING: &[u8; 7] = b"hearth\n";
 
-/// The time for which a node expects the connection of a trial.
+/// The time for which a node expects the connection of a probe.
 const EXPECTED_DURATION: Duration = STEP_TIMEOUT.saturating_mul(3);
 
 /// Maximum number of such connections. Behind a firewall none arrives, so this has room for all that the voters can announce
@@ -36,14 +36,14 @@ const GREETING_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The connections that arrive at this node's name service from other machines.
 #[derive(Debug, Default)]
 pub(super) struct Arrivals {
-    /// The sources of the trials that were announced.
+    /// The sources of the probes that were announced.
     expected: Vec<(SocketAddr, Instant)>,
     /// The last client at an address of this node's own.
     pub(super) at_own: Option<Instant>,
     /// The last client at the floating address.
     pub(super) at_floating: Option<Instant>,
-    /// The last trial there.
-    pub(super) trial_at_floating: Option<Instant>,
+    /// The last probe there.
+    pub(super) probe_at_floating: Option<Instant>,
 }
 
 impl Arrivals {
@@ -57,10 +57,10 @@ impl Arrivals {
 }
 
 impl Service {
-    /// Records a connection to the name service. Returns true if it is a trial, which gets [`GREETING`] and is closed.
-    pub(crate) fn is_trial(&self, from: SocketAddr, to: IpAddr) -> bool {
+    /// Records a connection to the name service. Returns true if it is a probe, which gets [`GREETING`] and is closed.
+    pub(crate) fn is_probe(&self, from: SocketAddr, to: IpAddr) -> bool {
         let (ip, to) = (from.ip().to_canonical(), to.to_canonical());
-        let mut arrivals = self.trials.arrivals.lock();
+        let mut arrivals = self.probes.arrivals.lock();
         let is_it = |(source, at): &(SocketAddr, Instant)| {
             (source.ip(), source.port()) == (ip, from.port()) && at.elapsed() < EXPECTED_DURATION
         };
@@ -68,7 +68,7 @@ impl Service {
         if let Some(index) = arrivals.expected.iter().position(is_it) {
             arrivals.expected.swap_remove(index);
             if is_floating {
-                arrivals.trial_at_floating = Some(Instant::now());
+                arrivals.probe_at_floating = Some(Instant::now());
             }
             return true;
         }
@@ -88,11 +88,11 @@ impl Service {
         let bound: Option<SocketAddr> = self.ask(voter.id, &Question::ClientPort).await?;
         let bound = bound.ok_or(Attempt::Skipped)?;
         let found = hearth_raft::resolve(&client_address(voter, bound)).await;
-        let mut found = found.map_err(|_| Attempt::Void)?.into_iter();
+        let mut found = found.map_err(|_| Attempt::Inconclusive)?.into_iter();
         let address = found.find(|it| bound.is_ipv6() || it.is_ipv4());
         let address = address.filter(|it| !it.ip().is_loopback());
         // Whoever answers: the port of a container may be forwarded, from another source.
-        let stream = self.knock(address.ok_or(Attempt::Skipped)?, voter.id);
+        let stream = self.open_probe(address.ok_or(Attempt::Skipped)?, voter.id);
         let _ = timeout(GREETING_TIMEOUT, is_greeted(stream.await?)).await;
         Ok(Attempt::Passed)
     }
@@ -111,9 +111,9 @@ impl Service {
             report
                 .is_ok_and(|it: Report| it.is_held)
                 .then_some(())
-                .ok_or(Attempt::Void)
+                .ok_or(Attempt::Inconclusive)
         };
-        let stream = match self.knock(address, holder).await {
+        let stream = match self.open_probe(address, holder).await {
             Err(failed @ Attempt::Failed(_)) => return is_still_held().await.map(|()| failed),
             other => other?,
         };
@@ -131,16 +131,16 @@ impl Service {
     }
 
     /// Connects to a floating address that no member holds. A refusal also shows that some machine has it.
-    pub(super) async fn try_vacancy(&self, address: SocketAddr) -> Attempt {
+    pub(super) async fn try_address_conflict(&self, address: SocketAddr) -> Attempt {
         let Ok((socket, source)) = socket_towards(address) else {
-            return Attempt::Void;
+            return Attempt::Inconclusive;
         };
         // Any voter may take the address meanwhile.
         let (voters, question) = (self.voters(), Question::Expect(source));
         join_all(voters.iter().map(|it| self.ask::<bool>(it.id, &question))).await;
         match hearth_net::within(STEP_TIMEOUT, socket.connect(address)).await {
             Ok(stream) => match timeout(GREETING_TIMEOUT, is_greeted(stream)).await {
-                Ok(true) => Attempt::Void,
+                Ok(true) => Attempt::Inconclusive,
                 _ => Attempt::Failed(Fault::Stranger),
             },
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
@@ -151,14 +151,14 @@ impl Service {
     }
 
     /// Announces a connection to the member `host`, and opens it.
-    async fn knock(&self, address: SocketAddr, host: u64) -> Result<TcpStream, Attempt> {
+    async fn open_probe(&self, address: SocketAddr, host: u64) -> Result<TcpStream, Attempt> {
         let failed = |error: io::Error| match lacks_resources(&error) {
-            true => Attempt::Void,
+            true => Attempt::Inconclusive,
             false => Attempt::Failed(Fault::Error(error.to_string())),
         };
         let (socket, source) = socket_towards(address).map_err(failed)?;
         if !self.ask::<bool>(host, &Question::Expect(source)).await? {
-            return Err(Attempt::Void);
+            return Err(Attempt::Inconclusive);
         }
         let connected = hearth_net::within(STEP_TIMEOUT, socket.connect(address));
         connected.await.map_err(failed)
@@ -172,7 +172,7 @@ impl Service {
         {
             Ok(answer) => serde_json::from_slice(&answer).map_err(|_| Attempt::Skipped),
             Err(AskMemberError::Unsupported(_)) => Err(Attempt::Skipped),
-            Err(_) => Err(Attempt::Void),
+            Err(_) => Err(Attempt::Inconclusive),
         }
     }
 }
@@ -209,11 +209,11 @@ async fn is_greeted(mut stream: TcpStream) -> bool {
 mod tests {
     use hearth_settings::cluster::VOTER_COUNT_MAX;
 
-    use super::super::board::RETRY_INTERVAL;
+    use super::super::scheduler::RETRY_INTERVAL;
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn trials_that_never_arrive_leave_room_for_the_next_and_have_a_limit() {
+    async fn probes_that_never_arrive_leave_room_for_the_next_and_have_a_limit() {
         let (mut arrivals, source) = (Arrivals::default(), ([10, 0, 0, 2], 7).into());
         for round in 0..200 {
             // Each other voter tries this one's port, and the floating address.

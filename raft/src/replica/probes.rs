@@ -1,4 +1,4 @@
-//! The parts of a replica that the trials behind the verdict of `hearthd` use.
+//! The parts of a replica that the probes behind the health status of `hearthd` use.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::status::NodeReport;
 impl Replica {
     /// Returns the time for which writes to the log have waited without any of them becoming durable.
     pub fn sync_standstill(&self) -> Duration {
-        self.shared.services.syncs.standstill()
+        self.shared.services.syncs.stall()
     }
 
     /// Returns true while this node refuses writes, because there is a second registry.

@@ -1,6 +1,6 @@
-//! When each trial is due, and what its attempts amount to.
+//! When each probe is due, and what its attempts amount to.
 //!
-//! One failed attempt proves nothing on a busy machine or during a restart. It makes the outcome unknown, and the trial has
+//! One failed attempt proves nothing on a busy machine or during a restart. It makes the outcome unknown, and the probe has
 //! failed once its attempts have kept failing for [`CONFIRMATION`].
 
 use std::collections::BTreeMap;
@@ -9,13 +9,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// Time between two attempts of a trial that passes, while nobody asks.
+/// Time between two attempts of a probe that passes, while nobody asks.
 const INTERVAL: Duration = Duration::from_secs(14);
 
-/// The same while somebody asks, and the time between two attempts of a trial that has failed, while nobody does.
+/// The same while somebody asks, and the time between two attempts of a probe that has failed, while nobody does.
 const SHORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The shortest time between two attempts of any trial.
+/// The shortest time between two attempts of any probe.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The time from the first failed attempt to the beginning of the one that confirms it.
@@ -24,7 +24,7 @@ const CONFIRMATION: Duration = Duration::from_secs(4);
 /// The time for which a passed attempt counts.
 pub(in crate::service) const VALIDITY: Duration = Duration::from_secs(20);
 
-/// The time for which a request for the verdict waits for attempts.
+/// The time for which a request for the health status waits for attempts.
 pub(super) const USUAL_DURATION_MAX: Duration = Duration::from_secs(1);
 
 /// The time after which an attempt is overdue, besides twice the time of the last one that passed. It ends within that
@@ -33,7 +33,7 @@ const OVERDUE_MIN: Duration = Duration::from_millis(500);
 
 /// What a voter tries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Trial {
+pub(super) enum Probe {
     /// A write and a sync in its data directory.
     Disk,
     /// A new connection to the peer port of this voter.
@@ -43,13 +43,13 @@ pub(super) enum Trial {
     /// A connection to the floating address, at which its holder must answer.
     Address,
     /// A connection to a floating address without a holder, at which nobody may answer.
-    Vacancy,
+    AddressConflict,
 }
 
-/// A trial that this node is to make.
+/// A probe that this node is to make.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Task {
-    pub(super) trial: Trial,
+    pub(super) probe: Probe,
     /// The holder of the floating address. What was tried with another holder is void.
     pub(super) holder: Option<u64>,
     /// True if it is also made while nobody asks.
@@ -64,7 +64,7 @@ pub(super) enum Attempt {
     /// There is nothing to try, or the other node is too old to take part.
     Skipped,
     /// It tells nothing, because the other node has gone or the address has moved meanwhile.
-    Void,
+    Inconclusive,
 }
 
 /// The reason why an attempt has failed.
@@ -86,13 +86,13 @@ pub(in crate::service) enum Outcome {
     NotKnown,
 }
 
-/// The state of all trials of this node.
+/// The state of all probes of this node.
 #[derive(Debug, Default)]
-pub(super) struct Board {
-    entries: BTreeMap<Trial, Entry>,
-    /// True from a request for the verdict until the trials that are due for it have begun.
+pub(super) struct Scheduler {
+    entries: BTreeMap<Probe, Entry>,
+    /// True from a request for the health status until the probes that are due for it have begun.
     pub(super) is_asked: bool,
-    /// True once [`Trial::Address`] has passed.
+    /// True once [`Probe::Address`] has passed.
     pub(super) has_reached_address: bool,
 }
 
@@ -123,23 +123,23 @@ enum State {
     Failed(Fault),
 }
 
-impl Board {
-    /// Begins those of `tasks` that are due, and returns them. Forgets all other trials.
+impl Scheduler {
+    /// Begins those of `tasks` that are due, and returns them. Forgets all other probes.
     pub(super) fn begin(&mut self, tasks: Vec<Task>) -> Vec<Task> {
         let is_asked = std::mem::take(&mut self.is_asked);
-        self.entries.retain(|trial, entry| {
-            let outlasts_a_holder = *trial == Trial::Address;
+        self.entries.retain(|probe, entry| {
+            let outlasts_a_holder = *probe == Probe::Address;
             outlasts_a_holder
                 || entry.running.is_some()
-                || tasks.iter().any(|it| it.trial == *trial)
+                || tasks.iter().any(|it| it.probe == *probe)
         });
-        if let Some(entry) = self.entries.get_mut(&Trial::Address)
-            && !tasks.iter().any(|it| it.trial == Trial::Address)
+        if let Some(entry) = self.entries.get_mut(&Probe::Address)
+            && !tasks.iter().any(|it| it.probe == Probe::Address)
         {
             entry.follow(None);
         }
         let is_due = |task: &Task| {
-            let entry = self.entries.entry(task.trial).or_default();
+            let entry = self.entries.entry(task.probe).or_default();
             entry.follow(task.holder);
             let is_due = entry.is_due(task, is_asked);
             if is_due {
@@ -152,18 +152,18 @@ impl Board {
 
     /// Records the result of a task that has begun.
     pub(super) fn end(&mut self, task: Task, attempt: Attempt) {
-        let (entry, now) = (self.entries.entry(task.trial).or_default(), Instant::now());
+        let (entry, now) = (self.entries.entry(task.probe).or_default(), Instant::now());
         let began = entry.running.take().unwrap_or(now);
         if entry.holder != task.holder {
             return;
         }
         entry.ended = Some(now);
         entry.state = match (attempt, &entry.state) {
-            (Attempt::Void, _) => State::Untried,
+            (Attempt::Inconclusive, _) => State::Untried,
             (Attempt::Skipped, _) => State::Skipped,
             (Attempt::Passed, _) => {
                 entry.doubted = None;
-                self.has_reached_address |= task.trial == Trial::Address;
+                self.has_reached_address |= task.probe == Probe::Address;
                 let took = now - began;
                 State::Passed { at: now, took }
             }
@@ -181,13 +181,13 @@ impl Board {
         };
     }
 
-    pub(super) fn outcome(&self, trial: Trial) -> Outcome {
-        let Some(entry) = self.entries.get(&trial) else {
+    pub(super) fn outcome(&self, probe: Probe) -> Outcome {
+        let Some(entry) = self.entries.get(&probe) else {
             return Outcome::NotKnown;
         };
         match &entry.state {
             State::Passed { at, took }
-                if at.elapsed() < VALIDITY && self.running_for(trial) < OVERDUE_MIN + *took * 2 =>
+                if at.elapsed() < VALIDITY && self.running_for(probe) < OVERDUE_MIN + *took * 2 =>
             {
                 Outcome::Passed
             }
@@ -198,14 +198,14 @@ impl Board {
     }
 
     /// Returns the time for which the present attempt has been under way.
-    pub(super) fn running_for(&self, trial: Trial) -> Duration {
-        let began = self.entries.get(&trial).and_then(|it| it.running);
+    pub(super) fn running_for(&self, probe: Probe) -> Duration {
+        let began = self.entries.get(&probe).and_then(|it| it.running);
         began.map(|it| it.elapsed()).unwrap_or_default()
     }
 
-    /// Returns the holder that [`Trial::Address`] is about, and the time for which that trial has not passed.
+    /// Returns the holder that [`Probe::Address`] is about, and the time for which that probe has not passed.
     pub(super) fn address(&self) -> (Option<u64>, Option<Duration>) {
-        let entry = self.entries.get(&Trial::Address);
+        let entry = self.entries.get(&Probe::Address);
         let doubted = entry.and_then(|it| it.doubted.or(it.running));
         (
             entry.and_then(|it| it.holder),
@@ -215,25 +215,25 @@ impl Board {
 
     /// Returns true if an attempt at the present holder has failed, and none has passed since.
     pub(super) fn doubts_address(&self) -> bool {
-        let entry = self.entries.get(&Trial::Address);
+        let entry = self.entries.get(&Probe::Address);
         entry.is_some_and(|it| matches!(it.state, State::Failing { .. } | State::Failed(_)))
     }
 
     /// Returns true if a voter's client port has been reached while the floating address was not.
     pub(super) fn is_admitted(&self) -> bool {
-        let doubted = self.entries.get(&Trial::Address).and_then(|it| it.doubted);
-        self.entries.iter().any(|(trial, entry)| {
-            matches!((trial, &entry.state, doubted), (Trial::ClientPort(_), State::Passed { at, .. }, Some(since)) if *at >= since)
+        let doubted = self.entries.get(&Probe::Address).and_then(|it| it.doubted);
+        self.entries.iter().any(|(probe, entry)| {
+            matches!((probe, &entry.state, doubted), (Probe::ClientPort(_), State::Passed { at, .. }, Some(since)) if *at >= since)
         })
     }
 
-    /// Returns true if a trial needs a look before the next one is due.
+    /// Returns true if a probe needs a look before the next one is due.
     pub(super) fn is_unsettled(&self) -> bool {
         let is_open = |it: &Entry| matches!(it.state, State::Failing { .. } | State::Failed(_));
         self.entries.values().any(is_open)
     }
 
-    /// Returns true while a request for the verdict has reason to wait.
+    /// Returns true while a request for the health status has reason to wait.
     pub(super) fn is_about_to_know(&self) -> bool {
         let is_young = |began: Instant| began.elapsed() < USUAL_DURATION_MAX;
         self.is_asked || (self.entries.values()).any(|it| it.running.is_some_and(is_young))
@@ -253,8 +253,8 @@ impl Entry {
             (_, false, false) => return false,
             (State::Untried, ..) | (State::Failed(_), true, _) => RETRY_INTERVAL,
             (State::Failed(_), ..) | (_, true, _) => SHORT_INTERVAL,
-            // Such a trial is periodic only while it must tell whether the floating address is to blame.
-            _ if matches!(task.trial, Trial::ClientPort(_)) => SHORT_INTERVAL,
+            // Such a probe is periodic only while it must tell whether the floating address is to blame.
+            _ if matches!(task.probe, Probe::ClientPort(_)) => SHORT_INTERVAL,
             _ => INTERVAL,
         };
         self.running.is_none() && self.ended.is_none_or(|it| it.elapsed() >= pause)
@@ -269,11 +269,11 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn task(trial: Trial, holder: Option<u64>) -> Task {
+    fn task(probe: Probe, holder: Option<u64>) -> Task {
         Task {
-            trial,
+            probe,
             holder,
-            is_periodic: trial != Trial::Disk,
+            is_periodic: probe != Probe::Disk,
         }
     }
 
@@ -283,7 +283,7 @@ mod tests {
 
     /// Looks ten times a second, and returns the number of attempts, each of which ends at once with `attempt`.
     async fn run(
-        board: &mut Board,
+        scheduler: &mut Scheduler,
         task: Task,
         seconds: u32,
         asks: bool,
@@ -291,9 +291,9 @@ mod tests {
     ) -> usize {
         let mut count = 0;
         for _ in 0..seconds * 10 {
-            board.is_asked = asks;
-            for due in board.begin(vec![task]) {
-                board.end(due, attempt.clone());
+            scheduler.is_asked = asks;
+            for due in scheduler.begin(vec![task]) {
+                scheduler.end(due, attempt.clone());
                 count += 1;
             }
             advance(SECOND / 10).await;
@@ -303,7 +303,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn attempts_have_a_bounded_rate_and_the_disk_is_only_tried_on_request() {
-        let (disk, peer) = (task(Trial::Disk, None), task(Trial::Peer(2), None));
+        let (disk, peer) = (task(Probe::Disk, None), task(Probe::Peer(2), None));
         let failed = Attempt::Failed(refused());
         for (task, asks, attempt, expected) in [
             (disk, false, &Attempt::Passed, 0),
@@ -313,63 +313,77 @@ mod tests {
             (peer, false, &failed, 26),
             (peer, true, &failed, 200),
         ] {
-            let count = run(&mut Board::default(), task, 60, asks, attempt).await;
+            let count = run(&mut Scheduler::default(), task, 60, asks, attempt).await;
             assert_eq!(count, expected, "{task:?}, {asks}, {attempt:?}");
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_failure_counts_once_it_has_lasted_and_ends_with_the_first_success() {
-        let (mut board, peer) = (Board::default(), task(Trial::Peer(2), None));
+        let (mut scheduler, peer) = (Scheduler::default(), task(Probe::Peer(2), None));
         let failed = Attempt::Failed(refused());
-        assert_eq!(board.outcome(peer.trial), Outcome::NotKnown);
+        assert_eq!(scheduler.outcome(peer.probe), Outcome::NotKnown);
         for (seconds, attempt, expected) in [
             (5, &Attempt::Passed, Outcome::Passed),
             (3, &failed, Outcome::NotKnown),
             (1, &Attempt::Passed, Outcome::Passed),
             (10, &failed, Outcome::Failed(refused())),
             (1, &Attempt::Passed, Outcome::Passed),
-            (6, &Attempt::Void, Outcome::NotKnown),
+            (6, &Attempt::Inconclusive, Outcome::NotKnown),
         ] {
-            run(&mut board, peer, seconds, true, attempt).await;
-            assert_eq!(board.outcome(peer.trial), expected, "{attempt:?}");
+            run(&mut scheduler, peer, seconds, true, attempt).await;
+            assert_eq!(scheduler.outcome(peer.probe), expected, "{attempt:?}");
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_success_does_not_count_beside_an_overdue_attempt_or_when_it_is_old() {
-        let (mut board, disk) = (Board::default(), task(Trial::Disk, None));
-        let attempt = async |board: &mut Board, seconds| {
+        let (mut scheduler, disk) = (Scheduler::default(), task(Probe::Disk, None));
+        let attempt = async |scheduler: &mut Scheduler, seconds| {
             advance(SHORT_INTERVAL).await;
-            board.is_asked = true;
-            assert_eq!(board.begin(vec![disk]).len(), 1);
+            scheduler.is_asked = true;
+            assert_eq!(scheduler.begin(vec![disk]).len(), 1);
             advance((SECOND * seconds).saturating_sub(SECOND / 100)).await;
-            let meanwhile = board.outcome(disk.trial);
-            board.end(disk, Attempt::Passed);
+            let meanwhile = scheduler.outcome(disk.probe);
+            scheduler.end(disk, Attempt::Passed);
             meanwhile
         };
-        assert_eq!(attempt(&mut board, 0).await, Outcome::NotKnown);
-        assert_eq!(attempt(&mut board, 0).await, Outcome::Passed);
-        assert_eq!(attempt(&mut board, 1).await, Outcome::NotKnown);
-        assert_eq!(attempt(&mut board, 2).await, Outcome::Passed, "a slow disk");
+        assert_eq!(attempt(&mut scheduler, 0).await, Outcome::NotKnown);
+        assert_eq!(attempt(&mut scheduler, 0).await, Outcome::Passed);
+        assert_eq!(attempt(&mut scheduler, 1).await, Outcome::NotKnown);
+        assert_eq!(
+            attempt(&mut scheduler, 2).await,
+            Outcome::Passed,
+            "a slow disk"
+        );
         advance(VALIDITY).await;
-        assert_eq!(board.outcome(disk.trial), Outcome::NotKnown);
+        assert_eq!(scheduler.outcome(disk.probe), Outcome::NotKnown);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_new_holder_is_tried_anew_and_the_doubt_about_the_address_stays() {
-        let mut board = Board::default();
-        let [first, second] = [1, 2].map(|id| task(Trial::Address, Some(id)));
-        run(&mut board, first, 10, false, &Attempt::Failed(refused())).await;
-        assert_eq!(board.outcome(Trial::Address), Outcome::Failed(refused()));
+        let mut scheduler = Scheduler::default();
+        let [first, second] = [1, 2].map(|id| task(Probe::Address, Some(id)));
+        run(
+            &mut scheduler,
+            first,
+            10,
+            false,
+            &Attempt::Failed(refused()),
+        )
+        .await;
+        assert_eq!(
+            scheduler.outcome(Probe::Address),
+            Outcome::Failed(refused())
+        );
         advance(SHORT_INTERVAL).await;
-        assert_eq!(board.begin(vec![first]).len(), 1);
-        assert!(board.begin(vec![second]).is_empty(), "one at a time");
-        board.end(first, Attempt::Passed);
-        assert_eq!(board.outcome(Trial::Address), Outcome::NotKnown);
-        assert_eq!(board.address(), (Some(2), Some(SECOND * 15)));
-        assert_eq!(board.begin(vec![second]).len(), 1);
-        board.end(second, Attempt::Passed);
-        assert_eq!(board.address(), (Some(2), None));
+        assert_eq!(scheduler.begin(vec![first]).len(), 1);
+        assert!(scheduler.begin(vec![second]).is_empty(), "one at a time");
+        scheduler.end(first, Attempt::Passed);
+        assert_eq!(scheduler.outcome(Probe::Address), Outcome::NotKnown);
+        assert_eq!(scheduler.address(), (Some(2), Some(SECOND * 15)));
+        assert_eq!(scheduler.begin(vec![second]).len(), 1);
+        scheduler.end(second, Attempt::Passed);
+        assert_eq!(scheduler.address(), (Some(2), None));
     }
 }

@@ -1,4 +1,4 @@
-//! What the trials of the disks and of the connections show, and how many voters may fail.
+//! What the probes of the disks and of the connections show, and how many voters may fail.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,17 +6,17 @@ use std::time::Duration;
 use hearth_raft::{MemberInfo, MemberStatus};
 
 use crate::service::cluster::enforced::{label, labels};
-use crate::service::cluster::trials::{Facts, Fault, Outcome, Told, client_address};
+use crate::service::cluster::probes::{Facts, Fault, Outcome, Responses, client_address};
 
 /// The time for which a client that has arrived shows that others can.
 pub(super) const CLIENT_VALIDITY: Duration = Duration::from_secs(20);
 
-/// The results of trials, as sentences.
+/// The results of probes, as sentences.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Findings {
     /// These make the cluster unhealthy.
     pub(super) failed: Vec<String>,
-    /// What a trial cannot decide.
+    /// What a probe cannot decide.
     pub(super) warnings: Vec<String>,
     /// What has not been tried yet.
     pub(super) not_known: Vec<String>,
@@ -27,25 +27,25 @@ pub(super) struct Findings {
 /// The voters with their status, and with what they have tried.
 pub(super) struct Voters<'a> {
     all: Vec<&'a MemberStatus>,
-    told: &'a Told,
+    responses: &'a Responses,
 }
 
 impl<'a> Voters<'a> {
-    pub(super) fn new(members: &'a [MemberStatus], told: &'a Told) -> Self {
+    pub(super) fn new(members: &'a [MemberStatus], responses: &'a Responses) -> Self {
         let all = members.iter().filter(|it| it.member.voter).collect();
-        Self { all, told }
+        Self { all, responses }
     }
 
-    /// Returns the outcome of one of a voter's trials. An earlier release makes none, and is trusted as it was then.
+    /// Returns the outcome of one of a voter's probes. An earlier release makes none, and is trusted as it was then.
     fn outcome(
         &self,
         voter: &MemberInfo,
-        trial: impl Fn(&'a Facts) -> Option<&'a Outcome>,
+        probe: impl Fn(&'a Facts) -> Option<&'a Outcome>,
     ) -> &'a Outcome {
-        match self.told.get(&voter.id) {
+        match self.responses.get(&voter.id) {
             Some(None) => &Outcome::Skipped,
             facts => facts
-                .and_then(|it| trial(it.as_ref()?))
+                .and_then(|it| probe(it.as_ref()?))
                 .unwrap_or(&Outcome::NotKnown),
         }
     }
@@ -62,7 +62,7 @@ impl<'a> Voters<'a> {
         matches!(self.disk(voter), Outcome::Failed(_))
     }
 
-    /// Returns the voters that answer. The verdict names the others anyway.
+    /// Returns the voters that answer. The health status names the others anyway.
     fn answering(&self) -> impl Iterator<Item = &'a MemberInfo> {
         let answering = self.all.iter().filter(|it| it.report.is_some());
         answering.map(|it| &it.member)
@@ -160,7 +160,7 @@ impl<'a> Voters<'a> {
 
     /// A firewall may admit the clients and not the voters, so a closed port is no more than a warning.
     fn judge_client_port(&self, to: &MemberInfo, found: &mut Findings) {
-        let Some(Some(own)) = self.told.get(&to.id) else {
+        let Some(Some(own)) = self.responses.get(&to.id) else {
             return;
         };
         let others = self.answering().filter(|it| it.id != to.id);
@@ -228,9 +228,9 @@ fn cure(reason: &str, peer_addr: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::cluster::verdict::tests::{member, report};
+    use crate::service::cluster::health_status::tests::{member, report};
 
-    /// Returns the verdict on `count` voters. `faults` has `d1` for a disk, `1>2` for a connection, `c1` for a client port,
+    /// Returns the health status on `count` voters. `faults` has `d1` for a disk, `1>2` for a connection, `c1` for a client port,
     /// `a1` for a client that has arrived, `?1` for a voter that tells no facts, and `o1` for one of an earlier release.
     fn judge(count: u64, faults: &str) -> (usize, usize, Findings) {
         let has = |word: String| faults.split(' ').any(|it| it == word);
@@ -250,12 +250,12 @@ mod tests {
             client_age: has(format!("a{id}")).then_some(Duration::ZERO),
             floating: None,
         };
-        let told = (1..=count).filter(|id| !has(format!("?{id}")));
-        let told = told
+        let responses = (1..=count).filter(|id| !has(format!("?{id}")));
+        let responses = responses
             .map(|id| (id, (!has(format!("o{id}"))).then(|| facts(id))))
             .collect();
         let members = Vec::from_iter((1..=count).map(|id| member(id, report(id))));
-        let voters = Voters::new(&members, &told);
+        let voters = Voters::new(&members, &responses);
         (voters.ready_count(), voters.may_fail(), voters.findings())
     }
 

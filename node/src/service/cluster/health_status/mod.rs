@@ -1,21 +1,21 @@
-//! The one verdict on a cluster, which `nsctl`, the page and the metrics only show.
+//! The one health status on a cluster, which `nsctl`, the page and the metrics only show.
 //!
 //! "Healthy; N may fail" predicts that a program on another machine could still find the cluster, register and look up, if
-//! all connections broke now and any N voters died. It rests on the members' reports and on their trials.
+//! all connections broke now and any N voters died. It rests on the members' reports and on their probes.
 
 pub(super) mod address;
-mod findings;
+mod voters;
 
 use hearth_raft::{ClusterStatus, MemberInfo, MemberStatus};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use self::address::State;
-use self::findings::{Findings, Voters};
+use self::voters::{Findings, Voters};
 use crate::service::cluster::enforced::{Enforced, Enforcers, differences, label, labels};
 use crate::service::cluster::floating::Reports;
+use crate::service::cluster::probes::Responses;
 use crate::service::cluster::transfers::Transfers;
-use crate::service::cluster::trials::Told;
 use crate::service::names::reads::ReadPolicy;
 
 /// The problems that this node knows of
@@ -29,9 +29,9 @@ pub(crate) struct Health {
     reason: String,
     voters: usize,
     voters_ready: usize,
-    /// The number of further voters that may fail. A voter whose trials have failed, or are not known, does not count
+    /// The number of further voters that may fail. A voter whose probes have failed, or are not known, does not count
     pub(in crate::service) may_fail: usize,
-    /// The reasons that come from trials: of disks, new connections and the floating address
+    /// The reasons that come from probes: of disks, new connections and the floating address
     failed_trials: Vec<String>,
     /// What is still being tried; ask again in some seconds
     not_known: Vec<String>,
@@ -47,7 +47,7 @@ pub(in crate::service) struct Survey {
     pub(in crate::service) status: ClusterStatus,
     pub(in crate::service) enforcers: Enforcers,
     pub(in crate::service) floating: Reports,
-    pub(in crate::service) trials: Told,
+    pub(in crate::service) probes: Responses,
     pub(in crate::service) transfers: Transfers,
 }
 
@@ -144,13 +144,13 @@ impl Survey {
         }
     }
 
-    /// Returns true if this member's disk has failed its trial.
+    /// Returns true if this member's disk has failed its probe.
     pub(in crate::service) fn has_disk_fault(&self, member: &MemberInfo) -> bool {
         self.voters().has_disk_fault(member)
     }
 
     fn voters(&self) -> Voters<'_> {
-        Voters::new(&self.status.members, &self.trials)
+        Voters::new(&self.status.members, &self.probes)
     }
 
     /// Judges the floating address, if there is one. While the voters differ in it, that of a holder counts.
