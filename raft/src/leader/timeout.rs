@@ -49,7 +49,7 @@ impl Timeout {
     }
 
     pub(super) fn record_round_trip(&mut self, delay: Duration, now: Instant) {
-        self.distance = delay.min((self.distance * 3 + delay) / 4);
+        self.distance = delay.min((self.distance * 3 + delay) / 4).min(self.max);
         self.record(delay, now);
     }
 
@@ -97,6 +97,13 @@ mod tests {
             }
             assert_eq!(timeout.get(now), MILLIS(expected), "{delays:?}");
         }
+    }
+
+    #[test]
+    fn an_outage_does_not_make_the_distance_exceed_the_limit() {
+        let mut timeout = Timeout::new(MILLIS(1000), Instant::now());
+        timeout.record_round_trip(MILLIS(600_000), Instant::now());
+        assert_eq!(timeout.distance, MILLIS(1000));
     }
 
     #[test]

@@ -33,6 +33,9 @@ const STEP_WORTH: Duration = Duration::from_micros(1);
 /// The shortest and the longest pause after a compaction, as multiples of its duration.
 const PAUSE_FACTORS: (u32, u32) = (4, 200);
 
+/// The limit of that pause, because a stall of the disk counts in the duration.
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+
 /// A compaction begins a new write-ahead log, which delays one write by about five syncs. Where a sync takes longer
 /// than this, wasted steps must first be worth this many syncs.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
@@ -95,7 +98,7 @@ impl Account {
         let (end, took) = self.last.unwrap_or((now, Duration::ZERO));
         let debt = took.saturating_sub(paid);
         let pause = (took * PAUSE_FACTORS.0).max(debt * PAUSE_FACTORS.1);
-        Some((end + pause).saturating_duration_since(now))
+        Some((end + pause.min(PAUSE_MAX)).saturating_duration_since(now))
     }
 }
 
@@ -251,5 +254,16 @@ mod tests {
             assert_eq!(on_slow_disk.is_some(), step_count == u32::MAX);
         }
         assert_eq!(Account::default().pause(now, Duration::ZERO), None);
+    }
+
+    #[test]
+    fn a_stalled_disk_does_not_end_compactions_for_hours() {
+        let now = clock();
+        let account = Account {
+            wanted: Some(Keys::default()),
+            step_count: 0,
+            last: Some((now, Duration::from_secs(600))),
+        };
+        assert_eq!(account.pause(now, SLOW_SYNC), Some(PAUSE_MAX));
     }
 }
