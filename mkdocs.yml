@@ -79,6 +79,7 @@ nav:
       - reference/snapshots-and-recovery.md
       - reference/access-rules.md
       - reference/metrics.md
+      - reference/readiness.md
       - reference/alerts.md
       - reference/limits.md
       - reference/compatibility.md

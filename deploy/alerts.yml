@@ -10,6 +10,13 @@ groups:
         annotations:
           summary: "The cluster is not healthy; nsctl cluster health says why"
 
+      - alert: HearthNoVoterMayFail
+        expr: count by (job) (hearth_cluster_may_fail == 0 and hearth_cluster_healthy == 1) >= 3
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster would not survive the failure of a voter; nsctl cluster health says why"
+
       - alert: HearthNodeDown
         expr: up{job="hearth"} == 0 or up{app="hearth"} == 0
         for: 2m

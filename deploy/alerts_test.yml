@@ -132,3 +132,22 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, address: 10.0.0.9}
             exp_annotations: {summary: "The floating address 10.0.0.9 has 2 holders"}
+
+  - name: three healthy voters of which none may fail are reported, and a single node is not
+    interval: 1m
+    input_series:
+      - {series: 'hearth_cluster_healthy{job="hearth", instance="alpha"}', values: "1x40"}
+      - {series: 'hearth_cluster_may_fail{job="hearth", instance="alpha"}', values: "1x20 0x20"}
+      - {series: 'hearth_cluster_healthy{job="hearth", instance="beta"}', values: "1x40"}
+      - {series: 'hearth_cluster_may_fail{job="hearth", instance="beta"}', values: "1x20 0x20"}
+      - {series: 'hearth_cluster_healthy{job="hearth", instance="gamma"}', values: "1x40"}
+      - {series: 'hearth_cluster_may_fail{job="hearth", instance="gamma"}', values: "1x20 0x20"}
+      - {series: 'hearth_cluster_healthy{job="single", instance="delta"}', values: "1x40"}
+      - {series: 'hearth_cluster_may_fail{job="single", instance="delta"}', values: "0x40"}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: HearthNoVoterMayFail, exp_alerts: []}
+      - eval_time: 39m
+        alertname: HearthNoVoterMayFail
+        exp_alerts:
+          - exp_labels: {severity: warning, job: hearth}
+            exp_annotations: {summary: "The cluster would not survive the failure of a voter; nsctl cluster health says why"}

@@ -16,7 +16,9 @@ pub mod status;
 mod bootstrap;
 mod cluster_id;
 mod codec;
+mod conditions;
 mod disk_space;
+mod divergence;
 mod environment;
 mod handlers;
 mod leader;
@@ -32,6 +34,8 @@ mod types;
 mod write;
 
 pub use cluster_id::{revision_base, stop_wall_clock};
+#[doc(hidden)]
+pub use conditions::{Condition, Conditions};
 pub use config::{
     Bootstrap, ClusterConfig, ClusterKeys, CustomStore, DiskLimits, ReplicaConfig, StorageLocation,
     Tuning,

@@ -1,5 +1,6 @@
 //! This node as its services see it: its identity, its Raft, and its connections to the other members.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,10 @@ use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 
 use crate::codec::Identity;
-use crate::rpc::{LinkState, Peers};
+use crate::conditions::Conditions;
+use crate::rpc::handshake::PROTOCOL_CONDITIONS;
+use crate::rpc::message::{ConditionsAsk, Report, ReportAsk};
+use crate::rpc::{CallError, LinkState, Peers};
 use crate::store::Raft;
 use crate::types::{TypeConfig, is_in_memory};
 
@@ -62,6 +66,31 @@ impl Node {
     /// Returns true if this node leads, as far as it knows.
     pub(crate) fn leads(&self) -> bool {
         self.leader() == Some(self.id())
+    }
+
+    /// Asks another member for its report.
+    pub(crate) async fn report_of(&self, id: u64, timeout: Duration) -> Result<Report, CallError> {
+        if self.peers.protocol(id) >= PROTOCOL_CONDITIONS {
+            return Ok(*self.peers.call(id, ConditionsAsk, timeout).await?);
+        }
+        let report = *self.peers.call(id, ReportAsk, timeout).await?;
+        let conditions = Conditions::of_earlier_release(&report);
+        Ok((report, conditions))
+    }
+
+    /// Chooses the next leader among `voters`: the one with the most of the log that can take writes. If none can, one
+    /// that needs no repair is better than no leader.
+    pub(crate) async fn successor(&self, mut voters: Vec<u64>, timeout: Duration) -> Option<u64> {
+        let (matched, mut fallback) = (self.metrics().replication?, None);
+        voters.sort_by_key(|id| Reverse(matched.get(id)));
+        for id in voters.into_iter().filter(|id| *id != self.id()) {
+            match self.report_of(id, timeout).await {
+                Ok((_, conditions)) if conditions.can_take_writes() => return Some(id),
+                Ok((_, conditions)) if !conditions.needs_repair() => _ = fallback.get_or_insert(id),
+                _ => {}
+            }
+        }
+        fallback
     }
 
     /// Switches openraft's own election timer off while the result, or another like it, lives.

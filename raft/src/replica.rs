@@ -30,6 +30,7 @@ pub use self::metrics::{FailedWriteCounts, ReplicaMetrics};
 use self::metrics::FailedWrites;
 use self::own_runtime::OwnRuntime;
 use crate::bootstrap::{Open, Running, Services, assemble, until_some};
+use crate::conditions::Condition;
 use crate::config::Tuning;
 pub use crate::config::{ReplicaConfig, StorageLocation};
 use crate::environment::Environment;
@@ -181,7 +182,7 @@ impl Replica {
         let services = &self.shared.services;
         let mut claim = services.disk.claim();
         // The writer would try until the deadline.
-        services.fence.check().map_err(not_proposed)?;
+        services.check_writes().map_err(not_proposed)?;
         services
             .disk
             .admits_within(&command, &mut claim)
@@ -220,7 +221,7 @@ impl Replica {
         deadline: Instant,
     ) -> (Vec<Placed>, Option<WriteError>) {
         let services = &self.shared.services;
-        if let Err(reason) = services.fence.check() {
+        if let Err(reason) = services.check_writes() {
             return (Vec::new(), Some(not_proposed(reason)));
         }
         let features = commands.iter().filter_map(Feature::of);
@@ -271,6 +272,7 @@ impl Replica {
         if let Some(reason) = services.failure.borrow().clone() {
             return Err(ReadError::Stopping(reason));
         }
+        services.divergence.check().map_err(ReadError::NoQuorum)?;
         services.reads.barrier(timeout).await
     }
 
@@ -283,15 +285,9 @@ impl Replica {
     /// Returns true if linearizable reads and writes can be served now: a leader with a majority is known, and
     /// all state that was ever visible is applied. Uses local knowledge only, without asking other nodes.
     pub fn is_ready(&self) -> bool {
-        let services = &self.shared.services;
-        services.fast_path.is_open()
-            || services.failure.borrow().is_none()
-                && services.removed.borrow().is_none()
-                && !services.disk.is_stalled()
-                && self
-                    .shared
-                    .open()
-                    .is_some_and(|open| open.reporter.is_ready())
+        use Condition::{Behind, CutOff, Diverged};
+        let is_alone = self.shared.services.fast_path.is_open();
+        is_alone || !self.conditions().has(&[CutOff, Behind, Diverged])
     }
 
     /// Asks every member for its status and returns the results. Each request takes at most `timeout`. A
@@ -300,8 +296,7 @@ impl Replica {
     /// # Errors
     /// [`ClusterError::Refused`] after [`Self::shutdown`].
     pub async fn cluster_status(&self, timeout: Duration) -> Result<ClusterStatus, ClusterError> {
-        let open = self.shared.open().ok_or_else(shut_down)?;
-        Ok(open.reporter.cluster_status(timeout).await)
+        Ok(self.survey(timeout).await?.0)
     }
 
     /// Sets the alarms that this node reports besides its own: conditions outside of the replica that need an

@@ -13,6 +13,10 @@ use serde::{Deserialize, Serialize};
 
 use hearth_storage::{Command, Reply};
 
+/// Timeout of an append that has arrived. openraft's own would be one heartbeat interval, in which a follower with a
+/// busy disk has not synced a large entry: its response would come too late, and the entry would be sent again.
+pub(crate) const APPEND_DURATION_MAX: Duration = Duration::from_secs(5);
+
 /// The types that openraft is instantiated with.
 ///
 /// Leader ids are openraft's "advanced" ones, ordered by `(term, node)`: two candidates of the same term do not

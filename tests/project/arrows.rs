@@ -21,14 +21,16 @@ const RAFT: &Arrows = &[
     ("cluster_id", ""),
     ("types", ""),
     ("status", ""),
+    ("conditions", "status"),
+    ("divergence", "types"),
     ("config", "error"),
     ("codec", "types"),
-    ("rpc", "codec config status time types"),
+    ("rpc", "codec conditions config status time types"),
     ("environment", "rpc"),
     ("store", "codec time types"),
-    ("node", "codec rpc store types"),
+    ("node", "codec conditions rpc store types"),
     ("offline", "cluster_id codec store types"),
-    ("leader", "codec node rpc store time types"),
+    ("leader", "codec divergence node rpc store time types"),
     ("write", "codec error leader rpc store time types"),
     ("read", "error leader store time"),
     (
@@ -37,7 +39,7 @@ const RAFT: &Arrows = &[
     ),
     (
         "replication",
-        "codec config disk_space environment rpc store time types",
+        "codec config disk_space divergence environment rpc store time types",
     ),
     (
         "membership",
@@ -45,15 +47,15 @@ const RAFT: &Arrows = &[
     ),
     (
         "report",
-        "codec disk_space leader membership node replication rpc status store types",
+        "codec conditions disk_space divergence leader membership node replication rpc status store types",
     ),
     (
         "handlers",
-        "codec disk_space environment leader membership read replication report rpc store types write",
+        "codec disk_space divergence environment leader membership read replication report rpc store types write",
     ),
     (
         "bootstrap",
-        "cluster_id codec config disk_space environment error leader membership node offline read replication report \
+        "cluster_id codec conditions config disk_space divergence environment error leader membership node offline read replication report \
          rpc handlers store time types write",
     ),
     ("replica", ALL),

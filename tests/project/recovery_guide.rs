@@ -226,6 +226,7 @@ fn every_section_with_commands_is_run_here() {
             "A member's directory is damaged",
             "A minority is lost",
             "A single node's directory is damaged",
+            "All machines were restored",
             "Everything is lost",
             "Return a cluster to a backup",
         ]
@@ -248,6 +249,24 @@ fn a_majority_is_lost() {
         "founders; crash alpha; crash beta; crash gamma; rm -r /run/beta/hearth/names /run/gamma/hearth/names",
         &steps("A majority is lost"),
         "healthy 3; all_there beta; all_there gamma; until_true 'nsctl cluster verify lab'",
+    );
+}
+
+#[test]
+#[ignore = "slow"]
+fn all_machines_were_restored() {
+    run_case(
+        "founders; nsctl --config lab/admin/nsctl.toml cluster transfer-leader 3
+         for host in alpha beta; do stop $host; cp -a /run/$host/hearth/names /run/$host/image; start $host; done
+         nsctl -n gamma register newest PYRO:object@gamma:1
+         crash gamma; crash alpha; crash beta
+         for host in alpha beta; do rm -r /run/$host/hearth/names; mv /run/$host/image /run/$host/hearth/names; begin $host; done
+         answers alpha; answers beta
+         # Elections before the crash must not leave gamma with the highest term.
+         for id in 1 2 1 2; do until_true \"nsctl --config lab/admin/nsctl.toml cluster transfer-leader $id\"; done
+         begin gamma; until_true 'nsctl -n gamma lookup newest 2>&1 | grep diverged'; fails nsctl -n alpha lookup newest",
+        &steps("All machines were restored"),
+        "healthy 3; all_there gamma; nsctl -n alpha lookup newest",
     );
 }
 

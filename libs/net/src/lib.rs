@@ -10,6 +10,7 @@ mod connect;
 mod datagram;
 mod floating;
 mod listen;
+mod own;
 mod resolver;
 
 pub use address::{host_of, is_loopback_host, split};
@@ -17,4 +18,5 @@ pub use connect::{connect, first_success, within};
 pub use datagram::DatagramBuffer;
 pub use floating::{floating_address, interface_name};
 pub use listen::Listeners;
+pub use own::{is_absent, is_own};
 pub use resolver::{Policy, Resolved, Resolver, resolve_blocking};

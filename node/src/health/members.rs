@@ -1,8 +1,4 @@
-//! The questions between nodes: for their settings, and for their opinion of daemons.
-//!
-//! A question is a [`Question`] in JSON. The answer is [`Settings`], or a list with an [`Outcome`] for each daemon; it is
-//! empty if the question cannot be read. A replica has one handler of questions, so [`answer`] also serves those about
-//! loopback URIs, enforced settings, the floating address and probes.
+//! Asks the other nodes for their settings and for their opinion of daemons, and gives them this node's.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -10,9 +6,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, FutureExt, join_all};
 use hearth_raft::{AskMemberError, MemberInfo};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -20,8 +15,8 @@ use super::alarms::Topic;
 use super::{Context, ROLE_INTERVAL};
 use crate::config::{HealthCheck, HealthConfig};
 use crate::probe::{CHECK_COUNT_MAX, Outcome, Plan, patiently};
-use crate::service::addresses;
-use crate::service::cluster::{contacts, enforced, floating, running, transfers};
+pub(super) use crate::service::cluster::messages::Doubts;
+use crate::service::cluster::messages::{Checker, Request, json};
 use crate::service::health::{Address, Health, object_target};
 
 /// Time between two comparisons of the settings, and the longest time that one waits for an answer.
@@ -30,21 +25,11 @@ const SETTINGS_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum number of learners that are asked for their opinion, besides all voters.
 const LEARNER_COUNT_MAX: usize = 8;
 
-/// Maximum number of daemons in one question.
+/// Maximum number of daemons in one request.
 pub(super) const DAEMON_COUNT_MAX: usize = CHECK_COUNT_MAX;
 
-/// Maximum number of bytes of the object ids in one question. With all characters escaped, it stays below 1 MiB.
+/// Maximum number of bytes of the object ids in one request. With all characters escaped, it stays below 1 MiB.
 pub(super) const OBJECTS_LEN_MAX: usize = 64 << 10;
-
-/// Daemons, each with the objects in doubt.
-pub(super) type Doubts = Vec<(Address, BTreeSet<String>)>;
-
-#[derive(Debug, Serialize, Deserialize)]
-enum Question {
-    /// The sender's check if it leads.
-    Settings(Option<HealthCheck>),
-    Check(Plan, Doubts),
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Settings {
@@ -77,7 +62,7 @@ impl fmt::Display for Settings {
     }
 }
 
-/// The answers of the other nodes to one question.
+/// The answers of the other nodes to one request.
 #[derive(Debug, Default)]
 pub(super) struct Answers {
     /// For each node that has answered, an outcome for each daemon.
@@ -88,56 +73,31 @@ pub(super) struct Answers {
     pub(super) has_far: bool,
 }
 
-/// Answers the questions of other nodes for as long as `context` exists.
+/// Answers the requests of other nodes for as long as `context` exists.
 pub(super) fn answer(context: &Arc<Context>) {
     let weak = Arc::downgrade(context);
-    context.replica().answer_members(move |question| {
-        let context = weak.upgrade();
-        async move {
-            let answer = match (context, serde_json::from_slice(&question)) {
-                (Some(context), Ok(Question::Settings(leaders))) => {
-                    follow(&context, leaders);
-                    serde_json::to_vec(&Settings::of(&context))
-                }
-                (Some(context), Ok(Question::Check(plan, doubts))) => {
-                    serde_json::to_vec(&check(&context, plan, doubts).await)
-                }
-                (Some(context), _) if question == addresses::QUESTION => {
-                    Ok(context.service.addresses_answer())
-                }
-                (Some(context), _) if question == enforced::QUESTION => {
-                    Ok(context.service.enforced_answer())
-                }
-                (Some(context), _) if question == running::QUESTION => {
-                    Ok(context.service.running_answer().await)
-                }
-                (Some(context), _) if question == floating::QUESTION => {
-                    Ok(context.service.floating_answer())
-                }
-                (Some(context), _) if question == contacts::QUESTION => {
-                    serde_json::to_vec(&context.service.own_contacts().await)
-                }
-                (Some(context), _) if question == transfers::QUESTION => {
-                    serde_json::to_vec(&context.service.own_transfers())
-                }
-                (Some(context), _) => Ok(match context.service.standbys_answer(&question) {
-                    Some(answer) => answer,
-                    None => context.service.probes_answer(&question).await,
-                }),
-                (None, _) => Ok(Vec::new()),
-            };
-            answer.unwrap_or_default()
-        }
-    });
+    let respond = async |context: Option<Arc<Context>>, request: Vec<u8>| {
+        let context = context.as_deref()?;
+        context.service.respond(&request, Some(context)).await
+    };
+    let handler = move |request| respond(weak.upgrade(), request).map(Option::unwrap_or_default);
+    context.replica().answer_members(handler);
 }
 
-fn follow(context: &Context, leaders: Option<HealthCheck>) {
-    if leaders.is_some_and(|check| context.service.follow_health_check(check)) {
-        tracing::warn!(
-            "this node has --health-check off, but the leader has {}: this node uses the leader's results, and \
-             confirms them when it is asked",
-            HealthCheck::word(leaders)
-        );
+impl Checker for Context {
+    fn settings(&self, leaders: Option<HealthCheck>) -> Vec<u8> {
+        if leaders.is_some_and(|check| self.service.follow_health_check(check)) {
+            tracing::warn!(
+                "this node has --health-check off, but the leader has {}: this node uses the leader's results, and \
+                 confirms them when it is asked",
+                HealthCheck::word(leaders)
+            );
+        }
+        json(Settings::of(self))
+    }
+
+    fn check(&self, plan: Plan, doubts: Doubts) -> BoxFuture<'_, Vec<u8>> {
+        check(self, plan, doubts).map(json).boxed()
     }
 }
 
@@ -186,13 +146,15 @@ pub(super) async fn ask_all(context: &Context, plan: Plan, doubts: Doubts) -> An
     let (mut asked, learners): (Vec<_>, Vec<_>) = others.into_iter().partition(|it| it.voter);
     let has_second_voter = !asked.is_empty();
     asked.extend(learners.into_iter().take(LEARNER_COUNT_MAX));
-    let (daemon_count, question) = (doubts.len(), &Question::Check(plan, doubts));
+    let (daemon_count, request) = (doubts.len(), &Request::Check(plan, doubts));
     let ask_one = |member: MemberInfo| async move {
         let (outcomes, is_far) = tokio::join!(
-            ask::<Vec<Outcome>>(context, member.id, question, plan.patience * 2),
+            context.service.ask(member.id, request, plan.patience * 2),
             context.prober.is_far(&member.peer_addr, plan.patience)
         );
-        let outcomes = outcomes.ok().filter(|it| it.len() == daemon_count)?;
+        let outcomes = outcomes
+            .ok()?
+            .filter(|it: &Vec<_>| it.len() == daemon_count)?;
         Some((outcomes, is_far == Some(true)))
     };
     let answers = join_all(asked.into_iter().map(ask_one)).await;
@@ -235,9 +197,10 @@ pub(super) async fn compare_settings(context: &Context) -> Infallible {
 /// Describes how the settings of `member` keep those of this node from applying.
 async fn difference(context: &Context, member: MemberInfo, leads: bool) -> Option<String> {
     let (id, own) = (member.id, Settings::of(context));
-    let question = Question::Settings(own.check.filter(|_| leads));
-    match ask::<Settings>(context, id, &question, SETTINGS_INTERVAL).await {
-        Ok(theirs) if theirs == own => None,
+    let request = Request::CheckSettings(own.check.filter(|_| leads));
+    let response = context.service.ask(id, &request, SETTINGS_INTERVAL).await;
+    match response.transpose()? {
+        Ok(theirs) if own == theirs => None,
         // A learner never leads, and uses the results in any case.
         Ok(theirs) if leads && (theirs.check.is_some() || !member.voter) => None,
         Ok(theirs) => Some(format!(
@@ -257,16 +220,4 @@ fn others(context: &Context) -> Option<Vec<MemberInfo>> {
     let mut members = context.replica().members().ok()?;
     members.retain(|member| member.id != own_id);
     Some(members)
-}
-
-async fn ask<T: DeserializeOwned>(
-    context: &Context,
-    id: u64,
-    question: &Question,
-    timeout: Duration,
-) -> Result<T, AskMemberError> {
-    let unreadable = |error: serde_json::Error| AskMemberError::NoAnswer(error.to_string());
-    let question = serde_json::to_vec(question).map_err(unreadable)?;
-    let answer = context.replica().ask_member(id, question, timeout).await?;
-    serde_json::from_slice(&answer).map_err(unreadable)
 }

@@ -7,12 +7,12 @@ use axum::extract::Extension;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
+use hearth_raft::Condition;
 
 use super::port::Client;
 use super::problem::Problem;
 use super::query::Parameters;
 use super::server::{Server, text};
-use crate::config::ReadMode;
 use crate::metrics::Metrics;
 
 /// What a load balancer asks, which knows no name of this server.
@@ -35,9 +35,9 @@ pub(super) async fn get_livez(
     if let (_, Some(address)) = parameters(&uri)?
         && let Some(reason) = why_not_floating(&client, address, &headers, false)
     {
-        return Ok(unavailable(format!("alive\n{reason}\n")));
+        return Ok(plain(false, format!("alive\n{reason}\n")));
     }
-    Ok(text(StatusCode::OK, "text/plain; charset=utf-8", "alive\n"))
+    Ok(plain(true, "alive\n".to_owned()))
 }
 
 /// Tells whether the node can answer lookups as --reads promises
@@ -52,18 +52,13 @@ pub(super) async fn get_readyz(
 ) -> Result<Response, Problem> {
     let (is_verbose, floating) = parameters(&uri)?;
     if let Some(reason) = floating.and_then(|it| why_not_floating(&client, it, &headers, true)) {
-        return Ok(unavailable(format!("not ready\n{reason}\n")));
+        return Ok(plain(false, format!("not ready\n{reason}\n")));
     }
     let (is_ready, report) = match client.port.node() {
         Ok(server) => readiness(&server, is_verbose),
         Err(reason) => (false, format!("not ready\n{reason}\n")),
     };
-    let status = if is_ready {
-        StatusCode::OK
-    } else {
-        StatusCode::SERVICE_UNAVAILABLE
-    };
-    Ok(text(status, "text/plain; charset=utf-8", report))
+    Ok(plain(is_ready, report))
 }
 
 /// Returns the parameters of a probe: whether it is verbose, and the floating address.
@@ -90,46 +85,44 @@ fn why_not_floating(
         return Some("floating: the node is stopping, or does not have this floating-address");
     }
     // Reads from its own copy do not count, because another node may be able to write.
-    let replica = server.service.replica();
-    let can_write =
-        || replica.is_ready() && !replica.is_fenced() && server.service.disk_fault().is_none();
-    (needs_majority && !can_write()).then_some("floating: the node cannot write")
+    let can_write = server.service.replica().conditions().can_take_writes();
+    (needs_majority && !can_write).then_some("floating: the node cannot write")
 }
 
-fn unavailable(report: String) -> Response {
-    text(
-        StatusCode::SERVICE_UNAVAILABLE,
-        "text/plain; charset=utf-8",
-        report,
-    )
+fn plain(is_ok: bool, report: String) -> Response {
+    let status = match is_ok {
+        true => StatusCode::OK,
+        false => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    text(status, "text/plain; charset=utf-8", report)
 }
 
 /// Returns whether a node that serves is ready, and the text that says so.
 fn readiness(server: &Server, is_verbose: bool) -> (bool, String) {
-    let (replica, reads) = (server.service.replica(), server.service.read_mode());
-    let disk_fault = server.service.disk_fault();
-    let has_majority = replica.is_ready() && disk_fault.is_none();
-    let (can_read, promise) = (
-        has_majority || reads != ReadMode::Linearizable,
-        reads.as_str(),
-    );
-    let is_stopping = *server.stopping.borrow() || server.service.is_leaving();
-    let is_ready = can_read && !is_stopping;
-    let mut report = if is_ready { "ready\n" } else { "not ready\n" }.to_owned();
-    let disk_fault =
-        disk_fault.map(|it| format!("writes: the disk of this node takes none: {it}\n"));
-    report.push_str(if let Some(line) = &disk_fault {
-        line
-    } else if replica.is_fenced() {
-        "writes: refused, because there is a second registry; see nsctl cluster health\n"
-    } else if has_majority {
-        "writes: a majority is reachable\n"
-    } else if replica.is_stalled_by_disk() {
-        "writes: the disk of this node is full; free some space there\n"
-    } else {
-        "writes: no majority is reachable\n"
-    });
+    let (service, replica) = (&server.service, server.service.replica());
+    let conditions = replica.conditions();
+    let is_ready = service.serves_clients(&conditions);
+    let writes = match conditions.0.first() {
+        None => "a majority is reachable",
+        Some(Condition::Diverged) => &replica.divergence().unwrap_or_default(),
+        Some(Condition::ClusterIdMismatch) => {
+            "refused, because there is a second registry; see nsctl cluster health"
+        }
+        Some(Condition::DiskHung) => &format!(
+            "the disk of this node takes none: {}",
+            service.disk_fault().unwrap_or_default()
+        ),
+        Some(Condition::DiskFull) => "the disk of this node is full; free some space there",
+        Some(Condition::DiskNearlyFull) => "the disk of this node is nearly full",
+        Some(Condition::Stopping) => "this node is stopping",
+        Some(Condition::Starting | Condition::Behind) => "this node has not caught up",
+        Some(Condition::CutOff) => "no majority is reachable",
+    };
+    let word = if is_ready { "ready" } else { "not ready" };
+    let mut report = format!("{word}\nwrites: {writes}\n");
     if is_verbose {
+        let promise = service.read_mode().as_str();
+        let is_stopping = conditions.has(&[Condition::Stopping]);
         let status = replica.status();
         let leader = status
             .leader

@@ -125,8 +125,6 @@ pub(crate) struct Numbers {
     pub(crate) floating: Mutex<Option<(std::net::IpAddr, bool)>>,
     /// True if the cluster is healthy, and the number of voters that may fail.
     pub(crate) verdict: Mutex<Option<(bool, usize)>>,
-    /// True while the disk takes no writes.
-    pub(crate) has_disk_fault: Mutex<bool>,
     is_guarded: AtomicBool,
     watchers: Gauge,
     waits: Gauge,

@@ -117,10 +117,7 @@ impl Scrape {
     fn clients(&self, out: &mut Writer<'_>) -> fmt::Result {
         let numbers = &self.metrics;
         let front = numbers.front();
-        readiness(
-            out,
-            self.replica.is_ready && !*numbers.has_disk_fault.lock(),
-        )?;
+        readiness(out, self.replica.is_ready)?;
         certificates(out, numbers)?;
         out.gauge(
             "hearth_names",

@@ -12,7 +12,7 @@ use crate::config::PeerConfig;
 use crate::credentials::tls::Tls;
 use crate::error::NodeError;
 use crate::network::listen::{Bound, is_local, local_address_towards, location_text};
-use crate::network::whereabouts::{Origin, Whereabouts, is_own, own_address_of};
+use crate::network::whereabouts::{Origin, Whereabouts, own_address_of};
 use crate::settings::cluster::{PEER_PORT, check_certificate};
 
 /// The time after which a joining node begins no further search for its own address.
@@ -111,7 +111,7 @@ async fn covered_host(
             .ok()?
             .into_iter()
             .filter(|it| Some(it.ip()) != floating);
-        fixed.any(is_own).then_some(host)
+        fixed.any(hearth_net::is_own).then_some(host)
     });
     let resolved: Vec<_> = resolved.collect();
     join_all(resolved).await.into_iter().flatten().next()

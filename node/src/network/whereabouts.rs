@@ -4,8 +4,10 @@
 //! names. An address that is gone is no reason to act, since it may come back and the node may serve from its own copy
 //! meanwhile. The node has moved when there is another address in its place.
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
+
+use hearth_net::is_own;
 
 use crate::error::NodeError;
 use crate::network::listen::is_local;
@@ -96,24 +98,4 @@ impl Origin {
 pub(crate) async fn own_address_of(addr: &str) -> Option<SocketAddr> {
     let mut found = hearth_raft::resolve(addr).await.ok()?.into_iter();
     found.find(|address| !is_local(address.ip()) && is_own(*address))
-}
-
-/// Returns false if this machine does not have the IP address. A lack of open files says nothing about that.
-///
-/// With `ip_nonlocal_bind` any address can be bound, but only one of this machine's is the source of the route to itself. The
-/// route to a secondary IPv4 address begins at the primary one, unless the socket is bound.
-pub(crate) fn is_own(mut address: SocketAddr) -> bool {
-    address.set_port(0);
-    let source = match address {
-        SocketAddr::V4(_) => address,
-        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-    };
-    let socket = match UdpSocket::bind(source) {
-        Ok(socket) => socket,
-        Err(error) => return !crate::network::listen::is_absent(&error),
-    };
-    // Connecting sends nothing.
-    address.set_port(9);
-    let source = socket.connect(address).and_then(|()| socket.local_addr());
-    address.ip().is_unspecified() || source.is_ok_and(|it| it.ip() == address.ip())
 }

@@ -15,6 +15,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use hearth_raft::Condition;
 use hearth_raft::Replica;
 use hearth_storage::{Answer, Query, StoreError};
 use tokio::sync::watch;
@@ -314,6 +315,7 @@ impl RunningNs {
     /// leads, new clients are refused, calls in progress are answered, and then the storage is synced and closed.
     /// Clients are served until another node leads. If the majority is gone, calls that wait for it fail at once.
     pub async fn shutdown(mut self) {
+        self.replica.set_condition(Condition::Stopping, true);
         if let Some(service) = self
             .service
             .upgrade()

@@ -1,7 +1,7 @@
 //! The tasks of a node.
 
 use crate::backups;
-use crate::config::{NodeConfig, ReadMode};
+use crate::config::NodeConfig;
 use crate::discovery::Responder;
 use crate::error::NodeError;
 use crate::health;
@@ -98,8 +98,7 @@ async fn announce(
 ) {
     let (announced, floating) = watch::channel(None);
     let responder = responder.map(|it| it.count_in(service.metrics().clone()).prefer(floating));
-    let can_serve =
-        || service.read_mode() != ReadMode::Linearizable || service.replica().is_ready();
+    let can_serve = || service.answers_broadcasts();
     let until = withdrawn.clone();
     let work = async {
         // Broadcasts wait in the socket meanwhile. A program would keep the node's own address for good.

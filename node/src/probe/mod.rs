@@ -21,7 +21,6 @@ use futures::{StreamExt, future, stream};
 use hearth_raft::Replica;
 use parking_lot::Mutex;
 use rand::seq::SliceRandom;
-use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
@@ -33,6 +32,7 @@ pub(crate) use self::report::{Failure, Finding, Outcome, Report, Verdict};
 use crate::config::Tls;
 use crate::process::open_files::{UNANSWERED, spare_sockets};
 use crate::service::health::Address;
+pub(crate) use crate::service::health::Plan;
 
 /// Maximum number of checks at the same time. Each has one socket. Fewer where few files may be open.
 pub(crate) const CHECK_COUNT_MAX: usize = 256;
@@ -46,17 +46,6 @@ const CONNECTION_COUNT_MAX: usize = SERIALIZERS.len() + 2;
 
 /// Time between two removals of what has expired.
 const TIDY_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The way to check a daemon.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Plan {
-    /// False if the check only connects.
-    pub(crate) shakes_hands: bool,
-    /// The longest time of each step: the lookup, the connection, the handshake, the questions about objects.
-    pub(crate) patience: Duration,
-    /// True if the cluster has members on several machines.
-    pub(crate) is_spread: bool,
-}
 
 /// Checks daemons.
 #[derive(Debug)]

@@ -28,6 +28,8 @@ pub(super) async fn take_part(
     let has_majority = tokio::select! {
         result = recover(node, services) => result.map(|()| true)?,
         () = no_majority(&core.leadership, majority_wait) => false,
+        // The node keeps running, so that it can tell its clients and its operator why it does not serve.
+        _ = services.divergence.0.wait() => return Ok(()),
     };
     // On a single-node cluster this activates the rules before the first client is served.
     let rules = RulesKeeper {

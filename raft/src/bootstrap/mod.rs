@@ -24,14 +24,16 @@ use hearth_storage::{Home, LogHome, Registry, Store};
 use self::catch_up::{found_cluster, take_part};
 use self::storage::{check_alone, check_log, check_voter, known_address, open_store};
 pub(crate) use self::watchers::until_some;
-use self::watchers::{follow_members, stop_on_failure, watch_core};
+use self::watchers::{follow_members, stop_on_failure, watch_core, watch_link};
 use self::wiring::{start_services, watch_members};
 use crate::bootstrap::data_dir::DataDir;
 use crate::bootstrap::founding::identity_in_cluster;
 use crate::bootstrap::removal::Farewell;
 use crate::codec::{Identity, OwnerRecord};
+use crate::conditions::Condition;
 use crate::config::{Bootstrap, ReplicaConfig, Tuning};
 use crate::disk_space::Disk;
+use crate::divergence::Divergence;
 use crate::environment::Environment;
 use crate::error::StartError;
 use crate::handlers::Incoming;
@@ -79,12 +81,20 @@ pub(crate) struct Services {
     pub(crate) syncs: Arc<Syncs>,
     /// Set while this node accepts no writes because there is a second registry, with the reason.
     pub(crate) fence: Fence,
+    pub(crate) divergence: Divergence,
     /// Set when the storage or Raft has failed, with the reason.
     pub(crate) failure: watch::Receiver<Option<String>>,
     /// Set when the cluster has removed this node, with the reason.
     pub(crate) removed: watch::Receiver<Option<String>>,
     /// True if a new node with the same configuration is to take the place of the removed one.
     pub(crate) may_rejoin: Arc<AtomicBool>,
+}
+
+impl Services {
+    /// Fails with the reason if this node refuses writes and renewals, whatever its leader would do with them.
+    pub(crate) fn check_writes(&self) -> Result<(), String> {
+        self.divergence.check().and(self.fence.check())
+    }
 }
 
 /// The parts that need the open storage.
@@ -156,9 +166,10 @@ async fn assemble_all(
             });
         }
     }
-    open.reporter.has_started.store(true, Ordering::Release);
+    open.reporter.set_condition(Condition::Starting, false);
     if config.cluster.is_some() {
         tasks.spawn(Arc::clone(&services.reads).confirm_returns());
+        tasks.spawn(watch_link(core.node.clone(), Arc::clone(&services.reads)));
     }
     let limits = Limits::new(&tuning, config.storage.data_dir().is_none());
     let (raft, log) = (core.node.raft.clone(), settled.store.log());

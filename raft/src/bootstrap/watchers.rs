@@ -2,8 +2,9 @@
 
 use super::Failure;
 use crate::node::Node;
+use crate::read::Reads;
 use crate::replication::reversions::Reversions;
-use crate::rpc::IDLE_DURATION_MAX;
+use crate::rpc::{IDLE_DURATION_MAX, LinkState};
 use crate::store::Raft;
 use crate::store::sole_voter::FastPath;
 use hearth_storage::Home;
@@ -16,6 +17,9 @@ use tokio::sync::{oneshot, watch};
 
 /// The longest time that openraft's core may take to end after the state machine has ended.
 const CORE_END_DURATION_MAX: Duration = Duration::from_secs(1);
+
+/// Poll interval of the link to the leader.
+const LINK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Keeps the connections that the members need. Another member at this node's own address is one whose place this node
 /// has taken, such as a learner in memory before its restart.
@@ -44,6 +48,18 @@ pub(super) async fn follow_members(node: Node, own_addr: String, reversions: Rev
         };
         if let Ok(Err(_)) = tokio::time::timeout(patience, server.changed()).await {
             return;
+        }
+    }
+}
+
+/// Begins a read round while the link to the leader is down. A node that hears its leader and cannot call back then counts as
+/// cut off, also if no client reads.
+pub(super) async fn watch_link(node: Node, reads: Arc<Reads>) {
+    loop {
+        tokio::time::sleep(LINK_INTERVAL).await;
+        let link = node.leader().and_then(|id| node.link(id));
+        if link.is_some_and(|link| link != LinkState::Up) {
+            let _ = reads.index().await;
         }
     }
 }

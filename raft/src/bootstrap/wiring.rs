@@ -3,6 +3,7 @@
 use super::watchers::report;
 use super::{Core, Open, Services, Settled, named};
 use crate::bootstrap::named::NamedNodes;
+use crate::conditions::Condition;
 use crate::config::{ClusterConfig, ReplicaConfig, Tuning};
 use crate::disk_space;
 use crate::handlers;
@@ -16,11 +17,10 @@ use crate::leader::router::{ReadRoute, Route};
 use crate::membership::{Admin, VoterStorage};
 use crate::read::Reads;
 use crate::replication::snapshot_receive::Receiver;
-use crate::report::{Reporter, divergence, watch_divergence};
+use crate::report::{Reporter, watch_divergence};
 use crate::write::{Pace, Writer};
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -59,6 +59,7 @@ pub(super) fn start_services(
         leadership: leadership.clone(),
         node: node.clone(),
         log_store: core.log_store.clone(),
+        divergence: core.network.divergence.clone(),
     };
     let reads = Reads::start(Arc::clone(counters), route.clone(), tasks);
 
@@ -82,10 +83,11 @@ pub(super) fn start_services(
         ns_addr: cluster.map_or_else(String::new, |cluster| cluster.ns_addr.clone()),
         registry: registry.clone(),
         disk: Arc::clone(&disk),
-        found: divergence::Found::default(),
+        syncs: core.log_store.syncs(),
+        divergence: core.network.divergence.clone(),
         reversions: core.reversions.clone(),
         fence: fence_sender,
-        has_started: AtomicBool::new(false),
+        flags: (1 << Condition::Starting as u32).into(),
         raised: Mutex::default(),
         fast_path: Arc::clone(&core.fast_path),
         leadership: leadership.clone(),
@@ -140,6 +142,7 @@ pub(super) fn start_services(
         outgoing: core.outgoing.clone(),
         syncs: core.log_store.syncs(),
         fence,
+        divergence: core.network.divergence.clone(),
         failure: core.failure.subscribe(),
         removed: core.farewell.reason.subscribe(),
         may_rejoin: Arc::clone(&core.farewell.may_rejoin),
@@ -167,9 +170,9 @@ pub(super) fn watch_members(
     if let Some(admin) = &open.admin {
         admin.start(tuning.learner_absence_max, tasks);
         if tuning.measures_timeout() {
-            let disk = Arc::clone(&open.reporter.disk);
-            tasks
-                .spawn(Arc::clone(admin).replace_distant_leaders(move || disk.alarms().is_empty()));
+            let reporter = Arc::clone(&open.reporter);
+            let can_lead = move || reporter.conditions().can_take_writes();
+            tasks.spawn(Arc::clone(admin).replace_distant_leaders(can_lead));
         }
         let (seeds, leadership) = (named::others(cluster), core.leadership.clone());
         let refusal = Arc::clone(admin).keep_address(seeds, leadership);

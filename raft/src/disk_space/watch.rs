@@ -105,22 +105,12 @@ impl Watch {
     /// As leader, decides about all disks, tells the other members, and asks for the state of theirs. On any
     /// other node, follows the leader's decision.
     async fn speak(&self, memory: &mut Memory) {
-        let (term, leads, voters, members, matched) = {
-            let metrics = self.node.metrics();
-            let membership = metrics.membership_config.membership();
-            let voters: BTreeSet<u64> = membership.voter_ids().collect();
-            let members: Vec<u64> = membership.nodes().map(|(id, _)| *id).collect();
-            let matched: BTreeMap<u64, u64> = metrics
-                .replication
-                .iter()
-                .flatten()
-                .map(|(id, log_id)| (*id, log_id.as_ref().map_or(0, |log_id| log_id.index)))
-                .collect();
-            let leads = metrics.current_leader == Some(self.node.id());
-            (metrics.current_term, leads, voters, members, matched)
-        };
+        let metrics = self.node.metrics();
+        let (term, membership) = (metrics.current_term, metrics.membership_config.membership());
+        let voters: BTreeSet<u64> = membership.voter_ids().collect();
+        let members: Vec<u64> = membership.nodes().map(|(id, _)| *id).collect();
         let disk = &self.disk;
-        if !leads {
+        if metrics.current_leader != Some(self.node.id()) {
             *memory = Memory {
                 relieved_at: memory.relieved_at,
                 ..Memory::default()
@@ -166,7 +156,7 @@ impl Watch {
             }
             let decision = decide(self.node.id(), &own, &voters, &memory.others, patient);
             self.enact(&decision.verdict);
-            self.hand_over(&decision.eligible, &matched, memory).await;
+            self.hand_over(decision.eligible, memory).await;
         }
     }
 
@@ -176,16 +166,13 @@ impl Watch {
         self.disk.put_in_force(&mut shared, verdict.clone());
     }
 
-    /// Hands leadership over to the eligible voter that has the most of the log.
-    async fn hand_over(&self, eligible: &[u64], matched: &BTreeMap<u64, u64>, memory: &mut Memory) {
-        let now = Instant::now();
-        let lately = memory
-            .handed_over_at
-            .is_some_and(|at| now.duration_since(at) < HAND_OVER_DURATION_MAX);
-        let successor = eligible
-            .iter()
-            .max_by_key(|&&id| matched.get(&id).copied().unwrap_or(0));
-        let Some(&successor) = successor.filter(|_| !lately) else {
+    /// Hands leadership over to one of the eligible voters.
+    async fn hand_over(&self, eligible: Vec<u64>, memory: &mut Memory) {
+        let is_recent = |at: Instant| at.elapsed() < HAND_OVER_DURATION_MAX;
+        if eligible.is_empty() || memory.handed_over_at.is_some_and(is_recent) {
+            return;
+        }
+        let Some(successor) = self.node.successor(eligible, DISK_NEWS_DURATION_MAX).await else {
             return;
         };
         tracing::warn!(successor, "disk nearly full: transferring leadership");

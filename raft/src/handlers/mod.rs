@@ -20,23 +20,24 @@ use serde_bytes::ByteBuf;
 
 use crate::codec::{self, LogIdRecord, VoteRecord};
 use crate::disk_space::Disk;
+use crate::divergence::conflict;
 use crate::environment::spawn_blocking;
 use crate::handlers::leader::{Acknowledgement, Lead};
 use crate::handlers::leases::LeaseKeeper;
 use crate::handlers::questions::Questions;
 use crate::leader::tracker::Leadership;
 use crate::membership::Admin;
-use crate::replication::network::{APPEND_DURATION_MAX, Network, last_log_id};
+use crate::replication::network::{Network, last_log_id};
 use crate::replication::snapshot_receive::Receiver;
 use crate::report::Reporter;
 use crate::rpc::message::{
     AppendAnswer, AppendAsk, FoundAnswer, FoundAsk, ProposeAnswer, ReadIndexAnswer, Request,
-    Response, VoteAnswer, VoteAsk,
+    Response, SnapshotPart, VoteAnswer, VoteAsk,
 };
 use crate::rpc::server::{Answer, Caller};
 use crate::store::Raft;
 use crate::store::log_store::LogStore;
-use crate::types::{LogEntry, LogId, Payload, TypeConfig, Vote};
+use crate::types::{APPEND_DURATION_MAX, LogEntry, LogId, Payload, TypeConfig, Vote};
 
 /// Answers another founder's question. May block on the disk.
 type AnswerFounder = dyn Fn(FoundAsk) -> FoundAnswer + Send + Sync;
@@ -138,10 +139,20 @@ impl Services {
     async fn answer(&self, caller: Caller, request: Request) -> Result<Response, String> {
         let raft = &self.raft;
         let admin = || self.admin.as_ref().ok_or("it runs alone");
+        let report = || self.reporter.report().map_err(text);
         let acknowledgement = |vote: VoteRecord| {
             let vote = vote.into();
             caller.node_id.map(|node| Acknowledgement { node, vote })
         };
+        if let Request::Snapshot(SnapshotPart::Begin {
+            vote, last_log_id, ..
+        }) = request
+        {
+            self.compare_logs(vote, &[last_log_id], &[]).await?;
+        }
+        if let Request::Vote(_) | Request::PreVote(_) | Request::TransferLeader(_) = request {
+            self.network.divergence.check()?;
+        }
         Ok(match request {
             Request::Append(ask) => Response::Append(self.append(ask).await?),
             Request::Vote(ask) => {
@@ -179,7 +190,8 @@ impl Services {
                 Response::TransferLeader(result.map_err(text))
             }
             Request::Snapshot(part) => Response::Snapshot(self.snapshots.handle(part).await),
-            Request::Report => Response::Report(Box::new(self.reporter.report().map_err(text)?)),
+            Request::Report => Response::Report(Box::new(report()?.0)),
+            Request::Conditions => Response::Conditions(Box::new(report()?)),
             Request::Join(ask) => {
                 // A request with another name only asks whether there is a leader.
                 if !caller.is_member
@@ -237,9 +249,47 @@ impl Services {
         has_it.await.unwrap_or(false)
     }
 
+    /// Fails if this node has diverged. `ids` and `entries` are from the log of the leader with this `vote`.
+    async fn compare_logs(
+        &self,
+        vote: VoteRecord,
+        ids: &[Option<LogIdRecord>],
+        entries: &[LogEntry],
+    ) -> Result<(), String> {
+        let (vote, divergence) = (Vote::from(vote), &self.network.divergence);
+        let Some(applied) = self.raft.metrics().borrow_watched().last_applied else {
+            return Ok(());
+        };
+        let ids = ids.iter().flatten().map(|id| LogId::from(*id));
+        let mut ids = ids.chain(entries.iter().map(|entry| entry.log_id));
+        let differs = if entries
+            .first()
+            .is_some_and(|it| it.log_id.index <= applied.index)
+        {
+            // A restored node may lead in the same term a second time. Only the earlier entries then differ in their ids.
+            let own = self.raft.with_raft_state(|raft| raft.log_ids.clone());
+            let own = own.await.map_err(text)?;
+            ids.any(|id| {
+                conflict(
+                    &id,
+                    &own.get(id.index.min(applied.index)).unwrap_or(applied),
+                )
+            })
+        } else {
+            ids.any(|id| conflict(&id, &applied))
+        };
+        // A deposed leader may lack what was committed after its time.
+        if differs && Some(vote) >= self.log_store.promised_vote() {
+            divergence.record(applied.index, vote.leader_id.node_id);
+        }
+        divergence.check()
+    }
+
     async fn append(&self, ask: AppendAsk) -> Result<AppendAnswer, String> {
         let len = ask.entries.iter().map(|entry| entry.len() as u64).sum();
         let entries = decode_entries(ask.prev_log_id, &ask.entries).map_err(text)?;
+        let ids = [ask.prev_log_id, ask.leader_commit];
+        self.compare_logs(ask.vote, &ids, &entries).await?;
         // Heartbeats pass: they write nothing, and both leader and follower depend on them.
         if !entries.is_empty() && !self.pass_a_full_disk(&entries).await {
             self.disk.takes_entries(len)?;

@@ -5,10 +5,12 @@
 
 use std::time::Duration;
 
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{
     ClientWriteError, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError,
 };
 
+use crate::divergence::Divergence;
 use crate::leader::proposals::{Proposals, Proposed};
 use crate::leader::tracker::Leadership;
 use crate::node::Node;
@@ -70,6 +72,7 @@ pub(crate) struct ReadRoute {
     pub(crate) leadership: Leadership,
     pub(crate) node: Node,
     pub(crate) log_store: LogStore,
+    pub(crate) divergence: Divergence,
 }
 
 impl ReadRoute {
@@ -85,6 +88,7 @@ impl ReadRoute {
             Some(id) => id,
             None => return Err(NO_LEADER.to_owned()),
         };
+        let applied = self.node.raft.metrics().borrow_watched().last_applied;
         // The vote is read after the reads of this round began, as `Acknowledgement` requires.
         let vote = self.log_store.promised_vote();
         let vote = vote.filter(|_| self.node.peers.protocol(to) >= ACKNOWLEDGED_READ_INDEX);
@@ -98,7 +102,13 @@ impl ReadRoute {
             }
         };
         match called {
-            Ok(ReadIndexAnswer::Index(index)) => Ok(index),
+            Ok(ReadIndexAnswer::Index(index)) => {
+                // A read index covers all that was committed before the round began.
+                if let Some(applied) = applied.filter(|id| id.index > index) {
+                    self.divergence.record(applied.index, to);
+                }
+                self.divergence.check().map(|()| index)
+            }
             Ok(ReadIndexAnswer::NotLeader { .. }) => Err(format!("node {to} no longer leads")),
             Ok(ReadIndexAnswer::NoQuorum(reason)) => Err(reason),
             Err(error) => Err(format!("the leader, node {to}: {error}")),

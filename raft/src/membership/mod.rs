@@ -32,8 +32,8 @@ use tokio::time::Instant;
 
 use crate::node::Node;
 use crate::rpc::CallError;
-use crate::rpc::message::ReportAsk;
-use crate::status::{ClusterChange, ClusterError, ClusterReply, NodeReport};
+use crate::rpc::message::Report;
+use crate::status::{ClusterChange, ClusterError, ClusterReply};
 use crate::types::{Member, Membership, Payload, StoredMembership, TypeConfig};
 
 /// Maximum number of voters. More would make every write slower and nothing safer.
@@ -262,9 +262,8 @@ impl Admin {
     }
 
     /// Returns the present report of another member. `None` if it does not answer.
-    async fn report(&self, id: u64) -> Option<Box<NodeReport>> {
-        let report = self.node.peers.call(id, ReportAsk, self.silence_max).await;
-        report.ok()
+    async fn report(&self, id: u64) -> Option<Report> {
+        self.node.report_of(id, self.silence_max).await.ok()
     }
 
     async fn removal(&self, id: u64) -> Result<Next, Stop> {

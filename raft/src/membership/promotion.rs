@@ -115,7 +115,7 @@ impl Admin {
         } else {
             // Only nodes with a disk report free space.
             let report = self.report(id).await;
-            report.is_some_and(|report| report.disk_free.is_some())
+            report.is_some_and(|report| report.0.disk_free.is_some())
         };
         if is_durable || self.storage.memory_may_vote {
             return Ok(());

@@ -1,11 +1,10 @@
 //! Hands the leadership to another voter.
 
-use super::{Admin, RETRY_DELAY, Stop, check_member, lag};
+use super::{Admin, RETRY_DELAY, Stop, check_member};
 use crate::node::SUCCESSOR_PATIENCE;
 use crate::status::{ClusterChange, ClusterError};
 use crate::types::LogId;
 use futures::future::join_all;
-use std::collections::BTreeSet;
 use tokio::time::Instant;
 
 /// Maximum number of entries that the next leader may lack. It must have them all before it asks for votes.
@@ -55,11 +54,10 @@ impl Admin {
                 .voter_ids()
                 .filter(|&id| id != self.node.id());
             let reports = join_all(others.map(|id| self.report(id))).await;
-            // A voter with an alarm, such as a full disk, may never get there.
-            let sound = reports.iter().flatten().filter(|it| it.alarms.is_empty());
+            let sound = reports.iter().flatten().filter(|it| !it.1.needs_repair());
             let done = sound
                 .clone()
-                .filter(|it| first.is_some_and(|id| it.last_applied >= id.index));
+                .filter(|it| first.is_some_and(|id| it.0.last_applied >= id.index));
             if done.count() >= sound.count().min(reports.len().div_ceil(2) + 1) {
                 return;
             }
@@ -67,7 +65,7 @@ impl Admin {
         }
     }
 
-    /// Hands leadership to `to`, or to the voter that lacks the fewest entries, and waits for the next leader.
+    /// Hands leadership to `to`, or to the best successor, and waits for the next leader.
     /// Returns its id.
     pub(super) async fn transfer(&self, to: Option<u64>, deadline: Instant) -> Result<u64, Stop> {
         let me = self.node.id();
@@ -75,7 +73,7 @@ impl Admin {
         if metrics.current_leader != Some(me) {
             return Err(Stop::TryAgain(self.not_the_leader()));
         }
-        let target = match to {
+        let candidates = match to {
             Some(to) if to == me => return Ok(me),
             Some(to) => {
                 check_member(&metrics, to)?;
@@ -84,11 +82,19 @@ impl Admin {
                         "node {to} is a learner, and only a voter can lead; promote it first"
                     )));
                 }
-                self.require_caught_up(to, TRANSFER_LAG_MAX).await?;
-                to
+                vec![to]
             }
-            None => self.best_successor(&voters).await?,
+            None => Vec::from_iter(voters),
         };
+        let Some(target) = self.node.successor(candidates, self.silence_max).await else {
+            return Err(Stop::refused(match to {
+                Some(to) => format!(
+                    "node {to} cannot be reached, or cannot take writes; see `nsctl cluster health`"
+                ),
+                None => "no other voter can lead: none is reachable and can take writes".to_owned(),
+            }));
+        };
+        self.require_caught_up(target, TRANSFER_LAG_MAX).await?;
         let until = deadline.min(Instant::now() + SUCCESSOR_PATIENCE + self.silence_max * 4);
         let next = self.node.hand_over_to(target, metrics.current_term);
         match tokio::time::timeout_at(until, next).await {
@@ -105,22 +111,5 @@ impl Admin {
                 "node {target} was told to take over, and no new leader is known yet"
             )))),
         }
-    }
-
-    /// Returns the voter that answers and lacks the fewest entries.
-    async fn best_successor(&self, voters: &BTreeSet<u64>) -> Result<u64, Stop> {
-        let others = voters.iter().copied().filter(|&id| id != self.node.id());
-        let mut left: Vec<u64> = others.collect();
-        while !left.is_empty() {
-            let metrics = self.node.metrics();
-            left.sort_by_key(|&id| (lag(&metrics, id).unwrap_or(u64::MAX), id));
-            let best = left.remove(0);
-            if self.require_caught_up(best, TRANSFER_LAG_MAX).await.is_ok() {
-                return Ok(best);
-            }
-        }
-        Err(Stop::refused(
-            "no other voter can lead: none is reachable and has caught up",
-        ))
     }
 }

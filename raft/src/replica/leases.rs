@@ -123,8 +123,8 @@ impl Replica {
         id: LeaseId,
         deadline: Instant,
     ) -> Result<Option<Duration>, ReadError> {
-        let fence = &self.shared.services.fence;
-        fence.check().map_err(ReadError::NoQuorum)?;
+        let services = &self.shared.services;
+        services.check_writes().map_err(ReadError::NoQuorum)?;
         self.ask_leader(id, true, deadline).await
     }
 

@@ -134,7 +134,7 @@ impl Replica {
         let (confirmed_read_count, failed_read_count) = services.reads.read_counts();
         ReplicaMetrics {
             role: report::role(&raft),
-            is_ready: self.is_ready(),
+            is_ready: self.conditions().serves_clients(false),
             name_count: match count {
                 Ok(Answer::Count(count)) => Some(count),
                 _ => None,

@@ -1,21 +1,44 @@
-//! The parts of a replica that the probes behind the health status of `hearthd` use.
+//! The parts of a replica that the readiness and the health status of `hearthd` use.
 
 use std::time::Duration;
 
 use super::Replica;
+use crate::conditions::{Condition, Conditions};
+use crate::report::Survey;
 use crate::rpc::LinkState;
-use crate::status::NodeReport;
+use crate::status::{ClusterError, NodeReport};
 
 #[doc(hidden)]
 impl Replica {
-    /// Returns the time for which writes to the log have waited without any of them becoming durable.
-    pub fn sync_standstill(&self) -> Duration {
-        self.shared.services.syncs.stall()
+    /// Returns the conditions of this node. Cheap, and never waits for the disk.
+    pub fn conditions(&self) -> Conditions {
+        let services = &self.shared.services;
+        let runs = services.failure.borrow().is_none() && services.removed.borrow().is_none();
+        match self.shared.open().filter(|_| runs) {
+            Some(open) => open.reporter.conditions(),
+            None => Conditions(vec![Condition::Stopping, Condition::CutOff]),
+        }
     }
 
-    /// Returns true while this node refuses writes, because there is a second registry.
-    pub fn is_fenced(&self) -> bool {
-        self.shared.services.fence.check().is_err()
+    /// Returns the reason for [`Condition::Diverged`].
+    pub fn divergence(&self) -> Option<String> {
+        self.shared.services.divergence.check().err()
+    }
+
+    /// Sets or clears [`Condition::Stopping`] or [`Condition::DiskHung`], which only the program around the replica can find.
+    pub fn set_condition(&self, condition: Condition, holds: bool) {
+        if let Some(open) = self.shared.open() {
+            open.reporter.set_condition(condition, holds);
+        }
+    }
+
+    /// Returns [`Self::cluster_status`], and the conditions of the members that have answered.
+    ///
+    /// # Errors
+    /// Those of [`Self::cluster_status`].
+    pub async fn survey(&self, timeout: Duration) -> Result<Survey, ClusterError> {
+        let open = self.shared.open().ok_or_else(super::shut_down)?;
+        Ok(open.reporter.cluster_status(timeout).await)
     }
 
     /// Returns the id of the leader that this node knows, without a look at the disk.
@@ -35,7 +58,7 @@ impl Replica {
     /// Returns the report of one member, if it answers within `timeout`.
     pub async fn member_report(&self, node_id: u64, timeout: Duration) -> Option<NodeReport> {
         let open = self.shared.open()?;
-        open.reporter.report_of(node_id, timeout).await.ok()
+        Some(open.reporter.report_of(node_id, timeout).await.ok()?.0)
     }
 
     /// Returns the bytes that a member has received of a long transfer from this node, if some arrived within `age`.

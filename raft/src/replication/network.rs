@@ -4,6 +4,8 @@
 //! answered is therefore never granted (openraft's own default would grant it).
 
 use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
@@ -19,6 +21,7 @@ use serde_bytes::ByteBuf;
 use tokio::time::Instant;
 
 use crate::codec::{self, LogIdRecord};
+use crate::divergence::Divergence;
 use crate::replication::commits::Awaited;
 use crate::replication::portion::{self, Portion};
 use crate::replication::reversions::Reversions;
@@ -30,15 +33,14 @@ use crate::rpc::message::{
 use crate::rpc::{CallError, Peers};
 use crate::store::log_store::LogStore;
 use crate::store::snapshot::{Snapshot, SnapshotData};
-use crate::types::{LogEntry, LogId, Member, TypeConfig, Vote};
-
-/// Timeout of an append that has arrived. openraft's own would be one heartbeat interval, in which a follower with a
-/// busy disk has not synced a large entry: its response would come too late, and the entry would be sent again.
-pub(crate) const APPEND_DURATION_MAX: Duration = Duration::from_secs(5);
+use crate::types::{APPEND_DURATION_MAX, LogEntry, LogId, Member, TypeConfig, Vote};
 
 /// Pause before the next RPC to an unreachable member. It can be short: the link knows whether there is a
 /// connection, and refuses at once while there is none.
 const BACKOFF: Duration = Duration::from_millis(50);
+
+/// The pause grows up to this factor while a member refuses what it is sent, as with a full disk.
+const BACKOFF_FACTOR_MAX: u32 = 40;
 
 /// Creates the RPC clients that openraft uses.
 #[derive(Debug, Clone)]
@@ -49,6 +51,7 @@ pub(crate) struct Network {
     log_store: LogStore,
     pub(crate) awaited: Awaited,
     pub(crate) pre_votes: PreVotes,
+    pub(crate) divergence: Divergence,
 }
 
 impl Network {
@@ -66,6 +69,7 @@ impl Network {
             log_store,
             awaited: Awaited::default(),
             pre_votes: PreVotes::default(),
+            divergence: Divergence::default(),
         }
     }
 }
@@ -80,6 +84,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             sends_heartbeats: false,
             portion: Portion::default(),
             next_heartbeat: Instant::now(),
+            refusal_count: Arc::default(),
         }
     }
 
@@ -100,13 +105,22 @@ pub(crate) struct Client {
     portion: Portion,
     /// The earliest time of the next heartbeat to a learner.
     next_heartbeat: Instant,
+    /// The number of requests in a row that the member has refused.
+    refusal_count: Arc<AtomicU32>,
 }
 
 type Called<T> = Result<T, RPCError<TypeConfig>>;
 
 impl Client {
     async fn call<R: Rpc>(&self, request: R, timeout: Duration) -> Called<R::Answer> {
+        if self.network.divergence.0.initialized() {
+            return Err(self.unreachable("a node that has diverged asks for no votes"));
+        }
         let called = self.network.peers.call(self.target, request, timeout).await;
+        match called {
+            Err(CallError::Unavailable(_)) => self.refusal_count.fetch_add(1, Ordering::Relaxed),
+            _ => self.refusal_count.swap(0, Ordering::Relaxed),
+        };
         called.map_err(|error| match error {
             CallError::Unavailable(reason) | CallError::Unreachable(reason) => {
                 self.unreachable(&reason)
@@ -313,7 +327,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        Some(Backoff::new(std::iter::repeat(BACKOFF)))
+        let count = Arc::clone(&self.refusal_count);
+        let pause = move || BACKOFF * count.load(Ordering::Relaxed).clamp(1, BACKOFF_FACTOR_MAX);
+        Some(Backoff::new(std::iter::repeat_with(pause)))
     }
 }
 

@@ -1,11 +1,11 @@
 //! The status report of this node, and the cluster status that it gathers from all members.
 
-pub(crate) mod divergence;
+mod hashes;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -17,19 +17,21 @@ use tokio::sync::watch;
 use hearth_storage::{Registry, StoreError, Summary};
 
 use crate::codec;
+use crate::conditions::{Condition, Conditions};
 use crate::disk_space::Disk;
+use crate::divergence::Divergence;
 use crate::leader::tracker::Leadership;
 use crate::membership::lag;
 use crate::node::Node;
 use crate::replication::reversions::Reversions;
-use crate::report::divergence::{Found, Held, divergences};
-use crate::rpc::LinkState;
+use crate::report::hashes::{Held, divergences};
 use crate::rpc::handshake::PROTOCOL;
-use crate::rpc::message::ReportAsk;
+use crate::rpc::message::{Level, Report};
 use crate::status::{ClusterStatus, MemberInfo, MemberStatus, NodeReport, Role};
 use crate::store::snapshot;
 use crate::store::sole_voter::FastPath;
-use crate::types::TypeConfig;
+use crate::store::syncs::Syncs;
+use crate::types::{APPEND_DURATION_MAX, TypeConfig};
 
 /// Interval at which a leader compares the states of all members.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(20);
@@ -50,19 +52,22 @@ pub(crate) fn namesake_alarm(from: IpAddr) -> String {
     )
 }
 
+/// The cluster's status, and the conditions of the members that have answered.
+pub(crate) type Survey = (ClusterStatus, BTreeMap<u64, Conditions>);
+
 /// Reports on this node, and asks the other members for their reports.
 pub(crate) struct Reporter {
     pub(crate) node: Node,
     pub(crate) ns_addr: String,
     pub(crate) registry: Registry,
     pub(crate) disk: Arc<Disk>,
-    /// Differences between the states of members that this node has found.
-    pub(crate) found: Found,
+    pub(crate) syncs: Arc<Syncs>,
+    pub(crate) divergence: Divergence,
     pub(crate) reversions: Reversions,
     /// The reason why this node accepts neither writes nor new members, if there is one; see `bootstrap::named`.
     pub(crate) fence: watch::Sender<Option<String>>,
-    /// True once the start has ended, so that this node may have clients.
-    pub(crate) has_started: AtomicBool,
+    /// The conditions that the start and the program around the replica have set, one bit for each.
+    pub(crate) flags: AtomicU32,
     /// The alarms that tasks and the program around the replica have set, by their source.
     pub(crate) raised: Mutex<BTreeMap<&'static str, Vec<String>>>,
     pub(crate) fast_path: Arc<FastPath>,
@@ -74,13 +79,11 @@ impl Reporter {
     ///
     /// # Errors
     /// [`StoreError`].
-    pub(crate) fn report(&self) -> Result<NodeReport, StoreError> {
+    pub(crate) fn report(&self) -> Result<Report, StoreError> {
         let metrics = self.node.metrics();
         let (last_applied, summary) = applied(&self.registry)?;
-        // A node that the leader calls, and that cannot call back, serves nobody.
-        let link = metrics.current_leader.and_then(|id| self.node.link(id));
-        let reaches_leader = link.is_none_or(|link| link == LinkState::Up);
-        Ok(NodeReport {
+        let conditions = self.conditions();
+        let report = NodeReport {
             id: self.node.id(),
             ns_addr: self.ns_addr.clone(),
             role: role(&metrics),
@@ -95,22 +98,46 @@ impl Reporter {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             disk_free: self.disk.free(),
             alarms: self.alarms().into_values().flatten().collect(),
-            ready: self.has_started.load(Ordering::Acquire) && self.is_ready() && reaches_leader,
-        })
+            ready: conditions.serves_clients(false),
+        };
+        Ok((report, conditions))
     }
 
-    /// Returns true if this node could serve now, from local knowledge only.
-    pub(crate) fn is_ready(&self) -> bool {
-        let is_up_to_date = || {
+    /// Returns this node's conditions, from local knowledge only. Never waits for the disk.
+    pub(crate) fn conditions(&self) -> Conditions {
+        use Condition as C;
+        let (applied, has_ended) = {
             let metrics = self.node.raft.metrics();
             let metrics = metrics.borrow_watched();
             let applied = metrics.last_applied.map_or(0, |id| id.index);
-            let runs = metrics.running_state.is_ok();
-            // `is_behind` may borrow them too.
-            drop(metrics);
-            runs && !self.disk.is_stalled() && !self.leadership.is_behind(applied)
+            (applied, metrics.running_state.is_err())
         };
-        self.fast_path.is_open() || !self.leadership.is_cut_off() && is_up_to_date()
+        let (needs_others, level) = (!self.fast_path.is_open(), self.disk.level());
+        let is_set = |it: C| self.flags.load(Ordering::Acquire) >> it as u32 & 1 == 1;
+        // A write to the log may wait for two syncs.
+        let is_hung = self.syncs.stall() >= 2 * APPEND_DURATION_MAX;
+        let is_behind = || self.disk.is_stalled() || self.leadership.is_behind(applied);
+        let is_cut_off = || has_ended || self.leadership.is_cut_off();
+        Conditions::of([
+            (C::Diverged, self.divergence.0.initialized()),
+            (C::ClusterIdMismatch, self.fence.borrow().is_some()),
+            (C::DiskHung, is_hung || is_set(C::DiskHung)),
+            (C::DiskFull, level == Level::Full),
+            (C::Starting, is_set(C::Starting)),
+            (C::Stopping, is_set(C::Stopping)),
+            (C::CutOff, needs_others && is_cut_off()),
+            (C::Behind, needs_others && is_behind()),
+            (C::DiskNearlyFull, level == Level::Low),
+        ])
+    }
+
+    /// Sets or clears [`Condition::Starting`], [`Condition::Stopping`] or [`Condition::DiskHung`].
+    pub(crate) fn set_condition(&self, condition: Condition, holds: bool) {
+        let bit = 1 << condition as u32;
+        match holds {
+            true => self.flags.fetch_or(bit, Ordering::AcqRel),
+            false => self.flags.fetch_and(!bit, Ordering::AcqRel),
+        };
     }
 
     /// Replaces the alarms of `source`.
@@ -129,7 +156,8 @@ impl Reporter {
     fn alarms(&self) -> BTreeMap<&'static str, Vec<String>> {
         let mut all = self.raised.lock().clone();
         all.insert("disk", self.disk.alarms());
-        all.insert("divergence", self.found.alarms());
+        let diverged = self.divergence.check().err();
+        all.entry("divergence").or_default().extend(diverged);
         let callers = self.node.peers.callers();
         let namesakes = callers.namesakes().into_iter().map(namesake_alarm);
         all.entry("registry").or_default().extend(namesakes);
@@ -158,14 +186,14 @@ impl Reporter {
     }
 
     /// Asks all members for their reports at once, each within `timeout`, and returns the cluster's status.
-    pub(crate) async fn cluster_status(&self, timeout: Duration) -> ClusterStatus {
+    pub(crate) async fn cluster_status(&self, timeout: Duration) -> Survey {
         let metrics = self.node.metrics();
         let infos = members(&metrics);
-        let reports = join_all(infos.into_iter().map(|member| async {
-            let report = self.report_of(member.id, timeout).await;
-            (member, report)
-        }))
-        .await;
+        let answers = join_all(infos.iter().map(|it| self.report_of(it.id, timeout))).await;
+        let own = |(report, conditions): &Report| (report.id, conditions.clone());
+        let conditions = answers.iter().flatten().map(own).collect();
+        let reports = answers.into_iter().map(|answer| Ok(answer?.0));
+        let reports = Vec::from_iter(infos.into_iter().zip(reports));
         let leader = metrics.current_leader;
         let leader_last = reports.iter().find_map(|(member, report)| {
             let is_leader = Some(member.id) == leader;
@@ -197,7 +225,7 @@ impl Reporter {
                 unreachable,
             }
         };
-        ClusterStatus {
+        let status = ClusterStatus {
             cluster_name: self.node.me.cluster_name.clone(),
             cluster_id: self.cluster_id(),
             answered_by: self.node.id(),
@@ -205,17 +233,18 @@ impl Reporter {
             term: metrics.current_term,
             members: reports.into_iter().map(status).collect(),
             alarms,
-        }
+        };
+        (status, conditions)
     }
 
     /// Returns the report of one member, or the reason why there is none.
-    pub(crate) async fn report_of(&self, id: u64, timeout: Duration) -> Result<NodeReport, String> {
+    pub(crate) async fn report_of(&self, id: u64, timeout: Duration) -> Result<Report, String> {
         if id == self.node.id() {
             return self.report().map_err(|error| error.to_string());
         }
         let timeout = self.node.peers.reach(id, timeout).await;
-        let report = self.node.peers.call(id, ReportAsk, timeout).await;
-        report.map_or_else(|error| Err(error.to_string()), |report| Ok(*report))
+        let report = self.node.report_of(id, timeout).await;
+        report.map_err(|error| error.to_string())
     }
 }
 
@@ -265,16 +294,16 @@ pub(crate) async fn watch_divergence(reporter: Arc<Reporter>) {
     loop {
         tokio::time::sleep(COMPARE_INTERVAL).await;
         if !reporter.node.leads() {
-            reporter.found.set(Vec::new());
+            reporter.raise("divergence", Vec::new());
             continue;
         }
-        let status = reporter.cluster_status(REPORT_DURATION_MAX).await;
+        let (status, _) = reporter.cluster_status(REPORT_DURATION_MAX).await;
         for alarm in &status.alarms {
             tracing::error!("nodes differ: {alarm}");
         }
         // The findings stay until all members have been seen with the same state.
         if !status.alarms.is_empty() || are_at_one_index(&status) {
-            reporter.found.set(status.alarms);
+            reporter.raise("divergence", status.alarms);
         }
     }
 }

@@ -57,7 +57,11 @@ use crate::config::Key;
 /// | 5 | rules 4 of the registry |
 /// | 6 | rules 5 of the registry; `Request::Leases`, `Request::Question` |
 /// | 7 | rules 6 of the registry |
-pub(crate) const PROTOCOL: u32 = 7;
+/// | 8 | `Request::Conditions` |
+pub(crate) const PROTOCOL: u32 = 8;
+
+/// The first protocol version in which a report has conditions.
+pub(crate) const PROTOCOL_CONDITIONS: u32 = 8;
 
 /// The first protocol version with leases, health marks and questions.
 pub(crate) const PROTOCOL_LEASES: u32 = 6;

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
 use crate::codec::{self, LogIdRecord, VoteRecord};
+use crate::conditions::Conditions;
 use crate::status::{ClusterChange, ClusterError, ClusterReply, NodeReport};
 use crate::types::{Member, NumberedCommand, NumberedReply, Proposal, Standing};
 
@@ -50,6 +51,8 @@ pub(crate) enum Request {
     Leases(LeasesAsk),
     /// Asks the receiver's handler of questions.
     Question(ByteBuf),
+    /// [`Self::Report`] with the conditions. Protocol version 8.
+    Conditions,
 }
 
 /// A response. Each variant answers the request of the same name.
@@ -73,6 +76,7 @@ pub(crate) enum Response {
     Leases(Vec<Standing>),
     /// `None` from a node without a handler.
     Question(Option<ByteBuf>),
+    Conditions(Box<Report>),
 }
 
 /// A request with the type of its response.
@@ -118,6 +122,7 @@ rpcs! {
     ReadIndexAsk(vote), ReadIndexAsk =>
         vote.map_or(Request::ReadIndex, Request::AcknowledgedReadIndex), ReadIndex(ReadIndexAnswer);
     ReportAsk, ReportAsk => Request::Report, Report(Box<NodeReport>);
+    ConditionsAsk, ConditionsAsk => Request::Conditions, Conditions(Box<Report>);
     change, ClusterChange => Request::Change(change), Change(Result<ClusterReply, ClusterError>);
     ask, FoundAsk => Request::Found(ask), Found(FoundAnswer);
     ask, JoinAsk => Request::Join(ask), Join(JoinAnswer);
@@ -194,6 +199,12 @@ pub(crate) struct Question(pub(crate) ByteBuf);
 
 /// The request for a node's report on itself.
 pub(crate) struct ReportAsk;
+
+/// The request for a [`Report`].
+pub(crate) struct ConditionsAsk;
+
+/// A node's report on itself, with its conditions.
+pub(crate) type Report = (NodeReport, Conditions);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct VoteAsk {

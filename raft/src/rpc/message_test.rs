@@ -150,6 +150,7 @@ fn requests_keep_their_bytes() {
         (transfer.into_request(), &[3, 7, 3, 1, 2, 0]),
         (ReadIndexAsk(None).into_request(), &[6]),
         (ReportAsk.into_request(), &[7]),
+        (ConditionsAsk.into_request(), &[15]),
         (ReadIndexAsk(Some(vote())).into_request(), &[12, 7, 3, 1]),
     ] {
         assert_eq!(bytes(&request), expected, "{request:?}");

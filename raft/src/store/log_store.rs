@@ -37,7 +37,7 @@ use hearth_storage::{LogHome, StoreError};
 use crate::codec;
 use crate::store::sole_voter::FastPath;
 use crate::store::syncs::Syncs;
-use crate::types::{LogEntry, LogId, Payload, Proposal, TypeConfig, Vote};
+use crate::types::{APPEND_DURATION_MAX, LogEntry, LogId, Payload, Proposal, TypeConfig, Vote};
 
 /// Limit on the bytes of recent entries that are kept in memory, approximately.
 const TAIL_LEN_MAX: usize = 4 << 20;
@@ -169,10 +169,13 @@ impl LogStore {
     }
 
     /// Returns true while the election in which this node has voted, also for itself, may only be waiting for disks: this
-    /// node's, and then another as slow.
+    /// node's, and then another as slow. A sync that took longer than a candidate waits was an outage, and says nothing about
+    /// the next one.
     pub(crate) fn awaits_election(&self) -> bool {
         let cache = self.cache.lock();
-        let is_recent = |(at, duration): (Instant, Duration)| at.elapsed() < 2 * duration;
+        let is_recent = |(at, took): (Instant, Duration)| {
+            took < APPEND_DURATION_MAX && at.elapsed() < APPEND_DURATION_MAX.min(2 * took)
+        };
         let is_undecided = cache.vote.is_some_and(|vote| !vote.committed);
         cache.promised != cache.vote || is_undecided && cache.vote_synced.is_some_and(is_recent)
     }

@@ -205,10 +205,9 @@ function trouble() {
     const silent = cluster.members.filter((member) => member.voter && !member.reachable);
     const advice = silent.length ? ` Start ${silent.map(labelOf).join(" and ")}, or repair the network between them.` : "";
     const effect = cluster.reads === "linearizable" ? "Until then it neither looks up nor registers names." : "Until then it registers no names, and what it looks up may be old.";
-    // The first reason is why the node is not ready; the others stand beside the nodes.
-    const [reason] = health.reason.split("; ");
-    const [, cutOff] = /^no majority: (.*)$/s.exec(reason) ?? [];
-    return [cutOff ? "This node has no majority:" : "This node is not ready:", `${cutOff ?? reason}.${advice} ${effect} The names below are its own copy, and may be old.`, false];
+    // The first finding is why the node is not ready; the others stand beside the nodes.
+    const {kind, text} = health.findings?.[0] ?? {text: health.reason};
+    return [kind === "no_majority" ? "This node has no majority:" : "This node is not ready:", `${text.replace("no majority: ", "")}.${advice} ${effect} The names below are its own copy, and may be old.`, false];
   }
   if (clusterError?.status === 401 && !token.text) return ["This server needs a token.", list ? `What is shown is from ${clock(list.readAt)}.` : "", false];
   if (listError) return ["The names cannot be read.", `${listError.message}. What is shown is ${list ? `from ${clock(list.readAt)}` : "not complete"}.`, true];

@@ -26,7 +26,7 @@ use socket2::Socket;
 use tokio::net::TcpListener;
 
 pub(crate) use self::dns::{Addresses, resolve};
-pub(crate) use self::tcp::{Sockets, is_absent};
+pub(crate) use self::tcp::Sockets;
 use self::tcp::{bind_addresses, bind_tcp};
 pub(crate) use self::unix::SocketFile;
 use self::unix::bind_unix;
@@ -209,7 +209,7 @@ pub(crate) fn listen_at_localhost(config: &NodeConfig, bound: &Bound) -> Vec<(Li
             });
         match listening {
             Ok(listener) => listeners.push((Listener::Tcp(listener), own.ip())),
-            Err(error) if is_absent(&error) => {}
+            Err(error) if hearth_net::is_absent(&error) => {}
             // With one of the two addresses, Pyro4 and Pyro5 programs would find different servers.
             Err(error) => {
                 tracing::warn!(%address, %error, "not listening at localhost");

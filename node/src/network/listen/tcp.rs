@@ -1,6 +1,7 @@
 //! Binds TCP sockets, on one port for all addresses.
 
 use super::dns::Addresses;
+use hearth_net::is_absent;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::net::SocketAddr;
@@ -52,12 +53,6 @@ fn try_bind(addresses: Addresses, reuse: bool) -> Result<Sockets, (SocketAddr, i
         (Err(error), _) => return Err((second, error)),
     }
     Ok(sockets)
-}
-
-/// Returns true if an address cannot be bound because this host has neither the address nor its IP version.
-pub(crate) fn is_absent(error: &io::Error) -> bool {
-    let no_such_version = rustix::io::Errno::AFNOSUPPORT.raw_os_error();
-    error.kind() == io::ErrorKind::AddrNotAvailable || error.raw_os_error() == Some(no_such_version)
 }
 
 pub(super) fn bind_tcp(

@@ -18,11 +18,9 @@ use hearth_wire::uri::{Location, Target};
 
 use self::notes::Notes;
 pub(super) use self::notes::Origins;
+use super::cluster::messages::Request;
 use super::{Caller, Peer, Service};
 use crate::logging::excerpt;
-
-/// The question to another node for its notes.
-pub(crate) const QUESTION: &[u8] = b"loopback 1";
 
 /// The longest time to wait for the notes of another node, and the time for which its answer is used.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -150,9 +148,9 @@ impl Service {
         }
     }
 
-    /// Returns the answer to [`QUESTION`].
-    pub(crate) fn addresses_answer(&self) -> Vec<u8> {
-        self.addresses.notes.text().into_bytes()
+    /// Returns this node's notes.
+    pub(super) fn loopback_notes(&self) -> String {
+        self.addresses.notes.text()
     }
 
     /// Returns the notes of all nodes that answer.
@@ -163,7 +161,8 @@ impl Service {
             let (replica, mut origins) = (&self.replica, Origins::default());
             let members = replica.members().unwrap_or_default().into_iter();
             let others = members.filter(|member| member.id != replica.node_id());
-            let asking = others.map(|it| replica.ask_member(it.id, QUESTION.into(), ASK_TIMEOUT));
+            let asking = others
+                .map(|it| replica.ask_member(it.id, Request::LoopbackNotes.encode(), ASK_TIMEOUT));
             for answer in join_all(asking).await.into_iter().flatten() {
                 origins.read(&String::from_utf8_lossy(&answer));
             }

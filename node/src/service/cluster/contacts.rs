@@ -6,10 +6,8 @@ use futures::future::join_all;
 use hearth_raft::{MemberInfo, NodeReport};
 use serde::{Deserialize, Serialize};
 
+use super::messages::Request;
 use crate::service::{Reader, Service};
-
-/// The question of a learner to its leader, which has a link to each member. The answer is a list of [`Contact`]s.
-pub(crate) const QUESTION: &[u8] = b"contacts";
 
 /// Number of members that a client keeps.
 const COUNT_MAX: usize = 16;
@@ -29,12 +27,9 @@ pub(crate) struct Contact {
 impl Reader<'_> {
     /// Returns the first members, voters first.
     pub(crate) async fn contacts(self) -> Vec<Contact> {
-        let (service, replica) = (self.service, &self.service.replica);
-        if let Some(leader) = replica.known_leader().filter(|_| !service.votes())
-            && let Ok(answer) = replica
-                .ask_member(leader, QUESTION.into(), LEADER_TIMEOUT)
-                .await
-            && let Ok(contacts) = serde_json::from_slice(&answer)
+        let (service, request) = (self.service, &Request::Contacts);
+        if let Some(leader) = service.replica.known_leader().filter(|_| !service.votes())
+            && let Ok(Some(contacts)) = service.ask(leader, request, LEADER_TIMEOUT).await
         {
             return contacts;
         }

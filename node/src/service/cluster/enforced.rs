@@ -1,6 +1,4 @@
 //! Compares what the members enforce: access rules, client TLS, cluster keys and the HMAC key.
-//!
-//! A node answers [`QUESTION`] with [`Enforced`] in JSON. Nodes of earlier releases give an empty answer, or none.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -12,15 +10,13 @@ use hearth_admin::access::Access;
 use hearth_admin::proof::fingerprint;
 use hearth_raft::MemberInfo;
 use hearth_tls::Mode;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::messages::Request;
 use crate::config::Tls;
 use crate::service::Service;
 use crate::service::watch::timeline::rfc3339;
-
-pub(crate) const QUESTION: &[u8] = b"enforced";
 
 /// Time between two comparisons for the metric and the log.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
@@ -63,7 +59,7 @@ pub(in crate::service) struct Difference {
 }
 
 impl Service {
-    fn enforced(&self) -> Enforced {
+    pub(super) fn enforced(&self) -> Enforced {
         let (clients, keys) = (&self.config.clients, &self.config.cluster_keys);
         let mut client_tls = match clients.tls.as_ref().map(|tls| tls.mode()) {
             None => "off",
@@ -98,43 +94,9 @@ impl Service {
         }
     }
 
-    /// Returns the answer to [`QUESTION`].
-    pub(crate) fn enforced_answer(&self) -> Vec<u8> {
-        serde_json::to_vec(&self.enforced()).unwrap_or_default()
-    }
-
     /// Asks all members what they enforce.
     pub(in crate::service) async fn enforcers(&self, timeout: Duration) -> Enforcers {
-        let members = self.replica.members().unwrap_or_default();
-        self.ask_each(members, QUESTION, async || self.enforced_answer(), timeout)
-            .await
-    }
-
-    /// Returns the answers of those `members` that give one in JSON. `own` gives that of this node.
-    pub(super) async fn ask_each<T: DeserializeOwned, F: Future<Output = Vec<u8>>>(
-        &self,
-        members: Vec<MemberInfo>,
-        question: &[u8],
-        own: impl Fn() -> F,
-        timeout: Duration,
-    ) -> Vec<(MemberInfo, T)> {
-        let own = &own;
-        let ask = |member: MemberInfo| async move {
-            let answer = match member.id == self.replica.node_id() {
-                true => own().await,
-                false => self
-                    .replica
-                    .ask_member(member.id, question.to_vec(), timeout)
-                    .await
-                    .ok()?,
-            };
-            Some((member, serde_json::from_slice(&answer).ok()?))
-        };
-        join_all(members.into_iter().map(ask))
-            .await
-            .into_iter()
-            .flatten()
-            .collect()
+        self.ask_each(|_| true, &Request::Enforced, timeout).await
     }
 
     /// Returns true if this node has no access rules, although its cluster has.
@@ -149,11 +111,9 @@ impl Service {
         if !self.config.clients.access.with(Access::is_built_in) {
             return true;
         }
-        let mut voters = self.replica.members().unwrap_or_default();
-        voters.retain(|it| it.voter);
-        let (count, none) = (voters.len(), Access::default().digest());
-        let own = async || self.enforced_answer();
-        let told: Enforcers = self.ask_each(voters, QUESTION, own, RULES_TIMEOUT).await;
+        let (count, none) = (self.voters().len(), Access::default().digest());
+        let asked = self.ask_each(|it| it.voter, &Request::Enforced, RULES_TIMEOUT);
+        let told: Enforcers = asked.await;
         let ruled: Vec<_> = told
             .iter()
             .filter(|it| it.1.access != none)
@@ -172,10 +132,9 @@ impl Service {
         told.len() == count || told.iter().any(|it| it.0.id != self.replica.node_id())
     }
 
-    /// Returns true if a voter runs a release that does not know [`QUESTION`]. Those before 0.4.0 all call themselves 0.1.0.
+    /// Returns true if a voter runs a release that does not know [`Request::Enforced`]. Those before 0.4.0 all call themselves 0.1.0.
     pub(super) async fn has_voter_that_never_tells(&self) -> bool {
-        let members = self.replica.members().unwrap_or_default();
-        let voters = members.into_iter().filter(|it| it.voter);
+        let voters = self.voters().into_iter();
         let reports =
             join_all(voters.map(|it| self.replica.member_report(it.id, RULES_TIMEOUT))).await;
         reports.iter().flatten().any(|it| it.version == "0.1.0")
@@ -187,11 +146,7 @@ impl Service {
         loop {
             self.look_for_rules().await;
             tokio::time::sleep(COMPARE_INTERVAL).await;
-            let members = self.replica.members().unwrap_or_default();
-            let votes = members
-                .iter()
-                .any(|it| it.voter && it.id == self.replica.node_id());
-            let found = match votes {
+            let found = match self.votes() {
                 true => differences(&self.enforcers(COMPARE_INTERVAL).await),
                 false => Vec::new(),
             };

@@ -1,16 +1,9 @@
 //! The settings and certificates that the members run with, for `nsctl cluster verify`.
-//!
-//! A node answers [`QUESTION`] with [`Running`] in JSON. Nodes of earlier releases give an empty answer, or none.
-
-use std::collections::BTreeMap;
-use std::time::Duration;
 
 use hearth_settings::running::Running;
 
 use crate::config::{NodeConfig, Tls};
 use crate::service::Service;
-
-pub(crate) const QUESTION: &[u8] = b"running";
 
 impl Service {
     /// Records the sources of this node's settings, and its certificates.
@@ -23,23 +16,9 @@ impl Service {
         self.metrics.certificates.get().map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the answer to [`QUESTION`]. Reads the file of settings.
-    pub(crate) async fn running_answer(&self) -> Vec<u8> {
+    /// Returns what this node runs with. Reads the file of settings.
+    pub(super) async fn running(&self) -> Running {
         let provenance = self.provenance.get().cloned().unwrap_or_default();
-        serde_json::to_vec(&provenance.running(self.certificates()).await).unwrap_or_default()
-    }
-
-    /// Asks all members what they run with. Returns the answers by node id.
-    pub(super) async fn running(&self, timeout: Duration) -> BTreeMap<u64, Running> {
-        let own = async || {
-            let answer = tokio::time::timeout(timeout, self.running_answer());
-            answer.await.unwrap_or_default()
-        };
-        let members = self.replica.members().unwrap_or_default();
-        let answers = self.ask_each(members, QUESTION, own, timeout).await;
-        answers
-            .into_iter()
-            .map(|(it, told)| (it.id, told))
-            .collect()
+        provenance.running(self.certificates()).await
     }
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use futures::future::OptionFuture;
-use hearth_raft::MemberStatus;
+use hearth_raft::{Condition::DiskHung, MemberStatus};
 use hearth_settings::running::Running;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -11,6 +11,7 @@ use utoipa::ToSchema;
 use crate::service::cluster::contacts::ns_addr;
 use crate::service::cluster::enforced::Enforced;
 use crate::service::cluster::health_status::{Health, Survey};
+use crate::service::cluster::messages::{Request, response_of};
 use crate::service::health::HealthSummary;
 use crate::service::names::pages::count_max;
 use crate::service::names::revisions::Revisions;
@@ -133,27 +134,24 @@ impl Reader<'_> {
     /// Asks all nodes for their status.
     pub(crate) async fn status(self) -> Result<Status, ServiceError> {
         let shows_keys = self.caller.identity().has_cluster_key;
-        let running = OptionFuture::from(shows_keys.then(|| self.service.running(STATUS_TIMEOUT)));
+        let running = (self.service).ask_each(|_| shows_keys, &Request::Running, STATUS_TIMEOUT);
         let (survey, running) = tokio::join!(self.ask_all(false), running);
         let mut status = Status::new(&survey?, self.service.health_summary(), shows_keys);
-        let mut running = running.unwrap_or_default();
         for member in &mut status.members {
-            member.settings = running.remove(&member.id);
+            member.settings = response_of(&running, member.id).cloned();
         }
         Ok(status)
     }
 
     /// Asks all nodes for their status, and judges it.
     pub(crate) async fn health(self) -> Result<Health, ServiceError> {
-        let (survey, service) = (self.ask_all(true).await?, self.service);
-        Ok(survey.health(service.replica.is_ready(), &service.reads))
+        Ok(self.ask_all(true).await?.health(&self.service.reads))
     }
 
     /// Returns the health status for the metrics. A learner has none, because there may be a hundred of them to ask all others.
     pub(in crate::service) async fn voters_health(self) -> Option<Health> {
         let service = Some(self.service).filter(|it| it.votes())?;
-        let survey = self.shared_survey().await.ok()?;
-        Some(survey.health(service.replica.is_ready(), &service.reads))
+        Some(self.shared_survey().await.ok()?.health(&service.reads))
     }
 
     /// Requests that come at about the same time share the answers of the nodes.
@@ -175,7 +173,7 @@ impl Reader<'_> {
         let survey = self.shared_survey().await?;
         let status = Status::new(&survey, service.health_summary(), false);
         Ok(ClusterReport {
-            health: survey.health(replica.is_ready(), &service.reads),
+            health: survey.health(&service.reads),
             name_health: status.name_health,
             cluster: status.cluster,
             cluster_id: status.cluster_id,
@@ -193,7 +191,7 @@ impl Reader<'_> {
     async fn ask_all(self, with_probes: bool) -> Result<Survey, ServiceError> {
         let probes = with_probes.then(|| self.service.probe_facts(STATUS_TIMEOUT));
         let (status, enforcers, mut floating, probes) = tokio::join!(
-            self.service.replica.cluster_status(STATUS_TIMEOUT),
+            self.service.replica.survey(STATUS_TIMEOUT),
             self.service.enforcers(STATUS_TIMEOUT),
             self.service.floating_reports(STATUS_TIMEOUT),
             OptionFuture::from(probes)
@@ -206,14 +204,25 @@ impl Reader<'_> {
                 report.clone_from(later);
             }
         }
-        let status = status?;
-        Ok(Survey {
-            transfers: self.service.transfers(&status).await,
+        let ((status, mut conditions), replica) = (status?, &self.service.replica);
+        // Silent members may have taken seconds.
+        conditions.insert(replica.node_id(), replica.conditions());
+        // The report of 0.6.0 does not tell of a hung disk.
+        for (id, conditions) in &mut conditions {
+            if let Some(Some(facts)) = probes.get(id) {
+                conditions.0.extend(facts.disk.error().and(Some(DiskHung)));
+            }
+        }
+        let mut survey = Survey {
+            transfers: [].into(),
             status,
+            conditions,
             enforcers,
             floating,
             probes,
-        })
+        };
+        survey.transfers = self.service.transfers(&survey).await.unwrap_or_default();
+        Ok(survey)
     }
 }
 
@@ -221,35 +230,7 @@ impl Status {
     /// `shows_keys` includes the fingerprints of the keys, with which a reader could test guesses.
     fn new(survey: &Survey, name_health: HealthSummary, shows_keys: bool) -> Self {
         let status = survey.status.clone();
-        let member = |status: MemberStatus| {
-            let mut enforces = survey.enforced_by(status.member.id).cloned();
-            if let Some(enforced) = enforces.as_mut().filter(|_| !shows_keys) {
-                enforced.keys.clear();
-                enforced.hmac_key = None;
-            }
-            let told = survey
-                .floating
-                .iter()
-                .find(|(it, _)| it.id == status.member.id);
-            let floating = told.map(|(_, it)| FloatingAddress {
-                address: it.address.ip().to_string(),
-                held: it.is_held,
-                checked: it.is_checked,
-                file: it
-                    .tried
-                    .as_ref()
-                    .map(|_| it.file.clone().unwrap_or_default()),
-            });
-            let has_disk_fault = survey.has_disk_fault(&status.member);
-            let member = Member::from(status);
-            Member {
-                enforces,
-                floating,
-                received_bytes: survey.transfers.get(&member.id).copied(),
-                ready: member.ready && !has_disk_fault,
-                ..member
-            }
-        };
+        let member = |status| Member::new(status, survey, shows_keys);
         Self {
             name_health,
             cluster: status.cluster_name,
@@ -262,12 +243,24 @@ impl Status {
     }
 }
 
-impl From<MemberStatus> for Member {
-    fn from(status: MemberStatus) -> Self {
+impl Member {
+    fn new(status: MemberStatus, survey: &Survey, shows_keys: bool) -> Self {
+        let (id, ready) = (status.member.id, survey.is_ready(&status.member));
+        let mut enforces = response_of(&survey.enforcers, id).cloned();
+        if let Some(enforced) = enforces.as_mut().filter(|_| !shows_keys) {
+            enforced.keys.clear();
+            enforced.hmac_key = None;
+        }
+        let floating = response_of(&survey.floating, id).map(|it| FloatingAddress {
+            address: it.address.ip().to_string(),
+            held: it.is_held,
+            checked: it.is_checked,
+            file: (it.tried.is_some()).then(|| it.file.clone().unwrap_or_default()),
+        });
         let report = status.report.as_ref();
         let ns_addr = report.map(|report| ns_addr(&status.member, report));
         Self {
-            id: status.member.id,
+            id,
             peer_addr: status.member.peer_addr,
             ns_addr,
             role: report.map(|report| report.role.to_string()),
@@ -277,19 +270,19 @@ impl From<MemberStatus> for Member {
             last_applied: report.map(|report| report.last_applied),
             last_log_index: report.map(|report| report.last_log_index),
             lag: status.lag,
-            received_bytes: None,
+            received_bytes: survey.transfers.get(&id).copied(),
             state_hash: report.map(|report| report.state_hash.clone()),
             name_count: report.map(|report| report.name_count),
             snapshot_index: report.and_then(|report| report.snapshot_index),
             purged_index: report.and_then(|report| report.purged_index),
             version: report.map(|report| report.version.clone()),
             disk_free: report.and_then(|report| report.disk_free),
-            ready: report.is_some_and(|report| report.ready),
+            ready,
             alarms: report.map_or_else(Vec::new, |report| report.alarms.clone()),
             reachable: report.is_some(),
             error: status.unreachable,
-            enforces: None,
-            floating: None,
+            enforces,
+            floating,
             settings: None,
         }
     }
@@ -297,7 +290,7 @@ impl From<MemberStatus> for Member {
 
 #[cfg(test)]
 mod tests {
-    use hearth_raft::{ClusterStatus, NodeReport};
+    use hearth_raft::{ClusterStatus, Condition, Conditions, NodeReport};
     use serde_json::{Value, json};
 
     use super::*;
@@ -328,13 +321,29 @@ mod tests {
             probes: ids().map(|id| (id, Some(facts.clone()))).collect(),
             enforcers: enforcers.collect(),
             floating: Vec::new(),
+            conditions: status
+                .members
+                .iter()
+                .filter_map(|it| it.report.as_ref())
+                .map(|it| {
+                    (
+                        it.id,
+                        Conditions(Vec::from_iter((!it.ready).then_some(Condition::Behind))),
+                    )
+                })
+                .collect(),
             transfers: [].into(),
             status: status.clone(),
         }
     }
 
     fn health(status: &ClusterStatus, ready: bool, reads: &ReadPolicy) -> Health {
-        survey(status).health(ready, reads)
+        let mut survey = survey(status);
+        survey.conditions.insert(
+            1,
+            Conditions(Vec::from_iter((!ready).then_some(Condition::CutOff))),
+        );
+        survey.health(reads)
     }
 
     #[test]
@@ -358,10 +367,10 @@ mod tests {
         let status = Status::new(&survey, HealthSummary::default(), false);
         let received = status.members.iter().map(|it| it.received_bytes);
         assert_eq!(Vec::from_iter(received), [None, None, Some(180_500)]);
-        let reason = json!(survey.health(
-            true,
-            &ReadPolicy::new(crate::config::ReadMode::Linearizable, Duration::ZERO)
-        ))["reason"]
+        let reason = json!(survey.health(&ReadPolicy::new(
+            crate::config::ReadMode::Linearizable,
+            Duration::ZERO
+        )))["reason"]
             .to_string();
         assert!(
             reason.contains("it has received 180 kB") && !reason.contains("does not answer"),
@@ -475,7 +484,10 @@ mod tests {
             ..report(1)
         });
         odd.status.members[1].report = Some(report(2));
-        let value = json!(odd.health(true, &reads));
+        odd.status.answered_by = 2;
+        odd.conditions
+            .insert(1, Conditions(vec![Condition::Behind]));
+        let value = json!(odd.health(&reads));
         assert_eq!(
             value["reason"],
             "node 1 (h1), node 2 (h2): the disk is nearly full"

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hearth_raft::{ClusterStatus, MemberStatus};
+use hearth_raft::Conditions;
 
+use super::health_status::Survey;
+use super::messages::Request;
 use crate::service::Service;
-
-/// The question to the leader. The answer is [`Transfers`].
-pub(crate) const QUESTION: &[u8] = b"transfers";
 
 const TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -26,28 +25,17 @@ impl Service {
         members.filter_map(|it| received(it.id)).collect()
     }
 
-    /// Returns the transfers to the members that are not ready. Usually there are none, and nobody is asked.
-    pub(super) async fn transfers(&self, status: &ClusterStatus) -> Transfers {
-        let lags =
-            |it: &&MemberStatus| it.lag != Some(0) && it.report.as_ref().is_none_or(|it| !it.ready);
-        let lagging: Vec<u64> = status
-            .members
-            .iter()
-            .filter(lags)
-            .map(|it| it.member.id)
-            .collect();
-        let mut transfers = match status.leader.filter(|_| !lagging.is_empty()) {
-            None => Transfers::new(),
-            Some(leader) if leader == status.answered_by => self.own_transfers(),
-            Some(leader) => {
-                let answer = self
-                    .replica
-                    .ask_member(leader, QUESTION.into(), TIMEOUT)
-                    .await;
-                serde_json::from_slice(&answer.unwrap_or_default()).unwrap_or_default()
-            }
-        };
+    /// Returns the transfers to the members that are only behind, or silent. Usually there are none, and nobody is asked.
+    pub(super) async fn transfers(&self, survey: &Survey) -> Option<Transfers> {
+        let is_explained = |it: &Conditions| it.serves_clients(false) || it.needs_repair();
+        let members = survey.status.members.iter();
+        let lagging =
+            members.filter(|it| it.lag != Some(0) && !survey.is(&it.member, is_explained));
+        let lagging = Vec::from_iter(lagging.map(|it| it.member.id));
+        let leader = survey.status.leader.filter(|_| !lagging.is_empty())?;
+        let response = self.ask(leader, &Request::Transfers, TIMEOUT).await;
+        let mut transfers: Transfers = response.ok()??;
         transfers.retain(|id, _| lagging.contains(id));
-        transfers
+        Some(transfers)
     }
 }

@@ -20,6 +20,17 @@ pub(crate) use self::address::{Address, object_target, split_target};
 use super::Service;
 use crate::config::HealthCheck;
 
+/// The way to check a daemon.
+#[derive(Debug, Clone, Copy, Serialize, serde::Deserialize)]
+pub(crate) struct Plan {
+    /// False if the check only connects.
+    pub(crate) shakes_hands: bool,
+    /// The longest time of each step: the lookup, the connection, the handshake, the questions about objects.
+    pub(crate) patience: std::time::Duration,
+    /// True if the cluster has members on several machines.
+    pub(crate) is_spread: bool,
+}
+
 /// Time for which a node without checks of its own uses the marks, after the leader has last told of its checks.
 const LEADER_SETTING_LIFETIME: Duration = Duration::from_secs(15);
 

@@ -156,14 +156,18 @@ impl Service {
     ) -> Result<Duration, ServiceError> {
         let id = self.permit_lease(caller, id, Use::Renew).await?;
         let left = self.replica.renew_lease(id, self.deadline()).await;
-        left.map_err(reads::refusal)?.ok_or_else(|| unknown(id))
+        left.map_err(|it| reads::refusal(it, &self.replica))?
+            .ok_or_else(|| unknown(id))
     }
 
     /// Returns once this node could renew a lease, whatever its read mode: it has a majority, all acknowledged writes,
     /// and no second registry beside it. Needs no right, because it tells no more than `/readyz`.
     pub(crate) async fn confirm(&self) -> Result<(), ServiceError> {
         let renewal = self.replica.renew_lease(LeaseId(0), self.deadline());
-        renewal.await.map(drop).map_err(reads::refusal)
+        renewal
+            .await
+            .map(drop)
+            .map_err(|it| reads::refusal(it, &self.replica))
     }
 
     /// Ends a lease and removes its names in one step. Returns their number.
@@ -226,7 +230,9 @@ impl Reader<'_> {
     pub(crate) async fn lease(self, id: &str) -> Result<LeaseDetails, ServiceError> {
         let (service, id) = (self.service, parse(id)?);
         let left = service.replica.lease_time_left(id, service.deadline());
-        let left = left.await.map_err(reads::refusal)?;
+        let left = left
+            .await
+            .map_err(|it| reads::refusal(it, &service.replica))?;
         service.catch_up().await?;
         let lease = service.read_lease(self.caller, id).await?;
         let (left, lease) = left.zip(lease).ok_or(unknown(id))?;

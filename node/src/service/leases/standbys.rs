@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 use hearth_admin::access::Ask;
 use hearth_storage::{LeaseId, Name};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
 use super::{LeaseRecord, duration};
 use crate::service::access::permission::Reach;
+use crate::service::cluster::messages::{NO, Request};
 use crate::service::{Caller, Service, ServiceError};
 
 /// A reservation lasts a fifth of its lease, within these bounds. A standby that dies in it delays the others so long.
@@ -27,16 +27,6 @@ const COUNT_MAX: usize = 4096;
 
 /// The time after which a learner does without its leader's answer.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The answer that refuses. A leader of an earlier release gives an empty one.
-const NO: &[u8] = b"no";
-
-/// What a learner tells its leader, in JSON: a name, a lease, and the length of the reservation.
-#[derive(Debug, Serialize, Deserialize)]
-enum Question {
-    BeginHeadStart(Name, u128, Duration),
-    EndGranting(Name, u128, Duration),
-}
 
 /// The latest reservations, by the hash of the name, which may be long.
 #[derive(Debug, Default)]
@@ -69,67 +59,44 @@ impl Service {
             return self.grant_lease(caller, seconds).await.map(Some);
         };
         let length = (lasts / 5).clamp(RESERVATION_MIN, RESERVATION_MAX);
-        let id = LeaseId(rand::random());
-        if !self.begin_reservation(name.clone(), id, length)? {
+        let id = rand::random();
+        if !self.reserve(name.clone(), id, length)? {
             return Ok(None);
         }
-        let mut result = None;
-        if self
-            .leader_agrees(Question::BeginHeadStart(name.clone(), id.0, length))
-            .await
-        {
-            result = Some(self.grant_audited(caller, id, seconds).await);
-            self.leader_agrees(Question::EndGranting(name.clone(), id.0, length))
-                .await;
+        let (mut result, request) = (None, Request::Reserve(name.clone(), id, length));
+        if self.leader_agrees(request).await {
+            result = Some(self.grant_audited(caller, LeaseId(id), seconds).await);
+            let request = Request::EndGranting(name.clone(), id, length);
+            self.leader_agrees(request).await;
         }
         self.end_granting(&name, id, length);
         result.transpose()
     }
 
     /// Returns false if this node is a learner, and its leader says no.
-    async fn leader_agrees(&self, question: Question) -> bool {
-        let Some(leader) = self.replica.known_leader().filter(|_| !self.votes()) else {
+    async fn leader_agrees(&self, request: Request) -> bool {
+        let (replica, request) = (&self.replica, request.encode());
+        let Some(leader) = replica.known_leader().filter(|_| !self.votes()) else {
             return true;
         };
-        let question = serde_json::to_vec(&question).unwrap_or_default();
-        let answer = self
-            .replica
-            .ask_member(leader, question, LEADER_TIMEOUT)
-            .await;
-        !answer.is_ok_and(|it| it == NO)
+        let response = replica.ask_member(leader, request, LEADER_TIMEOUT).await;
+        !response.is_ok_and(|it| it == NO)
     }
 
-    /// Answers a learner's [`Question`]. Returns `None` for any other bytes.
-    pub(crate) fn standbys_answer(&self, question: &[u8]) -> Option<Vec<u8>> {
-        match serde_json::from_slice(question).ok()? {
-            Question::BeginHeadStart(name, lease, length) => {
-                if self.begin_reservation(name, LeaseId(lease), length.min(RESERVATION_MAX))
-                    == Ok(false)
-                {
-                    return Some(NO.into());
-                }
-            }
-            Question::EndGranting(name, lease, length) => {
-                self.end_granting(&name, LeaseId(lease), length.min(RESERVATION_MAX));
-            }
-        }
-        Some(Vec::new())
-    }
-
-    fn end_granting(&self, name: &Name, lease: LeaseId, length: Duration) {
+    pub(in crate::service) fn end_granting(&self, name: &Name, lease: u128, length: Duration) {
         let mut reservations = self.hub.reservations.0.lock();
         let key = reservations.hasher().hash_one(name);
-        if let Some(held) = reservations.get_mut(&key).filter(|it| it.lease == lease) {
+        if let Some(held) = reservations.get_mut(&key).filter(|it| it.lease.0 == lease) {
             held.is_granting = false;
-            held.until = Instant::now() + length;
+            held.until = Instant::now() + length.min(RESERVATION_MAX);
         }
     }
 
     /// Returns false if the name is taken or about to be.
-    fn begin_reservation(
+    pub(in crate::service) fn reserve(
         &self,
         name: Name,
-        lease: LeaseId,
+        lease: u128,
         length: Duration,
     ) -> Result<bool, ServiceError> {
         let mut reservations = self.hub.reservations.0.lock();
@@ -150,9 +117,9 @@ impl Service {
         }
         if reservations.len() < COUNT_MAX || reservations.contains_key(&key) {
             let held = Reservation {
-                lease,
+                lease: LeaseId(lease),
                 is_granting: true,
-                until: now + length,
+                until: now + length.min(RESERVATION_MAX),
             };
             reservations.insert(key, held);
         }

@@ -1,12 +1,16 @@
 //! The right to read, and the reads of single entries. Lists, pages, events and the status have files of their own.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hearth_admin::access::Ask;
 use hearth_storage::{Answer, Entry, Name, Query};
 
 use crate::metrics::Metrics;
-use crate::service::{Caller, Service, ServiceError, names::reads};
+use crate::service::{Caller, Service, ServiceError, names::reads::refusal};
+
+/// The time after which a node with a hung disk only tells that it is not ready. A blocked write holds the storage's locks.
+const HUNG_SCRAPE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A client that may read. Every read is a method of this type, so none can leave out the check.
 #[derive(Debug, Clone, Copy)]
@@ -37,7 +41,7 @@ impl Service {
     /// Returns once this node has applied all acknowledged changes, whatever `--reads` says.
     pub(in crate::service) async fn catch_up(&self) -> Result<(), ServiceError> {
         let barrier = self.replica.read_barrier(self.config.clients.call_timeout);
-        barrier.await.map_err(reads::refusal)
+        barrier.await.map_err(|it| refusal(it, &self.replica))
     }
 
     /// Returns the name and its entry in the state that this node has applied.
@@ -83,9 +87,15 @@ impl Reader<'_> {
         let service = Arc::clone(self.service);
         let verdict = self.voters_health().await;
         *service.metrics.verdict.lock() = verdict.map(|it| (it.healthy, it.may_fail));
-        *service.metrics.has_disk_fault.lock() = service.disk_fault().is_some();
         let scrape = move |_: &_| Metrics::scrape(&service.metrics, &service.replica);
         let turns = &self.service.event_reads;
-        turns.run_soon(self.caller.presence(), scrape).await
+        let mut scraped = std::pin::pin!(turns.run_soon(self.caller.presence(), scrape));
+        loop {
+            match tokio::time::timeout(HUNG_SCRAPE_TIMEOUT, &mut scraped).await {
+                Ok(text) => return text,
+                Err(_) if self.service.disk_fault().is_none() => {}
+                Err(_) => return Ok(self.service.metrics.scrape_before_the_start()),
+            }
+        }
     }
 }

@@ -60,18 +60,13 @@ impl ReadPolicy {
     /// # Errors
     /// [`ServiceError::NoQuorum`] and [`ServiceError::CannotAnswer`].
     pub(in crate::service) async fn admit(&self, replica: &Replica) -> Result<(), ServiceError> {
+        check_divergence(replica)?;
         match self.mode {
             ReadMode::Linearizable => replica.read_barrier(self.patience).await,
             ReadMode::Available => Box::pin(self.confirm_if_possible(replica)).await,
             ReadMode::Stale => Ok(()),
         }
-        .map_err(|error| match error {
-            // The majority is there, and other nodes answer.
-            ReadError::NoQuorum(reason) if replica.is_stalled_by_disk() => {
-                ServiceError::CannotAnswer(reason)
-            }
-            error => refusal(error),
-        })
+        .map_err(|error| refusal(error, replica))
     }
 
     /// Number of answers from this node's own copy that were given because the node was cut off.
@@ -156,8 +151,17 @@ async fn confirmation(replica: &Replica) -> Option<Result<(), ReadError>> {
     }
 }
 
-pub(in crate::service) fn refusal(error: ReadError) -> ServiceError {
+/// Fails on a node whose copy is of another history than the cluster's. No read mode allows that.
+pub(in crate::service) fn check_divergence(replica: &Replica) -> Result<(), ServiceError> {
+    let refusal = replica.divergence().map(ServiceError::CannotAnswer);
+    refusal.map_or(Ok(()), Err)
+}
+
+pub(in crate::service) fn refusal(error: ReadError, replica: &Replica) -> ServiceError {
+    // In these cases the majority is there, and other nodes answer.
+    let is_local = replica.is_stalled_by_disk() || replica.divergence().is_some();
     match error {
+        ReadError::NoQuorum(reason) if is_local => ServiceError::CannotAnswer(reason),
         ReadError::NoQuorum(reason) => ServiceError::NoQuorum(reason),
         other => ServiceError::CannotAnswer(other.to_string()),
     }
@@ -222,11 +226,9 @@ mod tests {
         replica.shutdown().await;
         at_once(&policy(ReadMode::Available));
         at_once(&policy(ReadMode::Stale));
-    }
 
-    #[test]
-    fn texts_say_what_other_programs_go_by() {
-        let text = |error| refusal(error).to_string();
+        // Other programs go by these texts.
+        let text = |error| refusal(error, &replica).to_string();
         assert_eq!(text(ReadError::NoQuorum("x".into())), "no quorum: x");
         let stopping = text(ReadError::Stopping("x".into()));
         assert!(stopping.starts_with("cannot answer: "), "{stopping}");

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use hearth_admin::access::Access;
-use hearth_raft::{ReadError, Replica};
+use hearth_raft::Replica;
 use hearth_storage::{EventId, Events, StoreError};
 use tokio::time::sleep;
 
 use super::table::Mode;
 use crate::config::ReadMode;
+use crate::service::names::reads::{check_divergence, refusal};
 use crate::service::watch::events::bisect;
 use crate::service::{Service, ServiceError};
 
@@ -115,9 +116,6 @@ fn unreadable(error: impl std::fmt::Display) -> ServiceError {
 /// Resolves when a node with linearizable reads has lost its majority. Its silence would pass for the absence of changes,
 /// and clients should go to another node.
 async fn cut_off(service: &Service) -> ServiceError {
-    if service.read_mode() != ReadMode::Linearizable {
-        return std::future::pending().await;
-    }
     loop {
         sleep(LOOK_INTERVAL).await;
         if let Err(error) = check_majority(service).await {
@@ -126,19 +124,14 @@ async fn cut_off(service: &Service) -> ServiceError {
     }
 }
 
-/// Returns at once if the node appears to reach a majority, and otherwise waits for one.
+/// Returns at once if the node appears to reach a majority or needs none, and otherwise waits for one.
 pub(super) async fn check_majority(service: &Service) -> Result<(), ServiceError> {
     let replica = &service.replica;
-    if replica.is_ready() {
-        return Ok(());
+    if service.read_mode() != ReadMode::Linearizable || replica.is_ready() {
+        return check_divergence(replica);
     }
     let confirmed = Box::pin(replica.read_barrier(MAJORITY_WAIT_MAX)).await;
-    confirmed.map_err(|error| match error {
-        ReadError::NoQuorum(reason) if !replica.is_stalled_by_disk() => {
-            ServiceError::NoQuorum(reason)
-        }
-        other => ServiceError::CannotAnswer(other.to_string()),
-    })
+    confirmed.map_err(|error| refusal(error, replica))
 }
 
 /// Wakes all subscribers when the access rules change, so that each checks its right to read.

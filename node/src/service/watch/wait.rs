@@ -7,7 +7,6 @@ use tokio::time::{Instant, sleep_until};
 
 use super::index::Topic;
 use super::{Subscription, feeder};
-use crate::config::ReadMode;
 use crate::service::{NAME_SERVER, NameRecord, Reader, ServiceError, entry_len};
 
 /// A wait of this length has no limit in practice, and its deadline does not overflow.
@@ -135,11 +134,7 @@ impl Wait {
     /// Resolves at the deadline. A node that is cut off fails instead, because the name may be registered elsewhere.
     async fn expiry(&self) -> Result<(), ServiceError> {
         sleep_until(self.began + self.timeout).await;
-        let service = &self.subscription.service;
-        match service.read_mode() {
-            ReadMode::Linearizable => feeder::check_majority(service).await,
-            ReadMode::Available | ReadMode::Stale => Ok(()),
-        }
+        feeder::check_majority(&self.subscription.service).await
     }
 }
 

@@ -86,6 +86,7 @@ def check(family, errors, make, serializer):
                 "healthy": True, "ready": True, "leader": status["leader"], "alarms": [], "reason": "",
                 "voters": 3, "voters_ready": 3, "may_fail": 1,
                 "failed_trials": [], "not_known": [], "unreached": [], "address_taken": False,
+                "findings": [], "may_stop": [1, 2, 3],
             }, (where, health)
             for call, start in [
                 ((cluster.promote, 77), "unknown member: 77"),

@@ -3,12 +3,13 @@
 use std::time::Instant;
 
 use clap::Args;
+use hearth_admin::findings::Finding;
 use hearth_cli::Cluster;
 
 use super::cells::leader_text;
 use crate::nsctl::exit_code::EXIT_UNREACHABLE;
 use crate::nsctl::failure::Failure;
-use crate::nsctl::health_status::{self, PROBE_TIMEOUT, Trials, spares_text};
+use crate::nsctl::health_status::{self, PROBE_TIMEOUT, findings, line, spares_text};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::{Effect, Session};
 
@@ -22,7 +23,7 @@ fails, and there is no alarm. The voters try their disks, new connections to eac
 results, or for --timeout. What a trial cannot decide is only listed, and so are learners that cannot serve. If the cluster is not healthy, or no node is reached, it is 5. With several endpoints, one healthy node is enough.
 
 JSON: {\"healthy\": false, \"ready\": false, \"leader\": null, \"alarms\": [], \"reason\": \"...\", \
-\"voters\": 3, \"voters_ready\": 1, \"may_fail\": 0, \"failed_trials\": [], \"not_known\": [], ...}";
+\"voters\": 3, \"voters_ready\": 1, \"may_fail\": 0, \"failed_trials\": [], \"not_known\": [], \"findings\": [...], ...}";
 
 /// Check the cluster; the exit code is 0 if it is healthy
 #[derive(Debug, Args)]
@@ -33,10 +34,10 @@ impl Health {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
         // If a node is not healthy, its answer is kept and the next endpoint is asked.
         let mut ailing = None;
-        let patience = session.wait_limit.unwrap_or(PROBE_TIMEOUT);
-        let deadline = Instant::now() + patience.min(PROBE_TIMEOUT);
+        let timeout = session.wait_limit.unwrap_or(PROBE_TIMEOUT);
+        let deadline = Instant::now() + timeout.min(PROBE_TIMEOUT);
         let work = async |cluster: &mut Cluster<'_>| {
-            let health = health_status::ask(cluster, deadline).await?;
+            let health = health_status::ask(cluster, deadline - Instant::now()).await?;
             if health.healthy {
                 return Ok(health);
             }
@@ -47,27 +48,19 @@ impl Health {
             Ok(health) => health,
             Err(failure) => ailing.ok_or(failure)?,
         };
-        let mut text = match health.healthy {
+        // Each alarm gets its own line, unless there is no other reason.
+        let findings = findings(&health);
+        let is_reason = |it: &&Finding| it.is_error() && (!it.is_alarm() || **it == findings[0]);
+        let (reasons, others): (Vec<_>, Vec<_>) = findings.iter().partition(is_reason);
+        let reason = Vec::from_iter(reasons.iter().map(|it| &*it.text)).join("; ");
+        let mut lines = vec![match health.healthy {
             true => format!("healthy, {}", leader_text(health.leader)),
-            false => {
-                // Each further alarm gets its own line below.
-                let reason = health.reason.clone().unwrap_or("no reason given".into());
-                let without = |rest: String, alarm| rest.replace(&format!("; {alarm}"), "");
-                let reason = health.alarms.iter().fold(reason, without);
-                format!("not healthy: {reason}")
-            }
-        };
-        if let Some(spares) = spares_text(&health) {
-            text.push_str(&format!("\n{spares}"));
-        }
-        let told = |alarm: &&String| !text.contains(alarm.as_str());
-        let untold: Vec<_> = health.alarms.iter().filter(told).cloned().collect();
-        for alarm in untold {
-            text.push_str(&format!("\nalarm: {alarm}"));
-        }
-        text.extend(Trials::of(&health).open_lines().map(|it| format!("\n{it}")));
+            false => format!("not healthy: {reason}"),
+        }];
+        lines.extend(spares_text(&health));
+        lines.extend(others.iter().map(|it| line(it, "alarm: ")));
         Ok(Outcome::Message {
-            text: Some(text),
+            text: Some(lines.join("\n")),
             json: serde_json::to_value(&health).unwrap_or_default(),
             exit_code: match health.healthy {
                 true => 0,

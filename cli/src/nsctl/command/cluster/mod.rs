@@ -67,7 +67,7 @@ impl ClusterCommand {
         match self.subject {
             Subject::Init(command) => command.run(session),
             Subject::Apply(command) => command.run(session).await,
-            Subject::Update(command) => command.run(session),
+            Subject::Update(command) => command.run(session).await,
             Subject::RotateKey(command) => command.run(session).await,
             Subject::Verify(command) => command.run(session).await,
             Subject::Wait(command) => command.run(session).await,

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use hearth_admin::findings::{Finding, Kind};
 use hearth_cli::{Cluster, ClusterStatus, Health, MemberStatus};
 
 use super::cells::{label, leader_text, or_absent, yes_or_no};
 use super::enforced::Enforced;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::floating;
-use crate::nsctl::health_status::{Trials, headline};
+use crate::nsctl::health_status::{findings, headline, line};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::{Effect, Session};
 
@@ -49,7 +50,7 @@ fn outcome(status: &ClusterStatus, health: Option<&Health>) -> Outcome {
         serde_json::to_value(status).unwrap_or_default(),
     );
     if let Some(health) = health {
-        notes.extend(verdict_notes(status, health));
+        notes.extend(health_notes(status, health));
         json["health"] = serde_json::to_value(health).unwrap_or_default();
     }
     let seen_by = status
@@ -162,18 +163,16 @@ fn notes(status: &ClusterStatus) -> Vec<String> {
 }
 
 /// Returns the verdict, without what the other notes say about single members.
-fn verdict_notes(status: &ClusterStatus, health: &Health) -> Vec<String> {
-    let told = status
-        .members
-        .iter()
-        .flat_map(|it| it.alarms.iter().chain(&it.error));
-    let untold = health
-        .alarms
-        .iter()
-        .filter(|alarm| !told.clone().any(|it| alarm.ends_with(it)));
-    let trials = Trials::of(health);
-    let lines = untold.cloned().chain(trials.open_lines());
-    lines.chain([headline(health)]).collect()
+fn health_notes(status: &ClusterStatus, health: &Health) -> Vec<String> {
+    let members = status.members.iter();
+    let told = Vec::from_iter(members.flat_map(|it| it.alarms.iter().chain(&it.error)));
+    let is_told = |it: &Finding| match it.kind {
+        Kind::NoMajority | Kind::NotServing | Kind::Unreachable | Kind::Alarm => true,
+        // An earlier release tells no kinds.
+        _ => told.iter().any(|text| it.text.ends_with(*text)),
+    };
+    let untold = findings(health).into_iter().filter(|it| !is_told(it));
+    Vec::from_iter(untold.map(|it| line(&it, "")).chain([headline(health)]))
 }
 
 /// Says when the first certificate expires, and whose it is unless all expire on that day.

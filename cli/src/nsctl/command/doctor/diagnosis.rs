@@ -12,7 +12,7 @@ use super::hosts;
 use super::server::{Server, State, Trouble};
 use super::survey::{Broadcast, Place, Source, Survey, address_of};
 use crate::nsctl::failure::tls_hint;
-use crate::nsctl::health_status::Trials;
+use crate::nsctl::health_status;
 
 /// Judges the facts.
 pub(super) fn findings(survey: &Survey, has_key: bool) -> Vec<Finding> {
@@ -452,22 +452,16 @@ fn tls(survey: &Survey) -> Option<Finding> {
 
 /// Returns the first sentence of each reason and alarm, with true if it makes the cluster unhealthy.
 fn complaints(health: &hearth_cli::Health) -> Vec<(String, bool)> {
-    let reason = health.reason.clone().unwrap_or_default();
-    let rest = health
-        .alarms
-        .iter()
-        .fold(reason.clone(), |rest, alarm| rest.replace(alarm, ""));
-    let rest = Some(rest.trim_end_matches([';', ' '])).filter(|it| !it.is_empty());
-    let all = rest
-        .into_iter()
-        .chain(health.alarms.iter().map(String::as_str));
-    let not_known = Trials::of(health).not_known.into_iter();
-    all.map(|text| {
-        let is_problem = !health.healthy && (reason.is_empty() || reason.contains(text));
-        (excerpt(text.split(". ").next().unwrap_or(text)), is_problem)
-    })
-    .chain(not_known.map(|it| (excerpt(&format!("it is not known yet {it}")), false)))
-    .collect()
+    let complaint = |it: hearth_admin::findings::Finding| {
+        let start = if it.is_pending() {
+            "it is not known yet "
+        } else {
+            ""
+        };
+        let sentence = it.text.split(". ").next().unwrap_or_default();
+        (excerpt(&format!("{start}{sentence}")), it.is_error())
+    };
+    Vec::from_iter(health_status::findings(health).into_iter().map(complaint))
 }
 
 /// Judges the answers to the broadcast, or their absence although there is a server for other machines.

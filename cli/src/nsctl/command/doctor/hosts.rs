@@ -100,9 +100,9 @@ pub(super) fn own_ips() -> Vec<IpAddr> {
     routes.into_iter().filter_map(ip_towards).collect()
 }
 
-/// Returns true if `ip` is an address of this machine: only those can be bound.
-pub(super) fn is_own(ip: IpAddr) -> bool {
-    ip.is_loopback() || UdpSocket::bind((ip, 0)).is_ok()
+/// Returns true if a connection to `ip` stays on this machine.
+pub(super) fn is_here(ip: IpAddr) -> bool {
+    ip.is_loopback() || hearth_net::is_own((ip, 0).into())
 }
 
 /// Returns true if `host` is the address by which a server listens on all interfaces. It is no address to connect to.

@@ -371,7 +371,7 @@ impl Server {
         ips: &[IpAddr],
         options: &ConnectOptions,
     ) -> Result<(), ClientError> {
-        let is_here = ips.iter().all(|ip| hosts::is_own(*ip));
+        let is_here = ips.iter().all(|ip| hosts::is_here(*ip));
         let mut options = options.clone();
         options.timeout = options.timeout.max(Some(STATUS_TIMEOUT));
         let mut server = NameServer::connect(address, &options).await?;
@@ -474,7 +474,7 @@ impl Server {
         };
         own_port != port
             || !hosts::is_wildcard(host)
-                && !hosts::resolve(host).await.into_iter().any(hosts::is_own)
+                && !hosts::resolve(host).await.into_iter().any(hosts::is_here)
     }
 
     /// Returns true if this server belongs to the registry with this URI and these addresses.

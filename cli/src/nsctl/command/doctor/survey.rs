@@ -332,6 +332,6 @@ impl Place {
 
     /// Returns true if the place is on this machine.
     pub(super) fn is_here(&self) -> bool {
-        self.ips.iter().all(|ip| hosts::is_own(*ip))
+        self.ips.iter().all(|ip| hosts::is_here(*ip))
     }
 }

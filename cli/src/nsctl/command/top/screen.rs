@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use hearth_admin::findings::Kind;
 use hearth_cli::{Change, MemberStatus};
 use ratatui::buffer::Buffer;
 use ratatui::layout::Position;
@@ -15,7 +16,7 @@ use super::numbers::{bytes, count};
 use super::reporter::Survey;
 use super::state::{Overlay, Pane, State};
 use super::visible::{excerpt, visible, width, wrapped};
-use crate::nsctl::health_status::Trials;
+use crate::nsctl::health_status::{findings, is_pending, is_ready, key};
 use crate::nsctl::output::counted;
 
 /// Number of columns below which the layout is the narrow one.
@@ -174,9 +175,9 @@ fn draw_health(state: &State, canvas: &mut Canvas<'_>) {
         return;
     }
     let reason = health.reason.as_deref().unwrap_or("no reason given");
-    let text = match reason.strip_prefix("no majority") {
-        Some(rest) => format!("! NO MAJORITY{rest}"),
-        None => format!("! NOT HEALTHY: {margin}; {reason}"),
+    let text = match findings(health).first().map(|it| it.kind) {
+        Some(Kind::NoMajority) => format!("! {}", reason.replacen("no majority", "NO MAJORITY", 1)),
+        _ => format!("! NOT HEALTHY: {margin}; {reason}"),
     };
     let text = visible(&text, DETAIL_LEN_MAX);
     let lines = wrapped(&text, usize::from(canvas.area.width).max(1));
@@ -192,19 +193,18 @@ fn draw_health(state: &State, canvas: &mut Canvas<'_>) {
 fn margin(members: &[MemberStatus], health: &hearth_cli::Health) -> String {
     let voters = || members.iter().filter(|member| member.voter);
     let voter_count = voters().count();
-    let is_ready = |it: &&MemberStatus| it.reachable && it.ready != Some(false);
-    let told = |key: &str| Some(health.more.get(key)?.as_u64()? as usize);
-    let ready_count = told("voters_ready").unwrap_or(voters().filter(is_ready).count());
+    let ready_count =
+        key(health, "voters_ready").unwrap_or(voters().filter(|it| is_ready(it)).count());
     let spare_count = ready_count.checked_sub(voter_count / 2 + 1);
     let node = match voter_count < members.len() {
         true => "voting node",
         false => "node",
     };
     let nodes = format!("{ready_count} of {voter_count} {node}s");
-    match spare_count.map(|it| told("may_fail").unwrap_or(it)) {
+    match spare_count.map(|it| key(health, "may_fail").unwrap_or(it)) {
         _ if voter_count == 1 => format!("single {node}; it must not fail"),
         None => format!("{nodes} ready, too few"),
-        Some(_) if !Trials::of(health).not_known.is_empty() => {
+        Some(_) if is_pending(health) => {
             format!("{nodes}; not yet known how many may fail")
         }
         Some(0) => format!("{nodes}; none may fail"),
@@ -326,7 +326,7 @@ fn node_cells(survey: &Survey, member: &MemberStatus, is_raw: bool) -> Vec<Strin
 }
 
 fn node_tone(state: &State, member: &MemberStatus) -> Tone {
-    let is_well = member.reachable && member.ready != Some(false) && member.alarms.is_empty();
+    let is_well = is_ready(member) && member.alarms.is_empty();
     tone_of(state, if is_well { Tone::Plain } else { Tone::Bad })
 }
 

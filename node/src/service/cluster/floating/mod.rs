@@ -1,26 +1,23 @@
 //! The floating address: what this node tells keepalived and the other members about it.
 //!
-//! keepalived moves the address, and this module only watches. A node answers [`QUESTION`] with its [`Report`] in JSON. Nodes
-//! without a floating address, and those of earlier releases, give an answer that is none.
+//! keepalived moves the address, and this module only watches.
 
 mod tracker;
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use futures::future::join_all;
-use hearth_raft::MemberInfo;
+use hearth_raft::{Condition, MemberInfo};
 use ipnet::IpNet;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::tracker::Tracker;
+use super::messages::Request;
 use super::probes::AddressFacts;
 use crate::service::{Peer, Service};
 use crate::settings::floating::{Interfaces, Misplaced};
-
-pub(crate) const QUESTION: &[u8] = b"floating";
 
 /// The time for which the address may have no holder, or several, before that is an alarm. keepalived counts as absent
 /// after the same time.
@@ -89,7 +86,6 @@ struct State {
     checked: Option<Instant>,
     /// The last digest of its file that a question has told.
     file: Option<(Instant, String)>,
-    is_leaving: bool,
     is_abandoned: bool,
     is_disputed: bool,
     holder: Holder,
@@ -107,14 +103,14 @@ impl Floating {
     }
 
     /// Returns the report as of the last look.
-    fn report(&self, tried: AddressFacts) -> Report {
+    fn report(&self, tried: AddressFacts, is_leaving: bool) -> Report {
         let state = self.state.lock();
         let file = state.file.as_ref().filter(|(at, _)| at.elapsed() < GRACE);
         Report {
             address: self.address,
             is_held: state.is_held,
             is_checked: state.checked.is_some_and(|it| it.elapsed() < GRACE),
-            is_leaving: state.is_leaving,
+            is_leaving,
             is_abandoned: state.is_abandoned,
             is_disputed: state.is_disputed,
             is_starting: state.checked.is_none() && self.started.elapsed() < GRACE,
@@ -164,21 +160,18 @@ impl Service {
         {
             state.file = Some((Instant::now(), digest.to_owned()));
         }
-        !state.is_leaving
+        !self.is_stopping()
     }
 
-    /// Returns true from the time at which a stopping node gives up its floating address.
-    pub(crate) fn is_leaving(&self) -> bool {
-        self.floating
-            .get()
-            .is_some_and(|it| it.state.lock().is_leaving)
+    fn is_stopping(&self) -> bool {
+        self.replica.conditions().has(&[Condition::Stopping])
     }
 
     /// Looks at the interfaces, and returns this node's report.
     pub(super) fn floating_report(&self) -> Option<Report> {
         let floating = self.floating.get()?;
         floating.look();
-        Some(floating.report(self.address_facts()))
+        Some(floating.report(self.address_facts(), self.is_stopping()))
     }
 
     /// Returns this machine's own address in the subnet of the floating one.
@@ -203,36 +196,18 @@ impl Service {
             .unwrap_or_default()
     }
 
-    /// Returns the answer to [`QUESTION`].
-    pub(crate) fn floating_answer(&self) -> Vec<u8> {
-        serde_json::to_vec(&self.floating_report()).unwrap_or_default()
-    }
-
     /// Asks all voters about their floating address.
     pub(in crate::service) async fn floating_reports(&self, timeout: Duration) -> Reports {
-        let ask = |member: MemberInfo| async move {
-            if member.id == self.replica.node_id() {
-                return Some((member, self.floating_report()?));
-            }
-            let answer = self.replica.ask_member(member.id, QUESTION.into(), timeout);
-            Some((member, serde_json::from_slice(&answer.await.ok()?).ok()?))
-        };
-        let members = self.replica.members().unwrap_or_default().into_iter();
-        let candidates = members.filter(|it| it.voter || it.promotes_itself);
-        let answers = join_all(candidates.map(ask)).await;
-        answers.into_iter().flatten().collect()
+        let may_hold = |it: &MemberInfo| it.voter || it.promotes_itself;
+        self.ask_each(may_hold, &Request::Floating, timeout).await
     }
 
-    /// Makes keepalived move the address, and waits until it has left this machine, unless no other voter can take it.
+    /// Waits until keepalived has moved the address off this stopping node, unless no other voter can take it.
     pub(crate) async fn give_up_floating(&self) {
-        let Some(floating) = self.floating.get() else {
-            return;
-        };
-        floating.state.lock().is_leaving = true;
         let Some(own) = self.floating_report().filter(|it| it.is_held) else {
             return;
         };
-        let (address, patience) = (own.address.ip(), self.config.clients.call_timeout);
+        let (address, timeout) = (own.address.ip(), self.config.clients.call_timeout);
         tracing::info!(%address, "serving until the floating address has moved");
         let has_moved = async {
             while self.floating_report().is_some_and(|it| it.is_held) {
@@ -246,17 +221,17 @@ impl Service {
                 && (other.is_checked || !own.is_checked)
         };
         let has_no_taker = async {
-            while self.floating_reports(patience).await.iter().any(can_take) {
+            while self.floating_reports(timeout).await.iter().any(can_take) {
                 sleep(10 * LEAVE_INTERVAL).await;
             }
         };
         tokio::select! {
             () = has_moved => {}
             () = has_no_taker => tracing::info!(%address, "no other voter can take the floating address"),
-            () = sleep(patience) => tracing::warn!(
+            () = sleep(timeout) => tracing::warn!(
                 %address,
                 fix = "check keepalived on all voters",
-                "stopping although the floating address has not moved within {patience:?}"
+                "stopping although the floating address has not moved within {timeout:?}"
             ),
         }
     }

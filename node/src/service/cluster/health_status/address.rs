@@ -3,9 +3,11 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hearth_raft::MemberInfo;
+use hearth_admin::findings::Kind;
+use hearth_admin::findings::Severity::{Error, Pending, Warning};
+use hearth_raft::{Conditions, MemberInfo};
 
-use super::voters::{CLIENT_VALIDITY, Findings, error_of};
+use super::{Findings, Survey, response_of, voters::CLIENT_VALIDITY};
 use crate::service::cluster::enforced::{label, labels};
 use crate::service::cluster::floating::{GRACE, Reports};
 use crate::service::cluster::probes::{AddressFacts, Fault, Outcome, VALIDITY};
@@ -86,7 +88,7 @@ impl State {
         };
         let client_age = client_age.filter(is_later);
         let is_telling = client_age.is_none() && current.clone().any(|it| it.is_admitted);
-        match current.clone().find_map(|it| error_of(&it.outcome)) {
+        match current.clone().find_map(|it| it.outcome.error()) {
             None => Self::Untried,
             _ if client_age.is_some_and(|it| it < CLIENT_VALIDITY) => Self::Works,
             Some(reason) if is_telling => Self::Unreached(holder.clone(), reason.to_owned()),
@@ -138,52 +140,103 @@ impl State {
             ),
         })
     }
+}
 
-    pub(super) fn add_to(&self, found: &mut Findings, address: SocketAddr, reports: &Reports) {
-        found.failed.extend(self.alarm(address, reports));
-        match self {
-            Self::Moving => found.not_known.push(format!("whether the floating address {} gets one holder", address.ip())),
-            Self::Untried => found.not_known.push(format!("whether other machines reach the floating address {address}")),
-            Self::Undecided(holder, reason) => found.warnings.push(format!(
-                "the other voters cannot connect to the floating address {address}, which {} holds ({reason}), and no \
+impl Survey {
+    /// Returns the floating address, and the voters that have it. While they differ in it, that of a holder counts.
+    fn address(&self) -> Option<(SocketAddr, Reports)> {
+        let address = self
+            .floating
+            .iter()
+            .max_by_key(|it| it.1.is_held)?
+            .1
+            .address;
+        let alike = self.floating.iter().filter(|it| it.1.address == address);
+        Some((address, alike.cloned().collect()))
+    }
+
+    /// Returns the number of voters at which the floating address would work, if the cluster has one.
+    pub(super) fn possible_holder_count(&self) -> Option<usize> {
+        let (address, mut reports) = self.address()?;
+        // Nothing takes the address from such a holder when its node fails.
+        let is_stuck = reports.iter().any(|(_, it)| it.is_held && !it.is_checked);
+        let works = !is_stuck && State::of(&reports).alarm(address, &reports).is_none();
+        reports.retain(|(voter, it)| it.is_checked && self.is(voter, Conditions::can_take_writes));
+        Some(if works { reports.len() } else { 0 })
+    }
+
+    /// Returns true if `voter` holds the address, and keepalived checks no other voter. That does not count while the voters
+    /// differ in the address, because the last holder of an earlier one has to give it up.
+    pub(super) fn is_only_possible_holder(&self, voter: &MemberInfo) -> bool {
+        let reports = self.address().map(|it| it.1).unwrap_or_default();
+        let fits = |other: &MemberInfo| match response_of(&reports, other.id) {
+            Some(report) if other == voter => report.is_held && report.is_checked,
+            report => report.is_some_and(|it| !it.is_checked),
+        };
+        self.voters().filter(|it| self.is_ready(it)).all(fits)
+    }
+
+    pub(super) fn judge_address(&self, found: &mut Findings) {
+        let Some((address, reports)) = self.address() else {
+            return;
+        };
+        let (state, ip) = (State::of(&reports), address.ip());
+        let kind = match state {
+            State::Taken(_) => Kind::AddressTaken,
+            _ => Kind::FloatingAddress,
+        };
+        let mut add = |severity, text| found.add(kind, None, severity, text);
+        match (&state, state.alarm(address, &reports)) {
+            (_, Some(alarm)) => add(Error, alarm),
+            (State::Moving, _) => add(
+                Pending,
+                format!("whether the floating address {ip} gets one holder"),
+            ),
+            (State::Untried, _) => add(
+                Pending,
+                format!("whether other machines reach the floating address {address}"),
+            ),
+            (State::Undecided(holder, reason), _) => add(
+                Warning,
+                format!(
+                    "the other voters cannot connect to the floating address {address}, which {} holds ({reason}), and no \
                  client has lately. Check that the firewalls let clients reach it",
-                label(holder)
-            )),
+                    label(holder)
+                ),
+            ),
             _ => {}
         }
-        if matches!(
-            self,
-            Self::Untried | Self::Undecided(..) | Self::Unreached(..)
-        ) {
+        if let State::Untried | State::Undecided(..) | State::Unreached(..) = state {
             found.unreached.push(address.to_string());
+        }
+        // To start keepalived now would take the address from a server that programs use.
+        for voter in self.voters().filter(|_| state != State::Taken(None)) {
+            if self.is_ready(voter) && response_of(&self.enforcers, voter.id).is_some() {
+                judge_candidate(voter, address, &self.floating, found);
+            }
         }
     }
 }
 
 /// Notes why the floating `address` cannot move to `voter`, which serves. A rolling change passes through these states, so
 /// they are only warnings.
-pub(super) fn judge_candidate(
-    voter: &MemberInfo,
-    address: SocketAddr,
-    reports: &Reports,
-    found: &mut Findings,
-) {
-    let own = reports.iter().find(|(member, _)| member.id == voter.id);
-    let reason = match own.map(|(_, it)| it) {
-        None => "it runs without floating-address".to_owned(),
-        Some(own) if own.address != address => format!("it listens at {}", own.address),
+fn judge_candidate(voter: &MemberInfo, address: SocketAddr, all: &Reports, found: &mut Findings) {
+    let mut add = |severity, text| found.add(Kind::FloatingAddress, voter.id, severity, text);
+    let node = label(voter);
+    let reason = match response_of(all, voter.id) {
+        None => "it runs without floating-address",
+        Some(own) if own.address != address => &format!("it listens at {}", own.address),
         Some(own) if own.is_checked => return,
         Some(own) if own.is_starting => {
-            return found.not_known.push(format!("whether keepalived checks {}", label(voter)));
+            return add(Pending, format!("whether keepalived checks {node}"));
         }
-        Some(_) => "keepalived does not check it. Start keepalived there, with the host's keepalived.conf; under SELinux, run \
-                    `setsebool -P keepalived_connect_any on`"
-            .to_owned(),
+        Some(_) => {
+            "keepalived does not check it. Start keepalived there, with the host's keepalived.conf; under SELinux, run \
+             `setsebool -P keepalived_connect_any on`"
+        }
     };
-    found.warnings.push(format!(
-        "the floating address {address} cannot move to {}: {reason}",
-        label(voter)
-    ));
+    let text = format!("the floating address {address} cannot move to {node}: {reason}");
+    add(Warning, text);
 }
 
 #[cfg(test)]
@@ -282,14 +335,18 @@ mod tests {
         for (voter, _) in reports("------") {
             judge_candidate(&voter, ADDRESS.parse().unwrap(), &all, &mut found);
         }
-        assert_eq!(found.not_known, ["whether keepalived checks node 5 (h5)"]);
+        assert_eq!(
+            found.texts(|it| it.is_pending()),
+            ["whether keepalived checks node 5 (h5)"]
+        );
         let parts = [
             "node 3 (h3): keepalived does not check it",
             "node 4 (h4): it listens at 10.0.0.9:1",
             "node 6 (h6): it runs without floating-address",
         ];
-        assert_eq!(found.warnings.len(), parts.len());
-        for (warning, part) in found.warnings.iter().zip(parts) {
+        let warnings = found.texts(|it| it.severity == Warning);
+        assert_eq!(warnings.len(), parts.len());
+        for (warning, part) in warnings.iter().zip(parts) {
             assert!(warning.contains(part), "{warning}");
         }
     }

@@ -1,8 +1,7 @@
 //! What each voter tries, so that the health status need not be inferred: its disk, new connections to the other voters, and the name
 //! service at their addresses and at the floating one.
 //!
-//! This module only gathers facts, and `health_status` judges them. A question between nodes is a [`Question`] in JSON. Nodes of
-//! earlier releases give an empty answer, or none.
+//! This module only gathers facts, and `health_status` judges them.
 
 mod disk;
 mod scheduler;
@@ -19,12 +18,13 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use hearth_raft::{AskMemberError, MemberInfo};
+use hearth_raft::{AskMemberError, Condition, MemberInfo};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+pub(in crate::service) use self::disk::TOO_SLOW;
 use self::scheduler::{Attempt, Probe, Scheduler, Task, USUAL_DURATION_MAX};
 pub(in crate::service) use self::scheduler::{Fault, Outcome, VALIDITY};
 use self::tcp::Arrivals;
@@ -32,6 +32,7 @@ pub(crate) use self::tcp::GREETING;
 pub(in crate::service) use self::tcp::client_address;
 use super::enforced::label;
 use super::floating::{Holder, Report};
+use super::messages::Request;
 use crate::service::Service;
 
 /// The timeout of each step of an attempt.
@@ -39,23 +40,6 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Time between two polls for probes that are due: while all pass, and while one does not.
 const POLL_INTERVALS: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(1));
-
-#[derive(Debug, Serialize, Deserialize)]
-enum Question {
-    /// Makes the probes that are due for a health status. The answer is [`Facts`].
-    #[serde(rename = "Trials")]
-    Probes,
-    /// The answer is [`Facts::client_port`].
-    ClientPort,
-    /// Announces a probe from this source. The answer is true if it will be recognised.
-    Expect(SocketAddr),
-}
-
-impl Question {
-    fn bytes(&self) -> Vec<u8> {
-        serde_json::to_vec(self).unwrap_or_default()
-    }
-}
 
 /// What a voter has tried.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,7 +90,7 @@ pub(in crate::service) struct Probes {
     pub(super) hurry: Notify,
     arrivals: Mutex<Arrivals>,
     data_dir: OnceLock<PathBuf>,
-    client_port: OnceLock<SocketAddr>,
+    pub(super) client_port: OnceLock<SocketAddr>,
 }
 
 impl Service {
@@ -122,13 +106,6 @@ impl Service {
 
     /// Makes the probes when they are due.
     pub(crate) async fn run_probes(&self) -> Infallible {
-        tokio::select! {
-            never = self.make_attempts() => never,
-            never = self.watch_disk() => never,
-        }
-    }
-
-    async fn make_attempts(&self) -> Infallible {
         let (scheduler, mut attempts) = (&self.probes.scheduler, FuturesUnordered::new());
         loop {
             let (tasks, mut due) = (self.tasks(), Vec::new());
@@ -142,14 +119,14 @@ impl Service {
                 true => POLL_INTERVALS.1,
             };
             tokio::select! {
-                Some((task, attempt)) = attempts.next() => self.end_attempt(task, attempt),
+                Some((task, Ok(attempt) | Err(attempt))) = attempts.next() => self.end_attempt(task, attempt),
                 () = self.probes.hurry.notified() => {}
                 () = sleep(interval) => {}
             }
         }
     }
 
-    fn voters(&self) -> Vec<MemberInfo> {
+    pub(super) fn voters(&self) -> Vec<MemberInfo> {
         let mut members = self.replica.members().unwrap_or_default();
         members.retain(|it| it.voter);
         members
@@ -175,12 +152,7 @@ impl Service {
         let scheduler = self.probes.scheduler.borrow();
         // An idle node that nobody asks does not write to its disk, unless that must show a recovery.
         let has_failed = matches!(scheduler.outcome(Probe::Disk), Outcome::Failed(_));
-        let mut tasks = Vec::from_iter(
-            self.probes
-                .data_dir
-                .get()
-                .map(|_| task(Probe::Disk, has_failed)),
-        );
+        let mut tasks = vec![task(Probe::Disk, has_failed)];
         for id in voters.iter().map(|it| it.id).filter(|id| *id != own) {
             tasks.push(task(Probe::Peer(id), true));
             tasks.push(task(Probe::ClientPort(id), scheduler.doubts_address()));
@@ -196,31 +168,19 @@ impl Service {
         tasks
     }
 
-    async fn attempt(&self, task: Task) -> Attempt {
-        let floating = self.floating_address();
-        let voter = |id| self.voters().into_iter().find(|it| it.id == id);
-        let tried = async {
-            match task.probe {
-                Probe::Disk => Some(disk::attempt(self.probes.data_dir.get()?).await),
-                Probe::Peer(id) => {
-                    Some(match self.replica.try_connection(id, STEP_TIMEOUT).await {
-                        Ok(()) => Attempt::Passed,
-                        Err(reason) => Attempt::Failed(Fault::Error(reason)),
-                    })
-                }
-                Probe::ClientPort(id) => Some(
-                    self.try_client_port(&voter(id)?)
-                        .await
-                        .unwrap_or_else(|early| early),
-                ),
-                Probe::Address => {
-                    let tried = self.try_address(floating?, task.holder?).await;
-                    Some(tried.unwrap_or_else(|early| early))
-                }
-                Probe::AddressConflict => Some(self.try_address_conflict(floating?).await),
-            }
-        };
-        tried.await.unwrap_or(Attempt::Inconclusive)
+    /// An error is the result of an attempt that has ended early.
+    async fn attempt(&self, task: Task) -> Result<Attempt, Attempt> {
+        let floating = self.floating_address().ok_or(Attempt::Inconclusive);
+        match (task.probe, task.holder) {
+            (Probe::Disk, _) => self.try_disk().await,
+            (Probe::Peer(id), _) => match self.replica.try_connection(id, STEP_TIMEOUT).await {
+                Ok(()) => Ok(Attempt::Passed),
+                Err(reason) => Ok(Attempt::Failed(Fault::Error(reason))),
+            },
+            (Probe::ClientPort(id), _) => self.try_client_port(id).await,
+            (_, Some(holder)) => self.try_address(floating?, holder).await,
+            (_, None) => self.try_address_conflict(floating?).await,
+        }
     }
 
     /// Records an attempt, and logs a voter to which only the open connection still works.
@@ -229,6 +189,10 @@ impl Service {
         let had_failed = matches!(scheduler.borrow().outcome(task.probe), Outcome::Failed(_));
         scheduler.send_modify(|scheduler| scheduler.end(task, attempt));
         let outcome = scheduler.borrow().outcome(task.probe);
+        if task.probe == Probe::Disk {
+            let has_failed = outcome.error().is_some();
+            self.replica.set_condition(Condition::DiskHung, has_failed);
+        }
         if let (Probe::Peer(id), Outcome::Failed(Fault::Error(reason))) = (task.probe, outcome)
             && !had_failed
             && self.replica.is_connected_to(id)
@@ -243,7 +207,7 @@ impl Service {
     }
 
     /// Makes the probes that are due for a health status, and waits for them as long as they usually take.
-    async fn own_facts(&self) -> Facts {
+    pub(super) async fn own_facts(&self) -> Facts {
         let probes = &self.probes;
         probes
             .scheduler
@@ -298,32 +262,15 @@ impl Service {
 
     /// Asks all voters for their probes. `timeout` begins when these have had their usual time.
     pub(super) async fn probe_facts(&self, timeout: Duration) -> Responses {
-        let ask = async |voter: MemberInfo| {
-            if voter.id == self.replica.node_id() {
-                return Some((voter.id, Some(self.own_facts().await)));
-            }
-            let (question, timeout) = (Question::Probes.bytes(), USUAL_DURATION_MAX + timeout);
-            match self.replica.ask_member(voter.id, question, timeout).await {
-                Ok(answer) => Some((voter.id, serde_json::from_slice(&answer).ok())),
-                Err(AskMemberError::Unsupported(_)) => Some((voter.id, None)),
-                Err(_) => None,
-            }
+        let timeout = USUAL_DURATION_MAX + timeout;
+        let ask = async |MemberInfo { id, .. }| match self.ask(id, &Request::Probes, timeout).await
+        {
+            Ok(facts) => Some((id, facts)),
+            Err(AskMemberError::Unsupported(_)) => Some((id, None)),
+            Err(_) => None,
         };
         let answers = join_all(self.voters().into_iter().map(ask)).await;
         answers.into_iter().flatten().collect()
-    }
-
-    /// Answers a [`Question`]. The answer to any other bytes is empty.
-    pub(crate) async fn probes_answer(&self, question: &[u8]) -> Vec<u8> {
-        let answer = match serde_json::from_slice(question) {
-            Ok(Question::Probes) => serde_json::to_vec(&self.own_facts().await),
-            Ok(Question::ClientPort) => serde_json::to_vec(&self.probes.client_port.get()),
-            Ok(Question::Expect(source)) => {
-                serde_json::to_vec(&self.probes.arrivals.lock().expect(source))
-            }
-            Err(_) => Ok(Vec::new()),
-        };
-        answer.unwrap_or_default()
     }
 }
 
@@ -340,20 +287,6 @@ mod tests {
 
     #[test]
     fn the_messages_of_the_first_release_with_probes_are_understood() {
-        let questions = [
-            Question::Probes,
-            Question::ClientPort,
-            Question::Expect(([10, 0, 0, 2], 7).into()),
-        ];
-        let questions = questions.map(|it| String::from_utf8(it.bytes()).unwrap());
-        assert_eq!(
-            questions,
-            [
-                r#""Trials""#,
-                r#""ClientPort""#,
-                r#"{"Expect":"10.0.0.2:7"}"#
-            ]
-        );
         let text = r#"{"disk":"Passed","peers":{"2":{"Failed":{"Error":"refused"}},"3":"NotKnown"},
             "client_ports":{"2":"Skipped"},"client_port":"0.0.0.0:9090","client_age":{"secs":3,"nanos":0},
             "floating":{"address":"10.0.0.9:9090","is_held":false,"is_checked":true,"is_leaving":false,"is_abandoned":false,

@@ -86,6 +86,19 @@ pub(in crate::service) enum Outcome {
     NotKnown,
 }
 
+impl Outcome {
+    pub(in crate::service) const fn works(&self) -> bool {
+        matches!(self, Self::Passed | Self::Skipped)
+    }
+
+    pub(in crate::service) fn error(&self) -> Option<&str> {
+        match self {
+            Self::Failed(Fault::Error(reason)) => Some(reason),
+            _ => None,
+        }
+    }
+}
+
 /// The state of all probes of this node.
 #[derive(Debug, Default)]
 pub(super) struct Scheduler {
@@ -186,21 +199,17 @@ impl Scheduler {
             return Outcome::NotKnown;
         };
         match &entry.state {
-            State::Passed { at, took }
-                if at.elapsed() < VALIDITY && self.running_for(probe) < OVERDUE_MIN + *took * 2 =>
-            {
-                Outcome::Passed
-            }
+            // A disk whose syncs outlast the wait of a request would otherwise never be known to a rare scrape.
+            State::Passed { at, took } => match entry.running {
+                Some(began) if began.elapsed() >= OVERDUE_MIN + *took * 2 => Outcome::NotKnown,
+                Some(_) if probe == Probe::Disk => Outcome::Passed,
+                _ if at.elapsed() < VALIDITY => Outcome::Passed,
+                _ => Outcome::NotKnown,
+            },
             State::Skipped => Outcome::Skipped,
             State::Failed(fault) => Outcome::Failed(fault.clone()),
             _ => Outcome::NotKnown,
         }
-    }
-
-    /// Returns the time for which the present attempt has been under way.
-    pub(super) fn running_for(&self, probe: Probe) -> Duration {
-        let began = self.entries.get(&probe).and_then(|it| it.running);
-        began.map(|it| it.elapsed()).unwrap_or_default()
     }
 
     /// Returns the holder that [`Probe::Address`] is about, and the time for which that probe has not passed.

@@ -8,7 +8,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::join_all;
 use hearth_raft::{AskMemberError, MemberInfo};
 use serde::de::DeserializeOwned;
 use tokio::io::AsyncReadExt;
@@ -16,9 +15,9 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout};
 
 use super::scheduler::{Attempt, Fault};
-use super::{Question, STEP_TIMEOUT, lacks_resources};
+use super::{Request, STEP_TIMEOUT, lacks_resources};
 use crate::service::Service;
-use crate::service::cluster::floating::{self, Report};
+use crate::service::cluster::floating::Report;
 
 /// What a node sends to the connection of a probe.
 pub(crate) const GREETING: &[u8; 7] = b"hearth\n";
@@ -57,6 +56,10 @@ impl Arrivals {
 }
 
 impl Service {
+    pub(in crate::service) fn expect_probe(&self, source: SocketAddr) -> bool {
+        self.probes.arrivals.lock().expect(source)
+    }
+
     /// Records a connection to the name service. Returns true if it is a probe, which gets [`GREETING`] and is closed.
     pub(crate) fn is_probe(&self, from: SocketAddr, to: IpAddr) -> bool {
         let (ip, to) = (from.ip().to_canonical(), to.to_canonical());
@@ -84,9 +87,10 @@ impl Service {
     }
 
     /// Connects to the name service of another voter, at its own address.
-    pub(super) async fn try_client_port(&self, voter: &MemberInfo) -> Result<Attempt, Attempt> {
-        let bound: Option<SocketAddr> = self.ask(voter.id, &Question::ClientPort).await?;
-        let bound = bound.ok_or(Attempt::Skipped)?;
+    pub(super) async fn try_client_port(&self, id: u64) -> Result<Attempt, Attempt> {
+        let voter = self.voters().into_iter().find(|it| it.id == id);
+        let voter = &voter.ok_or(Attempt::Inconclusive)?;
+        let bound: SocketAddr = self.prepare(id, &Request::ClientPort).await?;
         let found = hearth_raft::resolve(&client_address(voter, bound)).await;
         let mut found = found.map_err(|_| Attempt::Inconclusive)?.into_iter();
         let address = found.find(|it| bound.is_ipv6() || it.is_ipv4());
@@ -103,15 +107,10 @@ impl Service {
         address: SocketAddr,
         holder: u64,
     ) -> Result<Attempt, Attempt> {
-        let is_still_held = async || {
-            let answer = self
-                .replica
-                .ask_member(holder, floating::QUESTION.into(), STEP_TIMEOUT);
-            let report = serde_json::from_slice(&answer.await.unwrap_or_default());
-            report
-                .is_ok_and(|it: Report| it.is_held)
-                .then_some(())
-                .ok_or(Attempt::Inconclusive)
+        let is_still_held = async || match self.ask(holder, &Request::Floating, STEP_TIMEOUT).await
+        {
+            Ok(Some(Report { is_held: true, .. })) => Ok(()),
+            _ => Err(Attempt::Inconclusive),
         };
         let stream = match self.open_probe(address, holder).await {
             Err(failed @ Attempt::Failed(_)) => return is_still_held().await.map(|()| failed),
@@ -131,14 +130,13 @@ impl Service {
     }
 
     /// Connects to a floating address that no member holds. A refusal also shows that some machine has it.
-    pub(super) async fn try_address_conflict(&self, address: SocketAddr) -> Attempt {
-        let Ok((socket, source)) = socket_towards(address) else {
-            return Attempt::Inconclusive;
-        };
+    pub(super) async fn try_address_conflict(&self, to: SocketAddr) -> Result<Attempt, Attempt> {
+        let (socket, source) = socket_towards(to).map_err(|_| Attempt::Inconclusive)?;
         // Any voter may take the address meanwhile.
-        let (voters, question) = (self.voters(), Question::Expect(source));
-        join_all(voters.iter().map(|it| self.ask::<bool>(it.id, &question))).await;
-        match hearth_net::within(STEP_TIMEOUT, socket.connect(address)).await {
+        let request = Request::Expect(source);
+        let _: Vec<(_, bool)> = self.ask_each(|it| it.voter, &request, STEP_TIMEOUT).await;
+        let connected = hearth_net::within(STEP_TIMEOUT, socket.connect(to)).await;
+        Ok(match connected {
             Ok(stream) => match timeout(GREETING_TIMEOUT, is_greeted(stream)).await {
                 Ok(true) => Attempt::Inconclusive,
                 _ => Attempt::Failed(Fault::Stranger),
@@ -147,7 +145,7 @@ impl Service {
                 Attempt::Failed(Fault::Stranger)
             }
             Err(_) => Attempt::Passed,
-        }
+        })
     }
 
     /// Announces a connection to the member `host`, and opens it.
@@ -157,20 +155,16 @@ impl Service {
             false => Attempt::Failed(Fault::Error(error.to_string())),
         };
         let (socket, source) = socket_towards(address).map_err(failed)?;
-        if !self.ask::<bool>(host, &Question::Expect(source)).await? {
+        if !self.prepare::<bool>(host, &Request::Expect(source)).await? {
             return Err(Attempt::Inconclusive);
         }
         let connected = hearth_net::within(STEP_TIMEOUT, socket.connect(address));
         connected.await.map_err(failed)
     }
 
-    async fn ask<T: DeserializeOwned>(&self, id: u64, question: &Question) -> Result<T, Attempt> {
-        match self
-            .replica
-            .ask_member(id, question.bytes(), STEP_TIMEOUT)
-            .await
-        {
-            Ok(answer) => serde_json::from_slice(&answer).map_err(|_| Attempt::Skipped),
+    async fn prepare<T: DeserializeOwned>(&self, id: u64, request: &Request) -> Result<T, Attempt> {
+        match self.ask(id, request, STEP_TIMEOUT).await {
+            Ok(response) => response.ok_or(Attempt::Skipped),
             Err(AskMemberError::Unsupported(_)) => Err(Attempt::Skipped),
             Err(_) => Err(Attempt::Inconclusive),
         }

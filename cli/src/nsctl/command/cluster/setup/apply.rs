@@ -25,7 +25,7 @@ use super::node::{ADMIN, invalid, refused};
 use super::update::{Extras, Lab};
 use super::verify::Verify;
 use super::views::{AdminClient, admin_session};
-use super::wait::patience;
+use super::wait::node_timeout;
 use crate::nsctl::args::Format;
 use crate::nsctl::command::cluster::cells::label;
 use crate::nsctl::exit_code::EXIT_CONFLICT;
@@ -86,7 +86,14 @@ impl Apply {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
         crate::nsctl::platform::check_apply(std::env::consts::OS)?;
         let _lock = directory::lock(&self.dir)?;
-        match self.change_hosts(session).await? {
+        let mut is_done = self.change_hosts(session).await?;
+        // Only now may the other voters have joined a sole founder.
+        if is_done && !self.dry_run && Lab::read(&self.dir)?.follow_growth(&self.dir).await {
+            is_done = Self::plain(&self.dir, &self.words)
+                .change_hosts(session)
+                .await?;
+        }
+        match is_done {
             false => Ok(stopped()),
             true if self.dry_run => Ok(Outcome::done(
                 "Dry run, nothing was changed.",
@@ -123,7 +130,7 @@ impl Apply {
             ),
             (
                 "hearth_timeout",
-                json!(patience(session).as_secs().clamp(1, u32::MAX.into())),
+                json!(node_timeout(session).as_secs().clamp(1, u32::MAX.into())),
             ),
         ];
         let inventory = playbook.inventory(out, &draft)?;

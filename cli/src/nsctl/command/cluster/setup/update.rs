@@ -1,7 +1,8 @@
-//! The `cluster update` command: brings the hosts' directories in line with the administrator's. It contacts no server.
+//! The `cluster update` command: brings the hosts' directories in line with the administrator's.
 
 mod certificates;
 mod floating;
+mod founder;
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -40,7 +41,7 @@ const EXAMPLES: &str = r#"Examples:
   nsctl cluster update lab --rejoin     before a node starts with an empty data directory
   nsctl cluster update lab --renew-certificates
 
-Contacts no server, keeps the lines that you added, and never touches data. Writes all or nothing, and nothing if hearthd would refuse the settings, or the nodes each other's certificates. Then prints the remaining steps, which end with `nsctl cluster verify`. `nsctl cluster apply` makes these steps itself.
+Keeps the lines that you added, and never touches data. Writes all or nothing, and nothing if hearthd would refuse the settings, or the nodes each other's certificates. Then prints the remaining steps, which end with `nsctl cluster verify`. `nsctl cluster apply` makes these steps itself. It contacts the voters only while a sole founder may have been joined by others, to give it settings that join them.
 
 DIR/admin/cluster.toml:
   client-tls = "optional"    "off", "optional" or "required" (also: true)
@@ -169,11 +170,13 @@ impl Lab {
 }
 
 impl Update {
-    pub(crate) fn run(&self, session: &Session) -> Result<Outcome, Failure> {
+    pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
         check_offline(session)?;
         let out = self.dir.as_path();
         let _lock = directory::lock(out)?;
-        let draft = Lab::read(out)?.draft(out, self.extras)?;
+        let mut lab = Lab::read(out)?;
+        lab.follow_growth(out).await;
+        let draft = lab.draft(out, self.extras)?;
         if !self.dry_run {
             draft.write(out)?;
         }

@@ -1,9 +1,10 @@
 //! The `cluster verify` command: compares each running member with its directory, and prints the steps that remain.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
+use hearth_admin::findings::{Finding, Kind};
 use hearth_cli::{Cluster, ClusterStatus, Health, MemberStatus};
 use serde_json::{Value as Json, json};
 
@@ -14,13 +15,13 @@ use super::node::{ADMIN, Node};
 use super::rollout::{Applied, Changed, Rollout, Step};
 use super::target::{Target, cluster_command};
 use super::update::Lab;
-use super::views::{serves, take};
+use super::views::take;
 use crate::nsctl::command::cluster::cells::label;
 use crate::nsctl::command::cluster::enforced::Enforced;
 use crate::nsctl::exit_code::EXIT_CONFLICT;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::floating;
-use crate::nsctl::health_status::{self, PROBE_TIMEOUT, Trials};
+use crate::nsctl::health_status::{self, PROBE_TIMEOUT, findings, is_ready, key, line, poll};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
 
@@ -35,6 +36,9 @@ JSON: {"verified": false, "nodes": [{"host": "alpha", "verified": false, "proble
 
 /// The time in which a node notices a file that was just copied.
 pub(super) const RELOAD_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// The longest wait for probes, and for members that are not ready.
+const TIMEOUT: Duration = PROBE_TIMEOUT.saturating_mul(2);
 
 const AFTER_A_CHANGE: &str = "after a change of client TLS or of the HMAC key, a node answers only once it has its files and was restarted";
 
@@ -57,32 +61,33 @@ impl Verify {
         if let Some(report) = Report::of_unwritten(out, &pending) {
             return Ok(report.outcome(EXIT_CONFLICT));
         }
-        let began = Instant::now();
-        loop {
+        let request = async |waited| {
             let work = async |cluster: &mut Cluster<'_>| {
-                let health = health_status::ask(cluster, began + 2 * PROBE_TIMEOUT).await?;
-                Ok((cluster.status().await?, health))
+                let health = health_status::ask(cluster, TIMEOUT.saturating_sub(waited)).await?;
+                Ok(Report::of_running(
+                    out,
+                    &lab,
+                    &cluster.status().await?,
+                    health,
+                ))
             };
-            let (mut report, exit_code) = match session.on_cluster_as_admin(work).await {
-                Ok((status, health)) => (
-                    Report::of_running(out, &lab, &status, health),
-                    EXIT_CONFLICT,
-                ),
+            let (report, exit_code) = match session.on_cluster_as_admin(work).await {
+                Ok(report) => (report, EXIT_CONFLICT),
                 Err(failure) => (Report::of_silent(&lab, &failure), failure.exit_code()),
             };
-            let patience = match (report.trials.not_known.is_empty(), report.may_pass) {
-                _ if report.is_verified() && report.is_unsettled => 2 * PROBE_TIMEOUT,
-                _ if report.is_verified() => Duration::ZERO,
-                (false, _) if report.trials.failed.is_empty() => 2 * PROBE_TIMEOUT,
-                (_, true) => RELOAD_TIMEOUT,
-                (_, false) => Duration::ZERO,
+            let timeout = match report.is_verified() {
+                true if report.is_unsettled => TIMEOUT,
+                // What has just been mended may not have been probed again.
+                false if report.findings.iter().any(Finding::is_failed_probe) => RELOAD_TIMEOUT,
+                false if report.findings.iter().any(Finding::is_pending) => TIMEOUT,
+                false if report.may_pass => RELOAD_TIMEOUT,
+                _ => Duration::ZERO,
             };
-            if began.elapsed() >= patience {
-                report.warnings.extend(pending.warnings);
-                return Ok(report.outcome(exit_code));
-            }
-            tokio::time::sleep(RELOAD_TIMEOUT / 20).await;
-        }
+            ((report, exit_code), timeout)
+        };
+        let (mut report, exit_code) = poll(request).await;
+        report.warnings.extend(pending.warnings);
+        Ok(report.outcome(exit_code))
     }
 }
 
@@ -98,9 +103,9 @@ struct Report {
     may_pass: bool,
     /// True if a member is not ready, as during an election or after a stall of its host.
     is_unsettled: bool,
-    /// The verdict of the node that was asked, and its trials.
+    /// The health status of the node that was asked, and its findings.
     health: Option<Health>,
-    trials: Trials,
+    findings: Vec<Finding>,
 }
 
 impl Report {
@@ -151,15 +156,21 @@ impl Report {
     fn of_running(out: &Path, lab: &Lab, status: &ClusterStatus, health: Health) -> Self {
         let cluster_id = status.cluster_id.as_deref().unwrap_or_default();
         let (mut report, mut rollout) = (Self::default(), Rollout::default());
-        report.trials = Trials::of(&health);
+        report.findings = findings(&health);
         // A learner that is switched off is not worth a wait.
-        let mut answering = status.members.iter().filter(|it| it.reachable);
-        report.is_unsettled = !health_status::are_voters_ready(&health) || !answering.all(serves);
-        report.health = Some(health);
-        // What has just been mended may not have been tried again.
-        report.may_pass = !report.trials.failed.is_empty();
+        let mut awaited = status.members.iter().filter(|it| it.reachable || it.voter);
+        let was_unready =
+            |it: &Finding| it.kind == Kind::NotReady || it.is_error() && !it.is_alarm();
+        report.is_unsettled = !awaited.all(is_ready) || report.findings.iter().any(was_unready);
         // To start keepalived now would take the address from a server that programs use.
-        let is_address_free = !report.trials.is_address_taken;
+        let is_address_free = key(&health, "address_taken") != Some(true);
+        report.health = Some(health);
+        if lab.has_outgrown_founder(status) {
+            let update = cluster_command("update", out);
+            report.warnings.push(format!(
+                "the founder would form a second cluster if it lost its data; run `{update}`"
+            ));
+        }
         // A key in the directories is compared with the other settings.
         let has_outside_key = status
             .members
@@ -257,21 +268,18 @@ impl Report {
 
     fn is_verified(&self) -> bool {
         self.hosts.iter().all(|(_, problems)| problems.is_empty())
-            && self.trials.failed.is_empty()
-            && self.trials.not_known.is_empty()
+            && !(self.findings.iter()).any(|it| it.is_failed_probe() || it.is_pending())
     }
 
     /// Returns the verdict. Other alarms than those of trials are no differences, such as a certificate that expires next month.
-    fn verdict_lines(&self) -> Vec<String> {
+    fn health_lines(&self) -> Vec<String> {
         let Some(health) = &self.health else {
             return Vec::new();
         };
-        let alarms = health.alarms.iter().map(|it| format!("alarm: {it}"));
-        let lines = [String::new(), health_status::headline(health)]
-            .into_iter()
-            .chain(health_status::other_reasons(health).map(|it| format!("reason: {it}")))
-            .chain(alarms);
-        lines.chain(self.trials.open_lines()).collect()
+        let prefix = |it: &Finding| if it.is_alarm() { "alarm: " } else { "reason: " };
+        let mut lines = vec![String::new(), health_status::headline(health)];
+        lines.extend(findings(health).iter().map(|it| line(it, prefix(it))));
+        lines
     }
 
     /// `exit_code` applies unless all hosts are verified.
@@ -287,7 +295,7 @@ impl Report {
             });
         }
         lines.extend(self.warnings.iter().map(|it| format!("warning: {it}")));
-        lines.extend(self.verdict_lines());
+        lines.extend(self.health_lines());
         if !is_verified {
             lines.extend(self.shortcut);
             lines.extend(Step::lines(self.steps));
@@ -351,7 +359,7 @@ mod tests {
                 ..Report::default()
             };
             let expected = [&["", "not healthy"], lines].concat();
-            assert_eq!(report.verdict_lines(), expected);
+            assert_eq!(report.health_lines(), expected);
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Asks each voter how it sees the cluster, also while a change has reached only some of them.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use hearth_admin::findings::{Finding, Kind};
 use hearth_cli::{
     Address, ClientError, Cluster, ClusterStatus, ConnectOptions, Health, MemberStatus, NameServer,
 };
@@ -11,14 +12,11 @@ use tokio::task::JoinSet;
 use super::contents::{EARLIER_NSCTL, NSCTL};
 use super::node::{ADMIN, Node, failed};
 use crate::nsctl::failure::Failure;
-use crate::nsctl::health_status::{PROBE_TIMEOUT, Trials};
+use crate::nsctl::health_status::{PROBE_TIMEOUT, findings, is_pending, is_ready, key, poll};
 use crate::nsctl::session::{ENDPOINT_TIMEOUT, Place, Session};
 
 /// The longest wait for one answer. A voter takes some seconds to give up on a member that is silent.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// Time between two rounds of questions.
-pub(super) const ASK_INTERVAL: Duration = Duration::from_millis(300);
 
 /// What one voter tells.
 pub(super) struct View {
@@ -50,22 +48,23 @@ impl View {
         self.status.answered_by == Some(member.id)
     }
 
-    /// Returns how many more voters serve than a majority needs, whatever their trials show. `None` without a majority.
+    /// Returns how many more voters serve than a majority needs, whatever their probes show. `None` without a majority.
     pub(super) fn surplus(&self) -> Option<usize> {
-        let serving = self.voters().filter(|it| serves(it)).count();
+        let serving = self.voters().filter(|it| is_ready(it)).count();
         let surplus = serving.checked_sub(self.voters().count() / 2 + 1);
         surplus.filter(|_| self.health.leader.is_some())
     }
 
-    /// Returns how many voters may fail, by the verdict. The first releases do not tell.
-    pub(super) fn may_fail(&self) -> usize {
-        let told = self.health.more.get("may_fail").and_then(|it| it.as_u64());
-        let told = told.and_then(|it| it.try_into().ok());
+    /// Returns the surplus as far as the probes confirm it. Free space and keepalived do not count: no restart changes them.
+    pub(super) fn probed_surplus(&self) -> usize {
+        let counts = |it: &Finding| matches!(it.kind, Kind::Connection | Kind::Disk);
+        let told =
+            key(&self.health, "may_fail").filter(|_| findings(&self.health).iter().any(counts));
         told.or(self.surplus()).unwrap_or_default()
     }
 }
 
-/// The answers to one round of questions.
+/// The answers to one round of requests.
 #[derive(Default)]
 pub(super) struct Views {
     pub(super) all: Vec<View>,
@@ -86,7 +85,7 @@ impl Views {
     pub(super) fn best(&self) -> Option<&View> {
         self.all
             .iter()
-            .max_by_key(|it| (it.surplus(), it.may_fail()))
+            .max_by_key(|it| (it.surplus(), it.probed_surplus()))
     }
 }
 
@@ -104,19 +103,16 @@ impl AdminClient {
         })
     }
 
-    /// Asks again for a while if the voters may only be slow, or their trials have no result yet.
+    /// Asks again for a while if the voters may only be slow, or their probes have no result yet.
     pub(super) async fn ask_until_known(&self) -> Views {
-        let began = Instant::now();
-        loop {
+        let request = async |_| {
             let views = self.ask().await;
-            let is_open = views.best().map_or(views.has_timed_out, |it| {
-                Some(it.may_fail()) < it.surplus() && !Trials::of(&it.health).not_known.is_empty()
+            let waits = views.best().map_or(views.has_timed_out, |it| {
+                Some(it.probed_surplus()) < it.surplus() && is_pending(&it.health)
             });
-            if !is_open || began.elapsed() >= PROBE_TIMEOUT {
-                return views;
-            }
-            tokio::time::sleep(ASK_INTERVAL).await;
-        }
+            (views, if waits { PROBE_TIMEOUT } else { Duration::ZERO })
+        };
+        poll(request).await
     }
 
     pub(super) async fn ask(&self) -> Views {
@@ -125,12 +121,12 @@ impl AdminClient {
             let Place::Endpoints(endpoints) = &session.place else {
                 continue;
             };
-            let question = |address: &Address| {
+            let request = |address: &Address| {
                 let (address, options) = (address.clone(), session.options_for(address));
                 async move { (view_of(&address, options).await, address) }
             };
             let open = endpoints.iter().filter(|it| !answered.contains(*it));
-            for (answer, address) in JoinSet::from_iter(open.map(question)).join_all().await {
+            for (answer, address) in JoinSet::from_iter(open.map(request)).join_all().await {
                 match answer {
                     Ok(view) => {
                         views.all.push(view);
@@ -171,10 +167,6 @@ async fn view_of(address: &Address, mut options: ConnectOptions) -> Result<View,
     let health = cluster.health().await?;
     let status = cluster.status().await?;
     Ok(View { status, health })
-}
-
-pub(super) fn serves(member: &MemberStatus) -> bool {
-    member.reachable && member.ready != Some(false)
 }
 
 /// Takes the member that runs as `node`. Until its restart, the only node of a host may have another port.

@@ -3,33 +3,34 @@
 //! Each asks the other voters. A node's own readiness shows neither that they reach it, nor that they can do without it.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
+use hearth_admin::findings::{Kind, Severity};
 use serde_json::json;
 
 use super::comparison::{Comparison, running};
 use super::hosts::{Hosts, Member};
 use super::node::{ADMIN, Node, invalid, refused};
 use super::plan::Plan;
-use super::views::{ASK_INTERVAL, AdminClient, View, Views, serves};
+use super::views::{AdminClient, View, Views};
 use crate::nsctl::command::cluster::cells::label;
 use crate::nsctl::failure::Failure;
-use crate::nsctl::health_status::{PROBE_TIMEOUT, Trials};
+use crate::nsctl::health_status::{PROBE_TIMEOUT, findings, is_pending, is_ready, key, line, poll};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
 
 /// The longest wait, unless `--timeout` gives another.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The time after which the voters repeat a trial that has passed, while somebody asks.
+/// The time after which the voters repeat a probe that has passed, while somebody asks.
 const PROBE_INTERVAL: Duration = Duration::from_secs(6);
 
 const EXAMPLES: &str = r#"Examples:
   nsctl cluster wait lab beta --may-stop && ssh beta 'sudo systemctl stop hearthd && sudo reboot'
   nsctl cluster wait lab beta    before you stop the next node
 
-A node is back when another voter sees it serve, and the voters can open new connections to each other. A voter may stop when the verdict of `cluster health` says that one may fail, or when a majority serves without it. With one or two voters, that is when all serve. Unlike `cluster health`, this passes while members differ in their settings. It reaches the cluster through DIR/admin/nsctl.toml, and waits up to 60 s, or for --timeout.
+A node is back when another voter sees it serve, and the voters can open new connections to each other. A voter may stop when the cluster works as well without it, so a broken voter may, and the only one that can hold the floating address may not. With one or two voters, that is when all serve. Unlike `cluster health`, this passes while members differ in their settings. It reaches the cluster through DIR/admin/nsctl.toml, and waits up to 60 s, or for --timeout.
 
 Exit codes: 0 it is so, 4 not in time (the reason is printed).
 
@@ -73,56 +74,38 @@ impl Wait {
             let reason = format!("{} has no node {:?}", out.display(), self.name);
             return Err(invalid(reason, &format!("name one of these: {names}")));
         };
-        let (client, name, began) = (AdminClient::new(out)?, &member.node.name, Instant::now());
-        let mut passed_since = None;
-        loop {
-            let (asked, views) = (Instant::now(), client.ask().await);
+        let (client, name) = (AdminClient::new(out)?, &member.node.name);
+        let (timeout, mut passed_since) = (node_timeout(session), None);
+        let request = async |waited: Duration| {
+            let views = client.ask().await;
             let found = match self.may_stop {
                 true => may_stop(&views, &member.node, hosts.voters().count()),
                 false => self.is_back(&views, member, out),
             };
-            let is_late = began.elapsed() >= patience(session);
-            match found {
-                Ok(view) => {
-                    let lasted = asked - *passed_since.get_or_insert(asked);
-                    let is_early = match self.may_stop {
-                        // Such as whether the floating address could move to the node before.
-                        true => {
-                            !Trials::of(&view.health).not_known.is_empty()
-                                && lasted < PROBE_TIMEOUT
-                                && !is_late
-                        }
-                        false => self.anew && lasted < PROBE_INTERVAL,
-                    };
-                    if !is_early {
-                        let state = if self.may_stop {
-                            "may stop"
-                        } else {
-                            "is back in the cluster"
-                        };
-                        return Ok(Outcome::done(
-                            format!("{name} {state}"),
-                            json!({"host": name}),
-                        ));
-                    }
+            passed_since = passed_since.or(Some(waited)).filter(|_| found.is_ok());
+            let since = passed_since.unwrap_or(waited);
+            let timeout = match &found {
+                Err(_) => timeout,
+                // It may still be open whether the floating address can move to the node that was restarted last.
+                Ok(view) if self.may_stop && is_pending(&view.health) => {
+                    timeout.min(since + PROBE_TIMEOUT)
                 }
-                Err(reason) if is_late && self.may_stop => {
-                    return Err(refused(
-                        format!("{name} must not be stopped: {reason}"),
-                        MEND_FIRST,
-                    ));
-                }
-                Err(reason) if is_late => {
-                    let hint = "stop no other node, and read this one's log. If it only needs more time, use --timeout SECONDS";
-                    return Err(refused(
-                        format!("{name} is not back in the cluster: {reason}"),
-                        hint,
-                    ));
-                }
-                Err(_) => passed_since = None,
-            }
-            tokio::time::sleep(ASK_INTERVAL).await;
-        }
+                Ok(_) if self.anew && waited < since + PROBE_INTERVAL => Duration::MAX,
+                Ok(_) => Duration::ZERO,
+            };
+            (found.map(drop), timeout)
+        };
+        let (yes, no, hint) = match self.may_stop {
+            true => ("may stop", "must not be stopped", MEND_FIRST),
+            false => (
+                "is back in the cluster",
+                "is not back in the cluster",
+                READ_LOG,
+            ),
+        };
+        let (found, json) = (poll(request).await, json!({"host": name}));
+        found.map_err(|reason| refused(format!("{name} {no}: {reason}"), hint))?;
+        Ok(Outcome::done(format!("{name} {yes}"), json))
     }
 
     fn is_back<'a>(
@@ -139,8 +122,9 @@ impl Wait {
             if view.is_of(own) && view.voters().count() > 1 {
                 return Err(None);
             }
-            let is_tried = |it: usize| view.may_fail() >= it.min(self.could_fail.unwrap_or(it));
-            match (&own.error, own.reachable, serves(own)) {
+            let is_tried =
+                |it: usize| view.probed_surplus() >= it.min(self.could_fail.unwrap_or(it));
+            match (&own.error, own.reachable, is_ready(own)) {
                 (Some(error), false, _) => Err(Some(format!(
                     "the other voters get no answer from it: {error}"
                 ))),
@@ -170,14 +154,15 @@ impl Wait {
     }
 }
 
+const READ_LOG: &str = "stop no other node, and read this one's log. If it only needs more time, use --timeout SECONDS";
 const MEND_FIRST: &str = "first mend what `nsctl cluster health` reports, or replace a voter that is lost. If the cluster has no \
                           majority and the change would mend that, stop all nodes, and start them together";
 
 /// Returns the longest wait for a node.
-pub(super) fn patience(session: &Session) -> Duration {
+pub(super) fn node_timeout(session: &Session) -> Duration {
     match session.is_timeout_typed {
         true => session.wait_limit.unwrap_or(Duration::MAX),
-        false => PATIENCE,
+        false => TIMEOUT,
     }
 }
 
@@ -189,51 +174,40 @@ fn may_stop<'a>(views: &'a Views, node: &Node, planned: usize) -> Result<&'a Vie
         let may = match own {
             None if node.is_learner => true,
             // It may be a voter under its earlier name.
-            None => view.may_fail() > 0,
+            None => key(&view.health, "may_fail").or(view.surplus()) > Some(0),
             Some(own) if !own.voter => true,
-            Some(own) if !serves(own) => has_majority,
             // No order keeps such a cluster serving.
-            _ if planned.max(view.voters().count()) < 3 => has_majority,
-            _ => view.may_fail() > 0,
+            _ if has_majority && planned.max(view.voters().count()) < 3 => true,
+            Some(own) => match key::<Vec<u64>>(&view.health, "may_stop") {
+                Some(ids) => ids.contains(&own.id),
+                // A release before 0.7.0 leaves this to `nsctl`.
+                None => view.probed_surplus() > 0 || has_majority && !is_ready(own),
+            },
         };
         may.then_some(()).ok_or_else(|| Some(trouble(view)))
     })
 }
 
-/// Returns a view that `judge` accepts, or else its objection to the best one. It has none to a view that does not count.
+/// Returns a view that `judge` accepts, or else its objection to the best one. `judge` fails with `None` to skip a view.
 fn first_to_agree(
     views: &Views,
     judge: impl Fn(&View) -> Result<(), Option<String>>,
 ) -> Result<&View, String> {
-    views
-        .all
-        .iter()
-        .find(|it| judge(it).is_ok())
-        .ok_or_else(|| {
-            let mut all = views.best().into_iter().chain(&views.all);
-            all.find_map(|it| judge(it).err().flatten())
-                .unwrap_or_else(|| {
-                    format!(
-                        "no other voter answers the administrator, by nsctl.toml or as before its last change: {}",
-                        views.errors.join("; ")
-                    )
-                })
-        })
+    views.all.iter().find(|it| judge(it).is_ok()).ok_or_else(|| {
+    let mut all = views.best().into_iter().chain(&views.all);
+    let (objection, errors) = (all.find_map(|it| judge(it).err()?), views.errors.join("; "));
+    objection.unwrap_or(format!("no other voter answers the administrator, by nsctl.toml or as before its last change: {errors}"))
+    })
 }
 
 /// Says why no more voters may fail.
 fn trouble(view: &View) -> String {
-    let reason = view.health.reason.iter().filter(|it| !it.is_empty());
-    let late = view
-        .status
-        .members
-        .iter()
-        .filter(|it| it.promotes_itself && !it.voter);
-    let reasons = reason
-        .cloned()
-        .chain(Trials::of(&view.health).open_lines())
-        .chain(late.map(|it| format!("{} has no vote yet", label(it))))
-        .collect::<Vec<_>>();
+    let mut found = findings(&view.health);
+    found.retain(|it| it.severity != Severity::Warning || it.kind == Kind::FloatingAddress);
+    let mut reasons = Vec::from_iter(found.iter().map(|it| line(it, "")));
+    let members = view.status.members.iter();
+    let late = members.filter(|it| it.promotes_itself && !it.voter);
+    reasons.extend(late.map(|it| format!("{} has no vote yet", label(it))));
     match reasons.is_empty() {
         true => format!("the cluster has {} voters", view.voters().count()),
         false => reasons.join("; "),

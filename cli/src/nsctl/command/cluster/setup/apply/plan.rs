@@ -18,12 +18,13 @@ use super::super::plan::{PLAN, SETTINGS};
 use super::super::rollout::{Applied, Changed, PAUSE_WARNING, Rollout};
 use super::super::target::cluster_command;
 use super::super::update::{Draft, Extras, Lab};
-use super::super::views::{AdminClient, View, Views, serves};
+use super::super::views::{AdminClient, View, Views};
 use super::ansible::{self, INVENTORY};
 use super::checks::{self, Unseen};
 use super::facts::{Facts, Visit, Wanted, digest};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::floating;
+use crate::nsctl::health_status::is_ready;
 
 /// What the playbook has found, and its variables.
 #[derive(Deserialize)]
@@ -63,9 +64,11 @@ struct Change {
 
 /// Checks all hosts, and only then does what `cluster update` does. Returns the playbook's groups, and each host's change.
 pub(super) async fn plan(out: &Path, choices: &Choices) -> Result<Json, Failure> {
+    let views = AdminClient::new(out)?.ask_until_known().await;
     let draft_for = |moves: &dyn Fn(&Node) -> bool| {
         let mut lab = Lab::read(out)?;
         lab.fit_to_service(moves);
+        lab.retire_founder(&views);
         lab.draft(out, choices.extras)
     };
     let inventory = read_bytes(&out.join(ADMIN).join(INVENTORY)).unwrap_or_default();
@@ -85,7 +88,6 @@ pub(super) async fn plan(out: &Path, choices: &Choices) -> Result<Json, Failure>
             .is_some_and(|it| it.inspection.rc == Some(0))
     };
     let mut draft = draft_for(&is_seen)?;
-    let views = AdminClient::new(out)?.ask_until_known().await;
     if views.are_all_earlier() {
         draft.keep_earlier_config();
     }
@@ -144,7 +146,7 @@ impl<'a> Work<'a> {
         // First the nodes without which the cluster serves anyway, and last the holder, so that the address moves once.
         seen.sort_by_key(|(it, facts, _)| {
             (
-                self.member(&it.target.node).is_some_and(serves),
+                self.member(&it.target.node).is_some_and(is_ready),
                 facts.has_address,
             )
         });
@@ -274,12 +276,12 @@ impl<'a> Work<'a> {
         // A node that is in trouble before the change cannot show that the change is sound, unless it is restarted.
         let is_watched = applied >= Applied::Restart
             || member.is_some_and(|it| {
-                serves(it) && self.view().is_some_and(|it| it.surplus().is_some())
+                is_ready(it) && self.view().is_some_and(|it| it.surplus().is_some())
             });
         let is_for_tls = |it: &String| ![SETTINGS, ACCESS, CLUSTER_KEY].contains(&it.as_str());
         let mut gate = vec![format!(
             "--could-fail={}",
-            self.view().map_or(0, View::may_fail)
+            self.view().map_or(0, View::probed_surplus)
         )];
         gate.extend((!restarts && files.iter().any(is_for_tls)).then(|| "--anew".to_owned()));
 

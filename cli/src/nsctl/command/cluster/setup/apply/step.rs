@@ -4,7 +4,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 use hearth_cli::{Cluster, MemberStatus};
@@ -12,9 +12,10 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use super::super::node::{failed, refused};
-use super::super::views::{ASK_INTERVAL, AdminClient, admin_session};
+use super::super::views::{AdminClient, admin_session};
 use super::plan::{Choices, plan};
 use crate::nsctl::failure::Failure;
+use crate::nsctl::health_status::poll;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Effect;
 
@@ -55,20 +56,15 @@ impl PlaybookStep {
     }
 }
 
-async fn change_members(
-    out: &Path,
-    remove: &[String],
-    patience: Duration,
-) -> Result<Json, Failure> {
-    let (client, session, began) = (AdminClient::new(out)?, admin_session(out)?, Instant::now());
+async fn change_members(out: &Path, remove: &[String], timeout: Duration) -> Result<Json, Failure> {
+    let (client, session) = (AdminClient::new(out)?, admin_session(out)?);
     let mut removed = Vec::new();
-    loop {
+    // Returns true while a vote is due. If it does not come, the next gate or `verify` says why.
+    let mut round = async || {
         let views = client.ask_until_known().await;
         let Some(view) = views.best() else {
-            let reason = format!(
-                "no voter answers the administrator: {}",
-                views.errors.join("; ")
-            );
+            let errors = views.errors.join("; ");
+            let reason = format!("no voter answers the administrator: {errors}");
             return Err(refused(
                 reason,
                 "run the command again when the cluster serves",
@@ -82,11 +78,13 @@ async fn change_members(
                 removed.push(id);
             }
         }
-        // If a vote does not come, the next gate or `verify` says why.
         let is_due = |it: &MemberStatus| it.promotes_itself && !it.voter && it.reachable;
-        if !view.status.members.iter().any(is_due) || began.elapsed() >= patience {
-            return Ok(json!({"removed": removed}));
-        }
-        tokio::time::sleep(ASK_INTERVAL).await;
-    }
+        Ok(view.status.members.iter().any(is_due))
+    };
+    let request = async |_| match round().await {
+        Ok(true) => (Ok(true), timeout),
+        last => (last, Duration::ZERO),
+    };
+    poll(request).await?;
+    Ok(json!({"removed": removed}))
 }

@@ -2,9 +2,7 @@
 //! no client could notice it, because each of these nodes answers as if all were well.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use parking_lot::Mutex;
 /// The state of a node.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Held<'a> {
@@ -46,21 +44,6 @@ fn sentence(index: u64, holders: &BTreeMap<&str, Vec<u64>>) -> String {
          differs from most (nsctl cluster remove ID) and add it again with an empty data directory",
         groups.join(", ")
     )
-}
-
-/// The differences found by the last comparison. Cheap to clone; all clones are the same one.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Found(Arc<Mutex<Vec<String>>>);
-
-impl Found {
-    /// Returns the differences as sentences for operators.
-    pub(crate) fn alarms(&self) -> Vec<String> {
-        self.0.lock().clone()
-    }
-
-    pub(crate) fn set(&self, alarms: Vec<String>) {
-        *self.0.lock() = alarms;
-    }
 }
 
 #[cfg(test)]

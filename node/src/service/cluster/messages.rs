@@ -1,0 +1,148 @@
+//! The requests between nodes that the peer protocol carries without a number, and their dispatcher.
+//!
+//! Responses are in JSON, unless a request says otherwise. Their keys are only ever added. A node that is stopping, or does not
+//! know a request, gives an empty response.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use hearth_raft::{AskMemberError, MemberInfo};
+use hearth_storage::Name;
+use serde::de::{DeserializeOwned, value};
+use serde::{Deserialize, Serialize};
+
+use crate::config::HealthCheck;
+use crate::service::Service;
+use crate::service::health::{Address, Plan};
+
+/// Daemons, each with the objects in doubt.
+pub(crate) type Doubts = Vec<(Address, BTreeSet<String>)>;
+
+/// The response that refuses a [`Request::Reserve`].
+pub(in crate::service) const NO: &[u8] = b"no";
+
+/// A request in JSON. Those whose name is in lower case are sent without their quotes.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Request {
+    /// Asks for the notes about loopback URIs, as lines of text.
+    #[serde(rename = "loopback 1")]
+    LoopbackNotes,
+    Enforced,
+    Running,
+    Floating,
+    /// From a learner to its leader, which has a link to each member.
+    Contacts,
+    Transfers,
+    /// Makes the probes that are due.
+    #[serde(rename = "Trials")]
+    Probes,
+    #[serde(rename = "ClientPort")]
+    ClientPort,
+    /// Announces a probe from this source. The response is true if it will be recognised.
+    #[serde(rename = "Expect")]
+    Expect(SocketAddr),
+    /// Reserves a name for a standby's lease, for some time. The response is empty or [`NO`].
+    #[serde(rename = "BeginHeadStart")]
+    Reserve(Name, u128, Duration),
+    /// Tells that the grant of that lease has ended. The response is empty.
+    #[serde(rename = "EndGranting")]
+    EndGranting(Name, u128, Duration),
+    /// Asks for the settings of health checks. Has the sender's check if it leads.
+    #[serde(rename = "Settings")]
+    CheckSettings(Option<HealthCheck>),
+    #[serde(rename = "Check")]
+    Check(Plan, Doubts),
+}
+
+impl Request {
+    pub(in crate::service) fn encode(&self) -> Vec<u8> {
+        match &json(self)[..] {
+            [b'"', word @ .., b'"'] if !word.iter().any(u8::is_ascii_uppercase) => word.into(),
+            other => other.into(),
+        }
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let word = value::StrDeserializer::<value::Error>::new(str::from_utf8(bytes).ok()?);
+        (serde_json::from_slice(bytes).ok()).or_else(|| Self::deserialize(word).ok())
+    }
+}
+
+/// The checker of daemons, which is built on the service.
+pub(crate) trait Checker: Sync {
+    fn settings(&self, leaders: Option<HealthCheck>) -> Vec<u8>;
+    fn check(&self, plan: Plan, doubts: Doubts) -> BoxFuture<'_, Vec<u8>>;
+}
+
+pub(crate) fn json(message: impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(&message).unwrap_or_default()
+}
+
+/// Finds a member's response in the result of [`Service::ask_each`].
+pub(super) fn response_of<T>(all: &[(MemberInfo, T)], id: u64) -> Option<&T> {
+    all.iter().find(|it| it.0.id == id).map(|it| &it.1)
+}
+
+impl Service {
+    /// Returns the response to a request; `None` stands for the empty one.
+    pub(crate) async fn respond(&self, to: &[u8], by: Option<&dyn Checker>) -> Option<Vec<u8>> {
+        Some(match Request::decode(to)? {
+            Request::LoopbackNotes => self.loopback_notes().into(),
+            Request::Enforced => json(self.enforced()),
+            Request::Running => json(self.running().await),
+            Request::Floating => json(self.floating_report()),
+            Request::Contacts => json(self.own_contacts().await),
+            Request::Transfers => json(self.own_transfers()),
+            Request::Probes => json(self.own_facts().await),
+            Request::ClientPort => json(self.probes.client_port.get()),
+            Request::Expect(source) => json(self.expect_probe(source)),
+            Request::Reserve(name, lease, length) => {
+                (self.reserve(name, lease, length) == Ok(false)).then_some(NO.into())?
+            }
+            Request::EndGranting(name, lease, length) => {
+                self.end_granting(&name, lease, length);
+                return None;
+            }
+            Request::CheckSettings(leaders) => by?.settings(leaders),
+            Request::Check(plan, doubts) => by?.check(plan, doubts).await,
+        })
+    }
+
+    /// Sends a request to a member, which may be this node. Returns `None` for an empty response.
+    pub(crate) async fn ask<T: DeserializeOwned>(
+        &self,
+        id: u64,
+        request: &Request,
+        timeout: Duration,
+    ) -> Result<Option<T>, AskMemberError> {
+        let request = request.encode();
+        let response = if id == self.replica.node_id() {
+            let own = tokio::time::timeout(timeout, Box::pin(self.respond(&request, None))).await;
+            own.map_err(|error| AskMemberError::NoAnswer(error.to_string()))?
+        } else {
+            Some(self.replica.ask_member(id, request, timeout).await?)
+        };
+        Ok(response.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
+    }
+
+    /// Sends a request to the members that `is_asked` selects, and returns the responses that are not empty.
+    pub(super) async fn ask_each<T: DeserializeOwned>(
+        &self,
+        is_asked: impl Fn(&MemberInfo) -> bool,
+        request: &Request,
+        timeout: Duration,
+    ) -> Vec<(MemberInfo, T)> {
+        let mut members = self.replica.members().unwrap_or_default();
+        members.retain(is_asked);
+        let responses = join_all(members.iter().map(|it| self.ask(it.id, request, timeout))).await;
+        let all = members.into_iter().zip(responses);
+        Vec::from_iter(all.filter_map(|(member, response)| Some((member, response.ok()??))))
+    }
+}
+
+#[cfg(test)]
+#[path = "messages_test.rs"]
+mod tests;
