@@ -605,6 +605,8 @@ def doctor_says_whether_programs_survive():
     lab.init("")
     lab.start()
     assert "Give the cluster a floating address" in doctor("bench", ["one_node"])
+    lab.run("bench", "echo 1 > /proc/sys/net/ipv4/ip_nonlocal_bind")
+    doctor("bench", ["one_node"])
     assert "warning: Programs here do not survive" in lab.run("bench", "nsctl doctor")
     doctor("bench", ["ns_host_list", "one_node"], "PYRO_NS_HOST=alpha,beta,gamma")
     # The service unit waits until the proxy listens, or has exited.

@@ -188,3 +188,29 @@ fn a_snapshot_that_contradicts_a_committed_entry_is_refused() {
         assert_eq!(applied(&to), Some(90));
     });
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_for_other_slow_disks_is_bounded_and_does_not_follow_a_stall() {
+    let store = RocksStore::open(&Location::Memory, &RocksOptions::default()).unwrap();
+    let unsynced = Arc::<Mutex<Vec<SyncDone>>>::default();
+    let log = Arc::new(SlowLog {
+        log: store.log(),
+        holds_votes: true,
+        unsynced: Arc::clone(&unsynced),
+    });
+    let mut log = LogStore::open(log, Arc::new(FastPath::new(2))).unwrap();
+    for (sync_seconds, expected) in [(1, 2), (4, 5), (15, 0), (600, 0)] {
+        let vote = Vote::new(sync_seconds, 1);
+        let mut saved = log.save_vote(&vote).boxed();
+        assert!(futures::poll!(&mut saved).is_pending());
+        tokio::time::advance(Duration::from_secs(sync_seconds)).await;
+        report_synced(&unsynced);
+        saved.await.unwrap();
+        let mut waited = 0;
+        while log.awaits_election() {
+            tokio::time::advance(Duration::from_secs(1)).await;
+            waited += 1;
+        }
+        assert_eq!(waited, expected, "{sync_seconds}");
+    }
+}

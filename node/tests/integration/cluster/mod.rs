@@ -388,6 +388,7 @@ fn each_mode_of_reading_does_what_it_says_when_the_majority_is_gone() {
     until("all is well at the available one", || {
         available.lookup("later").unwrap();
         *item(&cluster.ask(3, "health", vec![]).unwrap(), "healthy") == Value::Bool(true)
+            && cluster.node(3).log_so_far().contains("a majority again")
     });
     let (_, _, log) = cluster.take(3).stop();
     assert!(log.contains("answered from its own copy"), "{log}");
