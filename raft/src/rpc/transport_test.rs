@@ -990,6 +990,8 @@ async fn what_is_written_later_does_not_put_off_the_end_of_a_silent_connection()
         .await
         .unwrap();
     up(&link).await;
+    // Waits for the first ping. What is written before that does put off the end.
+    stream.read_u8().await.unwrap();
     // The peer reads everything and answers nothing.
     let swallow = tokio::spawn(async move {
         let mut part = vec![0; 1 << 20];
