@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use futures::future::OptionFuture;
-use hearth_raft::{Condition::DiskHung, MemberStatus};
+use hearth_raft::{Condition::DiskHung, MemberInfo, MemberStatus};
 use hearth_settings::running::Running;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -105,30 +105,15 @@ struct FloatingAddress {
     file: Option<String>,
 }
 
-/// A node, as the membership has it.
-#[derive(Debug, Serialize)]
-pub(crate) struct Membership {
-    id: u64,
-    peer_addr: String,
-    voter: bool,
-    promotes_itself: bool,
-}
-
 impl Reader<'_> {
     /// Returns the members that this node knows of; with a limit, the voters first. Asks no other node.
-    pub(crate) fn members(self, limit: Option<i64>) -> Result<Vec<Membership>, ServiceError> {
+    pub(crate) fn members(self, limit: Option<i64>) -> Result<Vec<MemberInfo>, ServiceError> {
         let mut members = self.service.replica.members()?;
         if limit.is_some() {
             members.sort_by_key(|member| !member.voter);
             members.truncate(count_max(limit)?);
         }
-        let members = members.into_iter().map(|member| Membership {
-            id: member.id,
-            peer_addr: member.peer_addr,
-            voter: member.voter,
-            promotes_itself: member.promotes_itself,
-        });
-        Ok(members.collect())
+        Ok(members)
     }
 
     /// Asks all nodes for their status.
