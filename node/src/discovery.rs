@@ -30,7 +30,7 @@ use tokio::sync::watch;
 use crate::config::{Broadcast, IpPreference};
 use crate::error::NodeError;
 use crate::metrics::{Broadcast as Datagram, Metrics};
-use crate::network::listen::{local_address_towards, location_text, resolve};
+use crate::network::listen::{location_text, resolve};
 
 /// The request datagram of a client.
 const REQUEST: &[u8] = b"GET_NSURI";
@@ -290,7 +290,7 @@ impl Routes {
             self.known.clear();
         }
         // The port does not matter to the route.
-        let address = local_address_towards((asker, 53).into())?;
+        let address = hearth_net::source_towards((asker, 53).into())?.ip();
         self.known.insert(asker, (address, now));
         Ok(address)
     }

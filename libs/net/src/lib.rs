@@ -18,5 +18,5 @@ pub use connect::{connect, first_success, within};
 pub use datagram::DatagramBuffer;
 pub use floating::{floating_address, interface_name};
 pub use listen::Listeners;
-pub use own::{is_absent, is_own};
+pub use own::{is_absent, is_own, source_towards};
 pub use resolver::{Policy, Resolved, Resolver, resolve_blocking};

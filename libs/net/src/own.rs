@@ -1,7 +1,7 @@
 //! Whether an address is this machine's.
 
 use std::io;
-use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 /// Returns false if this machine does not have the IP address. A lack of open files says nothing about that.
 ///
@@ -27,4 +27,19 @@ pub fn is_own(mut address: SocketAddr) -> bool {
 pub fn is_absent(error: &io::Error) -> bool {
     let no_such_version = rustix::io::Errno::AFNOSUPPORT.raw_os_error();
     error.kind() == io::ErrorKind::AddrNotAvailable || error.raw_os_error() == Some(no_such_version)
+}
+
+/// Returns this host's address on the route to `remote`. Sends nothing: connecting a UDP socket looks up the routing
+/// table and sets the socket's own address.
+///
+/// # Errors
+/// The system's own, as when there is no route.
+pub fn source_towards(remote: SocketAddr) -> io::Result<SocketAddr> {
+    let any: IpAddr = match remote {
+        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let socket = UdpSocket::bind((any, 0))?;
+    socket.connect(remote)?;
+    socket.local_addr()
 }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::config::PeerConfig;
 use crate::credentials::tls::Tls;
 use crate::error::NodeError;
-use crate::network::listen::{Bound, is_local, local_address_towards, location_text};
+use crate::network::listen::{Bound, is_local, location_text};
 use crate::network::whereabouts::{Origin, Whereabouts, own_address_of};
 use crate::settings::cluster::{PEER_PORT, check_certificate};
 
@@ -163,7 +163,7 @@ async fn route_to(seed: &str, floating: Option<IpAddr>) -> Result<IpAddr, String
     let failed = |error: std::io::Error| format!("{seed}: {error}");
     let mut last_reason = format!("{seed}: it has no address");
     for address in hearth_raft::resolve(seed).await.map_err(failed)? {
-        match local_address_towards(address) {
+        match hearth_net::source_towards(address).map(|it| it.ip()) {
             Ok(own) if Some(own) == floating => {
                 last_reason = format!("{seed}: only the floating address leads there");
             }

@@ -24,7 +24,7 @@ use tokio::time::{sleep, timeout};
 
 use super::report::{Failure, Report, Verdict};
 use super::{Plan, patiently};
-use crate::network::listen::{is_local, local_address_towards};
+use crate::network::listen::is_local;
 use crate::process::open_files::spare_sockets;
 use crate::service::health::Address;
 
@@ -277,7 +277,7 @@ fn is_relative(address: IpAddr) -> bool {
 /// Returns true if `place` is on this machine.
 pub(super) fn is_here(place: SocketAddr) -> bool {
     let address = place.ip();
-    is_relative(address) || local_address_towards(place).is_ok_and(|own| own == address)
+    is_relative(address) || hearth_net::source_towards(place).is_ok_and(|own| own.ip() == address)
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ mod tcp;
 mod unix;
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 use hearth_net::is_loopback_host;
@@ -314,18 +314,6 @@ fn listen_error(address: String, option: &'static str, source: io::Error) -> Nod
             source,
         }
     }
-}
-
-/// Returns this host's address on the route to `remote`. Sends nothing: connecting a UDP socket looks up the routing
-/// table and sets the socket's own address.
-pub(crate) fn local_address_towards(remote: SocketAddr) -> io::Result<IpAddr> {
-    let any: IpAddr = match remote {
-        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-    };
-    let socket = UdpSocket::bind((any, 0))?;
-    socket.connect(remote)?;
-    Ok(socket.local_addr()?.ip())
 }
 
 /// Returns true if only programs on this host reach the address. Pyro compares with the texts `127.` and `::1`.

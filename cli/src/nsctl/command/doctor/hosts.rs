@@ -3,7 +3,7 @@
 
 use std::fs::File;
 use std::io::Read;
-use std::net::{IpAddr, UdpSocket};
+use std::net::IpAddr;
 use std::time::Duration;
 
 pub(super) use hearth_net::is_loopback_host as is_local;
@@ -91,13 +91,9 @@ pub(super) async fn resolve(host: &str) -> Vec<IpAddr> {
 /// connecting a UDP socket looks up the routing table.
 pub(super) fn own_ips() -> Vec<IpAddr> {
     // Addresses for documentation, which no network has.
-    let routes = [("0.0.0.0:0", "192.0.2.1:9"), ("[::]:0", "[2001:db8::1]:9")];
-    let ip_towards = |(any, remote): (&str, &str)| {
-        let socket = UdpSocket::bind(any).ok()?;
-        socket.connect(remote).ok()?;
-        Some(socket.local_addr().ok()?.ip())
-    };
-    routes.into_iter().filter_map(ip_towards).collect()
+    let remotes = ["192.0.2.1:9", "[2001:db8::1]:9"];
+    let ip_towards = |it: &str| Some(hearth_net::source_towards(it.parse().ok()?).ok()?.ip());
+    remotes.into_iter().filter_map(ip_towards).collect()
 }
 
 /// Returns true if a connection to `ip` stays on this machine.

@@ -4,7 +4,7 @@
 //! connection with [`GREETING`] and closes it. So a probe needs no key, certificate or right, and is no client.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -181,13 +181,11 @@ pub(in crate::service) fn client_address(voter: &MemberInfo, bound: SocketAddr) 
 
 /// Returns a socket that is bound to the address from which this machine reaches `address`, and that source.
 fn socket_towards(address: SocketAddr) -> io::Result<(TcpSocket, SocketAddr)> {
-    let (socket, any): (_, IpAddr) = match address {
-        SocketAddr::V4(_) => (TcpSocket::new_v4()?, Ipv4Addr::UNSPECIFIED.into()),
-        SocketAddr::V6(_) => (TcpSocket::new_v6()?, Ipv6Addr::UNSPECIFIED.into()),
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
-    let route = UdpSocket::bind((any, 0))?;
-    route.connect(address)?;
-    let mut source = route.local_addr()?;
+    let mut source = hearth_net::source_towards(address)?;
     source.set_port(0);
     socket.bind(source)?;
     let port = socket.local_addr()?.port();
