@@ -122,10 +122,7 @@ impl Address {
     /// The location to write into a URI.
     pub fn to_location(&self) -> Location {
         match self {
-            Self::Tcp { host, port } => Location::Tcp {
-                host: host.clone(),
-                port: i64::from(*port),
-            },
+            Self::Tcp { host, port } => Location::tcp(host, *port),
             Self::Unix(path) => Location::Unix(path.to_string_lossy().into_owned()),
         }
     }
@@ -142,11 +139,7 @@ impl FromStr for Address {
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tcp { host, port } if host.contains(':') => write!(f, "[{host}]:{port}"),
-            Self::Tcp { host, port } => write!(f, "{host}:{port}"),
-            Self::Unix(path) => write!(f, "{UNIX_PREFIX}{}", path.display()),
-        }
+        self.to_location().fmt(f)
     }
 }
 

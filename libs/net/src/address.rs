@@ -37,6 +37,11 @@ pub fn is_loopback_host(host: &str) -> bool {
             .is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
 }
 
+/// Returns true if `host` is the address by which a server listens on all interfaces. It is no address to connect to.
+pub fn is_wildcard(host: &str) -> bool {
+    host.is_empty() || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

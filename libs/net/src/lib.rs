@@ -13,7 +13,7 @@ mod listen;
 mod own;
 mod resolver;
 
-pub use address::{host_of, is_loopback_host, split};
+pub use address::{host_of, is_loopback_host, is_wildcard, split};
 pub use connect::{connect, first_success, within};
 pub use datagram::DatagramBuffer;
 pub use floating::{floating_address, interface_name};

@@ -213,9 +213,7 @@ fn check_ports(sources: &mut Sources, bind: &Bind, peer_addr: &str) {
     else {
         return;
     };
-    let is_same_host = host.is_empty()
-        || host == peer_host
-        || host.parse().is_ok_and(|host: IpAddr| host.is_unspecified());
+    let is_same_host = host == peer_host || hearth_net::is_wildcard(host);
     if is_same_host && peer_port == *port {
         let reason =
             format!("port {port} cannot serve both peers (--peer-addr) and clients (-p/--port)");

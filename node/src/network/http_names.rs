@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use crate::config::{NodeConfig, Tls};
-use crate::network::listen::{Bound, is_local, location_text};
+use crate::network::listen::{Bound, location_text};
 use crate::settings::machine::{self, Resolved, host_of, short_name};
 
 /// The longest time that a start waits for the resolver on account of these names.
@@ -32,10 +32,8 @@ impl HttpNames {
     ) -> Self {
         let identity = config.clients.tls.as_ref().map(Tls::identity);
         let is_covered = |host: &str| identity.as_ref().is_none_or(|it| it.covers(host));
-        let is_everywhere =
-            host.is_empty() || host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
-        let given = (!is_everywhere).then(|| host.to_owned());
-        let own_name = machine::name().filter(|_| !is_local(address.ip()));
+        let given = (!hearth_net::is_wildcard(host)).then(|| host.to_owned());
+        let own_name = machine::name().filter(|_| !address.ip().is_loopback());
         let peer_addr = config
             .cluster
             .peers
@@ -97,7 +95,7 @@ fn leads_to(host: &Resolved, bound: IpAddr) -> bool {
     let own = machine::addresses();
     host.addresses
         .iter()
-        .any(|ip| is_local(*ip) || own.contains(ip))
+        .any(|ip| ip.is_loopback() || own.contains(ip))
 }
 
 /// Returns the short form of this machine's name, alone and in the domains of mDNS and of the resolver's search list.

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::config::PeerConfig;
 use crate::credentials::tls::Tls;
 use crate::error::NodeError;
-use crate::network::listen::{Bound, is_local, location_text};
+use crate::network::listen::{Bound, location_text};
 use crate::network::whereabouts::{Origin, Whereabouts, own_address_of};
 use crate::settings::cluster::{PEER_PORT, check_certificate};
 
@@ -96,7 +96,7 @@ async fn covered_host(
     }
     // Every certificate may name localhost, which serves only a cluster on one machine.
     let is_usable = |host: &String| {
-        identity.covers(host) && (is_local(ip) || !hearth_net::is_loopback_host(host))
+        identity.covers(host) && (ip.is_loopback() || !hearth_net::is_loopback_host(host))
     };
     let given = bound.name().map(str::to_owned);
     if let Some(host) = given.filter(is_usable) {

@@ -10,7 +10,6 @@ use std::time::Duration;
 use hearth_net::is_own;
 
 use crate::error::NodeError;
-use crate::network::listen::is_local;
 
 /// Interval at which the addresses are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,7 +42,7 @@ impl Whereabouts {
 
     /// Watches `address`, unless it is a loopback address or that of all interfaces.
     pub(crate) fn watch(&mut self, address: SocketAddr, origin: Origin) {
-        if !is_local(address.ip()) && !address.ip().is_unspecified() {
+        if !address.ip().is_loopback() && !address.ip().is_unspecified() {
             self.watched.push((address, origin));
         }
     }
@@ -97,5 +96,5 @@ impl Origin {
 /// Returns the first address of `HOST:PORT` that this machine has and that others can reach.
 pub(crate) async fn own_address_of(addr: &str) -> Option<SocketAddr> {
     let mut found = hearth_raft::resolve(addr).await.ok()?.into_iter();
-    found.find(|address| !is_local(address.ip()) && is_own(*address))
+    found.find(|address| !address.ip().is_loopback() && is_own(*address))
 }

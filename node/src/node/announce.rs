@@ -8,7 +8,6 @@ use std::net::SocketAddr;
 use hearth_wire::Family;
 
 use crate::config::{NodeConfig, TlsMode};
-use crate::network::listen::is_local;
 
 /// The warning of `pyro4-ns`.
 const NO_KEY: &str = "Warning: HMAC key not set. Anyone can connect to this server!";
@@ -107,7 +106,7 @@ pub(crate) fn warning(
         // Pyro5 has no HMAC keys, and does not warn that there is none.
         return (config.banner == Family::Pyro4).then_some(NO_KEY);
     }
-    let is_public = |address: Option<SocketAddr>| address.is_some_and(|it| !is_local(it.ip()));
+    let is_public = |address: Option<SocketAddr>| address.is_some_and(|it| !it.ip().is_loopback());
     // Behind a NAT, others may reach localhost: a tunnel forwards them.
     let is_reachable = is_public(pyro)
         || config.listen.nat.is_some()

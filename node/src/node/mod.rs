@@ -29,7 +29,7 @@ use crate::credentials::tls;
 use crate::error::NodeError;
 use crate::http::HttpServer;
 use crate::metrics::Metrics;
-use crate::network::listen::{self, SocketFile, floating, is_local};
+use crate::network::listen::{self, SocketFile, floating};
 use crate::network::whereabouts::Whereabouts;
 use crate::pyro::{Front, serve_as};
 use crate::service::audit::Audit;
@@ -126,8 +126,10 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
         .as_ref()
         .map(|nat| nat_text(nat, bound.address));
     // Behind a NAT, others may reach localhost: a tunnel forwards them.
-    let is_local_only =
-        nat_location.is_none() && bound.address.is_some_and(|address| is_local(address.ip()));
+    let is_local_only = nat_location.is_none()
+        && bound
+            .address
+            .is_some_and(|address| address.ip().is_loopback());
     if config.storage.creates_parents {
         if let StorageLocation::Rocks(dir) = &config.storage.location {
             create_parents(dir).map_err(NodeError::Storage)?;
@@ -206,7 +208,7 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
         StorageLocation::Rocks(data_dir) => Some(data_dir.clone()),
         _ => None,
     };
-    let is_direct = |it: &SocketAddr| config.listen.nat.is_none() && !is_local(it.ip());
+    let is_direct = |it: &SocketAddr| config.listen.nat.is_none() && !it.ip().is_loopback();
     let client_port = bound.address.filter(is_direct);
     front.service().set_probe_places(data_dir, client_port);
     front.service().set_directions(directions);

@@ -5,7 +5,7 @@ use crate::config::{Bind, Nat, NodeConfig, ReadMode, StorageLocation};
 use crate::credentials::tls;
 use crate::discovery::{Reply, Responder};
 use crate::error::NodeError;
-use crate::network::listen::{Bound, is_local, location_text};
+use crate::network::listen::{Bound, location_text};
 use crate::network::own_address;
 use crate::network::peer_sockets::TlsSockets;
 use crate::network::whereabouts::Whereabouts;
@@ -87,7 +87,7 @@ pub(super) async fn discovery(
     if address.is_ipv6() {
         return Ok((Discovery::Ipv6, None));
     }
-    if is_local(address.ip()) {
+    if address.ip().is_loopback() {
         return Ok((Discovery::Localhost, None));
     }
     let Some(broadcast) = &config.discovery else {

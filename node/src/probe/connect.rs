@@ -24,7 +24,6 @@ use tokio::time::{sleep, timeout};
 
 use super::report::{Failure, Report, Verdict};
 use super::{Plan, patiently};
-use crate::network::listen::is_local;
 use crate::process::open_files::spare_sockets;
 use crate::service::health::Address;
 
@@ -271,7 +270,7 @@ fn is_its_own_peer(stream: &TcpStream) -> bool {
 /// Returns true if `address` is on this machine, and on every other machine means that one.
 fn is_relative(address: IpAddr) -> bool {
     let address = address.to_canonical();
-    is_local(address) || address.is_unspecified()
+    address.is_loopback() || address.is_unspecified()
 }
 
 /// Returns true if `place` is on this machine.

@@ -189,7 +189,8 @@ pub(crate) fn bind_resolved(
 pub(crate) fn listen_at_localhost(config: &NodeConfig, bound: &Bound) -> Vec<(Listener, IpAddr)> {
     let is_named_member = config.cluster.peers.is_some() && bound.name().is_some();
     let is_asked = is_named_member || config.listen.also_at_localhost;
-    let is_wanted = |own: &SocketAddr| is_asked && !is_local(own.ip()) && !bound.is_everywhere();
+    let is_wanted =
+        |own: &SocketAddr| is_asked && !own.ip().is_loopback() && !bound.is_everywhere();
     let Some(own) = bound.address.filter(is_wanted) else {
         return Vec::new();
     };
@@ -226,7 +227,7 @@ fn is_own_name_at_loopback(host: &str, ip: IpAddr, peers: &PeerConfig) -> bool {
     let addr = peers.addr.as_deref();
     let is_own_name =
         ip == OWN_NAME_ADDRESS || addr.is_some_and(|addr| is_same_machine(host_of(addr), host));
-    is_local(ip)
+    ip.is_loopback()
         && is_own_name
         && !is_loopback_host(host)
         && !is_on_one_host(addr, &peers.bootstrap)
@@ -257,7 +258,7 @@ pub(crate) async fn bind(
                 addresses = resolve("", *port, config.prefer_ip_version).await?;
             }
             let (sockets, address) = bind_resolved(addresses, config, TCP_OPTION)?;
-            if is_local(address.ip()) && !is_loopback_host(host) {
+            if address.ip().is_loopback() && !is_loopback_host(host) {
                 tracing::warn!(
                     host,
                     address = %address.ip(),
@@ -273,10 +274,7 @@ pub(crate) async fn bind(
             };
             Ok(Bound {
                 location: location_text(&host, address.port()),
-                parts: Location::Tcp {
-                    host,
-                    port: address.port().into(),
-                },
+                parts: Location::tcp(host, address.port()),
                 address: Some(address),
                 socket: BoundSocket::Tcp(sockets),
                 file: None,
@@ -297,11 +295,7 @@ pub(crate) async fn bind(
 
 /// Returns `host:port`, with brackets around an IPv6 address.
 pub(crate) fn location_text(host: &str, port: u16) -> String {
-    if host.contains(':') {
-        format!("[{host}]:{port}")
-    } else {
-        format!("{host}:{port}")
-    }
+    Location::tcp(host, port).to_string()
 }
 
 fn listen_error(address: String, option: &'static str, source: io::Error) -> NodeError {
@@ -313,14 +307,6 @@ fn listen_error(address: String, option: &'static str, source: io::Error) -> Nod
             option,
             source,
         }
-    }
-}
-
-/// Returns true if only programs on this host reach the address. Pyro compares with the texts `127.` and `::1`.
-pub(crate) fn is_local(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(address) => address.octets()[0] == 127,
-        IpAddr::V6(address) => address.is_loopback(),
     }
 }
 

@@ -6,8 +6,8 @@ use std::io::Read;
 use std::net::IpAddr;
 use std::time::Duration;
 
-pub(super) use hearth_net::is_loopback_host as is_local;
 use hearth_net::platform::HOSTS_FILE;
+pub(super) use hearth_net::{is_loopback_host as is_local, is_wildcard};
 use tokio::time::timeout;
 
 /// Maximum number of bytes of the hosts file that are read.
@@ -29,9 +29,7 @@ pub(super) struct OwnName {
 impl OwnName {
     /// Asks the system. `None` if it does not know the name.
     pub(super) async fn find() -> Option<Self> {
-        let name = dns_lookup::get_hostname()
-            .ok()
-            .filter(|name| !name.is_empty())?;
+        let name = hearth_settings::machine::name()?;
         let ips = resolve(&name).await;
         let mut text = String::new();
         if let Ok(file) = File::open(HOSTS_FILE) {
@@ -99,11 +97,6 @@ pub(super) fn own_ips() -> Vec<IpAddr> {
 /// Returns true if a connection to `ip` stays on this machine.
 pub(super) fn is_here(ip: IpAddr) -> bool {
     ip.is_loopback() || hearth_net::is_own((ip, 0).into())
-}
-
-/// Returns true if `host` is the address by which a server listens on all interfaces. It is no address to connect to.
-pub(super) fn is_wildcard(host: &str) -> bool {
-    host.is_empty() || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
 }
 
 /// Returns true if a server on this machine that was told to listen on `host` is reachable from this machine only.

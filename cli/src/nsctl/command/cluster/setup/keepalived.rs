@@ -17,6 +17,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use hearth_admin::proof::fingerprint;
+use hearth_net::is_wildcard;
 
 use super::document::Document;
 use super::node::{Node, failed};
@@ -151,15 +152,13 @@ pub(super) fn text(
         host.chars()
             .all(|c| c.is_ascii_alphanumeric() || "-_.:".contains(c))
     };
-    let is_everywhere =
-        |host: &&str| host.is_empty() || host.parse().is_ok_and(|it: IpAddr| it.is_unspecified());
     let host = http
         .map(|(host, _)| host)
         .or(settings.string("host"))
         .unwrap_or("localhost");
     let host = Some(host)
         .filter(is_plain)
-        .map(|it| if is_everywhere(&it) { "localhost" } else { it });
+        .map(|it| if is_wildcard(it) { "localhost" } else { it });
     let (Some(host), Some(port @ 1..)) = (host, super::hosts::port_of(settings, "http")) else {
         return Err(failed(
             format!(
