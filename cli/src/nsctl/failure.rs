@@ -434,6 +434,33 @@ fn python_address(address: &Address) -> String {
     }
 }
 
+/// Returns the failure for arguments that cannot be used together.
+pub(crate) fn invalid(reason: impl Into<String>, hint: &str) -> Failure {
+    Failure::Explained {
+        reason: reason.into(),
+        hint: hint.to_owned(),
+        exit_code: EXIT_USAGE,
+    }
+}
+
+/// Returns the failure for a file or a value that cannot be used.
+pub(crate) fn failed(reason: impl Into<String>, hint: &str) -> Failure {
+    Failure::Explained {
+        reason: reason.into(),
+        hint: hint.to_owned(),
+        exit_code: EXIT_FAILED,
+    }
+}
+
+/// Returns the failure for a change that the present state does not allow.
+pub(crate) fn refused(reason: impl Into<String>, hint: &str) -> Failure {
+    Failure::Explained {
+        reason: reason.into(),
+        hint: hint.to_owned(),
+        exit_code: EXIT_CONFLICT,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use hearth_wire::Exception;

@@ -10,8 +10,8 @@ use hearth_admin::access::{Access, Ask, FILE_LEN_MAX, Identity, Who};
 use hearth_text::TextFile;
 use serde_json::json;
 
-use crate::nsctl::exit_code::{EXIT_DENIED, EXIT_FAILED, EXIT_USAGE};
-use crate::nsctl::failure::Failure;
+use crate::nsctl::exit_code::EXIT_DENIED;
+use crate::nsctl::failure::{Failure, failed, invalid};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output::error_line;
 
@@ -91,12 +91,10 @@ impl AccessCommand {
             via,
         } = self.subject;
         if via == Via::Http && who.has_cluster_key {
-            return Err(Failure::Explained {
-                reason: "no HTTP client can prove the cluster key".to_owned(),
-                hint: "use --via pyro for nsctl, or +key for a client with the bearer token"
-                    .to_owned(),
-                exit_code: EXIT_USAGE,
-            });
+            return Err(invalid(
+                "no HTTP client can prove the cluster key",
+                "use --via pyro for nsctl, or +key for a client with the bearer token",
+            ));
         }
         let access = match &file {
             Some(file) => {
@@ -105,11 +103,10 @@ impl AccessCommand {
                 let text = source.read().map_err(io::Error::other)?;
                 Access::parse(&text).map_err(|mistakes| {
                     let lines: Vec<String> = mistakes.iter().map(ToString::to_string).collect();
-                    Failure::Explained {
-                        reason: format!("{}: {}", file.display(), lines.join("; ")),
-                        hint: "correct the access file; hearthd would refuse it too".to_owned(),
-                        exit_code: EXIT_FAILED,
-                    }
+                    failed(
+                        format!("{}: {}", file.display(), lines.join("; ")),
+                        "correct the access file; hearthd would refuse it too",
+                    )
                 })?
             }
             None => Access::default(),

@@ -7,8 +7,7 @@ use hearth_wire::uri::Target;
 use serde_json::json;
 
 use super::resolve::resolved;
-use crate::nsctl::exit_code::EXIT_FAILED;
-use crate::nsctl::failure::{Failure, tls_hint};
+use crate::nsctl::failure::{Failure, failed, tls_hint};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
 
@@ -67,11 +66,10 @@ async fn object_uri(name: &str, session: &Session) -> Result<Uri, Failure> {
             return Ok(uri);
         }
     }
-    Err(Failure::Explained {
-        reason: format!("{name} leads to no object within {LOOKUP_COUNT_MAX} lookups"),
-        hint: format!("the last lookup returned {uri}; register the name with a PYRO: URI"),
-        exit_code: EXIT_FAILED,
-    })
+    Err(failed(
+        format!("{name} leads to no object within {LOOKUP_COUNT_MAX} lookups"),
+        &format!("the last lookup returned {uri}; register the name with a PYRO: URI"),
+    ))
 }
 
 /// Explains why the connection to an object failed.

@@ -10,7 +10,7 @@ use hearth_cli::{Cluster, SnapshotAbout};
 use serde_json::{Value as Json, json};
 
 use crate::nsctl::draft::{Access, Destination, Draft, named};
-use crate::nsctl::failure::Failure;
+use crate::nsctl::failure::{Failure, invalid};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output::counted;
 use crate::nsctl::patience::in_turn;
@@ -74,11 +74,10 @@ impl SnapshotCommand {
                 let (about, len) = save(session, &file).await?;
                 Ok(outcome("Saved", &about, &file, len))
             }
-            Subject::Restore { .. } => Err(Failure::Explained {
-                reason: "nsctl has no command `snapshot restore`".to_owned(),
-                hint: "`nsctl import FILE` adds a snapshot's names to a running server; `hearthd restore FILE` makes it a new cluster".to_owned(),
-                exit_code: crate::nsctl::exit_code::EXIT_USAGE,
-            }),
+            Subject::Restore { .. } => Err(invalid(
+                "nsctl has no command `snapshot restore`",
+                "`nsctl import FILE` adds a snapshot's names to a running server; `hearthd restore FILE` makes it a new cluster",
+            )),
             Subject::Status { file } => {
                 let (about, len) = verify(&file)?;
                 Ok(outcome("Holds", &about, &file, len))

@@ -9,8 +9,7 @@ mod windows;
 pub(crate) use self::unix::*;
 #[cfg(windows)]
 pub(crate) use self::windows::*;
-use super::exit_code::EXIT_USAGE;
-use super::failure::Failure;
+use super::failure::{Failure, invalid};
 
 /// A locale with UTF-8 that every installation has.
 pub(crate) const UTF8_LOCALE: &str = match cfg!(target_os = "linux") {
@@ -22,24 +21,21 @@ pub(crate) const UTF8_LOCALE: &str = match cfg!(target_os = "linux") {
 pub(crate) fn check_lock(system: &str) -> Result<(), Failure> {
     match system {
         "linux" => Ok(()),
-        _ => Err(Failure::Explained {
-            reason: "nsctl lock needs Linux: this system cannot follow the processes that a command leaves behind, so they \
-                     could run on beside the next holder"
-                .into(),
-            hint: "run it on Linux, or use hearth.elect in the Python program".into(),
-            exit_code: EXIT_USAGE,
-        }),
+        _ => Err(invalid(
+            "nsctl lock needs Linux: this system cannot follow the processes that a command leaves behind, so they \
+             could run on beside the next holder",
+            "run it on Linux, or use hearth.elect in the Python program",
+        )),
     }
 }
 
 /// Refuses `nsctl cluster apply` on a `system` on which Ansible does not run.
 pub(crate) fn check_apply(system: &str) -> Result<(), Failure> {
     match system {
-        "windows" => Err(Failure::Explained {
-            reason: "nsctl cluster apply needs Ansible, which does not run on Windows; nothing was changed".into(),
-            hint: "copy the directory to Linux or into WSL 2, and run it there".into(),
-            exit_code: EXIT_USAGE,
-        }),
+        "windows" => Err(invalid(
+            "nsctl cluster apply needs Ansible, which does not run on Windows; nothing was changed",
+            "copy the directory to Linux or into WSL 2, and run it there",
+        )),
         _ => Ok(()),
     }
 }

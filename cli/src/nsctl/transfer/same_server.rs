@@ -3,8 +3,7 @@
 
 use hearth_cli::{Cluster, ClusterStatus, Filter, Listing, NAME_SERVER, NameServer};
 
-use crate::nsctl::exit_code::EXIT_USAGE;
-use crate::nsctl::failure::Failure;
+use crate::nsctl::failure::{Failure, invalid};
 
 /// Returns the status of a Hearth server.
 pub(super) async fn status(server: &mut NameServer) -> Option<ClusterStatus> {
@@ -39,14 +38,13 @@ pub(super) async fn check(
         }
         _ => return Ok(()),
     };
-    Err(Failure::Explained {
-        reason: format!(
+    Err(invalid(
+        format!(
             "the source is the target itself, {}: {evidence}",
             target.address()
         ),
-        hint: "name the new server with -n HOST and -p PORT".into(),
-        exit_code: EXIT_USAGE,
-    })
+        "name the new server with -n HOST and -p PORT",
+    ))
 }
 
 async fn has_same_uri(listing: &Listing, target: &mut NameServer) -> bool {

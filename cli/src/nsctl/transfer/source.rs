@@ -9,8 +9,7 @@ use hearth_wire::Family;
 
 use super::same_server;
 use crate::nsctl::draft::named;
-use crate::nsctl::exit_code::EXIT_FAILED;
-use crate::nsctl::failure::Failure;
+use crate::nsctl::failure::{Failure, failed};
 use crate::nsctl::formats::entry::Entry;
 use crate::nsctl::formats::file::NamesFile;
 use crate::nsctl::formats::plain_path;
@@ -110,11 +109,9 @@ impl Source {
     /// Returns the failure of an import whose source cannot be read.
     pub(super) fn failure(&self, stop: Stop) -> Failure {
         match stop {
-            Stop::Fault { reason, hint } => Failure::Explained {
-                reason: format!("{}: {reason}", self.path().display()),
-                hint,
-                exit_code: EXIT_FAILED,
-            },
+            Stop::Fault { reason, hint } => {
+                failed(format!("{}: {reason}", self.path().display()), &hint)
+            }
             Stop::Io(error) => named(self.path(), error),
             Stop::Unwanted => named(self.path(), io::Error::other("not read to its end")),
         }

@@ -14,8 +14,7 @@ use rcgen::{
 };
 
 use super::files::{Made, Pair};
-use crate::nsctl::exit_code::EXIT_FAILED;
-use crate::nsctl::failure::Failure;
+use crate::nsctl::failure::{Failure, failed};
 
 /// Maximum length of the file of a certificate or key in bytes.
 const FILE_LEN_MAX: u64 = 4 << 20;
@@ -59,7 +58,7 @@ impl Subject {
         for host in hosts.iter().map(String::as_str).chain(OWN_HOSTS) {
             let host = host.trim_matches(['[', ']']);
             if !is_host(host) {
-                return Err(refused(
+                return Err(failed(
                     format!("invalid host '{host}'"),
                     "expected a name or an IP address, without a port; a wildcard needs two more parts, as in \
                      *.lab.example",
@@ -78,7 +77,7 @@ impl Subject {
     /// [`Failure::Explained`] for a name that is empty or too long.
     pub(super) fn client(name: &str) -> Result<Self, Failure> {
         match name.trim().is_empty() || name.chars().count() > COMMON_NAME_LEN_MAX {
-            true => Err(refused(
+            true => Err(failed(
                 format!("invalid name '{name}'"),
                 &format!("expected 1 to {COMMON_NAME_LEN_MAX} characters"),
             )),
@@ -195,13 +194,13 @@ impl Authority {
     pub(crate) fn read(pair: &Pair, now: SystemTime) -> Result<Self, Failure> {
         let file = pair.certificate.display();
         if !pair.certificate.exists() {
-            return Err(refused(
+            return Err(failed(
                 format!("there is no authority: {file} does not exist"),
                 "`nsctl certs init` makes one; --dir DIR names the directory of an existing one",
             ));
         }
         let unusable = |reason: String| {
-            refused(
+            failed(
                 reason,
                 "the CA's certificate and its key must be in these files, unencrypted",
             )
@@ -218,7 +217,7 @@ impl Authority {
         };
         if !certificate.is_authority || certificate.not_after < now {
             let until = date(certificate.not_after);
-            return Err(refused(
+            return Err(failed(
                 format!("{file} cannot sign certificates"),
                 &match certificate.is_authority {
                     true => {
@@ -300,7 +299,7 @@ fn named(name: &str) -> DistinguishedName {
 fn read_key(file: &Path) -> Result<KeyPair, Failure> {
     let text = read_text(file)?;
     KeyPair::from_pem(&text).map_err(|error| {
-        refused(
+        failed(
             format!("the key in {} cannot be used: {error}", file.display()),
             "expected an unencrypted private key in PEM format",
         )
@@ -309,7 +308,7 @@ fn read_key(file: &Path) -> Result<KeyPair, Failure> {
 
 fn read_text(file: &Path) -> Result<String, Failure> {
     let text = hearth_text::TextFile::new(file, FILE_LEN_MAX).read();
-    text.map_err(|error| refused(error.to_string(), "expected a file in PEM format"))
+    text.map_err(|error| failed(error.to_string(), "expected a file in PEM format"))
 }
 
 /// Returns the day of `time` in UTC, such as `2029-03-25`.
@@ -322,16 +321,8 @@ pub(crate) fn date(time: SystemTime) -> String {
     moment.date().to_string()
 }
 
-pub(super) fn refused(reason: String, hint: &str) -> Failure {
-    Failure::Explained {
-        reason,
-        hint: hint.to_owned(),
-        exit_code: EXIT_FAILED,
-    }
-}
-
 fn internal(error: rcgen::Error) -> Failure {
-    refused(
+    failed(
         format!("the certificate cannot be made: {error}"),
         "the CA may have a kind of key that cannot be used here; `nsctl certs init` makes one that can",
     )

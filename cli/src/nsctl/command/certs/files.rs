@@ -7,8 +7,7 @@ use std::time::SystemTime;
 use tempfile::{Builder, NamedTempFile};
 
 use crate::nsctl::draft::{Access, Destination, Draft, named, temporary};
-use crate::nsctl::exit_code::EXIT_CONFLICT;
-use crate::nsctl::failure::Failure;
+use crate::nsctl::failure::{Failure, refused};
 
 /// A new certificate in PEM format.
 pub(crate) struct Made {
@@ -122,11 +121,9 @@ fn draft(path: &Path, text: &str, mode: u32) -> Result<NamedTempFile, Failure> {
 }
 
 fn exists(path: &Path) -> Failure {
-    Failure::Explained {
-        reason: format!("{} exists", path.display()),
-        hint: "no key and no certificate is overwritten: move it away, or use another --dir; `nsctl certs renew FILE` \
-               gives a certificate a new lifetime"
-            .to_owned(),
-        exit_code: EXIT_CONFLICT,
-    }
+    refused(
+        format!("{} exists", path.display()),
+        "no key and no certificate is overwritten: move it away, or use another --dir; `nsctl certs renew FILE` \
+         gives a certificate a new lifetime",
+    )
 }

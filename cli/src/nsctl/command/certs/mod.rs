@@ -13,8 +13,7 @@ use serde_json::json;
 
 pub(super) use self::authority::{Authority, Subject, date};
 pub(super) use self::files::{Made, Pair};
-use crate::nsctl::exit_code::EXIT_USAGE;
-use crate::nsctl::failure::Failure;
+use crate::nsctl::failure::{Failure, failed, invalid};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::platform::set_variables;
 
@@ -105,14 +104,13 @@ impl CertsCommand {
                 let (made, pair) = make(&place.dir, &Subject::client(&name)?, now)?;
                 Ok(told(&made, &pair, client_lines(&place.dir, &pair)))
             }
-            Task::Renew { more, .. } if !more.is_empty() => Err(Failure::Explained {
-                reason: format!(
+            Task::Renew { more, .. } if !more.is_empty() => Err(invalid(
+                format!(
                     "{} files were given, but `certs renew` takes one",
                     more.len() + 1
                 ),
-                hint: RENEW_ALL.to_owned(),
-                exit_code: EXIT_USAGE,
-            }),
+                RENEW_ALL,
+            )),
             Task::Renew { file, dir, .. } => {
                 let own_dir = file.parent().unwrap_or(Path::new("."));
                 renew(&file, dir.as_deref().unwrap_or(own_dir), now)
@@ -154,7 +152,7 @@ fn make(dir: &Path, subject: &Subject, now: SystemTime) -> Result<(Made, Pair), 
 fn renew(file: &Path, dir: &Path, now: SystemTime) -> Result<Outcome, Failure> {
     let ca = Pair::of_authority(dir);
     if ca.certificate.exists() && !ca.key.exists() {
-        return Err(authority::refused(
+        return Err(failed(
             format!(
                 "the key of the CA is not here: {} does not exist",
                 ca.key.display()
@@ -191,7 +189,7 @@ pub(super) fn reissued(
     let is_own = Authority::certificate(&ca).is_none_or(|it| it.subject == issuer);
     if !(is_own || renews && Authority::is_of_hearth(&issuer)) {
         let reason = format!("it was signed by {issuer}");
-        return Err(authority::refused(reason, "ask that CA for a new one"));
+        return Err(failed(reason, "ask that CA for a new one"));
     }
     hosts.extend(missing.map(|it| it.to_string()));
     let (authority, (_, pair)) = (Authority::read(&ca, now)?, show::subject(file)?);

@@ -6,9 +6,9 @@ use std::time::SystemTime;
 use hearth_cli::tls::{Certificate, EXPIRY_NOTICE, Identity};
 use serde_json::{Value as Json, json};
 
-use super::authority::{Subject, date, refused};
+use super::authority::{Subject, date};
 use super::files::Pair;
-use crate::nsctl::failure::Failure;
+use crate::nsctl::failure::{Failure, failed};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output::counted;
 
@@ -69,7 +69,7 @@ pub(super) fn subject(file: &Path) -> Result<(Subject, Pair), Failure> {
     let certificates = read(file)?;
     let key = find_key(file).filter(|key| key != file);
     let (Some(key), [certificate]) = (key, certificates.as_slice()) else {
-        return Err(refused(
+        return Err(failed(
             format!("{} cannot be renewed", file.display()),
             "its key must be in another file of the same directory, as `nsctl certs` makes it",
         ));
@@ -83,7 +83,7 @@ pub(super) fn subject(file: &Path) -> Result<(Subject, Pair), Failure> {
         None => None,
     };
     let subject = subject.ok_or_else(|| {
-        refused(
+        failed(
             format!("{} is the certificate of a CA", file.display()),
             "make a new CA in another directory, and trust both until all certificates are new",
         )
@@ -94,7 +94,7 @@ pub(super) fn subject(file: &Path) -> Result<(Subject, Pair), Failure> {
 
 pub(super) fn read(file: &Path) -> Result<Vec<Certificate>, Failure> {
     Certificate::read(file).map_err(|error| {
-        refused(
+        failed(
             error.to_string(),
             "expected a file that begins with -----BEGIN CERTIFICATE-----",
         )

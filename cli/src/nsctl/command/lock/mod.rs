@@ -5,8 +5,7 @@ mod platform;
 
 pub(crate) use self::options::Lock;
 pub(crate) use self::platform::run_helper;
-use crate::nsctl::exit_code::EXIT_USAGE;
-use crate::nsctl::failure::Failure;
+use crate::nsctl::failure::{Failure, invalid};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::platform::check_lock;
 use crate::nsctl::session::Session;
@@ -22,11 +21,10 @@ impl Lock {
     fn check_name(&self) -> Result<(), Failure> {
         let after_dashes = std::env::args_os().skip_while(|it| it != "--").skip(1);
         match after_dashes.count() > self.command.len() {
-            true => Err(Failure::Explained {
-                reason: "the name is missing before --".into(),
-                hint: "write nsctl lock NAME -- COMMAND".into(),
-                exit_code: EXIT_USAGE,
-            }),
+            true => Err(invalid(
+                "the name is missing before --",
+                "write nsctl lock NAME -- COMMAND",
+            )),
             false => Ok(()),
         }
     }

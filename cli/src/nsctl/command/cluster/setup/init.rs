@@ -9,14 +9,13 @@ use clap::Args;
 use super::check::Checked;
 use super::contents::{self, Shared};
 use super::hosts::Hosts;
-use super::node::{ADMIN, Host, Node, invalid};
+use super::node::{ADMIN, Host, Node, invalid, refused};
 use super::peers::Peers;
 use super::plan::{ClientTls, HealthCheck, PLAN, Plan, Reads};
 use super::steps::Steps;
 use super::target::Target;
 use super::{directory, keepalived, settings};
 use crate::nsctl::command::certs::{Authority, Pair};
-use crate::nsctl::exit_code::EXIT_CONFLICT;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output::error_line;
@@ -277,11 +276,7 @@ pub(super) fn check_offline(session: &Session) -> Result<(), Failure> {
 
 pub(super) fn check_free(path: &Path, hint: &str) -> Result<(), Failure> {
     match path.symlink_metadata() {
-        Ok(_) => Err(Failure::Explained {
-            reason: format!("{} exists", path.display()),
-            hint: hint.to_owned(),
-            exit_code: EXIT_CONFLICT,
-        }),
+        Ok(_) => Err(refused(format!("{} exists", path.display()), hint)),
         // Writing reports other errors.
         Err(_) => Ok(()),
     }

@@ -8,8 +8,8 @@ use hearth_cli::tls::rustls::pki_types::DnsName;
 use hearth_settings::cluster::VOTER_COUNT_MAX;
 
 use crate::nsctl::command::certs::Subject;
-use crate::nsctl::exit_code::{EXIT_CONFLICT, EXIT_FAILED, EXIT_USAGE};
 use crate::nsctl::failure::Failure;
+pub(super) use crate::nsctl::failure::{failed, invalid, refused};
 
 /// The name of the administrator's directory.
 pub(super) const ADMIN: &str = "admin";
@@ -275,32 +275,5 @@ impl Node {
         Subject::node(&Vec::from_iter(
             [self.host.clone()].into_iter().chain(floating),
         ))
-    }
-}
-
-/// Returns the failure for arguments that cannot be used together.
-pub(super) fn invalid(reason: impl Into<String>, hint: &str) -> Failure {
-    Failure::Explained {
-        reason: reason.into(),
-        hint: hint.to_owned(),
-        exit_code: EXIT_USAGE,
-    }
-}
-
-/// Returns the failure for a file that cannot be used.
-pub(super) fn failed(reason: impl Into<String>, hint: &str) -> Failure {
-    Failure::Explained {
-        reason: reason.into(),
-        hint: hint.to_owned(),
-        exit_code: EXIT_FAILED,
-    }
-}
-
-/// Returns the failure for a change that the hosts or the cluster do not allow.
-pub(super) fn refused(reason: impl Into<String>, hint: &str) -> Failure {
-    Failure::Explained {
-        reason: reason.into(),
-        hint: hint.to_owned(),
-        exit_code: EXIT_CONFLICT,
     }
 }

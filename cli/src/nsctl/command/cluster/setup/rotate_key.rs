@@ -24,7 +24,6 @@ use super::verify::RELOAD_TIMEOUT;
 use super::views::{AdminClient, admin_session};
 use crate::nsctl::command::cluster::cells::label;
 use crate::nsctl::command::cluster::enforced::Enforced;
-use crate::nsctl::exit_code::EXIT_CONFLICT;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
@@ -204,15 +203,14 @@ impl RotateKey {
                 return Ok(status);
             }
             if Instant::now() > deadline {
-                return Err(Failure::Explained {
-                    reason: format!("waiting for {}", late.join("; ")),
-                    hint: format!(
+                return Err(refused(
+                    format!("waiting for {}", late.join("; ")),
+                    &format!(
                         "nothing was changed. Follow the steps that `{}` prints, and try again. \
                          A member that is permanently gone needs `nsctl cluster remove`",
                         cluster_command("verify", &self.dir)
                     ),
-                    exit_code: EXIT_CONFLICT,
-                });
+                ));
             }
             tokio::time::sleep(RELOAD_TIMEOUT / 20).await;
         };

@@ -11,9 +11,8 @@ use super::last_holder::LastHolder;
 use super::link::{Order, Sender};
 use super::notes::note;
 use super::processes::now;
-use crate::nsctl::exit_code::EXIT_CONFLICT;
 use crate::nsctl::failover;
-use crate::nsctl::failure::Failure;
+use crate::nsctl::failure::{Failure, refused};
 use crate::nsctl::output::error_line;
 use crate::nsctl::session::Session;
 
@@ -70,11 +69,10 @@ impl<'a> Claim<'a> {
                 Ok(Try::Held(record)) => {
                     let (name, holder) = (str_repr(self.name), holder(&record));
                     if !waits {
-                        return Err(Failure::Explained {
-                            reason: format!("conflict: {name} is {holder}"),
-                            hint: "without --no-wait, nsctl waits for the name".into(),
-                            exit_code: EXIT_CONFLICT,
-                        });
+                        return Err(refused(
+                            format!("conflict: {name} is {holder}"),
+                            "without --no-wait, nsctl waits for the name",
+                        ));
                     }
                     if !std::mem::replace(&mut has_told_holder, true) {
                         error_line(&format!("Waiting for {name}: {holder}"));
