@@ -13,5 +13,5 @@ pub(crate) async fn until_interrupted(
         done = work => done?,
         () = interrupted => {}
     }
-    Ok(Outcome::Printed)
+    Ok(Outcome::Exited(0))
 }

@@ -89,9 +89,7 @@ pub(crate) enum Outcome {
         /// The form of the tags in text output.
         tag_style: TagStyle,
     },
-    /// The command has printed its results while it ran.
-    Printed,
-    /// Another program had the output, and has exited with this code.
+    /// The command, or a program that it ran, has printed its results and ends with this code.
     Exited(u8),
 }
 
@@ -100,6 +98,15 @@ impl Outcome {
     pub(crate) fn done(text: impl Into<String>, json: Json) -> Self {
         Self::Message {
             text: Some(text.into()),
+            json,
+            exit_code: 0,
+        }
+    }
+
+    /// Creates the report of a command that succeeded.
+    pub(crate) fn report(lines: Vec<String>, json: Json) -> Self {
+        Self::Report {
+            lines,
             json,
             exit_code: 0,
         }
@@ -121,11 +128,7 @@ impl Outcome {
             Self::Message { exit_code, .. }
             | Self::Report { exit_code, .. }
             | Self::Exited(exit_code) => *exit_code,
-            Self::Table { .. }
-            | Self::Entry { .. }
-            | Self::Lines(_)
-            | Self::Listing { .. }
-            | Self::Printed => 0,
+            Self::Table { .. } | Self::Entry { .. } | Self::Lines(_) | Self::Listing { .. } => 0,
         }
     }
 }

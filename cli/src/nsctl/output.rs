@@ -88,7 +88,7 @@ pub(crate) fn counted(count: u64, noun: &str) -> String {
 
 fn print_text(outcome: &Outcome, field: Field, out: &mut impl Write) -> io::Result<()> {
     match outcome {
-        Outcome::Message { text: None, .. } | Outcome::Printed | Outcome::Exited(_) => Ok(()),
+        Outcome::Message { text: None, .. } | Outcome::Exited(_) => Ok(()),
         Outcome::Message {
             text: Some(text), ..
         } => writeln!(out, "{text}"),
@@ -167,7 +167,7 @@ fn tags_repr(tags: &BTreeSet<String>, style: TagStyle) -> String {
 
 fn print_table(outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
     match outcome {
-        Outcome::Message { text: None, .. } | Outcome::Printed | Outcome::Exited(_) => Ok(()),
+        Outcome::Message { text: None, .. } | Outcome::Exited(_) => Ok(()),
         Outcome::Message {
             text: Some(text), ..
         } => writeln!(out, "{}", visible(text)),
@@ -192,7 +192,7 @@ fn print_table(outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
 
 fn print_csv(outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
     let lines: Vec<&str> = match outcome {
-        Outcome::Message { text: None, .. } | Outcome::Printed | Outcome::Exited(_) => {
+        Outcome::Message { text: None, .. } | Outcome::Exited(_) => {
             return Ok(());
         }
         Outcome::Message {
@@ -325,7 +325,7 @@ fn print_json(outcome: &Outcome, out: &mut impl Write) -> io::Result<()> {
             ..
         } => json!({"name": name, "uri": uri, "metadata": metadata}),
         Outcome::Lines(listing) => return write_lines(listing, out),
-        Outcome::Printed | Outcome::Exited(_) => return Ok(()),
+        Outcome::Exited(_) => return Ok(()),
         Outcome::Listing {
             listing, records, ..
         } => rows(listing)

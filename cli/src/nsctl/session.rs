@@ -382,7 +382,7 @@ impl Session {
 
     /// Prints the result of a command and returns the exit code.
     pub(crate) fn print(&self, outcome: &Outcome) -> Result<u8, Failure> {
-        if matches!(outcome, Outcome::Printed | Outcome::Exited(_)) {
+        if matches!(outcome, Outcome::Exited(_)) {
             // Another thread may still be writing to standard output.
             return Ok(outcome.exit_code());
         }

@@ -45,10 +45,9 @@ impl Get {
             ("changed at", record.changed_at),
         ];
         let line = |(label, text): (&str, Option<String>)| Some(format!("{label:12}{}", text?));
-        Ok(Outcome::Report {
-            lines: facts.into_iter().chain(details).filter_map(line).collect(),
+        Ok(Outcome::report(
+            facts.into_iter().chain(details).filter_map(line).collect(),
             json,
-            exit_code: 0,
-        })
+        ))
     }
 }

@@ -48,11 +48,10 @@ impl Ping {
             let hint = format!("{uri}: {}", hint(&error));
             return Err(Failure::Hinted { error, hint });
         }
-        Ok(Outcome::Report {
-            lines: vec![format!("{name} responds at {uri}")],
-            json: json!({"ok": true, "name": name, "uri": uri.to_string()}),
-            exit_code: 0,
-        })
+        Ok(Outcome::report(
+            vec![format!("{name} responds at {uri}")],
+            json!({"ok": true, "name": name, "uri": uri.to_string()}),
+        ))
     }
 }
 

@@ -93,11 +93,7 @@ impl RemoveMatching {
             lines.push(format!(
                 "Dry run, nothing was changed: the pattern matches {count}"
             ));
-            return Ok(Outcome::Report {
-                lines,
-                json,
-                exit_code: 0,
-            });
+            return Ok(Outcome::report(lines, json));
         }
         let mut confirm = session.confirm();
         let work = async |server: &mut NameServer| {

@@ -66,11 +66,10 @@ impl Undo {
             done.restored.len(),
             done.skipped.len()
         ));
-        Ok(Outcome::Report {
+        Ok(Outcome::report(
             lines,
-            json: json!({"restored": done.restored, "skipped": done.skipped, "dry_run": self.dry_run}),
-            exit_code: 0,
-        })
+            json!({"restored": done.restored, "skipped": done.skipped, "dry_run": self.dry_run}),
+        ))
     }
 
     async fn call(&self, session: &Session, is_dry_run: bool) -> Result<Undone, Failure> {

@@ -207,16 +207,15 @@ fn told(made: &Made, pair: &Pair, more: Vec<String>) -> Outcome {
         lines.push(format!("Wrote {key}"));
     }
     lines.extend(more);
-    Outcome::Report {
+    Outcome::report(
         lines,
-        json: json!({
+        json!({
             "certificate": certificate.to_string(),
             "key": key.to_string(),
             "names": made.names,
             "valid_until": until,
         }),
-        exit_code: 0,
-    }
+    )
 }
 
 fn node_lines(dir: &Path, subject: &Subject, pair: &Pair) -> Vec<String> {

@@ -172,15 +172,7 @@ impl RotateKey {
         lines.extend(rollout.lines(out, last));
         let mut json = rollout.json(out);
         json["step"] = step.into();
-        let exit_code = 0;
-        Ok((
-            step,
-            Outcome::Report {
-                lines,
-                json,
-                exit_code,
-            },
-        ))
+        Ok((step, Outcome::report(lines, json)))
     }
 
     /// Returns the status of the cluster once every member has `keys`.

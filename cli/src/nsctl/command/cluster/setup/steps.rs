@@ -293,11 +293,7 @@ impl<'a> Steps<'a> {
             "floating_address": self.plan.floating_address,
             "tolerated_failures": tolerated_failures,
         });
-        Outcome::Report {
-            lines: self.lines,
-            json,
-            exit_code: 0,
-        }
+        Outcome::report(self.lines, json)
     }
 
     fn page(&self, node: &Node) -> String {

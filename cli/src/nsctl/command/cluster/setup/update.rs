@@ -187,11 +187,7 @@ impl Update {
         lines.extend(draft.rollout.lines(out, Step::verify(out)));
         let mut json = draft.rollout.json(out);
         json["dry_run"] = self.dry_run.into();
-        Ok(Outcome::Report {
-            lines,
-            json,
-            exit_code: 0,
-        })
+        Ok(Outcome::report(lines, json))
     }
 }
 
