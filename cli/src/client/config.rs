@@ -6,6 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearth_settings::parse::truth;
+use hearth_settings::values::serializer_named;
 use hearth_tls::rustls::ClientConfig;
 pub use hearth_wire::uri::python_int;
 use hearth_wire::{Family, Limits, Serializer};
@@ -263,7 +265,7 @@ impl Config {
             Some(())
         });
         read("PYRO_COMPRESSION", Expected::Boolean, &mut |value| {
-            config.connect.compress = boolean(value)?;
+            config.connect.compress = truth(value).ok()?;
             Some(())
         });
         read("PYRO_MAX_MESSAGE_SIZE", Expected::Number, &mut |value| {
@@ -288,7 +290,7 @@ impl Config {
         });
         let mut uses_tls = false;
         read("PYRO_SSL", Expected::Boolean, &mut |value| {
-            uses_tls = boolean(value)?;
+            uses_tls = truth(value).ok()?;
             Some(())
         });
         if uses_tls {
@@ -315,14 +317,7 @@ pub fn hmac_key(text: &str) -> Option<Box<[u8]>> {
 
 /// Returns the serializer with this name in Pyro's settings, unless it is of the pickle family.
 pub fn serializer(name: &str) -> Option<Serializer> {
-    [
-        Serializer::Serpent,
-        Serializer::Json,
-        Serializer::Marshal,
-        Serializer::Msgpack,
-    ]
-    .into_iter()
-    .find(|serializer| serializer.name() == name)
+    serializer_named(name).filter(|it| !it.is_pickle())
 }
 
 /// Returns true if `name` is a serializer of the pickle family. Programs that exchange pickles among themselves
@@ -332,8 +327,7 @@ pub fn is_pickle(name: &str) -> bool {
 }
 
 fn pickle(name: &str) -> Option<Serializer> {
-    let mut all = SERPENT_FALLBACKS.into_iter();
-    all.find(|serializer| serializer.is_pickle() && serializer.name() == name)
+    serializer_named(name).filter(|it| it.is_pickle())
 }
 
 fn port(text: &str) -> Option<u16> {
@@ -342,14 +336,6 @@ fn port(text: &str) -> Option<u16> {
 
 fn seconds(text: &str) -> Option<Duration> {
     Duration::try_from_secs_f64(text.trim().parse().ok()?).ok()
-}
-
-fn boolean(text: &str) -> Option<bool> {
-    match text.to_ascii_lowercase().as_str() {
-        "0" | "off" | "no" | "false" => Some(false),
-        "1" | "yes" | "on" | "true" => Some(true),
-        _ => None,
-    }
 }
 
 /// Converts an address of `BROADCAST_ADDRS`. Pyro4 writes an empty address as two quotes.

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use hearth_net::platform::{NO_UNIX_SOCKETS, UNIX_PATH_LEN_MAX};
 use hearth_tls::Mode as TlsMode;
-use hearth_wire::Serializer;
 use hearth_wire::serializer::pickle::{PROTOCOL_MAX, PROTOCOL_MIN};
 use tracing_subscriber::EnvFilter;
 
@@ -17,7 +16,8 @@ pub(super) use super::cluster::{
     cluster_name, election_timeout, heartbeat_interval, peer_addr, peer_addrs,
 };
 use super::values::{
-    HealthCheck, HttpAddress, IpPreference, LogFormat, ReadMode, SerializerSet, ServerType, Storage,
+    HealthCheck, HttpAddress, IpPreference, LogFormat, ReadMode, SerializerSet, ServerType,
+    Storage, serializer_named,
 };
 
 /// The longest duration of a setting. A clock can represent its end.
@@ -316,17 +316,9 @@ pub(super) fn proxies(text: &str) -> Result<Vec<ipnet::IpNet>, String> {
 pub(super) fn serializers(text: &str) -> Result<SerializerSet, String> {
     let mut set = SerializerSet::EMPTY;
     for name in text.split(',').map(str::trim) {
-        set = set.with(match name {
-            "serpent" => Serializer::Serpent,
-            "json" => Serializer::Json,
-            "marshal" => Serializer::Marshal,
-            "msgpack" => Serializer::Msgpack,
-            "pickle" => Serializer::Pickle,
-            "cloudpickle" => Serializer::Cloudpickle,
-            "dill" => Serializer::Dill,
-            // Pyro's text.
-            _ => return Err(format!("serializer '{name}' is unknown or not available")),
-        });
+        // Pyro's text.
+        let unknown = || format!("serializer '{name}' is unknown or not available");
+        set = set.with(serializer_named(name).ok_or_else(unknown)?);
     }
     Ok(set)
 }

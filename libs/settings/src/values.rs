@@ -137,6 +137,22 @@ impl ReadMode {
     }
 }
 
+/// All serializers, in the order of their variants.
+pub const SERIALIZERS: [Serializer; 7] = [
+    Serializer::Serpent,
+    Serializer::Json,
+    Serializer::Marshal,
+    Serializer::Msgpack,
+    Serializer::Pickle,
+    Serializer::Dill,
+    Serializer::Cloudpickle,
+];
+
+/// Returns the serializer with this name in Pyro's settings.
+pub fn serializer_named(name: &str) -> Option<Serializer> {
+    SERIALIZERS.into_iter().find(|it| it.name() == name)
+}
+
 /// A set of serializers that clients may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SerializerSet(u8);
@@ -145,14 +161,7 @@ impl SerializerSet {
     /// No serializer.
     pub const EMPTY: Self = Self(0);
     /// All serializers, pickles included.
-    pub const ALL: Self = Self::EMPTY
-        .with(Serializer::Serpent)
-        .with(Serializer::Json)
-        .with(Serializer::Marshal)
-        .with(Serializer::Msgpack)
-        .with(Serializer::Pickle)
-        .with(Serializer::Dill)
-        .with(Serializer::Cloudpickle);
+    pub const ALL: Self = Self((1 << SERIALIZERS.len()) - 1);
 
     /// Returns this set with `serializer` added.
     #[must_use]
@@ -166,15 +175,7 @@ impl SerializerSet {
     }
 
     const fn bit(serializer: Serializer) -> u8 {
-        match serializer {
-            Serializer::Serpent => 1,
-            Serializer::Json => 2,
-            Serializer::Marshal => 4,
-            Serializer::Msgpack => 8,
-            Serializer::Pickle => 16,
-            Serializer::Dill => 32,
-            Serializer::Cloudpickle => 64,
-        }
+        1 << serializer as u8
     }
 }
 

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hearth_settings::values::SERIALIZERS;
 use hearth_storage::{Durations, Histogram};
-use hearth_wire::{Dialect, Exception, ExceptionClass, NamingErrorKind, PyroClass, Serializer};
+use hearth_wire::{Dialect, Exception, ExceptionClass, NamingErrorKind, PyroClass};
 use parking_lot::Mutex;
 
 use super::counts::{Count, Label, label};
@@ -114,17 +115,6 @@ impl CallResult {
 }
 
 const PROTOCOLS: [&str; 2] = ["pyro4", "pyro5"];
-
-/// All serializers, in the order of their variants.
-const SERIALIZERS: [Serializer; 7] = [
-    Serializer::Serpent,
-    Serializer::Json,
-    Serializer::Marshal,
-    Serializer::Msgpack,
-    Serializer::Pickle,
-    Serializer::Dill,
-    Serializer::Cloudpickle,
-];
 
 /// Counts calls.
 #[derive(Debug)]

@@ -177,11 +177,7 @@ fn judge(variable: &str, value: &str, kind: Kind, programs: Programs) -> Option<
                 .is_ok_and(|seconds| seconds >= 0.0),
             "a number of seconds",
         ),
-        Kind::Boolean => (
-            ["0", "off", "no", "false", "1", "yes", "on", "true"]
-                .contains(&value.to_lowercase().as_str()),
-            "yes or no",
-        ),
+        Kind::Boolean => (hearth_settings::parse::truth(value).is_ok(), "yes or no"),
         Kind::Serializer => (
             serializer(value).is_some(),
             "serpent, json, marshal or msgpack",

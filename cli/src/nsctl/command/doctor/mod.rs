@@ -21,7 +21,7 @@ use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use hearth_cli::Protocol;
-use hearth_wire::{Family, Serializer};
+use hearth_wire::Family;
 use indicatif::ProgressBar;
 use serde_json::{Value as Json, json};
 use tokio::task::JoinSet;
@@ -87,18 +87,13 @@ impl Doctor {
         }
         let has_key = config.connect.hmac_key.is_some();
         let variables = variables();
-        let value = |name: &str| {
-            let mut variables = variables.iter();
-            variables
-                .find(|(known, _)| known == name)
-                .map(|(_, value)| value.as_str())
-        };
+        let serializer = variables.iter().find(|(name, _)| name == "PYRO_SERIALIZER");
         let plan = Plan {
             config: &config,
             session,
-            pickle: value("PYRO_SERIALIZER")
-                .and_then(pickle)
-                .filter(|_| !config.connect.serpent_fallbacks.is_empty()),
+            pickle: serializer
+                .and_then(|(_, name)| hearth_settings::values::serializer_named(name))
+                .filter(|it| it.is_pickle() && !config.connect.serpent_fallbacks.is_empty()),
             tls_mistake: session.tls_mistake.as_deref(),
             is_tls_beyond_nsctl,
         };
@@ -155,16 +150,6 @@ fn variables() -> Vec<(String, String)> {
     let mut variables: Vec<_> = all.filter(|(name, _)| name.starts_with("PYRO_")).collect();
     variables.sort();
     variables
-}
-
-fn pickle(name: &str) -> Option<Serializer> {
-    [
-        Serializer::Pickle,
-        Serializer::Cloudpickle,
-        Serializer::Dill,
-    ]
-    .into_iter()
-    .find(|serializer| serializer.name() == name)
 }
 
 /// Examines the objects of each registry once.
