@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use hearth_text::counted;
 use serde::Serialize;
 
 use super::connection::Endpoint;
@@ -99,10 +100,6 @@ impl Report {
 
 fn per_second(count: u64, duration: Duration) -> f64 {
     (count as f64 / duration.as_secs_f64()).round()
-}
-
-fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 impl fmt::Display for Report {

@@ -11,6 +11,7 @@ use std::io::{self, BufWriter, IsTerminal, Write};
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 use hearth_cli::{Listing, NameHealth, Record, Registration, list_repr, set_repr};
+pub(crate) use hearth_text::counted;
 use serde_json::{Value as Json, json};
 
 use crate::nsctl::args::Format;
@@ -76,14 +77,6 @@ pub(crate) fn error_line(text: &str) {
         true => line(&harmless(text), &mut io::stderr()),
         false => line(text, &mut io::stderr()),
     };
-}
-
-/// Returns a number with its noun: `1 name`, `2 names`.
-pub(crate) fn counted(count: u64, noun: &str) -> String {
-    match count {
-        1 => format!("1 {noun}"),
-        _ => format!("{count} {noun}s"),
-    }
 }
 
 fn print_text(outcome: &Outcome, field: Field, out: &mut impl Write) -> io::Result<()> {

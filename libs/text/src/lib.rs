@@ -8,6 +8,7 @@
 //! - [`TextFile`] reads a file within a bound, and its errors name the file and the option.
 //! - [`Lines`] reads an input of any length, line by line, and [`Utf8Stream`] one whose lines have any length.
 //! - [`Secrets`] are the keys or tokens of a file, which may also be binary.
+//! - [`counted`] and [`hex`] write numbers.
 //!
 //! ```
 //! let text = hearth_text::decode(b"\xef\xbb\xbf# the lab\r\nsecret\r\n")?;
@@ -20,6 +21,7 @@ mod encoding;
 mod file;
 mod invisible;
 mod lines;
+mod numbers;
 mod secrets;
 mod stream;
 
@@ -27,6 +29,7 @@ pub use encoding::{DecodeError, decode};
 pub use file::{FileError, FileProblem, TextFile};
 pub use invisible::is_invisible;
 pub use lines::{Line, Lines, content_lines};
+pub use numbers::{counted, hex};
 // A release had these items here.
 pub use hearth_search::{Search, SearchError, split_uri};
 pub use secrets::{Secrets, SecretsError};

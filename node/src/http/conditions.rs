@@ -152,11 +152,7 @@ pub(super) fn entity_tag(record: &NameRecord, revisions: Revisions) -> String {
     }
     let health = json!([record.health, record.health_since, record.health_reason]);
     let digest = Sha256::digest(health.to_string());
-    let digest: String = digest
-        .iter()
-        .take(6)
-        .map(|it| format!("{it:02x}"))
-        .collect();
+    let digest = hearth_text::hex(&digest[..6]);
     format!("\"{run}-{revision}+{digest}\"")
 }
 

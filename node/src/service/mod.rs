@@ -26,7 +26,6 @@ mod access;
 mod error;
 mod limits;
 mod names;
-mod plural;
 mod side_file;
 
 use std::convert::Infallible;
@@ -36,6 +35,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use hearth_raft::{ClusterKeys, Replica};
+pub(crate) use hearth_text::counted;
 
 pub(crate) use self::access::caller::{Caller, Host, Peer, Via};
 pub(crate) use self::access::permission::Gate;
@@ -53,7 +53,6 @@ pub(crate) use self::names::pages::{NamePage, NameRecord, PageRequest};
 pub(crate) use self::names::reader::Reader;
 pub(crate) use self::names::revisions::Revisions;
 pub(crate) use self::names::upkeep::Registered;
-pub(crate) use self::plural::counted;
 pub(crate) use self::watch::events::EventRecord;
 
 use self::access::owners::Machine;

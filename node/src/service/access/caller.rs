@@ -256,8 +256,7 @@ impl Caller {
         if self.wrong_proof_count >= WRONG_PROOF_COUNT_MAX {
             return None;
         }
-        let nonce: [u8; 32] = rand::random();
-        let nonce: String = nonce.iter().map(|byte| format!("{byte:02x}")).collect();
+        let nonce = hearth_text::hex(&rand::random::<[u8; 32]>());
         Some(self.nonce.insert(nonce.into()))
     }
 

@@ -198,9 +198,7 @@ impl Machine {
 /// Returns a short text that stands for `bytes`. A machine id is not meant to leave its machine.
 fn digest(bytes: &[u8]) -> String {
     let digest = Sha256::new_with_prefix("hearth owner").chain_update(bytes);
-    let digest = digest.finalize();
-    let first = digest.iter().take(6);
-    first.map(|byte| format!("{byte:02x}")).collect()
+    hearth_text::hex(&digest.finalize()[..6])
 }
 
 #[cfg(test)]

@@ -58,8 +58,7 @@ impl Snapshots {
             begun: now,
             asked: now,
         };
-        let id: [u8; 16] = rand::random();
-        let id: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
+        let id = hearth_text::hex(&rand::random::<[u8; 16]>());
         let mut all = self.sending.lock();
         if all.len() >= COUNT_MAX {
             return Err(ServiceError::Refused(format!(

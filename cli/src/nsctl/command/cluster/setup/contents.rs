@@ -149,9 +149,7 @@ pub(super) fn of_admin(plan: &Plan, founders: &[Node], shared: &Shared, ca: &Mad
 }
 
 pub(super) fn new_key() -> String {
-    rand::random::<[u8; 32]>()
-        .map(|byte| format!("{byte:02x}"))
-        .concat()
+    hearth_text::hex(&rand::random::<[u8; 32]>())
 }
 
 pub(super) fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {

@@ -111,11 +111,7 @@ impl Wanted {
 }
 
 pub(super) fn digest(bytes: &[u8]) -> String {
-    String::from_iter(
-        Sha256::digest(bytes)
-            .iter()
-            .map(|byte| format!("{byte:02x}")),
-    )
+    hearth_text::hex(&Sha256::digest(bytes))
 }
 
 /// Ansible's result of a task.
