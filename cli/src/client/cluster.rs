@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::connection::Connection;
+use super::connection::{Connection, item};
 use super::error::ClientError;
 use super::object_ids::CLUSTER;
 
@@ -337,10 +337,9 @@ impl<'c> Cluster<'c> {
     pub async fn snapshot_piece(&mut self, id: &str, number: u64) -> Result<Vec<u8>, ClientError> {
         let arguments = vec![("id", id.into()), ("number", self::number(Some(number)))];
         let reply = self.call("snapshot_piece", arguments).await?;
-        bytes(&reply).ok_or_else(|| ClientError::Unexpected {
-            address: self.connection.address().clone(),
-            method: "snapshot_piece".to_owned(),
-            found: reply.type_name().to_owned(),
+        bytes(&reply).ok_or_else(|| {
+            self.connection
+                .unexpected("snapshot_piece", reply.type_name())
         })
     }
 
@@ -388,11 +387,8 @@ pub(crate) fn typed<T: DeserializeOwned>(
     method: &str,
     reply: &Value,
 ) -> Result<T, ClientError> {
-    serde_json::from_value(json(reply)).map_err(|error| ClientError::Unexpected {
-        address: connection.address().clone(),
-        method: method.to_owned(),
-        found: format!("{} ({error})", reply.type_name()),
-    })
+    serde_json::from_value(json(reply))
+        .map_err(|error| connection.unexpected(method, &format!("{} ({error})", reply.type_name())))
 }
 
 async fn call(
@@ -422,17 +418,11 @@ pub(crate) fn without_object(error: ClientError) -> ClientError {
 
 /// The bytes in a value: plain bytes, or the dict of base64 text that serpent and json give.
 fn bytes(value: &Value) -> Option<Vec<u8>> {
-    let items = match value {
-        Value::Bytes(bytes) => return Some(bytes.clone()),
-        Value::Dict(items) => items,
-        _ => return None,
-    };
-    let item = |name: &str| {
-        let found = items.iter().find(|(key, _)| key.as_str() == Some(name));
-        found.and_then(|(_, value)| value.as_str())
-    };
-    match item("encoding") {
-        Some("base64") => BASE64_STANDARD.decode(item("data")?).ok(),
+    if let Value::Bytes(bytes) = value {
+        return Some(bytes.clone());
+    }
+    match item(value, "encoding")?.as_str() {
+        Some("base64") => BASE64_STANDARD.decode(item(value, "data")?.as_str()?).ok(),
         _ => None,
     }
 }

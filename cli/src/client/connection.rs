@@ -554,7 +554,7 @@ impl Connection {
         }
     }
 
-    fn unexpected(&self, method: &str, found: &str) -> ClientError {
+    pub(super) fn unexpected(&self, method: &str, found: &str) -> ClientError {
         ClientError::Unexpected {
             address: self.address.clone(),
             method: method.to_owned(),
@@ -647,7 +647,7 @@ fn object_metadata(welcome: &Value) -> ObjectMetadata {
     }
 }
 
-fn item<'a>(dict: &'a Value, key: &str) -> Option<&'a Value> {
+pub(super) fn item<'a>(dict: &'a Value, key: &str) -> Option<&'a Value> {
     let Value::Dict(items) = dict else {
         return None;
     };

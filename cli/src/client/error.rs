@@ -5,6 +5,7 @@ use std::fmt;
 use std::io;
 use std::time::Duration;
 
+use hearth_net::system_text;
 use hearth_wire::uri::UriError;
 use hearth_wire::{DecodeError, EncodeError, Exception, Family, NamingErrorKind};
 
@@ -25,7 +26,7 @@ pub enum ClientError {
         exception: Box<Exception>,
     },
     /// The connection could not be established.
-    #[error("cannot connect to {address}: {}", SystemText(source))]
+    #[error("cannot connect to {address}: {}", python_text(source))]
     Connect {
         /// The server.
         address: Address,
@@ -362,7 +363,7 @@ fn wrong_family(spoken: Family) -> String {
 fn closed(source: Option<&io::Error>) -> String {
     match source {
         None => "receiving: not enough data".into(),
-        Some(error) => format!("receiving: connection lost: {}", SystemText(error)),
+        Some(error) => format!("receiving: connection lost: {}", python_text(error)),
     }
 }
 
@@ -374,23 +375,14 @@ fn reason(error: &io::Error) -> String {
         let (_, text) = text.split_once("] ").unwrap_or(("", &text));
         return text.to_owned();
     }
-    let end = text.find(" (os error").unwrap_or(text.len());
-    text.get(..end).unwrap_or_default().to_lowercase()
+    system_text(error).to_lowercase()
 }
 
 /// A system error in the form that Python prints: `[Errno 111] Connection refused`.
-struct SystemText<'a>(&'a io::Error);
-
-impl fmt::Display for SystemText<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = self.0.to_string();
-        match self.0.raw_os_error() {
-            Some(number) => {
-                let end = text.find(" (os error").unwrap_or(text.len());
-                write!(f, "[Errno {number}] {}", text.get(..end).unwrap_or(&text))
-            }
-            None => f.write_str(&text),
-        }
+fn python_text(error: &io::Error) -> String {
+    match error.raw_os_error() {
+        Some(number) => format!("[Errno {number}] {}", system_text(error)),
+        None => error.to_string(),
     }
 }
 

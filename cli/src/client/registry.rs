@@ -393,11 +393,8 @@ impl<'c> Registry<'c> {
     /// `UnknownLease` if the lease has ended.
     pub async fn renew_lease(&mut self, id: &str) -> Result<Duration, ClientError> {
         let left: f64 = self.ask("renew_lease", vec![("id", text(id))]).await?;
-        Duration::try_from_secs_f64(left).map_err(|_| ClientError::Unexpected {
-            address: self.connection.address().clone(),
-            method: "renew_lease".to_owned(),
-            found: left.to_string(),
-        })
+        Duration::try_from_secs_f64(left)
+            .map_err(|_| self.connection.unexpected("renew_lease", &left.to_string()))
     }
 
     /// Ends a lease, and returns the number of names that were removed with it.

@@ -68,6 +68,13 @@ pub async fn within<T>(
         })
 }
 
+/// Returns the text of a system error without its number.
+pub fn system_text(error: &io::Error) -> String {
+    let text = error.to_string();
+    let end = text.find(" (os error").unwrap_or(text.len());
+    text.get(..end).unwrap_or_default().to_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

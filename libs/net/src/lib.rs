@@ -14,7 +14,7 @@ mod own;
 mod resolver;
 
 pub use address::{host_of, is_loopback_host, is_wildcard, split};
-pub use connect::{connect, first_success, within};
+pub use connect::{connect, first_success, system_text, within};
 pub use datagram::DatagramBuffer;
 pub use floating::{floating_address, interface_name};
 pub use listen::Listeners;

@@ -1,7 +1,6 @@
 //! What the examination found: a fact in plain words, and what to do about it.
 
 use std::fmt;
-use std::io;
 
 use serde::Serialize;
 
@@ -90,13 +89,6 @@ pub(super) fn excerpt(text: &str) -> String {
         Some((end, _)) => format!("{}…", text.get(..end).unwrap_or_default()),
         None => text.to_owned(),
     }
-}
-
-/// Returns the text of a system error without its number.
-pub(super) fn system_text(error: &io::Error) -> String {
-    let text = error.to_string();
-    let end = text.find(" (os error").unwrap_or(text.len());
-    text.get(..end).unwrap_or_default().to_owned()
 }
 
 /// Returns the start of a list: up to `count_max` items, and the number of the others.

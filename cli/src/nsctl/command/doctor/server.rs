@@ -8,6 +8,7 @@ use hearth_cli::{
     Address, ClientError, Cluster, ClusterStatus, ConnectOptions, Connection, Health, MemberStatus,
     NAME_SERVER, NameServer, Protocol, TlsFault,
 };
+use hearth_net::system_text;
 use hearth_wire::frame::Foreign;
 use hearth_wire::uri::Location;
 use hearth_wire::{DecodeError, Exception, Family, NamingErrorKind, Serializer};
@@ -15,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::finding::{excerpt, system_text};
+use super::finding::excerpt;
 use super::hosts;
 use crate::nsctl::output::counted;
 

@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use hearth_cli::{
     Address, BroadcastAnswer, Config, IpVersion, NS_PORT, broadcast_answers, own_name_address,
 };
+use hearth_net::system_text;
 use hearth_wire::{Family, Serializer, Uri};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::finding::system_text;
 use super::hosts::{self, OwnName};
 use super::server::{PLACE_TIMEOUT, Server, State, examine};
 use crate::nsctl::session::{self, Session};
