@@ -241,55 +241,37 @@ fn draw_view(state: &State, now: Instant, canvas: &mut Canvas<'_>) {
 }
 
 fn draw_nodes(state: &State, canvas: &mut Canvas<'_>) {
-    let rows: Vec<Vec<String>> = state
-        .survey
-        .status
-        .members
-        .iter()
-        .map(|member| node_cells(&state.survey, member, state.is_raw))
-        .collect();
-    let mut columns: Vec<(usize, Column, u8)> = NODE_COLUMNS
-        .iter()
-        .enumerate()
-        .map(|(index, &(title, is_number, rank))| {
-            let cells = rows.iter().filter_map(|row| row.get(index));
-            let widest = cells.map(|cell| width(cell)).max().unwrap_or(0);
-            let column = Column {
-                title,
-                width: u16::try_from(widest.max(title.len())).unwrap_or(u16::MAX),
-                is_number,
-            };
-            (index, column, rank)
-        })
-        .collect();
-    let width_of_all = |columns: &[(usize, Column, u8)]| {
-        let widths = columns
-            .iter()
-            .map(|(_, column, _)| usize::from(column.width) + 1);
-        widths.sum::<usize>() + 1
+    let row = |member| {
+        let cells = node_cells(&state.survey, member, state.is_raw);
+        (node_tone(state, member), cells)
     };
-    while width_of_all(&columns) > usize::from(canvas.area.width) {
-        let last = columns.iter().map(|(.., rank)| *rank).max().unwrap_or(0);
-        if last == 0 {
-            break;
-        }
-        columns.retain(|(.., rank)| *rank != last);
+    let rows = Vec::from_iter(state.survey.status.members.iter().map(row));
+    let mut columns = Vec::new();
+    for (index, (title, is_number, _)) in NODE_COLUMNS.into_iter().enumerate() {
+        let cells = rows.iter().filter_map(|(_, cells)| cells.get(index));
+        let widest = cells.map(|cell| width(cell)).max().unwrap_or(0);
+        columns.push(Column {
+            title,
+            width: u16::try_from(widest.max(title.len())).unwrap_or(u16::MAX),
+            is_number,
+        });
     }
-    let kept = |cells: &Vec<String>| -> Vec<String> {
-        let cells = columns.iter().filter_map(|(index, ..)| cells.get(*index));
-        cells.cloned().collect()
+    let mut optional = Vec::from_iter((0..columns.len()).filter(|&it| NODE_COLUMNS[it].2 > 0));
+    optional.sort_by_key(|&it| NODE_COLUMNS[it].2);
+    let width_of_all = |columns: &[Column]| {
+        let shown = columns.iter().filter(|it| it.width > 0);
+        shown.map(|it| usize::from(it.width) + 1).sum::<usize>() + 1
     };
-    let members = &state.survey.status.members;
+    while width_of_all(&columns) > usize::from(canvas.area.width)
+        && let Some(index) = optional.pop()
+    {
+        columns[index].width = 0;
+    }
     let rows = Rows {
-        rows: members
-            .iter()
-            .zip(&rows)
-            .map(|(member, cells)| (node_tone(state, member), kept(cells)))
-            .collect(),
+        rows,
         selected: state.node.index(),
         has_focus: state.has_focus(Pane::Nodes),
     };
-    let columns: Vec<Column> = columns.iter().map(|(_, column, _)| *column).collect();
     canvas.table(&columns, &rows);
 }
 
@@ -308,8 +290,7 @@ fn node_cells(survey: &Survey, member: &MemberStatus, is_raw: bool) -> Vec<Strin
         (false, ..) => "no answer".to_owned(),
         (_, Some(false), _) => "not ready".to_owned(),
         (_, _, 0) => "ok".to_owned(),
-        (_, _, 1) => "1 alarm".to_owned(),
-        (_, _, alarm_count) => format!("{alarm_count} alarms"),
+        (_, _, alarm_count) => counted(alarm_count, "alarm"),
     };
     vec![
         member.id.to_string(),
