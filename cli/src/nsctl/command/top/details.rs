@@ -125,17 +125,12 @@ pub(super) fn of_node(survey: &Survey, node: &MemberStatus, nsctl: &[String]) ->
         }
         commands.push(command(nsctl, &["cluster", "remove", &id]));
     }
+    let address = survey.client_address(node);
     Details {
         facts,
         commands,
-        uri: node_uri(survey, node),
+        uri: address.map(|it| format!("PYRO:{}@{it}", hearth_cli::NAME_SERVER)),
     }
-}
-
-/// Returns the URI of the name server of a node.
-pub(super) fn node_uri(survey: &Survey, node: &MemberStatus) -> Option<String> {
-    let address = survey.client_address(node)?;
-    Some(format!("PYRO:{}@{address}", hearth_cli::NAME_SERVER))
 }
 
 /// Returns a command for each verb, if a command line can show and carry the name whole. A part of it may be another name.

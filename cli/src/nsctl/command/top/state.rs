@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use hearth_cli::{Change, MemberStatus, Record};
 
-use super::details::{self, Details, node_uri};
+use super::details::{self, Details};
 use super::finder::{NAME_COUNT_MAX, Names};
 use super::reporter::{Loss, News, Report, Survey, Wishes};
 
@@ -341,13 +341,7 @@ impl State {
     fn copy(&mut self) -> Option<Deed> {
         let uri = match &self.overlay {
             Some(Overlay::Details(details)) => details.uri.clone(),
-            _ => match self.pane {
-                Pane::Names => self.selected_name().map(|name| name.uri.clone()),
-                Pane::Changes => self.selected_change().map(|change| change.uri.clone()),
-                Pane::Nodes => self
-                    .selected_node()
-                    .and_then(|it| node_uri(&self.survey, it)),
-            },
+            _ => self.selected_details().and_then(|it| it.uri),
         };
         if uri.is_none() {
             self.notice = Some("nothing to copy here".to_owned());
