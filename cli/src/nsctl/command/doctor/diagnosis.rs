@@ -399,15 +399,13 @@ fn clusters(survey: &Survey) -> Vec<Finding> {
             });
         }
         let members = server.status.iter().flat_map(|status| &status.members);
-        let mut versions: Vec<&str> = members.filter_map(|m| m.version.as_deref()).collect();
-        versions.sort_unstable();
-        versions.dedup();
+        let versions = BTreeSet::from_iter(members.filter_map(|m| m.version.as_deref()));
         if versions.len() > 1 {
             findings.push(Finding::note(
                 "cluster_versions",
                 format!(
                     "The nodes of the cluster run different versions: {}.",
-                    versions.join(", ")
+                    Vec::from_iter(versions).join(", ")
                 ),
                 "Upgrade the others, one at a time.",
             ));

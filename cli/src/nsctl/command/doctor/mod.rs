@@ -94,7 +94,6 @@ impl Doctor {
             pickle: serializer
                 .and_then(|(_, name)| hearth_settings::values::serializer_named(name))
                 .filter(|it| it.is_pickle() && !config.connect.serpent_fallbacks.is_empty()),
-            tls_mistake: session.tls_mistake.as_deref(),
             is_tls_beyond_nsctl,
         };
         let progress = match io::stderr().is_terminal() {

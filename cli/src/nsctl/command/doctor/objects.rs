@@ -12,8 +12,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::finding::{Finding, excerpt, some_of};
 use super::hosts::{self, OwnName};
-use super::reported::{LIST_TIMEOUT, Reported, SHOWN_COUNT_MAX};
-use crate::nsctl::output::counted;
+use super::reported::{LIST_TIMEOUT, Reported, some};
 
 /// Maximum number of names that are listed. More would take too long, and much memory.
 const NAME_COUNT_MAX: u64 = 200_000;
@@ -193,13 +192,8 @@ impl Objects {
     /// Judges the facts.
     pub(super) fn findings(&self, own_name: Option<&OwnName>) -> Vec<Finding> {
         let server = &self.name_server;
-        let some = |names: &[String]| {
-            let count = counted(names.len() as u64, "name");
-            (count, some_of(names, SHOWN_COUNT_MAX))
-        };
         let mut findings = Vec::new();
-        let local = (!self.local.is_empty()).then(|| {
-            let (count, names) = some(&self.local);
+        let local = some(&self.local).map(|(count, names)| {
             format!(
                 "{server} serves several machines, but {count} can be used on one machine only: on any other machine, \
                  localhost is that machine itself. {names}"
@@ -217,8 +211,7 @@ impl Objects {
                  then register the objects again. Its host name does not work if /etc/hosts maps that to 127.0.1.1.",
             ));
         }
-        if !self.wildcard.is_empty() {
-            let (count, names) = some(&self.wildcard);
+        if let Some((count, names)) = some(&self.wildcard) {
             findings.push(Finding::problem(
                 "wildcard_uri",
                 format!(
@@ -230,8 +223,7 @@ impl Objects {
                  address that a registration comes from; then register the objects again.",
             ));
         }
-        if let Some(own) = own_name.filter(|_| !self.trapped.is_empty()) {
-            let (count, names) = some(&self.trapped);
+        if let Some((own, (count, names))) = own_name.zip(some(&self.trapped)) {
             findings.push(Finding::problem(
                 "hosts_file",
                 format!(
@@ -243,8 +235,7 @@ impl Objects {
                 format!("{} Then start these servers again.", own.fix()),
             ));
         }
-        if !self.dead.is_empty() {
-            let (count, names) = some(&self.dead);
+        if let Some((count, names)) = some(&self.dead) {
             findings.push(Finding::problem(
                 "dead_uri",
                 format!("{count} at {server} cannot be reached from this machine. {names}"),

@@ -14,7 +14,7 @@ use crate::nsctl::records::{self, is_unsupported};
 pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Number of names that a finding shows.
-pub(super) const SHOWN_COUNT_MAX: usize = 5;
+const SHOWN_COUNT_MAX: usize = 5;
 
 /// The names that a name server reports. Pyro's servers report none.
 #[derive(Debug, Default)]
@@ -75,7 +75,7 @@ impl Reported {
 }
 
 /// Returns the number of names and the first of them, if there are any.
-fn some(names: &[String]) -> Option<(String, String)> {
+pub(super) fn some(names: &[String]) -> Option<(String, String)> {
     let count = counted(names.len() as u64, "name");
     (!names.is_empty()).then(|| (count, some_of(names, SHOWN_COUNT_MAX)))
 }

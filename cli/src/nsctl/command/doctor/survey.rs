@@ -79,7 +79,6 @@ pub(super) struct Plan<'a> {
     pub(super) session: &'a Session,
     /// The serializer of Pyro4 programs, if it is one of the pickle family.
     pub(super) pickle: Option<Serializer>,
-    pub(super) tls_mistake: Option<&'a str>,
     pub(super) is_tls_beyond_nsctl: bool,
 }
 
@@ -121,8 +120,8 @@ impl Plan<'_> {
             broadcast_port,
             own_name,
             ns_host: config.ns_host.clone(),
-            uses_tls: config.connect.tls.is_some() || self.tls_mistake.is_some(),
-            tls_mistake: self.tls_mistake.map(str::to_owned),
+            uses_tls: config.connect.tls.is_some() || self.session.tls_mistake.is_some(),
+            tls_mistake: self.session.tls_mistake.clone(),
             is_tls_beyond_nsctl: self.is_tls_beyond_nsctl,
         };
         survey.tell_registries_apart();
