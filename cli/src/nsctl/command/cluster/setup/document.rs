@@ -66,12 +66,9 @@ impl Document {
 
     /// Removes a line. The comments above it stay.
     pub(super) fn remove(&mut self, key: &str) {
-        let above = |key: &toml_edit::Key| {
-            key.leaf_decor()
-                .prefix()
-                .and_then(|it| it.as_str())
-                .unwrap_or_default()
-                .to_owned()
+        let above = |decor: &toml_edit::Decor| {
+            let prefix = decor.prefix().and_then(|it| it.as_str());
+            prefix.unwrap_or_default().to_owned()
         };
         let next = self
             .lines
@@ -84,11 +81,10 @@ impl Document {
         };
         self.values.remove(key);
         if let Some(mut next) = next.and_then(|it| self.lines.key_mut(&it)) {
-            let own = next.leaf_decor().prefix().and_then(|it| it.as_str());
-            let both = above(&old) + own.unwrap_or_default();
+            let both = above(old.leaf_decor()) + &above(next.leaf_decor());
             next.leaf_decor_mut().set_prefix(both);
         } else {
-            let both = above(&old) + self.lines.trailing().as_str().unwrap_or_default();
+            let both = above(old.leaf_decor()) + self.lines.trailing().as_str().unwrap_or_default();
             self.lines.set_trailing(both);
         }
     }
@@ -114,6 +110,11 @@ impl Document {
             .filter(|(_, item)| has_it(item))
             .map(|(key, _)| key.to_owned())
             .collect()
+    }
+
+    /// Removes the lines that end with `comment`.
+    pub(super) fn remove_marked(&mut self, comment: &str) {
+        self.marked(comment).iter().for_each(|key| self.remove(key));
     }
 
     /// Returns the keys whose values differ from the file's.

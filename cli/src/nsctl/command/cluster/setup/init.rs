@@ -151,7 +151,7 @@ impl Init {
         }
         checked.finish()?;
         directory::write_all(&self.out, &directories)?;
-        Ok(Steps::new(&self.out, &plan, nodes, &targets, valid_until).of_new_cluster())
+        Ok(Steps::new(&self.out, &plan, &targets, valid_until).of_new_cluster())
     }
 
     fn add(&self, host: &Host, now: SystemTime) -> Result<Outcome, Failure> {
@@ -239,13 +239,7 @@ impl Init {
             error_line(&format!("warning: {warning}"));
         }
         directory::write_all(&self.out, &[directory])?;
-        let steps = Steps::new(
-            &self.out,
-            &plan,
-            std::slice::from_ref(&node),
-            &targets,
-            made.not_after,
-        );
+        let steps = Steps::new(&self.out, &plan, &targets, made.not_after);
         Ok(steps.of_added_node(&node, is_replacement))
     }
 

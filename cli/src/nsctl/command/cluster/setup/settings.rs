@@ -165,10 +165,7 @@ pub(super) fn apply(
 
 fn apply_floating(settings: &mut Document, plan: &Plan, node: &Node) {
     let Some((address, interface)) = plan.floating_of(node) else {
-        return settings
-            .marked(FLOATING)
-            .iter()
-            .for_each(|key| settings.remove(key));
+        return settings.remove_marked(FLOATING);
     };
     for (key, value) in [
         ("floating-address", &*address.to_string()),
@@ -245,10 +242,7 @@ pub(super) fn apply_hmac_key(config: &mut Document, plan: &Plan) {
             );
             config.mark("key", SHARED);
         }
-        None => config
-            .marked(SHARED)
-            .iter()
-            .for_each(|key| config.remove(key)),
+        None => config.remove_marked(SHARED),
     }
 }
 

@@ -20,7 +20,6 @@ use crate::nsctl::platform::set_variables;
 pub(super) struct Steps<'a> {
     out: &'a Path,
     plan: &'a Plan,
-    nodes: &'a [Node],
     targets: &'a [Target],
     valid_until: String,
     lines: Vec<String>,
@@ -31,20 +30,18 @@ impl<'a> Steps<'a> {
     pub(super) fn new(
         out: &'a Path,
         plan: &'a Plan,
-        nodes: &'a [Node],
         targets: &'a [Target],
         valid_until: SystemTime,
     ) -> Self {
         let mut steps = Self {
             out,
             plan,
-            nodes,
             targets,
             valid_until: date(valid_until),
             lines: Vec::new(),
             step_count: 0,
         };
-        for node in nodes {
+        for node in steps.nodes() {
             let (dir, page) = (out.join(&node.name), steps.page(node));
             let (dir, clients, peers) = (dir.display(), node.address(), node.peer_addr());
             steps.say(format!(
@@ -61,7 +58,7 @@ impl<'a> Steps<'a> {
             admin.display()
         ));
         self.say(format!("The certificates expire on {}.", self.valid_until));
-        let count = self.nodes.len();
+        let count = self.targets.len();
         let tolerated = count.saturating_sub(1) / 2;
         self.say(match count {
             1 => "A single node tolerates no failure. --add HOST adds nodes later.".to_owned(),
@@ -72,7 +69,7 @@ impl<'a> Steps<'a> {
             ),
             _ => format!("{tolerated} of the {count} nodes may fail."),
         });
-        if count > 1 && self.nodes.iter().any(Node::has_neighbours) {
+        if count > 1 && self.nodes().any(Node::has_neighbours) {
             self.say("Nodes on one machine fail together.");
         }
         self.reads();
@@ -158,11 +155,11 @@ impl<'a> Steps<'a> {
 
     fn copy_and_start(&mut self) {
         let (targets, out) = (self.targets, self.out);
-        if self.nodes.iter().all(Node::is_local) {
+        if self.nodes().all(Node::is_local) {
             self.step("Start each node, in a terminal of its own:");
             return targets.iter().for_each(|it| self.command(it.hearthd(out)));
         }
-        if !self.nodes.iter().any(Node::has_neighbours) {
+        if !self.nodes().any(Node::has_neighbours) {
             self.lines.extend(offer_apply(out));
         }
         self.step("Copy each directory to its host:");
@@ -178,7 +175,7 @@ impl<'a> Steps<'a> {
         }
         self.step("Start each node on its host:");
         targets.iter().for_each(|it| self.command(it.hearthd(out)));
-        if !self.nodes.iter().any(Node::has_neighbours) {
+        if !self.nodes().any(Node::has_neighbours) {
             self.say(format!(
                 "   For the service of the Debian package, write the directories with --data-dir {PACKAGE_DATA_DIR}."
             ));
@@ -187,7 +184,7 @@ impl<'a> Steps<'a> {
 
     fn start_keepalived(&mut self) {
         let Some((address, interface)) =
-            self.nodes.first().and_then(|it| self.plan.floating_of(it))
+            self.nodes().next().and_then(|it| self.plan.floating_of(it))
         else {
             return;
         };
@@ -202,8 +199,7 @@ impl<'a> Steps<'a> {
 
     /// Says how unchanged programs outlive a node.
     fn failover(&mut self) {
-        let nodes = self.nodes;
-        if nodes.iter().any(Node::is_local) {
+        if self.nodes().any(Node::is_local) {
             return;
         }
         self.say("");
@@ -221,7 +217,7 @@ impl<'a> Steps<'a> {
                 self.say("In a cloud, across subnets, or where no lookup may fail, run one of these on each client machine:");
             }
         }
-        let endpoints: Vec<String> = nodes.iter().map(Node::address).collect();
+        let endpoints: Vec<String> = self.nodes().map(Node::address).collect();
         self.say("  the proxy, which needs no key:");
         self.command(format!("hearth-ns proxy {}", word(endpoints.join(","))));
         self.say("  or a learner, which holds the cluster key, and also hides failures from TLS clients:");
@@ -233,17 +229,17 @@ impl<'a> Steps<'a> {
 
     /// Says how Pyro clients reach the cluster.
     fn clients(&mut self) {
-        let Some(first) = self.nodes.first() else {
+        let Some(first) = self.nodes().next() else {
             return;
         };
         let answers = |node: &Node| !node.is_local() && !node.host.contains(':');
         let is_default = |node: &Node| node.host == "localhost" && node.port == CLIENT_PORT;
         self.say("");
-        if self.nodes.iter().any(answers) {
+        if self.nodes().any(answers) {
             self.say(format!(
                 "Pyro clients in the same subnet find the cluster by broadcast (UDP port {BROADCAST_PORT})."
             ));
-        } else if self.nodes.iter().any(is_default) {
+        } else if self.nodes().any(is_default) {
             self.say("Pyro clients on this machine find the cluster at localhost.");
         } else {
             self.say("Pyro clients cannot find these addresses by broadcast. They need:");
@@ -286,7 +282,7 @@ impl<'a> Steps<'a> {
             })
         };
         let json = json!({
-            "nodes": self.nodes.iter().map(node).collect::<Json>(),
+            "nodes": self.nodes().map(node).collect::<Json>(),
             "admin_config": self.admin_config().to_string_lossy(),
             "client_tls": self.plan.requires_tls(),
             "valid_until": self.valid_until,
@@ -294,6 +290,10 @@ impl<'a> Steps<'a> {
             "tolerated_failures": tolerated_failures,
         });
         Outcome::report(self.lines, json)
+    }
+
+    fn nodes(&self) -> impl Iterator<Item = &'a Node> + use<'a> {
+        self.targets.iter().map(|it| &it.node)
     }
 
     fn page(&self, node: &Node) -> String {

@@ -231,6 +231,11 @@ pub(super) struct Keepalived {
 }
 
 impl Keepalived {
+    /// Returns true if it runs Hearth's file, now or after a boot.
+    pub(super) const fn is_on(&self) -> bool {
+        self.address.is_some() && (self.service.is_active || self.service.is_enabled)
+    }
+
     pub(super) const fn is_foreign(&self) -> bool {
         self.digest.is_some() && self.address.is_none()
     }

@@ -357,8 +357,7 @@ impl<'a> Work<'a> {
     ) -> (bool, Option<&'static str>) {
         let (node, found) = (&wanted.target.node, &facts.keepalived);
         let Some(file) = &wanted.keepalived else {
-            let is_on =
-                found.address.is_some() && (found.service.is_active || found.service.is_enabled);
+            let is_on = found.is_on();
             self.rollout
                 .no_longer_floating
                 .extend(is_on.then(|| node.clone()));
@@ -427,12 +426,9 @@ impl<'a> Work<'a> {
         let dir = self.out.join(name);
         self.lines.push(match facts.as_ref().filter(is_own) {
             Some(own) => {
-                let keepalived = &own.keepalived;
-                let floats = keepalived.address.is_some()
-                    && (keepalived.service.is_active || keepalived.service.is_enabled);
                 self.rollout
                     .no_longer_floating
-                    .extend(floats.then(|| node.clone()));
+                    .extend(own.keepalived.is_on().then(|| node.clone()));
                 self.retired
                     .extend((own.service.is_enabled || own.service.pid > 0).then(|| name.clone()));
                 format!(

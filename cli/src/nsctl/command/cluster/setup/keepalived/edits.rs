@@ -3,9 +3,8 @@
 
 use std::path::Path;
 
-use hearth_text::TextFile;
-
-use super::super::document::{Document, FILE_LEN_MAX};
+use super::super::contents::read_bytes;
+use super::super::document::Document;
 use super::super::hosts::Hosts;
 use super::super::node::Node;
 use super::super::plan::{Plan, SETTINGS};
@@ -26,7 +25,7 @@ impl Written {
     /// Returns `None` if the file is missing or empty.
     pub(in super::super) fn read(out: &Path, node: &Node) -> Option<Self> {
         let path = out.join(&node.name).join(KEEPALIVED);
-        let (bytes, _) = TextFile::new(&path, FILE_LEN_MAX).read_bytes().ok()?;
+        let bytes = read_bytes(&path).ok()?;
         let text = String::from_utf8_lossy(&bytes).into_owned();
         (!bytes.is_empty()).then_some(Self { bytes, text })
     }
