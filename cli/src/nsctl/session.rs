@@ -279,9 +279,7 @@ impl Session {
         }
         let is_one_place =
             global.host.is_some() || global.unixsocket.is_some() || global.port.is_some();
-        let endpoints_are_typed =
-            matches.value_source("endpoints") == Some(ValueSource::CommandLine);
-        if is_one_place && endpoints_are_typed {
+        if is_one_place && is_typed("endpoints") {
             mistakes.push("--endpoints cannot be used with -n, -p or -u".into());
         }
         let mut endpoints = match is_one_place {
@@ -457,10 +455,7 @@ impl Session {
                 self.warn_of_unnamed(name_server.address());
                 warn_of_key(&name_server);
                 let done = work(&mut name_server).await;
-                return match done.map_err(|failure| effect.judge(failure)) {
-                    Ok(done) => Ok((name_server, done)),
-                    Err(failure) => Err(failure),
-                };
+                return Ok((name_server, done.map_err(|it| effect.judge(it))?));
             }
             Place::Endpoints(endpoints) => endpoints,
         };
@@ -614,11 +609,6 @@ impl Session {
             (false, Format::Json | Format::Csv) => Confirm::AskOnStderr,
             (false, Format::Text | Format::Table) => Confirm::AskOnStdout,
         }
-    }
-
-    /// Returns true if `-v` is given.
-    pub(crate) fn is_verbose(&self) -> bool {
-        self.verbose
     }
 
     /// Prints a line on standard error if `-v` is given.

@@ -68,7 +68,7 @@ pub(crate) async fn import(
     let names_all = rules.is_dry_run && (prefix.is_some() || io::stderr().is_terminal());
     let tally = Arc::new(Tally::new(
         entry_count.filter(|_| prefix.is_none()),
-        session.is_verbose() || names_all,
+        session.verbose || names_all,
     ));
     let (stop, stopped) = watch::channel(false);
     let mut connections = JoinSet::new();

@@ -86,35 +86,6 @@ impl Verifier {
         let names = Search::verify(&leaf, &sent, &self.roots, purpose, now)?;
         Ok((leaf, names))
     }
-
-    /// Verifies that the owner of a certificate has signed the handshake of TLS 1.2.
-    fn verify_tls12(
-        &self,
-        message: &[u8],
-        der: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let mut schemes = self.algorithms.mapping.iter();
-        let (_, algorithms) = schemes
-            .find(|(scheme, _)| *scheme == dss.scheme)
-            .ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
-        let key = decode(der)?.key;
-        match key.verify(*algorithms, message, dss.signature()) {
-            Some(true) => Ok(HandshakeSignatureValid::assertion()),
-            _ => Err(CertificateError::BadSignature.into()),
-        }
-    }
-
-    /// The same for TLS 1.3. rustls does not read all certificates, so it gets the public key.
-    fn verify_tls13(
-        &self,
-        message: &[u8],
-        der: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let key = SubjectPublicKeyInfoDer::from(decode(der)?.description.public_key);
-        verify_tls13_signature_with_raw_key(message, &key, dss, &self.algorithms)
-    }
 }
 
 impl ClientCertVerifier for Verifier {
@@ -138,22 +109,33 @@ impl ClientCertVerifier for Verifier {
         Ok(ClientCertVerified::assertion())
     }
 
+    /// Verifies that the owner of a certificate has signed the handshake of TLS 1.2.
     fn verify_tls12_signature(
         &self,
         message: &[u8],
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verify_tls12(message, cert, dss)
+        let mut schemes = self.algorithms.mapping.iter();
+        let (_, algorithms) = schemes
+            .find(|(scheme, _)| *scheme == dss.scheme)
+            .ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+        let key = decode(cert)?.key;
+        match key.verify(*algorithms, message, dss.signature()) {
+            Some(true) => Ok(HandshakeSignatureValid::assertion()),
+            _ => Err(CertificateError::BadSignature.into()),
+        }
     }
 
+    /// The same for TLS 1.3. rustls does not read all certificates, so it gets the public key.
     fn verify_tls13_signature(
         &self,
         message: &[u8],
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verify_tls13(message, cert, dss)
+        let key = SubjectPublicKeyInfoDer::from(decode(cert)?.description.public_key);
+        verify_tls13_signature_with_raw_key(message, &key, dss, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -187,7 +169,7 @@ impl ServerCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verify_tls12(message, cert, dss)
+        ClientCertVerifier::verify_tls12_signature(self, message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -196,7 +178,7 @@ impl ServerCertVerifier for Verifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verify_tls13(message, cert, dss)
+        ClientCertVerifier::verify_tls13_signature(self, message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -259,9 +259,11 @@ fn failed(path: &Path, error: &rusqlite::Error) -> StoreError {
 }
 
 /// An error while a file is opened or read: one of sqlite, or one of what it has.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
 pub(super) enum FileError {
-    Sqlite(rusqlite::Error),
-    Content(StoreError),
+    Sqlite(#[from] rusqlite::Error),
+    Content(#[from] StoreError),
 }
 
 impl FileError {
@@ -270,18 +272,6 @@ impl FileError {
             Self::Sqlite(error) => failed(path, &error),
             Self::Content(error) => error,
         }
-    }
-}
-
-impl From<rusqlite::Error> for FileError {
-    fn from(error: rusqlite::Error) -> Self {
-        Self::Sqlite(error)
-    }
-}
-
-impl From<StoreError> for FileError {
-    fn from(error: StoreError) -> Self {
-        Self::Content(error)
     }
 }
 
