@@ -133,10 +133,7 @@ impl<'a> Sections<'a> {
     /// # Errors
     /// [`OfflineError::Io`].
     pub(crate) fn open(path: &'a Path) -> Result<Self, OfflineError> {
-        let file = File::open(path).map_err(|source| OfflineError::Io {
-            what: path.display().to_string(),
-            source,
-        })?;
+        let file = File::open(path).map_err(|source| unreadable(path, source))?;
         Ok(Self::of(path, file))
     }
 
@@ -172,12 +169,7 @@ impl<'a> Sections<'a> {
             let len = match self.file.read(&mut self.piece) {
                 Ok(len) => len,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                Err(source) => {
-                    return Err(OfflineError::Io {
-                        what: self.path.display().to_string(),
-                        source,
-                    });
-                }
+                Err(source) => return Err(unreadable(self.path, source)),
             };
             if len == 0 {
                 return self.reader.finish().map(|()| None).map_err(unfit);
@@ -208,14 +200,15 @@ impl Iterator for Sections<'_> {
         match self.read() {
             Ok(Some(Section::Chunk(chunk))) => Some(Ok(chunk)),
             // The reader accepts only chunks after the header.
-            Ok(_) => {
+            last => {
                 self.has_ended = true;
-                None
-            }
-            Err(error) => {
-                self.has_ended = true;
-                Some(Err(error))
+                last.err().map(Err)
             }
         }
     }
+}
+
+fn unreadable(path: &Path, source: io::Error) -> OfflineError {
+    let what = path.display().to_string();
+    OfflineError::Io { what, source }
 }
