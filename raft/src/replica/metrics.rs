@@ -1,9 +1,9 @@
 //! The numbers of a replica for metrics.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use parking_lot::Mutex;
 
 use hearth_storage::{Answer, DurationCounts, EngineStats, Histogram, Query};
 
@@ -68,30 +68,16 @@ pub struct FailedWriteCounts {
 
 /// Counts failed writes.
 #[derive(Debug, Default)]
-pub(super) struct FailedWrites {
-    not_proposed: AtomicU64,
-    no_quorum: AtomicU64,
-    disk_full: AtomicU64,
-    unknown: AtomicU64,
-}
+pub(super) struct FailedWrites(Mutex<FailedWriteCounts>);
 
 impl FailedWrites {
     pub(super) fn add(&self, error: &WriteError) {
-        let count = match error {
-            WriteError::NotProposed(_) => &self.not_proposed,
-            WriteError::NoQuorum(_) => &self.no_quorum,
-            WriteError::DiskFull(_) => &self.disk_full,
-            WriteError::Unknown(_) => &self.unknown,
-        };
-        count.fetch_add(1, Ordering::Relaxed);
-    }
-
-    fn counts(&self) -> FailedWriteCounts {
-        FailedWriteCounts {
-            not_proposed: self.not_proposed.load(Ordering::Relaxed),
-            no_quorum: self.no_quorum.load(Ordering::Relaxed),
-            disk_full: self.disk_full.load(Ordering::Relaxed),
-            unknown: self.unknown.load(Ordering::Relaxed),
+        let mut counts = self.0.lock();
+        match error {
+            WriteError::NotProposed(_) => counts.not_proposed += 1,
+            WriteError::NoQuorum(_) => counts.no_quorum += 1,
+            WriteError::DiskFull(_) => counts.disk_full += 1,
+            WriteError::Unknown(_) => counts.unknown += 1,
         }
     }
 }
@@ -132,6 +118,7 @@ impl Replica {
             .collect();
         let (local_proposal_count, forwarded_proposal_count) = services.writer.proposal_counts();
         let (confirmed_read_count, failed_read_count) = services.reads.read_counts();
+        let failed_writes = *shared.failed_writes.0.lock();
         ReplicaMetrics {
             role: report::role(&raft),
             is_ready: self.conditions().serves_clients(false),
@@ -147,7 +134,7 @@ impl Replica {
             lags,
             local_proposal_count,
             forwarded_proposal_count,
-            failed_writes: shared.failed_writes.counts(),
+            failed_writes,
             confirmed_read_count,
             failed_read_count,
             syncs: services.syncs.durations.counts(),
