@@ -7,7 +7,6 @@ use hearth_cli::{
 };
 use hearth_net::system_text;
 use hearth_wire::{Family, Serializer, Uri};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::hosts::{self, OwnName};
@@ -201,33 +200,31 @@ impl Plan<'_> {
     }
 
     async fn examine_all(&self, targets: Vec<(Vec<Source>, Address)>) -> Vec<Place> {
-        let mut tasks = JoinSet::new();
+        let mut tasks = Vec::new();
         let user_timeout = self.session.config.connect.timeout;
-        for (index, (sources, address)) in targets.into_iter().enumerate() {
+        for (sources, address) in targets {
             let (mut options, pickle) = (self.config.connect.clone(), self.pickle);
             options.cluster_keys = self.session.options_for(&address).cluster_keys;
-            tasks.spawn(async move {
+            tasks.push(tokio::spawn(async move {
                 let ips = match &address {
                     Address::Tcp { host, .. } => hosts::resolve(host).await,
                     Address::Unix(_) => Vec::new(),
                 };
                 let state = examine(&address, &ips, options, pickle, user_timeout).await;
-                let place = Place {
+                Place {
                     address,
                     sources,
                     ips,
                     state,
-                };
-                (index, place)
-            });
+                }
+            }));
         }
         let mut places = Vec::new();
-        while let Some(done) = tasks.join_next().await {
+        for task in tasks {
             // A task that panics has printed its message.
-            places.extend(done);
+            places.extend(task.await);
         }
-        places.sort_by_key(|(index, _)| *index);
-        places.into_iter().map(|(_, place)| place).collect()
+        places
     }
 }
 
