@@ -25,35 +25,6 @@ def probe(host, route):
     return lab.run("bench", f"curl -s -w '%{{http_code}}' '{host}:9093/{route}'")
 
 
-def a_node_whose_syncs_hang_gives_up_the_leadership_and_the_address():
-    cluster = Cluster(lab, Setup(), random.Random(1))
-    holder = cluster.holder()
-    until(
-        "the holder leads",
-        lambda: lab.nsctl(f"cluster transfer-leader {VOTERS.index(holder) + 1}", None) and cluster.leader() == holder,
-    )
-    sound = cluster.others(holder)[0]
-    # Nobody asks for the verdict, so only the log's own sync shows the fault.
-    with delayed_syncs(cluster, [holder]):
-        lab.run("bench", f"nsctl -n {sound} --timeout 5 register lab.fan PYRO:fan@bench:1", None)
-        lab.wait_for(holder, "node", "the disk has failed: transferring leadership")
-        others = [f"leader: {VOTERS.index(it) + 1}\n" for it in cluster.others(holder)]
-        until("another node leads", lambda: any(it in probe(sound, "readyz?verbose") for it in others))
-        lab.holder(cluster.others(holder))
-        until("the address leaves", lambda: holder not in lab.holders())
-        assert re.search("(?s)not ready.*the disk of this node.*503", probe(holder, "readyz"))
-        assert metric(holder, "hearth_ready") == [0]
-        assert probe(holder, "livez").endswith("200")
-        until("the others are ready", lambda: probe(sound, "readyz").endswith("200"))
-        assert metric(sound, "hearth_cluster_healthy") == metric(sound, "hearth_cluster_may_fail") == [0]
-        for command in "cluster status", "cluster health", "doctor", "top --once":
-            until(
-                f"{command} names the disk",
-                lambda it=command: f"({holder}) takes no writes" in lab.run("bench", f"nsctl -n {sound} {it}", None),
-            )
-    until("the metrics recover", lambda: metric(sound, "hearth_cluster_(healthy|may_fail)") == [1, 1])
-
-
 def trials_are_no_clients_and_an_idle_node_does_not_sync():
     lab.init()
     lab.run("alpha", f"ip address add {FLOATING}/32 dev eth0")

@@ -10,6 +10,7 @@ mod macos;
 mod manual;
 mod oracle;
 mod paths;
+mod readiness;
 mod recovery_guide;
 mod rocksdb;
 mod scripts;
