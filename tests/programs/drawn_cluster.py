@@ -7,6 +7,7 @@ import random
 import shlex
 import socket
 import subprocess
+import time
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,8 @@ from lab import FLOATING, HERE, PATIENCE, VOTERS, Lab, until
 #: The host of the programs, and a host that a cluster of three leaves free.
 CLIENT, SPARE = "pc", "desk"
 CLIENT_PORT, PEER_PORT = 9090, 9092
+#: A name that only a history which the cluster has given up may have.
+LOST = "lab.lost"
 
 STRICT_RULES = """
 [[rule]]
@@ -25,6 +28,11 @@ may = ["read", "write", "admin"]
 who = "{client}"
 via = "pyro"
 may = ["read", "write:lab."]
+
+[[rule]]
+who = "127.0.0.1"
+via = "pyro"
+may = ["read"]
 """
 
 
@@ -41,6 +49,8 @@ class Setup:
     key: bool = False
     rules: bool = False
     writer: bool = False
+    #: Each data directory is on a file system of 300 MiB, at `~/disk`.
+    small_disks: bool = False
 
     @classmethod
     def draw(cls, dice: random.Random) -> "Setup":
@@ -70,7 +80,13 @@ class Cluster:
         lab.run("", f"cc -shared -fPIC -o slow_syncs.so {shlex.quote(str(HERE / 'slow_syncs.c'))}")
         os.environ["LD_PRELOAD"] = str(Path("slow_syncs.so").resolve())
         self.variables = ""
+        self.killed: set[str] = set()
+        #: The names whose registration was acknowledged since the fault began.
+        self.recent: list[str] = []
         self.write_directories()
+        for host in self.voters if setup.small_disks else []:
+            lab.run(host, "mkdir disk && mount -t tmpfs -o size=300m tmpfs disk")
+            lab.run(host, f"mkdir -m 700 disk/names && ln -s ~/disk/names {host}/names")
         if setup.floating:
             lab.start_keepalived(self.voters)
         lab.start(self.voters)
@@ -104,10 +120,12 @@ class Cluster:
         done = subprocess.run(command, capture_output=True, text=True, timeout=3 * PATIENCE)
         return done.returncode, json.loads(done.stdout) if done.stdout else {"reason": done.stderr.strip()}
 
+    def members(self) -> list[dict[str, Any]]:
+        return list(self.ask("status")[1].get("members", []))
+
     def leader(self) -> str:
         def find() -> list[str]:
-            members = self.ask("status")[1].get("members", [])
-            return [it["peer_addr"].partition(":")[0] for it in members if it.get("role") == "leader"]
+            return [it["peer_addr"].partition(":")[0] for it in self.members() if it.get("role") == "leader"]
 
         return str(until("a leader", find)[0])
 
@@ -123,22 +141,55 @@ class Cluster:
             self.lab.run(host, f"ss -K -t state connected sport = {PEER_PORT} or dport = {PEER_PORT}")
 
     def kill(self, hosts: list[str]) -> None:
+        self.killed.update(hosts)
         for host in hosts:
             self.lab.nodes[host].kill()
         for host in hosts:
             self.lab.nodes[host].wait()
 
-    def search(self, how_often: str) -> Any:
-        program = f"python {shlex.quote(str(HERE / 'searcher.py'))} {self.setup.family} {how_often}"
-        return self.lab.spawn(CLIENT, how_often, f"env {self.variables} {program}")
+    def living(self) -> list[str]:
+        return [it for it in self.voters if it not in self.killed]
 
-    def program_error(self, seconds: float) -> str | None:
+    def revive(self, hosts: list[str] | None = None) -> None:
+        """Starts these killed voters, or all."""
+        hosts = [it for it in hosts or self.voters if it in self.killed]
+        self.killed.difference_update(hosts)
+        self.lab.start(hosts)
+
+    def register(self, name: str, host: str) -> bool:
+        """Tries once to register a name at a voter. Returns true if that was acknowledged."""
+        words = f"-n {host} --timeout 5 register --replace {name} PYRO:{name.removeprefix('lab.')}@pc:4002"
+        return "Registered" in self.lab.nsctl(words, None)
+
+    def spawn(self, host: str, name: str, file: str, words: str) -> Any:
+        program = f"python {shlex.quote(str(HERE / file))} {self.setup.family} {words}"
+        return self.lab.spawn(host, name, f"env {self.variables} {program}")
+
+    def search(self, how_often: str, address: str = "") -> Any:
+        return self.spawn(CLIENT, how_often, "searcher.py", f"{how_often} {address}")
+
+    def error_of(self, program: Any, host: str, name: str, seconds: float) -> str | None:
         """Lets a program try for so long. Returns its last error, unless it has succeeded."""
-        program = self.search("once")
         try:
-            assert program.wait(seconds) == 0, self.lab.log(CLIENT, "once")
+            if program.wait(seconds) == 0:
+                return None
         except subprocess.TimeoutExpired:
             program.kill()
             program.wait()
-            return str(["no answer", *self.lab.log(CLIENT, "once").splitlines()][-1])
-        return None
+        log = self.lab.log(host, name)
+        assert "Traceback" not in log, log
+        return str(["no answer", *log.splitlines()][-1])
+
+    def program_error(self, seconds: float, address: str = "") -> str | None:
+        return self.error_of(self.search("once", address), CLIENT, "once", seconds)
+
+    def lookup_errors(self, seconds: float, lagging: list[str], is_sound: bool) -> list[str]:
+        """Runs `witness.py` at each living voter. The `lagging` ones may be old, if their read mode allows that."""
+        is_strict, deadline = self.setup.reads == "linearizable", time.monotonic() + seconds
+        options = f"--unknown {LOST}" + " --linearizable" * is_strict + " --sound" * is_sound
+        programs = {}
+        for host in self.living():
+            recent = " ".join(self.recent) if is_strict or host not in lagging else ""
+            programs[host] = self.spawn(host, "witness", "witness.py", f"{options} --known lab.lamp {recent}")
+        errors = {it: self.error_of(programs[it], it, "witness", deadline - time.monotonic()) for it in programs}
+        return [f"{host} {error}" for host, error in errors.items() if error]

@@ -19,6 +19,7 @@ from pathlib import Path
 
 from drawn_cluster import CLIENT, CLIENT_PORT, PEER_PORT, SPARE, Cluster
 from lab import FLOATING, until
+from restored_copies import restored
 
 Hosts = list[str]
 Fault = Callable[[Cluster, Hosts], AbstractContextManager[Hosts]]
@@ -32,6 +33,16 @@ class Level(enum.IntEnum):
     GOOD = 0
     WARNING = 1
     UNHEALTHY = 2
+
+
+class Part(enum.IntEnum):
+    """What a fault concerns. Two faults of one part could undo each other. Those of a pair begin in this order."""
+
+    MEMBERS = enum.auto()
+    ADDRESSES = enum.auto()
+    PEERS = enum.auto()
+    SYNCS = enum.auto()
+    SPACE = enum.auto()
 
 
 @contextmanager
@@ -64,6 +75,28 @@ def slow_syncs(cluster: Cluster, hosts: Hosts) -> AbstractContextManager[Hosts]:
     return delayed_syncs(cluster, hosts, cluster.dice.randrange(300, 2001))
 
 
+@contextmanager
+def disk_nearly_full(cluster: Cluster, hosts: Hosts) -> Iterator[Hosts]:
+    """Leaves 20 MiB free."""
+    for host in hosts:
+        cluster.lab.run(host, "fallocate -l $(($(df -m --output=avail disk | tail -1) - 20))M disk/filler")
+    yield hosts
+    for host in hosts:
+        cluster.lab.run(host, "rm disk/filler")
+
+
+@contextmanager
+def disk_full(cluster: Cluster, hosts: Hosts) -> Iterator[Hosts]:
+    """Another program goes on writing, so it also takes the reserve that the node releases."""
+    loop = "bash -c 'trap exit TERM; while true; do cat /dev/zero >> disk/filler 2> /dev/null; sleep 0.5; done'"
+    with disk_nearly_full(cluster, hosts):
+        fillers = [cluster.lab.spawn(host, "filler", loop) for host in hosts]
+        yield hosts
+        for filler in fillers:
+            filler.terminate()
+            filler.wait()
+
+
 def firewall(rule: str, hooks: str = "input") -> Fault:
     """In the `rule` for nft, `{voters}` stands for their addresses, and `{refuse}` drops or rejects."""
 
@@ -75,11 +108,12 @@ def firewall(rule: str, hooks: str = "input") -> Fault:
             f"chain {hook} {{ type filter hook {hook} priority 0; {hook[0]}if eth0 {filled}; }};"
             for hook in hooks.split()
         )
+        table = f"hidden_{secrets.token_hex(4)}"
         for host in hosts:
-            cluster.lab.run(host, f"nft -f - <<< 'table ip hidden {{ {chains} }}'")
+            cluster.lab.run(host, f"nft -f - <<< 'table ip {table} {{ {chains} }}'")
         yield hosts
         for host in hosts:
-            cluster.lab.run(host, "nft delete table ip hidden")
+            cluster.lab.run(host, f"nft delete table ip {table}")
 
     return inject
 
@@ -234,20 +268,26 @@ PLACES: dict[str, Callable[[Cluster], Hosts]] = {
 class Kind:
     inject: Fault
     place: str
-    #: The least that the verdict must say.
+    #: The least that the verdict must say. A warning must stay one.
     level: Level = Level.UNHEALTHY
+    part: Part = Part.ADDRESSES
     #: The cluster must stay healthy.
     is_harmless: bool = False
-    #: The fault concerns disks or connections between voters, so `may_fail` counts it, whatever else the verdict says.
-    is_counted: bool = False
+    #: Its voters may be cut off or behind.
+    may_lag: bool = False
     #: Programs must be served whatever the verdict says, because broadcasts can lead around the fault.
     is_bypassed: bool = False
+    #: Its hosts turn clients of the floating address away, which no trial can decide until they hold that address.
+    bars_address: bool = False
     needs_floating: bool = False
     needs_spare: bool = False
 
 
-counted = partial(Kind, is_counted=True)
+syncs = partial(Kind, part=Part.SYNCS, may_lag=True)
+peers = partial(Kind, part=Part.PEERS, may_lag=True)
+space = partial(Kind, part=Part.SPACE)
 floating = partial(Kind, needs_floating=True)
+dropped = partial(floating, is_bypassed=True, bars_address=True)
 harmless = partial(Kind, level=Level.GOOD, is_harmless=True)
 PEER_PORT_CLOSED = f"tcp dport {PEER_PORT} {NEW} {{refuse}}"
 client_port_closed = firewall(f"tcp dport {CLIENT_PORT} {{refuse}}")
@@ -256,27 +296,34 @@ address_dropped = firewall(f"ip daddr {FLOATING} drop")
 vrrp_dropped = firewall("meta l4proto 112 drop", "input output")
 
 KINDS = {
-    "disk_hangs_at_follower": counted(delayed_syncs, "follower"),
-    "disk_hangs_at_followers": counted(delayed_syncs, "followers"),
-    "disk_hangs_at_leader": counted(delayed_syncs, "leader"),
-    "disk_too_slow_at_followers": counted(partial(delayed_syncs, milliseconds=6000), "followers"),
-    "peer_port_closed_inwards": counted(firewall(PEER_PORT_CLOSED), "some"),
-    "peer_port_closed_outwards": counted(firewall(PEER_PORT_CLOSED, "output"), "some"),
-    "other_ca_at_one": counted(other_ca, "one"),
-    "other_ca_at_all": counted(other_ca, "all"),
-    "certificate_for_other_name": counted(other_certificate, "one"),
-    "other_cluster_key": counted(other_key, "one"),
-    "name_missing": counted(misnamed(""), "one"),
-    "name_wrong": counted(misnamed("10.9.0.99 {name}"), "one"),
-    "client_port_closed_at_standby": Kind(client_port_closed, "standby", Level.WARNING),
-    "client_port_closed_at_holder": floating(client_port_closed, "holder"),
-    "address_dropped_at_all": floating(address_dropped, "all", is_bypassed=True),
-    "address_dropped_at_holder": floating(address_dropped, "holder", is_bypassed=True),
+    "disk_hangs_at_follower": syncs(delayed_syncs, "follower"),
+    "disk_hangs_at_followers": syncs(delayed_syncs, "followers"),
+    "disk_hangs_at_leader": syncs(delayed_syncs, "leader"),
+    "disk_too_slow_at_followers": syncs(partial(delayed_syncs, milliseconds=6000), "followers"),
+    "disk_nearly_full_at_one": space(disk_nearly_full, "one"),
+    "disk_nearly_full_at_some": space(disk_nearly_full, "some"),
+    "disk_full_at_follower": space(disk_full, "follower", may_lag=True),
+    "disk_full_at_leader": space(disk_full, "leader", may_lag=True),
+    "restored_in_turn": Kind(restored, "one", part=Part.MEMBERS),
+    "restored_and_outgrown": Kind(partial(restored, is_outgrown=True), "one", part=Part.MEMBERS),
+    "peer_port_closed_inwards": peers(firewall(PEER_PORT_CLOSED), "some"),
+    "peer_port_closed_outwards": peers(firewall(PEER_PORT_CLOSED, "output"), "some"),
+    "other_ca_at_one": peers(other_ca, "one"),
+    "other_ca_at_all": peers(other_ca, "all"),
+    "certificate_for_other_name": peers(other_certificate, "one"),
+    "other_cluster_key": peers(other_key, "one"),
+    "name_missing": peers(misnamed(""), "one"),
+    "name_wrong": peers(misnamed("10.9.0.99 {name}"), "one"),
+    "client_port_closed_at_standby": Kind(client_port_closed, "standby", Level.WARNING, bars_address=True),
+    "client_port_closed_at_holder": floating(client_port_closed, "holder", bars_address=True),
+    "address_dropped_at_all": dropped(address_dropped, "all"),
+    "address_dropped_at_holder": dropped(address_dropped, "holder"),
     # No trial can show this before the address has moved.
-    "address_dropped_at_standbys": floating(address_dropped, "standbys", Level.GOOD, is_bypassed=True),
+    "address_dropped_at_standbys": dropped(address_dropped, "standbys", Level.GOOD),
     "vrrp_dropped_at_standby": floating(vrrp_dropped, "standby"),
     "vrrp_dropped_at_all": floating(vrrp_dropped, "all"),
     "keepalived_stopped_at_one": floating(keepalived_stopped, "one", Level.WARNING),
+    "keepalived_stopped_at_standbys": floating(keepalived_stopped, "standbys", Level.WARNING),
     "keepalived_stopped_at_all": floating(keepalived_stopped, "all", is_bypassed=True),
     "keepalived_killed_at_holder": floating(keepalived_killed, "holder"),
     "other_router_id": floating(other_router_id, "one"),
@@ -284,10 +331,18 @@ KINDS = {
     "address_shared": floating(address_shared, "standbys", needs_spare=True),
     "address_contested": floating(address_contested, "none", needs_spare=True),
     "nothing": harmless(nothing, "none"),
-    "slow_syncs": harmless(slow_syncs, "some"),
+    "slow_syncs": harmless(slow_syncs, "some", part=Part.SYNCS),
     "only_clients_at_client_port": harmless(firewall(f"ip saddr {{voters}} tcp dport {CLIENT_PORT} {{refuse}}"), "all"),
     "only_clients_at_address": harmless(
         firewall(f"ip saddr {{voters}} ip daddr {FLOATING} meta l4proto tcp {{refuse}}"), "all", needs_floating=True
     ),
-    "learner_off": harmless(learner_off, "none", needs_spare=True),
+    "learner_off": harmless(learner_off, "none", part=Part.MEMBERS, needs_spare=True),
 }
+
+#: The kinds that go together, as `FIRST+SECOND`.
+PAIRS = [
+    f"{first}+{second}"
+    for first, one in KINDS.items()
+    for second, other in KINDS.items()
+    if one.part < other.part and not (one.needs_spare and other.needs_spare) and "nothing" not in (first, second)
+]

@@ -1,7 +1,8 @@
 """Hides a fault in a cluster, asks for the verdict, and tests what that predicts. See `jepsen-tests/README.md`.
 
-A CASE is SEED or FIRST..LAST, which draw a cluster and take the kinds of fault in turn; KIND:SEED, which draws a
-cluster for that fault; KIND, on a plain cluster with a floating address; or `all`, for each KIND.
+A CASE is SEED or FIRST..LAST, which draw a cluster and take the kinds of fault in turn, or a pair for each third seed;
+KIND:SEED, which draws a cluster for that fault; KIND, on a plain cluster with a floating address; or `all`, for each
+KIND. KIND+KIND may stand for a KIND.
 """
 
 import argparse
@@ -13,10 +14,11 @@ import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 from drawn_cluster import Cluster, Setup
-from hidden_faults import KINDS, PLACES, Level
-from lab import PATIENCE, isolated
+from hidden_faults import KINDS, PAIRS, PLACES, Kind, Level, Part
+from lab import FLOATING, PATIENCE, isolated
 
 #: The seconds within which a fault should show, and for which a harmless oddity is watched.
 LIMIT = 30
@@ -62,27 +64,49 @@ class Case:
     """One case in its lab. What it finds goes into `result`."""
 
     def __init__(self, cluster: Cluster, name: str, result: Result, is_timed: bool) -> None:
-        self.cluster, self.name, self.kind, self.result, self.is_timed = cluster, name, KINDS[name], result, is_timed
+        self.cluster, self.names, self.result, self.is_timed = cluster, name.split("+"), result, is_timed
+        self.kinds = [KINDS[it] for it in self.names]
+        self.level = max(it.level for it in self.kinds)
+        self.is_harmless = all(it.is_harmless for it in self.kinds)
+        #: Each voter that a fault concerns, with that fault.
+        self.faulty: list[tuple[str, Kind]] = []
         self.patience = 1.5 * LIMIT if is_timed else PATIENCE
         self.verdict = Verdict(Level.UNHEALTHY, 0, False, "not asked")
 
     def run(self) -> None:
         if self.wait_for(self.is_whole, 0, PATIENCE) is None:
             return self.find("false alarm", f"before any fault: {self.verdict.text}")
-        hosts = PLACES[self.kind.place](self.cluster)
-        self.result.hosts = ",".join(hosts)
-        with self.kind.inject(self.cluster, hosts) as faulty:
-            if self.kind.is_harmless:
+        with ExitStack() as faults:
+            self.inject(faults)
+            begin = time.monotonic()
+            if self.is_harmless:
                 self.watch_for_false_alarm()
             else:
                 self.watch_for_alarm()
             self.check_verify()
-            killed = self.test_prediction(faulty)
+            if len(self.kinds) > 1 or len(self.faulty) > 1 or self.kinds[0].may_lag:
+                # Faults of several hosts or connections may show one after the other.
+                self.wait_for(lambda it: it.may_fail == 0, 1, begin + LIMIT - time.monotonic())
+            barred = self.barred_standbys()
+            # The verdict is not asked again, so that it learns nothing from the registration of this check.
+            self.check_lookups("before")
+            self.test_prediction(barred)
+            self.check_lookups("after")
         mended = time.monotonic()
-        self.cluster.lab.start(killed)
+        self.cluster.revive()
         if (cleared := self.wait_for(self.is_whole, STEADY, PATIENCE)) is None:
             return self.find("not cleared", self.verdict.text)
         self.result.cleared = cleared - mended
+
+    def inject(self, faults: ExitStack) -> None:
+        places = []
+        for kind in self.kinds:
+            places.append(PLACES[kind.place](self.cluster))
+            self.result.hosts = "+".join(map(",".join, places))
+            self.faulty += [(host, kind) for host in faults.enter_context(kind.inject(self.cluster, places[-1]))]
+
+    def damage(self, host: str) -> int:
+        return sum(1 + kind.level for it, kind in self.faulty if it == host)
 
     def find(self, what: str, details: str) -> None:
         self.result.findings.append(f"{what}: {' '.join(details.split())}")
@@ -116,7 +140,9 @@ class Case:
         return self.is_healthy(verdict) and verdict.level == Level.GOOD
 
     def is_alarmed(self, verdict: Verdict) -> bool:
-        return verdict.level >= self.kind.level and (verdict.is_address_taken or self.name != "address_taken")
+        if self.level == Level.WARNING:
+            return verdict.level == Level.WARNING
+        return verdict.level >= self.level and (verdict.is_address_taken or "address_taken" not in self.names)
 
     def watch_for_false_alarm(self) -> None:
         """A stalled machine may interrupt the good verdict, unless the run is timed."""
@@ -127,13 +153,10 @@ class Case:
         begin = time.monotonic()
         if (since := self.wait_for(self.is_alarmed, STEADY, self.patience)) is None:
             return self.find("not shown", self.verdict.text)
-        if self.kind.level > Level.GOOD:
+        if self.level > Level.GOOD:
             self.result.shown = since - begin
             if self.is_timed and self.result.shown > LIMIT:
                 self.find("late", f"more than {LIMIT} s")
-        if self.kind.is_counted:
-            # A fault of several hosts may show at one after the other.
-            self.wait_for(lambda it: it.may_fail == 0, 0, begin + LIMIT - time.monotonic())
 
     def check_verify(self) -> None:
         before = self.verdict.level
@@ -141,29 +164,56 @@ class Case:
         if self.ask().level == before == Level.UNHEALTHY and self.result.verify == 0:
             self.find("verify passes", self.verdict.text)
         # `verify` also asks whether a learner runs what its directory has.
-        if self.kind.is_harmless and self.name != "learner_off" and self.result.verify != 0:
+        if self.is_harmless and "learner_off" not in self.names and self.result.verify != 0:
             self.find("verify fails", json.dumps(report))
 
-    def test_prediction(self, faulty: list[str]) -> list[str]:
-        """Does the worst that the last verdict allows. Returns the voters that it has killed."""
+    def check_lookups(self, when: str) -> None:
+        """Each node that draws clients must serve them, `when` the connections break: "before" and "after"."""
+        cluster, name = self.cluster, f"lab.{when}"
+        if self.result.program != "fails" and cluster.register(name, min(cluster.living(), key=self.damage)):
+            cluster.recent.append(name)
+        print(time.strftime("%T"), "looking up", cluster.recent, "at", cluster.living())
+        lagging = [host for host, kind in self.faulty if kind.may_lag]
+        if errors := cluster.lookup_errors(self.patience, lagging, self.is_harmless):
+            self.find("wrong lookup", f"{when} the connections broke: {'; '.join(errors)}")
+
+    def barred_standbys(self) -> list[str]:
+        """Returns the voters at which the address would fail, unless it does already. No trial can decide that."""
+        barred = [host for host, kind in self.faulty if kind.bars_address]
+        return [] if self.cluster.lab.holders(barred) else barred
+
+    def test_prediction(self, barred: list[str]) -> None:
+        """Does the worst that the last verdict allows."""
         cluster, verdict, result = self.cluster, self.verdict, self.result
         result.verdict, result.may_fail = verdict.level.name.lower(), verdict.may_fail
         holders = cluster.lab.holders(cluster.voters)
-        killed = sorted(cluster.others(), key=lambda it: (it in faulty, it not in holders))[: verdict.may_fail]
+        killed = sorted(cluster.others(), key=lambda it: (self.damage(it), it not in holders))[: verdict.may_fail]
         print(time.strftime("%T"), "breaking the connections, and killing", killed)
         cluster.break_connections()
         cluster.kill(killed)
         if verdict.level == Level.GOOD:
             blame = "wrong prediction"
-        elif self.kind.is_counted and killed:
+        elif killed:
             blame = "wrong count"
         else:
-            blame = "not served" if self.kind.is_bypassed or self.kind.is_harmless else ""
-        error = cluster.program_error(self.patience if blame else GLANCE)
+            blame = "not served" if all(it.is_bypassed or it.is_harmless for it in self.kinds) else ""
+        # No trial can decide whether a standby's closed port admits clients, so broadcasts may go on leading there.
+        closed = [host for host, kind in self.faulty if kind is KINDS["client_port_closed_at_standby"]]
+        address = min(cluster.living(), key=lambda it: (it in closed, self.damage(it))) if closed else ""
+        error = cluster.program_error(self.patience if blame else GLANCE, address)
         result.program = "fails" if error else "works"
+        if not error and killed and cluster.setup.floating:
+            blame, error = "address lost", self.address_error(barred)
         if error and blame:
-            self.find(blame, f"after the kill of [{','.join(killed)}]: {error}")
-        return killed
+            now = ",".join(cluster.lab.holders(cluster.voters))
+            self.find(blame, f"after the kill of [{','.join(killed)}], with the holders [{now}]: {error}")
+
+    def address_error(self, barred: list[str]) -> str | None:
+        """Tries the floating address itself, unless it has moved to one of the `barred` voters."""
+        if self.cluster.lab.holders(barred):
+            return None
+        error = self.cluster.program_error(self.patience, FLOATING)
+        return None if self.cluster.lab.holders(barred) else error
 
 
 def run_here(programs: str, case: str, is_timed: bool) -> None:
@@ -171,8 +221,13 @@ def run_here(programs: str, case: str, is_timed: bool) -> None:
     name, _, seed = case.partition(":")
     dice = random.Random(case)
     setup = Setup.draw(dice) if seed else Setup()
-    setup.floating |= KINDS[name].needs_floating
-    setup.voters = 3 if KINDS[name].needs_spare else setup.voters
+    kinds = [KINDS[it] for it in name.split("+")]
+    if seed and len(kinds) > 1:
+        # Beside two faults, hardly any voter of three may fail.
+        setup.voters = dice.choice([3, 5, 5])
+    setup.floating |= any(it.needs_floating for it in kinds)
+    setup.voters = 3 if any(it.needs_spare for it in kinds) else setup.voters
+    setup.small_disks = any(it.part == Part.SPACE for it in kinds)
     result = Result(case, str(setup))
     with isolated(programs) as lab:
         try:
@@ -195,13 +250,23 @@ def run_apart(options: argparse.Namespace, case: str) -> Result:
     return result
 
 
+def name_of(seed: int) -> str:
+    if seed % 3 == 0:
+        return random.Random(seed).choice(PAIRS)
+    return list(KINDS)[(seed - seed // 3) % len(KINDS)]
+
+
 def cases_of(word: str) -> list[str]:
     if word == "all":
         return list(KINDS)
-    if word.partition(":")[0] in KINDS:
-        return [word]
+    name, colon, seed = word.partition(":")
+    for ordered in name, "+".join(reversed(name.split("+"))):
+        if ordered in KINDS or ordered in PAIRS:
+            return [ordered + colon + seed]
+    if "+" in name:
+        raise argparse.ArgumentTypeError(f"{name} is not a pair of kinds that go together")
     first, _, last = word.partition("..")
-    return [f"{list(KINDS)[seed % len(KINDS)]}:{seed}" for seed in range(int(first), int(last or first) + 1)]
+    return [f"{name_of(it)}:{it}" for it in range(int(first), int(last or first) + 1)]
 
 
 def span(seconds: list[float | None]) -> str:
@@ -212,8 +277,8 @@ def span(seconds: list[float | None]) -> str:
 def summarize(results: list[Result]) -> None:
     row = "{:30} {:>5} {:>5}  {:22} {:12} {:9} {:9} {}".format
     print("", row("kind", "cases", "agree", "verdict", "program", "shown", "cleared", "findings"), sep="\n")
-    for name in KINDS:
-        if own := [it for it in results if it.case.partition(":")[0] == name]:
+    for name in [*KINDS, "pairs"]:
+        if own := [it for it in results if ("pairs" if "+" in it.case else it.case.partition(":")[0]) == name]:
             findings = [finding.partition(":")[0] for it in own for finding in it.findings]
             cells = [
                 "/".join(sorted({it.verdict for it in own})),

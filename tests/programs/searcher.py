@@ -1,6 +1,7 @@
 """An unchanged Pyro program that searches by broadcast, registers and looks up: `searcher.py Pyro4|Pyro5 once|always`.
 
-After each error it prints a line, and searches again. With `once` it exits after its first success.
+After each error it prints a line, and searches again. With `once` it exits after its first success. A third
+argument is an address, which it uses instead of a broadcast.
 """
 
 import importlib
@@ -8,7 +9,7 @@ import os
 import sys
 import time
 
-family, how_often = sys.argv[1:]
+family, how_often, *address = sys.argv[1:]
 pyro = importlib.import_module("Pyro4" if family == "Pyro4" else "Pyro5.api")
 errors = importlib.import_module(f"{family}.errors")
 pyro.config.COMMTIMEOUT = 10
@@ -16,7 +17,7 @@ key = os.environb.get(b"PYRO_HMAC_KEY")
 
 
 def work() -> None:
-    with pyro.locateNS(hmac_key=key) if family == "Pyro4" else pyro.locate_ns() as ns:
+    with pyro.locateNS(*address, hmac_key=key) if family == "Pyro4" else pyro.locate_ns(*address) as ns:
         while True:
             name, uri = f"lab.{how_often}", f"PYRO:o{time.time_ns()}@pc:4002"
             ns.register(name, uri)

@@ -80,6 +80,24 @@ cases! {
     address_taken,
     #[ignore = "slow"]
     slow_syncs,
+    #[ignore = "slow"]
+    disk_nearly_full_at_one,
+    #[ignore = "slow"]
+    disk_full_at_follower,
+    #[ignore = "slow"]
+    disk_full_at_leader,
+    #[ignore = "slow"]
+    keepalived_stopped_at_standbys,
+    #[ignore = "slow"]
+    restored_in_turn,
+    #[ignore = "slow"]
+    restored_and_outgrown,
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_pair_of_faults() {
+    run_case("keepalived_stopped_at_one+disk_nearly_full_at_one:1");
 }
 
 #[test]
@@ -90,8 +108,6 @@ fn a_drawn_case() {
 
 cases! {
     run_scene:
-    #[ignore = "slow"]
-    a_node_whose_syncs_hang_gives_up_the_leadership_and_the_address,
     #[ignore = "slow"]
     trials_are_no_clients_and_an_idle_node_does_not_sync,
     #[ignore = "slow"]
