@@ -336,6 +336,8 @@ impl Replica {
         deadline: Instant,
     ) -> Result<ClusterReply, ClusterError> {
         let open = self.shared.open().ok_or_else(shut_down)?;
+        let divergence = &self.shared.services.divergence;
+        divergence.check().map_err(ClusterError::NoQuorum)?;
         match &open.admin {
             Some(admin) => admin.change(change, deadline.into()).await,
             None => Err(ClusterError::Alone),

@@ -264,7 +264,8 @@ fn all_machines_were_restored() {
          answers alpha; answers beta
          # Elections before the crash must not leave gamma with the highest term.
          for id in 1 2 1 2; do until_true \"nsctl --config lab/admin/nsctl.toml cluster transfer-leader $id\"; done
-         begin gamma; until_true 'nsctl -n gamma lookup newest 2>&1 | grep diverged'; fails nsctl -n alpha lookup newest",
+         begin gamma; until_true 'nsctl -n gamma lookup newest 2>&1 | grep diverged'; fails nsctl -n alpha lookup newest
+         nsctl --config lab/admin/nsctl.toml --endpoints gamma,alpha -o json snapshot save sound.snap | grep '\"confirmed\": *true'",
         &steps("All machines were restored"),
         "healthy 3; all_there gamma; nsctl -n alpha lookup newest",
     );

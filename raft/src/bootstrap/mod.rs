@@ -153,6 +153,7 @@ async fn assemble_all(
         take_part(&core, &services, majority_wait, &mut tasks).await?;
         if let Some(asked) = asked {
             named::await_first_look(&open.reporter, asked, began, core.is_new).await;
+            open.reporter.compare_with_majority().await;
         }
         Ok::<_, StartError>(())
     };

@@ -237,6 +237,25 @@ impl Reporter {
         (status, conditions)
     }
 
+    /// Finds a divergence that the log ids hide, because one node has led in the same term in both histories: at the same
+    /// index, the leader and a majority have another state than this node.
+    pub(crate) async fn compare_with_majority(&self) -> Option<()> {
+        let report = async |id| Some(self.report_of(id, REPORT_DURATION_MAX).await.ok()?.0);
+        let leader = self.node.leader().filter(|_| !self.leadership.is_cut_off());
+        let (theirs, own) = (report(leader?).await?, self.report().ok()?.0);
+        let is_level = (own.last_applied, own.version) == (theirs.last_applied, theirs.version);
+        if is_level && own.state_hash != theirs.state_hash {
+            // The other voters may learn of the last commit only with the next heartbeat.
+            tokio::time::sleep(self.leadership.timeout()).await;
+            let voters = join_all(self.node.raft.voter_ids().map(report)).await;
+            let hashes = voters.iter().flatten().map(|it| &it.state_hash);
+            if hashes.filter(|it| **it == theirs.state_hash).count() > voters.len() / 2 {
+                self.divergence.record(own.last_applied, theirs.id);
+            }
+        }
+        Some(())
+    }
+
     /// Returns the report of one member, or the reason why there is none.
     pub(crate) async fn report_of(&self, id: u64, timeout: Duration) -> Result<Report, String> {
         if id == self.node.id() {
@@ -289,12 +308,13 @@ pub(crate) fn role(metrics: &RaftMetrics<TypeConfig>) -> Role {
     }
 }
 
-/// Compares the states of all members periodically while this node leads. Never returns.
+/// Compares the states of all members periodically while this node leads, and otherwise its own. Never returns.
 pub(crate) async fn watch_divergence(reporter: Arc<Reporter>) {
     loop {
         tokio::time::sleep(COMPARE_INTERVAL).await;
         if !reporter.node.leads() {
             reporter.raise("divergence", Vec::new());
+            reporter.compare_with_majority().await;
             continue;
         }
         let (status, _) = reporter.cluster_status(REPORT_DURATION_MAX).await;

@@ -1,5 +1,6 @@
 //! The `snapshot` commands, about files that hold a whole registry.
 
+use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
@@ -14,7 +15,7 @@ use crate::nsctl::failure::{Failure, invalid};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output::counted;
 use crate::nsctl::patience::in_turn;
-use crate::nsctl::session::Session;
+use crate::nsctl::session::{Place, Session};
 
 /// Number of bytes of a file that are read at once.
 const PIECE_LEN: usize = 1 << 20;
@@ -118,16 +119,27 @@ async fn save(session: &Session, path: &Path) -> Result<(SnapshotAbout, u64), Fa
              without -t",
         )));
     }
-    let work = async |cluster: &mut Cluster<'_>| {
+    // The copy of a node that has diverged, or has no majority, is saved only if no other node gives one.
+    let needs_majority = Cell::new(matches!(&session.place, Place::Endpoints(it) if it.len() > 1));
+    let has_refused = Cell::new(false);
+    let mut work = async |cluster: &mut Cluster<'_>| {
         // Another node may have failed halfway.
         draft.rewind().map_err(failed)?;
         let begun = in_turn(async || cluster.snapshot_begin().await).await?;
-        let fetched = fetch(cluster, &begun.id, &mut draft, path).await;
+        has_refused.set(needs_majority.get() && !begun.about.confirmed);
+        let fetched = match has_refused.get() {
+            true => Err(Failure::NotHealthy),
+            false => fetch(cluster, &begun.id, &mut draft, path).await,
+        };
         // Without this call the node drops the snapshot by itself after a while.
         let _ = in_turn(async || cluster.snapshot_end(&begun.id).await).await;
         fetched
     };
-    let found = session.on_cluster_as_admin(work).await?;
+    let mut found = session.on_cluster_as_admin(&mut work).await;
+    if needs_majority.take() && has_refused.get() {
+        found = session.on_cluster_as_admin(work).await;
+    }
+    let found = found?;
     draft.finish().map_err(failed)?;
     Ok(found)
 }
