@@ -79,18 +79,19 @@ impl Node {
     }
 
     /// Chooses the next leader among `voters`: the one with the most of the log that can take writes. If none can, one
-    /// that needs no repair is better than no leader.
+    /// that can answer lookups and renew leases is better than no leader, even with a full disk.
     pub(crate) async fn successor(&self, mut voters: Vec<u64>, timeout: Duration) -> Option<u64> {
-        let (matched, mut fallback) = (self.metrics().replication?, None);
+        let (matched, mut weak, mut full) = (self.metrics().replication?, None, None);
         voters.sort_by_key(|id| Reverse(matched.get(id)));
         for id in voters.into_iter().filter(|id| *id != self.id()) {
             match self.report_of(id, timeout).await {
-                Ok((_, conditions)) if conditions.can_take_writes() => return Some(id),
-                Ok((_, conditions)) if !conditions.needs_repair() => _ = fallback.get_or_insert(id),
+                Ok((_, it)) if it.can_take_writes() => return Some(id),
+                Ok((_, it)) if !it.needs_repair() => weak = weak.or(Some(id)),
+                Ok((_, it)) if it.serves_clients(false) => full = full.or(Some(id)),
                 _ => {}
             }
         }
-        fallback
+        weak.or(full)
     }
 
     /// Switches openraft's own election timer off while the result, or another like it, lives.

@@ -215,6 +215,15 @@ def a_node_with_a_nearly_full_disk_is_ready_but_no_other_may_stop():
     recovers(cluster, "alpha")
 
 
+def the_address_leaves_a_cut_off_node_also_if_all_disks_are_nearly_full():
+    cluster = found(small_disks=True)
+    with disk_nearly_full(cluster, VOTERS):
+        until("each disk is named", lambda: all("nearly full" in str(get(it, "readyz")) for it in VOTERS))
+        holder = cluster.holder()
+        with lab.fault(holder, "cut off, VRRP passes"):
+            lab.holder(cluster.others(holder))
+
+
 def a_node_with_a_full_disk_is_ready_until_it_misses_a_write():
     cluster = found(small_disks=True)
     # An election would write an entry.
@@ -309,6 +318,25 @@ def diverged_learners_serve_nobody_and_keep_their_names(reads="linearizable", ne
 
 def learners_with_stale_reads_diverge_from_a_log_that_has_outgrown_theirs():
     diverged_learners_serve_nobody_and_keep_their_names("stale", 3 * GAP)
+
+
+def a_learner_diverges_although_both_histories_have_the_same_log_ids():
+    """A sole voter leads in the next term after each start."""
+
+    def restart(change):
+        cluster.kill(["alpha"])
+        lab.run("alpha", change)
+        cluster.revive(["alpha"])
+
+    cluster = found(voters=1, floating=False)
+    lab.add_learner("bench")
+    restart("cp -a alpha/names copy")
+    register(cluster, LOST, "bench", GAP)
+    cluster.kill(["bench"])
+    restart("rm -r alpha/names && mv copy alpha/names")
+    register(cluster, "lab.restored", "alpha", 3 * GAP)
+    cluster.revive(["bench"])
+    until("the learner refuses", lambda: "diverged" in lab.nsctl(f"-n bench lookup {LOST}", None))
 
 
 with isolated(sys.argv[1]) as lab:

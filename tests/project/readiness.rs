@@ -29,10 +29,12 @@ scenes! {
     a_node_whose_writes_block_names_only_its_disk,
     a_node_with_a_nearly_full_disk_is_ready_but_no_other_may_stop,
     a_node_with_a_full_disk_is_ready_until_it_misses_a_write,
+    the_address_leaves_a_cut_off_node_also_if_all_disks_are_nearly_full,
     only_standbys_may_stop_while_the_address_cannot_move,
     an_emptied_founder_draws_no_clients_beside_its_cluster,
     a_diverged_voter_serves_nobody_and_keeps_its_names,
     a_voter_diverges_from_a_log_that_has_outgrown_its_own,
     diverged_learners_serve_nobody_and_keep_their_names,
     learners_with_stale_reads_diverge_from_a_log_that_has_outgrown_theirs,
+    a_learner_diverges_although_both_histories_have_the_same_log_ids,
 }

@@ -85,7 +85,8 @@ fn why_not_floating(
         return Some("floating: the node is stopping, or does not have this floating-address");
     }
     // Reads from its own copy do not count, because another node may be able to write.
-    let can_write = server.service.replica().conditions().can_take_writes();
+    let can_write = server.service.conditions_as_last_resort().can_take_writes()
+        && server.service.disk_fault().is_none();
     (needs_majority && !can_write).then_some("floating: the node cannot write")
 }
 

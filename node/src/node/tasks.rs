@@ -98,7 +98,7 @@ async fn announce(
 ) {
     let (announced, floating) = watch::channel(None);
     let responder = responder.map(|it| it.count_in(service.metrics().clone()).prefer(floating));
-    let can_serve = || service.answers_broadcasts();
+    let can_serve = || service.serves_clients(&service.conditions_as_last_resort());
     let until = withdrawn.clone();
     let work = async {
         // Broadcasts wait in the socket meanwhile. A program would keep the node's own address for good.

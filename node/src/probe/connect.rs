@@ -273,10 +273,10 @@ fn is_relative(address: IpAddr) -> bool {
     address.is_loopback() || address.is_unspecified()
 }
 
-/// Returns true if `place` is on this machine.
+/// Returns true if `place` is known to be on this machine. Without a free socket, it is not.
 pub(super) fn is_here(place: SocketAddr) -> bool {
-    let address = place.ip();
-    is_relative(address) || hearth_net::source_towards(place).is_ok_and(|own| own.ip() == address)
+    is_relative(place.ip())
+        || hearth_net::is_own(place) && hearth_net::source_towards(place).is_ok()
 }
 
 #[cfg(test)]

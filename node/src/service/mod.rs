@@ -117,8 +117,8 @@ pub(crate) struct Service {
     peer_addr: OnceLock<String>,
     floating: OnceLock<cluster::floating::Floating>,
     probes: cluster::probes::Probes,
-    /// True while this node leads with a hung disk, and no other voter is ready.
-    is_last_resort: AtomicBool,
+    /// The fault of this node's disk, while no voter is better off.
+    excused: parking_lot::Mutex<Option<hearth_raft::Condition>>,
     provenance: OnceLock<Provenance>,
     /// True if this node has no access rules, and a voter had some when it was last asked.
     lacks_rules: AtomicBool,
@@ -162,7 +162,7 @@ impl Service {
             peer_addr: OnceLock::new(),
             floating: OnceLock::new(),
             probes: cluster::probes::Probes::default(),
-            is_last_resort: AtomicBool::new(false),
+            excused: None.into(),
             provenance: OnceLock::new(),
             lacks_rules: AtomicBool::new(false),
             machine: OnceLock::new(),

@@ -1,10 +1,10 @@
 //! What follows from this node's conditions, given its read mode.
 
 use std::convert::Infallible;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use hearth_raft::{Condition, Conditions};
+use hearth_raft::Condition::{self, DiskFull, DiskHung, DiskNearlyFull};
+use hearth_raft::Conditions;
 
 use crate::config::ReadMode;
 use crate::service::Service;
@@ -18,18 +18,34 @@ impl Service {
         conditions.serves_clients(self.read_mode() != ReadMode::Linearizable)
     }
 
-    /// Returns true if this node serves clients, or if they have no other: a leader needs no sync for a lookup.
-    pub(crate) fn answers_broadcasts(&self) -> bool {
-        let mut conditions = self.replica.conditions();
-        if self.is_last_resort.load(Ordering::Relaxed) {
-            conditions.0.retain(|it| *it != Condition::DiskHung);
-        }
-        self.serves_clients(&conditions)
+    /// Returns the conditions, without a fault of the disk if clients have no better node than this one.
+    pub(crate) fn conditions_as_last_resort(&self) -> Conditions {
+        let (mut conditions, excused) = (self.replica.conditions(), *self.excused.lock());
+        conditions.0.retain(|it| Some(*it) != excused);
+        conditions
     }
 
-    /// Logs when the disk fails and recovers, and finds out meanwhile whether this leader is the last resort of clients.
+    /// Finds that fault. A leader needs no sync for a lookup, and a node without space is better for the floating address
+    /// than one that serves nothing.
+    async fn find_excused(&self) -> Option<Condition> {
+        let (replica, fault) = (&self.replica, *self.replica.conditions().0.first()?);
+        let is_better: fn(&Conditions) -> bool = match fault {
+            DiskHung if replica.known_leader()? == replica.node_id() => {
+                |it| it.serves_clients(false)
+            }
+            DiskFull | DiskNearlyFull if self.floating.get().is_some() => {
+                Conditions::can_take_writes
+            }
+            _ => return None,
+        };
+        let (_, all) = replica.survey(POLL_INTERVAL).await.ok()?;
+        let mut voters = self.voters().into_iter().filter_map(|it| all.get(&it.id));
+        (!voters.any(is_better)).then_some(fault)
+    }
+
+    /// Logs when the disk fails and recovers, and keeps [`Self::conditions_as_last_resort`] up to date.
     pub(crate) async fn watch_disk(&self) -> Infallible {
-        let (replica, mut had_failed) = (&self.replica, false);
+        let mut had_failed = false;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let fault = self.disk_fault();
@@ -42,12 +58,8 @@ impl Service {
                 _ => {}
             }
             had_failed = fault.is_some();
-            let mut is_last = had_failed && replica.known_leader() == Some(replica.node_id());
-            if is_last && let Ok(status) = replica.cluster_status(POLL_INTERVAL).await {
-                let voters = status.members.into_iter().filter(|it| it.member.voter);
-                is_last = !voters.filter_map(|it| it.report).any(|it| it.ready);
-            }
-            self.is_last_resort.store(is_last, Ordering::Relaxed);
+            let excused = self.find_excused().await;
+            *self.excused.lock() = excused;
         }
     }
 }

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hearth_raft::MemberInfo;
+use hearth_raft::{Condition, MemberInfo};
 use ipnet::IpNet;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -121,15 +121,10 @@ impl<'a> Tracker<'a> {
         }
         *service.metrics.floating.lock() = Some((address.ip(), is_held_here));
         let misplaced = misplaced.map(|it| format!("floating-address: {it}"));
-        self.raise(
-            misplaced
-                .into_iter()
-                .chain(state.alarm(address, &reports))
-                .collect(),
-        );
-    }
-
-    fn raise(&mut self, alarms: Vec<String>) {
+        // A node that is cut off would take the holder for another machine.
+        let is_cut_off = service.replica.conditions().has(&[Condition::CutOff]);
+        let alarm = state.alarm(address, &reports).filter(|_| !is_cut_off);
+        let alarms = Vec::from_iter(misplaced.into_iter().chain(alarm));
         for new in alarms.iter().filter(|it| !self.alarms.contains(it)) {
             tracing::warn!("{new}");
         }

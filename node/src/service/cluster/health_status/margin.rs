@@ -1,6 +1,6 @@
 //! How many voters may fail, and which ones may be stopped.
 
-use hearth_raft::{Conditions, MemberInfo};
+use hearth_raft::{Condition, Conditions, MemberInfo};
 
 use super::Survey;
 use crate::service::cluster::probes::Outcome;
@@ -23,18 +23,21 @@ impl Survey {
         let has_majority = |test| self.voters().filter(|it| self.is(it, test)).count() > half;
         let is_spare = |test| !self.majorities(test, Some(voter.id)).is_empty();
         let writes = Conditions::can_take_writes;
-        // A leader with a hung disk still serves through the others.
-        let is_working_leader = self.leader() == Some(voter.id) && has_majority(writes);
-        if !self.is(voter, serves) && !is_working_leader {
+        // With hung disks, a leader still answers lookups while a majority answers its heartbeats.
+        let is_heard = |it: &&MemberInfo| self.is(it, |it| !it.has(&[Condition::CutOff]));
+        let mut heard = self.voters().filter(is_heard);
+        let leader = heard.find(|it| Some(it.id) == self.leader() && self.voters().count() > 2);
+        if !self.is(voter, serves) && leader != Some(voter) {
+            let others = self.voters().filter(is_heard).filter(|it| *it != voter);
             // Without a majority, one that only lags may be about to complete it.
-            has_majority(serves) && self.leader().is_some()
-                || self.is(voter, Conditions::needs_repair)
-        } else if has_majority(writes) || self.is(voter, writes) {
-            is_spare(writes) && !self.is_only_possible_holder(voter)
-        } else {
-            // Most disks are nearly full, so there are only lookups and removals to keep.
-            is_spare(serves)
+            return match self.is(voter, Conditions::needs_repair) {
+                true => leader.is_none() || others.count() > half,
+                false => has_majority(serves) && self.leader().is_some(),
+            };
         }
+        // If most disks are nearly full, there are only lookups and removals to keep.
+        let needs_writes = has_majority(writes) || self.is(voter, writes);
+        is_spare(if needs_writes { writes } else { serves }) && !self.is_only_possible_holder(voter)
     }
 
     /// Returns all sets of voters, as masks. A cluster has at most nine.

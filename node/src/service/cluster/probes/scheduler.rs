@@ -199,10 +199,8 @@ impl Scheduler {
             return Outcome::NotKnown;
         };
         match &entry.state {
-            // A disk whose syncs outlast the wait of a request would otherwise never be known to a rare scrape.
             State::Passed { at, took } => match entry.running {
                 Some(began) if began.elapsed() >= OVERDUE_MIN + *took * 2 => Outcome::NotKnown,
-                Some(_) if probe == Probe::Disk => Outcome::Passed,
                 _ if at.elapsed() < VALIDITY => Outcome::Passed,
                 _ => Outcome::NotKnown,
             },
@@ -367,6 +365,7 @@ mod tests {
         );
         advance(VALIDITY).await;
         assert_eq!(scheduler.outcome(disk.probe), Outcome::NotKnown);
+        assert_eq!(attempt(&mut scheduler, 1).await, Outcome::NotKnown);
     }
 
     #[tokio::test(start_paused = true)]

@@ -57,10 +57,24 @@ impl View {
 
     /// Returns the surplus as far as the probes confirm it. Free space and keepalived do not count: no restart changes them.
     pub(super) fn probed_surplus(&self) -> usize {
-        let counts = |it: &Finding| matches!(it.kind, Kind::Connection | Kind::Disk);
+        let counts =
+            |it: &Finding| it.kind == Kind::Connection || it.kind == Kind::Disk && it.is_pending();
         let told =
             key(&self.health, "may_fail").filter(|_| findings(&self.health).iter().any(counts));
         told.or(self.surplus()).unwrap_or_default()
+    }
+
+    /// Returns true if the cluster works as well without this voter.
+    pub(super) fn may_stop(&self, voter: &MemberStatus) -> bool {
+        if let Some(ids) = key::<Vec<u64>>(&self.health, "may_stop") {
+            return ids.contains(&voter.id);
+        }
+        // A release before 0.7.0 leaves this to `nsctl`, and counts voters whose disks are full or nearly full.
+        let is_full = |it: &&MemberStatus| it.alarms.iter().any(|it| it.contains(" full: "));
+        let full = self
+            .voters()
+            .filter(|it| is_ready(it) && is_full(it) && !is_full(&voter));
+        self.probed_surplus() > full.count() || self.surplus().is_some() && !is_ready(voter)
     }
 }
 

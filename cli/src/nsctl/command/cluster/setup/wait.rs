@@ -168,21 +168,19 @@ pub(super) fn node_timeout(session: &Session) -> Duration {
 
 /// `planned` is the number of voters in the plan, which counts those that have no vote yet.
 fn may_stop<'a>(views: &'a Views, node: &Node, planned: usize) -> Result<&'a View, String> {
+    // During an upgrade, the voters that know of more faults decide.
+    let decides = |it: &View| it.health.more.contains_key("may_stop") && it.surplus().is_some();
     first_to_agree(views, |view| {
-        let own = view.member(node);
         let has_majority = view.surplus().is_some();
-        let may = match own {
+        let may = match view.member(node) {
+            _ if !decides(view) && views.all.iter().any(decides) => return Err(None),
             None if node.is_learner => true,
             // It may be a voter under its earlier name.
             None => key(&view.health, "may_fail").or(view.surplus()) > Some(0),
             Some(own) if !own.voter => true,
             // No order keeps such a cluster serving.
             _ if has_majority && planned.max(view.voters().count()) < 3 => true,
-            Some(own) => match key::<Vec<u64>>(&view.health, "may_stop") {
-                Some(ids) => ids.contains(&own.id),
-                // A release before 0.7.0 leaves this to `nsctl`.
-                None => view.probed_surplus() > 0 || has_majority && !is_ready(own),
-            },
+            Some(own) => view.may_stop(own),
         };
         may.then_some(()).ok_or_else(|| Some(trouble(view)))
     })

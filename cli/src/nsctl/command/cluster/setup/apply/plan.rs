@@ -145,10 +145,9 @@ impl<'a> Work<'a> {
         }
         // First the nodes without which the cluster serves anyway, and last the holder, so that the address moves once.
         seen.sort_by_key(|(it, facts, _)| {
-            (
-                self.member(&it.target.node).is_some_and(is_ready),
-                facts.has_address,
-            )
+            let ready = self.member(&it.target.node).filter(|it| is_ready(it));
+            let is_needed = |(it, view): (&MemberStatus, &View)| it.voter && !view.may_stop(it);
+            (ready.zip(self.view()).map(is_needed), facts.has_address)
         });
         let is_taken = self.is_address_taken(&seen);
         for (index, (wanted, facts, changes)) in seen.iter().enumerate() {
