@@ -183,12 +183,12 @@ class Cluster:
     def program_error(self, seconds: float, address: str = "") -> str | None:
         return self.error_of(self.search("once", address), CLIENT, "once", seconds)
 
-    def lookup_errors(self, seconds: float, lagging: list[str], is_sound: bool) -> list[str]:
-        """Runs `witness.py` at each living voter. The `lagging` ones may be old, if their read mode allows that."""
+    def lookup_errors(self, hosts: list[str], seconds: float, lagging: list[str], is_sound: bool) -> list[str]:
+        """Runs `witness.py` at these voters. The `lagging` ones may be old, if their read mode allows that."""
         is_strict, deadline = self.setup.reads == "linearizable", time.monotonic() + seconds
         options = f"--unknown {LOST}" + " --linearizable" * is_strict + " --sound" * is_sound
         programs = {}
-        for host in self.living():
+        for host in hosts:
             recent = " ".join(self.recent) if is_strict or host not in lagging else ""
             programs[host] = self.spawn(host, "witness", "witness.py", f"{options} --known lab.lamp {recent}")
         errors = {it: self.error_of(programs[it], it, "witness", deadline - time.monotonic()) for it in programs}

@@ -162,7 +162,10 @@ class Case:
         before = self.verdict.level
         self.result.verify, report = self.cluster.ask("verify lab")
         if self.ask().level == before == Level.UNHEALTHY and self.result.verify == 0:
-            self.find("verify passes", self.verdict.text)
+            # As the manual says, `verify` shows an alarm about free space, and keeps its exit code.
+            is_only_space = all(it.part is Part.SPACE for it in self.kinds if it.level == Level.UNHEALTHY)
+            if not is_only_space or report["health"]["healthy"]:
+                self.find("verify passes", self.verdict.text)
         # `verify` also asks whether a learner runs what its directory has.
         if self.is_harmless and "learner_off" not in self.names and self.result.verify != 0:
             self.find("verify fails", json.dumps(report))
@@ -174,7 +177,10 @@ class Case:
             cluster.recent.append(name)
         print(time.strftime("%T"), "looking up", cluster.recent, "at", cluster.living())
         lagging = [host for host, kind in self.faulty if kind.may_lag]
-        if errors := cluster.lookup_errors(self.patience, lagging, self.is_harmless):
+        # A node does not know the name by which its clients check its certificate.
+        misnamed = [host for host, kind in self.faulty if kind is KINDS["certificate_for_other_name"]]
+        hosts = [it for it in cluster.living() if not (cluster.setup.tls and it in misnamed)]
+        if errors := cluster.lookup_errors(hosts, self.patience, lagging, self.is_harmless):
             self.find("wrong lookup", f"{when} the connections broke: {'; '.join(errors)}")
 
     def barred_standbys(self) -> list[str]:
