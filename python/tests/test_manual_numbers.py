@@ -28,7 +28,7 @@ CLAIMS = {
     "docs/guides/change-a-cluster.md": """
         certificates last {LIFETIME@AUTHORITY_LIFETIME}…In the last {EXPIRY_NOTICE},
         at most {VOTER_COUNT_MAX}
-        see the node serve within {PATIENCE@TRIAL_INTERVAL}
+        see the node serve within {TIMEOUT@PROBE_INTERVAL}
     """,
     "docs/guides/dead-programs.md": """
         each daemon every {health-interval}
