@@ -30,9 +30,9 @@ pub struct Tuning {
     /// longer log does not help: a member that lags behind this far catches up faster from a snapshot. Up to
     /// four times as much is kept while a snapshot is being sent.
     pub log_len_max: u64,
-    /// Maximum number of log entries with commands of this node's clients that are under way at once. A lower
-    /// number makes larger entries, but three nodes take about a fifth fewer registrations with one or two than with
-    /// the default of four.
+    /// Maximum number of log entries with commands of this node's clients that are under way at once. Beyond the
+    /// first four they keep a distance, so only slow links and disks use many. A write that finds them all under way waits
+    /// for a further round trip.
     pub entries_in_flight_max: usize,
     /// The time of silence after which a follower campaigns: minimum and maximum. With the default, a leader that
     /// gives no sign of life at all is replaced sooner, after a time that follows the measured delays.
@@ -65,7 +65,7 @@ impl Default for Tuning {
             log_keep_entry_count: 20_000,
             purge_entry_count: 4096,
             log_len_max: 64 << 20,
-            entries_in_flight_max: 4,
+            entries_in_flight_max: 64,
             election_timeout: ELECTION_TIMEOUT,
             has_fixed_timeout: false,
             heartbeat_interval: Duration::from_millis(100),

@@ -31,6 +31,7 @@ mod rpc;
 mod store;
 mod time;
 mod types;
+mod window;
 mod write;
 
 pub use cluster_id::{revision_base, stop_wall_clock};

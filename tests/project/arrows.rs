@@ -18,6 +18,7 @@ const ALL: &str = "*";
 const RAFT: &Arrows = &[
     ("error", ""),
     ("time", ""),
+    ("window", ""),
     ("cluster_id", ""),
     ("types", ""),
     ("status", ""),
@@ -31,7 +32,7 @@ const RAFT: &Arrows = &[
     ("node", "codec conditions rpc store types"),
     ("offline", "cluster_id codec store types"),
     ("leader", "codec divergence node rpc store time types"),
-    ("write", "codec error leader rpc store time types"),
+    ("write", "codec error leader rpc store time types window"),
     ("read", "error leader store time"),
     (
         "disk_space",
@@ -39,7 +40,7 @@ const RAFT: &Arrows = &[
     ),
     (
         "replication",
-        "codec config disk_space divergence environment rpc store time types",
+        "codec config disk_space divergence environment rpc store time types window",
     ),
     (
         "membership",

@@ -240,6 +240,11 @@ impl Disk {
         self.lock().sync_duration = (least, most);
     }
 
+    #[cfg(test)]
+    pub(super) fn sync_count(&self) -> u64 {
+        self.lock().stats.sync_count
+    }
+
     /// Returns the number of writes that a crash could lose now.
     pub fn unsynced_count(&self) -> u64 {
         self.lock().unsynced.len() as u64

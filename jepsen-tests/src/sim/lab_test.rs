@@ -5,7 +5,7 @@ use hearth_raft::{ClusterChange, ClusterReply};
 use super::*;
 
 impl Cluster {
-    fn node(&self, id: u64) -> &Replica {
+    pub(super) fn node(&self, id: u64) -> &Replica {
         self.nodes.iter().find(|it| it.node_id() == id).unwrap()
     }
 
@@ -57,7 +57,7 @@ impl Cluster {
         done.map_err(|error| error.to_string())
     }
 
-    fn set_syncs(&self, ids: impl IntoIterator<Item = usize>, sync: Duration) {
+    pub(super) fn set_syncs(&self, ids: impl IntoIterator<Item = usize>, sync: Duration) {
         for id in ids {
             self.disks[id - 1].set_sync_duration(sync, sync);
         }

@@ -67,7 +67,7 @@ impl Plan {
         // `StorageLocation::Memory` stands for a simulated disk here; by default a node in memory may not vote
         // among others.
         tuning.memory_may_vote = true;
-        tuning.entries_in_flight_max = random.random_range(1..=4);
+        tuning.entries_in_flight_max = [1, 2, 4, 64][random.random_range(0..4)];
         if random.random_ratio(3, 5) {
             tuning.snapshot_entry_count = random.random_range(10..60);
             tuning.log_keep_entry_count = random.random_range(5..40);

@@ -18,6 +18,8 @@ use super::wires::{Host, Wires};
 
 #[path = "lab_test.rs"]
 mod lab;
+#[path = "pipeline_test.rs"]
+mod pipeline;
 
 const MILLIS: fn(u64) -> Duration = Duration::from_millis;
 const PATIENCE: Duration = Duration::from_secs(30);

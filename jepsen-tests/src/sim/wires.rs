@@ -30,6 +30,8 @@ pub(super) struct Wires {
     pub(super) silent_until: BTreeMap<String, Instant>,
     /// The same for the links between two hosts.
     pub(super) cut_until: BTreeMap<BTreeSet<String>, Instant>,
+    /// When this changes, each connection ends, and loses the packets that are under way.
+    pub(super) break_count: u32,
     busy_until: BTreeMap<[String; 2], Instant>,
     ports: BTreeMap<String, mpsc::UnboundedSender<Connection>>,
 }
@@ -81,11 +83,15 @@ impl Host {
             }
         });
         let (wires, ends) = route;
+        let break_count = wires.lock().break_count;
         tokio::spawn(async move {
             while let Some((due, bytes)) = under_way.recv().await {
                 sleep_until(due).await;
                 let end = wires.lock().silence_end(&ends);
                 sleep_until(end.unwrap_or(due)).await;
+                if wires.lock().break_count != break_count {
+                    return;
+                }
                 let _ = arrived.write_all(&bytes).await;
             }
         });

@@ -11,6 +11,7 @@ pub(crate) mod renewals;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{
@@ -38,6 +39,10 @@ use crate::rpc::server::{Answer, Caller};
 use crate::store::Raft;
 use crate::store::log_store::LogStore;
 use crate::types::{APPEND_DURATION_MAX, LogEntry, LogId, Payload, TypeConfig, Vote};
+
+/// The longest time that an append waits for its sync. The leader has sent it again long before. At a hung disk, these
+/// copies would otherwise take all places of the connection, and leave none for heartbeats and reports.
+const APPEND_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Answers another founder's question. May block on the disk.
 type AnswerFounder = dyn Fn(FoundAsk) -> FoundAnswer + Send + Sync;
@@ -315,7 +320,11 @@ impl Services {
             self.network.pre_votes.clear();
         }
         let last = last_log_id(&request);
-        Ok(match self.raft.append_entries(request).await {
+        let appended = tokio::time::timeout(APPEND_WAIT_MAX, self.raft.append_entries(request));
+        let Ok(appended) = appended.await else {
+            return Ok(AppendAnswer::Stopped("its disk does not sync".to_owned()));
+        };
+        Ok(match appended {
             Ok(Ok(id)) if id == last => AppendAnswer::Success,
             Ok(Ok(id)) => AppendAnswer::PartialSuccess(id.as_ref().map(LogIdRecord::from)),
             Ok(Err(AppendError::Conflict { .. })) => AppendAnswer::Conflict,

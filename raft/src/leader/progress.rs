@@ -1,8 +1,8 @@
 //! Whether a follower keeps up with what the leader commits.
 //!
 //! A follower under load is always a little behind the newest committed index. So it is measured against a target: an
-//! index that was committed a moment ago, and is replaced only when it is applied. The leader sends the next entries only
-//! once the last ones are durable, so the time of a sync comes on top.
+//! index that was committed a moment ago, and is replaced only when it is applied. A leader whose window is full sends
+//! further entries only once earlier ones are durable, so the time of a sync comes on top.
 
 use std::time::Duration;
 

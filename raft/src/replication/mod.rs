@@ -2,6 +2,7 @@
 
 pub(crate) mod commits;
 pub(crate) mod network;
+mod pipeline;
 mod portion;
 pub(crate) mod retention;
 pub(crate) mod reversions;

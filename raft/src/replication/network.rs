@@ -9,31 +9,29 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use futures::stream::{BoxStream, Stream};
+use futures::stream::{BoxStream, Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
-use serde_bytes::ByteBuf;
 use tokio::time::Instant;
 
-use crate::codec::{self, LogIdRecord};
+use crate::codec::LogIdRecord;
 use crate::divergence::Divergence;
 use crate::replication::commits::Awaited;
-use crate::replication::portion::{self, Portion};
+use crate::replication::pipeline::{Append, Appended, Pipeline, Receiver};
+use crate::replication::portion::Portion;
 use crate::replication::reversions::Reversions;
 use crate::replication::rivals::PreVotes;
 use crate::replication::snapshot_send::Outgoing;
-use crate::rpc::message::{
-    AppendAnswer, AppendAsk, PreVoteAsk, Rpc, TransferAsk, VoteAnswer, VoteAsk,
-};
+use crate::rpc::message::{AppendAnswer, PreVoteAsk, Rpc, TransferAsk, VoteAnswer, VoteAsk};
 use crate::rpc::{CallError, Peers};
 use crate::store::log_store::LogStore;
 use crate::store::snapshot::{Snapshot, SnapshotData};
-use crate::types::{APPEND_DURATION_MAX, LogEntry, LogId, Member, TypeConfig, Vote};
+use crate::types::{APPEND_DURATION_MAX, LogId, Member, TypeConfig, Vote};
 
 /// Pause before the next RPC to an unreachable member. It can be short: the link knows whether there is a
 /// connection, and refuses at once while there is none.
@@ -79,12 +77,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: u64, _node: &Member) -> Client {
         Client {
-            target,
-            network: self.clone(),
+            peer: Peer {
+                target,
+                network: self.clone(),
+                refusal_count: Arc::default(),
+            },
             sends_heartbeats: false,
-            portion: Portion::default(),
+            pipeline: Pipeline::default(),
             next_heartbeat: Instant::now(),
-            refusal_count: Arc::default(),
         }
     }
 
@@ -99,19 +99,25 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 /// openraft's RPC client for one member.
 #[derive(Debug)]
 pub(crate) struct Client {
-    target: u64,
-    network: Network,
+    peer: Peer,
     sends_heartbeats: bool,
-    portion: Portion,
+    pipeline: Pipeline,
     /// The earliest time of the next heartbeat to a learner.
     next_heartbeat: Instant,
+}
+
+/// The calls to one member, which may overlap.
+#[derive(Debug)]
+struct Peer {
+    target: u64,
+    network: Network,
     /// The number of requests in a row that the member has refused.
     refusal_count: Arc<AtomicU32>,
 }
 
-type Called<T> = Result<T, RPCError<TypeConfig>>;
+pub(super) type Called<T> = Result<T, RPCError<TypeConfig>>;
 
-impl Client {
+impl Peer {
     async fn call<R: Rpc>(&self, request: R, timeout: Duration) -> Called<R::Answer> {
         if self.network.divergence.0.initialized() {
             return Err(self.unreachable("a node that has diverged asks for no votes"));
@@ -129,45 +135,6 @@ impl Client {
         })
     }
 
-    /// Sends entries or a heartbeat, and notes what the answer shows about the member's log.
-    async fn append(&self, request: AppendAsk, timeout: Duration) -> Called<AppendAnswer> {
-        let index = |id: LogIdRecord| LogId::from(id).index;
-        let (id, term) = (self.target, Vote::from(request.vote).leader_id.term);
-        let (prev, count) = (request.prev_log_id.map(index), request.entries.len() as u64);
-        let committed = request.leader_commit.map(index);
-        let must_have = self.network.reversions.must_have(id, term, committed);
-        let answer = self.call(request, timeout).await?;
-        match (&answer, prev) {
-            (AppendAnswer::Success, _) if count > 0 => {
-                let last = prev.map_or(count - 1, |prev| prev + count);
-                self.network.reversions.confirmed(id, term, last);
-            }
-            (AppendAnswer::Conflict, Some(prev)) if Some(prev) <= must_have => {
-                self.network.reversions.lost(id, prev);
-            }
-            _ => {}
-        }
-        Ok(answer)
-    }
-
-    /// Sends `len` bytes of entries between two pings. These need no sync, so their answers are as far apart as the
-    /// entries have occupied the link.
-    async fn append_measured(&mut self, request: AppendAsk, len: usize) -> Called<AppendAnswer> {
-        let (peers, target, began) = (&self.network.peers, self.target, Instant::now());
-        let ping = || async move {
-            peers.ping(target, APPEND_DURATION_MAX).await;
-            Instant::now()
-        };
-        let append = self.append(request, APPEND_DURATION_MAX);
-        let (before, answer, after) = tokio::join!(biased; ping(), append, ping());
-        let total = began.elapsed();
-        // A ping that has timed out tells only that the link is slow.
-        let is_late = after - began >= APPEND_DURATION_MAX;
-        let busy = if is_late { total } else { after - before };
-        self.portion.learn(len, busy, total);
-        answer
-    }
-
     /// Returns the timeout of a request that takes a round trip, and as long again for a sync.
     fn vote_timeout(&self, option: &RPCOption) -> Duration {
         option
@@ -180,17 +147,51 @@ impl Client {
     }
 }
 
+impl Receiver for Peer {
+    /// Sends entries or a heartbeat, and notes what the answer shows about the member's log.
+    async fn append(&self, Append { ask, last, .. }: Append, timeout: Duration) -> Appended {
+        let (id, term) = (self.target, Vote::from(ask.vote).leader_id.term);
+        let (prev, reversions) = (ask.prev_log_id.map(LogId::from), &self.network.reversions);
+        let committed = ask.leader_commit.map(|id| LogId::from(id).index);
+        let must_have = reversions.must_have(id, term, committed);
+        match self.call(ask, timeout).await? {
+            AppendAnswer::Success => {
+                if let Some(last) = last.filter(|_| last != prev) {
+                    reversions.confirmed(id, term, last.index);
+                }
+                Ok(Ok(last))
+            }
+            AppendAnswer::PartialSuccess(id) => Ok(Ok(id.map(LogId::from))),
+            AppendAnswer::Conflict => {
+                let Some(log_id) = prev else {
+                    return Err(self.unreachable("it reports a conflict with the start of the log"));
+                };
+                if Some(log_id.index) <= must_have {
+                    reversions.lost(id, log_id.index);
+                }
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
+            }
+            AppendAnswer::HigherVote(vote) => Ok(Err(AppendError::HigherVote(vote.into()))),
+            AppendAnswer::Stopped(reason) => Err(self.unreachable(&reason)),
+        }
+    }
+
+    async fn ping(&self, timeout: Duration) -> bool {
+        self.network.peers.ping(self.target, timeout).await
+    }
+}
+
 impl RaftNetworkV2<TypeConfig> for Client {
     type SnapshotData = SnapshotData;
 
     async fn append_entries(
         &mut self,
-        mut rpc: AppendEntriesRequest<TypeConfig>,
+        rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Called<AppendResult<TypeConfig>> {
+    ) -> Appended {
         // Each read round asks all members, although a learner's answer counts for nothing. openraft merges the
         // heartbeats that wait meanwhile, and warns of one that takes a whole interval.
-        if self.sends_heartbeats && !self.network.peers.votes(self.target) {
+        if self.sends_heartbeats && !self.peer.network.peers.votes(self.peer.target) {
             if Instant::now() < self.next_heartbeat {
                 tokio::time::sleep_until(self.next_heartbeat).await;
             }
@@ -198,64 +199,29 @@ impl RaftNetworkV2<TypeConfig> for Client {
         }
         // The next heartbeat waits for this one.
         let timeout = match self.sends_heartbeats {
-            true => option.hard_ttl().max(self.network.peers.round_trip_max()),
+            true => option
+                .hard_ttl()
+                .max(self.peer.network.peers.round_trip_max()),
             false => APPEND_DURATION_MAX,
         };
-        let (mut entries, mut len) = (Vec::new(), 0);
-        // Only a backlog is cut. Clients wait for the other entries, and each part would cost them a sync.
-        let is_backlog = |entry: &LogEntry| Some(entry.log_id) <= rpc.leader_commit;
-        let has_backlog = rpc.entries.first().is_some_and(is_backlog);
-        for entry in &rpc.entries {
-            let (may_wait, entry) = (is_backlog(entry), codec::encode_log_entry(entry));
-            if may_wait && len + entry.len() > self.portion.0 && len >= portion::LEN_MIN {
-                break;
-            }
-            len += entry.len();
-            entries.push(ByteBuf::from(entry));
-        }
-        // openraft sends the rest when it hears of the partial success.
-        rpc.entries.truncate(entries.len());
-        let request = AppendAsk {
-            vote: (&rpc.vote).into(),
-            prev_log_id: rpc.prev_log_id.as_ref().map(LogIdRecord::from),
-            entries,
-            leader_commit: rpc.leader_commit.as_ref().map(LogIdRecord::from),
-        };
-        let (prev, last) = (rpc.prev_log_id, last_log_id(&rpc));
-        drop(rpc);
-        let answer = match !has_backlog || len < portion::LEN_MIN {
-            true => self.append(request, timeout).await,
-            false => Box::pin(self.append_measured(request, len)).await,
-        };
-        if let Err(RPCError::Unreachable(_)) = answer {
-            // It may return over another link.
-            self.portion = Portion::default();
-        }
-        match answer? {
-            AppendAnswer::Success => Ok(Ok(last)),
-            AppendAnswer::PartialSuccess(id) => Ok(Ok(id.map(LogId::from))),
-            AppendAnswer::Conflict => match prev {
-                Some(log_id) => Ok(Err(AppendError::Conflict { log_id, hint: None })),
-                None => Err(self.unreachable("it reports a conflict with the start of the log")),
-            },
-            AppendAnswer::HigherVote(vote) => Ok(Err(AppendError::HigherVote(vote.into()))),
-            AppendAnswer::Stopped(reason) => Err(self.unreachable(&reason)),
-        }
+        let append = Append::new(rpc, Portion::default());
+        self.peer.append(append, timeout).await
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Called<BoxStream<'s, Called<AppendResult<TypeConfig>>>>>
+    ) -> BoxFuture<'s, Called<BoxStream<'s, Appended>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let input: BoxStream<'static, _> = match self.sends_heartbeats {
-            true => Box::pin(input),
-            false => Box::pin(self.network.awaited.thin(self.target, input)),
-        };
-        stream_append_sequential(self, input, option)
+        if self.sends_heartbeats {
+            return stream_append_sequential(self, input, option);
+        }
+        let requests = self.peer.network.awaited.thin(self.peer.target, input);
+        let responses = self.pipeline.run(&self.peer, requests.boxed());
+        Box::pin(std::future::ready(Ok(responses)))
     }
 
     async fn vote(
@@ -264,8 +230,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Called<VoteResponse<TypeConfig>> {
         // The voter may first have to sync its vote for another candidate.
-        let timeout = self.vote_timeout(&option).max(APPEND_DURATION_MAX);
-        let answer = self.call(ask(&rpc), timeout).await?;
+        let timeout = self.peer.vote_timeout(&option).max(APPEND_DURATION_MAX);
+        let answer = self.peer.call(ask(&rpc), timeout).await?;
         Ok(vote_response(answer))
     }
 
@@ -275,18 +241,20 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Called<VoteResponse<TypeConfig>> {
         // openraft's timer runs out during a slow sync of this node's vote. A voter with a fast disk would grant this.
-        if self.network.log_store.awaits_election() {
-            return Err(self.unreachable("it is not asked while an election is under way"));
+        if self.peer.network.log_store.awaits_election() {
+            return Err(self
+                .peer
+                .unreachable("it is not asked while an election is under way"));
         }
         let Network {
             peers, pre_votes, ..
-        } = &self.network;
-        let (began, timeout) = (Instant::now(), self.vote_timeout(&option));
-        let mut answer = self.call(PreVoteAsk(ask(&rpc)), timeout).await?;
+        } = &self.peer.network;
+        let (began, timeout) = (Instant::now(), self.peer.vote_timeout(&option));
+        let mut answer = self.peer.call(PreVoteAsk(ask(&rpc)), timeout).await?;
         let rivals = pre_votes
             .rivals()
             .into_iter()
-            .filter(|id| answer.vote_granted && *id != self.target);
+            .filter(|id| answer.vote_granted && *id != self.peer.target);
         let rivals =
             join_all(rivals.map(|id| peers.call(id, PreVoteAsk(ask(&rpc)), timeout))).await;
         answer.vote_granted &= !rivals
@@ -303,9 +271,16 @@ impl RaftNetworkV2<TypeConfig> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        self.network
+        self.peer
+            .network
             .snapshots
-            .send(&self.network.peers, self.target, vote, snapshot, cancel)
+            .send(
+                &self.peer.network.peers,
+                self.peer.target,
+                vote,
+                snapshot,
+                cancel,
+            )
             .await
     }
 
@@ -319,15 +294,23 @@ impl RaftNetworkV2<TypeConfig> for Client {
             to: *req.to_node_id(),
             last_log_id: req.last_log_id().map(LogIdRecord::from),
         };
-        if let Err(reason) = self.call(request, self.vote_timeout(&option)).await? {
+        if let Err(reason) = self
+            .peer
+            .call(request, self.peer.vote_timeout(&option))
+            .await?
+        {
             // The request was delivered, and all that openraft does with a refusal is to log it.
-            tracing::info!(node = self.target, reason, "the member refused leadership");
+            tracing::info!(
+                node = self.peer.target,
+                reason,
+                "the member refused leadership"
+            );
         }
         Ok(Ok(()))
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        let count = Arc::clone(&self.refusal_count);
+        let count = Arc::clone(&self.peer.refusal_count);
         let pause = move || BACKOFF * count.load(Ordering::Relaxed).clamp(1, BACKOFF_FACTOR_MAX);
         Some(Backoff::new(std::iter::repeat_with(pause)))
     }

@@ -1,4 +1,4 @@
-//! The size of the appends to a member with a backlog, which follows the speed of its link.
+//! The bytes that a member is sent at once, which follow the speed of its link.
 //!
 //! Heartbeats and questions wait behind an append, and a broken connection loses all of it. So it should occupy the link
 //! only briefly. But the link is idle during the round trip and the sync, so it must be long compared with those.
@@ -18,7 +18,8 @@ const BUSY_PER_IDLE: u32 = 3;
 /// A limited link may let a burst pass at full speed, so one measurement allows only this multiple of its bytes.
 const GROWTH_MAX: usize = 4;
 
-/// The bytes of entries in the next append. A single entry may exceed them.
+/// The bytes of a backlog in one append, and the bytes on the link from which the next append waits. A single entry may
+/// exceed them.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Portion(pub(super) usize);
 
@@ -28,12 +29,21 @@ impl Default for Portion {
     }
 }
 
+/// What one append has shown about its link.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Measurement {
+    pub(super) len: usize,
+    /// The time for which it occupied the link, and the rest of the time until its response.
+    pub(super) busy: Duration,
+    pub(super) idle: Duration,
+}
+
 impl Portion {
-    /// Learns from an append of `len` bytes that was answered after `total`, and occupied the link for `busy` of that.
-    pub(super) fn learn(&mut self, len: usize, busy: Duration, total: Duration) {
-        let wanted = BUSY_DURATION.max(total.saturating_sub(busy) * BUSY_PER_IDLE);
-        let fitting = len as u128 * wanted.as_micros() / busy.as_micros().max(1);
+    pub(super) fn learn(&mut self, append: Measurement) {
+        let wanted = BUSY_DURATION.max(append.idle * BUSY_PER_IDLE);
+        let fitting = append.len as u128 * wanted.as_micros() / append.busy.as_micros().max(1);
         let fitting = usize::try_from(fitting).unwrap_or(usize::MAX);
-        self.0 = fitting.clamp(LEN_MIN, self.0.max(len * GROWTH_MAX));
+        let allowed = self.0.max(append.len * GROWTH_MAX);
+        self.0 = fitting.clamp(LEN_MIN, allowed);
     }
 }

@@ -16,6 +16,7 @@ use crate::store::session::WINDOW;
 use crate::store::state_machine::Counters;
 use crate::time::Backoff;
 use crate::types::{NumberedCommand, NumberedReply};
+use crate::window::{Sent, Window};
 use crate::write::crowd::Crowd;
 use crate::write::limits::{ENTRY_COMMANDS_MAX, ENTRY_LEN_MAX};
 use crate::write::outcome::{Group, Package, Replied, Stage};
@@ -26,6 +27,13 @@ const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(10), Duration::
 
 /// Pause before a node that is not a member asks again for a session.
 const NO_MEMBER_DELAY: Duration = Duration::from_millis(500);
+
+/// The number of entries that are proposed without a pause. With one or two, three nodes take about a fifth fewer
+/// registrations.
+const BURST_COUNT: usize = 4;
+
+/// The bytes of entries in flight from which the next one waits.
+const IN_FLIGHT_LEN_MAX: usize = BURST_COUNT * ENTRY_LEN_MAX;
 
 /// Maximum number of lists that the leader has applied and this node has not.
 pub(super) const ANSWERING_COUNT_MAX: usize = 64;
@@ -128,7 +136,7 @@ struct RaftStopped;
 /// The end of a proposal.
 struct Answered {
     /// The commands; `None` for a proposal to open a session.
-    package: Option<Package>,
+    package: Option<(Package, Sent)>,
     /// The node that was asked to propose.
     leader: u64,
     /// `None` if this node's Raft has stopped.
@@ -141,7 +149,6 @@ pub(crate) struct Batcher {
     leader: watch::Receiver<Option<u64>>,
     counters: Arc<Counters>,
     progress: Arc<Progress>,
-    entries_in_flight_max: usize,
     /// The clients of a slow store.
     crowd: Option<Crowd>,
     queue: mpsc::Receiver<Group>,
@@ -158,8 +165,8 @@ pub(crate) struct Batcher {
     /// The time at which to propose the refused packages, or a session, again. Not needed while no leader is
     /// known: a new leader is an event.
     retry: Retry,
-    /// Number of proposals without an outcome.
-    in_flight: usize,
+    /// The proposals without an outcome.
+    in_flight: Window,
     /// Packages that the leader has applied and this node has not, with their log index.
     answering: Vec<(u64, Replied)>,
 }
@@ -185,7 +192,6 @@ impl Batcher {
             route,
             counters,
             progress,
-            entries_in_flight_max: entries_in_flight_max.max(1),
             crowd,
             queue,
             stop,
@@ -197,7 +203,7 @@ impl Batcher {
             gathered: VecDeque::new(),
             refused: VecDeque::new(),
             retry: Retry::default(),
-            in_flight: 0,
+            in_flight: Window::new(BURST_COUNT, entries_in_flight_max),
             answering: Vec::new(),
         }
     }
@@ -206,7 +212,7 @@ impl Batcher {
     pub(crate) async fn run(mut self) {
         let mut drain_until = None;
         while let Ok(()) = self.step(&mut drain_until).await {
-            let idle = self.in_flight == 0
+            let idle = self.in_flight.is_empty()
                 && self.answering.is_empty()
                 && self.refused.is_empty()
                 && self.gathered.is_empty()
@@ -233,14 +239,17 @@ impl Batcher {
         if self.opening.no_member {
             self.refuse_gathered();
         }
-        while self.may_propose() && self.propose_gathered() {}
+        let now = Instant::now();
+        while self.may_propose(now) && self.propose_gathered() {}
         let room = self.numbers.room().min(ENTRY_COMMANDS_MAX);
         let exhausted = self.queue.is_closed() && self.queue.is_empty();
-        let takes = (self.may_propose() || self.opening.no_member)
+        let takes = (self.may_propose(now) || self.opening.no_member)
             && self.gathered.is_empty()
             && room > 0
             && !exhausted;
-        let wake_at = [self.retry.at, *drain_until].into_iter().flatten().min();
+        let opens_at = self.in_flight.opens_at(now, IN_FLIGHT_LEN_MAX);
+        let wake_at = [self.retry.at, *drain_until, opens_at.filter(|at| *at > now)];
+        let wake_at = wake_at.into_iter().flatten().min();
         let awaited = self.answering.iter().map(|&(index, _)| index).min();
         tokio::select! {
             biased;
@@ -282,8 +291,8 @@ impl Batcher {
 
     /// Returns true if new commands may be numbered and proposed. Refused packages go first, because they hold
     /// up the window.
-    fn may_propose(&self) -> bool {
-        self.in_flight < self.entries_in_flight_max
+    fn may_propose(&self, now: Instant) -> bool {
+        self.in_flight.opens_at(now, IN_FLIGHT_LEN_MAX) == Some(now)
             && self.answering.len() < ANSWERING_COUNT_MAX
             && self.refused.is_empty()
             && self.numbers.room() > 0
@@ -313,7 +322,7 @@ impl Batcher {
     }
 
     /// Has `leader` propose `record`. The answer comes to [`Self::handle`], together with `package`.
-    fn submit(&self, leader: u64, record: ProposalRecord, package: Option<Package>) {
+    fn submit(&self, leader: u64, record: ProposalRecord, package: Option<(Package, Sent)>) {
         let answers = self.answers_sender.clone();
         let done = move |answer| {
             // If the batcher is gone, the answer is not needed.
@@ -469,7 +478,8 @@ impl Batcher {
         let Some(leader) = self.leader() else {
             return self.keep_for_later(package, None, NO_LEADER.to_owned());
         };
-        self.in_flight += 1;
+        let len = package.list.iter().map(codec::numbered_len).sum();
+        let sent = self.in_flight.add(len);
         let count = match self.leads(leader) {
             true => &self.progress.local_count,
             false => &self.progress.forwarded_count,
@@ -479,15 +489,18 @@ impl Batcher {
             again: package.is_in_doubt(),
             list: Arc::clone(&package.list),
         };
-        self.submit(leader, record, Some(package));
+        self.submit(leader, record, Some((package, sent)));
     }
 
     fn handle(&mut self, answered: Answered) -> Result<(), RaftStopped> {
         match (answered.package, answered.answer) {
-            (Some(package), Some(answer)) => self.proposed(package, answer, answered.leader),
+            (Some((package, sent)), Some(answer)) => {
+                self.in_flight.remove(sent);
+                self.proposed(package, answer, answered.leader);
+            }
             (None, Some(answer)) => self.opened(answer, answered.leader),
             (package, None) => {
-                if let Some(package) = package {
+                if let Some((package, _)) = package {
                     package.give_up("Raft stopped while the write was under way");
                 }
                 return Err(RaftStopped);
@@ -497,7 +510,6 @@ impl Batcher {
     }
 
     fn proposed(&mut self, package: Package, answer: ProposeAnswer, asked: u64) {
-        self.in_flight -= 1;
         match answer {
             ProposeAnswer::Replies { index, replies } if replies.len() == package.list.len() => {
                 // All commands of a package belong to one session, so either all of them see it expired or none.

@@ -4,7 +4,7 @@
 //! A caller submits a group of commands: one, or several that are to be applied one after the other. One task, the
 //! batcher, takes groups from a bounded queue, gives each command the next number of this node's session, and has
 //! the leader, on whichever node, propose them together as one log entry. While
-//! [`crate::Tuning::entries_in_flight_max`] entries are under way it lets groups gather, so that entries grow with
+//! its [window](crate::window) of entries under way is closed, it lets groups gather, so that entries grow with
 //! the load. The batcher answers the callers as soon as their entry is applied on this node, so a caller that has
 //! its reply can read its write here.
 //!

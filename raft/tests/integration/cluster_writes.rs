@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::support::{PATIENCE, TestCluster, has, register, soon, until};
-use hearth_raft::{ReadError, Replica, Tuning, WriteError};
+use hearth_raft::{ReadError, Replica, WriteError};
 use hearth_storage::Reply;
 use tokio::task::JoinHandle;
 
@@ -207,9 +207,8 @@ async fn without_a_majority_nothing_is_promised_and_nothing_done_later() {
     let survivor = cluster.node(leader).clone();
     let mut outcomes = BTreeMap::new();
     let deadline = Duration::from_millis(1500);
-    // One after the other, so that each is a list of its own. As many as may be under way, so that all later writes
-    // wait, on a busy machine, too.
-    for index in 0..Tuning::default().entries_in_flight_max {
+    // One after the other, so that each is a list of its own. Together they outlast the leader's lease.
+    for index in 0..4 {
         let name = format!("n{index}");
         let until = Instant::now() + Duration::from_millis(300);
         outcomes.insert(name.clone(), survivor.write(register(&name), until).await);

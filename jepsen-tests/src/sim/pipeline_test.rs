@@ -1,0 +1,156 @@
+//! The round trips and syncs that overlapping writes take, and faults among them, in virtual time.
+
+use super::*;
+
+const ROUND_TRIP: Duration = Duration::from_millis(200);
+
+/// Begins `count` registrations of about `len` bytes, `gap` apart. Returns the time of the slowest.
+async fn overlap(node: &Replica, count: u32, gap: Duration, len: usize) -> Duration {
+    let (mut writes, prefix) = (JoinSet::new(), format!("{:?}", Instant::now()));
+    for number in 0..count {
+        let name = format!("{prefix} {} {number} {}", node.node_id(), "x".repeat(len));
+        let (node, began) = (node.clone(), Instant::now());
+        writes.spawn(async move {
+            register(&node, &name).await;
+            began.elapsed()
+        });
+        sleep(gap).await;
+    }
+    writes.join_all().await.into_iter().max().unwrap()
+}
+
+impl Cluster {
+    fn disk(&self, node: &Replica) -> &Disk {
+        &self.disks[usize::try_from(node.node_id()).unwrap() - 1]
+    }
+
+    /// Checks that each node has `count` names beside the first, and that none was taken for one that has lost entries.
+    async fn check_names(&self, count: u64) {
+        for node in &self.nodes {
+            node.read_barrier(PATIENCE).await.unwrap();
+            assert_eq!(
+                node.answer(&Query::Count).unwrap(),
+                Answer::Count(count + 1)
+            );
+        }
+        let status = self.node(self.leader()).cluster_status(PATIENCE).await;
+        assert_eq!(status.unwrap().alarms, [""; 0]);
+    }
+
+    /// Checks that overlapping writes take one round trip at the leader, and two at a follower.
+    async fn check_round_trips(&self, count: u32, gap: Duration) {
+        for (node, trips) in [(self.node(self.leader()), 1), (&self.followers()[0], 2)] {
+            let slowest = overlap(node, count, gap, 0).await;
+            assert!(slowest < ROUND_TRIP * trips * 5 / 4, "{count}: {slowest:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn overlapping_writes_take_no_further_round_trip() {
+    let cluster = Cluster::of(3, ROUND_TRIP).await;
+    for (count, gap) in [(2, 50), (12, 10), (400, 2)] {
+        cluster.check_round_trips(count, MILLIS(gap)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_writes_during_one_sync_share_the_next() {
+    // Two of the longer syncs outlast the timeout of a single append.
+    for sync in [MILLIS(500), MILLIS(4000)] {
+        let cluster = Cluster::of(3, LAN).await;
+        cluster.set_syncs(1..=3, sync);
+        let counts = || cluster.disks.iter().map(Disk::sync_count);
+        let expected = Vec::from_iter(counts().map(|count| count + 2));
+        let slowest = overlap(cluster.node(cluster.leader()), 40, MILLIS(10), 0).await;
+        assert!(slowest < 2 * sync + 5 * LAN, "{slowest:?}");
+        sleep(2 * sync).await;
+        assert_eq!(Vec::from_iter(counts()), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_clients_of_the_one_slow_follower_do_not_wait_for_its_syncs() {
+    let (cluster, sync) = (Cluster::of(3, LAN).await, MILLIS(1000));
+    let (leader, slow) = (cluster.node(cluster.leader()), &cluster.followers()[0]);
+    cluster.disk(slow).set_sync_duration(sync, sync);
+    let lookups = async {
+        for _ in 0..40 {
+            sleep(MILLIS(70)).await;
+            slow.read_barrier(sync / 5).await.unwrap();
+        }
+    };
+    let elsewhere = overlap(leader, 600, MILLIS(5), 200);
+    let (_, slowest, ()) = tokio::join!(elsewhere, overlap(slow, 30, MILLIS(100), 0), lookups);
+    assert!(slowest < sync / 5, "{slowest:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn connections_that_break_within_a_window_lose_and_repeat_nothing() {
+    let cluster = Cluster::with(vec![with_timeout(4000, 8000); 3], ROUND_TRIP).await;
+    let write = |node| overlap(node, 40, MILLIS(10), 0);
+    let fault = async {
+        sleep(MILLIS(250)).await;
+        cluster.wires.lock().break_count += 1;
+    };
+    let follower = &cluster.followers()[0];
+    let (slowest, ..) = tokio::join!(
+        write(cluster.node(cluster.leader())),
+        write(follower),
+        fault
+    );
+    // The lost attempt, four round trips for the connection, one append alone, and the rest.
+    assert!(
+        (3 * ROUND_TRIP..9 * ROUND_TRIP).contains(&slowest),
+        "{slowest:?}"
+    );
+    cluster.check_names(80).await;
+    cluster.check_round_trips(12, MILLIS(10)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_replaces_the_conflicting_rest_of_a_window() {
+    let cluster = Cluster::of(3, ROUND_TRIP).await;
+    let (old, follower) = (cluster.leader(), &cluster.followers()[0]);
+    let write = |node| overlap(node, 40, MILLIS(10), 0);
+    let fault = async {
+        sleep(MILLIS(250)).await;
+        cluster.silence(old, MILLIS(5000));
+    };
+    tokio::join!(write(cluster.node(old)), write(follower), fault);
+    cluster.check_names(80).await;
+    assert_ne!(cluster.leader(), old);
+    cluster.check_round_trips(12, MILLIS(10)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_that_outrun_a_slow_link_follow_in_parts_and_leave_room_for_questions() {
+    let cluster = Cluster::of(3, LAN).await;
+    let (leader, slow) = (cluster.node(cluster.leader()), &cluster.followers()[0]);
+    let (byte_time, began) = (MILLIS(8) / 256, Instant::now());
+    cluster.wires.lock().narrow = Some((addr(slow.node_id()), byte_time));
+    overlap(leader, 200, MILLIS(5), 2000).await;
+    while slow.answer(&Query::Count).unwrap() != Answer::Count(201) {
+        assert!(began.elapsed() < 2 * byte_time * 200 * 2000);
+        let status = leader.cluster_status(MILLIS(2500)).await.unwrap();
+        assert!(status.members.iter().all(|it| it.report.is_some()));
+    }
+    cluster.check_names(200).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn a_member_whose_disk_hangs_for_long_still_reports() {
+    let mut quiet = with_timeout(8000, 16_000);
+    quiet.heartbeat_interval = MILLIS(2000);
+    let (cluster, hang) = (
+        Cluster::with(vec![quiet; 3], LAN).await,
+        Duration::from_secs(800),
+    );
+    let (leader, hung) = (cluster.node(cluster.leader()), &cluster.followers()[0]);
+    cluster.disk(hung).set_sync_duration(2 * hang, 2 * hang);
+    overlap(leader, 300, MILLIS(5), 0).await;
+    sleep(hang).await;
+    let status = leader.cluster_status(MILLIS(2000)).await.unwrap();
+    assert!(status.members.iter().all(|it| it.report.is_some()));
+}
