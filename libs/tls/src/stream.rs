@@ -140,7 +140,13 @@ impl ServerStream {
                     let (polled, names) = with_client_names(|| Pin::new(accept).poll(cx));
                     self.names = names.or(self.names.take());
                     match ready!(polled) {
-                        Ok(stream) => State::Secure(stream),
+                        Ok(stream) => {
+                            // No packet follows the client's end of a TLS 1.3 handshake, so its ACK would be delayed by
+                            // 40 ms. Pyro leaves Nagle's algorithm on, and holds its first message back until then.
+                            #[cfg(target_os = "linux")]
+                            let _ = stream.get_ref().0.set_quickack(true);
+                            State::Secure(stream)
+                        }
                         Err(error) => {
                             self.state = State::Failed;
                             return Poll::Ready(Err(Refusal::unwrapped(error)));

@@ -534,3 +534,20 @@ async fn a_constrained_authority_gives_out_only_the_names_that_it_may() {
         assert_eq!(meeting.hold().await.1.unwrap(), expected);
     }
 }
+
+/// A client with Nagle's algorithm sends nothing more until then.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn the_end_of_a_handshake_is_acknowledged_at_once() {
+    let lab = Authority::new();
+    let server = server_config(&lab.sign(&["alpha"], |_| {}), None).unwrap();
+    let client = client_config(None, &lab.roots()).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let stream = TcpStream::connect(listener.local_addr().unwrap()).await;
+    let mut accepted =
+        ServerStream::new(listener.accept().await.unwrap().0, server, Mode::Required);
+    let connecting = ClientStream::connect(stream.unwrap(), "alpha", client);
+    let (connected, written) = tokio::join!(connecting, accepted.write(&[]));
+    assert!(connected.is_ok() && written.is_ok() && accepted.is_secure());
+    assert!(accepted.tcp().unwrap().quickack().unwrap());
+}
