@@ -48,7 +48,7 @@ const SMALL_LEN: usize = 256 << 10;
 /// Returns the present time.
 #[expect(
     clippy::disallowed_methods,
-    reason = "no answer depends on when a compaction runs"
+    reason = "no answer depends on when a compaction or a sync runs"
 )]
 pub(super) fn clock() -> Instant {
     Instant::now()

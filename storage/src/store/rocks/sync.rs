@@ -2,7 +2,10 @@
 //!
 //! A writer puts a job into the queue. The thread takes all queued jobs, syncs once, and completes them in
 //! order; jobs that arrive meanwhile wait for the next round. The number of writes per sync therefore grows
-//! with the load, and no job waits longer than two syncs.
+//! with the load, and no job waits much longer than two syncs.
+//!
+//! Writers that were answered together come back almost together. The first would begin a sync alone, and the others would
+//! wait for two. So on a slow disk, and only while writes overlap, the thread pauses briefly before it syncs.
 //!
 //! A writer with nothing else to do meanwhile may take a [`Turn`] and sync on its own thread, if no other thread
 //! syncs and no job waits. This saves two hand-overs between threads. Jobs that arrive during a turn are the
@@ -15,10 +18,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
+use super::compactions::clock;
 use super::data_dir::at;
 use super::database::Fixed;
 use super::health::Health;
@@ -27,6 +31,11 @@ use super::synced::{ForLog, Notes};
 use crate::crash::crash_point;
 use crate::error::StoreError;
 use crate::store::log::SyncDone;
+
+/// The pause before a sync is the time of the last one divided by this, within these limits. A shorter one is left out.
+const PAUSE_DIVISOR: u32 = 20;
+const PAUSE_MIN: Duration = Duration::from_micros(400);
+const PAUSE_MAX: Duration = Duration::from_millis(5);
 
 /// The work to do after the next sync.
 pub(super) enum Job {
@@ -57,16 +66,17 @@ struct Jobs {
     waiting: Vec<Job>,
     /// True while a thread syncs and completes jobs: the sync thread, or one that has a [`Turn`].
     is_busy: bool,
-    /// The time without any sync after which the note of what is durable is settled: zero if it is due, `None` if
-    /// it is settled.
-    settles_after: Option<Duration>,
+    /// The time at which the note of what is durable is settled, unless a sync comes first. `None` if it is settled.
+    settles_at: Option<Instant>,
+    /// True if the note is settled before any other work.
+    is_note_due: bool,
     closing: bool,
 }
 
 impl Jobs {
     /// Takes the next work of the sync thread. Returns `None` if there is none.
     fn take(&mut self) -> Option<Taken> {
-        let taken = if self.settles_after == Some(Duration::ZERO) {
+        let taken = if self.is_note_due {
             Taken::Note
         } else if !self.waiting.is_empty() {
             Taken::Jobs(std::mem::take(&mut self.waiting))
@@ -81,10 +91,7 @@ impl Jobs {
 
     /// Returns true if no thread syncs or has a reason to.
     fn are_done(&self) -> bool {
-        !self.is_busy
-            && !self.closing
-            && self.waiting.is_empty()
-            && self.settles_after != Some(Duration::ZERO)
+        !self.is_busy && !self.closing && self.waiting.is_empty() && !self.is_note_due
     }
 }
 
@@ -98,16 +105,17 @@ impl Queue {
             {
                 return taken;
             }
-            let Some(idle_max) = jobs.settles_after else {
-                self.changed.wait(&mut jobs);
-                continue;
-            };
-            let sync_count = self.sync_count.load(Ordering::Relaxed);
-            let wait = self.changed.wait_for(&mut jobs, idle_max);
-            let is_quiet = self.sync_count.load(Ordering::Relaxed) == sync_count;
-            if wait.timed_out() && is_quiet && jobs.are_done() {
-                jobs.is_busy = true;
-                return Taken::Note;
+            match jobs.settles_at {
+                Some(at) if clock() < at => _ = self.changed.wait_until(&mut jobs, at),
+                Some(_) if jobs.are_done() => {
+                    jobs.is_busy = true;
+                    return Taken::Note;
+                }
+                _ => {
+                    // The end of a turn sets a new time.
+                    jobs.settles_at = None;
+                    self.changed.wait(&mut jobs);
+                }
             }
         }
     }
@@ -117,8 +125,10 @@ impl Queue {
     fn release(&self, settles_after: Option<Duration>) {
         let mut jobs = self.jobs.lock();
         jobs.is_busy = false;
-        let is_news = settles_after.is_some() && settles_after != jobs.settles_after;
-        jobs.settles_after = settles_after;
+        jobs.is_note_due = settles_after == Some(Duration::ZERO);
+        let settles_at = settles_after.map(|idle| clock() + idle);
+        let known = std::mem::replace(&mut jobs.settles_at, settles_at);
+        let is_news = settles_at.is_some_and(|at| known.is_none_or(|known| at < known));
         if is_news || jobs.closing || !jobs.waiting.is_empty() {
             self.changed.notify_one();
         }
@@ -269,11 +279,21 @@ enum Taken {
 
 /// Runs the sync thread until it is to end.
 fn run(guard: &EndGuard, worker: &Mutex<Worker>) {
+    let mut pause = None;
     loop {
         let taken = guard.queue.take();
         let mut worker = worker.lock();
         match taken {
-            Taken::Jobs(jobs) => worker.sync_for(jobs),
+            Taken::Jobs(mut jobs) => {
+                if let Some(pause) = pause {
+                    thread::sleep(pause);
+                    jobs.append(&mut guard.queue.jobs.lock().waiting);
+                }
+                let (began, count) = (clock(), jobs.len());
+                worker.sync_for(jobs);
+                let count = count + guard.queue.jobs.lock().waiting.len();
+                pause = pause_after(began.elapsed(), count);
+            }
             Taken::Note => worker.settle(),
             Taken::End => {
                 // Writes without a job, such as batches of the state, become durable with a clean end.
@@ -287,6 +307,12 @@ fn run(guard: &EndGuard, worker: &Mutex<Worker>) {
         drop(worker);
         guard.queue.release(settles_after);
     }
+}
+
+/// Returns the pause that follows a sync of `duration`, which so many jobs have shared or just missed.
+fn pause_after(duration: Duration, job_count: usize) -> Option<Duration> {
+    let pause = (duration / PAUSE_DIVISOR).min(PAUSE_MAX);
+    (job_count > 1 && pause >= PAUSE_MIN).then_some(pause)
 }
 
 struct Worker {
@@ -309,7 +335,8 @@ impl Worker {
         crash_point("sync-told");
     }
 
-    /// Returns the value of [`Jobs::settles_after`]. After a failure nothing is settled any more.
+    /// Returns the idle time after which the note is settled: zero if it is due, `None` if it is settled or the store has
+    /// failed.
     fn settles_after(&self) -> Option<Duration> {
         self.fixed.borrow_owner().health.check().ok()?;
         let notes = self.notes.as_ref()?;
@@ -345,12 +372,14 @@ impl Worker {
         if let Some(record) = &mut self.record {
             record.before_sync();
         }
+        let began = clock();
         database.sync().and_then(|()| database.health.check())?;
+        let duration = began.elapsed();
         if let Some(record) = &mut self.record {
             record.after_sync();
         }
         if let Some(notes) = &mut self.notes
-            && let Err(error) = notes.after_sync()
+            && let Err(error) = notes.after_sync(duration)
         {
             // The note is on the disk of the log, so the log cannot be trusted either.
             database.health.fail(&error.to_string());
@@ -404,5 +433,23 @@ impl Drop for EndGuard {
         drop(jobs);
         // Dropping a callback releases the caller that waits in `Syncer::sync`.
         drop(forgotten);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_overlapping_writes_on_a_slow_disk_cause_a_pause() {
+        let millis = Duration::from_millis;
+        for (sync, count, pause) in [
+            (40, 1, None),
+            (5, 9, None),
+            (40, 2, Some(2)),
+            (9000, 2, Some(5)),
+        ] {
+            assert_eq!(pause_after(millis(sync), count), pause.map(millis));
+        }
     }
 }

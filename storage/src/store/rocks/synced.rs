@@ -3,11 +3,11 @@
 //! Bytes written after the last sync may reach the disk in any order when the power fails: a lost page can lie
 //! before one that was kept. Damage there costs nothing that was acknowledged, and the next start cuts it off
 //! (`tail.rs`). Damage before the last sync is refused. To tell the two apart, each completed sync is noted
-//! twice. Neither note adds a sync of its own to a write:
+//! twice:
 //!
 //! 1. In `SYNCED`, beside the database, overwritten in place after each sync. The system has it at once, so it
-//!    is exact if only the process ends. It is synced when no work is left, at a clean end, and under load with
-//!    every hundredth sync.
+//!    is exact if only the process ends. It is synced after an idle time, at a clean end, and under load with
+//!    every hundredth sync. A write that arrives meanwhile must wait, so the idle time grows with the time of a sync.
 //! 2. In the log itself: the next append carries it. Only the reader of a damaged log uses it.
 //!
 //! After a power failure the known length may therefore be short of the true one by the last sync, since
@@ -51,8 +51,10 @@ const PLACES: [u64; 2] = [0, 512];
 const BODY_LEN: usize = 21;
 const NOTE_LEN: usize = BODY_LEN + 4;
 
-/// Idle time after which the note itself is synced.
-const IDLE_MAX: Duration = Duration::from_millis(20);
+/// The idle time after which the note itself is synced: this multiple of the time of a sync, within these limits.
+const IDLE_PER_SYNC: u32 = 25;
+const IDLE_MIN: Duration = Duration::from_millis(20);
+const IDLE_MAX: Duration = Duration::from_secs(1);
 /// Number of syncs of the log after which the note itself is synced, even under load.
 const SYNC_COUNT_MAX: u32 = 100;
 
@@ -152,6 +154,8 @@ pub(super) struct Notes {
     noted: Synced,
     /// Number of syncs of the log since the note was synced.
     unsettled_count: u32,
+    /// The time that the last of them took.
+    sync_duration: Duration,
     next_place: usize,
     /// The note that the next append carries.
     for_log: ForLog,
@@ -203,6 +207,7 @@ impl Notes {
             before: noted,
             noted,
             unsettled_count: 0,
+            sync_duration: Duration::ZERO,
             next_place: 0,
             for_log,
         })
@@ -217,11 +222,11 @@ impl Notes {
         }
     }
 
-    /// Writes the note. Must be called after each sync that succeeded.
+    /// Writes the note. Must be called after each sync that succeeded, with the time that it took.
     ///
     /// # Errors
     /// [`StoreError::Io`].
-    pub(super) fn after_sync(&mut self) -> Result<(), StoreError> {
+    pub(super) fn after_sync(&mut self, duration: Duration) -> Result<(), StoreError> {
         if self.before == self.noted {
             return Ok(());
         }
@@ -230,6 +235,7 @@ impl Notes {
         self.next_place = 1 - self.next_place;
         self.noted = self.before;
         self.unsettled_count += 1;
+        self.sync_duration = duration;
         *self.for_log.0.lock() = Some(self.noted);
         Ok(())
     }
@@ -237,7 +243,8 @@ impl Notes {
     /// Returns the longest time that the sync thread may wait for work before it settles the note; `None` if it
     /// is settled.
     pub(super) fn idle_max(&self) -> Option<Duration> {
-        (self.unsettled_count > 0).then_some(IDLE_MAX)
+        (self.unsettled_count > 0)
+            .then(|| (self.sync_duration * IDLE_PER_SYNC).clamp(IDLE_MIN, IDLE_MAX))
     }
 
     /// Returns true if the note must be settled even though there is work.
@@ -322,7 +329,7 @@ mod tests {
         for (more, len) in [(0, 0), (10, 50), (0, 50), (5, 55)] {
             io::Write::write_all(&mut grown, &vec![1; more]).unwrap();
             notes.before_sync();
-            notes.after_sync().unwrap();
+            notes.after_sync(Duration::ZERO).unwrap();
             let synced = Synced { wal: 7, len };
             assert_eq!(read(data_dir.path()).unwrap(), Some(synced));
         }
@@ -330,7 +337,7 @@ mod tests {
         assert_eq!(for_log.take(), None);
         fs::write(database.join("000012.log"), b"").unwrap();
         notes.before_sync();
-        notes.after_sync().unwrap();
+        notes.after_sync(Duration::ZERO).unwrap();
         notes.settle().unwrap();
         assert_eq!(notes.idle_max(), None);
         let newest = Synced { wal: 12, len: 0 };
@@ -350,6 +357,22 @@ mod tests {
         fs::write(&path, &bad).unwrap();
         let error = read(data_dir.path()).unwrap_err();
         assert!(matches!(error, StoreError::Damaged { .. }), "{error}");
+    }
+
+    #[test]
+    fn the_idle_time_grows_with_the_time_of_a_sync() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut notes = Notes::open(dir.path(), dir.path(), ForLog::default()).unwrap();
+        let mut wal = File::create(dir.path().join("000007.log")).unwrap();
+        for (sync_micros, idle_millis) in [(200, 20), (10_000, 250), (3_000_000, 1000), (800, 20)] {
+            io::Write::write_all(&mut wal, &[1]).unwrap();
+            // The second sync has nothing to write, so it says nothing about the disk.
+            for micros in [sync_micros, 0] {
+                notes.before_sync();
+                notes.after_sync(Duration::from_micros(micros)).unwrap();
+                assert_eq!(notes.idle_max(), Some(Duration::from_millis(idle_millis)));
+            }
+        }
     }
 
     #[test]
