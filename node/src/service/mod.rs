@@ -51,6 +51,7 @@ pub(crate) use self::names::changes::{Change, Changed, NewUri, Registration};
 pub(crate) use self::names::listing::{INLINE_LEN_MAX, Listed, Listing, Selection, entry_len};
 pub(crate) use self::names::pages::{NamePage, NameRecord, PageRequest};
 pub(crate) use self::names::reader::Reader;
+pub(crate) use self::names::reads::with_one_barrier;
 pub(crate) use self::names::revisions::Revisions;
 pub(crate) use self::names::upkeep::Registered;
 pub(crate) use self::watch::events::EventRecord;

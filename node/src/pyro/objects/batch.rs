@@ -15,7 +15,7 @@ use super::waiting::Waiting;
 use super::{python, results};
 use crate::pyro::Front;
 use crate::pyro::budget::{FREE_LEN, Share, unread_answers};
-use crate::service::{Caller, Change, Presence};
+use crate::service::{Caller, Change, Presence, with_one_barrier};
 
 /// Number of calls of a batch after which other connections get a turn.
 const BATCH_TURN_CALL_COUNT: usize = 64;
@@ -54,12 +54,13 @@ pub(super) async fn batch(
         is_too_large: false,
         changes: Vec::new(),
     };
-    batch.go_on(front, caller).await
+    with_one_barrier(batch.go_on(front, caller)).await
 }
 
 /// A batch under way.
 ///
-/// Consecutive changes go to the service together, which pipelines them.
+/// Consecutive changes go to the service together, which pipelines them. Reads share one barrier, and a new one after a
+/// call that has waited.
 #[derive(Debug)]
 pub(super) struct Batch {
     family: Family,
@@ -134,7 +135,7 @@ impl Batch {
         outcome: Result<Outcome, Exception>,
     ) -> Result<Outcome, Exception> {
         match self.complete(front, caller, outcome).await {
-            true => self.go_on(front, caller).await,
+            true => with_one_barrier(self.go_on(front, caller)).await,
             false => Ok(self.answer()),
         }
     }

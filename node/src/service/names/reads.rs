@@ -1,5 +1,6 @@
 //! The policy for reads from this node's own copy of the registry: the three modes of `--reads`.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -22,6 +23,24 @@ const DOUBT_DURATION: Duration = Duration::from_secs(1);
 
 /// Minimum interval between two log lines that report answers from this node's own copy.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
+
+tokio::task_local! {
+    /// Within [`with_one_barrier`], true once a read was confirmed.
+    static IS_CONFIRMED: Cell<bool>;
+}
+
+/// Runs `calls`, whose reads share the first barrier that a majority confirms.
+///
+/// The client must have sent all of them already. The barrier then covers each write that was acknowledged before they
+/// began, and their own writes are applied on this node before they go on.
+pub(crate) fn with_one_barrier<F: Future>(calls: F) -> impl Future<Output = F::Output> {
+    IS_CONFIRMED.scope(Cell::new(false), calls)
+}
+
+/// Lets the later reads within [`with_one_barrier`] pass. Does nothing outside of it.
+fn share_barrier() {
+    let _ = IS_CONFIRMED.try_with(|it| it.set(true));
+}
 
 /// Admits reads when they may be answered, and counts the answers that no majority has confirmed.
 #[derive(Debug)]
@@ -61,8 +80,14 @@ impl ReadPolicy {
     /// [`ServiceError::NoQuorum`] and [`ServiceError::CannotAnswer`].
     pub(in crate::service) async fn admit(&self, replica: &Replica) -> Result<(), ServiceError> {
         check_divergence(replica)?;
+        if IS_CONFIRMED.try_with(Cell::get).unwrap_or(false) {
+            return Ok(());
+        }
         match self.mode {
-            ReadMode::Linearizable => replica.read_barrier(self.patience).await,
+            ReadMode::Linearizable => {
+                let confirmed = replica.read_barrier(self.patience).await;
+                confirmed.map(|()| share_barrier())
+            }
             ReadMode::Available => Box::pin(self.confirm_if_possible(replica)).await,
             ReadMode::Stale => Ok(()),
         }
@@ -89,6 +114,7 @@ impl ReadPolicy {
             match confirmation(replica).await {
                 Some(Ok(())) => {
                     self.note_confirmed();
+                    share_barrier();
                     return Ok(());
                 }
                 Some(Err(error @ ReadError::Stopping(_))) => return Err(error),
