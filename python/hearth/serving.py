@@ -52,6 +52,9 @@ def serve(
     It runs the daemon's request loop until Ctrl-C, SIGTERM or the daemon's ``shutdown``. It then removes the names,
     gives running calls up to ``ttl`` seconds to finish, closes the daemon and returns.
 
+    Each name costs a thread and a lease: two writes at the start, one at the end, and three calls for each renewal,
+    which is about one call a second by default. Requests are served once the last name is registered.
+
     Args:
         objects: Maps each Pyro4 or Pyro5 class or object to its name, or to ``None`` for no name.
         metadata: Tags for all names.
