@@ -126,6 +126,8 @@ has_ip() { ip -V; }
 has_nft() { nft --version; }
 has_keepalived() { keepalived --version; }
 has_mkfs() { mkfs.ext4 -V; }
+# For the delays of etcd's syncs.
+has_strace() { strace -V; }
 # For the manual's examples.
 has_curl() { curl --version; }
 # For the comparisons of TLS.
@@ -187,6 +189,8 @@ look() {
         look_for has_java default-jre-headless Java
         # The jars alone, without a service.
         look_for has_zookeeper libzookeeper-java ZooKeeper
+        look_for has_ip iproute2 ip
+        look_for has_strace strace strace
     fi
     if is_for test repeat ci full; then
         look_for has_dbm python3-gdbm "Python's dbm.gnu"

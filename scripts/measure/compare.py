@@ -54,6 +54,8 @@ def parse_options() -> argparse.Namespace:
     add("--seconds", "S", 1.5, "duration of a run", type=at_least(float, 0.5))
     add("--warm-up", "S", 60, "duration of ZooKeeper's warm-up; the others get a share", type=at_least(float, 0))
     add("--failovers", "N", 3, "failures of each kind for each system", type=count)
+    add("--round-trip", "MS", 50, "round trip between the nodes in the section delays", type=count)
+    add("--sync", "MS", 50, "time that is added to each sync in the section delays", type=count)
     add("--names", "N", [100_000, 1_000_000, 10_000_000], "sizes of the large registries", nargs="+", type=count)
     add("--connections", "N", 10_000, "number of idle connections", type=count)
     add("--learners", "N", [5, 20], "numbers of learners", nargs="+", type=count)

@@ -7,7 +7,6 @@ Needs root, Pyro5 and `make build`. The nodes run in network namespaces, between
 from __future__ import annotations
 
 import argparse
-import json
 import os
 import signal
 import statistics
@@ -19,27 +18,21 @@ from pathlib import Path
 from typing import Any
 
 import Pyro5.api
+from comparison import network
+from comparison.network import ADDRESSES
 
 ROOT = Path(__file__).resolve().parents[2]
-ADDRESSES = {node: f"10.9.0.{node}" for node in (1, 2, 3)}
 FAR = 3
 
 
-def run(*commands: str) -> None:
-    for command in commands:
-        subprocess.run(command.split(), check=True)
-
-
 def start(hearthd: str, directory: str) -> dict[int, subprocess.Popen[str]]:
-    run("mount -t tmpfs tmpfs /run", "ip link add lan up type bridge", "ip address add 10.9.0.9/24 dev lan")
+    network.create_hosts()
     Path(directory, "rules").write_text("[[rule]]\nwho = 'anyone'\nmay = ['read', 'write', 'admin']\n")
     nodes = {}
     for node, address in ADDRESSES.items():
-        run(f"ip netns add n{node}", f"ip link add v{node} master lan up type veth peer name eth0 netns n{node}")
-        run(*(f"ip -n n{node} {it}" for it in ("link set lo up", "link set eth0 up", f"a add {address}/24 dev eth0")))
         options = f"-x -n {address} -s rocksdb:{node} --access rules --insecure-peers --log-level error".split()
         options += ["--initial-cluster", ",".join(ADDRESSES.values())]
-        command = ["ip", "netns", "exec", f"n{node}", hearthd, *options]
+        command = network.on_host(node, hearthd, *options)
         nodes[node] = subprocess.Popen(command, cwd=directory, stdout=subprocess.PIPE, text=True)
     for process in nodes.values():
         if not any(line.startswith("URI") for line in process.stdout or []):
@@ -60,13 +53,11 @@ def measure(nodes: dict[int, subprocess.Popen[str]], round_trip: float, rounds: 
     for _ in range(5000):
         write_ms(servers[1])
     cluster.transfer_leader(FAR)
-    places = {node: {"space": f"n{node}", "address": address} for node, address in ADDRESSES.items()}
-    links, delay = [[1, FAR], [FAR, 1], [2, FAR], [FAR, 2]], [round_trip / 2] * 2
-    orders = dict(nodes=places, links=links, delay_ms=delay, lost=0, duplicated=0, reordered=0, seed=0)
-    command = [sys.executable, str(ROOT / "jepsen-tests/programs/shaper.py"), json.dumps(orders)]
-    shaper = subprocess.Popen(command, stdout=subprocess.PIPE)
-    if not (shaper.stdout and shaper.stdout.readline()):
-        sys.exit("the shaper did not start")
+    with network.delayed([(1, FAR), (FAR, 1), (2, FAR), (FAR, 2)], round_trip):
+        measure_delayed(nodes, cluster, servers, rounds)
+
+
+def measure_delayed(nodes: dict[int, subprocess.Popen[str]], cluster: Any, servers: Any, rounds: int) -> None:
     began = time.monotonic()
     print("write under the distant leader, ms:", statistics.median(write_ms(servers[1]) for _ in range(9)))
     while cluster.status()["leader"] == FAR and time.monotonic() < began + 20:
@@ -92,9 +83,7 @@ def main() -> None:
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if not options.isolated:
-        # All processes and devices end with these namespaces.
-        apart = ["unshare", "--net", "--mount-proc", "--pid", "--kill-child"]
-        os.execvp("unshare", [*apart, sys.executable, *sys.argv, "--isolated"])
+        os.execvp("unshare", network.isolated(sys.executable, *sys.argv, "--isolated"))
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as directory:
         measure(start(os.path.abspath(options.hearthd), directory), options.round_trip, options.rounds)
 

@@ -35,8 +35,8 @@ static void delay(int fd, const char *name) {
     const int error = errno;
     const char *home = getenv("HOME");
     if (home != NULL && is_below(home, fd)) {
-        for (long waited = 0; waited < delay_ms(home, name); waited += STEP_MS) {
-            usleep(STEP_MS * 1000);
+        for (long waited = 0, left; (left = delay_ms(home, name) - waited) > 0; waited += STEP_MS) {
+            usleep((left < STEP_MS ? left : STEP_MS) * 1000);
         }
     }
     errno = error;

@@ -18,7 +18,7 @@ from typing import Any
 
 import nodes
 
-from . import peers, tables
+from . import initialised, peers, tables
 from .tables import Figures
 
 NAME_COUNT = 10_000
@@ -92,6 +92,7 @@ class Bench(contextlib.ExitStack):
         progress("starting three nodes of each system")
         return {
             "Hearth": self.start("pyro4", nodes.Hearth(self.folder())),
+            initialised.NAME: self.start("pyro4", initialised.Initialised(self.folder())),
             "ZooKeeper": self.start("zookeeper", peers.ZooKeeper(self.folder(), self.options.zookeeper)),
             "etcd": self.start("etcd", peers.Etcd(self.folder(), self.options.etcd)),
         }

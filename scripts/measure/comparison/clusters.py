@@ -14,7 +14,7 @@ from pathlib import Path
 
 import nodes
 
-from . import tables
+from . import initialised, tables
 from .bench import Bench, System, memory_mb, progress, settle
 from .tables import Figures
 
@@ -22,7 +22,7 @@ from .tables import Figures
 LEARNER_RATE = 200
 
 
-def _warm_up(bench: Bench, systems: dict[str, System], operation: str) -> None:
+def warm_up(bench: Bench, systems: dict[str, System], operation: str) -> None:
     progress("warm-up")
     for name, system in systems.items():
         # The JVM compiles its code under load.
@@ -33,7 +33,7 @@ def registrations(options: Namespace) -> dict[int, dict[str, Figures]]:
     """Returns the figures for 64 clients and for one."""
     with Bench(options) as bench:
         systems = bench.start_clusters()
-        _warm_up(bench, systems, "register")
+        warm_up(bench, systems, "register")
 
         def at_leader(system: System) -> Figures:
             # A follower adds a round trip, so chance must not decide where the one client connects.
@@ -48,8 +48,9 @@ def lookups(options: Namespace) -> dict[str, dict[str, Figures]]:
     """Returns the figures for linearizable and for stale lookups."""
     with Bench(options) as bench:
         systems = bench.start_clusters()
-        _warm_up(bench, systems, "lookup")
+        warm_up(bench, systems, "lookup")
         linearizable = bench.compare(systems, "lookup", 64)
+        systems.pop(initialised.NAME).servers.stop()
         systems["Hearth"].servers.stop()
         systems["Hearth"] = bench.start("pyro4", nodes.Hearth(bench.folder(), arguments=["--reads", "stale"]))
         return {"linearizable": linearizable, "stale": bench.compare(systems, "stale-lookup", 64)}

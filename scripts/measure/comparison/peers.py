@@ -12,12 +12,14 @@ import shutil
 import socket
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 import nodes
 
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "hearth")
+LOOPBACK = ("127.0.0.1",) * 3
 ETCD_VERSION_MIN = (3, 5)
 ZOOKEEPER_VERSION_MIN = (3, 8)
 
@@ -28,7 +30,6 @@ initLimit=10
 syncLimit=5
 maxClientCnxns=0
 admin.enableServer=false
-clientPortAddress=127.0.0.1
 """
 
 
@@ -122,10 +123,11 @@ class Echo(nodes.Node):
 
 
 class _Peers(nodes.Cluster):
-    """Three nodes on the loopback interface."""
+    """Three nodes, each with its data in one of `homes`."""
 
     nodes: Any
     endpoints: list[str]
+    homes: list[str]
 
     def is_leader(self, endpoint: str) -> bool | None:
         """Returns None if the node neither leads nor follows a leader."""
@@ -145,15 +147,16 @@ class _Peers(nodes.Cluster):
 
 
 class Etcd(_Peers):
-    def __init__(self, folder: str, program: str) -> None:
+    def __init__(self, folder: str, program: str, hosts: Sequence[str] = LOOPBACK) -> None:
         ports = nodes.free_ports(6)
-        self.endpoints = [f"127.0.0.1:{port}" for port in ports[:3]]
-        peers = [f"http://127.0.0.1:{port}" for port in ports[3:]]
+        self.endpoints = [f"{host}:{port}" for host, port in zip(hosts, ports[:3], strict=True)]
+        self.homes = [f"{folder}/data{number}" for number in (1, 2, 3)]
+        peers = [f"http://{host}:{port}" for host, port in zip(hosts, ports[3:], strict=True)]
         founders = ",".join(f"n{number}={peer}" for number, peer in enumerate(peers, 1))
         self.nodes = []
         for number, peer in enumerate(peers, 1):
             own = f"http://{self.endpoints[number - 1]}"
-            command = [program, "--name", f"n{number}", "--data-dir", f"{folder}/etcd{number}", "--log-level", "error"]
+            command = [program, "--name", f"n{number}", "--data-dir", self.homes[number - 1], "--log-level", "error"]
             command += ["--listen-client-urls", own, "--advertise-client-urls", own, "--initial-cluster", founders]
             command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
             self.nodes.append(nodes.Node(number, folder, command))
@@ -170,16 +173,18 @@ class Etcd(_Peers):
 
 
 class ZooKeeper(_Peers):
-    def __init__(self, folder: str, class_path: str) -> None:
+    def __init__(self, folder: str, class_path: str, hosts: Sequence[str] = LOOPBACK) -> None:
         ports = nodes.free_ports(9)
-        self.endpoints = [f"127.0.0.1:{port}" for port in ports[:3]]
-        members = "".join(f"server.{n}=127.0.0.1:{ports[2 + n]}:{ports[5 + n]}\n" for n in (1, 2, 3))
+        self.endpoints = [f"{host}:{port}" for host, port in zip(hosts, ports[:3], strict=True)]
+        self.homes = [f"{folder}/data{number}" for number in (1, 2, 3)]
+        members = "".join(f"server.{n}={hosts[n - 1]}:{ports[2 + n]}:{ports[5 + n]}\n" for n in (1, 2, 3))
         self.nodes = []
         for number, port in enumerate(ports[:3], 1):
-            data = Path(folder, f"zookeeper{number}")
+            data = Path(self.homes[number - 1])
             data.mkdir()
             (data / "myid").write_text(f"{number}\n")
-            (data / "zoo.cfg").write_text(f"{ZOOKEEPER_SETTINGS}dataDir={data}\nclientPort={port}\n{members}")
+            own = f"dataDir={data}\nclientPortAddress={hosts[number - 1]}\nclientPort={port}\n"
+            (data / "zoo.cfg").write_text(ZOOKEEPER_SETTINGS + own + members)
             # The heap is that of ZooKeeper's start script. A killed JVM would leave its performance data in /tmp.
             command = ["java", "-Xmx1000m", "-XX:-UsePerfData", "-cp", class_path]
             command += ["org.apache.zookeeper.server.quorum.QuorumPeerMain", str(data / "zoo.cfg")]

@@ -7,7 +7,7 @@ from argparse import Namespace
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, TypeVar, cast
 
-from . import ageing, clusters, registries, single
+from . import ageing, clusters, delays, initialised, registries, single
 from .tables import Figures, ageing_cells, number, pause_target, rate_target, table
 
 T = TypeVar("T")
@@ -48,6 +48,7 @@ class Report:
         lookups = self._once(single.lookups, "lookup", 16)
         (few, small), (many, large) = self._first_registries().items()
         pauses = {name: statistics.median(found) for name, found in self._once(clusters.failover, "STOP").items()}
+        del pauses[initialised.NAME]
         rows = [
             beside_peers("registrations, three nodes, 64 clients", writes[64], ["ZooKeeper", "etcd"], 1.5),
             beside_peers("the same, one client", writes[1], ["ZooKeeper", "etcd"], 1.2),
@@ -71,6 +72,15 @@ class Report:
         for reads, found in self._once(clusters.lookups).items():
             rows += _load_rows(f"{reads} lookups, 64 clients", found)
         return table(LOAD_HEADER, rows, text_columns=2)
+
+    def delays(self) -> str:
+        rows, above = [], ""
+        for slow, load, means in self._once(delays.measure):
+            ratio = f"{means['Hearth'] / means['ZooKeeper']:.2f}"
+            rows.append(["" if slow == above else slow, load, *map(number, means.values()), ratio])
+            above = slow
+        header = ["delays", "clients", "mean ms: Hearth", "ZooKeeper", "etcd", "Hearth / ZooKeeper"]
+        return table(header, rows, text_columns=2)
 
     def failover(self) -> str:
         killed, silent = self._once(clusters.failover, "KILL"), self._once(clusters.failover, "STOP")
@@ -131,12 +141,12 @@ class Report:
         return table(["learners", *header], rows, text_columns=0)
 
     def tls(self) -> str:
-        found = self._once(single.tls)
         rows = []
-        for name, figures in found.items():
-            cells = [number(figures[key]) for key in ("rate", "p50_ms", "p99_ms")]
-            rows.append([name, *cells, f"{figures['rate'] / found['plain']['rate']:.2f}"])
-        return table(["connections", "lookups/s", "p50 ms", "p99 ms", "ratio"], rows)
+        for client, found in self._once(single.tls).items():
+            for at, (name, figures) in enumerate(found.items()):
+                cells = [number(figures[key]) for key in ("rate", "p50_ms", "p99_ms")]
+                rows.append(["" if at else client, name, *cells, f"{figures['rate'] / found['plain']['rate']:.2f}"])
+        return table(["client", "connections", "lookups/s", "p50 ms", "p99 ms", "ratio"], rows, text_columns=2)
 
 
 class Section(NamedTuple):
@@ -151,11 +161,12 @@ SECTIONS = {
     "targets": Section("Targets", Report.targets, ("ZooKeeper", "etcd", "Pyro4")),
     "single": Section("Single node", Report.single, ("Pyro4",)),
     "cluster": Section("Three nodes", Report.cluster, ("ZooKeeper", "etcd")),
+    "delays": Section("Slow links and disks", Report.delays, ("ZooKeeper", "etcd")),
     "failover": Section("Failover", Report.failover, ("ZooKeeper", "etcd")),
     "large": Section("Large registries", Report.large),
     "ageing": Section("Aged server", Report.ageing, ("Pyro5",), needs_loadgen=False),
     "idle": Section("Idle connections", Report.idle),
     "rest": Section("Idle cluster", Report.rest),
     "learners": Section("Learners", Report.learners),
-    "tls": Section("TLS", Report.tls),
+    "tls": Section("TLS", Report.tls, ("Pyro5",), needs_loadgen=False),
 }

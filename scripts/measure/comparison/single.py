@@ -7,10 +7,11 @@ from __future__ import annotations
 
 import math
 from argparse import Namespace
+from pathlib import Path
 
 import nodes
 
-from . import peers
+from . import initialised, peers
 from .bench import Bench, System, progress, run_json
 from .tables import Figures
 
@@ -18,10 +19,15 @@ from .tables import Figures
 DURABLE_NAME_COUNT = 1000
 
 
+def _initialised(bench: Bench) -> initialised.Initialised:
+    return initialised.Initialised(bench.folder(), ["127.0.0.1"])
+
+
 def lookups(options: Namespace, operation: str, clients: int) -> dict[str, Figures]:
     with Bench(options) as bench:
         systems = {
             "Hearth": bench.start("pyro4", nodes.Single(bench.folder())),
+            initialised.NAME: bench.start("pyro4", _initialised(bench)),
             "`pyro4-ns`": bench.start("pyro4", peers.Pyro4(bench.folder(), options.python, "memory")),
         }
         if operation == "lookup":
@@ -35,12 +41,13 @@ def registrations(options: Namespace, clients: int) -> dict[str, Figures]:
         pyro4 = peers.Pyro4(folder, options.python, f"sql:{folder}/names.sqlite")
         systems = {
             "Hearth": bench.start("pyro4", nodes.Single(folder), DURABLE_NAME_COUNT),
+            initialised.NAME: bench.start("pyro4", _initialised(bench), DURABLE_NAME_COUNT),
             "`pyro4-ns -s sql:`": bench.start("pyro4", pyro4, DURABLE_NAME_COUNT),
         }
         return bench.compare(systems, "register", clients)
 
 
-def tls(options: Namespace) -> dict[str, Figures]:
+def tls(options: Namespace) -> dict[str, dict[str, Figures]]:
     with Bench(options) as bench:
         folder = bench.folder()
         nsctl = [nodes.NSCTL, "-o", "json"]
@@ -57,7 +64,14 @@ def tls(options: Namespace) -> dict[str, Figures]:
             latencies = {f"{key}_ms": report["latency_us"][key] / 1000 for key in ("p50", "p99")}
             return {"rate": report["operations_per_second"], **latencies}
 
-        return bench.in_turns("lookups with TLS", {"plain": plain, "TLS": secure}, run)
+        def resolve(system: System) -> Figures:
+            client = [options.python, str(Path(__file__).with_name("resolving_client.py"))]
+            trust = [f"{folder}/ca.pem"] if system is secure else []
+            figures: Figures = run_json([*client, system.servers.endpoints[0], str(options.seconds), *trust])
+            return figures
+
+        loads = {"`nsctl bench`, 16 open connections": run, "stock Pyro5, a new connection each time": resolve}
+        return {name: bench.in_turns(name, {"plain": plain, "TLS": secure}, load) for name, load in loads.items()}
 
 
 def idle_connections(options: Namespace) -> Figures:

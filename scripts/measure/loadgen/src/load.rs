@@ -68,10 +68,13 @@ pub async fn run(mut arguments: Arguments) -> Result<Value> {
         .collect::<std::result::Result<Vec<i32>, _>>()?;
     arguments.finish()?;
 
-    let mut clients = Vec::new();
+    // All at once, because a new session of ZooKeeper is a write.
+    let mut connecting = JoinSet::new();
     for index in 0..client_count {
-        clients.push(timeout(WAIT_MAX, target.connect(index.into())).await??);
+        let target = target.clone();
+        connecting.spawn(async move { timeout(WAIT_MAX, target.connect(index.into())).await? });
     }
+    let clients = connecting.join_all().await;
     let began = Instant::now();
     let measured = began + warm_up..began + warm_up + duration;
     let load = Load {
@@ -88,7 +91,7 @@ pub async fn run(mut arguments: Arguments) -> Result<Value> {
             spacing.map(|spacing| interval_at(began + spacing * index, spacing * client_count));
         tasks.spawn(
             load.clone()
-                .repeat(client, index.into(), Random(seeds.next()), pace),
+                .repeat(client?, index.into(), Random(seeds.next()), pace),
         );
     }
 
@@ -121,6 +124,7 @@ pub async fn run(mut arguments: Arguments) -> Result<Value> {
     let count = latencies.len() as f64;
     Ok(json!({
         "rate": count / duration.as_secs_f64(),
+        "mean_ms": latencies.mean() / 1e3,
         "p50_ms": latencies.value_at_quantile(0.5) as f64 / 1e3,
         "p99_ms": latencies.value_at_quantile(0.99) as f64 / 1e3,
         "server_cpu_us": server_cpu * 1e6 / count,

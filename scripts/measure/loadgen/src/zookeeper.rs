@@ -10,6 +10,7 @@ const CREATE: i32 = 1;
 const GET_DATA: i32 = 4;
 const SET_DATA: i32 = 5;
 const SYNC: i32 = 9;
+const CLOSE_SESSION: i32 = -11;
 
 const SESSION_TIMEOUT_MS: i32 = 30_000;
 const ALL_PERMISSIONS: i32 = 31;
@@ -36,6 +37,15 @@ pub struct ZooKeeper {
     received: i32,
     requests: Vec<u8>,
     response: Vec<u8>,
+}
+
+/// Closes the session. Its expiry would be a write in the middle of a later run.
+impl Drop for ZooKeeper {
+    fn drop(&mut self) {
+        self.requests.clear();
+        self.frame(&[Int(self.sent + 1), Int(CLOSE_SESSION)]);
+        let _ = self.socket.get_ref().try_write(&self.requests);
+    }
 }
 
 impl ZooKeeper {
