@@ -43,25 +43,37 @@ impl Window {
         self.sent.is_empty()
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.sent.len()
+    }
+
     /// Returns the bytes in flight.
     pub(crate) const fn len(&self) -> usize {
         self.len
     }
 
     /// Returns the time from which the next request may be sent, or `None` if it must wait for a response. The last request
-    /// may exceed `len_max` bytes, and an empty window is always open.
-    pub(crate) fn opens_at(&self, now: Instant, len_max: usize) -> Option<Instant> {
+    /// may exceed `len_max` bytes, and an empty window is always open. `spacing` is the distance that the link needs.
+    pub(crate) fn opens_at(
+        &self,
+        now: Instant,
+        len_max: usize,
+        mut spacing: Duration,
+    ) -> Option<Instant> {
         let Some((oldest, newest)) = self.sent.front().zip(self.sent.back()) else {
             return Some(now);
         };
         if self.sent.len() >= self.count_max || self.len >= len_max {
             return None;
         }
-        if self.sent.len() < self.burst_count {
-            return Some(now);
+        if self.sent.len() >= self.burst_count {
+            let room = u32::try_from(self.count_max - self.sent.len()).unwrap_or(u32::MAX);
+            spacing = spacing.max(SPACING_MIN).max((newest.at - oldest.at) / room);
         }
-        let room = u32::try_from(self.count_max - self.sent.len()).unwrap_or(u32::MAX);
-        Some(now.max(newest.at + SPACING_MIN.max((newest.at - oldest.at) / room)))
+        Some(match spacing < SPACING_MIN {
+            true => now,
+            false => now.max(newest.at + spacing),
+        })
     }
 
     /// Records a request of `len` bytes.

@@ -154,3 +154,32 @@ async fn a_member_whose_disk_hangs_for_long_still_reports() {
     let status = leader.cluster_status(MILLIS(2000)).await.unwrap();
     assert!(status.members.iter().all(|it| it.report.is_some()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn small_writes_gather_instead_of_queuing_on_a_full_link() {
+    let cluster = Cluster::of(3, LAN).await;
+    let slow = &cluster.followers()[0];
+    cluster.wires.lock().narrow = Some((addr(slow.node_id()), MILLIS(8) / 256));
+    // The link carries these writes, but not a request for each.
+    let slowest = overlap(slow, 600, MILLIS(5), 0).await;
+    assert!(slowest < MILLIS(400), "{slowest:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_without_connections_leaves_few_outcomes_unknown() {
+    let cluster = Cluster::of(3, LAN).await;
+    let leader = cluster.node(cluster.leader());
+    for follower in cluster.followers() {
+        follower.shutdown().await;
+    }
+    sleep(5 * LAN).await;
+    let mut unknown_count = 0;
+    for number in 0..20 {
+        let deadline = (Instant::now() + MILLIS(10)).into_std();
+        let written = leader
+            .write(registration(&number.to_string()), deadline)
+            .await;
+        unknown_count += u32::from(matches!(written, Err(hearth_raft::WriteError::Unknown(_))));
+    }
+    assert_eq!(unknown_count, 4);
+}

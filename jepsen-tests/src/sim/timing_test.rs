@@ -37,15 +37,21 @@ fn addr(id: u64) -> String {
     format!("n{id}:1")
 }
 
-async fn register(node: &Replica, name: &str) {
-    let command = Command::Register {
+fn registration(name: &str) -> Command {
+    Command::Register {
         name: name.to_owned(),
         uri: "PYRO:object@localhost:1".to_owned(),
         tags: BTreeSet::new(),
         if_taken: IfTaken::Refuse,
-    };
+    }
+}
+
+async fn register(node: &Replica, name: &str) {
     let deadline = (Instant::now() + PATIENCE).into_std();
-    assert_eq!(node.write(command, deadline).await, Ok(Reply::Done));
+    assert_eq!(
+        node.write(registration(name), deadline).await,
+        Ok(Reply::Done)
+    );
 }
 
 fn fixed() -> Tuning {

@@ -176,6 +176,10 @@ impl Receiver for Peer {
         }
     }
 
+    fn spacing(&self) -> Duration {
+        self.network.peers.spacing(self.target).unwrap_or_default()
+    }
+
     async fn ping(&self, timeout: Duration) -> bool {
         self.network.peers.ping(self.target, timeout).await
     }

@@ -42,6 +42,9 @@ pub(super) trait Receiver: Sync {
 
     /// Returns true if a ping is answered.
     fn ping(&self, timeout: Duration) -> impl Future<Output = bool> + Send;
+
+    /// Returns the distance that the link needs between appends.
+    fn spacing(&self) -> Duration;
 }
 
 /// A request as it is sent.
@@ -142,7 +145,7 @@ impl<R: Receiver> Flow<'_, R> {
             let len_max = if self.known.is_probing { 0 } else { LEN_MAX };
             let (now, is_link_full) = (Instant::now(), self.is_link_full());
             let next_request = async {
-                let opens_at = self.window.opens_at(now, len_max)?;
+                let opens_at = self.window.opens_at(now, len_max, self.member.spacing())?;
                 if opens_at > now {
                     sleep_until(opens_at).await;
                 }

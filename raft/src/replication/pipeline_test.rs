@@ -24,6 +24,10 @@ impl Receiver for Member {
         response.await.unwrap()
     }
 
+    fn spacing(&self) -> Duration {
+        Duration::ZERO
+    }
+
     async fn ping(&self, _: Duration) -> bool {
         false
     }

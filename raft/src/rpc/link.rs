@@ -20,6 +20,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
 use super::clear_handshake;
+use super::congestion::{self, Congestion};
 use super::credentials::Credentials;
 use super::frame::{self, BODY_LEN_MAX, Kind, Message};
 use super::handshake::{self, Greeted, HandshakeError};
@@ -101,6 +102,8 @@ struct Outgoing {
     id: u64,
     message: Message,
     reply: Reply,
+    /// True if it carries entries, commands or a snapshot.
+    is_bulk: bool,
 }
 
 /// Takes the response, or `None` for the answer to a ping.
@@ -211,6 +214,12 @@ impl Link {
         self.pending.lock().receipts.len_within(age)
     }
 
+    /// See [`super::Peers::spacing`].
+    pub(crate) fn spacing(&self) -> Option<Duration> {
+        let is_up = *self.state.borrow() == LinkState::Up;
+        is_up.then(|| self.pending.lock().congestion.spacing())
+    }
+
     /// Sends the message that `encode` makes for an id, and waits for the answer with that id. If `is_bulk`, the timeout
     /// begins again while receipts arrive: a second copy would only wait behind the first.
     async fn exchange(
@@ -226,7 +235,12 @@ impl Link {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let message = encode(id).map_err(|error| CallError::Unreachable(error.to_string()))?;
         let (reply, mut answer) = oneshot::channel();
-        let outgoing = Outgoing { id, message, reply };
+        let outgoing = Outgoing {
+            id,
+            message,
+            reply,
+            is_bulk,
+        };
         let deadline = Instant::now() + timeout;
         match tokio::time::timeout_at(deadline, self.queue.send(outgoing)).await {
             Ok(Ok(())) => {}
@@ -297,6 +311,7 @@ struct Pending {
     /// Length in bytes of the message that is arriving.
     coming_len: usize,
     receipts: Receipts,
+    congestion: Congestion,
     /// True if the last message was a receipt. On a full link, one lost packet delays the next by seconds.
     is_busy: bool,
 }
@@ -502,6 +517,7 @@ impl Runner {
         let (reader, writer) = stream.into_inner();
         let pending = Arc::clone(&self.pending);
         pending.lock().hear(0);
+        pending.lock().congestion = Congestion::default();
         let reader = read_responses(reader, seals.opener, Arc::clone(&pending));
         let mut reading = JoinSet::new();
         reading.spawn(reader);
@@ -545,6 +561,10 @@ impl Runner {
                     let mut pending = self.pending.lock();
                     for outgoing in batch.drain(..) {
                         if !outgoing.reply.is_closed() {
+                            let overlaps = outgoing.is_bulk && !pending.replies.is_empty();
+                            if overlaps && pending.congestion.begin_ping() {
+                                out.push(Message::empty(Kind::Ping, congestion::PING_ID));
+                            }
                             pending.replies.insert(outgoing.id, outgoing.reply);
                             out.push(outgoing.message);
                         }
@@ -594,6 +614,7 @@ async fn read_responses(
         };
         pending.lock().hear(0);
         match frame.kind {
+            Kind::Pong if frame.id == congestion::PING_ID => pending.lock().congestion.end_ping(),
             Kind::Pong => {
                 let mut pending = pending.lock();
                 pending.is_busy = pending.receipts.note(frame.id);

@@ -25,6 +25,7 @@ pub(crate) mod socket;
 pub(crate) mod net;
 
 mod clear_handshake;
+mod congestion;
 mod outbox;
 mod read_timeout;
 mod receipts;
@@ -263,6 +264,24 @@ impl Peers {
         let link = self.link(to)?;
         let is_up = *link.state().borrow() == LinkState::Up;
         link.received_len(age).filter(|_| is_up)
+    }
+
+    /// Returns the distance that overlapping requests to member `to` should keep, which is zero unless the link is full.
+    /// Returns `None` without a connection.
+    pub(crate) fn spacing(&self, to: u64) -> Option<Duration> {
+        self.shared.links.read().by_node.get(&to)?.spacing()
+    }
+
+    /// Returns the [`Self::spacing`] of the best links that make a majority with this voter.
+    pub(crate) fn majority_spacing(&self) -> Option<Duration> {
+        let links = self.shared.links.read();
+        let others = links
+            .voters
+            .iter()
+            .filter_map(|id| links.by_node.get(id)?.spacing());
+        let mut all = Vec::from_iter(others.chain([Duration::ZERO]));
+        all.sort_unstable();
+        all.get(links.voters.len() / 2).copied()
     }
 
     /// Sets the longest round trip that heartbeats and votes allow for.

@@ -240,14 +240,16 @@ impl Batcher {
             self.refuse_gathered();
         }
         let now = Instant::now();
-        while self.may_propose(now) && self.propose_gathered() {}
+        let mut opens_at = self.opens_at(now);
+        while opens_at == Some(now) && self.may_propose() && self.propose_gathered() {
+            opens_at = self.opens_at(now);
+        }
         let room = self.numbers.room().min(ENTRY_COMMANDS_MAX);
         let exhausted = self.queue.is_closed() && self.queue.is_empty();
-        let takes = (self.may_propose(now) || self.opening.no_member)
+        let takes = (opens_at == Some(now) && self.may_propose() || self.opening.no_member)
             && self.gathered.is_empty()
             && room > 0
             && !exhausted;
-        let opens_at = self.in_flight.opens_at(now, IN_FLIGHT_LEN_MAX);
         let wake_at = [self.retry.at, *drain_until, opens_at.filter(|at| *at > now)];
         let wake_at = wake_at.into_iter().flatten().min();
         let awaited = self.answering.iter().map(|&(index, _)| index).min();
@@ -289,15 +291,24 @@ impl Batcher {
         Ok(())
     }
 
+    /// Returns the time from which the window takes another entry. Without a connection to a majority it takes only a few,
+    /// because the outcome of each would stay unknown.
+    fn opens_at(&self, now: Instant) -> Option<Instant> {
+        let spacing = match self.leader()? {
+            _ if self.in_flight.count() < BURST_COUNT => Duration::ZERO,
+            leader if self.leads(leader) => self.route.peers.majority_spacing()?,
+            leader => self.route.peers.spacing(leader)?,
+        };
+        self.in_flight.opens_at(now, IN_FLIGHT_LEN_MAX, spacing)
+    }
+
     /// Returns true if new commands may be numbered and proposed. Refused packages go first, because they hold
     /// up the window.
-    fn may_propose(&self, now: Instant) -> bool {
-        self.in_flight.opens_at(now, IN_FLIGHT_LEN_MAX) == Some(now)
-            && self.answering.len() < ANSWERING_COUNT_MAX
+    fn may_propose(&self) -> bool {
+        self.answering.len() < ANSWERING_COUNT_MAX
             && self.refused.is_empty()
             && self.numbers.room() > 0
             && self.session.borrow().is_some()
-            && self.leader.borrow().is_some()
     }
 
     fn leader(&self) -> Option<u64> {

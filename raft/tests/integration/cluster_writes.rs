@@ -207,7 +207,8 @@ async fn without_a_majority_nothing_is_promised_and_nothing_done_later() {
     let survivor = cluster.node(leader).clone();
     let mut outcomes = BTreeMap::new();
     let deadline = Duration::from_millis(1500);
-    // One after the other, so that each is a list of its own. Together they outlast the leader's lease.
+    // One after the other, so that each is a list of its own. As many as may be under way without a majority, so that all
+    // later writes wait, on a busy machine, too.
     for index in 0..4 {
         let name = format!("n{index}");
         let until = Instant::now() + Duration::from_millis(300);
