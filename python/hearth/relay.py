@@ -300,4 +300,8 @@ class Relay:
                 data = source.recv(SMALL_LEN_MAX)
                 if not data:
                     return
+                # Nothing answers the end of a handshake, and Pyro holds its first message back until that has its ACK.
+                if hasattr(socket, "TCP_QUICKACK"):
+                    with contextlib.suppress(OSError):
+                        source.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
                 others[source].send(data)

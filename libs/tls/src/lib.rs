@@ -15,6 +15,7 @@ mod files;
 mod identity;
 mod offer;
 mod peer;
+mod platform;
 mod roots;
 mod stream;
 mod verify;

@@ -13,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{Accept, TlsAcceptor, TlsConnector, client, server};
 
+use crate::platform::acknowledge_now;
 use crate::verify::with_client_names;
 use crate::{Certificate, Refusal};
 
@@ -143,8 +144,7 @@ impl ServerStream {
                         Ok(stream) => {
                             // No packet follows the client's end of a TLS 1.3 handshake, so its ACK would be delayed by
                             // 40 ms. Pyro leaves Nagle's algorithm on, and holds its first message back until then.
-                            #[cfg(target_os = "linux")]
-                            let _ = stream.get_ref().0.set_quickack(true);
+                            acknowledge_now(stream.get_ref().0);
                             State::Secure(stream)
                         }
                         Err(error) => {
