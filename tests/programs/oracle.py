@@ -87,6 +87,9 @@ class Case:
             if len(self.kinds) > 1 or len(self.faulty) > 1 or self.kinds[0].may_lag:
                 # Faults of several hosts or connections may show one after the other.
                 self.wait_for(lambda it: it.may_fail == 0, 1, begin + LIMIT - time.monotonic())
+            if "address_dropped_at_all" in self.names:
+                # A stalled machine may have moved the address, and its probe then begins anew.
+                self.wait_for(lambda it: "whether other machines reach" not in it.text, 0, self.patience)
             barred = self.barred_standbys()
             # The verdict is not asked again, so that it learns nothing from the registration of this check.
             self.check_lookups("before")
