@@ -20,9 +20,10 @@ def voter_and_learner(folder, *options):
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{web}/metrics") as response:
             return int(re.search(rf"^{re.escape(name)} (\d+)", response.read().decode(), re.MULTILINE)[1])
 
-    with single_node("-s", f"rocksdb:{folder}/data", "--initial-cluster", f"1={peer}") as voter:
-        with single_node("--learner", "--join", peer, "--peer-addr", own, "--http", web, *options) as learner:
-            yield voter, learner, metric
+    founding = single_node("-s", f"rocksdb:{folder}/data", "--initial-cluster", f"1={peer}")
+    joining = single_node("--learner", "--join", peer, "--peer-addr", own, "--http", web, *options)
+    with founding as voter, joining as learner:
+        yield voter, learner, metric
 
 
 def run(proxy, *calls):

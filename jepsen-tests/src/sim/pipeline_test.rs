@@ -145,7 +145,7 @@ async fn a_member_whose_disk_hangs_for_long_still_reports() {
     quiet.heartbeat_interval = MILLIS(2000);
     let (cluster, hang) = (
         Cluster::with(vec![quiet; 3], LAN).await,
-        Duration::from_secs(800),
+        Duration::from_secs(1500),
     );
     let (leader, hung) = (cluster.node(cluster.leader()), &cluster.followers()[0]);
     cluster.disk(hung).set_sync_duration(2 * hang, 2 * hang);
