@@ -36,8 +36,11 @@ from test_start_ns import wait_until
 
 import hearth
 from hearth import frames
+from hearth.endpoints import Endpoint
 from hearth.links import main
 from hearth.proxy import _listen
+from hearth.relay import Relay
+from hearth.upstream import Upstream
 from hearth.pyro import Family
 
 SERIALIZERS = ["serpent", "json", "marshal", "msgpack"]
@@ -163,6 +166,23 @@ def test_tls_passes_through_to_a_node_that_responds(tmp_path: Path) -> None:
         refused = pytest.raises(errors("Pyro5").CommunicationError, match="requires TLS")
         with proxy_for(nodes, "--timeout", "0") as proxy, refused:
             patiently(lambda: stock_proxy("Pyro5", proxy.location).ping())
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has TCP_QUICKACK")
+def test_the_end_of_a_tls_handshake_is_acknowledged_at_once() -> None:
+    record = b"\x16\x03\x03\x00\x05hello"
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as client:
+        accepted = listener.accept()[0]
+        upstream = Upstream([Endpoint(*listener.getsockname())], PATIENCE, learn=False, own=set())
+        threading.Thread(target=Relay(accepted, upstream, 0).run, daemon=True).start()
+        client.sendall(record)
+        with listener.accept()[0] as node:
+            assert node.recv(len(record), socket.MSG_WAITALL) == record
+            # Linux delays its ACKs once responses have followed requests.
+            for sender, receiver in [(node, client), (client, node)] * 5:
+                sender.sendall(b".")
+                assert receiver.recv(1) == b"."
+            assert accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK)
 
 
 @both_pyros
