@@ -441,6 +441,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_note_waits_for_the_idle_time_of_the_last_sync() {
+        let queue = Queue {
+            jobs: Mutex::default(),
+            changed: Condvar::new(),
+            sync_count: AtomicU64::new(0),
+        };
+        let idle = Duration::from_millis(100);
+        queue.release(Some(Duration::from_secs(120)));
+        thread::scope(|scope| {
+            let taken = scope.spawn(|| (queue.take(), clock()));
+            thread::sleep(idle);
+            let synced = clock();
+            queue.release(Some(idle));
+            let (taken, at) = taken.join().unwrap();
+            assert!(matches!(taken, Taken::Note));
+            assert!((idle..Duration::from_secs(100)).contains(&(at - synced)));
+        });
+    }
+
+    #[test]
     fn only_overlapping_writes_on_a_slow_disk_cause_a_pause() {
         let millis = Duration::from_millis;
         for (sync, count, pause) in [
