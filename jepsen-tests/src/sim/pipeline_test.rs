@@ -49,7 +49,7 @@ impl Cluster {
 #[tokio::test(start_paused = true)]
 async fn overlapping_writes_take_no_further_round_trip() {
     let cluster = Cluster::of(3, ROUND_TRIP).await;
-    for (count, gap) in [(2, 50), (12, 10), (400, 2)] {
+    for (count, gap) in [(12, 10), (2, 50), (400, 2)] {
         cluster.check_round_trips(count, MILLIS(gap)).await;
     }
 }
@@ -173,13 +173,33 @@ async fn a_leader_without_connections_leaves_few_outcomes_unknown() {
         follower.shutdown().await;
     }
     sleep(5 * LAN).await;
-    let mut unknown_count = 0;
+    assert_eq!(count_unknown(leader).await, 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_partition_leaves_few_outcomes_unknown() {
+    for leads in [true, false] {
+        let cluster = Cluster::of(3, LAN).await;
+        let follower = &cluster.followers()[0];
+        let node = if leads {
+            cluster.node(cluster.leader())
+        } else {
+            follower
+        };
+        cluster.silence(node.node_id(), PATIENCE);
+        assert_eq!(count_unknown(node).await, 4, "{leads}");
+    }
+}
+
+/// Tries twenty registrations for 25 ms each. Returns the number of those whose outcome is unknown.
+async fn count_unknown(node: &Replica) -> u32 {
+    let mut count = 0;
     for number in 0..20 {
-        let deadline = (Instant::now() + MILLIS(10)).into_std();
-        let written = leader
+        let deadline = (Instant::now() + MILLIS(25)).into_std();
+        let written = node
             .write(registration(&number.to_string()), deadline)
             .await;
-        unknown_count += u32::from(matches!(written, Err(hearth_raft::WriteError::Unknown(_))));
+        count += u32::from(matches!(written, Err(hearth_raft::WriteError::Unknown(_))));
     }
-    assert_eq!(unknown_count, 4);
+    count
 }

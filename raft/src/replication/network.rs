@@ -28,7 +28,7 @@ use crate::replication::reversions::Reversions;
 use crate::replication::rivals::PreVotes;
 use crate::replication::snapshot_send::Outgoing;
 use crate::rpc::message::{AppendAnswer, PreVoteAsk, Rpc, TransferAsk, VoteAnswer, VoteAsk};
-use crate::rpc::{CallError, Peers};
+use crate::rpc::{CallError, Peers, congestion};
 use crate::store::log_store::LogStore;
 use crate::store::snapshot::{Snapshot, SnapshotData};
 use crate::types::{APPEND_DURATION_MAX, LogId, Member, TypeConfig, Vote};
@@ -177,7 +177,8 @@ impl Receiver for Peer {
     }
 
     fn spacing(&self) -> Duration {
-        self.network.peers.spacing(self.target).unwrap_or_default()
+        let spacing = self.network.peers.spacing(self.target);
+        spacing.unwrap_or(congestion::SPACING_MAX)
     }
 
     async fn ping(&self, timeout: Duration) -> bool {

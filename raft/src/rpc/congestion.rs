@@ -3,7 +3,7 @@
 //! Many small requests take about three times the bytes of few large ones. That is free until the link is full, and from
 //! then on they only wait for each other. So while requests overlap, a timed ping goes with them now and then. A ping needs
 //! no sync, so what it takes beyond the shortest recent one is a queue. Requests then keep a distance, which drains that
-//! queue, and which fades again.
+//! queue, and which fades again. A ping that stays unanswered for long is the first sign of a partition.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,9 +24,12 @@ const QUIET_DURATION: Duration = Duration::from_secs(1);
 const LATE_COUNT: usize = 3;
 const JITTER_MAX: Duration = Duration::from_millis(10);
 
+/// A link is silent while its ping is unanswered for this long, plus twice the longest recent round trip.
+const SILENCE_MIN: Duration = Duration::from_millis(50);
+
 /// The distance is this multiple of the queue, up to the time of 2 kB on the slowest link that is supported.
 const SPACING_PER_QUEUE: u32 = 3;
-const SPACING_MAX: Duration = Duration::from_millis(64);
+pub(crate) const SPACING_MAX: Duration = Duration::from_millis(64);
 
 /// What the pings of one connection have shown.
 #[derive(Debug, Default)]
@@ -35,6 +38,8 @@ pub(super) struct Congestion {
     pinged: Option<Instant>,
     /// The recent pongs, each with its round trip.
     pongs: VecDeque<(Instant, Duration)>,
+    /// The longest of these round trips. It outlasts a quiet time.
+    longest: Duration,
     /// The distance that the last queue has called for, and since when.
     spacing: Option<(Instant, Duration)>,
 }
@@ -60,6 +65,7 @@ impl Congestion {
         let now = Instant::now();
         self.pongs.retain(|(at, _)| now - *at < MEMORY_DURATION);
         self.pongs.push_back((now, now - pinged));
+        self.longest = self.pongs.iter().map(|it| it.1).max().unwrap_or_default();
         let shortest_of = |count| {
             let latest = self.pongs.iter().rev().take(count);
             latest.map(|it| it.1).min().unwrap_or_default()
@@ -70,6 +76,11 @@ impl Congestion {
             let spacing = (queue * SPACING_PER_QUEUE).clamp(self.spacing(), SPACING_MAX);
             self.spacing = Some((now, spacing));
         }
+    }
+
+    pub(super) fn is_silent(&self) -> bool {
+        self.pinged
+            .is_some_and(|at| at.elapsed() > SILENCE_MIN + 2 * self.longest)
     }
 
     /// Returns the distance that overlapping requests should keep. It halves in each second without a queue.

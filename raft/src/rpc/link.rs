@@ -217,7 +217,8 @@ impl Link {
     /// See [`super::Peers::spacing`].
     pub(crate) fn spacing(&self) -> Option<Duration> {
         let is_up = *self.state.borrow() == LinkState::Up;
-        is_up.then(|| self.pending.lock().congestion.spacing())
+        let congestion = &self.pending.lock().congestion;
+        (is_up && !congestion.is_silent()).then(|| congestion.spacing())
     }
 
     /// Sends the message that `encode` makes for an id, and waits for the answer with that id. If `is_bulk`, the timeout
@@ -542,6 +543,9 @@ impl Runner {
     ) -> io::Error {
         let mut batch: Vec<Outgoing> = Vec::new();
         let mut out = Outbox::new(sealer);
+        // The first ping is timed, so that the first requests know the round trip.
+        let is_timed = self.pending.lock().congestion.begin_ping();
+        let mut first_id = is_timed.then_some(congestion::PING_ID);
         let mut ping = tokio::time::interval(self.timing.ping);
         ping.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -552,7 +556,7 @@ impl Runner {
                         let text = format!("no message for {silence:.1?}");
                         return io::Error::new(io::ErrorKind::TimedOut, text);
                     }
-                    out.push(Message::empty(Kind::Ping, 0));
+                    out.push(Message::empty(Kind::Ping, first_id.take().unwrap_or(0)));
                 }
                 count = self.waiting.recv_many(&mut batch, 64) => {
                     if count == 0 {

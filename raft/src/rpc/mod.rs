@@ -25,7 +25,7 @@ pub(crate) mod socket;
 pub(crate) mod net;
 
 mod clear_handshake;
-mod congestion;
+pub(crate) mod congestion;
 mod outbox;
 mod read_timeout;
 mod receipts;
@@ -267,7 +267,7 @@ impl Peers {
     }
 
     /// Returns the distance that overlapping requests to member `to` should keep, which is zero unless the link is full.
-    /// Returns `None` without a connection.
+    /// Returns `None` without a connection, or while that is silent.
     pub(crate) fn spacing(&self, to: u64) -> Option<Duration> {
         self.shared.links.read().by_node.get(&to)?.spacing()
     }

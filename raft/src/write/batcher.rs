@@ -291,7 +291,7 @@ impl Batcher {
         Ok(())
     }
 
-    /// Returns the time from which the window takes another entry. Without a connection to a majority it takes only a few,
+    /// Returns the time from which the window takes another entry. While no majority responds it takes only a few,
     /// because the outcome of each would stay unknown.
     fn opens_at(&self, now: Instant) -> Option<Instant> {
         let spacing = match self.leader()? {
