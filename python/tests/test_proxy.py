@@ -39,9 +39,9 @@ from hearth import frames
 from hearth.endpoints import Endpoint
 from hearth.links import main
 from hearth.proxy import _listen
+from hearth.pyro import Family
 from hearth.relay import Relay
 from hearth.upstream import Upstream
-from hearth.pyro import Family
 
 SERIALIZERS = ["serpent", "json", "marshal", "msgpack"]
 
