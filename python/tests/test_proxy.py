@@ -37,6 +37,7 @@ from test_start_ns import wait_until
 import hearth
 from hearth import frames
 from hearth.endpoints import Endpoint
+from hearth.failover import Search
 from hearth.links import main
 from hearth.proxy import _listen
 from hearth.pyro import Family
@@ -169,7 +170,8 @@ def test_tls_passes_through_to_a_node_that_responds(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has TCP_QUICKACK")
-def test_the_end_of_a_tls_handshake_is_acknowledged_at_once() -> None:
+def test_the_end_of_a_tls_handshake_is_acknowledged_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("hearth.relay.Search", lambda *given: Search(*given, patience=PATIENCE))
     record = b"\x16\x03\x03\x00\x05hello"
     with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as client:
         accepted = listener.accept()[0]
