@@ -9,7 +9,7 @@ import os
 import socket
 import ssl
 import sys
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
 
@@ -34,11 +34,11 @@ def context(side: dict[str, Any]) -> ssl.SSLContext:
     return made
 
 
-def play(side: dict[str, Any], plain: socket.socket) -> str:
+def play(side: dict[str, Any], loaded: Future[ssl.SSLContext], plain: socket.socket) -> str:
     plain.settimeout(60)
     host = None if side["is_server"] else side["host"]
     try:
-        with plain, context(side).wrap_socket(plain, side["is_server"], server_hostname=host) as secure:
+        with plain, loaded.result().wrap_socket(plain, side["is_server"], server_hostname=host) as secure:
             secure.sendall(b"!")
             return "ok" if secure.recv(1) == b"!" else "closed"
     except ssl.SSLCertVerificationError as error:
@@ -57,7 +57,10 @@ def main() -> None:
                 sockets[0].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             else:
                 sockets = list(socket.socketpair())
-            verdicts = list(threads.map(play, sides, sockets))
+            # OpenSSL 3.0 can fail to load an RSA-PSS certificate while another thread loads the process's first one.
+            with ThreadPoolExecutor(1) as loader:
+                contexts = [loader.submit(context, side) for side in sides]
+            verdicts = list(threads.map(play, sides, contexts, sockets))
             print(verdicts[0], flush=True)
 
 
