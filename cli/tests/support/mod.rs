@@ -12,17 +12,11 @@ pub mod lab;
 pub mod node;
 
 use std::env;
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::mpsc;
-use std::time::Duration;
 
-use hearth_test_support::Process;
-
-/// The longest time that a real server may take to start, on a machine that compiles at the same
-/// time.
-const START_TIME_MAX: Duration = hearth_test_support::PATIENCE;
+use hearth_test_support::Server;
 
 /// A Python interpreter with Pyro4 and Pyro5.
 pub struct Python {
@@ -56,7 +50,7 @@ impl Python {
 
 /// A real name server on a free port of 127.0.0.1 or on a unix socket. It stops when it is dropped.
 pub struct RealServer {
-    child: Process,
+    process: Server,
     /// The URI that it prints.
     pub uri: String,
 }
@@ -87,30 +81,12 @@ impl RealServer {
     }
 
     fn spawn(command: Command, arguments: &[&str], variables: &[(&str, &str)]) -> Self {
-        let mut child = clean(command)
-            .args(arguments)
-            .envs(variables.iter().copied())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("the real server starts");
-        let stdout = child.stdout.take().expect("standard output is piped");
-        let (sender, receiver) = mpsc::channel();
-        std::thread::spawn(move || {
-            for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                if let Some(uri) = line.strip_prefix("URI = ") {
-                    // The test may have ended already.
-                    let _ = sender.send(uri.to_owned());
-                }
-            }
-        });
-        let uri = receiver
-            .recv_timeout(START_TIME_MAX)
-            .expect("the real server prints its URI");
-        Self {
-            child: Process(child),
-            uri,
-        }
+        let mut command = clean(command);
+        command.args(arguments).envs(variables.iter().copied());
+        let process = Server::run(command);
+        let last = process.printed.last().expect("it has printed its URI");
+        let uri = last.trim_start_matches("URI = ").to_owned();
+        Self { process, uri }
     }
 
     pub fn port(&self) -> String {

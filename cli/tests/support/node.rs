@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
-use hearth_test_support::{Process, reserved_port};
+use hearth_test_support::{Process, Server, reserved_port};
 use serde_json::Value as Json;
 
 use super::{Finished, clean, nsctl, run};
@@ -20,7 +20,7 @@ pub fn wait_until(what: &str, condition: impl FnMut() -> bool) {
 
 /// A `hearthd` on 127.0.0.1.
 pub struct Node {
-    pub process: Process,
+    pub process: Server,
     pub address: String,
     pub port: String,
 }
@@ -39,14 +39,11 @@ impl Node {
 
     pub fn spawn(port: u16, options: &[&str]) -> Self {
         let program = nsctl().with_file_name("hearthd");
-        let child = clean(Command::new(program))
-            .args(["-n", "127.0.0.1", "-p", &port.to_string(), "-x"])
-            .args(options)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn();
+        let mut command = clean(Command::new(program));
+        command.args(["-n", "127.0.0.1", "-p", &port.to_string(), "-x"]);
+        command.args(options);
         Self {
-            process: Process(child.expect("hearthd starts")),
+            process: Server::spawn(command),
             address: format!("127.0.0.1:{port}"),
             port: port.to_string(),
         }

@@ -20,7 +20,7 @@ use crate::pyro_files::{KINDS, recorded};
 use crate::support::client::{Client, Entry};
 use crate::support::cluster::{TIMING, founders, item, until};
 use crate::support::load::{Load, assert_all_there, entry};
-use crate::support::{PATIENCE, Server, hearthd};
+use crate::support::{PATIENCE, Server, hearthd, start_node};
 use hearth_test_support::SmallDisk;
 
 /// The free space in bytes below which a disk of 64 MB counts as nearly full.
@@ -301,7 +301,7 @@ fn a_disk_that_is_taken_away_at_once_loses_nothing_acknowledged() {
 fn a_full_disk_under_a_sqlite_file_ends_no_lookup() {
     on_each_disk(|disk| {
         let storage = format!("sql:{}", disk.path().join("names.sqlite").display());
-        let server = Server::start(&["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
+        let server = start_node(&["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
         let mut client = Client::connect(server.port()).unwrap();
         register(&mut client, "before").unwrap();
         disk.fill(0);
@@ -313,7 +313,7 @@ fn a_full_disk_under_a_sqlite_file_ends_no_lookup() {
             register(&mut client, "after").is_ok()
         });
         server.kill();
-        let server = Server::start(&["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
+        let server = start_node(&["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
         let mut client = Client::connect(server.port()).unwrap();
         assert_all_there(&mut client, &["before".to_owned(), "after".to_owned()]);
     });
@@ -334,7 +334,7 @@ fn a_removal_that_has_no_room_in_a_file_is_refused_and_the_server_goes_on() {
             Err(reason) => return hearth_test_support::skipped(reason),
         };
         let storage = recorded(&disk.path(), kind);
-        let server = Server::start(&["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
+        let server = start_node(&["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
         let mut client = Client::connect(server.port()).unwrap();
         for index in 0..400 {
             client.register(&long(index), &plain).unwrap();

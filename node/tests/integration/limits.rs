@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use crate::support;
 use crate::support::client::{Client, Entry};
 use crate::support::cluster::{Cluster, item, until};
-use crate::support::{PATIENCE, Server, hearthd, hearthd_by};
+use crate::support::{PATIENCE, Server, hearthd, hearthd_by, start_node};
 use hearth_test_support::reserved_addr;
 use hearth_wire::{Family, Value};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
@@ -56,7 +56,7 @@ fn assert_healthy(cluster: &Cluster) {
 
 #[test]
 fn a_registration_that_is_too_large_is_refused_with_the_option() {
-    let server = Server::start(&[
+    let server = start_node(&[
         "-n",
         "127.0.0.1",
         "-p",
@@ -266,7 +266,7 @@ fn a_deep_pattern_removes_the_same_names_on_a_node_that_cannot_make_threads() {
 /// Regression test: lists of disconnected clients must not take the turns of other lists.
 #[test]
 fn patterns_of_clients_that_have_gone_hold_up_no_list() {
-    let server = Server::start(&["-n", "127.0.0.1", "-p", "0"]);
+    let server = start_node(&["-n", "127.0.0.1", "-p", "0"]);
     let mut client = Client::connect(server.port()).unwrap();
     client.register("service.a", &entry("PYRO:o@h:1")).unwrap();
     client
@@ -411,7 +411,7 @@ fn a_removal_by_pattern_is_one_step_while_names_come() {
 fn many_clients_that_ask_for_everything_take_the_memory_of_few() {
     const ENTRY_LEN: usize = 900_000;
     const COUNT: usize = 40;
-    let server = Server::start(&["-n", "127.0.0.1", "-p", "0"]);
+    let server = start_node(&["-n", "127.0.0.1", "-p", "0"]);
     let mut client = Client::connect(server.port()).unwrap();
     for number in 0..COUNT {
         let uri = format!("PYRO:{}@h:1", "o".repeat(ENTRY_LEN));
@@ -448,7 +448,7 @@ fn many_clients_that_list_in_batches_take_the_memory_of_few() {
     const ENTRY_LEN: usize = 900_000;
     const COUNT: usize = 10;
     const CLIENT_COUNT: usize = 100;
-    let server = Server::start(&["-n", "127.0.0.1", "-p", "0", "--call-timeout", "2"]);
+    let server = start_node(&["-n", "127.0.0.1", "-p", "0", "--call-timeout", "2"]);
     let mut client = Client::connect(server.port()).unwrap();
     let uri = format!("PYRO:{}@h:1", "o".repeat(ENTRY_LEN));
     for number in 0..COUNT {
@@ -481,7 +481,7 @@ fn many_clients_that_look_up_much_take_the_memory_of_few() {
     // A unix socket buffers less than one answer for a reader, a TCP socket buffers several.
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("ns.sock").display().to_string();
-    let server = Server::start(&["-u", &socket]);
+    let server = start_node(&["-u", &socket]);
     let mut client = Client::connect_unix(&socket).unwrap();
     let uri = format!("PYRO:{}@h:1", "o".repeat(ENTRY_LEN));
     client.register("large", &entry(&uri)).unwrap();
@@ -513,7 +513,7 @@ fn many_clients_that_look_up_much_take_the_memory_of_few() {
 fn batches_that_look_up_much_end_before_they_take_much() {
     const ENTRY_LEN: usize = 900_000;
     const CLIENT_COUNT: usize = 20;
-    let server = Server::start(&["-n", "127.0.0.1", "-p", "0"]);
+    let server = start_node(&["-n", "127.0.0.1", "-p", "0"]);
     let mut client = Client::connect(server.port()).unwrap();
     let uri = format!("PYRO:{}@h:1", "o".repeat(ENTRY_LEN));
     client.register("large", &entry(&uri)).unwrap();

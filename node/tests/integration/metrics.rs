@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, until};
 use crate::support::load::entry;
-use crate::support::{PATIENCE, Server, hearthd};
+use crate::support::{PATIENCE, Server, hearthd, start_node};
 
 /// Returns the body of `GET /metrics`.
 fn scrape(addr: &str) -> String {
@@ -45,7 +45,7 @@ fn sum(text: &str, metric: &str, labels: &[(&str, &str)]) -> f64 {
 #[test]
 fn calls_of_each_kind_are_counted() {
     let addr = &reserved_addr();
-    let server = Server::start(&["-n", "127.0.0.1", "-p", "0", "--http", addr]);
+    let server = start_node(&["-n", "127.0.0.1", "-p", "0", "--http", addr]);
     let before = scrape(addr);
     let mut client = Client::connect(server.port()).unwrap();
     for name in ["a", "b", "c"] {
@@ -118,7 +118,7 @@ fn a_client_that_is_refused_is_counted() {
 #[test]
 fn slow_calls_are_logged_with_their_name() {
     let options = ["-n", "127.0.0.1", "-p", "0", "--log-slow", "0.000001"];
-    let server = Server::start(&options);
+    let server = start_node(&options);
     let mut client = Client::connect(server.port()).unwrap();
     client.lookup("sensor\nforged").unwrap_err();
     let secret = Value::from("secret proof");

@@ -13,7 +13,7 @@ use std::process::{Command, Output, Stdio};
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, until};
 use crate::support::load::entry;
-use crate::support::{Server, hearthd};
+use crate::support::{Server, hearthd, start_node};
 
 /// The user and group of a service.
 const SERVICE: u32 = 54_321;
@@ -56,7 +56,7 @@ fn below(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 /// Returns the path of a snapshot with the name `kept`, made in `folder`.
 fn snapshot(folder: &Path) -> String {
     let (data, saved) = (folder.join("source"), folder.join("saved"));
-    let server = Server::start(&["-n", "127.0.0.1", "-p", "0", "-s", &storage(&data)]);
+    let server = start_node(&["-n", "127.0.0.1", "-p", "0", "-s", &storage(&data)]);
     let mut client = Client::connect(server.port()).unwrap();
     client.register("kept", &entry("kept")).unwrap();
     drop(client);

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::client::{Client, Entry};
 use crate::support::original::{self, FAMILIES, Original};
-use crate::support::{Server, hearthd, hearthd_by, python};
+use crate::support::{Server, hearthd, hearthd_by, python, start_node};
 use hearth_wire::{Family, Value};
 use rusqlite::Connection;
 
@@ -80,7 +80,7 @@ fn change(mut client: Client, names: &mut Names) {
 }
 
 fn start(storage: &str) -> Server {
-    Server::start(&["-n", "127.0.0.1", "-p", "0", "-s", storage])
+    start_node(&["-n", "127.0.0.1", "-p", "0", "-s", storage])
 }
 
 fn stop(server: Server) {

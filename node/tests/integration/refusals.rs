@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use crate::support::client::Client;
-use crate::support::{PATIENCE, Server, hearthd, python};
+use crate::support::{PATIENCE, Server, hearthd, python, start_node};
 
 const PYRO4: &str = "
 import os, Pyro4
@@ -164,7 +164,7 @@ fn a_denied_call_is_one_line_whatever_its_name_is() {
     std::fs::write(&file, "[[rule]]\nwho = 'anyone'\nmay = 'read'\n").unwrap();
     std::fs::set_permissions(&file, PermissionsExt::from_mode(0o600)).unwrap();
     let rules = file.to_str().unwrap();
-    let server = Server::start(&["-n", "127.0.0.1", "-p", "0", "--access", rules]);
+    let server = start_node(&["-n", "127.0.0.1", "-p", "0", "--access", rules]);
     let mut client = Client::connect(server.port()).unwrap();
     let forged = "a\n2026-01-01 ERROR peer=10.0.0.1 \u{1b}[2J\"";
     for name in [forged.to_owned(), "b".repeat(100_000)] {

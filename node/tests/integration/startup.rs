@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use crate::support::authority::Authority;
 use crate::support::client::{Client, Entry};
 use crate::support::cluster::Cluster;
-use crate::support::{PATIENCE, Server, hearthd, hearthd_by};
+use crate::support::{PATIENCE, Server, hearthd, hearthd_by, start_node};
 use crate::text_files::{KEY, write};
 use hearth_wire::Value;
 use rustix::process::{Pid, Signal, kill_process};
@@ -263,7 +263,7 @@ fn ipv6_has_no_broadcast() {
     if std::net::TcpListener::bind("[::1]:0").is_err() {
         return hearth_test_support::skipped("this machine has no IPv6");
     }
-    let server = Server::start(&["-n", "::1", "-p", "0"]);
+    let server = start_node(&["-n", "::1", "-p", "0"]);
     assert_eq!(
         lines(&server),
         [
@@ -338,7 +338,7 @@ fn the_log_can_be_json_in_a_file() {
 #[test]
 fn interrupt_and_terminate_end_it_well() {
     for signal in [Signal::INT, Signal::TERM] {
-        let server = Server::start(&["-p", "0"]);
+        let server = start_node(&["-p", "0"]);
         // A connected, silent client does not delay the stop.
         let client = Client::connect(server.port()).unwrap();
         server.signal(signal);
@@ -353,7 +353,7 @@ fn interrupt_and_terminate_end_it_well() {
 fn a_second_signal_does_not_wait_for_clients() {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("ns.sock").display().to_string();
-    let mut server = Server::start(&["-u", &socket]);
+    let mut server = start_node(&["-u", &socket]);
     // A stopping server waits for a client that does not read its replies if they exceed the buffer of the
     // socket.
     let mut client = Client::connect_unix(&socket).unwrap();
@@ -413,10 +413,10 @@ fn a_unix_socket_left_by_a_crash_is_replaced_and_removed_at_the_end() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("ns.sock");
     let socket = path.display().to_string();
-    Server::start(&["-u", &socket]).kill();
+    start_node(&["-u", &socket]).kill();
     assert!(path.exists(), "a killed server leaves its socket behind");
 
-    let server = Server::start(&["-u", &socket]);
+    let server = start_node(&["-u", &socket]);
     let mut client = Client::connect_unix(&socket).unwrap();
     assert_eq!(client.count().unwrap(), Value::Int(1));
 
@@ -444,7 +444,7 @@ fn the_mode_of_a_unix_socket_can_be_set() {
     };
     for expected in [0o600, 0o666] {
         let text = format!("{expected:o}");
-        let server = Server::start(&["-u", &socket, "--unixsocket-mode", &text]);
+        let server = start_node(&["-u", &socket, "--unixsocket-mode", &text]);
         assert_eq!(mode(server), expected);
     }
     let mut command = hearthd(&["-u", &socket]);
@@ -464,7 +464,7 @@ fn the_mode_of_a_unix_socket_can_be_set() {
 fn a_data_directory_in_use_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let storage = format!("rocksdb:{}", dir.path().join("data").display());
-    let server = Server::start(&["-p", "0", "-s", &storage]);
+    let server = start_node(&["-p", "0", "-s", &storage]);
     let output = hearthd(&["-p", "0", "-s", &storage]).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(output.stdout.is_empty());
@@ -481,7 +481,7 @@ fn a_mistake_in_the_path_of_the_storage_is_noticed() {
         let path = dir.path().join(kind).display().to_string();
         let storage = format!("{kind}:{path}");
         for is_new in [true, false] {
-            let (status, _, log) = Server::start(&["-p", "0", "-s", &storage]).stop();
+            let (status, _, log) = start_node(&["-p", "0", "-s", &storage]).stop();
             assert!(status.success());
             let message = format!("created a new store in {path}\n");
             assert_eq!(log.contains(&message), is_new, "{log}");
@@ -512,13 +512,13 @@ fn registrations_on_disk_survive_a_kill_and_a_stop() {
         tags: BTreeSet::from(["red".to_owned(), "größe".to_owned()]),
     };
 
-    let server = Server::start(&args);
+    let server = start_node(&args);
     let mut client = Client::connect(server.port()).unwrap();
     client.register("sensor.1", &entry).unwrap();
     server.kill();
 
     for existing in [2, 3] {
-        let server = Server::start(&args);
+        let server = start_node(&args);
         let line = format!("Persistent store contains {existing} existing registrations.");
         assert_eq!(server.printed[1], line, "{:?}", server.printed);
         let mut client = Client::connect(server.port()).unwrap();
@@ -532,7 +532,7 @@ fn registrations_on_disk_survive_a_kill_and_a_stop() {
 
 #[test]
 fn clients_who_came_before_the_end_are_served() {
-    let server = Server::start(&["-p", "0"]);
+    let server = start_node(&["-p", "0"]);
     // The system completes the connections; the server finds them together with the signal.
     server.pause();
     let mut clients: Vec<Client> = (0..200)
@@ -553,7 +553,7 @@ fn clients_who_came_before_the_end_are_served() {
 
 #[test]
 fn calls_under_way_are_answered_before_the_end() {
-    let server = Server::start(&["-p", "0"]);
+    let server = start_node(&["-p", "0"]);
     let port = server.port();
     let entry = Entry {
         uri: "PYRO:obj@h:1".to_owned(),
@@ -587,7 +587,7 @@ fn calls_under_way_are_answered_before_the_end() {
 
 #[test]
 fn a_broadcast_finds_a_server_on_all_interfaces() {
-    let server = Server::start(&["-n", "0.0.0.0", "-p", "0", "--bcport", "0"]);
+    let server = start_node(&["-n", "0.0.0.0", "-p", "0", "--bcport", "0"]);
     let port: u16 = server.printed[0]
         .strip_prefix("Broadcast server running on 0.0.0.0:")
         .unwrap()

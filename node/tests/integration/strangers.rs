@@ -7,7 +7,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use crate::support::client::Client;
-use crate::support::{PATIENCE, Server, hearthd};
+use crate::support::{PATIENCE, Server, hearthd, start_node};
 use hearth_wire::{Dialect, Family, Frame, MessageType, Serializer, Value};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use socket2::{Domain, SockAddr, Socket, Type};
@@ -69,7 +69,7 @@ fn thousands_of_silent_connections_leave_room_for_others_and_for_the_operator() 
         maximum: limit.maximum,
     };
     setrlimit(Resource::Nofile, all).unwrap();
-    let server = Server::start(&[
+    let server = start_node(&[
         "-n",
         "127.0.0.1",
         "-p",

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::client::{Client, Entry};
 use crate::support::cluster::{founders, until};
-use crate::support::{PATIENCE, Server, hearthd, hearthd_by};
+use crate::support::{PATIENCE, Server, hearthd, hearthd_by, start_node};
 use hearth_test_support::{Process, reserved_addrs, reserved_port};
 use rustix::process::Signal;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
@@ -234,7 +234,7 @@ fn a_named_pipe_gets_its_lines_when_a_reader_comes() {
             option,
             pipe.to_str().unwrap(),
         ];
-        let server = Server::start(&args);
+        let server = start_node(&args);
         let mut client = Client::connect(server.port()).unwrap();
         client
             .register("lamp", &crate::support::load::entry("lamp"))

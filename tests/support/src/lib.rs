@@ -4,6 +4,7 @@ mod find;
 mod ports;
 mod process;
 mod seed;
+mod server;
 mod skipped;
 mod small_disk;
 
@@ -14,5 +15,6 @@ pub use find::{
 pub use ports::{close_listener, reserved_addr, reserved_addrs, reserved_port};
 pub use process::{PATIENCE, Process, growing, wait_until};
 pub use seed::seed;
+pub use server::Server;
 pub use skipped::skipped;
 pub use small_disk::SmallDisk;

@@ -11,7 +11,7 @@ use super::client::{Events, Request, connect, get, put};
 use super::{URI, private, secure, server};
 use crate::support::authority::Authority;
 use crate::support::cluster::{Cluster, TIMING, until};
-use crate::support::{Server, hearthd};
+use crate::support::{Server, hearthd, start_node};
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -197,7 +197,7 @@ fn a_node_is_alive_while_it_starts_anew() {
     let recovery = hearthd(&["recover", "--force-new-cluster", "--yes", "-s", storage]).output();
     let recovery = recovery.unwrap();
     assert!(recovery.status.success(), "{recovery:?}");
-    let _recovered = Server::start(&["-p", "0", "-s", storage, "--peer-addr", &cluster.addrs[0]]);
+    let _recovered = start_node(&["-p", "0", "-s", storage, "--peer-addr", &cluster.addrs[0]]);
     until("it serves again", || {
         let is_open = TcpStream::connect(&http).is_ok();
         let log = learner.log_so_far();
