@@ -44,7 +44,7 @@ test-ci: ## What .ci/run adds: fixed scenarios, the browser, cluster apply, the 
 	scripts/setup.sh ci
 	scripts/test/run.sh ci
 
-test-full: ## The rest: packages, older releases, models, mutants, the search; PARTS="..." or TESTS=FILTER picks some
+test-full: ## The rest: packages, older releases, models, mutants, the search; PARTS="...", TESTS=FILTER or PYTESTS=NAME picks some
 	scripts/setup.sh full
 	scripts/test/run.sh full
 
@@ -52,7 +52,7 @@ test-search: ## Search for faults with new seeds for MINUTES=20, beside BUSY=2 b
 	scripts/setup.sh repeat
 	scripts/test/search.sh
 
-test-repeat: ## Look for flaky tests: run them TIMES=10 times; TESTS=FILTER picks some, BUSY=2 adds load
+test-repeat: ## Look for flaky tests: run them TIMES=10 times; TESTS=FILTER or PYTESTS=NAME picks some, BUSY=2 adds load
 	scripts/setup.sh repeat
 	scripts/test/run.sh repeat
 

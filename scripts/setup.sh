@@ -107,7 +107,7 @@ stamp=$venv/installed-$(basename "$requirements" .txt)-$(cat scripts/requirement
 has_packages() { [ -e "$stamp" ] && "$venv/bin/python" -c 'import pip'; }
 
 # A browser for the tests of the web page, from PATH or as CHROMIUM names it.
-has_browser() { "$venv/bin/python" -B node/tests/page/browser.py; }
+has_browser() { "$venv/bin/python" -B tests/scenarios/page/browser.py; }
 
 # Debian's python3 creates an incomplete environment where python3-venv is missing.
 has_venv() {
@@ -136,8 +136,8 @@ has_openssl() { openssl version; }
 has_pgrep() { pgrep --version; }
 # For the programs with injected bugs.
 has_patch() { patch --version; }
-# For the units of deploy.
-has_systemd_analyze() { systemd-analyze --version; }
+# For the units of deploy, and the lab's machines.
+has_systemd() { systemd-analyze --version && dbus-daemon --version && [ -e /lib/systemd/system/dbus.service ]; }
 # For `nsctl cluster apply`: the distribution's Ansible beside the current one of PyPI, and what the tests' hosts run.
 has_ansible() { [ -x /usr/bin/ansible-playbook ] && ssh -V && sudo --version; }
 # For the earlier releases, which are built from the history.
@@ -210,7 +210,7 @@ look() {
         look_for has_pgrep procps pgrep
         look_for has_patch patch patch
         look_for has_ansible "ansible-core openssh-client sudo" "Ansible, ssh and sudo"
-        look_for has_systemd_analyze systemd systemd-analyze
+        look_for has_systemd "systemd dbus" "systemd and D-Bus"
     fi
     if is_for deploy; then
         look_for has_mmdebstrap "mmdebstrap debian-archive-keyring xz-utils" mmdebstrap
@@ -430,7 +430,7 @@ if is_for ci full; then
     fi
     # Installing sshd would open this machine to logins.
     if ! has_sshd && ! fetch_sshd > "$scratch/sshd.log" 2>&1; then
-        echo "setup: cannot fetch sshd ($(tail -n 1 "$scratch/sshd.log")), which the tests of nsctl cluster apply need"
+        echo "setup: cannot fetch sshd ($(tail -n 1 "$scratch/sshd.log")), which the tests with systemd need"
     fi
     # Ubuntu has Chromium in another form than packages. Without a browser, only the test of the web page fails.
     if ! has_browser > "$scratch/browser.log" 2>&1; then

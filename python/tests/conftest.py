@@ -2,28 +2,17 @@
 
 from __future__ import annotations
 
-import ctypes
 import gc
-import os
-import signal
 import socket
 import subprocess
 import sys
-from pathlib import Path
 from typing import Iterator
 
 import pytest
 
 import hearth
 
-#: The folder of the package's sources.
-PACKAGE = Path(__file__).resolve().parent.parent
-#: The folder of the package under test, for the programs that the tests start. On Windows, that is the installed one.
-TESTED = Path(hearth.__file__).resolve().parent.parent
-#: pytest finds the plugin of an installed package by itself.
-PLUGINS = ["hearth.pytest_plugin"] if TESTED == PACKAGE else []
-
-pytest_plugins = ["pytester", *PLUGINS]
+pytest_plugins = ["pytester"]
 collect_ignore = [] if sys.platform == "win32" else ["test_windows.py"]
 
 #: The times after which a client takes a silent node for a failed one.
@@ -33,24 +22,6 @@ SILENCE_LIMITS = [
     "hearth.leases._REVOKE_TIMEOUT",
     "hearth.changes._CHECK_INTERVAL",
 ]
-
-
-def pytest_configure() -> None:
-    """Lets the programs of the tests get Ctrl-C. In the background of a script, they would inherit that it is ignored."""
-    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
-        signal.signal(signal.SIGINT, signal.default_int_handler)
-    if sys.platform == "win32":
-        ctypes.windll.kernel32.SetConsoleCtrlHandler(None, False)
-
-
-@pytest.fixture(autouse=True)
-def _environment(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Removes the settings of this machine, and lets other processes import the package."""
-    for name in os.environ:
-        if name.startswith(("PYRO_", "HEARTH_")) and name != "HEARTH_BIN_DIR":
-            monkeypatch.delenv(name)
-    monkeypatch.setenv("NSCTL_CONFIG", "")
-    monkeypatch.setenv("PYTHONPATH", str(TESTED))
 
 
 @pytest.fixture(autouse=True)

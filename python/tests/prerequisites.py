@@ -1,16 +1,29 @@
-"""A plugin of pytest that asks `scripts/test/find.sh` for what the tests need. `pyproject.toml` loads it."""
+"""A plugin of pytest for all tests. It asks `scripts/test/find.sh` for what they need. `pyproject.toml` loads it."""
 
+import ctypes
 import importlib.util
 import os
+import signal
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+import hearth
+
 ROOT = Path(__file__).resolve().parents[2]
 #: Read before a fixture clears it.
 ENVIRONMENT = dict(os.environ)
+#: The folder of the package's sources.
+PACKAGE = ROOT / "python"
+#: The folder of the package under test, for the programs that the tests start. On Windows, that is the installed one.
+TESTED = Path(hearth.__file__).resolve().parent.parent
+#: pytest finds the plugin of an installed package by itself.
+PLUGINS = ["hearth.pytest_plugin"] if TESTED == PACKAGE else []
+SEED = int(ENVIRONMENT.get("HEARTH_SEED") or 1)
+
+pytest_plugins = PLUGINS + ["lab.plugin"] * (sys.platform == "linux")
 
 
 def find(*arguments):
@@ -35,7 +48,29 @@ def release(commit):
     return find("release", commit)
 
 
+@pytest.fixture(autouse=True)
+def _environment(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Removes the settings of this machine, and lets other processes import the package."""
+    for name in os.environ:
+        if name.startswith(("PYRO_", "HEARTH_")) and name != "HEARTH_BIN_DIR":
+            monkeypatch.delenv(name)
+    monkeypatch.setenv("NSCTL_CONFIG", "")
+    monkeypatch.setenv("PYTHONPATH", str(TESTED))
+
+
+def pytest_configure(config):
+    """Leaves out the marked tests, unless the command line picks tests by name."""
+    is_by_name = config.option.keyword or any("::" in it for it in config.args)
+    if config.option.markexpr == "default":
+        config.option.markexpr = "" if is_by_name else "not slow and not full"
+
+
 def pytest_sessionstart():
+    # In the background of a script, the programs of the tests would inherit that Ctrl-C is ignored.
+    if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+    if sys.platform == "win32":
+        ctypes.windll.kernel32.SetConsoleCtrlHandler(None, False)
     # Windows cannot run the finder. There, the tests use the installed wheel.
     if sys.platform != "win32":
         require("Pyro4", "Pyro5", "eventlet", "gevent", "msgpack", "xdist")

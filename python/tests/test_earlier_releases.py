@@ -7,7 +7,6 @@ import tarfile
 
 import pytest
 from faults import PATIENCE, both_pyros, endpoints, single_node
-from machines import ip, on_own_machine
 from prerequisites import ROOT, release
 from test_start_ns import wait_until
 
@@ -59,12 +58,12 @@ def test_the_first_cluster_toml_is_read_and_its_directories_are_accepted(tmp_pat
     assert len(secrets) > 9 and all(file.read_bytes() == content for file, content in secrets.items())
 
 
-@on_own_machine
+@pytest.mark.hosts()
 @pytest.mark.parametrize(("commit", "count"), [("08849d7c", 2), ("7cedfdae", 3)])
-def test_a_node_answers_the_checks_of_a_released_keepalived_conf(tmp_path, commit, count):
+def test_a_node_answers_the_checks_of_a_released_keepalived_conf(lab, tmp_path, commit, count):
     with tarfile.open(ROOT / f"tests/releases/{commit}/data.tar.xz") as archive:
         checks = re.findall(r'^ +script "(.*)"', archive.extractfile("./keepalived.conf").read().decode(), re.MULTILINE)
-    ip("address add 192.0.2.2/24 dev lan")
+    lab.run("", "ip address add 192.0.2.2/24 dev lan")
     options = f"-n 192.0.2.2 --http 9093 -s rocksdb:{tmp_path}/data --initial-cluster 1=192.0.2.2:9092 --insecure-peers"
     with single_node(*options.split(), "--floating-address", "192.0.2.9"):
         wait_until(lambda: [subprocess.call(it, shell=True) for it in checks] == [0] * count)

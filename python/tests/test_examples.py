@@ -6,8 +6,8 @@ import subprocess
 import sys
 
 import pytest
-from conftest import PACKAGE
 from faults import URI, both_pyros
+from prerequisites import PACKAGE
 
 import hearth
 

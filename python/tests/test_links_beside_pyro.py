@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from differences import compare
 from faults import allows_for_stalls
-from machines import run_apart
+from lab.isolation import run_script
 
 import hearth
 from hearth.links import link
@@ -87,7 +87,7 @@ def run(tmp_path_factory):
             (programs / f"{name}c").symlink_to(hearth.program("nsctl"))
         variables = {"NS": name, "NSC": f"{name}c", "DURABLE": "sql" if kind == "pyro" else "rocksdb"}
         path = f"{programs}:{os.environ['PATH']}:/usr/sbin:/sbin"
-        done = run_apart(PRELUDE + script, tmp_path / kind, PATH=path, PYTHONUNBUFFERED="1", **variables)
+        done = run_script(PRELUDE + script, tmp_path / kind, PATH=path, PYTHONUNBUFFERED="1", **variables)
         print(kind, done.stderr)
         return " ".join(done.stdout.split())
 

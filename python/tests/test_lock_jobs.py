@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from differences import compare
 from faults import PATIENCE, hung, single_node
-from machines import run_apart
+from lab.isolation import run_script
 from prerequisites import ROOT
 from test_lock import runs
 from test_start_ns import wait_until
@@ -214,7 +214,7 @@ echo 1000 > /proc/sys/kernel/ns_last_pid
 def with_own_processes(script, folder, **variables):
     path = os.pathsep.join([os.path.dirname(hearth.program("nsctl")), os.environ["PATH"]])
     start = "hearthd &> log & until nsctl ping &> /dev/null; do sleep 0.1; done"
-    done = run_apart(f"{start}\n{script}", folder, PATH=path, PYTHON=sys.executable, **variables)
+    done = run_script(f"{start}\n{script}", folder, PATH=path, PYTHON=sys.executable, **variables)
     assert "still running" not in done.stderr
     return done.stdout
 

@@ -13,8 +13,9 @@ import urllib.request
 
 import Pyro5.api
 import pytest
-from conftest import PACKAGE, reserved_port
+from conftest import reserved_port
 from faults import PATIENCE, URI, Background, single_node
+from prerequisites import PACKAGE
 from processes import IS_WINDOWS, press_ctrl_c
 from test_start_ns import answers, wait_until
 

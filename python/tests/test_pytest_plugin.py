@@ -9,7 +9,8 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from conftest import PLUGINS, start_python
+from conftest import start_python
+from prerequisites import PLUGINS
 from test_start_ns import PATIENCE, answers, wait_until
 
 WITH_PLUGIN = (*(f"-p{name}" for name in PLUGINS), "-p", "no:cacheprovider")

@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 
 import pytest
-from conftest import PACKAGE, start_python
+from conftest import start_python
+from prerequisites import PACKAGE
 from test_pytest_plugin import WITH_PLUGIN
 
 PAGE = (PACKAGE.parent / "docs/guides/pytest.md").read_text(encoding="utf-8")

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from differences import compare
 from faults import both_pyros
-from machines import run_apart
+from lab.isolation import run_script
 
 import hearth
 
@@ -29,7 +29,7 @@ def check(pyro, tmp_path):
         # The server of a process that is killed exits only after it.
         wait = "while pgrep -x hearthd > /dev/null; do sleep 0.1; done" * (words[0] in KILLED)
         script = f"{command} | cat; echo exit code: $PIPESTATUS\n{wait}\necho left: $(pgrep -x hearthd)"
-        done = run_apart(script, tmp_path / tool, **variables)
+        done = run_script(script, tmp_path / tool, **variables)
         print(tool, done.stdout, done.stderr, sep="\n")
         lines = done.stdout.splitlines()
         seen = dict(line.split(": ", 1) for line in lines if ": " in line)

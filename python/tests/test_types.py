@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 import pytest
-from conftest import PACKAGE
+from prerequisites import PACKAGE
 from prerequisites import require
 
 pytestmark = pytest.mark.slow

@@ -12,7 +12,8 @@ import zipfile
 from pathlib import Path
 
 import pytest
-from conftest import PACKAGE, reserved_port, start_python
+from conftest import reserved_port, start_python
+from prerequisites import PACKAGE
 from prerequisites import require
 from test_start_ns import wait_until
 

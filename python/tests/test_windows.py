@@ -11,8 +11,9 @@ import threading
 import time
 
 import pytest
-from conftest import PACKAGE, reserved_port
+from conftest import reserved_port
 from faults import URI, single_node
+from prerequisites import PACKAGE
 from test_programs import nsctl, run, started
 
 import hearth
@@ -20,7 +21,7 @@ import hearth
 
 @pytest.mark.parametrize("storage, calls", [("memory", 400), ("sql", 100), ("dbm", 100)])
 def test_every_method_answers_as_the_originals_do(storage, calls):
-    script = PACKAGE.parent / "node/tests/originals/compare.py"
+    script = PACKAGE.parent / "tests/scenarios/originals/compare.py"
     options = ["--storage", storage, "--calls", str(calls)]
     subprocess.run([sys.executable, "-Xutf8", script, hearth.program("hearthd"), *options], check=True)
 

@@ -6,7 +6,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-[ $# != 0 ] || set -- .config/nextest.toml scripts/test/{run,search}.sh
+[ $# != 0 ] || set -- .config/nextest.toml scripts/test/search.sh
 names=$(scripts/test/cargo.sh nextest list --cargo-quiet --locked --workspace --tests --run-ignored all --message-format oneline | cut -d ' ' -f 2)
 status=0
 for file in "$@"; do

@@ -64,8 +64,8 @@ case ${1:-} in
     programs)
         exit_if_given HEARTH_BIN_DIR hearthd nsctl
         target=$(scripts/build/target_dir.sh)
-        # With any test among the targets, the crates get the features of `cargo test`, and are not compiled again.
-        build=(build --quiet --locked --workspace --bins --test configuration)
+        # With an example among the targets, the crates get the features of `cargo test`, and are not compiled again.
+        build=(build --quiet --locked --workspace --bins --example features)
         # By default, the profile in which less is left to compile.
         [[ -e $target/debug/hearthd && ! -e $target/test ]] && profile=dev || profile="test"
         case ${2:-$profile} in

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Runs one tier: that of `make test` (quick), `make test-ci` (ci) or `make test-full` (full). They have no test in common,
-# and together they have all. `repeat` runs Rust's tests TIMES times: the quick ones, or those of any tier that TESTS picks.
+# and together they have all. `repeat` runs tests TIMES times: the quick ones, or those of any tier that are picked.
 #
-# PARTS picks among the parts of a tier. TESTS is a filter of nextest, and runs only those Rust tests of the tier. BUSY is
-# a number of busy loops that run beside the tests. The time of each test goes to target/test-times.
+# PARTS picks among the parts of a tier. TESTS is a filter of nextest, and PYTESTS an expression for `pytest -k`; with
+# either, only those tests of the tier run. BUSY is a number of busy loops that run beside the tests. The time of each
+# test goes to target/test-times.
 #
-# usage: [BUSY=0] [PARTS='rust python' | TESTS='test(plateau::)'] scripts/test/run.sh quick|ci|full
-#        [BUSY=0] [TIMES=10] [TESTS='test(plateau::)'] scripts/test/run.sh repeat
+# usage: [BUSY=0] [PARTS='rust python' | TESTS='test(plateau::)' PYTESTS=doctor] scripts/test/run.sh quick|ci|full
+#        [BUSY=0] [TIMES=10] [TESTS='test(plateau::)'] [PYTESTS=doctor] scripts/test/run.sh repeat
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -16,13 +17,14 @@ refuse() {
 }
 
 # `default()` is the list of the profile `full` in .config/nextest.toml.
-slow=(--run-ignored only --profile full --ignore-default-filter)
+slow=(--run-ignored only --profile full --ignore-default-filter --test-threads 5)
+marks="not slow and not full" workers=4 rounds=1
 tier=${1:-}
 case $tier in
-    quick) parts="rust examples python" options=() filter="all()" marks="not slow and not full" ;;
-    ci) parts="rust python ansible seeds" options=("${slow[@]}") filter="not default()" marks="slow and not full" ;;
+    quick) parts="rust examples python" options=() filter="all()" ;;
+    ci) parts="rust python browser ansible seeds" options=("${slow[@]}") filter="not default()" marks="slow and not full" workers=7 ;;
     full) parts="dependencies loadgen packages rust python ansible search" options=("${slow[@]}") filter="default()" marks=full ;;
-    repeat) parts=rust options=(--stress-count "${TIMES:-10}" ${TESTS:+--run-ignored all}) filter="all()" ;;
+    repeat) parts="rust python" rounds=${TIMES:-10} options=(--stress-count "$rounds" ${TESTS:+--run-ignored all}) filter="all()" ;;
     *) refuse "$(sed -n 's/^# \(usage: \|       \)/\1/p' scripts/test/run.sh)" ;;
 esac
 has_part() { [[ " $parts " = *" $1 "* ]]; }
@@ -30,23 +32,23 @@ has_part() { [[ " $parts " = *" $1 "* ]]; }
 PATH=${XDG_CACHE_HOME:-$HOME/.cache}/hearth/tools/bin:$PATH
 cargo nextest show-config version > /dev/null 2>&1 && has_nextest=yes || has_nextest=no
 [[ ${BUSY:-0} =~ ^(0|[1-9][0-9]?)$ ]] || refuse "invalid BUSY '$BUSY': expected 0 to 99"
+[[ $rounds =~ ^[1-9][0-9]{0,5}$ ]] || refuse "invalid TIMES '$rounds': expected 1 to 999999"
 [[ ${MINUTES:-1} =~ ^[1-9][0-9]{0,3}$ ]] || refuse "invalid MINUTES '$MINUTES': expected 1 to 9999"
-[ -z "${APPLY_SCENES:-}" ] || refuse "APPLY_SCENES has no effect; use TESTS='test(applying::NAME)'"
+[ -z "${APPLY_SCENES:-}" ] || refuse "APPLY_SCENES has no effect; use PYTESTS=NAME"
 [[ $has_nextest = yes || $tier${TESTS:-} = quick ]] || refuse "this needs nextest; run: scripts/setup.sh repeat"
 if [ -n "${PARTS:-}" ]; then
-    [ -z "${TESTS:-}" ] || refuse "give either PARTS or TESTS"
+    [ -z "${TESTS:-}${PYTESTS:-}" ] || refuse "give either PARTS, or TESTS and PYTESTS"
     read -ra chosen <<< "$PARTS"
     for part in "${chosen[@]:-}"; do
         has_part "$part" || refuse "invalid part '$part' in PARTS: expected some of: $parts"
     done
     parts=${chosen[*]}
 fi
-picked=${TESTS:-}
-[ -z "$picked" ] || parts=rust
-# Tests with Ansible may be among them.
-[[ -z $picked || ! $tier =~ ^(ci|full)$ ]] || options+=(--test-threads 3)
+picked=${TESTS:-} keywords=${PYTESTS:-}
+[ -z "$picked$keywords" ] || parts="${picked:+rust} ${keywords:+python}"
+[ "$tier${keywords:+ picked}" != "repeat picked" ] || marks="slow or not slow"
 # Tests and the search run this script too.
-unset PARTS TESTS
+unset PARTS TESTS PYTESTS
 
 python=$(scripts/test/find.sh python)
 times=$(scripts/build/target_dir.sh)/test-times
@@ -67,6 +69,15 @@ nextest() { # the name of the part, a filter, further options
     "${limit[@]}" scripts/test/cargo.sh nextest run --locked --workspace --tests --no-tests=fail \
         --tool-config-file "hearth:$scratch/times.toml" "${options[@]}" -E "($filter) & ($2)" "${@:3}"
 }
+
+# Like nextest, it exits with 100 if a test has failed.
+pytest() ( # the name of the part, marks, further options
+    trap 'jobs -p | xargs -r kill 2> /dev/null' EXIT
+    for ((round = 0; round < rounds; round++)); do
+        "${limit[@]}" "$python" -B -m pytest -q --maxschedchunk 1 --junit-xml "$times/$tier-$1.xml" -m "${@:2}" &
+        wait $! || exit $(($? == 1 ? 100 : $?))
+    done
+)
 
 # Rust's own runner prints times only for a nightly compiler, or with this variable, which the compiler must not see.
 cargo_test() {
@@ -95,16 +106,16 @@ if has_part packages; then
     scripts/release/all.sh dist "$(uname -m)" && shipped=${shipped:-$(scripts/release/portable.sh "$(uname -m)")} || status=$?
 fi
 
-if has_part rust || has_part python || has_part ansible; then
-    step "compiling the tests"
-    scripts/test/cargo.sh build --quiet --locked --workspace --bins --tests
+if has_part rust || has_part python || has_part browser || has_part ansible; then
+    step "compiling"
+    ! has_part rust || scripts/test/cargo.sh build --quiet --locked --workspace --bins --tests
     # Hundreds of programs import the package, and none of them writes bytecode.
     "$python" -m compileall -q --invalidation-mode checked-hash python/hearth
     # This spares each test the question whether the programs are up to date.
     HEARTH_BIN_DIR=$(scripts/test/find.sh programs test)
     export HEARTH_BIN_DIR
     if [ "$tier" = ci ]; then
-        scripts/test/filters.sh
+        ! has_part rust || scripts/test/filters.sh
         step "the programs of the last release"
         # With these, a test that asks for a further build fails.
         HEARTH_PREVIOUS_BIN_DIR=$(scripts/test/find.sh release last)
@@ -122,16 +133,12 @@ for ((loop = 0; loop < ${BUSY:-0}; loop++)); do
     while kill -0 $$ 2> /dev/null; do :; done &
 done
 
-# The tests with Ansible run after the others. Each login on their hosts is a session, and the kernel shares the
-# processors among sessions, so beside them the other tests would get only a small part.
-with_ansible='test(/^applying::/) | test(/^guide::readme$/) | test(/^guide::cluster$/) | test(/^guide::changing$/)
-    | test(/^guide::failover$/) | test(/^guide::migration$/)'
-[[ $tier =~ ^(ci|full)$ ]] || with_ansible="none()"
-
 if has_part python; then
     # Python's tests mostly wait, so they run beside Rust's.
-    "${limit[@]}" "$python" -B -m pytest -q -n 3 -m "$marks" --junit-xml "$times/$tier-python.xml" > "$scratch/pytest.log" 2>&1 &
-    pytest=$!
+    others=("($marks) and not browser and not ansible" -n "$workers")
+    [ -z "$keywords" ] || others=("$marks" -n 3 -k "$keywords")
+    pytest python "${others[@]}" > "$scratch/pytest.log" 2>&1 &
+    beside=$!
 fi
 if has_part examples; then
     step "examples in the documentation"
@@ -139,17 +146,23 @@ if has_part examples; then
 fi
 if has_part rust; then
     step "the Rust tests"
-    if [ "$has_nextest" = yes ]; then nextest rust "${picked:-not ($with_ansible)}"; else cargo_test; fi || status=$?
+    if [ "$has_nextest" = yes ]; then nextest rust "${picked:-all()}"; else cargo_test; fi || status=$?
 fi
 if has_part python; then
     step "pytest"
-    wait "$pytest" || status=$?
+    wait "$beside" || status=$?
     cat "$scratch/pytest.log"
 fi
+if has_part browser; then
+    step "the web page"
+    pytest browser "($marks) and browser" -n 3 || status=$?
+fi
+# Each login on their hosts is a session, and the kernel shares the processors among sessions. So beside these tests, the
+# others would get only a small part.
 if has_part ansible; then
     step "the tests with Ansible"
     # They install the programs of the release, as an operator does, if those were built.
-    HEARTH_BIN_DIR=$(realpath "${shipped:-$HEARTH_BIN_DIR}") nextest ansible "$with_ansible" --test-threads 3 || status=$?
+    HEARTH_BIN_DIR=$(realpath "${shipped:-$HEARTH_BIN_DIR}") pytest ansible "($marks) and ansible" -n 4 || status=$?
 fi
 # The search starts its own busy loops.
 jobs -p | xargs -r kill 2> /dev/null || true

@@ -15,12 +15,13 @@ declare -A suites=(
     [floating]='test(/^mixture::histories_through_the_floating_/)'
     [strangers]='test(/^mixture::strangers_/) | test(/^hostile::/)'
     [operator]='test(/^operator::no_step_/)'
-    [oracle]='test(/^oracle::a_drawn_case$/)'
+    [oracle]=''
     [crashes]='test(/^power::/) | test(/^kill::/) | package(hearth-storage) & test(/^crash::/)'
-    [originals]='test(/^originals::every_method_/) | test(/::generated_command_lines_/)'
+    [originals]='test(/::generated_command_lines_/)'
     [properties]='package(hearth-wire) | package(hearth-storage) & (test(/^random::/) | test(/^file::/) | test(/^leases::/))
         | package(hearth-raft) & kind(lib) & !test(/::model::/) | test(/^check::wgl::/)'
 )
+declare -A pytests=([oracle]=test_a_drawn_case [originals]=test_every_method_answers_as_the_originals_do)
 count=0
 failed=()
 
@@ -30,12 +31,12 @@ refuse() {
 }
 
 run_case() { # a suite, a seed
-    [ -n "${suites[${1:-none}]:-}" ] || refuse "unknown suite '$1': expected one of: ${!suites[*]}"
+    [ -n "${suites[${1:-none}]+known}" ] || refuse "unknown suite '$1': expected one of: ${!suites[*]}"
     [[ $2 =~ ^[0-9]{1,19}$ ]] || refuse "invalid seed '$2' for $1: expected a number of at most 19 digits"
     printf '\n== search: %s %s\n' "$1" "$2"
     local code=0
-    HEARTH_SEED=$2 PROPTEST_RNG_SEED=$2 TIMES=1 TESTS=${suites[$1]} "$scripts/run.sh" repeat < /dev/null || code=$?
-    # nextest exits with 100 if a test has failed. Any other error would come again with each seed.
+    HEARTH_SEED=$2 PROPTEST_RNG_SEED=$2 TIMES=1 TESTS=${suites[$1]} PYTESTS=${pytests[$1]:-} "$scripts/run.sh" repeat < /dev/null || code=$?
+    # It exits with 100 if a test has failed. Any other error would come again with each seed.
     case $code in
         0) ;;
         100) failed+=("$1 $2") ;;
@@ -53,7 +54,7 @@ report() {
 
 trap '[ $count = 0 ] || report' EXIT
 trap 'exit 130' INT
-[ -z "${TESTS:-}${HEARTH_SEED:-}" ] || refuse "the search sets TESTS and HEARTH_SEED itself; for one case, run: scripts/test/search.sh SUITE SEED"
+[ -z "${TESTS:-}${PYTESTS:-}${HEARTH_SEED:-}" ] || refuse "the search sets TESTS, PYTESTS and HEARTH_SEED itself; for one case, run: scripts/test/search.sh SUITE SEED"
 if [ $# = 0 ]; then
     [[ ${MINUTES:=20} =~ ^[1-9][0-9]{0,3}$ ]] || refuse "invalid MINUTES '$MINUTES': expected 1 to 9999"
     export BUSY=${BUSY:-2}

@@ -1,17 +1,10 @@
-//! Both programs together, as the documents describe them; the Python package; the scripts.
+//! The structure of the sources, the documents and the scripts.
 
-mod applying;
 mod arrows;
-mod doctor;
-mod failover;
-mod guide;
 mod imports;
 mod macos;
 mod manual;
-mod oracle;
 mod paths;
-mod readiness;
-mod recovery_guide;
 mod rocksdb;
 mod scripts;
 mod skips;

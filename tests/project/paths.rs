@@ -35,6 +35,9 @@ fn check_named_tests(text: &str, count_min: usize) {
     assert!(named.len() >= count_min, "{named:?}");
     for (path, test) in named {
         let code = read(path);
+        if test.starts_with("test_") && code.contains(&format!("\ndef {test}(")) {
+            continue;
+        }
         let found = code.split_once(&format!("fn {test}()"));
         let (before, _) = found.unwrap_or_else(|| panic!("{path} has no test {test}"));
         let attribute = before.trim_end().trim_end_matches("async").trim_end();

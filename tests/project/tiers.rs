@@ -66,7 +66,7 @@ fn a_wrong_choice_of_tests_is_refused() {
         ("PARTS", "rust pyton", "invalid part 'pyton'"),
         ("PARTS", " ", "invalid part ''"),
         ("TESTS", "test(a)", "needs nextest"),
-        ("APPLY_SCENES", "bad_input", "use TESTS="),
+        ("APPLY_SCENES", "bad_input", "use PYTESTS="),
     ] {
         let mut command = quick_tests(folder.path(), "[ $1 != nextest ]");
         let output = command.env(variable, value).output().unwrap();
@@ -93,11 +93,12 @@ fn one_pattern_that_matches_nothing_fails_a_filter() {
 fn each_recorded_seed_is_run_and_a_failure_says_how_to_repeat_it() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("seeds.txt");
-    let cargo = "[ $2 = run ] || exit 0\necho ran $HEARTH_SEED $PROPTEST_RNG_SEED\n[ $HEARTH_SEED != 7 ] || exit 100";
+    let cargo = "[ $2 = run -o $3 = pytest ] || exit 0\necho ran $HEARTH_SEED $PROPTEST_RNG_SEED\n[ $HEARTH_SEED != 7 ] || exit 100";
     for (cases, code, expected) in [
         ("# why\r\nfaults 5 # why\r\n\r\noracle 6", 0, "0 of 2 cases"),
         ("faults 7\noracle 6\n", 1, "search.sh faults 7\n"),
         ("faults 7\noracle 6\n", 1, "ran 6 6"),
+        ("oracle 7\n", 1, "search.sh oracle 7\n"),
         ("falts 5\n", 2, "unknown suite 'falts'"),
         ("faults\n", 2, "invalid seed ''"),
     ] {

@@ -46,11 +46,6 @@ fn markdown_below(directory: &Path) -> Vec<String> {
     found
 }
 
-/// Returns the paths of the manual's pages.
-pub(crate) fn manual() -> Vec<String> {
-    markdown_below(&root().join("docs"))
-}
-
 /// Returns the paths of all documents: the manual, those at the top, and those beside the code.
 pub(crate) fn documents() -> Vec<String> {
     let top = [

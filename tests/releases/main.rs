@@ -4,9 +4,6 @@
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
-use std::process::Command;
-
-use hearth_jepsen_tests::programs;
 
 // These programs stay as they were written, whatever the lints and the formatter say since. To compile is their test.
 #[allow(warnings, clippy::all)]
@@ -73,22 +70,4 @@ fn every_release_is_recorded_and_compiled() {
         let line = format!("include!(\"{release}/api.rs\");");
         assert!(include_str!("main.rs").contains(&line), "{line}");
     }
-}
-
-#[test]
-fn scripts_of_each_release_work_and_its_data_opens() {
-    let python = programs::python().unwrap();
-    let mut command = Command::new(python);
-    programs::clear_environment(&mut command);
-    let output = command
-        .args(["-B", "-m", "pytest", "-p", "no:cacheprovider", "--color=no"])
-        .args(["-p", "hearth.pytest_plugin", "."])
-        .current_dir(here())
-        .env("HEARTH_BIN_DIR", programs::folder().unwrap())
-        .env("PYTHONPATH", here().join("../../python"))
-        .output()
-        .unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
-    println!("{text}{}", String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "a promise is broken");
 }

@@ -1,5 +1,6 @@
 """What each release promised holds for the programs in HEARTH_BIN_DIR and for the Python package of this checkout."""
 
+import functools
 import json
 import os
 import tarfile
@@ -17,13 +18,14 @@ TODAY = Installation(Path(os.environ["HEARTH_BIN_DIR"]))
 URI = "PYRO:object@localhost:4001"
 
 
-def holds(release, name):
+@functools.cache
+def contents(release):
     with tarfile.open(HERE / release / "data.tar.xz") as archive:
-        return f"./{name}" in archive.getnames()
+        return archive.getnames()
 
 
 def releases_with(name):
-    found = [release for release in RELEASES if holds(release, name)]
+    found = [release for release in RELEASES if f"./{name}" in contents(release)]
     assert found, name
     return pytest.mark.parametrize("release", found)
 

@@ -1,4 +1,4 @@
-//! Tests of `nsctl cluster apply` that need no host. `tests/programs/applying.py` has those with Ansible.
+//! Tests of `nsctl cluster apply` that need no host. `tests/scenarios/apply` has those with Ansible.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,5 +1,5 @@
 //! Tests of the files that `nsctl cluster init` writes. `docs/guides/set-up-a-cluster.md` and the pages in
-//! `tests/project/cluster_init` start nodes with them.
+//! `tests/scenarios/cluster_init` start nodes with them.
 
 #![allow(clippy::unwrap_used)]
 

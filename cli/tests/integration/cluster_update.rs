@@ -1,4 +1,4 @@
-//! Tests of the files that `nsctl cluster update` writes. `tests/project/cluster_init/by_hand.md` applies them to running nodes.
+//! Tests of the files that `nsctl cluster update` writes. `tests/scenarios/cluster_init/by_hand.md` applies them to running nodes.
 
 #![allow(clippy::unwrap_used)]
 

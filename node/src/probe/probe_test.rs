@@ -1,4 +1,4 @@
-//! The prober against listeners of all kinds. Real daemons are tried in `tests/integration/name_health`.
+//! The prober against listeners of all kinds. Real daemons are tried in `tests/scenarios/name_health`.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

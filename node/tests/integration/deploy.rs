@@ -1,6 +1,6 @@
 //! Tests of the files in `deploy`: each is judged by the program that it is for, or by its schema.
 //!
-//! `tests/project/guide.rs` starts the servers of the compose file, and `scripts/release/try_package.sh` installs the package.
+//! `tests/scenarios/manual` starts the servers of the compose file, and `scripts/release/try_package.sh` installs the package.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,4 +1,4 @@
-//! `--initial-cluster` without ids, on one machine. `hosts.rs` has it with host names.
+//! `--initial-cluster` without ids, on one machine. `tests/scenarios/networks` has it with host names.
 
 #![allow(clippy::unwrap_used)]
 

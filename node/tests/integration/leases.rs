@@ -7,15 +7,12 @@ mod addresses;
 mod http;
 mod rights;
 
-use std::path::Path;
-use std::process::Command;
-
 use hearth_test_support::reserved_addr;
 use hearth_wire::Value;
 
 use crate::support::client::Client;
-use crate::support::cluster::{Cluster, item, until};
-use crate::support::{Server, hearthd, python};
+use crate::support::cluster::{item, until};
+use crate::support::{Server, hearthd};
 
 const URI: &str = "PYRO:obj_7@10.0.0.9:4000";
 
@@ -56,37 +53,6 @@ fn raised(result: Result<Value, String>, start: &str) -> String {
     let error = result.unwrap_err();
     assert!(error.contains(&format!("Str(\"{start}")), "{error}");
     error
-}
-
-/// Lets `python` run a script of this directory, which must find no fault.
-fn run_script(mut python: Command, script: &str, args: &[String]) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/leases");
-    let output = python.arg(folder.join(script)).args(args).output().unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(text.contains("all is well"), "{text}{errors}");
-}
-
-#[test]
-fn the_real_clients_call_a_single_node_with_every_serializer() {
-    let python = python();
-    let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0"]);
-    let serializers = "serpent,json,marshal,msgpack,pickle";
-    command.env("PYRO_SERIALIZERS_ACCEPTED", serializers);
-    let server = Server::run(command);
-    let args = ["single".to_owned(), server.port().to_string()];
-    run_script(Command::new(python), "proxies.py", &args);
-}
-
-#[test]
-#[ignore = "slow"]
-fn the_real_clients_use_any_node_of_a_cluster() {
-    let python = python();
-    let mut cluster = Cluster::found(3);
-    cluster.join(4, &[]);
-    let ports = (1..=4).map(|id| cluster.node(id).port().to_string());
-    let args: Vec<_> = ["cluster".to_owned()].into_iter().chain(ports).collect();
-    run_script(Command::new(python), "proxies.py", &args);
 }
 
 #[test]

@@ -320,3 +320,24 @@ fn check_config_prints_the_configuration() {
         pair.compare_ends(&[], &[("PYRO_NS_PORT", "abc")]);
     }
 }
+
+#[test]
+fn messages_are_logged_on_request() {
+    let mut command = hearthd(&["-p", "0"]);
+    command
+        .env("PYRO_LOGWIRE", "1")
+        .env("PYRO_LOGLEVEL", "DEBUG")
+        .env("PYRO_LOGFILE", "{stderr}");
+    let server = Server::run(command);
+    let mut client = crate::support::client::Client::connect(server.port()).unwrap();
+    client.count().unwrap();
+    drop(client);
+    let (_, _, log) = server.stop();
+    for part in [
+        "message received peer=127.0.0.1:",
+        "kind=Invoke",
+        "message sent",
+    ] {
+        assert!(log.contains(part), "{part} is missing in {log}");
+    }
+}

@@ -46,20 +46,6 @@ pub fn hearthd_by(script: &str, args: &[&str]) -> Command {
     command
 }
 
-/// Returns the variables with which a Python script can start `hearthd` as a `hearth.Server`.
-pub fn python_package() -> [(&'static str, &'static str); 3] {
-    let (programs, _) = env!("CARGO_BIN_EXE_hearthd").rsplit_once('/').unwrap();
-    [
-        (
-            "PYTHONPATH",
-            concat!(env!("CARGO_MANIFEST_DIR"), "/../python"),
-        ),
-        ("HEARTH_BIN_DIR", programs),
-        // Python would leave its compiled modules among the sources.
-        ("PYTHONDONTWRITEBYTECODE", "1"),
-    ]
-}
-
 /// Starts `hearthd` with these arguments and waits until it serves.
 pub fn start_node(args: &[&str]) -> Server {
     Server::run(hearthd(args))

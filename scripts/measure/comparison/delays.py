@@ -49,7 +49,9 @@ def measure(options: Namespace) -> list[Row]:
 
 def _start(bench: Bench) -> dict[str, System]:
     library, hosts = f"{bench.folder()}/slow_syncs.so", list(network.ADDRESSES.values())
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, f"{nodes.ROOT}/tests/programs/slow_syncs.c"], check=True)
+    subprocess.run(
+        ["cc", "-shared", "-fPIC", "-o", library, f"{nodes.ROOT}/tests/lab/programs/slow_syncs.c"], check=True
+    )
 
     def start(protocol: str, cluster: Any) -> System:
         for node, home in zip(cluster.nodes, cluster.homes, strict=True):

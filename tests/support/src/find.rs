@@ -115,8 +115,3 @@ pub fn releases() -> Vec<PathBuf> {
 pub fn release(commit: &str) -> PathBuf {
     required(ask(&["release", commit])).into()
 }
-
-/// Returns `PATH` with the directories in which Debian has nft and mkfs, and which ordinary users lack.
-pub fn path_with_sbin() -> String {
-    format!("{}:/usr/sbin:/sbin", env::var("PATH").unwrap_or_default())
-}

@@ -9,8 +9,8 @@ mod skipped;
 mod small_disk;
 
 pub use find::{
-    mutants, path_with_sbin, programs, python, python_minor, python_with, release, releases, tool,
-    try_programs, try_python,
+    mutants, programs, python, python_minor, python_with, release, releases, tool, try_programs,
+    try_python,
 };
 pub use ports::{close_listener, reserved_addr, reserved_addrs, reserved_port};
 pub use process::{PATIENCE, Process, growing, wait_until};

@@ -1,6 +1,6 @@
 //! The programs of a machine keep their names, whatever becomes of its node, and get those of no other machine.
 //!
-//! Each address of the loopback network stands for a machine here. `hosts/networks.py` has a machine that moves.
+//! Each address of the loopback network stands for a machine here. `tests/scenarios/networks` has a machine that moves.
 
 use std::path::Path;
 use std::time::Instant;

@@ -6,8 +6,6 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{TcpListener, TcpStream, UdpSocket};
-use std::path::Path;
-use std::process::{Command, Output};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -15,7 +13,7 @@ use std::time::{Duration, Instant};
 use crate::support;
 use crate::support::client::{Client, Entry};
 use crate::support::cluster::{Cluster, item, until};
-use crate::support::{Server, hearthd, python};
+use crate::support::{Server, hearthd};
 use hearth_test_support::{reserved_addr, reserved_addrs, reserved_port};
 use hearth_wire::Value;
 use rustix::process::Signal;
@@ -43,60 +41,6 @@ fn what_is_registered_at_one_node_is_found_at_all_others_at_once() {
     for client in &mut clients {
         assert_eq!(client.count().unwrap(), Value::Int(151));
     }
-}
-
-/// Asserts that a Python script of these tests has found no fault.
-fn assert_all_is_well(output: &Output) {
-    let text = String::from_utf8_lossy(&output.stdout);
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{text}{errors}");
-    assert!(text.contains("all is well"), "{text}{errors}");
-}
-
-#[test]
-#[ignore = "slow"]
-fn the_real_clients_call_every_node() {
-    let python = python();
-    let cluster = Cluster::found(3);
-    let ports = cluster
-        .ids()
-        .into_iter()
-        .map(|id| cluster.node(id).port().to_string());
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/cluster/proxies.py");
-    let output = Command::new(python)
-        .arg(script)
-        .args(ports)
-        .output()
-        .unwrap();
-    assert_all_is_well(&output);
-}
-
-#[test]
-fn strangers_change_no_cluster_and_those_who_prove_its_key_do() {
-    let python = python();
-    // A network namespace in which this host has an address besides loopback.
-    const NETWORK: &str = "ip link set lo up && ip address add 10.66.0.1/32 dev lo";
-    let unshared = |script: &str| {
-        let mut command = Command::new("unshare");
-        command.args(["--user", "--map-root-user", "--net", "sh", "-ec", script]);
-        command
-    };
-    let possible = unshared(NETWORK).output();
-    if !possible.is_ok_and(|output| output.status.success()) {
-        return hearth_test_support::skipped(
-            "no network namespace with a second address can be made here",
-        );
-    }
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let output = unshared(&format!("{NETWORK} && exec \"$@\""))
-        .arg("sh")
-        .arg(python)
-        .arg(root.join("tests/integration/cluster/admin.py"))
-        .envs(crate::support::python_package())
-        .arg(root.join("../docs/reference/pyro-api.md"))
-        .output()
-        .unwrap();
-    assert_all_is_well(&output);
 }
 
 #[test]

@@ -1,12 +1,10 @@
 //! The repair of unspecified addresses, and the report of loopback addresses.
 
-use std::process::Command;
-
 use hearth_test_support::reserved_addrs;
 use serde_json::{Value, json};
 
 use super::http::listed;
-use super::{python, run_script, server};
+use super::server;
 use crate::http::client::{Request, get, put};
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, until};
@@ -87,25 +85,4 @@ fn every_node_reports_a_loopback_uri_from_another_machine_also_after_a_restart()
     until("the note is back", || {
         is_reported(first) && is_reported(second)
     });
-}
-
-#[test]
-fn the_real_clients_of_other_machines_get_their_addresses() {
-    // Each address of 10.66.1.0/24 reaches this machine, and comes from itself, but no interface has it.
-    const NETWORK: &str = "ip link set lo up && ip address add 10.66.0.1/32 dev lo && \
-                           ip route add local 10.66.1.0/24 dev lo";
-    let python = python();
-    let unshared = |script: &str| {
-        let mut command = Command::new("unshare");
-        command.args(["--user", "--map-root-user", "--net", "sh", "-ec", script]);
-        command
-    };
-    let possible = unshared(NETWORK).output();
-    if !possible.is_ok_and(|output| output.status.success()) {
-        return hearth_test_support::skipped("no network namespace can be made here");
-    }
-    let mut command = unshared(&format!("{NETWORK} && exec \"$@\""));
-    command.args(["sh", &python]);
-    command.envs(crate::support::python_package());
-    run_script(command, "machines.py", &[]);
 }

@@ -1,0 +1,203 @@
+"""`nsctl doctor` names the cause of each situation that keeps programs from their name server, and no other cause."""
+
+import contextlib
+import json
+import shlex
+import signal
+from pathlib import Path
+
+import pytest
+from lab.lab import VOTERS
+
+pytestmark = pytest.mark.hosts(*VOTERS)
+
+OLD_SERVER = r"""
+import socket
+server = socket.create_server(("", 9090))
+print("ready")
+while True:
+    client, _ = server.accept()
+    client.recv(1000)
+    client.sendall(b"PYRO\0\x2e" + bytes(18))
+    client.close()
+"""
+
+
+@pytest.fixture
+def doctor(lab):
+    """Asserts that the doctor finds exactly the problems with these `causes`. Returns the causes of all findings."""
+    lab.set_hosts_files(Path("hosts").read_text())
+    for host in VOTERS:
+        lab.run(host, "umask 077; echo 5f1c6a8f9a0d4c0f8d2f5f1c6a8f9a0d > cluster.key")
+
+    def examine(causes, variables="", options="", host="alpha"):
+        command = f"{variables} NSCTL_OUTPUT=json nsctl {options} doctor 2> /dev/null"
+        report = json.loads(lab.run(host, command, 1 if causes else 0))
+        assert [it["cause"] for it in report["findings"] if it["severity"] == "problem"] == causes.split(), report
+        assert report["healthy"] == (not causes)
+        return [it["cause"] for it in report["findings"]]
+
+    return examine
+
+
+@pytest.fixture
+def running(lab):
+    """Runs a server within a block, which begins when the server has printed `ready`."""
+
+    @contextlib.contextmanager
+    def run(command, host="beta", ready="URI = "):
+        server = lab.spawn(host, "server", f"env {command}").wait_for(ready)
+        yield server
+        server.stop()
+
+    return run
+
+
+@pytest.mark.slow
+def test_nothing_is_wrong_with_healthy_servers(lab, doctor, running):
+    for server in "hearthd", "pyro4-ns", "pyro5-ns":
+        with running(server, "alpha"):
+            doctor("")
+        with running(f"{server} -n beta"):
+            doctor("")
+    with running("hearthd -n 0.0.0.0"):
+        doctor("", host="beta")
+    options = "-s rocksdb:data --cluster-key-file cluster.key --initial-cluster 1=alpha:9092,2=beta:9092,3=gamma:9092"
+    for number, host in enumerate(VOTERS, 1):
+        lab.nodes[host] = lab.spawn(host, "node", f"hearthd -n {host} --node-id {number} {options}")
+    for node in lab.nodes.values():
+        node.wait_for("URI = ")
+    doctor("", options="--endpoints alpha,beta,gamma")
+    lab.nodes["gamma"].kill()
+    # The others may have to elect a leader.
+    lab.run("beta", "nsctl -n beta register lamp PYRO:lamp@beta:9090 && nsctl -n alpha lookup lamp")
+    doctor("cluster")
+    lab.stop(lab.nodes, "alpha", "beta")
+    # Its host name has more addresses than its answer to a broadcast.
+    lab.run("beta", "ip address add 10.9.0.12/24 dev eth0")
+    lab.run("alpha", "echo 10.9.0.12 beta >> /etc/hosts")
+    with running("pyro4-ns -n 0.0.0.0"):
+        doctor("", "PYRO_NS_HOST=beta")
+
+
+@pytest.mark.slow
+def test_servers_that_programs_do_not_reach_are_found(lab, doctor, running):
+    doctor("not_found")
+    with running("hearthd"):
+        doctor("localhost_only", "PYRO_NS_HOST=beta", host="beta")
+        doctor("not_listening", "PYRO_NS_HOST=beta")
+    with running("hearthd -n beta -x"):
+        doctor("broadcast", options="-n beta")
+        doctor("broadcast", host="beta")
+    with running("hearthd", "alpha"), running("pyro5-ns -n gamma", "gamma"):
+        doctor("registries")
+    with running("hearthd -n beta"), running("pyro4-ns -n gamma", "gamma"):
+        doctor("registries", "PYRO_NS_HOST=beta")
+    lab.hosts["beta"].hosts_file.write_text("127.0.0.1 localhost\n127.0.1.1 beta\n")
+    with running("hearthd -n beta"):
+        doctor("hosts_file", host="beta")
+    with running("hearthd -n 10.9.0.3 -x"):
+        doctor("broadcast", host="beta")
+    with running("hearthd -n 0.0.0.0"):
+        lab.run("beta", "nsctl register lamp PYRO:lamp@beta:9090")
+        doctor("hosts_file", host="beta")
+    doctor("no_address", options="-n no-such-host")
+
+
+@pytest.mark.slow
+def test_servers_that_refuse_programs_are_explained(lab, doctor, running):
+    with running("PYRO_HMAC_KEY=right hearthd -n beta"):
+        doctor("hmac_key")
+        doctor("hmac_key", "PYRO_HMAC_KEY=wrong")
+        doctor("", "PYRO_HMAC_KEY=right")
+    with running("PYRO_HMAC_KEY=right pyro4-ns -n beta"):
+        doctor("hmac_key")
+        doctor("hmac_key", "PYRO_HMAC_KEY=wrong")
+        doctor("serializer", "PYRO_HMAC_KEY=right PYRO_SERIALIZER=pickle")
+    with running("hearthd -n beta"):
+        doctor("hmac_key", "PYRO_HMAC_KEY=right")
+        doctor("serializer", "PYRO_SERIALIZER=dill", "--protocol pyro4")
+        doctor("tls", "PYRO_SSL=1")
+    Path("homes/beta/access").write_text('[[rule]]\nwho = "10.9.0.3"\nmay = ["read"]\n')
+    with running("hearthd -n beta --access access"):
+        doctor("denied")
+    lab.run("beta", "openssl req -x509 -newkey rsa:2048 -nodes -keyout key -out cert -subj /CN=beta && scp cert alpha:")
+    with running("PYRO_SSL=1 PYRO_SSL_SERVERCERT=cert PYRO_SSL_SERVERKEY=key pyro5-ns -n beta"):
+        doctor("tls")
+        doctor("tls", "PYRO_SSL=1")
+        doctor("", "PYRO_SSL=1 PYRO_SSL_CACERTS=cert")
+        doctor("tls", "PYRO_SSL=1 PYRO_SSL_CACERTS=none")
+    small = "PYRO_THREADPOOL_SIZE=1 PYRO_THREADPOOL_SIZE_MIN=1 pyro4-ns -n beta"
+    greedy = """python -c 'import Pyro4; kept = Pyro4.locateNS("beta"); print("ready"); input()'"""
+    with running(small), running(greedy, "alpha", "ready"):
+        doctor("busy")
+    with running("python -m http.server 9090", ready="Serving"):
+        doctor("no_pyro", options="-n beta")
+    with running(f"python -c {shlex.quote(OLD_SERVER)}", ready="ready"):
+        doctor("version", options="-n beta")
+
+
+@pytest.mark.slow
+def test_a_busy_server_and_one_that_hangs_are_not_blamed_on_a_firewall(lab, doctor, running):
+    plain, tls = "PYRO_NS_HOST=beta", "PYRO_NS_HOST=beta PYRO_SSL=1"
+    for cause, variables in ("", plain), ("tls", tls):
+        with running("hearthd -n beta -x") as server:
+            # It stands still until the doctor has given up a connection to it.
+            server.send_signal(signal.SIGSTOP)
+            wait = "until ss -Htn state close-wait | grep -q .; do sleep 0.1; done"
+            lab.spawn("beta", "waker", f"sh -c '{wait}; kill -CONT {server.pid}'")
+            assert "slow" in doctor(cause, variables)
+            server.send_signal(signal.SIGSTOP)
+            assert "slow" not in doctor("mute", variables, "--timeout 1")
+            server.send_signal(signal.SIGCONT)
+    deaf = 'import socket; server = socket.create_server(("", 9090), backlog=1); print("ready"); input()'
+    with running(f"python -c '{deaf}'", ready="ready"):
+        assert "slow" not in doctor("mute", plain, "--timeout 1")
+    with running("pyro5-ns -n beta -x -s sql:names"):
+        Path("homes/beta/names").write_bytes(bytes(100))
+        assert "slow" not in doctor("refused", plain)
+        lab.run("beta", "nft 'table inet f { chain in { type filter hook input priority 0; policy drop; }; }'")
+        assert "slow" not in doctor("silent", plain, "--timeout 1")
+
+
+@pytest.mark.slow
+def test_a_second_registry_is_found_wherever_it_is(doctor, running):
+    with running("hearthd", "alpha"):
+        for server in "hearthd", "pyro4-ns":
+            with running(f"{server} -n beta -x"):
+                doctor("registries", "PYRO_NS_HOST=beta")
+        with running("hearthd -n 127.0.0.2", "alpha"):
+            doctor("registries", "PYRO_NS_HOST=127.0.0.2")
+    with running("hearthd -p 9100", "alpha"), running("hearthd -p 9200", "alpha"):
+        doctor("registries", "PYRO_NS_PORT=9200", "-p 9100")
+    # One server under several addresses.
+    for server in "hearthd", "pyro4-ns":
+        with running(f"{server} -n 0.0.0.0", "alpha"):
+            doctor("", "PYRO_NS_HOST=alpha", "-n 127.0.0.2")
+    node = "hearthd -s rocksdb:data --cluster-key-file cluster.key"
+    voter, learner = f"{node} -n beta --node-id 1 --initial-cluster 1=beta:9092", f"{node} --join beta:9092 --learner"
+    with running(voter), running(learner, "alpha"):
+        doctor("", "PYRO_NS_HOST=beta")
+        doctor("")
+
+
+@pytest.mark.slow
+def test_a_server_with_one_serializer_is_examined(lab, doctor, running):
+    for server in "pyro4-ns", "hearthd":
+        with running(f"PYRO_SERIALIZERS_ACCEPTED=pickle {server} -n beta"):
+            lab.run("alpha", "nsctl register gone PYRO:gone@gamma:1")
+            doctor("serializer dead_uri")
+            doctor("dead_uri", "PYRO_SERIALIZER=pickle", "--protocol pyro4")
+    with running("PYRO_SERIALIZERS_ACCEPTED=pickle pyro4-ns -n beta"):
+        doctor("", "PYRO_SERIALIZER=pickle")
+
+
+def test_variables_and_registered_addresses_are_judged(lab, doctor, running):
+    with running("hearthd -n beta"):
+        doctor("environment", "PYRO_NSHOST=beta")
+        doctor("environment", "PYRO_SERIALIZERS_ACCEPTED=json")
+        doctor("", "PYRO_SERIALIZERS_ACCEPTED=json", "--protocol pyro4")
+        doctor("environment", "PYRO_NS_PORT=abc")
+        for name, location in zip("abcd", ["localhost:1", "0.0.0.0:1", "gamma:1", "beta:9090"]):
+            lab.run("alpha", f"nsctl register {name} PYRO:{name}@{location}")
+        doctor("local_uri wildcard_uri dead_uri")

@@ -1,0 +1,33 @@
+"""All commands and programs of a page run in order as they are written, and print what the page shows.
+
+`lab/pages.py` describes the blocks. Each page that has commands is a test.
+"""
+
+from pathlib import Path
+
+import pytest
+from lab.isolation import ROOT
+from lab.pages import run_page
+
+SLOW = """
+dead-programs worker-pools take-a-worker-out-of-its-pool standbys wait-and-watch cluster-without-ansible
+run-as-a-service tls one-machine-one-prefix troubleshooting health-checks-and-leases package_settings
+"""
+FULL = "move-from-pyro set-up-a-cluster client-failover change-a-cluster"
+
+
+def pages():
+    found = [*ROOT.glob("docs/**/*.md"), *Path(__file__).resolve().parent.glob("*.md")]
+    assert {*SLOW.split(), *FULL.split()} <= {it.stem for it in found}
+    for file in [ROOT / "README.md", ROOT / "python/README.md", *sorted(found)]:
+        text = file.read_text(encoding="utf-8")
+        marks = [pytest.mark.slow, pytest.mark.ansible] * ("<!-- test: machines " in text)
+        marks += [pytest.mark.slow] * (file.stem in SLOW.split()) + [pytest.mark.full] * (file.stem in FULL.split())
+        if "```console" in text or "<!-- test: " in text or file.stem == "README":
+            yield pytest.param(str(file.relative_to(ROOT)), marks=marks)
+
+
+@pytest.mark.hosts()
+@pytest.mark.parametrize("page", list(pages()))
+def test_page(lab, page):
+    run_page(lab, page)
