@@ -1,16 +1,13 @@
 # shellcheck shell=bash disable=SC2029
-# Follows run-as-a-service.md and backup-and-restore.md of docs/guides with one server; then set-up-a-cluster.md,
-# client-failover.md, change-a-cluster.md and lost-nodes.md. The guest is alpha
-# and the administrator's machine. beta, gamma and desk are containers in it, each a Debian with a systemd of its own.
+# What tests/scenarios cannot show: the real packages, the proxy's installation, and a kernel that boots or loses power.
+# The guest is alpha and the administrator's machine. beta, gamma and desk are containers in it, each with its own systemd.
 config=/etc/hearth/hearthd.toml floating=10.9.0.100
 unit() { systemctl show --value -p "$1" hearthd; }
-log() { journalctl -o cat -u hearthd -n "${1:-15}"; }
 lamp() { nsctl -n "${1:-10.9.0.1}" lookup lab.lamp; }
 admin() { nsctl --config lab/admin/nsctl.toml "$@"; }
 healthy() { soon 120 says '^healthy.*3 of 3' admin cluster health; }
 holder() { admin cluster status | grep -oP 'is held by node \d+ \(\K[a-z]+'; }
 lose_data() { for host; do ssh "$host" 'sudo systemctl stop hearthd && sudo rm -rf /var/lib/{,private/}hearth'; done; }
-apply() { nsctl cluster apply lab "$@"; }
 boot() {
     local host root
     mountpoint -q /media || mount -r /dev/vdc /media
@@ -37,68 +34,15 @@ says ^inactive unit ActiveState
 echo "version: $(dpkg-query -W hearth | xargs), Debian $(< /etc/debian_version), $(systemctl --version | head -n 1)"
 
 ## the settings of the package serve only this machine
-boot beta desk
+boot beta
 sudo systemctl enable --now hearthd
 python3 -c 'import Pyro5.api as p; p.locate_ns().register("lab.lamp", "PYRO:lamp@bench:4002")'
 says refused lamp
 
-## the manual's first example serves stock clients of another machine
+## with the manual's first example, the package's pyro5-nsc reaches it
 sed -n '/^# hearthd.toml/,/^$/p' /mnt/hearth/docs/guides/run-as-a-service.md | grep ' = ' > $config
-printf '%s\n' 'http = "localhost:9093"' 'audit-log = "/var/log/hearth/audit.jsonl"' >> $config
-sudo -u hearth hearthd --config $config --check-config
 sudo systemctl restart hearthd
-ssh desk python3 << 'END'
-import Pyro4, Pyro5.api
-for locate in Pyro4.locateNS, Pyro5.api.locate_ns:
-    for host in None, "alpha":
-        locate(host).register("lab.desk", locate(host).lookup("lab.lamp"))
-END
-
-## status, metrics and the audit log in the sandbox
-soon 30 says 'Status: .*[23] names' systemctl status -n0 hearthd
-curl -fsS localhost:9093/metrics | grep ^process_start
-grep lab.desk /var/log/hearth/audit.jsonl
 says lab.lamp pyro5-nsc -n alpha list
-
-## reload keeps the process
-pid=$(unit MainPID)
-sudo systemctl reload hearthd
-soon 10 says Reloaded log 5
-[ "$(unit MainPID) $(unit ActiveState)" = "$pid active" ]
-
-## a killed server returns, and the watchdog ends a frozen one
-kill -KILL "$(unit MainPID)"
-soon 30 lamp
-soon 10 says ^active unit ActiveState
-kill -STOP "$(unit MainPID)"
-soon 60 says 'Watchdog timeout' log 30
-soon 30 lamp
-
-## a wrong setting is not retried
-echo 'prot = 1' >> $config
-not systemctl restart hearthd
-sleep 3
-says ^failed unit ActiveState
-sed -i '$d' $config
-
-## drop-ins for an HMAC key and another directory
-install -d -o hearth /srv/backups
-(umask 077; echo PYRO_HMAC_KEY=0123456789abcdef > /etc/hearth/hmac.env)
-printf '[Service]\nEnvironmentFile=/etc/hearth/hmac.env\nReadWritePaths=/srv/backups\n' | systemctl edit --stdin hearthd
-sed -i.old 's,^snapshot-dir.*,snapshot-dir = "/srv/backups",' $config
-systemctl restart hearthd
-not lamp
-PYRO_HMAC_KEY=0123456789abcdef lamp
-soon 30 sh -c 'ls /srv/backups/*.snapshot'
-mv $config.old $config
-systemctl revert hearthd
-
-## a single server is restored
-systemctl stop hearthd
-mv /var/lib/hearth/names /var/lib/hearth/names.old
-hearthd restore /srv/backups/*.snapshot -s rocksdb:/var/lib/hearth/names
-systemctl start hearthd
-lamp
 
 ## an upgrade from 0.4.0 asks nothing, restarts once, and keeps names and settings
 ssh beta sudo bash -ex << 'END'
@@ -137,20 +81,20 @@ echo "version: $(ansible-playbook --version | head -n 1)"
 
 ## cluster init and cluster apply form a cluster
 nsctl cluster init alpha beta gamma --out lab --floating-address $floating
-apply
+nsctl cluster apply lab
 healthy
 admin register lab.lamp PYRO:lamp@bench:4002
 
 ## apply upgrades to the package, one node at a time
 pid=$(unit MainPID)
-says 'beta: needs hearthd [0-9.]+ in place of hearthd 0.5.0.*3 of 3; 1 may fail' apply --program /mnt/hearth.deb
+says 'beta: needs hearthd [0-9.]+ in place of hearthd 0.5.0.*3 of 3; 1 may fail' nsctl cluster apply lab --program /mnt/hearth.deb
 [ "$(unit MainPID)" = "$pid" ]
 for host in beta gamma; do
     ssh $host 'dpkg-query -W hearth && sudo cmp "/proc/$(systemctl show --value -p MainPID hearthd)/exe" /mnt/hearth/target/release/hearthd'
 done
 [ "$(ssh gamma sudo journalctl -o cat -u hearthd | grep -c ^Started)" = 2 ]
 
-## keepalived moves the address away from a node that stops
+## this Debian's keepalived moves the address away from a node that stops
 echo "version: $(keepalived --version 2>&1 | head -n 1)"
 first=$(soon 60 holder)
 says "@$floating:" ssh desk 'python3 -c "import Pyro5.api as p; print(p.locate_ns()._pyroUri)"'
@@ -161,37 +105,6 @@ second=$(soon 30 holder)
 ssh "$first" sudo systemctl start hearthd
 healthy
 [ "$(holder)" = "$second" ]
-
-## reboot: without a majority, the boot does not wait
-systemctl is-active multi-user.target
-sleep 10
-says ^activating unit ActiveState
-not lamp
-
-## the node serves once the others come
-boot beta gamma desk
-soon 120 says ^active unit ActiveState
-says ^0 unit NRestarts
-healthy
-lamp $floating
-
-## apply puts back the settings with which a node does not start
-cp lab/admin/cluster.toml plan
-printf '[settings]\naudit-log = "/etc/audit.jsonl"\n' >> lab/admin/cluster.toml
-says 'its log is:.*audit.jsonl.*put its earlier files back.*serves in the cluster again' apply --timeout 45
-mv plan lab/admin/cluster.toml
-healthy
-
-## apply changes settings, rules and certificates, adds a learner, and stops keepalived
-sed -i /^floating-/d lab/admin/cluster.toml
-printf '[[learner]]\nhost = "desk"\nlocal = true\n' >> lab/admin/cluster.toml
-printf '[[rule]]\nwho = "cluster-key"\nmay = ["read", "write", "admin"]\n[[rule]]\nwho = "anyone"\nmay = "read"\n' > lab/admin/access.toml
-apply --renew-certificates
-says ^inactive ssh gamma systemctl is-active keepalived
-for host in alpha beta gamma; do says denied nsctl -n $host register b PYRO:a@b:1; done
-ssh desk 'python3 -c "import Pyro5.api as p; p.locate_ns(\"localhost\").lookup(\"lab.lamp\")"'
-ssh desk sudo systemctl disable --now hearthd
-admin snapshot save names.snap
 
 ## the proxy installs as client-failover.md says
 ssh desk "cd /mnt/hearth && set -e
@@ -211,53 +124,9 @@ END
 ssh desk sudo systemctl disable --now hearth-proxy
 healthy
 
-## a learner from learner.toml obeys the cluster's rules
-scp -p lab/desk/{access.toml,cluster.key,*.pem} desk:
-ssh desk sudo bash -ex << 'END'
-dpkg -i /mnt/hearth.deb < /dev/null
-install -m 600 -o hearth access.toml cluster.key *.pem /etc/hearth/
-sed -i -E 's/^#(join|cluster-key|peer-tls)/\1/' /etc/hearth/learner.toml
-systemctl enable --now hearthd-learner
-nsctl -n localhost lookup lab.lamp
-END
-says denied ssh desk nsctl -n localhost register c PYRO:a@b:1
-says denied ssh desk nsctl -n localhost --yes cluster remove 3
-healthy
-ssh desk sudo systemctl disable --now hearthd-learner
-
-## a majority is lost
-lose_data beta gamma
-systemctl stop hearthd
-hearthd verify --config $config
-hearthd recover --force-new-cluster --config $config --yes
-systemctl start hearthd
-lamp
-
-## everything is lost
-lose_data alpha
-hearthd restore names.snap --config $config
-sed -i '/^\[\[learner/,$d' lab/admin/cluster.toml && rm -r lab/desk
-apply --rejoin
-healthy
-lamp gamma
-
-## a removed node is not restarted
-admin --yes cluster remove alpha
-soon 60 says 'Active: failed.*status=3' systemctl status -n5 hearthd
-
 ## purge stops the server, and keeps names and keys
 ssh beta sudo apt purge -y hearth
 says refused lamp beta
 ssh beta sudo ls /var/lib/private/hearth/names/ /etc/hearth/cluster.key
 not ssh beta ls $config
 says '^$' ssh beta find /etc/systemd /etc/alternatives -lname "'*hearth*'"
-
-## the unit without the package
-dpkg --purge hearth
-userdel hearth
-rm -rf /etc/hearth /var/{lib,log}/{,private/}hearth
-sed s,/usr/bin/,/mnt/hearth/target/release/, /mnt/hearth/deploy/systemd/hearthd.service > /etc/systemd/system/hearthd.service
-install -D -m 644 /mnt/hearth/deploy/etc/hearthd.toml $config
-systemctl daemon-reload
-systemctl start hearthd
-/mnt/hearth/target/release/nsctl -n localhost register a PYRO:a@b:1
