@@ -60,7 +60,7 @@ def _environment(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def pytest_configure(config):
     """Leaves out the marked tests, unless the command line picks tests by name."""
-    is_by_name = config.option.keyword or any("::" in it for it in config.args)
+    is_by_name = config.option.keyword.split()[:1] not in ([], ["not"]) or any("::" in it for it in config.args)
     if config.option.markexpr == "default":
         config.option.markexpr = "" if is_by_name else "not slow and not full"
 

@@ -155,7 +155,10 @@ if has_part python; then
 fi
 if has_part browser; then
     step "the web page"
-    pytest browser "($marks) and browser" -n 3 || status=$?
+    # Chromium aborts its requests when an interface of its machine changes, so it gets its own network where it may.
+    apart=(unshare --net sh -c 'PATH=/usr/sbin:/sbin:/usr/bin ip link set lo up && exec "$@"' sh)
+    "${apart[@]}" true 2> /dev/null || apart=()
+    (limit+=("${apart[@]}") && pytest browser "($marks) and browser" -n 3) || status=$?
 fi
 # Each login on their hosts is a session, and the kernel shares the processors among sessions. So beside these tests, the
 # others would get only a small part.

@@ -7,7 +7,6 @@
 # usage: LAB=DIRECTORY SSHD=TREE FIREWALL=RULES bash boot.sh NAME SHARED...
 set -eu
 [ $$ = 1 ]
-umask 022
 name=$1
 
 trap 'exit 77' ERR

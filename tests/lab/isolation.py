@@ -104,6 +104,8 @@ def _fork(function, signal_if_orphaned):
         gc.freeze()
         LIBC.prctl(PR_SET_PDEATHSIG, int(signal_if_orphaned))
         function()
+    except pytest.skip.Exception as skipped:
+        print(skipped, file=sys.stderr)
     except BaseException:
         traceback.print_exc()
     finally:
@@ -170,6 +172,7 @@ def _enter(scratch, programs, obstacle):
     os.environ.update(PATH=path, HOME=scratch, TMPDIR=scratch, LANG="C.UTF-8", NSCTL_CONFIG="")
     os.environ.update(PYTHONPATH=str(ROOT / "python"), PYTHONUNBUFFERED="1", PYTHONDONTWRITEBYTECODE="1")
     os.environ["HEARTH_BIN_DIR"] = str(Path(programs).resolve())
+    os.umask(0o022)
     os.chdir(scratch)
     tempfile.tempdir = scratch
     for line in [] if obstacle else ["mount -n --make-rprivate /", "mount -n -t proc proc /proc", "ip link set lo up"]:

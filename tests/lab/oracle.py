@@ -12,6 +12,7 @@ import dataclasses
 import io
 import json
 import random
+import signal
 import sys
 import time
 from collections.abc import Callable
@@ -257,7 +258,10 @@ def run_apart(options: argparse.Namespace, case: str) -> Result:
         print(f"{course.getvalue() if options.verbose else ''}{result}\n", end="")
         return result
 
-    return in_a_lab(run, options.programs)
+    try:
+        return in_a_lab(run, options.programs)
+    except ChildProcessError as error:
+        return Result(case, findings=[f"not carried out: {error}"])
 
 
 def name_of(seed: int) -> str:
@@ -310,7 +314,8 @@ def main() -> None:
     parser.add_argument("--verbose", action="store_true", help="print each verdict, and after a finding the logs")
     options = parser.parse_args()
     cases = [case for listed in options.cases for case in listed]
-    with ProcessPoolExecutor(options.jobs) as pool:
+    # Ctrl-C must end the workers, which would otherwise take the next case.
+    with ProcessPoolExecutor(options.jobs, initializer=signal.signal, initargs=(signal.SIGINT, signal.SIG_DFL)) as pool:
         results = list(pool.map(partial(run_apart, options), cases))
     summarize(results)
     sys.exit(any(it.findings for it in results))

@@ -18,8 +18,10 @@ pytestmark = pytest.mark.slow
 def start_pytest(tmp_path):
     def start(text, **variables):
         (tmp_path / "test_it.py").write_text(f"import os, pytest, time\n{text}")
-        words = [sys.executable, "-Bm", "pytest", "-qspno:cacheprovider", "-c", ROOT / "pyproject.toml", "-k", "test_"]
-        return subprocess.Popen([*words, tmp_path], env=os.environ | variables, stdout=subprocess.PIPE, text=True)
+        words = [sys.executable, "-Bm", "pytest", "-qs", "-pno:cacheprovider", "-c", ROOT / "pyproject.toml", "-ktest_"]
+        return subprocess.Popen(
+            [*words, tmp_path], env=os.environ | variables, stdout=subprocess.PIPE, text=True, umask=0o077
+        )
 
     return start
 

@@ -112,7 +112,7 @@ def test_three_bare_hosts_become_a_cluster_that_returns_after_a_power_failure(la
         lab.hosts[host].power_off()
     for host in VOTERS:
         lab.hosts[host].power_on()
-    until("the cluster is back", is_healthy)
+    until("the cluster is back", lambda: is_healthy(lab))
     until("the address is back", lambda: "PYRO:a@b:1" in lab.run("bench", f"nsctl -n {FLOATING} lookup a", None))
 
     lab.run("desk", "ip address add 10.9.0.101/32 dev eth0")
@@ -187,7 +187,7 @@ def test_a_change_that_cuts_a_node_off_is_rolled_back(lab, reads):
     assert re.search("(?s)alpha is not back in the cluster.*the end of its log.*put its earlier files back", output)
     assert stops(lab) == [2, 0, 0]
     assert lab.run("alpha", "sha256sum /etc/hearth/*") == before
-    until("the cluster is healthy", is_healthy)
+    until("the cluster is healthy", lambda: is_healthy(lab))
     lab.nsctl("register lab.fan PYRO:fan@bench:1")
     if reads != "available":
         return
@@ -376,10 +376,11 @@ def test_hosts_that_the_last_release_has_set_up_are_upgraded(lab, earlier):
 
 @debian
 @pytest.mark.full
-def test_a_setting_that_the_sandbox_forbids_is_put_back_and_several_changes_go_at_once(lab):
+def test_a_setting_with_which_a_node_does_not_start_is_put_back_and_several_changes_go_at_once(lab):
     found(lab, WITH_ADDRESS)
     plan = Path(PLAN).read_text()
-    append('[settings]\naudit-log = "/etc/audit.jsonl"')
+    lab.run("alpha", "mkdir /var/log/hearth/audit.jsonl")
+    append('[settings]\naudit-log = "/var/log/hearth/audit.jsonl"')
     output = apply("--timeout 45", code=4)
     assert re.search("(?s)its log is:.*audit.jsonl.*put its earlier files back.*serves in the cluster again", output)
     until("the cluster is healthy", lambda: is_healthy(lab))
