@@ -76,7 +76,7 @@ def files(place="lab"):
 
 
 def stops(lab, names=VOTERS):
-    return [lab.hosts[host].journal("UNIT=hearthd.service").count("Stopping ") for host in names]
+    return [lab.hosts[host].journal("UNIT=hearthd.service").count("Stopped ") for host in names]
 
 
 def is_healthy(lab):
