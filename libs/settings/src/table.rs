@@ -85,7 +85,7 @@ table! {
         "Where the relative paths in the configuration file start: file (its directory) or working-directory")
         .otherwise("working-directory");
     CREATE_PARENTS: bool = Setting::new("create-parents", &["HEARTH_CREATE_PARENTS"], truth,
-        "Create the missing parents of the data directory and of --snapshot-dir")
+        "Create the missing parents of the data directory, of --snapshot-dir and of --audit-log")
         .default("false");
     AUTOCLEAN: Duration = Setting::new("autoclean", &["HEARTH_AUTOCLEAN", "PYRO_NS_AUTOCLEAN"], autoclean_period,
         "Seconds between checks for names whose objects are unreachable; 0 turns autoclean off")

@@ -137,6 +137,9 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
         if let Some(backups) = &config.backups {
             create_parents(&backups.dir)?;
         }
+        if let Some(audit) = &config.audit {
+            create_parents(&audit.file)?;
+        }
     }
     let audit = Audit::open(config.audit.as_ref()).map_err(NodeError::Process)?;
     let (replica, whereabouts, peer_addr) =

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use hearth_storage::StoreError;
 
-/// Creates the missing parents of a directory, for their owner alone: `create-parents`.
+/// Creates the missing parents of a directory or a file, for their owner alone: `create-parents`.
 ///
 /// # Errors
 /// [`StoreError::Io`] with the parent.

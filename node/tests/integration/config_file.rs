@@ -106,13 +106,17 @@ fn missing_parents_are_created_only_if_the_file_asks_for_it() {
     let text = "port = 0\nstorage = 'rocksdb:a/b/data'\nsnapshot-dir = 'c/d/saved'\n";
     write(&file, text);
     printed(top, &[], 1);
-    write(&file, format!("{text}create-parents = true"));
+    write(
+        &file,
+        format!("{text}create-parents = true\naudit-log = 'e/f/audit'"),
+    );
     printed(top, &["--check-config"], 0);
     assert!(!top.join("a").exists() && !top.join("c").exists());
     let _server = Server::run(command(top, &[]));
     until("a directory of snapshots", || {
         top.join("c/d/saved").exists()
     });
+    assert!(top.join("e/f/audit").exists());
 }
 
 #[test]
