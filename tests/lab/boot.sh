@@ -10,7 +10,7 @@ set -eu
 name=$1
 
 trap 'exit 77' ERR
-mkdir -p root/{proc,sys,dev,run,tmp,root,home/operator,old,opt,srv,var/{cache,tmp,log/journal}}
+mkdir -p root/{proc,sys,dev,run,tmp,root,home/operator,old,opt,srv,var/{cache,lib,tmp,log/journal}}
 mount -n --bind root root
 for it in usr etc var/lib/dpkg; do
     [ -d /$it ] || continue
@@ -48,6 +48,7 @@ umount -n -l /old
 ln -s pts/ptmx /proc/self/fd /dev
 if [ ! -e /var/run ]; then
     ln -s /run /var/run
+    mkdir -m 700 /var/lib/private
     chmod 1777 /tmp /var/tmp
     rm -rf /etc/systemd/{system/*,*.conf,*.conf.d} /{etc,usr/lib}/systemd/system-generators /lib/systemd/system/{*.wants,hearth*} \
         /etc/{hearth,keepalived/*,ansible,fstab,resolv.conf,environment,machine-id,hostname,profile.d/*,sudoers.d/*,ssh/*} \

@@ -127,6 +127,6 @@ healthy
 ## purge stops the server, and keeps names and keys
 ssh beta sudo apt purge -y hearth
 says refused lamp beta
-ssh beta sudo ls /var/lib/private/hearth/names/ /etc/hearth/cluster.key
+ssh beta sudo ls /var/lib/hearth/names/ /etc/hearth/cluster.key
 not ssh beta ls $config
 says '^$' ssh beta find /etc/systemd /etc/alternatives -lname "'*hearth*'"

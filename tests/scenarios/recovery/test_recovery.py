@@ -163,7 +163,7 @@ def test_a_return_to_the_wrong_backup_is_taken_back(lab, way):
 def test_everything_is_lost(lab, way):
     found(lab)
     lab.nsctl("snapshot save names.snap && scp names.snap alpha:")
-    crash(lab, *VOTERS, then=f"rm -r {NAMES}" if way == "by_hand" else "rm -r /var/lib/{,private/}hearth")
+    crash(lab, *VOTERS, then=f"rm -r {NAMES}" if way == "by_hand" else "rm -r /var/lib/hearth")
     follow(lab, SECTIONS["Everything is lost"], way)
     healthy(lab)
     all_there(lab, *VOTERS)
@@ -205,7 +205,7 @@ def test_a_member_is_permanently_gone(lab):
 
 @pytest.mark.slow
 def test_a_disk_is_full(lab):
-    disk = "/var/lib/private"
+    disk = "/var/lib/hearth"
     lab.run("gamma", f"mkdir {disk} && mount -t tmpfs -o size=96m,mode=700 tmpfs {disk}")
     found(lab)
     # Only what is free now: the node releases its reserve meanwhile, and that must stay free.

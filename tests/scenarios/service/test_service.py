@@ -79,6 +79,42 @@ def test_the_unit_works_without_the_package_and_its_user(lab):
     lab.run("alpha", "systemctl daemon-reload && systemctl start hearthd && nsctl -n localhost register a PYRO:a@b:1")
 
 
+@pytest.mark.parametrize("place", ["mkdir hearth && mount -t tmpfs tmpfs hearth", "ln -s /srv hearth"])
+def test_the_data_moves_to_a_disk_or_behind_a_link(lab, alpha, place):
+    lab.run("alpha", f"systemctl stop hearthd && cd /var/lib && mv hearth old && {place} && cp -r old/* hearth")
+    lab.run("alpha", "systemctl start hearthd")
+    lab.run("", f"{LOOKUP} && nsctl -n alpha register a PYRO:a@b:1")
+    assert lab.run("alpha", "stat -Lc '%a %U' /var/lib/hearth") == "700 hearth\n"
+
+
+@pytest.mark.parametrize("disk", ["/srv", "/var/lib/private", "/var/lib/private/hearth"])
+def test_the_data_of_an_earlier_unit_stays_where_it_is(lab, disk):
+    lab.hosts["alpha"].install()
+    lab.run("alpha", f"mkdir -p {disk} && mount -t tmpfs -o mode=700 tmpfs {disk}")
+    lab.run("alpha", f"printf '%s\\n' 'host=\"0.0.0.0\"' 'storage=\"rocksdb:/var/lib/hearth/names\"' > {SETTINGS}")
+    earlier, restart = "/etc/systemd/system/hearthd.service", "systemctl daemon-reload && systemctl restart hearthd"
+    shutil.copy(ROOT / "tests/scenarios/service/hearthd-0.6.0.service", "homes/alpha/earlier")
+    lab.run("alpha", f"chmod -R a+rX /etc/hearth && cp earlier {earlier} && {restart}")
+    lab.run("", "nsctl -n alpha register lab.lamp PYRO:lamp@bench:1")
+    for change in f"rm {earlier}", "rm /var/lib/hearth", f"cp earlier {earlier}", f"rm {earlier}":
+        lab.run("alpha", f"systemctl stop hearthd && {change} && {restart} && ls /var/lib/private/hearth/names")
+        lab.run("", f"{LOOKUP} && nsctl -n alpha register --replace a PYRO:a@b:1")
+    # Whoever deletes the data leaves the link.
+    lab.run("alpha", f"systemctl stop hearthd && umount {disk} && rm -rf /var/lib/private/hearth && {restart}")
+
+
+def test_the_guides_read_the_files_of_the_service_through_sudo(lab, alpha):
+    lab.retry("alpha", "ls /var/lib/hearth/snapshots/*.snapshot && echo 7.1 > /var/lib/hearth/audit.jsonl.1")
+    for page in "undo-a-removal", "backup-and-restore":
+        lab.run("", "REVISION=7.1; " + re.search("(?m)^ssh -t .*", (ROOT / f"docs/guides/{page}.md").read_text())[0])
+    lab.run("", "nsctl snapshot status names.snap")
+
+
+def test_no_start_is_refused_after_many_failures(lab, alpha):
+    lab.run("alpha", f"echo 'prot = 1' >> {SETTINGS}; for it in 1 2 3 4 5 6; do systemctl restart hearthd; done", 1)
+    lab.run("alpha", f"sed -i /^prot/d {SETTINGS} && systemctl start hearthd")
+
+
 @pytest.mark.machines(*VOTERS)
 def test_a_boot_does_not_wait_for_the_majority_and_a_removed_node_is_not_restarted(lab):
     lab.init(f"--data-dir /var/lib/hearth --floating-address {FLOATING} --floating-interface {INTERFACE}")
