@@ -28,7 +28,8 @@ pub struct Running {
     pub on_disk: Option<Digests>,
     /// The option or variable of each setting that has another value than in the file.
     pub overridden: BTreeMap<String, String>,
-    /// The certificates and tokens in use, by the settings that name their files.
+    /// The certificates and tokens in use, by the settings that name their files. `applied` is no digest, but the line that
+    /// the last `nsctl cluster apply` has left beside the file of settings.
     pub contents: Digests,
 }
 

@@ -72,6 +72,10 @@ impl Provenance {
         let mut running = self.0.at_start.lock().clone();
         if self.0.file.is_some() {
             running.on_disk = self.on_disk().await;
+            let last_run = self.last_run().await;
+            running
+                .contents
+                .extend(last_run.map(|it| ("applied".to_owned(), it)));
         }
         let mut add = |name: &str, digest| running.contents.insert(name.to_owned(), digest);
         for tls in certificates {
@@ -93,6 +97,24 @@ impl Provenance {
             );
         }
         running
+    }
+
+    /// Returns the line that `nsctl cluster apply` has left beside the file.
+    async fn last_run(&self) -> Option<String> {
+        const LEN_MAX: u64 = 256;
+        let turn = Arc::clone(&self.0.reading).lock_owned().await;
+        let line = move |file: &str| {
+            let _turn = turn;
+            let path = std::path::Path::new(file).with_file_name(".applied");
+            Ok(hearth_text::TextFile::new(&path, LEN_MAX).read().ok())
+        };
+        Some(
+            read(self.0.file.as_ref()?, line)
+                .await
+                .ok()??
+                .trim()
+                .to_owned(),
+        )
     }
 
     async fn on_disk(&self) -> Option<Digests> {
