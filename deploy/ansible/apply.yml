@@ -4,9 +4,14 @@
 # nsctl on this machine makes the plan, and tells whether a node may stop and whether it is back. The variables are:
 #   hearth_program              the full path of a hearthd or a Debian package, for each host that has another
 #   hearth_may_remove           the peer addresses of the members that may be removed, such as ["gamma:9092"]
+#   hearth_yes                  true for --yes
 #   hearth_rejoin               true for --rejoin
 #   hearth_renew_certificates   true for --renew-certificates
 #   hearth_timeout              the seconds that a node has to return
+#
+# Before its first change, a run writes its line into /etc/hearth/.applied on each host, unless that file has changed since the
+# inspection. Later steps fail if the line is gone. /run/hearth-apply keeps other runs away until the time of that file, which
+# each step moves on at the host that it works on. /etc/hearth/.applied-files has the digests of the files that the runs know.
 
 - name: Check all hosts, and make the plan
   hosts: hearth_nodes
@@ -14,13 +19,22 @@
   strategy: ansible.builtin.linear
   become: &become "{{ 'uid=0;' not in hearth_login.stdout | default('') }}"
   vars: &variables
-    ansible_pipelining: true
     hearth_place: "{{ hearth_dir | default(playbook_dir | dirname) }}"
     hearth_seconds: "{{ hearth_timeout | default(60) }}"
     hearth_step: ["{{ hearth_nsctl }}", cluster, playbook-step, "{{ hearth_place }}", --output, json]
     hearth_wait: ["{{ hearth_nsctl }}", cluster, wait, "{{ hearth_place }}", "{{ inventory_hostname }}", "--timeout={{ hearth_seconds }}"]
     hearth_offer: "{{ hearth_program | default('', true) or hearth_own_program }}"
     hearth_change: "{{ hearth_plan.changes[inventory_hostname] }}"
+    hearth_inspection: "{{ hearth_first_try if hearth_second_try is skipped else hearth_second_try }}"
+    hearth_facts: "{{ hearth_inspection.stdout | from_json }}"
+    # The Python with which Ansible works there, unless that is Python 2.
+    hearth_python: [sh, -c, 'it=$(readlink /proc/$PPID/exe); case $it in *python2*) it=python3; esac; exec "$it" -I - "$@"', sh]
+    hearth_renew: touch -d '{{ hearth_seconds | int + 60 }} seconds' /run/hearth-apply
+    hearth_is_last: grep -qxF {{ hearth_plan.run | quote }} /etc/hearth/.applied
+    hearth_hold: |
+      set -e; trap '' HUP; cd /etc/hearth
+      {{ hearth_is_last }} || { echo "Error: another run of apply has taken over, so this one stops" >&2; exit 1; }
+      {{ hearth_renew }}
   tasks:
     # nsctl judges each result, also the failures.
     - name: Look at the host
@@ -28,40 +42,61 @@
       ignore_errors: true # noqa: ignore-errors
       ignore_unreachable: true
       block:
+        # One host at a time, because ssh may ask about its key.
         - name: Log in
-          ansible.builtin.raw: sh -c 'echo "uid=$(id -u);" && command -v python3'
+          ansible.builtin.raw: sh -c 'echo "uid=$(id -u);pid=$$;"'
           become: false
+          throttle: 1
           changed_when: false
           register: hearth_login
 
         - name: Inspect the host
-          ansible.builtin.command:
-            argv: [python3, "-", inspect, "{{ hearth_questions | string }}"]
+          ansible.builtin.command: &inspect
+            argv: "{{ hearth_python + ['inspect', hearth_questions | string] }}"
             stdin: "{{ lookup('ansible.builtin.file', 'apply/host_facts.py') }}"
           when: hearth_login.rc | default(1) == 0
           changed_when: false
-          register: hearth_inspection
+          register: hearth_first_try
+
+        # sudo may need a terminal. A wrong password is not repeated, because that can lock the account.
+        - name: Do without pipelining
+          ansible.builtin.set_fact:
+            ansible_pipelining: false
+          when: hearth_first_try is failed and 'Incorrect' not in hearth_first_try.msg | default('')
+          register: hearth_fallback
+
+        - name: Inspect the host again
+          ansible.builtin.command: *inspect
+          when: hearth_fallback is not skipped
+          changed_when: false
+          register: hearth_second_try
 
         - name: Send the program for a trial
           ansible.builtin.copy:
             src: "{{ hearth_offer }}"
-            dest: /var/cache/hearth-trial.deb
+            dest: /var/cache/hearth-trial{{ hearth_login.stdout | regex_search('(?<=;pid=)[0-9]+') }}.deb
             mode: "0700"
           when:
             - hearth_inspection.rc | default(1) == 0 and 'has_left' not in hearth_questions | string
             - hearth_offer | default('', true) != ''
-            - hearth_program | default('', true) != '' or (hearth_inspection.stdout | from_json).installed is none
+            - hearth_program | default('', true) != '' or hearth_facts.installed is none
           changed_when: false
           diff: false
           register: hearth_upload
 
         - name: Try the program, and delete it
           ansible.builtin.command:
-            argv: [python3, "-", try, /var/cache/hearth-trial.deb]
+            argv: "{{ hearth_python + ['try', hearth_upload.dest] }}"
             stdin: "{{ lookup('ansible.builtin.file', 'apply/host_facts.py') }}"
           when: hearth_upload.dest is defined
           changed_when: false
           register: hearth_trial
+
+        - name: Connect to the node's port from this machine
+          hearth_local:
+            argv: ["{{ ansible_playbook_python }}", "{{ playbook_dir }}/apply/host_facts.py", probe, "{{ hearth_questions | string }}"]
+          when: hearth_inspection.rc | default(1) == 0
+          register: hearth_probe
 
     - name: Collect the results
       ansible.builtin.set_fact:
@@ -69,26 +104,24 @@
           login: "{{ hearth_login }}"
           inspection: "{{ hearth_inspection }}"
           trial: "{{ hearth_upload if hearth_trial is skipped else hearth_trial }}"
+          probe: "{{ hearth_probe.stdout | default('') }}"
 
     - name: Make the plan
       run_once: true # noqa: run-once[task]
-      become: false
       block:
         - name: Check the hosts, and update the directories
-          ansible.builtin.command:
+          hearth_local:
             argv: "{{ hearth_step }}"
-            stdin: "{{ {'plan': hearth_choices} | to_json }}"
-          vars:
-            hearth_choices:
-              visits: "{{ dict(ansible_play_hosts | zip(ansible_play_hosts | map('extract', hostvars, 'hearth_visit'))) }}"
-              is_dry: "{{ ansible_check_mode }}"
-              has_program: "{{ hearth_program | default('', true) != '' }}"
-              may_remove: "{{ hearth_may_remove | default([]) }}"
-              rejoin: "{{ hearth_rejoin | default(false) | bool }}"
-              renew_certificates: "{{ hearth_renew_certificates | default(false) | bool }}"
-          delegate_to: localhost
-          check_mode: false
-          changed_when: false
+            input:
+              plan:
+                visits: "{{ dict(ansible_play_hosts | zip(ansible_play_hosts | map('extract', hostvars, 'hearth_visit'))) }}"
+                is_dry: "{{ ansible_check_mode }}"
+                has_program: "{{ hearth_program | default('', true) != '' }}"
+                agreed: "{{ hearth_agreed | default([]) + hearth_may_remove | default([]) }}"
+                "yes": "{{ hearth_yes | default(false) | bool }}"
+                questions: "{{ hearth_ask_through | default(omit) }}"
+                rejoin: "{{ hearth_rejoin | default(false) | bool }}"
+                renew_certificates: "{{ hearth_renew_certificates | default(false) | bool }}"
           register: hearth_planned
 
         - name: Keep the plan
@@ -104,8 +137,80 @@
             name: "{{ item.1 }}"
             groups: "{{ item.0.key }}"
           loop: "{{ hearth_plan.groups | dict2items | subelements('value') }}"
-          when: not ansible_check_mode
+          when: hearth_plan.run is defined
           changed_when: false
+
+# Of two runs that begin together, the first host lets one go on.
+- name: Lock the hosts
+  hosts: hearth_locked
+  gather_facts: false
+  order: sorted
+  serial: [1, 100%]
+  strategy: ansible.builtin.linear
+  any_errors_fatal: true
+  become: *become
+  vars: *variables
+  tasks:
+    - name: Lock the host, and record this run
+      ansible.builtin.shell: |
+        set -e; umask 077; mkdir -p -m 755 /etc/hearth; cd /etc/hearth
+        exec 9>> .applied-files; flock 9
+        if [ "$(cat .applied 2> /dev/null)" != {{ hearth_facts.last_run | default('', true) | quote }} ]; then
+          echo "Error: no host was changed, because another run of apply has just begun: $(cat .applied)" >&2; exit 1
+        fi
+        echo {{ hearth_plan.holder | quote }} > /run/hearth-apply; {{ hearth_renew }}
+        echo {{ (hearth_change.digests + hearth_facts.files.values() | list) | join(' ') | quote }} >&9
+        echo {{ hearth_plan.run | quote }} > .applied.new; chmod 644 .applied.new; sync .applied.new; mv .applied.new .applied
+      changed_when: true
+
+- name: Prepare keepalived, before clients notice anything
+  hosts: hearth_locked
+  gather_facts: false
+  strategy: ansible.builtin.linear
+  any_errors_fatal: true
+  become: *become
+  vars: *variables
+  tasks:
+    - name: Install keepalived
+      when: hearth_change.lacks_keepalived
+      block:
+        # One dead source fails this, although another may have the package. Other package managers refresh by themselves.
+        - name: Refresh the lists of packages # noqa: command-instead-of-module
+          ansible.builtin.command: apt-get update
+          failed_when: false
+          changed_when: false
+
+        - &hold
+          name: Keep the lock # noqa: command-instead-of-shell
+          ansible.builtin.shell: "{{ hearth_hold }}"
+          changed_when: false
+
+        - name: Install keepalived
+          ansible.builtin.package:
+            name: keepalived
+            state: present
+          vars:
+            hearth_says: "{host}: installed keepalived"
+            hearth_cure: no node was changed. Install keepalived there yourself, and run the command again
+
+        # A later run would take it for somebody's own.
+        - name: Move the package's example aside
+          ansible.builtin.command:
+            cmd: mv /etc/keepalived/keepalived.conf /etc/keepalived/keepalived.conf.example
+            removes: /etc/keepalived/keepalived.conf
+          when: hearth_facts.keepalived.digest is none
+
+    - name: Test keepalived.conf
+      ansible.builtin.shell:
+        cmd: |
+          {{ hearth_hold }}
+          cat > /run/hearth-keepalived.conf; trap 'rm /run/hearth-keepalived.conf' EXIT
+          /usr/sbin/keepalived --config-test --use-file /run/hearth-keepalived.conf
+        stdin: "{{ lookup('ansible.builtin.file', hearth_place ~ '/' ~ inventory_hostname ~ '/keepalived.conf') }}"
+      when: hearth_change.tests_keepalived
+      changed_when: false
+      vars:
+        hearth_cure: no node was changed. The file needs keepalived 2.2.3 or later
 
 - name: Copy the files that need no restart, one host at a time
   hosts: hearth_copy
@@ -125,12 +230,10 @@
   vars: *variables
   tasks:
     - name: Remove the members that have lost their data
-      ansible.builtin.command:
+      hearth_local:
         argv: "{{ hearth_step }}"
-        stdin: "{{ {'members': {'remove': hearth_plan.lost, 'seconds': 0}} | to_json }}"
+        input: "{{ {'members': {'remove': hearth_plan.lost, 'seconds': 0}} }}"
       when: hearth_plan.lost | length > 0
-      delegate_to: localhost
-      become: false
       run_once: true # noqa: run-once[task]
       changed_when: true
 
@@ -140,22 +243,45 @@
     - &stop
       name: Stop if a host has failed
       ansible.builtin.fail:
-        msg: ""
+        msg: Another host has failed.
+      vars:
+        hearth_is_quiet: true
       when: ansible_play_hosts | length < ansible_play_hosts_all | length
+
+- name: Restart the broken nodes before a removal
+  hosts: hearth_repair
+  gather_facts: false
+  serial: 1
+  become: *become
+  vars: *variables
+  tasks: &restart
+    - *hold
+
+    - name: Wait until the cluster can do without the node
+      hearth_local:
+        argv: "{{ hearth_wait + ['--may-stop'] }}"
+
+    - name: Change the host
+      ansible.builtin.import_tasks: apply/change.yml
 
 - name: Change the members
   hosts: hearth_nodes
   gather_facts: false
   strategy: ansible.builtin.linear
+  become: *become
   vars: *variables
   tasks:
+    - name: Keep the lock before a removal # noqa: command-instead-of-shell
+      ansible.builtin.shell: "{{ hearth_hold }}"
+      when: hearth_plan.left | length > 0 and inventory_hostname in groups.hearth_locked | default([])
+      any_errors_fatal: true
+      changed_when: false
+
     - name: Remove the members that have left, and wait for the votes of new ones
-      ansible.builtin.command:
+      hearth_local:
         argv: "{{ hearth_step }}"
-        stdin: "{{ {'members': {'remove': hearth_plan.left, 'seconds': hearth_seconds | int}} | to_json }}"
-      when: hearth_plan.left | length > 0 or hearth_plan.groups.hearth_start | length > 0
-      delegate_to: localhost
-      become: false
+        input: "{{ {'members': {'remove': hearth_plan.left, 'seconds': hearth_seconds | int}} }}"
+      when: hearth_plan.run is defined and (hearth_plan.left + hearth_plan.groups.hearth_start) | length > 0
       run_once: true # noqa: run-once[task]
       changed_when: hearth_plan.left | length > 0
       vars:
@@ -184,15 +310,7 @@
   become: *become
   vars: *variables
   tasks:
-    - name: Install keepalived
-      ansible.builtin.package:
-        name: keepalived
-        state: present
-        update_cache: true
-      when: hearth_change.lacks_keepalived
-      vars:
-        hearth_says: "{host}: installed keepalived"
-        hearth_cure: install keepalived there yourself, and run the command again
+    - *hold
 
     - name: Copy keepalived.conf
       ansible.builtin.copy:
@@ -201,7 +319,7 @@
         mode: "0644"
         owner: root
         backup: true
-        validate: /usr/sbin/keepalived --config-test --use-file %s
+        validate: "{{ hearth_is_last }} %s"
 
     - name: Start keepalived, or let it read the file
       ansible.builtin.systemd:
@@ -219,16 +337,7 @@
   serial: 1
   become: *become
   vars: *variables
-  tasks:
-    - name: Wait until the cluster can do without the node
-      ansible.builtin.command:
-        argv: "{{ hearth_wait + ['--may-stop'] }}"
-      delegate_to: localhost
-      become: false
-      changed_when: false
-
-    - name: Change the host
-      ansible.builtin.import_tasks: apply/change.yml
+  tasks: *restart
 
 - name: Stop keepalived where the floating address no longer belongs
   hosts: hearth_no_longer_floating
@@ -243,3 +352,16 @@
         enabled: false
       vars:
         hearth_says: "{host}: stopped and disabled keepalived"
+
+- name: Unlock the hosts
+  hosts: hearth_locked
+  gather_facts: false
+  become: *become
+  vars: *variables
+  tasks:
+    - name: Record the files, and unlock the host
+      ansible.builtin.shell: |
+        {{ hearth_hold }}
+        echo {{ hearth_change.digests | join(' ') | quote }} > .applied-files; rm /run/hearth-apply
+      ignore_unreachable: true
+      changed_when: false

@@ -103,8 +103,6 @@ class Machine(Host):
 
     def power_off(self):
         """Cuts the power. What programs have written stays, even if they have not synced it."""
-        # Ansible keeps its connections for a minute, and would hang on one to a silent host.
-        sh('for it in .ansible/cp/*; do ssh -S "$it" -O exit any 2> /dev/null || true; done')
         sh(f"ip link delete dev {self.name}")
         os.kill(self.pid, signal.SIGKILL)
         self.holder.communicate()

@@ -633,8 +633,10 @@ impl Session {
     }
 }
 
+/// Warns once, however often a command connects.
 fn warn_of_key(server: &NameServer) {
-    if server.is_key_refused() {
+    static HAS_WARNED: std::sync::OnceLock<()> = std::sync::OnceLock::new();
+    if server.is_key_refused() && HAS_WARNED.set(()).is_ok() {
         output::error_line(&format!(
             "warning: {} does not accept the given cluster key, which is outdated or belongs to another cluster",
             server.address()

@@ -27,6 +27,11 @@ fn cluster(out: &Out, command: &str, words: &[&str], input: &str) -> Finished {
 
 /// Asks for the plan of a dry run, as the playbook does. The hosts are bare, but for the `facts` of the first.
 fn plan(out: &Out, facts: &Json) -> Finished {
+    plan_after(out, facts, |_| {})
+}
+
+/// Lets `change` edit Ansible's results for the first host.
+fn plan_after(out: &Out, facts: &Json, change: impl Fn(&mut Json)) -> Finished {
     let visit = |host: &str| {
         let mut all = json!({"machine": host, "interfaces": ["lo", "eth0"], "installed": {"digest": "00", "version": "hearthd 0.6.0"}});
         if host == HOSTS[0] {
@@ -36,9 +41,10 @@ fn plan(out: &Out, facts: &Json) -> Finished {
         }
         json!({"login": {"rc": 0}, "inspection": {"rc": 0, "stdout": all.to_string()}, "trial": {"skipped": true}})
     };
-    let visits = Json::from_iter(HOSTS.map(|host| (host, visit(host))));
+    let mut visits = Json::from_iter(HOSTS.map(|host| (host, visit(host))));
+    change(&mut visits[HOSTS[0]]);
     let choices = json!({
-        "visits": visits, "is_dry": true, "has_program": false, "may_remove": [], "rejoin": false, "renew_certificates": false,
+        "visits": visits, "is_dry": true, "has_program": false, "rejoin": false, "renew_certificates": false,
     });
     cluster(
         out,
@@ -156,6 +162,20 @@ fn an_unfit_host_is_refused_with_the_way_out() {
             "cannot be on eth0 there. Set floating-interface",
         ),
         (json!({"keys": ["00"]}), "a node of another cluster"),
+        (json!({"keys": ["00"]}), "Rebuild a lost directory"),
+        (
+            json!({"listeners": [{"port": 9090, "pid": 1, "name": "systemd"}]}),
+            "systemctl list-sockets",
+        ),
+        (
+            json!({"unit_has_key": true}),
+            "b.invalid: other nodes have an HMAC key",
+        ),
+        (
+            json!({"lock_holder": "elsewhere/1/1", "lock_seconds": 9}),
+            "its lock ends in 9 s",
+        ),
+        (json!({"installed": null}), "`make dist`"),
         (json!({"has_data": true}), "names, of its own"),
         (json!({"service": {"is_masked": true}}), "systemctl unmask"),
         (
@@ -213,4 +233,70 @@ fn an_empty_founder_forms_no_second_cluster() {
         told.contains("a.invalid: its server runs, but has no data"),
         "{told}"
     );
+}
+
+#[test]
+#[ignore = "slow"]
+fn an_error_of_ansible_is_passed_on_with_a_hint_only_where_its_cause_is_known() {
+    let out = lab();
+    for (step, key, error, hint) in [
+        (
+            "inspection",
+            "msg",
+            "Timeout (12s) waiting for privilege escalation prompt:",
+            ". With sudo-rs",
+        ),
+        (
+            "inspection",
+            "msg",
+            "Timed out waiting for become success or become password prompt.",
+            ". With sudo-rs",
+        ),
+        ("inspection", "msg", "Missing sudo password", ". Add -- -K"),
+        ("inspection", "msg", "Incorrect sudo password", "\n"),
+        (
+            "inspection",
+            "module_stdout",
+            "SyntaxError: future feature annotations is not defined",
+            ". Install Python 3.9",
+        ),
+        (
+            "trial",
+            "msg",
+            "Source /home/a/.ansible/tmp/ansible-tmp-1/source not found",
+            ". Set remote_tmp",
+        ),
+        ("trial", "msg", "Destination /var/cache not writable", "\n"),
+        (
+            "login",
+            "msg",
+            "connect to host a.invalid port 22: Connection refused",
+            ". If sshd has another port",
+        ),
+    ] {
+        let told = plan_after(&out, &json!({}), |visit| visit[step] = json!({key: error})).stderr;
+        assert!(told.contains(&format!("({error}){hint}")), "{told}");
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_stored_record_is_understood_also_after_a_merge() {
+    let out = lab();
+    let stored = include_str!("../support/applied-0.7.0.txt");
+    let is_behind = |run: &str| {
+        plan(&out, &json!({"last_run": run}))
+            .done()
+            .contains("is behind")
+    };
+    assert!(stored.lines().all(is_behind));
+    let merged = format!(
+        "\u{feff}<<<<<<< HEAD\r\n{}",
+        stored.replace('\n', "\r\n=======\r\n")
+    );
+    fs::write(out.path("admin/applied.txt"), merged).unwrap();
+    assert!(!stored.lines().any(is_behind));
+    assert!(is_behind(
+        "2020-01-01T00:00:00Z root@neptune 0000000000000000"
+    ));
 }

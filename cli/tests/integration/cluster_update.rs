@@ -647,3 +647,26 @@ fn options_about_the_floating_address_must_fit_the_cluster() {
         out.assert_refused(&Vec::from_iter(words.split(' ')), 2, reason);
     }
 }
+
+#[test]
+fn a_choice_that_has_left_the_plan_is_said_to_stay() {
+    let out = Out::lab();
+    out.edit(PLAN, "linearizable", "stale");
+    assert!(!out.update(&[]).done().contains("keeps"));
+    out.edit(PLAN, "reads = \"stale\"\nhealth-check = \"off\"\n", "");
+    let told = out.update(&[]).done();
+    assert!(told.contains("c keeps reads = \"stale\""), "{told}");
+    assert!(told.contains("c keeps health-check = \"off\""), "{told}");
+}
+
+#[test]
+fn init_ends_with_the_next_command() {
+    let dir = Out::new();
+    let dir = dir.path("");
+    let words = ["cluster", "init", "a", "--out", dir.to_str().unwrap()];
+    let told = run(&nsctl(), &words, &[], "").done();
+    assert!(
+        told.lines().last().unwrap().contains("nsctl cluster apply"),
+        "{told}"
+    );
+}

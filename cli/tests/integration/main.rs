@@ -9,6 +9,7 @@ mod cluster;
 mod cluster_apply;
 mod cluster_certificates;
 mod cluster_init;
+mod cluster_planner;
 mod cluster_update;
 mod compatibility;
 mod config_file;

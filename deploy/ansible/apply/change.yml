@@ -2,17 +2,24 @@
 #
 # Those are in /etc/hearth/.before-apply from before the first change until the node is back. So after an interruption, the
 # next run knows that this host is not done, and still has the files with which it worked.
+# A new node has no earlier files, and is stopped instead. It has /etc/hearth/.unchecked until it has passed its check once.
+#
+# In hearth_change, `files` are those to copy, and `installs` is "file", "package" or none. `new_addr` is the peer address of a
+# new node. `gate` has the options of `nsctl cluster wait`, unless nobody could tell whether the node is back.
 
 - name: Keep the earlier files
-  ansible.builtin.shell:
-    cmd: |
-      set -e
-      rm -rf .before-apply.new && mkdir -m 700 .before-apply.new
-      find . -mindepth 1 -maxdepth 1 ! -type d -exec cp -a -t .before-apply.new {} +
-      mv -T .before-apply.new .before-apply
-    chdir: /etc/hearth
-    creates: .before-apply
-  when: hearth_change.may_go_back
+  ansible.builtin.shell: |
+    {{ hearth_hold }}
+    {% if hearth_change.new_addr %}
+    touch .unchecked
+    {% elif hearth_change.may_go_back %}
+    [ ! -d .before-apply ] || exit 0
+    rm -rf .before-apply.new; mkdir -m 700 .before-apply.new
+    find . -mindepth 1 -maxdepth 1 ! -type d ! -name '.applied*' -exec cp -a -t .before-apply.new {} +
+    {{ 'cp /usr/lib/systemd/system/hearthd.service .before-apply.new/.unit' if hearth_facts.has_earlier_unit else '' }}
+    mv -T .before-apply.new .before-apply
+    {% endif %}
+  changed_when: hearth_change.may_go_back
 
 - name: Change the host
   block:
@@ -23,14 +30,7 @@
         home: /var/lib/hearth
         create_home: false
         shell: /usr/sbin/nologin
-      when: hearth_change.lacks_user
-
-    - name: Create /etc/hearth
-      ansible.builtin.file:
-        path: /etc/hearth
-        state: directory
-        mode: "0755"
-      when: hearth_change.lacks_directory
+      when: not hearth_facts.has_user
 
     - name: Copy the files
       ansible.builtin.copy:
@@ -38,6 +38,8 @@
         dest: /etc/hearth/{{ item }}
         mode: "0600"
         owner: hearth
+        backup: "{{ hearth_plan.keeps_replaced }}"
+        validate: "{{ hearth_is_last }} %s"
       loop: "{{ hearth_change.files }}"
       # They hold keys.
       diff: false
@@ -47,7 +49,7 @@
     - name: Install the program
       ansible.builtin.copy:
         src: "{{ hearth_offer }}"
-        dest: "{{ hearth_change.program }}"
+        dest: "{{ hearth_facts.program }}"
         mode: "0755"
         owner: root
       when: hearth_change.installs == 'file'
@@ -61,7 +63,9 @@
         dest: /usr/lib/systemd/system/
         mode: "0644"
         owner: root
-      when: hearth_change.needs_unit
+      when:
+        - hearth_change.installs != 'package'
+        - not hearth_facts.service.is_loaded or hearth_facts.has_earlier_unit and hearth_change.restarts
 
     - name: Send the package
       ansible.builtin.copy:
@@ -87,8 +91,8 @@
       ansible.builtin.systemd:
         name: hearthd
         enabled: true
-        daemon_reload: "{{ hearth_change.needs_unit }}"
-      when: hearth_change.needs_enabling
+        daemon_reload: "{{ not hearth_facts.service.is_loaded }}"
+      when: not hearth_facts.service.is_enabled
       vars:
         hearth_says: "{host}: enabled the service"
 
@@ -96,9 +100,11 @@
     # the new one may never become ready. The package has restarted the node already, unless a policy forbids that.
     - name: Start the node # noqa: command-instead-of-module
       ansible.builtin.shell: |
+        {{ hearth_hold }}
         pid=$(systemctl show --value -p MainPID hearthd)
-        {% if hearth_change.installs == 'package' %}[ "$pid" = 0 ] || [ "$pid" = {{ hearth_change.pid | int }} ] || exit 0{% endif %}
+        {% if hearth_change.installs == 'package' %}[ "$pid" = 0 ] || [ "$pid" = {{ hearth_facts.service.pid | int }} ] || exit 0{% endif %}
 
+        [ "$(systemctl show --value -p NeedDaemonReload hearthd)" = no ] || systemctl daemon-reload
         systemctl stop hearthd && systemctl start --no-block hearthd
       when: hearth_change.restarts
       changed_when: true
@@ -106,16 +112,17 @@
         hearth_says: "{host}: started the node"
 
     - name: Wait until the node is back in the cluster
-      ansible.builtin.command:
+      hearth_local:
         argv: "{{ hearth_wait + ['--changed'] + hearth_change.gate }}"
       when: hearth_change.gate is not none
-      delegate_to: localhost
-      become: false
-      changed_when: false
       vars:
         hearth_says: "{host}: serves in the cluster, with its files"
 
   rescue:
+    - name: Keep the lock # noqa: command-instead-of-shell
+      ansible.builtin.shell: "{{ hearth_hold }}"
+      changed_when: false
+
     - name: Read the node's log
       ansible.builtin.command: journalctl --unit hearthd --lines 20 --output cat --no-pager
       changed_when: false
@@ -126,35 +133,57 @@
       ansible.builtin.debug:
         msg: "{{ [inventory_hostname ~ ': the end of its log is:'] + hearth_log.stdout_lines | default([]) | map('regex_replace', '^', '  ') | list }}"
 
+    - name: Withdraw the new node
+      when: hearth_change.new_addr is not none
+      block:
+        - name: Let the cluster do without the new node
+          hearth_local:
+            argv: "{{ hearth_step }}"
+            input: "{{ {'withdraw': [hearth_change.new_addr, hearth_plan.new]} }}"
+          throttle: 1
+          register: hearth_withdrawal
+
+        - name: Stop and disable the new node # noqa: command-instead-of-module
+          ansible.builtin.shell: "! systemctl cat hearthd > /dev/null 2>&1 || systemctl disable --now hearthd"
+          when: (hearth_withdrawal.stdout | from_json).stops
+          changed_when: true
+          register: hearth_stopping
+
+        - name: Say what the new node is
+          ansible.builtin.debug:
+            msg:
+              - >-
+                {{ inventory_hostname }}: the new node {{ 'STILL RUNS' if hearth_stopping is skipped else 'is stopped and disabled' }}.
+                It {{ (hearth_withdrawal.stdout | from_json).text }}.
+
     # The program stays: it may have written what the earlier one cannot read.
     - name: Put the earlier files back
       ansible.builtin.shell:
         cmd: |
-          set -e
+          {{ hearth_hold }}
+          [ -e .before-apply/hearthd.toml ] || { echo "/etc/hearth/.before-apply is gone, so all files stay" >&2; exit 1; }
           for file in {{ hearth_change.files | map('quote') | join(' ') }}; do
             [ -e ".before-apply/$file" ] || rm -f "./$file"
           done
-          find .before-apply -mindepth 1 -maxdepth 1 -exec mv -t . {} +
+          find .before-apply -mindepth 1 -maxdepth 1 ! -name '.applied*' -exec mv -t . {} +
+          rm -r .before-apply
+          [ ! -e .unit ] || { cp .unit /usr/lib/systemd/system/hearthd.service; rm .unit; systemctl daemon-reload; }
           {% if hearth_change.restarts %}
-          systemctl stop hearthd && systemctl start --no-block hearthd
+          # With an earlier unit, the failed node may have used up the starts that systemd allows.
+          systemctl stop hearthd; systemctl reset-failed hearthd || true; systemctl start --no-block hearthd
           {% elif hearth_change.files %}
           # Without this, the node reads them only some seconds later.
           systemctl reload hearthd || true
           {% endif %}
-          rmdir .before-apply
-        chdir: /etc/hearth
       when: hearth_change.may_go_back
       changed_when: true
       vars:
         hearth_says: "{host}: put its earlier files back"
 
     - name: Wait until the node is back with its earlier files
-      ansible.builtin.command:
+      hearth_local:
         argv: "{{ hearth_wait + hearth_change.gate }}"
       when: hearth_change.may_go_back and hearth_change.gate is not none
-      delegate_to: localhost
-      become: false
-      changed_when: false
       vars:
         hearth_says: "{host}: serves in the cluster again"
 
@@ -162,7 +191,7 @@
       ansible.builtin.fail:
         msg: >-
           Stopped at {{ inventory_hostname }}. Correct the change or the host, and run the command again.
-          {{ 'No earlier program is put back; to go back to one, name it with --program.' if hearth_change.installs else '' }}
+          {{ 'No earlier program is put back; to go back to one, name it with --program.' if hearth_change.installs and hearth_facts.installed else '' }}
 
 # Not before the node is back, because the file's checks follow the node's ports.
 - name: Copy keepalived.conf
@@ -172,7 +201,7 @@
     mode: "0644"
     owner: root
     backup: true
-    validate: /usr/sbin/keepalived --config-test --use-file %s
+    validate: "{{ hearth_is_last }} %s"
   when: hearth_change.reloads_keepalived
 
 - name: Let keepalived read the file
@@ -184,7 +213,7 @@
     hearth_says: "{host}: keepalived has its file, and runs"
 
 - name: Delete the earlier files
-  ansible.builtin.file:
-    path: /etc/hearth/.before-apply
-    state: absent
-  when: hearth_change.may_go_back
+  ansible.builtin.shell: |
+    {{ hearth_hold }}
+    rm -rf .before-apply .unchecked
+  changed_when: hearth_change.may_go_back

@@ -2,6 +2,7 @@
 
 usage: host_facts.py inspect QUESTIONS    changes nothing
        host_facts.py try FILE             tries a hearthd or a Debian package, and deletes it
+       host_facts.py probe QUESTIONS      on the administrator's machine: prints why it does not reach the node
 
 It only reports; nsctl judges. Of files and keys it tells digests, never the contents.
 """
@@ -19,6 +20,8 @@ import socket
 import subprocess
 import sys
 import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Dict, List, Optional, Tuple
 
 Facts = Dict[str, Any]
@@ -27,6 +30,14 @@ SETTINGS = "/etc/hearth"
 PROCESSORS = {3: "x86", 40: "32-bit Arm", 62: "x86-64", 183: "aarch64", 243: "RISC-V"}
 #: Seconds. The kernel gives up on an unused address of its own subnet after three.
 CONNECT_TIMEOUT = 2
+#: Seconds for a connection to another host. The kernel sends its first packet four times in this time.
+PROBE_TIMEOUT = 8
+#: IP_RECVERR and IPV6_RECVERR of Linux.
+RECEIVE_ERRORS = {socket.AF_INET: (0, 11), socket.AF_INET6: (41, 25)}
+#: The digests of the units of earlier releases. A unit that a person has edited stays.
+EARLIER_UNITS = ["bb527dea59073de86327fb032d53a01ab50953b12c96231fb83b7520ebec4f41"]
+UNIT = "/usr/lib/systemd/system/hearthd.service"
+LOCK = "/run/hearth-apply"
 #: Seconds for the search for data on a host that has no node yet.
 SEARCH_TIMEOUT = 20
 SYSTEM_PLACES = ["/dev", "/proc", "/sys", "/usr/include", "/usr/lib", "/usr/share", "/usr/src"]
@@ -128,6 +139,78 @@ def answers(address: str, port: int) -> bool:
     return True
 
 
+def hardware_addresses(address: str) -> List[str]:
+    return re.findall(r"lladdr (\S+)", run("ip", "neigh", "show", "to", address)[1])
+
+
+def who_answers(address: str, port: int) -> Facts:
+    """A machine whose firewall drops all packets still answers ARP. Some routers do so for every address."""
+    run("ip", "neigh", "flush", "to", address)
+    if answers(address, port):
+        return {"address_answers": True}
+    found = hardware_addresses(address) if "PERMANENT" not in run("ip", "neigh", "show", "to", address)[1] else []
+    routers = re.findall(r"via (\S+)", run("ip", "-6" if ":" in address else "-4", "route", "show", "default")[1])
+    is_router = any(set(found) & set(hardware_addresses(it)) for it in routers if it != address)
+    return {"address_answers": bool(found) and not is_router, "router_answers": is_router}
+
+
+def connect(family: socket.AddressFamily, address: Any) -> None:
+    """Raises OSError unless the host itself answers, if only that nothing listens yet."""
+    with socket.socket(family) as link:
+        if sys.platform == "linux":
+            link.setsockopt(*RECEIVE_ERRORS[family], 1)
+        link.settimeout(PROBE_TIMEOUT)
+        try:
+            link.connect(address)
+        except ConnectionRefusedError:
+            # A closed port answers with a reset, and a firewall usually with ICMP, which Linux 5.8 and later report.
+            link.setblocking(False)
+            try:
+                link.recvmsg(0, 512, socket.MSG_ERRQUEUE)
+            except (OSError, AttributeError):
+                return
+            raise OSError("a firewall rejects the connection") from None
+
+
+def probe(host: str, port: int) -> str:
+    """Returns why this machine does not reach a port, or nothing."""
+    try:
+        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    except OSError as error:
+        return f"the name does not resolve ({error.strerror})"
+    errors = []
+    for family, _, _, _, address in found:
+        try:
+            connect(family, address)
+            return ""
+        except OSError as error:
+            errors.append(error.strerror or str(error))
+    return errors[0]
+
+
+def unreached(peers: Dict[str, Tuple[str, int]]) -> Dict[str, str]:
+    with ThreadPoolExecutor(64) as pool:
+        return {name: error for name, error in zip(peers, pool.map(lambda it: probe(*it), peers.values())) if error}
+
+
+def record() -> Facts:
+    """Returns the last run, its lock, and the digests of the files that are no person's own."""
+    found: Facts = {"last_run": read(f"{SETTINGS}/.applied").decode(errors="replace").strip() or None}
+    with contextlib.suppress(OSError):
+        found.update(lock_seconds=int(os.path.getmtime(LOCK) - time.time()), lock_holder=read(LOCK).decode().strip())
+    digests = re.findall("[0-9a-f]{64}", read(f"{SETTINGS}/.applied-files").decode(errors="replace"))
+    return {**found, "applied_files": [*digests, digest(read("/usr/share/hearth/hearthd.toml"))]}
+
+
+def unit_has_key() -> bool:
+    """Returns true if the service gets an HMAC key. A new host may have a drop-in before it has the unit."""
+    drop_ins = glob.glob("/etc/systemd/system/hearthd.service.d/*.conf")
+    text = b"\n".join([run("systemctl", "cat", "hearthd")[1].encode(), *map(read, drop_ins)])
+    for pattern in re.findall(rb"(?m)^\s*EnvironmentFile\s*=\s*-?(.*\S)", text):
+        text = b"\n".join([text, *map(read, glob.glob(os.fsdecode(pattern)))])
+    return bool(re.search(rb"""(?m)^[^#;\n]*(PYRO_HMAC_KEY *= *["']?[^\s"']|hearthd .*(--key[ =]| -k))""", text))
+
+
 def key_digests(directory: str) -> List[str]:
     lines = [line.strip() for line in read(f"{directory}/cluster.key").split(b"\n")]
     return [digest(line) for line in lines if line and not line.startswith(b"#")]
@@ -151,12 +234,14 @@ def interfaces(address: str) -> Facts:
     wanted = ipaddress.ip_address(address)
     return {
         "interfaces": [name for _, name in socket.if_nameindex()],
-        "subnet_interfaces": [name for name, it in own if wanted in it.network and it.ip != wanted],
+        "subnet_interfaces": sorted({name for name, it in own if wanted in it.network and it.ip != wanted}),
         "has_address": any(it.ip == wanted and name != "lo" for name, it in own),
     }
 
 
 def inspect(questions: Facts) -> Facts:
+    # First, so that the playbook notices any run that changes what follows.
+    applied = record()
     node = service("hearthd")
     path = re.search(r"path=(\S*/hearthd) ", node["command"])
     program = path.group(1) if path else "/usr/bin/hearthd"
@@ -175,24 +260,29 @@ def inspect(questions: Facts) -> Facts:
     address, mover = questions.get("floating_address"), keepalived()
     is_moved = mover["service"]["is_active"] and mover["address"] == address
     return {
+        **applied,
         "machine": read("/proc/sys/kernel/random/boot_id").decode().strip() + os.readlink("/proc/self/ns/net"),
         "systemd_error": node["error"],
         "service": node,
         "program": program,
         "installed": installed,
         "runs_other_program": runs_other_program,
+        "has_earlier_unit": digest(read(UNIT)) in EARLIER_UNITS and not node["is_of_package"],
+        "unit_has_key": unit_has_key(),
         "has_user": user is not None,
         "files": {name: digest(read(path)) for name, path in files.items()},
         "files_of_others": [name for name, path in files.items() if not is_private(path, user)],
         "keys": key_digests(SETTINGS),
         "peer_addr": peer_addr and peer_addr.group(1).decode(),
         "is_unfinished": ".before-apply" in names,
+        "is_unchecked": ".unchecked" in names,
         "has_data": has_data,
         "data_by_hand": data_by_hand(questions["name"]) if questions.get("data_dir") and not has_data else {},
         "listeners": listeners(questions.get("ports", []), [node["pid"], service("hearthd")["pid"]]),
         "keepalived": mover,
         **(interfaces(address) if address else {}),
-        "address_answers": bool(address and not is_moved and answers(address, questions["ports"][0])),
+        **(who_answers(address, questions["ports"][0]) if address and not is_moved else {}),
+        "unreached": unreached(questions.get("peers", {})),
     }
 
 
@@ -225,12 +315,23 @@ def try_package(path: str) -> Facts:
 def main() -> None:
     mode, argument = sys.argv[1:]
     os.environ.update({"LC_ALL": "C", "PATH": os.environ.get("PATH", "") + ":/usr/sbin:/usr/bin:/sbin:/bin"})
+    if mode == "probe":
+        endpoint = json.loads(argument).get("endpoint")
+        return print(probe(*endpoint) if endpoint else "")
+    if os.geteuid() != 0:
+        sys.exit(f"it works as user {os.geteuid()}; see ansible_become and ansible_become_user")
+    # Root may be unable to read the login's home.
+    os.chdir("/")
     if mode == "inspect":
         return print(json.dumps(inspect(json.loads(argument))))
     try:
         print(json.dumps((try_package if read(argument).startswith(b"!<arch>") else try_program)(argument)))
     finally:
-        os.remove(argument)
+        # Also the files of runs that were killed.
+        for path in glob.glob("/var/cache/hearth-trial*.deb"):
+            with contextlib.suppress(FileNotFoundError):
+                if path == argument or os.path.getmtime(path) < time.time() - 24 * 3600:
+                    os.remove(path)
 
 
 main()

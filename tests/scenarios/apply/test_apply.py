@@ -12,75 +12,13 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from lab.applying import PLAN, WITH_ADDRESS, admit, append, apply, files, found, is_healthy, nsctl, start, states, stops
 from lab.lab import FLOATING, HOSTS, VOTERS, Callers, edit
 from lab.machines import INTERFACE
 from lab.processes import LONG_PATIENCE, until
 
 pytestmark = [pytest.mark.slow, pytest.mark.machines(*VOTERS), pytest.mark.hosts("bench", "desk", "pc")]
 current, debian = pytest.mark.ansible, pytest.mark.ansible("debian")
-
-PLAN = "lab/admin/cluster.toml"
-WITH_ADDRESS = f"--floating-address {FLOATING} --floating-interface {INTERFACE}"
-#: What `apply` may change on a host, with the times of the files.
-STATE = (
-    "find /etc/{hearth,keepalived,systemd/system} /usr/bin/hearthd /lib/systemd/system/hearthd.service /var/cache/* "
-    "! -type d -printf '%p %T@\\n' 2> /dev/null | sort; getent passwd hearth; true"
-)
-
-
-def start(words, variables=""):
-    command = ["bash", "-c", f"exec env {variables} nsctl --timeout 300 {words}"]
-    pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-    return subprocess.Popen(command, **pipes, text=True, start_new_session=True)
-
-
-def nsctl(words, code=0, variables=""):
-    process = start(words, variables)
-    output = process.communicate(timeout=LONG_PATIENCE)[0]
-    print(f"$ nsctl {words}\n{output}")
-    assert process.returncode == code, f"exit code {process.returncode}"
-    assert "WARNING" not in output and "DEPRECATION" not in output
-    assert not any(key in output for path in Path().glob("*/admin/cluster.key") for key in path.read_text().split())
-    return output
-
-
-def apply(options="", code=0, variables=""):
-    return nsctl(f"cluster apply lab {options}", code, variables)
-
-
-def found(lab, options=""):
-    nsctl(f"cluster init {' '.join(VOTERS)} --out lab {options}")
-    assert "healthy; voters ready: 3 of 3; 1 may fail" in apply()
-    lab.nsctl("register lab.lamp PYRO:lamp@bench:4002")
-
-
-def append(text):
-    with open(PLAN, "a") as plan:
-        plan.write(f"{text}\n")
-
-
-def states(lab, names=VOTERS):
-    """Returns each host's files, and what systemd has done with its services."""
-    return [
-        lab.run(it, STATE) + lab.hosts[it].journal("UNIT=hearthd.service", "UNIT=keepalived.service") for it in names
-    ]
-
-
-def admit(lab, ports):
-    for host in VOTERS:
-        lab.run(host, f"nft 'add rule inet firewall input tcp dport {{ {ports} }} accept'")
-
-
-def files(place="lab"):
-    return {path: path.read_bytes() for path in Path(place).rglob("*") if path.is_file()}
-
-
-def stops(lab, names=VOTERS):
-    return [lab.hosts[host].journal("UNIT=hearthd.service").count("Stopped ") for host in names]
-
-
-def is_healthy(lab):
-    return "3 of 3; 1 may fail" in lab.nsctl("cluster health", None)
 
 
 @pytest.mark.full
@@ -159,6 +97,7 @@ def test_bad_input_changes_nothing(lab):
     Path("foreign").write_bytes(program)
     output = apply("--program foreign -- -u root --limit gamma", code=4)
     assert re.search("gamma: the program does not run there: it is for (aarch64|x86-64), and the host is", output)
+    assert "make dist ARCH=aarch64" in output
     assert states(lab, HOSTS) == there
     assert here.items() <= files().items()
 
@@ -185,6 +124,7 @@ def test_a_change_that_cuts_a_node_off_is_rolled_back(lab, reads):
     edit(PLAN, "peer-port = 9092", "peer-port = 9095")
     output = apply("--timeout 45", code=4)
     assert re.search("(?s)alpha is not back in the cluster.*the end of its log.*put its earlier files back", output)
+    assert "alpha is not back in the cluster: alpha cannot be reached from beta at alpha:9095" in output
     assert stops(lab) == [2, 0, 0]
     assert lab.run("alpha", "sha256sum /etc/hearth/*") == before
     until("the cluster is healthy", lambda: is_healthy(lab))
@@ -237,7 +177,7 @@ def test_a_recovered_node_gets_the_others_back(lab):
     for host in VOTERS:
         lab.run(host, "systemctl stop hearthd")
     for host in "beta", "gamma":
-        lab.run(host, "rm -r /var/lib/{,private/}hearth")
+        lab.run(host, "rm -r /var/lib/hearth")
     lab.run("alpha", "hearthd recover --force-new-cluster --config /etc/hearth/hearthd.toml --yes")
     assert "3 of 3; 1 may fail" in apply("--rejoin")
     assert "PYRO:lamp" in lab.run("pc", "nsctl -n gamma lookup lab.lamp")
@@ -302,16 +242,13 @@ def test_one_voter_gets_out_of_interrupted_and_wrong_changes(lab):
 @current
 @pytest.mark.full
 def test_killed_at_each_step_it_ends_verified(lab):
-    plugins = f"ANSIBLE_CALLBACK_PLUGINS=$ANSIBLE_CALLBACK_PLUGINS:{shlex.quote(str(Path(__file__).parent))}/killer"
-    wrapper = Path("programs/ansible-playbook")
-    wrapper.write_text(f'#!/bin/sh\n{plugins} exec {shlex.quote(shutil.which(wrapper.name))} "$@"\n')
-    wrapper.chmod(0o755)
+    plugins = f"ANSIBLE_CALLBACK_PLUGINS={shlex.quote(str(Path(__file__).parent))}/killer"
 
     def run_in_pieces():
         """Returns the first word of each step after which it was killed."""
         Path("killed").write_text("")
         while True:
-            process = start("cluster apply lab", f"KILLED={os.getcwd()}/killed")
+            process = start("cluster apply lab", f"{plugins} KILLED={os.getcwd()}/killed")
             code = process.wait()
             if code != -signal.SIGKILL:
                 assert code == 0, process.stdout.read()
@@ -371,6 +308,11 @@ def test_hosts_that_the_last_release_has_set_up_are_upgraded(lab, earlier):
     assert lab.nsctl("-o json cluster status").count(version) == 3
     assert "3 of 3; 1 may fail" in apply(f"--program {shutil.which('hearthd')}")
     assert version not in lab.nsctl("-o json cluster status")
+    assert stops(lab) == [1, 1, 1]
+    for host in VOTERS:
+        assert lab.run(host, "cat /etc/hearth/.applied") == Path("lab/admin/applied.txt").read_text()
+        assert Path("lab/admin/apply/hearthd.service").read_text() in lab.run(host, "systemctl cat hearthd")
+        assert lab.run(host, "systemctl show --value -p StateDirectory hearthd") == "\n"
     assert "PYRO:lamp" in lab.run("pc", f"nsctl -n {FLOATING} lookup lab.lamp")
 
 

@@ -128,3 +128,27 @@ pub(crate) fn set_variables(variables: &[(&str, &str)]) -> String {
 
 /// Warns if a key that was just written is open to other users. Here, `hearthd` judges its mode.
 pub(crate) fn warn_if_open(_secret: &Path) {}
+
+/// Returns the mode of a file to which others than its owner have rights.
+pub(crate) fn open_mode(path: &Path) -> Option<u32> {
+    Some(path.metadata().ok()?.mode() & 0o777).filter(|mode| mode & 0o077 != 0)
+}
+
+/// Returns a name for a process that no process of another machine or container has.
+pub(crate) fn process_name(pid: &str) -> String {
+    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
+    let machine = boot
+        .or_else(|_| dns_lookup::get_hostname())
+        .unwrap_or_default();
+    let namespace = Path::new("/proc/self/ns/pid")
+        .metadata()
+        .map_or(0, |it| it.ino());
+    format!("{}/{namespace}/{pid}", machine.trim())
+}
+
+/// Returns true if the process with this name was one of this machine, and is gone.
+pub(crate) fn has_exited(name: &str) -> bool {
+    let pid = name.strip_prefix(&process_name(""));
+    let pid = pid.and_then(|it| rustix::process::Pid::from_raw(it.parse::<i32>().ok()?.max(0)));
+    pid.is_some_and(|it| rustix::process::test_kill_process(it) == Err(rustix::io::Errno::SRCH))
+}

@@ -92,3 +92,17 @@ pub(crate) fn warn_if_open(secret: &Path) {
         );
     }
 }
+
+/// Files have no modes here; see [`warn_if_open`].
+pub(crate) fn open_mode(_path: &Path) -> Option<u32> {
+    None
+}
+
+/// Only `cluster apply` needs this and the next function, and it does not run here.
+pub(crate) fn process_name(pid: &str) -> String {
+    pid.to_owned()
+}
+
+pub(crate) fn has_exited(_name: &str) -> bool {
+    false
+}

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use hearth_cli::MemberStatus;
+use hearth_admin::proof::fingerprint;
+use hearth_cli::{ClusterStatus, MemberStatus};
 use serde::Deserialize;
 
 /// What a member has in force. The fingerprints are there only for a caller that has proved the cluster key.
@@ -22,8 +23,10 @@ impl Enforced {
         Self::deserialize(member.more.get("enforces")?).ok()
     }
 
-    /// Returns true if it uses the first of the keys with these fingerprints, and accepts exactly these.
-    pub(super) fn has_keys(&self, expected: &[String]) -> bool {
+    /// Returns true if it uses the first of the `keys`, and accepts exactly these.
+    pub(super) fn has_keys(&self, keys: &[Vec<u8>], status: &ClusterStatus) -> bool {
+        let cluster_id = status.cluster_id.as_deref().unwrap_or_default();
+        let expected = &Vec::from_iter(keys.iter().map(|key| fingerprint(key, cluster_id)));
         self.keys.first() == expected.first()
             && BTreeSet::from_iter(&self.keys) == BTreeSet::from_iter(expected)
     }

@@ -6,28 +6,31 @@
 mod ansible;
 mod checks;
 mod facts;
+mod host;
 mod plan;
+mod site;
 mod step;
+mod visit;
 
 use std::ffi::OsString;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::json;
 
-use self::ansible::Playbook;
+use self::ansible::{Playbook, text_of};
 pub(crate) use self::step::PlaybookStep;
 use super::contents::EARLIER_NSCTL;
 use super::directory;
 use super::node::{ADMIN, invalid, refused};
 use super::update::{Extras, Lab};
 use super::verify::Verify;
-use super::views::{AdminClient, admin_session};
+use super::views::admin_session;
 use super::wait::node_timeout;
 use crate::nsctl::args::Format;
-use crate::nsctl::command::cluster::cells::label;
+use crate::nsctl::confirm::Confirm;
 use crate::nsctl::exit_code::EXIT_CONFLICT;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
@@ -44,7 +47,7 @@ const EXAMPLES: &str = r#"Examples:
 
 Does what `cluster update` does, lets Ansible make the steps on the hosts, and ends with `cluster verify`. This machine needs ansible-core 2.14 or later. The hosts need Linux with systemd, ssh, Python 3, and root or sudo. A host without hearthd gets the one beside nsctl, as a service that starts at every boot.
 
-Checks all hosts before it changes one. Restarts only what needs it, one voter at a time, and only while the cluster can do without that voter. If a node is not back within 60 s, or --timeout, its earlier files are put back and the command stops. You can interrupt it and run it again. It never touches data, and asks before it removes a member.
+Checks all hosts before it changes one. Restarts only what needs it, one voter at a time, and only while the cluster can do without that voter. If a node is not back within 60 s, or --timeout, its earlier files are put back and the command stops. You can interrupt it and run it again. It never touches data. It asks before it removes a member, or replaces something that this copy of DIR has never known; --yes agrees. A second run against the same hosts is refused.
 
 Exit codes: 0 verified, 4 refused, stopped or not verified (the reason is printed), 1 a mistake in DIR, or Ansible did not run. If the last check reaches no node, those of `cluster verify`.
 
@@ -86,12 +89,11 @@ impl Apply {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
         crate::nsctl::platform::check_apply(std::env::consts::OS)?;
         let _lock = directory::lock(&self.dir)?;
-        let mut is_done = self.change_hosts(session).await?;
+        let mut playbook = None;
+        let mut is_done = self.change_hosts(session, &mut playbook)?;
         // Only now may the other voters have joined a sole founder.
         if is_done && !self.dry_run && Lab::read(&self.dir)?.follow_growth(&self.dir).await {
-            is_done = Self::plain(&self.dir, &self.words)
-                .change_hosts(session)
-                .await?;
+            is_done = Self::plain(&self.dir, &self.words).change_hosts(session, &mut playbook)?;
         }
         match is_done {
             false => Ok(stopped()),
@@ -103,8 +105,12 @@ impl Apply {
         }
     }
 
-    /// Runs the playbook. Returns false if that has stopped, and said why.
-    pub(super) async fn change_hosts(&self, session: &Session) -> Result<bool, Failure> {
+    /// Runs the playbook. Returns false if that has stopped, and said why. `playbook` is kept for further runs.
+    pub(super) fn change_hosts(
+        &self,
+        session: &Session,
+        playbook: &mut Option<Playbook>,
+    ) -> Result<bool, Failure> {
         let out = self.dir.as_path();
         let mut lab = Lab::read(out)?;
         if let Some(node) = lab.hosts.nodes().find(|it| it.has_neighbours()) {
@@ -119,73 +125,51 @@ impl Apply {
         lab.fit_to_service(|_| true);
         let draft = lab.draft(out, self.extras)?;
         self.program.as_deref().map(check_program).transpose()?;
-        let playbook = Playbook::find()?;
-        let removals = self.confirm_removals(&lab, session).await?;
-        let choices = [
-            ("hearth_may_remove", json!(removals)),
-            ("hearth_rejoin", json!(self.extras.rejoin)),
-            (
-                "hearth_renew_certificates",
-                json!(self.extras.renew_certificates),
-            ),
-            (
-                "hearth_timeout",
-                json!(node_timeout(session).as_secs().clamp(1, u32::MAX.into())),
-            ),
-        ];
-        let inventory = playbook.inventory(out, &draft)?;
-        let options = ansible::Options {
-            is_dry: self.dry_run,
-            prints_on_stderr: session.format != Format::Text,
-            program: self.program.as_deref(),
-            words: &self.words,
+        let playbook = match playbook {
+            Some(playbook) => playbook,
+            none => none.insert(Playbook::find(self.words.clone())?),
         };
-        playbook.run(out, &inventory, &choices, &options)
+        let mut agreed = Vec::new();
+        // A plan with questions changes nothing. After the answers, the hosts are inspected anew.
+        loop {
+            let file = tempfile::NamedTempFile::new()?;
+            let variables = json!({
+                "hearth_agreed": agreed,
+                "hearth_ask_through": text_of(file.path())?,
+                "hearth_yes": session.confirm() == Confirm::Assumed,
+                "hearth_rejoin": self.extras.rejoin,
+                "hearth_renew_certificates": self.extras.renew_certificates,
+                "hearth_timeout": node_timeout(session).as_secs().clamp(1, u32::MAX.into()),
+            });
+            let is_done = playbook.run(self, session, &draft, variables)?;
+            let Ok(questions) = serde_json::from_reader::<_, Vec<(String, String)>>(file) else {
+                return Ok(is_done);
+            };
+            for (key, question) in questions {
+                // Since 0.6.0, a removal without an answer is an error, and no refusal.
+                let answer = session.confirm().is_sure(&format!("{question} (y/n)?"));
+                if !answer.or_else(|it| {
+                    if key.contains(':') {
+                        Err(it)
+                    } else {
+                        Ok(false)
+                    }
+                })? {
+                    let hint = "bring this directory up to date, and list each member that is to stay in cluster.toml; or agree with --yes";
+                    return Err(refused("no host was changed", hint));
+                }
+                agreed.push(key);
+            }
+        }
     }
 
     pub(super) async fn verify(&self) -> Result<Outcome, Failure> {
         let outcome = Verify::compare(&self.dir, &admin_session(&self.dir)?).await?;
         if outcome.exit_code() == 0 {
             // No node has the earlier settings any more.
-            let _ = std::fs::remove_file(self.dir.join(ADMIN).join(EARLIER_NSCTL));
+            let _ = fs::remove_file(self.dir.join(ADMIN).join(EARLIER_NSCTL));
         }
         Ok(outcome)
-    }
-
-    /// Asks about each member that the plan may remove, and returns their peer addresses.
-    async fn confirm_removals(&self, lab: &Lab, session: &Session) -> Result<Vec<String>, Failure> {
-        if lab.hosts.removed.is_empty() && !self.extras.rejoin {
-            return Ok(Vec::new());
-        }
-        let views = AdminClient::new(&self.dir)?.ask_until_known().await;
-        let mut agreed = Vec::new();
-        for member in views.best().iter().flat_map(|it| &it.status.members) {
-            let addr = member.peer_addr.clone().unwrap_or_default();
-            let has_left = lab
-                .hosts
-                .removed
-                .iter()
-                .any(|it| it.peer_addr().eq_ignore_ascii_case(&addr));
-            let when = match has_left {
-                true => "",
-                false if self.extras.rejoin && !member.reachable => {
-                    " if its host has lost its data"
-                }
-                false => continue,
-            };
-            let question = format!(
-                "Remove {} from the cluster permanently{when} (y/n)?",
-                label(member)
-            );
-            if !self.dry_run && !session.confirm().is_sure(&question)? {
-                return Err(refused(
-                    format!("{} stays a member, and nothing was changed", label(member)),
-                    "to keep it, list it in cluster.toml, and start it with its data",
-                ));
-            }
-            agreed.push(addr);
-        }
-        Ok(agreed)
     }
 }
 

@@ -8,7 +8,7 @@ use hearth_settings::Sources;
 use super::contents::{ACCESS, CA, CLUSTER_KEY};
 use super::document::Document;
 use super::node::{ADMIN, Node, failed};
-use super::plan::{PLAN, SETTINGS};
+use super::plan::PLAN;
 use super::settings::unwritable_log;
 use super::target::{Target, file_name};
 use crate::nsctl::failure::Failure;
@@ -117,7 +117,7 @@ impl Checked {
 }
 
 fn checked(settings: &Document) -> Sources {
-    let mut sources = Sources::of_another_host(SETTINGS, &settings.text());
+    let mut sources = settings.sources();
     sources.check_without_host();
     sources
 }

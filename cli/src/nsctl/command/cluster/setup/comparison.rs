@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use hearth_admin::access::Access;
-use hearth_admin::proof::{KEY_COUNT_MAX, fingerprint};
-use hearth_cli::MemberStatus;
-use hearth_settings::Sources;
+use hearth_admin::proof::KEY_COUNT_MAX;
+use hearth_cli::{ClusterStatus, MemberStatus};
 use hearth_settings::running::{Digests, Running, digest_of_file, is_for_first_start};
 use hearth_text::Secrets;
 use serde::Deserialize;
@@ -33,22 +32,19 @@ pub(super) struct Comparison {
 
 impl Comparison {
     /// Compares a member that has no directory with the rules and keys in `admin`.
-    pub(super) fn with_admin(member: &MemberStatus, admin: &Path, cluster_id: &str) -> Self {
+    pub(super) fn with_admin(member: &MemberStatus, admin: &Path, status: &ClusterStatus) -> Self {
         let mut found = Self::default();
         if let Some(enforced) = found.enforced(member) {
-            let differing = [
-                (!has_rules(&enforced, &admin.join(ACCESS))).then_some(ACCESS),
-                (!has_keys(&enforced, &admin.join(CLUSTER_KEY), cluster_id)).then_some(CLUSTER_KEY),
-            ];
-            let lack = |file| {
+            let (rules, keys) = (admin.join(ACCESS), admin.join(CLUSTER_KEY));
+            let lack = |file: &Path| {
                 format!(
                     "does not have {}, and has no directory here: give it that file yourself",
-                    admin.join(file).display()
+                    file.display()
                 )
             };
-            found
-                .problems
-                .extend(differing.into_iter().flatten().map(lack));
+            let problems = &mut found.problems;
+            problems.extend((!has_rules(&enforced, &rules)).then(|| lack(&rules)));
+            problems.extend((!has_keys(&enforced, &keys, status)).then(|| lack(&keys)));
         }
         found
     }
@@ -59,14 +55,14 @@ impl Comparison {
         node: &Node,
         dir: &Path,
         settings: &Document,
-        cluster_id: &str,
+        status: &ClusterStatus,
     ) -> Self {
         let mut found = Self::default();
         let Some(enforced) = found.enforced(member) else {
             return found;
         };
         found.compare_role(member, node);
-        let sources = Sources::of_another_host(SETTINGS, &settings.text());
+        let sources = settings.sources();
         let running = running(member);
         match &running {
             Some(running) => found.compare_settings(running, &sources.digests()),
@@ -83,7 +79,7 @@ impl Comparison {
             let in_use = running.as_ref().and_then(|it| it.contents.get(key));
             let is_same = match key {
                 "access" => has_rules(&enforced, &path),
-                "cluster-key-file" => has_keys(&enforced, &path, cluster_id),
+                "cluster-key-file" => has_keys(&enforced, &path, status),
                 _ => in_use.is_none_or(|it| digest_of_file(key, &path).as_ref() == Some(it)),
             };
             // Before its restart, a node has the file of its earlier settings.
@@ -178,16 +174,16 @@ pub(super) fn running(member: &MemberStatus) -> Option<Running> {
     Running::deserialize(member.more.get("settings")?).ok()
 }
 
+/// Returns true if a member has an HMAC key that is not that of its settings file.
+pub(super) fn has_outside_key(member: &MemberStatus) -> bool {
+    running(member).is_some_and(|it| it.overridden.contains_key("key"))
+}
+
 fn has_rules(enforced: &Enforced, file: &Path) -> bool {
     read_rules(file).is_ok_and(|it| Access::digest(&it) == enforced.access)
 }
 
-fn has_keys(enforced: &Enforced, file: &Path, cluster_id: &str) -> bool {
-    let secrets = read_bytes(file)
-        .ok()
-        .and_then(|it| Secrets::parse(&it, KEY_COUNT_MAX).ok());
-    let keys = secrets.into_iter().flat_map(|it| it.listed);
-    enforced.has_keys(&Vec::from_iter(
-        keys.map(|key| fingerprint(&key, cluster_id)),
-    ))
+fn has_keys(enforced: &Enforced, file: &Path, status: &ClusterStatus) -> bool {
+    let secrets = Secrets::parse(&read_bytes(file).unwrap_or_default(), KEY_COUNT_MAX);
+    secrets.is_ok_and(|it| enforced.has_keys(&it.listed, status))
 }

@@ -11,8 +11,10 @@ use super::document::{Document, FILE_LEN_MAX};
 use super::keepalived::{self, KEEPALIVED};
 use super::node::{ADMIN, Node, failed};
 use super::plan::{PLAN, Plan, SETTINGS};
+use super::target::{Target, path_word};
 use crate::nsctl::command::certs::Made;
 use crate::nsctl::failure::Failure;
+use crate::nsctl::platform::open_mode;
 
 pub(super) const ACCESS: &str = "access.toml";
 pub(super) const CA: &str = "ca.pem";
@@ -23,31 +25,6 @@ pub(super) const EARLIER_NSCTL: &str = "nsctl.toml.old";
 pub(super) const CA_KEY: &str = "ca-key.pem";
 pub(super) const CERTIFICATE: &str = "node.pem";
 pub(super) const PRIVATE_KEY: &str = "node-key.pem";
-
-const RULES: &str = r#"# Who may do what. A call is decided by the first rule whose `who` matches the client and whose `may` or `may_not`
-# covers the call. Without such a rule, it is denied. So `may` alone limits nobody while a later rule allows more: to
-# keep a client to what one rule allows, put a rule with the same `who` and may_not = "write" right below that one.
-# Edit the file in the administrator's directory, and run `nsctl cluster apply`. A node reads it again when it changes.
-
-[[rule]]  # nsctl with the administrator's nsctl.toml
-who = "cluster-key"
-may = ["read", "write", "admin"]
-
-[[rule]]  # Pyro clients, as with Pyro's own name server
-who = "anyone"
-via = "pyro"
-may = ["read", "write"]
-
-[[rule]]  # HTTP clients that connect to localhost
-who = "loopback"
-via = "http"
-may = ["read", "write"]
-
-[[rule]]  # browsers, Prometheus and all other HTTP clients
-who = "anyone"
-via = "http"
-may = "read"
-"#;
 
 /// The files that are the same in every directory.
 pub(super) struct Shared {
@@ -62,7 +39,7 @@ impl Shared {
         Self {
             cluster_key: format!("{}\n", new_key()).into(),
             ca: ca.certificate.clone().into(),
-            access: RULES.into(),
+            access: deployed!("templates/access.toml").into(),
         }
     }
 
@@ -107,7 +84,7 @@ impl Shared {
     }
 }
 
-/// Returns the directory of a new node. `rank` is its position among the voters.
+/// Returns the directory of a new node, and its target. `rank` is its position among the voters.
 pub(super) fn of_node(
     plan: &Plan,
     node: &Node,
@@ -115,18 +92,18 @@ pub(super) fn of_node(
     settings: &Document,
     shared: &Shared,
     made: &Made,
-) -> Result<Directory, Failure> {
+) -> Result<(Directory, Target), Failure> {
     let own = [
-        (SETTINGS, PUBLIC, settings.text()),
+        (SETTINGS, settings.mode(), settings.text()),
         (CERTIFICATE, PUBLIC, made.certificate.clone()),
         (PRIVATE_KEY, SECRET, made.key.clone().unwrap_or_default()),
     ];
-    let mut directory = shared.directory(&node.name, own);
-    let file = keepalived::text(plan, node, settings, rank)?;
-    directory
-        .files
-        .extend(file.map(|text| (KEEPALIVED, PUBLIC, text.into())));
-    Ok(directory)
+    let mut dir = shared.directory(&node.name, own);
+    let file = keepalived::text(plan, node, settings, rank)?.map(String::into_bytes);
+    dir.files.extend(file.map(|it| (KEEPALIVED, PUBLIC, it)));
+    let has = |file: &str| dir.files.iter().any(|it| it.0 == file);
+    let target = Target::new(node, settings, has);
+    Ok((dir, target))
 }
 
 pub(super) fn of_admin(plan: &Plan, founders: &[Node], shared: &Shared, ca: &Made) -> Directory {
@@ -146,6 +123,21 @@ pub(super) fn of_admin(plan: &Plan, founders: &[Node], shared: &Shared, ca: &Mad
         (CA_KEY, SECRET, ca.key.clone().unwrap_or_default()),
     ];
     shared.directory(ADMIN, own)
+}
+
+/// Warns of keys that are open to other users, as after `git clone`.
+pub(super) fn open_secrets<'a>(
+    out: &Path,
+    nodes: impl Iterator<Item = &'a Node>,
+) -> Option<String> {
+    let dirs = [ADMIN].into_iter().chain(nodes.map(|it| &*it.name));
+    let mut keys =
+        dirs.flat_map(|dir| [CLUSTER_KEY, CA_KEY, PRIVATE_KEY].map(|it| out.join(dir).join(it)));
+    let (key, mode) = keys.find_map(|it| Some((path_word(&it), open_mode(&it)?)))?;
+    let out = path_word(out);
+    Some(format!(
+        "other users may be able to read the keys: {key} has mode {mode:o}. Run chmod -R go= {out}"
+    ))
 }
 
 pub(super) fn new_key() -> String {

@@ -27,17 +27,22 @@ pub(super) struct Directory {
     pub(super) files: Vec<(&'static str, u32, Vec<u8>)>,
 }
 
-impl Directory {
-    pub(super) fn has(&self, file: &str) -> bool {
-        self.files.iter().any(|(name, ..)| *name == file)
-    }
-}
-
-/// The new content of a file. `mode` applies if the file does not exist.
+/// The new content of a file. A file that exists keeps its mode, unless it is a secret.
 pub(super) struct Edit {
     pub(super) path: PathBuf,
     pub(super) mode: u32,
     pub(super) content: Vec<u8>,
+}
+
+impl Edit {
+    pub(super) fn new(path: PathBuf, mode: u32, content: impl Into<Vec<u8>>) -> Self {
+        let content = content.into();
+        Self {
+            path,
+            mode,
+            content,
+        }
+    }
 }
 
 /// Keeps other commands from changing the cluster's directory until the result is dropped.
@@ -56,22 +61,18 @@ pub(super) fn lock(out: &Path) -> Result<Option<File>, Failure> {
 /// Replaces files and adds directories. After a failure, everything is as it was.
 pub(super) fn change(out: &Path, edits: &[Edit], directories: &[Directory]) -> Result<(), Failure> {
     let mut staged = Vec::new();
-    for Edit {
-        path,
-        mode,
-        content,
-    } in edits
-    {
+    for edit in edits {
+        let (path, mode) = (&edit.path, edit.mode);
         let target = canonicalize(path).unwrap_or_else(|_| path.clone());
         let stage =
-            |content: &[u8]| stage(&target, *mode, content).map_err(|error| named(path, error));
+            |content: &[u8]| stage(&target, mode, content).map_err(|error| named(path, error));
         // The way back needs no room on the disk.
         let old = match fs::read(&target) {
             Ok(old) => Some(stage(&old)?),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(named(path, error)),
         };
-        staged.push((stage(content)?, old, target));
+        staged.push((stage(&edit.content)?, old, target));
     }
     let mut done = Vec::new();
     let replaced = staged.into_iter().try_for_each(|(new, old, target)| {
@@ -93,19 +94,13 @@ pub(super) fn change(out: &Path, edits: &[Edit], directories: &[Directory]) -> R
 
 /// Writes a file beside `target`, with its mode and its owner.
 fn stage(target: &Path, mode: u32, content: &[u8]) -> io::Result<TempPath> {
-    let mut draft = temporary(
-        &Builder::new(),
-        target.parent().unwrap_or(Path::new(".")),
-        SECRET,
-    )?;
+    let dir = target.parent().unwrap_or(Path::new("."));
+    let mut draft = temporary(&Builder::new(), dir, SECRET)?;
     draft.write_all(content)?;
     let (file, path) = (draft.as_file(), draft.path());
-    match target.metadata() {
-        Ok(old) => {
-            pass_owner(&old, file);
-            pass_mode(target, file, path)?;
-        }
-        Err(_) => set_mode(file, path, mode)?,
+    match target.metadata().inspect(|old| pass_owner(old, file)) {
+        Ok(_) if mode != SECRET => pass_mode(target, file, path)?,
+        _ => set_mode(file, path, mode)?,
     }
     file.sync_all()?;
     Ok(draft.into_temp_path())

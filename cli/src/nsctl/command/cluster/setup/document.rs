@@ -1,12 +1,15 @@
 //! Changes single keys of a TOML file, and keeps all other lines.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
+use hearth_settings::Sources;
 use hearth_settings::table::TABLE;
 use hearth_text::TextFile;
 use toml::{Table, Value};
 use toml_edit::{DocumentMut, Item};
 
+use super::directory::{PUBLIC, SECRET};
 use super::node::failed;
 use crate::nsctl::config_file::read_toml;
 use crate::nsctl::failure::Failure;
@@ -50,6 +53,16 @@ impl Document {
         self.get(key)?.as_str()
     }
 
+    pub(super) fn data_dir(&self) -> Option<&str> {
+        self.string("storage")?.strip_prefix("rocksdb:")
+    }
+
+    /// Returns the peer addresses of the nodes with which this one forms a cluster if it has no data, itself included.
+    pub(super) fn founders(&self) -> BTreeSet<String> {
+        let listed = self.get("initial-cluster").cloned();
+        listed.and_then(|it| it.try_into().ok()).unwrap_or_default()
+    }
+
     /// Sets a value. Its line keeps its place and its comments.
     pub(super) fn set(&mut self, key: &str, value: impl Into<Value>) {
         let value = value.into();
@@ -70,12 +83,8 @@ impl Document {
             let prefix = decor.prefix().and_then(|it| it.as_str());
             prefix.unwrap_or_default().to_owned()
         };
-        let next = self
-            .lines
-            .iter()
-            .map(|(it, _)| it.to_owned())
-            .skip_while(|it| it != key)
-            .nth(1);
+        let keys = self.lines.iter().map(|(it, _)| it.to_owned());
+        let next = keys.skip_while(|it| it != key).nth(1);
         let Some((old, _)) = self.lines.remove_entry(key) else {
             return;
         };
@@ -105,11 +114,8 @@ impl Document {
             item.as_value()
                 .is_some_and(|it| remark(it).contains(comment))
         };
-        self.lines
-            .iter()
-            .filter(|(_, item)| has_it(item))
-            .map(|(key, _)| key.to_owned())
-            .collect()
+        let lines = self.lines.iter().filter(|(_, item)| has_it(item));
+        lines.map(|(key, _)| key.to_owned()).collect()
     }
 
     /// Removes the lines that end with `comment`.
@@ -131,15 +137,21 @@ impl Document {
     pub(super) fn change(&self, key: &str) -> String {
         match (self.before.get(key), self.get(key)) {
             (_, None) => format!("{key} removed"),
-            _ if TABLE
-                .iter()
-                .any(|it| it.row().name == key && it.row().is_secret) =>
-            {
-                format!("{key} set")
-            }
+            _ if is_secret(key) => format!("{key} set"),
             (Some(old), Some(new)) if !old.is_array() => format!("{key} = {new} (was {old})"),
             (_, Some(new)) => format!("{key} = {new}"),
         }
+    }
+
+    /// Returns the mode for its file.
+    pub(super) fn mode(&self) -> u32 {
+        let has_secret = self.values.keys().any(|it| is_secret(it));
+        if has_secret { SECRET } else { PUBLIC }
+    }
+
+    /// Returns the settings as `hearthd` reads them.
+    pub(super) fn sources(&self) -> Sources {
+        Sources::of_another_host(super::plan::SETTINGS, &self.text())
     }
 
     pub(super) fn text(&self) -> String {
@@ -147,10 +159,11 @@ impl Document {
     }
 }
 
+fn is_secret(key: &str) -> bool {
+    (TABLE.iter().map(|it| it.row())).any(|it| it.name == key && it.is_secret)
+}
+
 fn remark(value: &toml_edit::Value) -> &str {
-    value
-        .decor()
-        .suffix()
-        .and_then(|it| it.as_str())
-        .unwrap_or_default()
+    let suffix = value.decor().suffix();
+    suffix.and_then(|it| it.as_str()).unwrap_or_default()
 }

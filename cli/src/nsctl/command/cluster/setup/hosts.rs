@@ -62,19 +62,14 @@ impl Hosts {
                     is_here(&it.host) && it.port == host.port.unwrap_or(CLIENT_PORT)
                 });
                 // The only node of a host keeps its directory when its port changes.
-                let index = exact.or_else(|| {
-                    found
-                        .iter()
-                        .position(|(it, _)| is_alone && is_here(&it.name))
-                });
+                let named = found.iter().position(|(it, _)| is_here(&it.name));
+                let index = exact.or(named.filter(|_| is_alone));
                 let (mut node, settings) = match index.map(|index| found.remove(index)) {
                     Some((node, settings)) => (node, Some(settings)),
                     None => {
                         let known = hosts.nodes().chain(found.iter().map(|it| &it.0));
-                        (
-                            Node::added(&host, is_learner, &known.cloned().collect::<Vec<_>>())?,
-                            None,
-                        )
+                        let known = Vec::from_iter(known.cloned());
+                        (Node::added(&host, is_learner, &known)?, None)
                     }
                 };
                 node.port = host.port.unwrap_or(node.port);
@@ -130,6 +125,11 @@ impl Hosts {
         self.members.iter().map(|it| &it.node)
     }
 
+    /// Returns the nodes that have a directory, with their settings.
+    pub(super) fn written(&self) -> impl Iterator<Item = (&Node, &Document)> {
+        (self.members.iter()).filter_map(|it| Some((&it.node, it.settings.as_ref()?)))
+    }
+
     pub(super) fn voters(&self) -> impl Iterator<Item = &Node> {
         self.nodes().filter(|it| !it.is_learner)
     }
@@ -148,17 +148,11 @@ impl Hosts {
     }
 
     fn directories(&mut self, out: &Path) -> Result<Vec<(Node, Document)>, Failure> {
-        let entries = fs::read_dir(out)
-            .map_err(|error| named(out, error))?
-            .flatten();
-        let names: BTreeSet<_> = entries
-            .filter_map(|it| it.file_name().into_string().ok())
-            .collect();
+        let entries = fs::read_dir(out).map_err(|error| named(out, error))?;
+        let names = entries.filter_map(|it| it.ok()?.file_name().into_string().ok());
+        let names = names.filter(|it| out.join(it).join(SETTINGS).exists());
         let mut found = Vec::new();
-        for name in names
-            .into_iter()
-            .filter(|it| out.join(it).join(SETTINGS).exists())
-        {
+        for name in BTreeSet::from_iter(names) {
             match Document::read(&out.join(&name).join(SETTINGS)) {
                 Ok(settings) => match node_of(&name, &settings) {
                     Some(node) => found.push((node, settings)),
@@ -174,11 +168,8 @@ impl Hosts {
         let mut taken: Vec<(&Node, u16)> = Vec::new();
         for node in self.nodes() {
             for port in [node.port, node.peer_port, node.http_port] {
-                if port > 0
-                    && taken
-                        .iter()
-                        .any(|it| it.1 == port && it.0.shares_ports_with(node))
-                {
+                let has_it = |it: &(&Node, u16)| it.1 == port && it.0.shares_ports_with(node);
+                if port > 0 && taken.iter().any(has_it) {
                     let reason = format!("{PLAN}: port {port} of {} is used twice", node.host);
                     return Err(failed(
                         reason,

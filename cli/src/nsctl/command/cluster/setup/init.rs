@@ -13,7 +13,6 @@ use super::node::{ADMIN, Host, Node, invalid, refused};
 use super::peers::Peers;
 use super::plan::{ClientTls, HealthCheck, PLAN, Plan, Reads};
 use super::steps::Steps;
-use super::target::Target;
 use super::{directory, keepalived, settings};
 use crate::nsctl::command::certs::{Authority, Pair};
 use crate::nsctl::failure::Failure;
@@ -136,14 +135,10 @@ impl Init {
         let (mut valid_until, mut targets, mut checked) = (now, Vec::new(), Checked::default());
         for (rank, node) in nodes.iter().enumerate() {
             let made = authority.issue(&node.subject(plan.floating_address)?, now)?;
-            let settings = settings::new(
-                &plan,
-                node,
-                "initial-cluster",
-                nodes.iter().map(Node::peer_addr).collect(),
-            )?;
-            let directory = contents::of_node(&plan, node, rank, &settings, &shared, &made)?;
-            let target = Target::new(node, &settings, |file| directory.has(file));
+            let founders = nodes.iter().map(Node::peer_addr).collect();
+            let settings = settings::new(&plan, node, "initial-cluster", founders)?;
+            let (directory, target) =
+                contents::of_node(&plan, node, rank, &settings, &shared, &made)?;
             checked.add_settings(&target, None, &settings);
             targets.push(target);
             directories.push(directory);
@@ -157,29 +152,13 @@ impl Init {
     fn add(&self, host: &Host, now: SystemTime) -> Result<Outcome, Failure> {
         let admin = self.out.join(ADMIN);
         let mut plan = Plan::read(&admin)?;
-        let check = plan.check();
-        let reads = plan.reads.unwrap_or_default();
-        let conflict = if self.client_tls && !plan.requires_tls() {
-            Some("--client-tls: this cluster was set up without it".to_owned())
-        } else if self.health_check.is_some_and(|it| it != check) {
-            Some(format!(
-                "--health-check: this cluster has {}",
-                check.as_str()
-            ))
-        } else if self
-            .floating_address
-            .is_some_and(|it| Some(it) != plan.floating_address)
-        {
-            let known = plan.floating_address.map(|it| it.to_string());
-            Some(format!(
-                "--floating-address: this cluster has {}",
-                known.as_deref().unwrap_or("none")
-            ))
-        } else {
-            self.reads
-                .filter(|it| *it != reads)
-                .map(|_| format!("--reads: this cluster has {}", reads.as_str()))
-        };
+        let tls = "--client-tls: this cluster was set up without it".to_owned();
+        let (reads, address) = (plan.reads.unwrap_or_default(), plan.floating_address);
+        let conflict = (self.client_tls && !plan.requires_tls())
+            .then_some(tls)
+            .or(differs("health-check", self.health_check, plan.check()))
+            .or(differs("floating-address", self.floating_address, address))
+            .or(differs("reads", self.reads, reads));
         if let Some(reason) = conflict {
             let hint = format!(
                 "leave out the option, or set its key in {} and run `nsctl cluster update`",
@@ -228,19 +207,18 @@ impl Init {
         let authority = Authority::read(&Pair::of_authority(&admin), now)?;
         let made = authority.issue(&node.subject(plan.floating_address)?, now)?;
         let settings = settings::new(&plan, &node, "join", seeds)?;
-        let directory =
+        let (directory, target) =
             contents::of_node(&plan, &node, hosts.rank(&node), &settings, &shared, &made)?;
         let mut checked = Checked::default();
-        let targets = [Target::new(&node, &settings, |file| directory.has(file))];
-        checked.add_settings(&targets[0], None, &settings);
+        checked.add_settings(&target, None, &settings);
         let mut peers = Peers::left_alone(&self.out, &hosts);
         peers.add(&node, None, &settings, Some(&made));
-        for warning in [checked.finish()?, peers.finish()?].concat() {
+        let open = Vec::from_iter(contents::open_secrets(&self.out, hosts.nodes()));
+        for warning in [checked.finish()?, peers.finish()?, open].concat() {
             error_line(&format!("warning: {warning}"));
         }
         directory::write_all(&self.out, &[directory])?;
-        let steps = Steps::new(&self.out, &plan, &targets, made.not_after);
-        Ok(steps.of_added_node(&node, is_replacement))
+        Ok(Steps::new(&self.out, &plan, &[target], made.not_after).of_added_node(is_replacement))
     }
 
     fn check_floating(&self, plan: &Plan, nodes: &[&Node]) -> Result<(), Failure> {
@@ -253,6 +231,12 @@ impl Init {
         }
         keepalived::check(plan, nodes).map_err(|(reason, hint)| invalid(reason, hint))
     }
+}
+
+/// Describes an option that contradicts the plan.
+fn differs<T: ToString>(name: &str, given: Option<T>, has: impl Into<Option<T>>) -> Option<String> {
+    let has = has.into().map_or("none".to_owned(), |it| it.to_string());
+    (given?.to_string() != has).then(|| format!("--{name}: this cluster has {has}"))
 }
 
 /// Refuses the options that name a server.

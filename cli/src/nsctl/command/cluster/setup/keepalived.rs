@@ -176,9 +176,6 @@ pub(super) fn text(
              read -t 3.5 _ status _ && [[ $status == 200 ]]"
         )
     };
-    let (serves, runs, silence) = (ask("readyz"), ask("livez"), 6 + rank);
-    let (label, id) = (default_id(address), id_of(plan, address));
-    let unicast = unicast_lines(plan, node);
     let alone = format!("{address}/{}", if address.is_ipv4() { 32 } else { 128 });
     // A socket may always send from an IPv6 address that its machine no longer has.
     let parking = match address {
@@ -200,75 +197,18 @@ pub(super) fn text(
     let parting =
         format!("/usr/bin/env sh -c '{parking}ss -K src {alone} dst {alone} > /dev/null'");
     let text = format!(
-        r#"# keepalived moves {address} to a voter of Hearth that serves. This is /etc/keepalived/keepalived.conf of {name}.
-# `nsctl cluster update` writes it from {PLAN}. It needs keepalived 2.2.3 or later.
-
-global_defs {{
-    enable_script_security
-    # With another user, `keepalived --config-test` of version 2.2.7 terminates itself.
-    script_user root
-    vrrp_priority -20
-    # The interface may appear after keepalived has started.
-    dynamic_interfaces
-}}
-
-# The node can read and write. The checks use bash, because hearthd may be installed anywhere.
-vrrp_script hearth_{label}_serves {{
-    script "/usr/bin/env bash -c '{serves}'"
-    interval 1
-    timeout 10
-    # An election may fail one check. The check below tells of a node that stops or is frozen.
-    fall 2
-    weight 100
-    init_fail
-}}
-
-# The node answers, if only with "no quorum".
-vrrp_script hearth_{label}_runs {{
-    script "/usr/bin/env bash -c '{runs}'"
-    interval 1
-    timeout 10
-    weight 50
-    init_fail
-}}
-
-# The node has not just exited. This check waits on a connection until its next run; after an exit between two runs, it
-# finds that connection newly closed. It has no weight, so its failure gives the address up at once.
-vrrp_script hearth_{label}_stays {{
-    script "/usr/bin/env bash -c '{watch}'"
-    interval 1
-    timeout 300
-}}
-
-vrrp_instance hearth_{label} {{
-    version 3
-    interface {interface}
-    # vrrp-id in {PLAN}. No other cluster or router of the subnet may use it.
-    virtual_router_id {id}
-{unicast}    # The same on all voters, so that the address does not move back.
-    priority 100
-    advert_int 0.05
-    # Each voter waits for another number of lost messages, so that only one takes over.
-    down_timer_adverts {silence}
-    higher_prio_send_advert true
-    # With vrrp_strict in a merged file, keepalived would drop the clients' packets, and ignore some of these lines.
-    strict_mode off
-    accept
-    virtual_ipaddress {{
-        {alone}
-    }}
-    track_script {{
-        hearth_{label}_serves
-        hearth_{label}_runs
-        hearth_{label}_stays
-    }}
-    # No client may be left waiting when the address has gone. Those on other machines learn of it from the packets that this
-    # machine may still send from the address, for 4 s. The connections of those on this machine are closed.
-    notify_backup "{parting}"
-    notify_fault "{parting}"
-    notify_stop "{parting}"
-}}
-"#,
+        deployed!("templates/keepalived.conf.in"),
+        address = address,
+        alone = alone,
+        interface = interface,
+        id = id_of(plan, address),
+        label = default_id(address),
+        serves = ask("readyz"),
+        runs = ask("livez"),
+        watch = watch,
+        parting = parting,
+        silence = 6 + rank,
+        unicast = unicast_lines(plan, node),
         name = node.name,
     );
     Ok(Some(

@@ -1,6 +1,13 @@
 //! The commands that write the directories of a cluster's hosts from the administrator's directory, put them into force, and
 //! compare them with the nodes.
 
+/// The text of a file in `deploy`.
+macro_rules! deployed {
+    ($($path:literal),+) => {
+        include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/", $($path),+))
+    };
+}
+
 mod apply;
 mod check;
 mod comparison;
@@ -14,6 +21,8 @@ mod keepalived;
 mod node;
 mod peers;
 mod plan;
+mod planner;
+mod record;
 mod rollout;
 mod rotate_key;
 mod settings;

@@ -61,7 +61,7 @@ impl FromStr for Host {
 }
 
 /// One node.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Node {
     /// The name of its directory.
     pub(super) name: String,
@@ -127,14 +127,9 @@ impl Node {
 
     fn at(host: &str, port: u16) -> Self {
         Self {
-            name: String::new(),
             host: host.to_owned(),
             port,
-            peer_port: 0,
-            http_port: 0,
-            is_learner: false,
-            serves_itself_only: false,
-            interface: None,
+            ..Self::default()
         }
     }
 
@@ -242,29 +237,25 @@ impl Node {
         Address::tcp(&self.host, self.peer_port).to_string()
     }
 
+    /// Returns the hint for a node that cannot be reached.
+    pub(super) fn network_needs(&self) -> String {
+        format!(
+            "Each host's name must resolve, and each firewall must admit TCP {} (clients and nsctl), {} (nodes) and {} (web page), \
+             and UDP {BROADCAST_PORT}",
+            self.port, self.peer_port, self.http_port
+        )
+    }
+
     /// Returns its entry in `cluster.toml`, in the table `role`.
     pub(super) fn entry(&self, role: &str) -> String {
-        let Self {
-            port,
-            peer_port,
-            http_port,
-            ..
-        } = self;
-        let host = toml::Value::from(self.host.as_str());
-        let http = match http_port {
-            0 => String::new(),
-            _ => format!("http-port = {http_port}\n"),
-        };
-        let local = if self.serves_itself_only {
-            "local = true\n"
-        } else {
-            ""
-        };
+        let (host, port, http) = (&self.host, self.port, self.http_port);
+        let mut text = format!("\n[[{role}]]\nhost = \"{host}\"\nport = {port}\n");
+        text += &format!("peer-port = {}\n", self.peer_port);
+        text.extend((http > 0).then(|| format!("http-port = {http}\n")));
+        text.extend(self.serves_itself_only.then_some("local = true\n"));
         let interface = self.interface.as_deref().map(toml::Value::from);
-        let interface = interface.map_or_else(String::new, |it| format!("interface = {it}\n"));
-        format!(
-            "\n[[{role}]]\nhost = {host}\nport = {port}\npeer-port = {peer_port}\n{http}{local}{interface}"
-        )
+        text.extend(interface.map(|it| format!("interface = {it}\n")));
+        text
     }
 
     /// Returns the owner of the node's certificate. That of a voter covers the cluster's `floating` address.

@@ -75,9 +75,8 @@ impl<'a> Peers<'a> {
 
     /// Creates the peers of a node that is added while the directories of `hosts` stay as they are.
     pub(super) fn left_alone(out: &'a Path, hosts: &Hosts) -> Self {
-        let all = hosts.members.iter().filter_map(|member| {
-            let node = &member.node;
-            let read = || Files::read(out, node, member.settings.as_ref()?, &node.name, None);
+        let all = hosts.written().filter_map(|(node, settings)| {
+            let read = || Files::read(out, node, settings, &node.name, None);
             Some(Peer {
                 node: node.clone(),
                 old: read(),

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::ValueEnum;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
+use strum::Display;
 use toml::{Table, Value};
 
 use super::node::{Host, Node, failed};
@@ -23,11 +24,11 @@ pub(super) const SETTINGS: &str = "hearthd.toml";
 pub(super) const PACKAGE_DATA_DIR: &str = "/var/lib/hearth";
 
 /// The settings that `[settings]` cannot have, because they differ between hosts or follow from another key.
-const RESERVED: &str = "access cluster-key-file floating-address floating-interface health-check host http \
-                        initial-cluster join learner node-id paths-relative-to peer-addr port reads storage tls";
+const RESERVED: &str = "access client-tls cluster-key-file data-dir floating-address floating-interface health-check host http \
+                        initial-cluster join learner node-id paths-relative-to peer-addr port reads storage tls vrrp-id";
 
 /// The interface of the floating address, unless the plan names another.
-const INTERFACE: &str = "eth0";
+pub(super) const INTERFACE: &str = "eth0";
 
 /// The choices for a whole cluster. A choice that the file lacks leaves the hosts as they are.
 #[derive(Debug, Default, Deserialize)]
@@ -106,7 +107,8 @@ fn vrrp_address<'de, D: Deserializer<'de>>(from: D) -> Result<Option<IpAddr>, D:
 }
 
 /// The values of `client-tls`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Display)]
+#[strum(serialize_all = "lowercase")]
 #[serde(try_from = "Value")]
 pub(super) enum ClientTls {
     /// `false`, which `init` writes. It never turns off TLS that a person has turned on by hand.
@@ -133,7 +135,8 @@ impl TryFrom<Value> for ClientTls {
 }
 
 /// The values of `hearthd --reads`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, ValueEnum)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, ValueEnum, Display)]
+#[strum(serialize_all = "lowercase")]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Reads {
     /// Always current; without a majority, lookups fail
@@ -145,33 +148,14 @@ pub(super) enum Reads {
     Stale,
 }
 
-impl Reads {
-    pub(super) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Linearizable => "linearizable",
-            Self::Available => "available",
-            Self::Stale => "stale",
-        }
-    }
-}
-
 /// The values of `hearthd --health-check`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ValueEnum, Display)]
+#[strum(serialize_all = "lowercase")]
 #[serde(rename_all = "lowercase")]
 pub(super) enum HealthCheck {
     Off,
     Tcp,
     Pyro,
-}
-
-impl HealthCheck {
-    pub(super) const fn as_str(self) -> &'static str {
-        match self {
-            Self::Off => "off",
-            Self::Tcp => "tcp",
-            Self::Pyro => "pyro",
-        }
-    }
 }
 
 impl Plan {
@@ -191,22 +175,14 @@ impl Plan {
             invalid(error.to_string().trim().replace('\n', " "))
         })?;
         for (key, value) in &plan.settings {
-            let is_own = RESERVED
-                .split(' ')
-                .chain(["client-tls", "data-dir", "vrrp-id"])
-                .any(|it| it == key);
+            let is_own = RESERVED.split(' ').any(|it| it == key);
             if is_own || value.is_table() {
                 return Err(invalid(format!(
                     "[settings] cannot have '{key}': it belongs at the top of this file, or in one host's {SETTINGS}"
                 )));
             }
         }
-        if let Some(voter) = plan
-            .founder
-            .iter()
-            .chain(&plan.voter)
-            .find(|it| it.local == Some(true))
-        {
+        if let Some(voter) = plan.voters().find(|it| it.local == Some(true)) {
             return Err(invalid(format!(
                 "{} cannot have local = true: a voter needs a disk, and serves other machines",
                 voter.host
@@ -221,8 +197,8 @@ impl Plan {
             "# After a change here, run `nsctl cluster apply`. `nsctl help cluster update` describes all keys.\n\
              client-tls = {}\nreads = \"{}\"\nhealth-check = \"{}\"\n",
             self.requires_tls(),
-            self.reads.unwrap_or_default().as_str(),
-            self.check().as_str()
+            self.reads.unwrap_or_default(),
+            self.check()
         );
         if let Some(dir) = &self.data_dir {
             text += &format!("data-dir = {}\n", Value::from(dir.as_str()));
@@ -250,17 +226,18 @@ impl Plan {
 
     /// Returns the addresses between which VRRP goes by unicast. Without any, it goes by multicast.
     pub(super) fn vrrp_addresses(&self) -> Vec<IpAddr> {
-        let voters = self.founder.iter().chain(&self.voter);
-        voters.filter_map(|it| it.vrrp_address).collect()
+        self.voters().filter_map(|it| it.vrrp_address).collect()
     }
 
     /// Returns the one of these that a voter has. Voters with a floating address do not share a host.
     pub(super) fn vrrp_address_of(&self, node: &Node) -> Option<IpAddr> {
         let is_it = |host: Host| host.name.eq_ignore_ascii_case(&node.host);
-        let mut voters = self.founder.iter().chain(&self.voter);
-        voters
-            .find(|it| it.host.parse().is_ok_and(is_it))?
-            .vrrp_address
+        let listed = self.voters().find(|it| it.host.parse().is_ok_and(is_it));
+        listed?.vrrp_address
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &Listed> {
+        self.founder.iter().chain(&self.voter)
     }
 
     pub(super) fn requires_tls(&self) -> bool {

@@ -1,16 +1,13 @@
-//! What changes for each host, and the steps that put it into force in an order that keeps clients served.
-//!
-//! `update` finds the changes in the directories, `verify` in the nodes, and `apply` on the hosts. The printed steps and the
-//! playbook then have one order: copy, start the new nodes, remove members, start keepalived, and restart in turn.
-//! keepalived comes before the restarts, because a restarted node tells programs the floating address at once.
+//! What changes for each host, and the planner's actions as steps for a person.
 
 use std::path::Path;
 
-use serde::Serialize;
 use serde_json::{Value as Json, json};
 
 use super::keepalived::KEEPALIVED;
 use super::node::{ADMIN, Node};
+use super::plan::SETTINGS;
+use super::planner::{self, Action, Observed, Role};
 use super::target::{
     Target, WITHOUT_PACKAGE, cluster_command, nsctl, offer_apply, restart_services, word,
 };
@@ -23,27 +20,12 @@ const LEFT_HOST: &str = "If its host still runs or returns, disable the services
 
 const WITHOUT_SERVICE: &str = "Stop the old hearthd just before you start the new one. If `cluster wait` fails, do not go on.";
 
-/// What puts a change into force, the least disruptive first.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum Applied {
-    #[default]
-    Nothing,
-    /// The change matters only to a later start.
-    NextStart,
-    Reload,
-    Restart,
-    /// The node is new.
-    Start,
-}
-
-/// The changes in one host's directory.
+/// A host, and what has just changed in its directory.
+#[derive(Clone)]
 pub(super) struct Changed {
     pub(super) target: Target,
     pub(super) changes: Vec<String>,
-    pub(super) applied: Applied,
-    /// True if the host has the files already.
-    pub(super) is_copied: bool,
+    pub(super) found: Observed,
 }
 
 /// For [`Rollout::pauses`].
@@ -56,11 +38,9 @@ pub(super) struct Rollout {
     pub(super) hosts: Vec<Changed>,
     /// The changes in the administrator's directory.
     pub(super) admin: Vec<String>,
-    pub(super) removed: Vec<Node>,
-    /// The hosts with a new `keepalived.conf`.
-    pub(super) floating: Vec<Node>,
-    /// The hosts to which the floating address must no longer move.
-    pub(super) no_longer_floating: Vec<Node>,
+    pub(super) removed: Vec<(Node, Observed)>,
+    /// True if a machine that is no member has the floating address.
+    pub(super) is_address_taken: bool,
     pub(super) warnings: Vec<String>,
 }
 
@@ -78,6 +58,10 @@ impl Step {
             commands: commands.into_iter().collect(),
             remark: None,
         }
+    }
+
+    pub(super) fn with(self, remark: Option<&'static str>) -> Self {
+        Self { remark, ..self }
     }
 
     /// Returns the step with which every change ends.
@@ -103,40 +87,70 @@ impl Step {
 }
 
 impl Rollout {
+    pub(super) fn add(&mut self, target: Target, changes: Vec<String>, found: Observed) {
+        self.hosts.push(Changed {
+            target,
+            changes,
+            found,
+        });
+    }
+
+    /// Returns all hosts, also those that have left.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &Node> {
+        let staying = self.hosts.iter().map(|it| &it.target.node);
+        staying.chain(self.removed.iter().map(|it| &it.0))
+    }
+
+    /// Returns the planner's actions, each with the index of its host in [`Self::nodes`].
+    pub(super) fn actions(&self) -> Vec<(Action, usize)> {
+        let mut hosts = Vec::from_iter(self.hosts.iter().map(|it| (it.target.role(), &it.found)));
+        hosts.extend(self.removed.iter().map(|it| (Role::Removed, &it.1)));
+        planner::plan(&hosts, self.is_address_taken)
+    }
+
+    /// Returns the hosts that need an action, in their turn.
+    pub(super) fn turn(&self, action: Action) -> impl Iterator<Item = &Node> {
+        let needed = self.actions().into_iter().filter(move |it| it.0 == action);
+        needed.filter_map(|it| self.nodes().nth(it.1))
+    }
+
+    fn targets(&self, action: Action) -> impl Iterator<Item = &Target> {
+        let needed = self.actions().into_iter().filter(move |it| it.0 == action);
+        needed.filter_map(|it| Some(&self.hosts.get(it.1)?.target))
+    }
+
+    pub(super) fn needs(&self, host: &Changed, action: Action) -> bool {
+        self.turn(action).any(|it| *it == host.target.node)
+    }
+
     /// Returns true if a restart leaves a cluster of so many voters without a majority.
     pub(super) fn pauses(&self, voter_count: usize) -> bool {
-        voter_count < 3 && self.targets(Applied::Restart).any(|it| !it.node.is_learner)
+        voter_count < 3 && self.turn(Action::Restart).any(|it| !it.is_learner)
+    }
+
+    /// Returns what puts a host's change into force: for JSON, and for people.
+    fn applied_by(&self, host: &Changed) -> (&'static str, &'static str) {
+        const SOON: &str = "changed; applies within seconds of the copy, or at once on SIGHUP";
+        match &host.found.uncopied {
+            _ if self.needs(host, Action::Start) => ("start", "new"),
+            _ if self.needs(host, Action::Restart) => ("restart", "changed; needs a restart"),
+            _ if !self.needs(host, Action::Copy) => ("nothing", "unchanged"),
+            files if files == &[SETTINGS] => ("next-start", "changed for its next start"),
+            files if files == &[KEEPALIVED] => ("reload", "changed; keepalived needs the file"),
+            _ => ("reload", SOON),
+        }
     }
 
     /// Returns the changes and the steps, which end with `last`.
     pub(super) fn lines(&self, out: &Path, last: Step) -> Vec<String> {
         let mut lines = Vec::new();
-        for Changed {
-            target,
-            changes,
-            applied,
-            ..
-        } in &self.hosts
-        {
-            let how = match applied {
-                Applied::Nothing => "unchanged",
-                Applied::NextStart => "changed for its next start",
-                Applied::Reload if changes == &[KEEPALIVED] => "changed; keepalived needs the file",
-                Applied::Reload => {
-                    "changed; applies within seconds of the copy, or at once on SIGHUP"
-                }
-                Applied::Restart => "changed; needs a restart",
-                Applied::Start => "new",
-            };
-            lines.push(format!("{}: {how}", target.node.name));
-            lines.extend(changes.iter().map(|it| format!("  {it}")));
+        for host in &self.hosts {
+            let (name, (_, how)) = (&host.target.node.name, self.applied_by(host));
+            lines.push(format!("{name}: {how}"));
+            lines.extend(host.changes.iter().map(|it| format!("  {it}")));
         }
-        lines.extend(self.removed.iter().map(|it| {
-            format!(
-                "{}: not in cluster.toml; its directory is left as it is",
-                it.name
-            )
-        }));
+        let left = |name| format!("{name}: not in cluster.toml; its directory is left as it is");
+        lines.extend(self.removed.iter().map(|it| left(&it.0.name)));
         if !self.admin.is_empty() {
             lines.push(format!("{ADMIN}: changed"));
             lines.extend(self.admin.iter().map(|it| format!("  {it}")));
@@ -158,29 +172,33 @@ impl Rollout {
 
     pub(super) fn steps(&self, out: &Path) -> Vec<Step> {
         let mut voters = self.hosts.iter().filter(|it| !it.target.node.is_learner);
-        if !self.removed.is_empty() && voters.all(|it| it.applied == Applied::Start) {
+        if !self.removed.is_empty() && voters.all(|it| self.needs(it, Action::Start)) {
             // The directories do not show whether the old cluster runs, nor who has its addresses now.
-            return vec![Step {
-                remark: Some(TWO_WAYS),
-                ..Step::new(
-                    "No voter stays, so the new nodes have no cluster to join. Choose one of two ways:",
-                    [],
-                )
-            }];
+            let text =
+                "No voter stays, so the new nodes have no cluster to join. Choose one of two ways:";
+            return vec![Step::new(text, []).with(Some(TWO_WAYS))];
         }
-        let changed = self
-            .hosts
-            .iter()
-            .filter(|it| it.applied != Applied::Nothing && !it.is_copied);
-        let copied = changed
-            .map(|it| &it.target)
-            .filter(|it| !it.node.is_local());
-        let floating = self
-            .hosts
-            .iter()
-            .map(|it| &it.target)
-            .filter(|it| self.floating.contains(&it.node));
-        let mut steps = vec![
+        let lacks = |it: &&Changed| !it.found.uncopied.is_empty() || self.needs(it, Action::Start);
+        let copied = self.hosts.iter().filter(lacks).map(|it| &it.target);
+        let copied = copied.filter(|it| !it.node.is_local());
+        let start = |it: &Target| match it.fits_package {
+            true => it.start_service(),
+            false => it.hearthd(out),
+        };
+        let remove = |it: &Node| nsctl(out, &format!("cluster remove {}", word(it.peer_addr())));
+        let floating = self.targets(Action::StartKeepalived);
+        let restarted = Vec::from_iter(self.targets(Action::Restart));
+        let restarts = restarted
+            .chunk_by(|one, next| one.fits_package && next.fits_package)
+            .flat_map(|some| match some {
+                [one] if !one.fits_package => one.restart_hearthd(out).to_vec(),
+                _ => vec![restart_services(out, some)],
+            });
+        let stop =
+            |it: &Node| format!("ssh -t {} sudo systemctl disable --now keepalived", it.host);
+        let remark =
+            |action| (self.targets(action).any(|it| it.fits_package)).then_some(WITHOUT_PACKAGE);
+        vec![
             Step::new(
                 "Copy the files to each host. This replaces edits that were made only there, and touches no data:",
                 copied.clone().map(|it| it.copy(out)),
@@ -189,91 +207,39 @@ impl Rollout {
                 "With the Debian package, install them there:",
                 copied.filter(|it| it.fits_package).map(Target::install),
             ),
-        ];
-        let remove =
-            |node: &Node| nsctl(out, &format!("cluster remove {}", word(node.peer_addr())));
-        steps.extend([
-            self.start(out),
-            Step {
-                // Such a host is often dead, and a command for it would hang.
-                remark: (!self.removed.is_empty()).then_some(LEFT_HOST),
-                ..Step::new(
-                    "Remove each node that has left, if it is still a member, and then delete its directory:",
-                    self.removed.iter().map(remove),
-                )
-            },
-        ]);
-        let stop =
-            |it: &Node| format!("ssh -t {} sudo systemctl disable --now keepalived", it.host);
-        steps.extend([
+            Step::new(
+                "Start each new node. If it replaces a member at the same address, run `nsctl cluster remove` first:",
+                self.targets(Action::Start).map(start),
+            )
+            .with(remark(Action::Start)),
+            // Such a host is often dead, and a command for it would hang.
+            Step::new(
+                "Remove each node that has left, if it is still a member, and then delete its directory:",
+                self.turn(Action::Remove).map(remove),
+            )
+            .with(self.turn(Action::Retire).next().map(|_| LEFT_HOST)),
             Step::new(
                 "Give keepalived its new file, after `sudo apt install keepalived`. Firewalls must pass VRRP (IP protocol 112):",
                 floating.map(Target::start_keepalived),
             ),
-            self.restart(out),
+            Step::new("Restart one node at a time, and wait until it is back in the cluster:", restarts)
+                .with(remark(Action::Restart).or(restarted.first().map(|_| WITHOUT_SERVICE))),
             Step::new(
                 "Stop keepalived where the floating address no longer belongs:",
-                self.no_longer_floating.iter().map(stop),
+                self.turn(Action::StopKeepalived).map(stop),
             ),
-        ]);
-        steps
-    }
-
-    /// Returns the hosts on which this puts the change into force, in their turn.
-    pub(super) fn targets(&self, applied: Applied) -> impl Iterator<Item = &Target> {
-        let hosts = self.hosts.iter().filter(|it| it.applied == applied);
-        let mut targets = Vec::from_iter(hosts.map(|it| &it.target));
-        // A mistake shows first where no majority depends on it.
-        targets.sort_by_key(|it| applied == Applied::Start || !it.node.is_learner);
-        targets.into_iter()
-    }
-
-    fn start(&self, out: &Path) -> Step {
-        let start = |it: &Target| match it.fits_package {
-            true => it.start_service(),
-            false => it.hearthd(out),
-        };
-        Step {
-            remark: self
-                .targets(Applied::Start)
-                .any(|it| it.fits_package)
-                .then_some(WITHOUT_PACKAGE),
-            ..Step::new(
-                "Start each new node. If it replaces a member at the same address, run `nsctl cluster remove` first:",
-                self.targets(Applied::Start).map(start),
-            )
-        }
-    }
-
-    fn restart(&self, out: &Path) -> Step {
-        let targets = Vec::from_iter(self.targets(Applied::Restart));
-        let commands = targets
-            .chunk_by(|one, next| one.fits_package && next.fits_package)
-            .flat_map(|some| match some {
-                [one] if !one.fits_package => one.restart_hearthd(out).to_vec(),
-                _ => vec![restart_services(out, some)],
-            });
-        Step {
-            remark: match targets.iter().any(|it| it.fits_package) {
-                true => Some(WITHOUT_PACKAGE),
-                false => targets.first().map(|_| WITHOUT_SERVICE),
-            },
-            ..Step::new(
-                "Restart one node at a time, and wait until it is back in the cluster:",
-                commands,
-            )
-        }
+        ]
     }
 
     pub(super) fn json(&self, out: &Path) -> Json {
         let host = |it: &Changed| {
             let (node, directory) = (&it.target.node, out.join(&it.target.node.name));
-            json!({"host": node.host, "directory": directory.to_string_lossy(), "changes": it.changes, "applied_by": it.applied})
+            json!({"host": node.host, "directory": directory.to_string_lossy(), "changes": it.changes, "applied_by": self.applied_by(it).0})
         };
         json!({
             "nodes": self.hosts.iter().map(host).collect::<Json>(),
             "admin": self.admin,
-            "removed": self.removed.iter().map(Node::peer_addr).collect::<Json>(),
+            "removed": self.turn(Action::Remove).map(Node::peer_addr).collect::<Json>(),
             "warnings": self.warnings,
         })
     }

@@ -13,15 +13,16 @@ use hearth_cli::{Cluster, ClusterStatus, MemberStatus};
 use hearth_text::Secrets;
 
 use super::apply::{Apply, progress, stopped};
-use super::contents::{CLUSTER_KEY, Shared, new_key, read_bytes};
+use super::contents::{CLUSTER_KEY, Shared, new_key, open_secrets, read_bytes};
 use super::directory::{self, Edit, SECRET};
 use super::hosts::Hosts;
 use super::node::{ADMIN, failed, refused};
 use super::plan::Plan;
-use super::rollout::{Applied, Changed, Rollout, Step};
+use super::planner::Observed;
+use super::rollout::{Rollout, Step};
 use super::target::{Target, cluster_command};
 use super::verify::RELOAD_TIMEOUT;
-use super::views::{AdminClient, admin_session};
+use super::views::{AdminClient, View, admin_session};
 use crate::nsctl::command::cluster::cells::label;
 use crate::nsctl::command::cluster::enforced::Enforced;
 use crate::nsctl::failure::Failure;
@@ -73,7 +74,7 @@ impl RotateKey {
         crate::nsctl::platform::check_apply(std::env::consts::OS)?;
         let (out, admin) = (self.dir.as_path(), self.dir.join(ADMIN));
         let apply = Apply::plain(out, &self.words);
-        let mut step = 0;
+        let (mut step, mut playbook) = (0, None);
         if is_last_step_unfinished(out).await? {
             progress(
                 session,
@@ -82,7 +83,7 @@ impl RotateKey {
             step = 3;
         }
         // The first round checks the hosts, and ends a step that was interrupted.
-        while apply.change_hosts(session).await? {
+        while apply.change_hosts(session, &mut playbook)? {
             if step == 3 {
                 return apply.verify().await;
             }
@@ -120,43 +121,28 @@ impl RotateKey {
                 "leave one line of text in it, and run `nsctl cluster update`",
             ));
         }
-        let edit = |path, content: &[u8]| Edit {
-            path,
-            mode: SECRET,
-            content: content.to_vec(),
-        };
+        let key_in = |dir: &str| Edit::new(out.join(dir).join(CLUSTER_KEY), SECRET, &*content);
         let mut edits = vec![
-            edit(admin.join(ROTATION), &pending),
-            edit(admin.join(CLUSTER_KEY), &content),
+            Edit::new(admin.join(ROTATION), SECRET, pending),
+            key_in(ADMIN),
         ];
         let mut rollout = Rollout::default();
-        for member in &hosts.members {
-            let Some(settings) = &member.settings else {
-                continue;
-            };
-            edits.push(edit(
-                out.join(&member.node.name).join(CLUSTER_KEY),
-                &content,
-            ));
-            rollout.hosts.push(Changed {
-                target: Target::read(out, &member.node, settings),
-                changes: vec![CLUSTER_KEY.to_owned()],
-                applied: Applied::Reload,
-                is_copied: false,
-            });
+        for (node, settings) in hosts.written() {
+            edits.push(key_in(&node.name));
+            let mut found = Observed::default();
+            found.uncopied.push(CLUSTER_KEY.to_owned());
+            let target = Target::read(out, node, settings);
+            rollout.add(target, found.uncopied.clone(), found);
         }
         for member in &status.members {
-            if !rollout
-                .hosts
-                .iter()
-                .any(|it| Some(it.target.node.peer_addr()) == member.peer_addr)
-            {
+            if !(rollout.nodes()).any(|it| Some(it.peer_addr()) == member.peer_addr) {
                 rollout.warnings.push(format!(
                     "{} has no directory here: give it {ADMIN}/{CLUSTER_KEY} yourself",
                     label(member)
                 ));
             }
         }
+        rollout.warnings.extend(open_secrets(out, hosts.nodes()));
         directory::change(out, &edits, &[])?;
         let last = if step < 3 {
             Step::new("Make the next step:", [cluster_command("rotate-key", out)])
@@ -184,12 +170,7 @@ impl RotateKey {
         let deadline = Instant::now() + RELOAD_TIMEOUT;
         let work = async |cluster: &mut Cluster<'_>| loop {
             let status = cluster.status().await?;
-            let cluster_id = status.cluster_id.as_deref().unwrap_or_default();
-            let expected: Vec<_> = keys
-                .iter()
-                .map(|key| fingerprint(key, cluster_id))
-                .collect();
-            let late = |it| Some(format!("{}, which {}", label(it), lack(it, &expected)?));
+            let late = |it| Some(format!("{}, which {}", label(it), lack(it, keys, &status)?));
             let late: Vec<_> = status.members.iter().filter_map(late).collect();
             if late.is_empty() {
                 return Ok(status);
@@ -212,31 +193,21 @@ impl RotateKey {
 
 /// Returns true if the directories have one key, and a node that accepts it also accepts others.
 async fn is_last_step_unfinished(out: &Path) -> Result<bool, Failure> {
-    let [key] = &Shared::read(&out.join(ADMIN))?.keys()?[..] else {
-        return Ok(false);
-    };
+    let keys = Shared::read(&out.join(ADMIN))?.keys()?;
     let views = AdminClient::new(out)?.ask_until_known().await;
-    Ok(views.best().is_some_and(|view| {
-        let expected = [fingerprint(
-            key,
-            view.status.cluster_id.as_deref().unwrap_or_default(),
-        )];
-        let mut reports = view
-            .status
-            .members
-            .iter()
-            .filter(|it| it.reachable)
-            .filter_map(Enforced::of);
-        reports.any(|it| !it.has_keys(&expected))
+    Ok(views.best().is_some_and(|View { status, .. }| {
+        let members = status.members.iter().filter(|it| it.reachable);
+        let mut reports = members.filter_map(Enforced::of);
+        keys.len() == 1 && reports.any(|it| !it.has_keys(&keys, status))
     }))
 }
 
-/// Says why a member is not known to have the keys with these fingerprints.
-fn lack(member: &MemberStatus, expected: &[String]) -> Option<&'static str> {
+/// Says why a member is not known to have these keys.
+fn lack(member: &MemberStatus, keys: &[Vec<u8>], status: &ClusterStatus) -> Option<&'static str> {
     match Enforced::of(member) {
         _ if !member.reachable => Some("does not answer"),
         None => Some("does not report its keys: it is starting, or runs a version before 0.4.0"),
-        Some(enforced) if enforced.has_keys(expected) => None,
+        Some(enforced) if enforced.has_keys(keys, status) => None,
         Some(_) => Some("does not have the keys of admin/cluster.key"),
     }
 }

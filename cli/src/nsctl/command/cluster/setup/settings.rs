@@ -1,11 +1,11 @@
 //! The lines of a node's `hearthd.toml` that follow from the plan.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use toml::Value;
 
-use super::contents::{ACCESS, CA, CERTIFICATE, CLUSTER_KEY, PRIVATE_KEY};
+use super::contents::{CERTIFICATE, PRIVATE_KEY};
 use super::document::Document;
 use super::hosts::{Hosts, LISTED, Member, port_of};
 use super::node::{Node, failed};
@@ -28,59 +28,29 @@ pub(super) fn new(
     membership: &str,
     peers: Vec<String>,
 ) -> Result<Document, Failure> {
-    let line = |key: &str, value: Value| format!("{key} = {value}\n");
-    let line_if = |is_wanted: bool, key, value| match is_wanted {
-        true => line(key, value),
-        false => String::new(),
-    };
-    let data = [
-        "\n# Data, a daily snapshot, and the record of who changed what.\n".to_owned(),
-        line(
-            "storage",
-            format!("rocksdb:{}", plan.storage(node).display()).into(),
-        ),
-        line(
-            "snapshot-dir",
-            plan.snapshot_dir().display().to_string().into(),
-        ),
-        line(
-            "audit-log",
-            plan.audit_log(node).display().to_string().into(),
-        ),
-        line_if(plan.data_dir.is_some(), "create-parents", true.into()),
-    ];
-    let text = [
-        "# The settings of one node: hearthd --config FILE. `hearthd --help` describes all keys.\n"
-            .to_owned(),
-        line("paths-relative-to", "file".into()),
-        "\n# Clients, and the web page.\n".to_owned(),
-        line("host", node.client_host().into()),
-        line("port", i64::from(node.port).into()),
-        // A node with a host name does so anyway.
-        line_if(
-            node.ip().is_some() && !node.is_local() && !node.serves_itself_only,
-            "listen-localhost",
-            true.into(),
-        ),
-        line("http", i64::from(node.http_port).into()),
-        line("access", ACCESS.into()),
-        "\n# With tcp or pyro, tag queries leave out names whose daemons do not answer.\n"
-            .to_owned(),
-        line("health-check", plan.check().as_str().into()),
-        match node.serves_itself_only {
-            true => String::new(),
-            false => data.concat(),
-        },
-        "\n# The other nodes.\n".to_owned(),
-        line("peer-addr", node.peer_addr().into()),
-        line(membership, peers.into()),
-        line_if(node.is_learner, "learner", true.into()),
-        line("cluster-key-file", CLUSTER_KEY.into()),
-        line("peer-tls-cert", CERTIFICATE.into()),
-        line("peer-tls-key", PRIVATE_KEY.into()),
-        line("peer-tls-ca", CA.into()),
-    ]
-    .concat();
+    let path = |kind: &str, path: PathBuf| Value::from(format!("{kind}{}", path.display()));
+    let only = |is_wanted: bool, line| if is_wanted { line } else { "" };
+    let data = format!(
+        "\n# Data, a daily snapshot, and the record of who changed what.\nstorage = {}\nsnapshot-dir = {}\naudit-log = {}\n{}",
+        path("rocksdb:", plan.storage(node)),
+        path("", plan.snapshot_dir()),
+        path("", plan.audit_log(node)),
+        only(plan.data_dir.is_some(), "create-parents = true\n"),
+    );
+    // A node with a host name listens at localhost anyway.
+    let is_by_ip = node.ip().is_some() && !node.is_local() && !node.serves_itself_only;
+    let text = format!(
+        deployed!("templates/hearthd.toml.in"),
+        host = node.client_host(),
+        port = node.port,
+        localhost = only(is_by_ip, "listen-localhost = true\n"),
+        http = node.http_port,
+        check = plan.check(),
+        data = only(!node.serves_itself_only, &data),
+        peer_addr = node.peer_addr(),
+        membership = format_args!("{membership} = {}", Value::from(peers)),
+        learner = only(node.is_learner, "learner = true\n"),
+    );
     let mut settings = Document::parse(&text)?;
     apply_choices(&mut settings, plan, plan.reads);
     apply_floating(&mut settings, plan, node);
@@ -150,10 +120,7 @@ pub(super) fn apply(
     // Another list of founders could found a second cluster. A node with data needs neither list.
     let founders = hosts.members.iter().filter(|it| it.is_founder);
     let founders: BTreeSet<_> = founders.map(|it| it.node.peer_addr()).collect();
-    let listed = settings
-        .get("initial-cluster")
-        .and_then(|it| it.clone().try_into::<BTreeSet<String>>().ok());
-    if rejoins || listed != Some(founders) {
+    if rejoins || founders.is_empty() || settings.founders() != founders {
         settings.remove("initial-cluster");
         settings.mark("peer-addr", LISTED);
         match hosts.seeds(node) {
@@ -177,19 +144,15 @@ fn apply_floating(settings: &mut Document, plan: &Plan, node: &Node) {
 }
 
 fn apply_choices(settings: &mut Document, plan: &Plan, reads: Option<Reads>) {
-    for key in settings
-        .marked(SHARED)
-        .iter()
-        .filter(|it| !plan.settings.contains_key(*it))
-    {
-        settings.remove(key);
-    }
+    let mut gone = settings.marked(SHARED);
+    gone.retain(|it| !plan.settings.contains_key(it));
+    gone.iter().for_each(|key| settings.remove(key));
     for (key, value) in &plan.settings {
         settings.set(key, value.clone());
         settings.mark(key, SHARED);
     }
     if let Some(check) = plan.health_check {
-        settings.set("health-check", check.as_str());
+        settings.set("health-check", check.to_string());
     }
     // Without the default's line, a person can add their own.
     match reads {
@@ -198,11 +161,10 @@ fn apply_choices(settings: &mut Document, plan: &Plan, reads: Option<Reads>) {
         }
         Some(Reads::Linearizable) | None => {}
         Some(reads) => {
-            settings.set("reads", reads.as_str());
+            settings.set("reads", reads.to_string());
             settings.mark("reads", CHOSEN);
         }
     }
-    let files = [("tls-cert", CERTIFICATE), ("tls-key", PRIVATE_KEY)];
     match plan.client_tls.filter(|it| *it != client_tls(settings)) {
         None | Some(ClientTls::NeverOn) => {}
         Some(ClientTls::Off)
@@ -216,18 +178,10 @@ fn apply_choices(settings: &mut Document, plan: &Plan, reads: Option<Reads>) {
         Some(ClientTls::Off) => settings.set("tls", "off"),
         Some(mode) => {
             if settings.get("tls-cert").is_none() {
-                files
-                    .into_iter()
-                    .for_each(|(key, file)| settings.set(key, file));
+                settings.set("tls-cert", CERTIFICATE);
+                settings.set("tls-key", PRIVATE_KEY);
             }
-            settings.set(
-                "tls",
-                if mode == ClientTls::Optional {
-                    "optional"
-                } else {
-                    "required"
-                },
-            );
+            settings.set("tls", mode.to_string());
         }
     }
 }
@@ -236,10 +190,8 @@ fn apply_choices(settings: &mut Document, plan: &Plan, reads: Option<Reads>) {
 pub(super) fn apply_hmac_key(config: &mut Document, plan: &Plan) {
     match plan.settings.get("key") {
         Some(key) => {
-            config.set(
-                "key",
-                key.as_str().map_or_else(|| key.to_string(), str::to_owned),
-            );
+            let text = key.as_str().map_or_else(|| key.to_string(), str::to_owned);
+            config.set("key", text);
             config.mark("key", SHARED);
         }
         None => config.remove_marked(SHARED),
@@ -257,17 +209,10 @@ pub(super) fn client_tls(settings: &Document) -> ClientTls {
 
 /// Fails if a host has client TLS that the plan does not know of.
 pub(super) fn check_tls(plan: &Plan, hosts: &Hosts) -> Result<(), Failure> {
-    let has_tls = |it: &&Member| {
-        it.settings
-            .as_ref()
-            .is_some_and(|it| client_tls(it) != ClientTls::Off)
-    };
-    match (plan.client_tls, hosts.members.iter().find(has_tls)) {
-        (None | Some(ClientTls::NeverOn), Some(member)) => Err(failed(
-            format!(
-                "{}/{SETTINGS} has TLS for clients, but {PLAN} does not",
-                member.node.name
-            ),
+    let has_tls = |it: &(&Node, &Document)| client_tls(it.1) != ClientTls::Off;
+    match (plan.client_tls, hosts.written().find(has_tls)) {
+        (None | Some(ClientTls::NeverOn), Some((Node { name, .. }, _))) => Err(failed(
+            format!("{name}/{SETTINGS} has TLS for clients, but {PLAN} does not"),
             r#"in admin/cluster.toml, set client-tls to "required" or "optional" to keep it, or to "off" to turn it off"#,
         )),
         _ => Ok(()),

@@ -1,6 +1,6 @@
 //! The output of `cluster init`: what was written, and the commands that remain to be run.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::SystemTime;
 
 use hearth_cli::Address;
@@ -14,7 +14,7 @@ use super::target::{
 };
 use crate::nsctl::command::certs::date;
 use crate::nsctl::outcome::Outcome;
-use crate::nsctl::platform::set_variables;
+use crate::nsctl::platform::{check_apply, set_variables};
 
 /// The output about some new nodes, while it is put together.
 pub(super) struct Steps<'a> {
@@ -80,11 +80,16 @@ impl<'a> Steps<'a> {
         self.command(cluster_command("verify", self.out));
         self.clients();
         self.failover();
+        if !self.nodes().any(Node::has_neighbours) && check_apply(std::env::consts::OS).is_ok() {
+            let apply = cluster_command("apply", self.out);
+            self.paragraph(format!("Next, run `{apply}`, which makes all steps."));
+        }
         self.outcome(Some(tolerated))
     }
 
-    /// `is_replacement` is true if an earlier node had the address of `node`.
-    pub(super) fn of_added_node(mut self, node: &Node, is_replacement: bool) -> Outcome {
+    /// `is_replacement` is true if an earlier node had the address of this one.
+    pub(super) fn of_added_node(mut self, is_replacement: bool) -> Outcome {
+        let node = &self.targets[0].node;
         self.say(format!("The certificate expires on {}.", self.valid_until));
         if is_replacement {
             self.step("Remove the earlier node at this address, if it is still a member:");
@@ -111,14 +116,12 @@ impl<'a> Steps<'a> {
         self.step("Check that it has joined:");
         self.command(cluster_command("verify", self.out));
         if node.serves_itself_only {
-            self.say("");
-            self.say(format!(
+            self.paragraph(format!(
                 "Programs on {} use this node as long as PYRO_NS_HOST is not set there.",
                 node.host
             ));
         } else if node.is_learner && self.plan.floating_address.is_none() {
-            self.say("");
-            self.say(format!(
+            self.paragraph(format!(
                 "Programs on other machines may find this learner by broadcast, and then depend on {}. --local prevents that.",
                 node.host
             ));
@@ -140,12 +143,12 @@ impl<'a> Steps<'a> {
                 "Lookups need no majority: they always come from the node's own copy, which may be old."
             }
         };
-        self.say(format!("Reads: {} (--reads). {meaning}", reads.as_str()));
+        self.say(format!("Reads: {reads} (--reads). {meaning}"));
     }
 
     /// Says what health checks do to daemons.
     fn health_checks(&mut self) {
-        let check = self.plan.check().as_str();
+        let check = self.plan.check();
         self.say(format!(
             "Health checks: {check} (--health-check). They hide the names of dead daemons from tag queries."
         ));
@@ -283,7 +286,7 @@ impl<'a> Steps<'a> {
         };
         let json = json!({
             "nodes": self.nodes().map(node).collect::<Json>(),
-            "admin_config": self.admin_config().to_string_lossy(),
+            "admin_config": self.out.join(ADMIN).join(NSCTL).to_string_lossy(),
             "client_tls": self.plan.requires_tls(),
             "valid_until": self.valid_until,
             "floating_address": self.plan.floating_address,
@@ -297,19 +300,13 @@ impl<'a> Steps<'a> {
     }
 
     fn page(&self, node: &Node) -> String {
-        let scheme = if self.plan.requires_tls() {
-            "https"
-        } else {
-            "http"
-        };
-        format!(
-            "{scheme}://{}/",
-            Address::tcp(node.client_host(), node.http_port)
-        )
+        let secure = if self.plan.requires_tls() { "s" } else { "" };
+        let address = Address::tcp(node.client_host(), node.http_port);
+        format!("http{secure}://{address}/")
     }
 
-    fn admin_config(&self) -> PathBuf {
-        self.out.join(ADMIN).join(NSCTL)
+    fn paragraph(&mut self, line: String) {
+        self.lines.extend([String::new(), line]);
     }
 
     fn say(&mut self, line: impl Into<String>) {
@@ -318,8 +315,7 @@ impl<'a> Steps<'a> {
 
     fn step(&mut self, text: &str) {
         self.step_count += 1;
-        self.say("");
-        self.say(format!("{}. {text}", self.step_count));
+        self.paragraph(format!("{}. {text}", self.step_count));
     }
 
     fn command(&mut self, command: impl AsRef<str>) {

@@ -5,13 +5,12 @@
 
 use std::path::{Component, Path};
 
-use hearth_settings::Sources;
-
 use super::contents::NSCTL;
 use super::document::Document;
 use super::keepalived::KEEPALIVED;
 use super::node::{ADMIN, Node};
 use super::plan::{PACKAGE_DATA_DIR, SETTINGS};
+use super::planner::Role;
 use crate::nsctl::platform::check_apply;
 pub(super) use crate::nsctl::platform::word;
 
@@ -33,20 +32,15 @@ pub(super) struct Target {
 impl Target {
     /// Creates the target of a node with these settings. `has` tells if its directory has a file.
     pub(super) fn new(node: &Node, settings: &Document, has: impl Fn(&str) -> bool) -> Self {
-        let sources = Sources::of_another_host(SETTINGS, &settings.text());
+        let sources = settings.sources();
+        let named = sources.named_files().into_iter();
         let mut files = vec![SETTINGS.to_owned()];
-        for name in sources
-            .named_files()
-            .into_iter()
-            .filter_map(|it| file_name(it.1))
-        {
+        for name in named.filter_map(|it| file_name(it.1)) {
             if has(name) && !files.iter().any(|it| it == name) {
                 files.push(name.to_owned());
             }
         }
-        let data_dir = settings
-            .string("storage")
-            .and_then(|it| it.strip_prefix("rocksdb:"));
+        let data_dir = settings.data_dir();
         let has_place = data_dir.is_none_or(|it| Path::new(it).starts_with(PACKAGE_DATA_DIR));
         Self {
             node: node.clone(),
@@ -61,6 +55,13 @@ impl Target {
         Self::new(node, settings, |file| {
             out.join(&node.name).join(file).is_file()
         })
+    }
+
+    pub(super) const fn role(&self) -> Role {
+        match (self.node.is_learner, self.has_keepalived) {
+            (true, _) => Role::Learner,
+            (false, floats) => Role::Voter { floats },
+        }
     }
 
     /// Returns true if the commands copy the file that the settings name by this path.
@@ -79,10 +80,8 @@ impl Target {
     /// Copies the files that the host needs.
     pub(super) fn copy(&self, out: &Path) -> String {
         let Node { host, name, .. } = &self.node;
-        let (dir, target) = (
-            path_word(&out.join(name)),
-            self.scp_target(&format!("{name}/")),
-        );
+        let dir = path_word(&out.join(name));
+        let target = self.scp_target(&format!("{name}/"));
         let mut files = self.file_words();
         if self.has_keepalived {
             files += &format!(" {KEEPALIVED}");
@@ -159,10 +158,8 @@ pub(super) fn restart_services(out: &Path, targets: &[&Target]) -> String {
 
 /// Returns a command for the cluster in `out`.
 pub(super) fn nsctl(out: &Path, words: &str) -> String {
-    format!(
-        "nsctl --config {} {words}",
-        path_word(&out.join(ADMIN).join(NSCTL))
-    )
+    let config = path_word(&out.join(ADMIN).join(NSCTL));
+    format!("nsctl --config {config} {words}")
 }
 
 /// Returns a command such as `cluster verify`, which takes the cluster's directory.

@@ -26,8 +26,9 @@ use super::init::{check_free, check_offline};
 use super::keepalived;
 use super::node::{ADMIN, Node, failed};
 use super::peers::Peers;
-use super::plan::{ClientTls, PACKAGE_DATA_DIR, PLAN, Plan, SETTINGS};
-use super::rollout::{Applied, Changed, PAUSE_WARNING, Rollout, Step};
+use super::plan::{ClientTls, INTERFACE, PACKAGE_DATA_DIR, PLAN, Plan, SETTINGS};
+use super::planner::{Keepalived, Observed, Process};
+use super::rollout::{PAUSE_WARNING, Rollout, Step};
 use super::settings;
 use super::target::Target;
 use crate::nsctl::command::certs::{Authority, Pair};
@@ -96,8 +97,8 @@ pub(super) struct Lab {
     plan: Plan,
     pub(super) hosts: Hosts,
     pub(super) shared: Shared,
-    /// True if the plan has got a `data-dir` that its file lacks.
-    has_new_data_dir: bool,
+    /// The keys of the plan that its file is to get, each with its value and the reason.
+    additions: Vec<(&'static str, String, &'static str)>,
 }
 
 /// The changes of the directories, before they are written.
@@ -142,21 +143,36 @@ impl Lab {
             plan,
             hosts,
             shared,
-            has_new_data_dir: false,
+            additions: Vec::new(),
         })
     }
 
     /// Gives new nodes, and those for which `moves` is true, the service's place for data in place of their own directory,
     /// where the service may not write.
     pub(super) fn fit_to_service(&mut self, moves: impl Fn(&Node) -> bool) {
-        self.has_new_data_dir = self.plan.data_dir.is_none();
-        self.plan
-            .data_dir
-            .get_or_insert(PACKAGE_DATA_DIR.to_owned());
+        if self.plan.data_dir.is_none() {
+            let dir = PACKAGE_DATA_DIR.to_owned();
+            self.plan.data_dir = Some(dir.clone());
+            self.additions.push(("data-dir", dir, "for the service"));
+        }
         let members = self.hosts.members.iter_mut().filter(|it| moves(&it.node));
         members
             .filter_map(|it| it.settings.as_mut())
             .for_each(settings::fit_to_service);
+    }
+
+    /// Replaces the default interface if the voters all have one other in the floating address's subnet.
+    pub(super) fn fit_interface(&mut self, fitting: impl Fn(&Node) -> Vec<String>) {
+        let voters = self.hosts.voters().filter(|it| it.interface.is_none());
+        let mut found = Vec::from_iter(voters.map(fitting));
+        found.dedup();
+        if let ([names], INTERFACE) = (&found[..], self.plan.interface())
+            && let [name] = &names[..]
+            && hearth_net::interface_name(name).is_ok_and(|it| it != INTERFACE)
+        {
+            self.plan.floating_interface = Some(name.clone());
+            (self.additions).push(("floating-interface", name.clone(), "from the hosts"));
+        }
     }
 
     pub(super) fn draft(&self, out: &Path, extras: Extras) -> Result<Draft, Failure> {
@@ -180,10 +196,8 @@ impl Update {
         if !self.dry_run {
             draft.write(out)?;
         }
-        let mut lines = Vec::from_iter(
-            self.dry_run
-                .then(|| "Dry run, nothing was written.".to_owned()),
-        );
+        let dry = self.dry_run.then_some("Dry run, nothing was written.");
+        let mut lines = Vec::from_iter(dry.map(str::to_owned));
         lines.extend(draft.rollout.lines(out, Step::verify(out)));
         let mut json = draft.rollout.json(out);
         json["dry_run"] = self.dry_run.into();
@@ -233,15 +247,14 @@ impl<'a> Work<'a> {
         // First, so that a crash leaves no host marked as listed that is not.
         work.update_admin(&out.join(ADMIN))?;
         work.update_vrrp()?;
-        if lab.has_new_data_dir {
-            work.add_to_plan("data-dir", PACKAGE_DATA_DIR.into(), "for the service")?;
+        for (key, value, why) in &lab.additions {
+            work.add_to_plan(key, value.as_str().into(), why)?;
         }
         for member in &hosts.members {
-            let changed = match &member.settings {
+            match &member.settings {
                 Some(old) => work.update_host(member, old, extras)?,
                 None => work.add_host(member)?,
-            };
-            work.rollout.hosts.push(changed);
+            }
         }
         if work.rollout.pauses(hosts.voters().count()) {
             work.warn(PAUSE_WARNING);
@@ -277,12 +290,13 @@ impl<'a> Work<'a> {
                 "{PLAN}: floating-interface has no effect without floating-address"
             ));
         }
-        for node in hosts
-            .nodes()
-            .filter(|it| it.interface.is_some() && plan.floating_of(it).is_none())
-        {
+        let is_idle = |it: &&Node| it.interface.is_some() && plan.floating_of(it).is_none();
+        for node in hosts.nodes().filter(is_idle) {
             self.warn(format!("{PLAN}: the interface of {} has no effect, because no floating address moves there", node.name));
         }
+        self.rollout
+            .warnings
+            .extend(contents::open_secrets(self.out, hosts.nodes()));
         let access = read_rules(&self.out.join(ADMIN).join(ACCESS))?;
         access
             .warnings(None)
@@ -308,37 +322,24 @@ impl<'a> Work<'a> {
                 "{name:?} is ignored: the directory is not named after the host in its peer-addr, or that is no valid host"
             ));
         }
-        let mut stores = hosts
-            .members
-            .iter()
-            .filter_map(|it| it.settings.as_ref()?.string("storage"));
-        if let Some(dir) = plan
-            .data_dir
-            .as_ref()
-            .filter(|dir| !stores.any(|it| it.contains(*dir)))
+        let mut stores = hosts.written().filter_map(|it| it.1.string("storage"));
+        if let Some(dir) = &plan.data_dir
+            && !stores.any(|it| it.contains(dir))
         {
             self.warn(format!(
                 "data-dir {dir} applies only to new hosts: data is never moved"
             ));
         }
-        self.rollout.removed.clone_from(&hosts.removed);
+        let left = |it: &Node| (it.clone(), Observed::default());
+        self.rollout.removed.extend(hosts.removed.iter().map(left));
         Ok(())
     }
 
     /// Warns if the voters that stay cannot admit or remove a node by themselves.
     fn check_majority(&mut self) {
-        let staying = self
-            .hosts
-            .members
-            .iter()
-            .filter(|it| it.settings.is_some() && !it.node.is_learner)
-            .count();
-        let leaving = self
-            .hosts
-            .removed
-            .iter()
-            .filter(|it| !it.is_learner)
-            .count();
+        let hosts = self.hosts;
+        let staying = hosts.written().filter(|it| !it.0.is_learner).count();
+        let leaving = hosts.removed.iter().filter(|it| !it.is_learner).count();
         if staying > 0 && staying <= leaving {
             self.warn(format!(
                 "only {staying} of {} voters stay. Unless the others were removed before, the steps work only while they still run; \
@@ -369,10 +370,8 @@ impl<'a> Work<'a> {
         }
         let mut config = Document::read(&admin.join(NSCTL))?;
         let earlier = config.text();
-        config.set(
-            "endpoints",
-            hosts.voters().map(Node::address).collect::<Vec<_>>(),
-        );
+        let endpoints = Vec::from_iter(hosts.voters().map(Node::address));
+        config.set("endpoints", endpoints);
         // While TLS is optional, some nodes may still have the mode before it.
         match (plan.client_tls, config.string("tls-ca")) {
             (Some(ClientTls::Required), None) => config.set("tls-ca", CA),
@@ -387,7 +386,7 @@ impl<'a> Work<'a> {
                 .map(|key| format!("{NSCTL}: {}", config.change(key)));
             self.rollout.admin.extend(changes);
             self.write(admin.join(EARLIER_NSCTL), directory::SECRET, earlier);
-            self.write(admin.join(NSCTL), PUBLIC, config.text());
+            self.write(admin.join(NSCTL), config.mode(), config.text());
         }
         Ok(())
     }
@@ -407,7 +406,7 @@ impl<'a> Work<'a> {
         Ok(())
     }
 
-    fn add_host(&mut self, member: &Member) -> Result<Changed, Failure> {
+    fn add_host(&mut self, member: &Member) -> Result<(), Failure> {
         let (node, now) = (member.node.clone(), SystemTime::now());
         let hint = "it lacks the hearthd.toml of this host: put that back, or move the directory away to get a new one";
         check_free(&self.out.join(&node.name), hint)?;
@@ -416,20 +415,15 @@ impl<'a> Work<'a> {
         let mut new = settings::new(self.plan, &node, "join", Vec::new())?;
         settings::apply(&mut new, self.plan, self.hosts, member, true);
         let rank = self.hosts.rank(&node);
-        let directory = contents::of_node(self.plan, &node, rank, &new, self.shared, &made)?;
-        let target = Target::new(&node, &new, |file| directory.has(file));
+        let (directory, target) =
+            contents::of_node(self.plan, &node, rank, &new, self.shared, &made)?;
         self.checked.add_settings(&target, None, &new);
         self.peers.add(&node, None, &new, Some(&made));
         self.directories.push(directory);
-        if self.plan.floating_of(&node).is_some() {
-            self.rollout.floating.push(node.clone());
-        }
-        Ok(Changed {
-            target,
-            changes: Vec::new(),
-            applied: Applied::Start,
-            is_copied: false,
-        })
+        let mut found = Observed::default();
+        (found.process, found.keepalived) = (Process::Absent, Keepalived::Off);
+        self.rollout.add(target, Vec::new(), found);
+        Ok(())
     }
 
     fn update_host(
@@ -437,36 +431,31 @@ impl<'a> Work<'a> {
         member: &Member,
         old: &Document,
         extras: Extras,
-    ) -> Result<Changed, Failure> {
+    ) -> Result<(), Failure> {
         let rejoins = extras.rejoin;
         let (node, mut new) = (member.node.clone(), old.clone());
-        let (mut changes, mut applied) = (Vec::new(), Applied::Nothing);
+        let mut found = Observed::default();
         let dir = self.out.join(&node.name);
         for (name, mode, content) in self.shared.files() {
             let before = read_bytes(&dir.join(name)).unwrap_or_default();
             if before != content {
                 self.check_replaced(&node, name, before)?;
                 self.write(dir.join(name), mode, content);
-                changes.push(name.to_owned());
-                applied = Applied::Reload;
+                found.uncopied.push(name.to_owned());
             }
         }
         settings::apply(&mut new, self.plan, self.hosts, member, rejoins);
-        for key in new.changed() {
-            changes.push(new.change(key));
-            applied = applied.max(match is_for_first_start(key) {
-                true => Applied::NextStart,
-                false => Applied::Restart,
-            });
-        }
-        let mut files = self.update_floating(&node, old, &new)?;
+        let (mut changes, keys) = (found.uncopied.clone(), new.changed());
+        changes.extend(keys.iter().map(|key| new.change(key)));
+        let pending = keys.iter().filter(|key| !is_for_first_start(key));
+        found.pending.extend(pending.map(ToString::to_string));
+        let file = self.update_floating(&node, old, &new, &mut found.keepalived)?;
         let made = self.update_certificate(&node, extras.renew_certificates)?;
         self.peers.add(&node, Some(old), &new, made.as_ref());
-        files.extend(made.map(|_| CERTIFICATE));
-        if !files.is_empty() {
-            changes.extend(files.into_iter().map(str::to_owned));
-            applied = applied.max(Applied::Reload);
-        }
+        let files = file.into_iter().chain(made.map(|_| CERTIFICATE));
+        changes.extend(files.clone().map(str::to_owned));
+        let files = files.chain(keys.first().map(|_| SETTINGS));
+        found.uncopied.extend(files.map(str::to_owned));
         self.check_settings(member, old, &new);
         if rejoins && node.is_learner && new.get("storage").is_some() {
             self.warn(format!(
@@ -475,30 +464,20 @@ impl<'a> Work<'a> {
             ));
         }
         if new.text() != old.text() || !old.changed().is_empty() {
-            self.write(dir.join(SETTINGS), PUBLIC, new.text());
+            self.write(dir.join(SETTINGS), new.mode(), new.text());
         }
         let has = |file: &str| dir.join(file).is_file() || changes.iter().any(|it| it == file);
         let target = Target::new(&node, &new, has);
         self.checked.add_settings(&target, Some(old), &new);
         self.checked.add_files(self.out, &node, &new);
-        Ok(Changed {
-            target,
-            changes,
-            applied,
-            is_copied: false,
-        })
+        self.rollout.add(target, changes, found);
+        Ok(())
     }
 
     /// Warns if replacing a host's file loses an edit, or separates the node from the others.
     fn check_replaced(&mut self, node: &Node, file: &str, before: Vec<u8>) -> Result<(), Failure> {
         let (name, out) = (&node.name, self.out);
-        let time = |dir: &str| {
-            out.join(dir)
-                .join(file)
-                .metadata()
-                .and_then(|it| it.modified())
-                .ok()
-        };
+        let time = |dir: &str| out.join(dir).join(file).metadata().ok()?.modified().ok();
         if file == CLUSTER_KEY
             && let Ok(Secrets { listed: old, .. }) = Secrets::parse(&before, usize::MAX)
         {
@@ -506,11 +485,8 @@ impl<'a> Work<'a> {
             if !old.contains(&new[0]) || !new.contains(&old[0]) {
                 self.warn("nodes with the previous cluster.key cannot talk to nodes with this one. To change the key of a running cluster without an outage, use `nsctl cluster rotate-key`");
                 self.warn(format!("the previous key is kept as {ADMIN}/{file}.old"));
-                self.write(
-                    out.join(ADMIN).join(format!("{file}.old")),
-                    directory::SECRET,
-                    before,
-                );
+                let kept = out.join(ADMIN).join(format!("{file}.old"));
+                self.write(kept, directory::SECRET, before);
             }
         } else if file == ACCESS && time(name) > time(ADMIN) {
             self.warn(format!(
@@ -535,12 +511,21 @@ impl<'a> Work<'a> {
         let reads = member
             .reads
             .filter(|_| new.get("reads").is_some())
-            .map(|it| it.as_str());
-        for (key, value) in expected.into_iter().chain([("reads", reads)]) {
+            .map(|it| it.to_string());
+        for (key, value) in expected.into_iter().chain([("reads", reads.as_deref())]) {
             if let Some(value) = value.filter(|it| new.string(key) != Some(it)) {
                 self.warn(format!(
                     "{name}/{SETTINGS} keeps your own choice in place of {key} = \"{value}\""
                 ));
+            }
+        }
+        let unchosen = [
+            ("reads", member.reads.is_none()),
+            ("health-check", self.plan.health_check.is_none()),
+        ];
+        for (key, _) in unchosen.into_iter().filter(|it| it.1) {
+            if let Some(value) = new.get(key) {
+                self.warn(format!("{PLAN} has no {key}, so {name} keeps {key} = {value}. To change that, set it at the top of {PLAN}"));
             }
         }
         if new.changed().contains(&"initial-cluster") {
@@ -555,11 +540,7 @@ impl<'a> Work<'a> {
     }
 
     fn write(&mut self, path: PathBuf, mode: u32, content: impl Into<Vec<u8>>) {
-        self.edits.push(Edit {
-            path,
-            mode,
-            content: content.into(),
-        });
+        self.edits.push(Edit::new(path, mode, content));
     }
 
     fn warn(&mut self, text: impl Into<String>) {

@@ -8,14 +8,16 @@ use hearth_admin::findings::{Finding, Kind};
 use hearth_cli::{Cluster, ClusterStatus, Health, MemberStatus};
 use serde_json::{Value as Json, json};
 
-use super::comparison::{Comparison, running};
-use super::contents::read_bytes;
+use super::comparison::{Comparison, has_outside_key};
+use super::contents::{open_secrets, read_bytes};
 use super::keepalived::{KEEPALIVED, digest_in};
 use super::node::{ADMIN, Node};
-use super::rollout::{Applied, Changed, Rollout, Step};
+use super::planner::{Action, Keepalived, Observed, Process};
+use super::record::{CATCH_UP, Record, last_run};
+use super::rollout::{Changed, Rollout, Step};
 use super::target::{Target, cluster_command};
 use super::update::Lab;
-use super::views::take;
+use super::views::{AdminClient, take};
 use crate::nsctl::command::cluster::cells::label;
 use crate::nsctl::command::cluster::enforced::Enforced;
 use crate::nsctl::exit_code::EXIT_CONFLICT;
@@ -58,18 +60,20 @@ impl Verify {
     pub(super) async fn compare(out: &Path, session: &Session) -> Result<Outcome, Failure> {
         let lab = Lab::read(out)?;
         let pending = lab.pending(out)?;
-        if let Some(report) = Report::of_unwritten(out, &pending) {
+        let record = Record::read(out)?;
+        if let Some(mut report) = Report::of_unwritten(out, &pending) {
+            let views = AdminClient::new(out)?.ask().await;
+            report.behind = record.unknown(views.members().filter_map(last_run));
+            report.warnings.extend(open_secrets(out, lab.hosts.nodes()));
             return Ok(report.outcome(EXIT_CONFLICT));
         }
         let request = async |waited| {
             let work = async |cluster: &mut Cluster<'_>| {
                 let health = health_status::ask(cluster, TIMEOUT.saturating_sub(waited)).await?;
-                Ok(Report::of_running(
-                    out,
-                    &lab,
-                    &cluster.status().await?,
-                    health,
-                ))
+                let status = cluster.status().await?;
+                let mut report = Report::of_running(out, &lab, &status, health);
+                report.behind = record.unknown(status.members.iter().filter_map(last_run));
+                Ok(report)
             };
             let (report, exit_code) = match session.on_cluster_as_admin(work).await {
                 Ok(report) => (report, EXIT_CONFLICT),
@@ -97,6 +101,8 @@ struct Report {
     /// Each host with its problems.
     hosts: Vec<(String, Vec<String>)>,
     warnings: Vec<String>,
+    /// Why this copy of the directory is behind the hosts. Its steps would then undo a change.
+    behind: Option<String>,
     shortcut: Vec<String>,
     steps: Vec<Step>,
     /// True if a problem may go away by itself: a node notices a copied file, or has just been started.
@@ -111,10 +117,8 @@ struct Report {
 impl Report {
     /// Returns the report if the directories are not what `cluster update` would write.
     fn of_unwritten(out: &Path, pending: &Rollout) -> Option<Self> {
-        let changed = pending
-            .hosts
-            .iter()
-            .filter(|it| it.applied != Applied::Nothing);
+        let differs = |it: &&Changed| !it.changes.is_empty() || pending.needs(it, Action::Start);
+        let changed = pending.hosts.iter().filter(differs);
         let changed = changed.map(|it| (it.target.node.name.as_str(), it.changes.join(", ")));
         let admin = (!pending.admin.is_empty()).then(|| (ADMIN, pending.admin.join(", ")));
         let host = |(name, changes): (&str, String)| {
@@ -154,7 +158,6 @@ impl Report {
     }
 
     fn of_running(out: &Path, lab: &Lab, status: &ClusterStatus, health: Health) -> Self {
-        let cluster_id = status.cluster_id.as_deref().unwrap_or_default();
         let (mut report, mut rollout) = (Self::default(), Rollout::default());
         report.findings = findings(&health);
         // A learner that is switched off is not worth a wait.
@@ -172,69 +175,42 @@ impl Report {
             ));
         }
         // A key in the directories is compared with the other settings.
-        let has_outside_key = status
-            .members
-            .iter()
-            .filter_map(running)
-            .any(|it| it.overridden.contains_key("key"));
+        let has_outside_key = status.members.iter().any(has_outside_key);
         let mut unmatched = Vec::from_iter(&status.members);
-        for (node, settings) in lab
-            .hosts
-            .members
-            .iter()
-            .filter_map(|it| Some((&it.node, it.settings.as_ref()?)))
-        {
-            let (mut found, mut applied) = (Comparison::default(), Applied::Start);
+        for (node, settings) in lab.hosts.written() {
+            let (mut found, mut observed) = (Comparison::default(), Observed::default());
+            let dir = out.join(&node.name);
             if let Some(member) = take(&mut unmatched, node) {
-                found = Comparison::with_directory(
-                    member,
-                    node,
-                    &out.join(&node.name),
-                    settings,
-                    cluster_id,
-                );
-                if let Some(problem) = keepalived_problem(status, member, &out.join(&node.name))
+                found = Comparison::with_directory(member, node, &dir, settings, status);
+                if let Some(problem) = keepalived_problem(status, member, &dir)
                     && !found.pending.iter().any(|it| it == "floating-address")
                     && is_address_free
                 {
                     found.problems.push(problem.to_owned());
-                    rollout.floating.push(node.clone());
+                    observed.keepalived = Keepalived::Off;
                 }
                 if has_outside_key {
                     found.problems.extend(hmac_problem(status, member));
                 }
-                applied = match (found.pending.is_empty(), found.uncopied.is_empty()) {
-                    (false, _) => Applied::Restart,
-                    (true, false) => Applied::Reload,
-                    (true, true) => Applied::Nothing,
-                };
             } else {
-                found.problems.push(
-                    "is not a member: it does not run, or its log says why it cannot join"
-                        .to_owned(),
-                );
+                let text = "is not a member: it does not run, or its log says why it cannot join";
+                found.problems.push(text.to_owned());
+                observed.process = Process::Absent;
             }
-            let is_copied = applied != Applied::Start && found.uncopied.is_empty();
-            let target = Target::read(out, node, settings);
-            rollout.hosts.push(Changed {
-                target,
-                changes: Vec::new(),
-                applied,
-                is_copied,
-            });
+            observed.uncopied.extend(found.uncopied.clone());
+            observed.pending.clone_from(&found.pending);
+            rollout.add(Target::read(out, node, settings), Vec::new(), observed);
             report.add(&node.name, found);
         }
         for node in &lab.hosts.removed {
             if take(&mut unmatched, node).is_some() {
-                report.hosts.push((
-                    node.name.clone(),
-                    vec!["is not in cluster.toml, but still a member".to_owned()],
-                ));
-                rollout.removed.push(node.clone());
+                let problem = "is not in cluster.toml, but still a member".to_owned();
+                report.hosts.push((node.name.clone(), vec![problem]));
+                rollout.removed.push((node.clone(), Observed::default()));
             }
         }
         for member in unmatched {
-            let mut found = Comparison::with_admin(member, &out.join(ADMIN), cluster_id);
+            let mut found = Comparison::with_admin(member, &out.join(ADMIN), status);
             found.problems.extend(hmac_problem(status, member));
             if member.voter {
                 found.problems.push("votes, but is not in cluster.toml: list it there, or run `nsctl cluster remove`".to_owned());
@@ -245,10 +221,7 @@ impl Report {
             }
             report.add(&label(member), found);
         }
-        let restarts_voter = rollout
-            .hosts
-            .iter()
-            .any(|it| it.applied == Applied::Restart && !it.target.node.is_learner);
+        let restarts_voter = rollout.turn(Action::Restart).any(|it| !it.is_learner);
         if restarts_voter && status.members.iter().any(|it| it.voter && !it.reachable) {
             let warning = "first start the voters that do not answer: until then, each restart may leave the cluster without a majority";
             report.warnings.push(warning.to_owned());
@@ -283,7 +256,8 @@ impl Report {
     }
 
     /// `exit_code` applies unless all hosts are verified.
-    fn outcome(self, exit_code: u8) -> Outcome {
+    fn outcome(mut self, exit_code: u8) -> Outcome {
+        (self.warnings).extend(self.behind.iter().map(|it| format!("{it}; {CATCH_UP}")));
         let is_verified = self.is_verified();
         let host = |(host, problems): &(String, Vec<String>)| json!({"host": host, "verified": problems.is_empty(), "problems": problems});
         let json = json!({"verified": is_verified, "nodes": self.hosts.iter().map(host).collect::<Json>(), "warnings": self.warnings, "health": self.health});
@@ -296,7 +270,7 @@ impl Report {
         }
         lines.extend(self.warnings.iter().map(|it| format!("warning: {it}")));
         lines.extend(self.health_lines());
-        if !is_verified {
+        if !is_verified && self.behind.is_none() {
             lines.extend(self.shortcut);
             lines.extend(Step::lines(self.steps));
         }

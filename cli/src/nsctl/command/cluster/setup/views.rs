@@ -95,6 +95,10 @@ impl Views {
         self.earlier_count > 0 && self.earlier_count == self.all.len()
     }
 
+    pub(super) fn members(&self) -> impl Iterator<Item = &MemberStatus> {
+        self.all.iter().flat_map(|it| &it.status.members)
+    }
+
     /// Returns the view in which the most voters serve.
     pub(super) fn best(&self) -> Option<&View> {
         self.all
@@ -193,15 +197,9 @@ pub(super) fn take<'a>(
         |it: &&MemberStatus| hearth_net::host_of(&addr(it)).eq_ignore_ascii_case(&node.host);
     let is_it = |it: &&MemberStatus| addr(it).eq_ignore_ascii_case(&node.peer_addr());
     // A learner without a disk may have left an earlier id behind.
-    let exact = members
-        .iter()
-        .position(|it| is_it(it) && it.reachable)
-        .or_else(|| members.iter().position(is_it));
-    let index = exact.or_else(|| {
-        members
-            .iter()
-            .position(is_here)
-            .filter(|_| !node.has_neighbours())
-    })?;
+    let answering = members.iter().position(|it| is_it(it) && it.reachable);
+    let exact = answering.or(members.iter().position(is_it));
+    let moved = members.iter().position(is_here);
+    let index = exact.or(moved.filter(|_| !node.has_neighbours()))?;
     Some(members.remove(index))
 }

@@ -62,6 +62,10 @@ pub(crate) struct Wait {
     /// For the playbook: no more voters than this could fail before the change, so no more need to afterwards
     #[arg(long, hide = true)]
     could_fail: Option<usize>,
+
+    /// For the playbook: a warning of the plan, which is the likely cause of a failure
+    #[arg(long, hide = true)]
+    suspect: Option<String>,
 }
 
 impl Wait {
@@ -95,17 +99,29 @@ impl Wait {
             };
             (found.map(drop), timeout)
         };
-        let (yes, no, hint) = match self.may_stop {
-            true => ("may stop", "must not be stopped", MEND_FIRST),
-            false => (
-                "is back in the cluster",
-                "is not back in the cluster",
-                READ_LOG,
-            ),
+        let done = |text| {
+            Ok(Outcome::done(
+                format!("{name} {text}"),
+                json!({"host": name}),
+            ))
         };
-        let (found, json) = (poll(request).await, json!({"host": name}));
-        found.map_err(|reason| refused(format!("{name} {no}: {reason}"), hint))?;
-        Ok(Outcome::done(format!("{name} {yes}"), json))
+        match (poll(request).await, self.may_stop) {
+            (Ok(()), true) => done("may stop"),
+            (Ok(()), false) => done("is back in the cluster"),
+            (Err(why), true) => Err(refused(
+                format!("{name} must not be stopped: {why}"),
+                MEND_FIRST,
+            )),
+            (Err(why), false) => {
+                let why =
+                    Vec::from_iter(self.suspect.clone().into_iter().chain([why])).join(".\n  ");
+                let hint = format!("{READ_LOG}. {}", member.node.network_needs());
+                Err(refused(
+                    format!("{name} is not back in the cluster: {why}"),
+                    &hint,
+                ))
+            }
+        }
     }
 
     fn is_back<'a>(
@@ -144,9 +160,8 @@ impl Wait {
                 views.errors.join("; ")
             ));
         }
-        let cluster_id = view.status.cluster_id.as_deref().unwrap_or_default();
         let found =
-            Comparison::with_directory(own, node, &out.join(&node.name), settings, cluster_id);
+            Comparison::with_directory(own, node, &out.join(&node.name), settings, &view.status);
         match found.uncopied.is_empty() && (found.pending.is_empty() || running(own).is_none()) {
             true => Ok(view),
             false => Err(format!("it still {}", found.texts().join("; "))),

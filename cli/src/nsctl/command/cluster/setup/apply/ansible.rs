@@ -1,5 +1,6 @@
 //! Writes the playbook and its inventory into the administrator's directory, and runs `ansible-playbook`.
 
+use std::collections::BTreeMap;
 use std::env;
 use std::ffi::OsString;
 use std::fs;
@@ -11,32 +12,31 @@ use serde_json::{Value as Json, json};
 
 use super::super::directory::{self, Edit, PUBLIC};
 use super::super::node::{ADMIN, failed};
+use super::super::rollout::Changed;
 use super::super::update::Draft;
 use super::facts::Wanted;
+use super::{Apply, site};
+use crate::nsctl::args::Format;
 use crate::nsctl::draft::named;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::platform::UTF8_LOCALE;
+use crate::nsctl::session::Session;
 
 pub(super) const INVENTORY: &str = "inventory.yml";
 
-macro_rules! deployed {
-    ($path:literal) => {
-        include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/", $path))
+macro_rules! part {
+    ($name:literal) => {
+        ($name, deployed!("ansible/", $name))
     };
 }
 
 /// The playbook, and the files that it uses.
-const FILES: [(&str, &str); 5] = [
-    ("apply.yml", deployed!("ansible/apply.yml")),
-    ("apply/change.yml", deployed!("ansible/apply/change.yml")),
-    (
-        "apply/host_facts.py",
-        deployed!("ansible/apply/host_facts.py"),
-    ),
-    (
-        "apply/callback/hearth_steps.py",
-        deployed!("ansible/apply/callback/hearth_steps.py"),
-    ),
+const FILES: [(&str, &str); 6] = [
+    part!("apply.yml"),
+    part!("apply/change.yml"),
+    part!("apply/host_facts.py"),
+    part!("action_plugins/hearth_local.py"),
+    part!("callback_plugins/hearth_steps.py"),
     (
         "apply/hearthd.service",
         deployed!("systemd/hearthd.service"),
@@ -46,21 +46,15 @@ const FILES: [(&str, &str); 5] = [
 /// The exit codes with which `ansible-playbook` says that a task has failed, or that a host was not reached.
 const STOPPED: [i32; 2] = [2, 4];
 
-pub(super) struct Options<'a> {
-    pub(super) is_dry: bool,
-    pub(super) prints_on_stderr: bool,
-    pub(super) program: Option<&'a Path>,
-    pub(super) words: &'a [OsString],
-}
-
-/// The programs that run the playbook.
-pub(super) struct Playbook {
+/// `ansible-playbook`, with the person's words for it.
+pub(in super::super) struct Playbook {
     ansible: PathBuf,
-    nsctl: PathBuf,
+    words: Vec<OsString>,
+    password: Option<Vec<u8>>,
 }
 
 impl Playbook {
-    pub(super) fn find() -> Result<Self, Failure> {
+    pub(super) fn find(mut words: Vec<OsString>) -> Result<Self, Failure> {
         let nsctl = env::current_exe()?;
         // A virtual environment has both, also while it is not activated.
         let path = env::var_os("PATH").unwrap_or_default();
@@ -73,28 +67,23 @@ impl Playbook {
                  Without Ansible, follow the steps that `nsctl cluster update` prints",
             )
         })?;
-        Ok(Self { ansible, nsctl })
+        let password = site::take_password(&mut words);
+        Ok(Self {
+            ansible,
+            words,
+            password,
+        })
     }
 
-    pub(super) fn inventory(&self, out: &Path, draft: &Draft) -> Result<String, Failure> {
-        let beside = Some(self.nsctl.with_file_name("hearthd")).filter(|it| it.is_file());
-        Ok(format!(
-            "# `nsctl cluster apply` writes this file anew. Put your own variables into host_vars or group_vars beside it.\n\
-             hearth_nodes:\n  vars:\n    ansible_python_interpreter: auto_silent\n    hearth_nsctl: {}\n    hearth_own_program: {}\n{}",
-            yaml(&json!(text_of(&self.nsctl)?)),
-            yaml(&json!(beside.as_deref().map(text_of).transpose()?)),
-            hosts(out, draft)?
-        ))
-    }
-
-    /// Returns false if the playbook has stopped, and said why. `choices` are its variables.
+    /// Returns false if the playbook has stopped, and said why.
     pub(super) fn run(
         &self,
-        out: &Path,
-        inventory: &str,
-        choices: &[(&str, Json)],
-        options: &Options<'_>,
+        apply: &Apply,
+        session: &Session,
+        draft: &Draft,
+        mut variables: Json,
     ) -> Result<bool, Failure> {
+        let out = apply.dir.as_path();
         let scratch = tempfile::Builder::new().prefix("nsctl-apply-").tempdir()?;
         // Ansible expands variables in paths, and splits them at commas and colons. So it gets links with plain names.
         let link = |target: &Path, name: &str| {
@@ -106,39 +95,31 @@ impl Playbook {
         };
         let (dir, admin) = (link(out, "cluster")?, out.join(ADMIN));
         let mut place = dir.join(ADMIN);
-        if options.is_dry {
-            for name in ["host_vars", "group_vars"]
-                .into_iter()
-                .filter(|it| admin.join(it).exists())
-            {
+        if apply.dry_run {
+            let names = ["host_vars", "group_vars"].into_iter();
+            for name in names.filter(|it| admin.join(it).exists()) {
                 link(&admin.join(name), name)?;
             }
             scratch.path().clone_into(&mut place);
         }
-        write(if options.is_dry { &place } else { &admin }, inventory)?;
-        let program = options
-            .program
-            .map(|it| text_of(&link(it, "program")?))
-            .transpose()?;
-        let paths = [
-            ("hearth_dir", json!(text_of(&dir)?)),
-            ("hearth_program", json!(program)),
-        ];
-        let mut variables = tempfile::Builder::new()
-            .suffix(".yml")
-            .tempfile_in(&scratch)?;
-        for (name, value) in choices.iter().chain(&paths) {
-            writeln!(variables, "{name}: {}", yaml(value))?;
-        }
+        let inventory = inventory(out, draft)?;
+        write(if apply.dry_run { &place } else { &admin }, &inventory)?;
+        variables["hearth_dir"] = text_of(&dir)?.into();
+        let program = (apply.program.as_ref()).map(|it| text_of(&link(it, "program")?));
+        variables["hearth_program"] = program.transpose()?.into();
+        let (file, pairs) = (scratch.path().join("vars.yml"), variables.as_object());
+        let line = |(name, value)| format!("{name}: {}\n", yaml(value));
+        fs::write(
+            &file,
+            String::from_iter(pairs.into_iter().flatten().map(line)),
+        )?;
         let mut command = Command::new(&self.ansible);
+        command.args([place.join(FILES[0].0), "-i".into(), place.join(INVENTORY)]);
+        site::fit(&mut command, &self.words);
         command
-            .arg(place.join(FILES[0].0))
-            .arg("--inventory")
-            .arg(place.join(INVENTORY))
-            .arg(format!("--extra-vars=@{}", text_of(variables.path())?))
-            .args(options.is_dry.then_some("--check"))
-            .args(options.words)
-            .env("ANSIBLE_CALLBACK_PLUGINS", place.join("apply/callback"))
+            .arg(format!("--extra-vars=@{}", text_of(&file)?))
+            .args(apply.dry_run.then_some("--check"))
+            .args(&self.words)
             .env("ANSIBLE_STDOUT_CALLBACK", "hearth_steps")
             .env("ANSIBLE_HOST_PATTERN_MISMATCH", "ignore")
             .env("NSCTL_APPLY_PID", process::id().to_string())
@@ -146,24 +127,15 @@ impl Playbook {
             .env("PYTHONWARNINGS", "ignore")
             // Ansible refuses to start with any other.
             .env("LC_ALL", UTF8_LOCALE);
-        // Otherwise ssh would ask about the unknown keys of several hosts at once. It would not take a password, though.
-        let has_password = |it: &OsString| {
-            let word = it.to_string_lossy();
-            word.starts_with("--ask-pass")
-                || word.starts_with("--conn")
-                || ["-k", "-kK", "-Kk"].contains(&&*word)
-        };
-        if !options.words.iter().any(has_password)
-            && env::var_os("ANSIBLE_SSH_EXTRA_ARGS").is_none()
-        {
-            command.env("ANSIBLE_SSH_EXTRA_ARGS", "-o BatchMode=yes");
+        if let Some(password) = &self.password {
+            let (reader, mut writer) = io::pipe()?;
+            writer.write_all(password)?;
+            command.stdin(reader);
         }
-        if options.prints_on_stderr {
+        if session.format != Format::Text {
             command.stdout(io::stderr());
         }
-        let status = command
-            .status()
-            .map_err(|error| named(&self.ansible, error))?;
+        let status = command.status().map_err(|it| named(&self.ansible, it))?;
         match status.code() {
             Some(0) => Ok(true),
             Some(code) if STOPPED.contains(&code) => Ok(false),
@@ -175,38 +147,54 @@ impl Playbook {
     }
 }
 
+fn inventory(out: &Path, draft: &Draft) -> Result<String, Failure> {
+    let nsctl = env::current_exe()?;
+    let beside = Some(nsctl.with_file_name("hearthd")).filter(|it| it.is_file());
+    Ok(format!(
+        "# `nsctl cluster apply` writes this file anew. Put your own variables into host_vars or group_vars beside it.\n\
+         hearth_nodes:\n  vars:\n    hearth_nsctl: {}\n    hearth_own_program: {}\n{}",
+        yaml(&json!(text_of(&nsctl)?)),
+        yaml(&json!(beside.as_deref().map(text_of).transpose()?)),
+        hosts(out, draft)?
+    ))
+}
+
 /// Returns the part of the inventory that lists the hosts, each with what the playbook is to look at there.
 pub(super) fn hosts(out: &Path, draft: &Draft) -> Result<String, Failure> {
-    let mut all = Vec::new();
-    for changed in &draft.rollout.hosts {
-        let node = &changed.target.node;
-        all.push((node, Wanted::of(out, draft, &changed.target)?.questions()));
+    let (staying, left) = (&draft.rollout.hosts, draft.rollout.removed.iter());
+    let mut all = Vec::from_iter(left.map(|it| (&it.0, json!({"has_left": true}))));
+    for Changed { target, .. } in staying {
+        let (node, wanted) = (&target.node, Wanted::of(out, draft, target)?);
+        let peers = staying.iter().map(|it| &it.target.node);
+        let peers = peers.filter(|it| *it != node && !(it.is_learner && node.is_learner));
+        let questions = json!({
+            "name": node.name,
+            "ports": [node.port, node.peer_port, node.http_port],
+            "endpoint": (!node.is_learner).then_some((&node.host, node.port)),
+            "peers": BTreeMap::from_iter(peers.map(|it| (&it.name, (&it.host, it.peer_port)))),
+            "data_dir": wanted.data_dir(),
+            "floating_address": wanted.floating_address(),
+        });
+        all.push((node, questions));
     }
-    all.extend(
-        draft
-            .rollout
-            .removed
-            .iter()
-            .map(|it| (it, json!({"has_left": true}))),
-    );
     all.sort_by_key(|(node, _)| &node.name);
-    let lines = all.into_iter().map(|(node, questions)| {
-        let (name, host) = (json!(node.name), yaml(&json!(node.host)));
-        let questions = yaml(&json!(questions.to_string()));
-        format!("    {name}:\n      ansible_host: {host}\n      hearth_questions: {questions}\n")
-    });
-    Ok(format!("  hosts:\n{}", String::from_iter(lines)))
+    let mut text = "  hosts:\n".to_owned();
+    for (node, questions) in all {
+        let (name, questions) = (json!(node.name), yaml(&json!(questions.to_string())));
+        text += &format!("    {name}:\n      hearth_questions: {questions}\n");
+        if node.host != node.name {
+            text += &format!("      ansible_host: {}\n", yaml(&json!(node.host)));
+        }
+    }
+    Ok(text)
 }
 
 /// Writes the files that differ.
 fn write(place: &Path, inventory: &str) -> Result<(), Failure> {
-    let folder = place.join("apply/callback");
-    fs::create_dir_all(&folder).map_err(|error| named(&folder, error))?;
-    let edit = |(name, text): (&str, &str)| Edit {
-        path: place.join(name),
-        mode: PUBLIC,
-        content: text.into(),
-    };
+    for folder in ["apply", "action_plugins", "callback_plugins"].map(|it| place.join(it)) {
+        fs::create_dir_all(&folder).map_err(|error| named(&folder, error))?;
+    }
+    let edit = |(name, text)| Edit::new(place.join(name), PUBLIC, text);
     let mut edits = Vec::from_iter(FILES.into_iter().chain([(INVENTORY, inventory)]).map(edit));
     edits.retain(|it| !fs::read(&it.path).is_ok_and(|old| old == it.content));
     match edits.is_empty() {
@@ -233,15 +221,8 @@ fn yaml(value: &Json) -> String {
 }
 
 /// Returns a path as the text that Ansible needs.
-fn text_of(path: &Path) -> Result<String, Failure> {
-    let reason = || {
-        format!(
-            "the path {} is not UTF-8, which Ansible needs",
-            path.display()
-        )
-    };
-    let text = path
-        .to_str()
-        .ok_or_else(|| failed(reason(), "move it to another place"))?;
-    Ok(text.to_owned())
+pub(super) fn text_of(path: &Path) -> Result<String, Failure> {
+    let reason = format!("the path {path:?} is not UTF-8, which Ansible needs");
+    let text = path.to_str().map(str::to_owned);
+    text.ok_or_else(|| failed(reason, "move it to another place"))
 }

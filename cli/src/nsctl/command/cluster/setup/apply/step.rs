@@ -15,7 +15,7 @@ use super::super::node::{failed, refused};
 use super::super::views::{AdminClient, admin_session};
 use super::plan::{Choices, plan};
 use crate::nsctl::failure::Failure;
-use crate::nsctl::health_status::poll;
+use crate::nsctl::health_status::{is_ready, poll};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Effect;
 
@@ -34,6 +34,8 @@ enum Request {
         remove: Vec<String>,
         seconds: u64,
     },
+    /// Prepares the stop of the node at a peer address, which is one of these new ones.
+    Withdraw(String, Vec<String>),
 }
 
 impl PlaybookStep {
@@ -48,12 +50,45 @@ impl PlaybookStep {
         let out = self.dir.canonicalize()?;
         let json = match request {
             Request::Plan(choices) => plan(&out, &choices).await?,
+            Request::Withdraw(addr, new) => withdraw(&out, &addr, &new).await?,
             Request::Members { remove, seconds } => {
                 change_members(&out, &remove, Duration::from_secs(seconds)).await?
             }
         };
         Ok(Outcome::done("", json))
     }
+}
+
+/// Returns whether a new node that has failed its check may be stopped, and what it is in the cluster.
+async fn withdraw(out: &Path, addr: &str, new: &[String]) -> Result<Json, Failure> {
+    let views = AdminClient::new(out)?.ask_until_known().await;
+    let Some(view) = views.best() else {
+        return Ok(json!({"stops": false, "text": "may be a member, because no voter answers"}));
+    };
+    let votes = |it: &&MemberStatus| it.voter || it.promotes_itself && is_ready(it);
+    let stays = |it: &&MemberStatus| {
+        is_ready(it) && !new.iter().any(|new| it.peer_addr.as_ref() == Some(new))
+    };
+    let is_spare =
+        view.voters().filter(stays).count() * 2 > view.status.members.iter().filter(votes).count();
+    let text = match view.at(addr).next() {
+        None => "is not a member",
+        Some(it) if is_spare || !votes(&it) => {
+            "is a member. If it is not to return, take it out of cluster.toml"
+        }
+        Some(_) => {
+            if let Err(failure) = change_members(out, &[addr.to_owned()], Duration::ZERO).await {
+                let text = format!(
+                    "is a member that the others need for a majority, and could not be removed: {}",
+                    failure.line()
+                );
+                return Ok(json!({"stops": false, "text": text}));
+            }
+            "is no longer a member, because the others would have had no majority without it. It can join again only with an \
+             empty data directory"
+        }
+    };
+    Ok(json!({"stops": true, "text": text}))
 }
 
 async fn change_members(out: &Path, remove: &[String], timeout: Duration) -> Result<Json, Failure> {

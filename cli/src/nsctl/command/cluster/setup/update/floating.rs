@@ -6,6 +6,7 @@ use super::super::keepalived::edits::Written;
 use super::super::keepalived::{self, KEEPALIVED};
 use super::super::node::Node;
 use super::super::plan::PLAN;
+use super::super::planner::Keepalived;
 use super::Work;
 use crate::nsctl::failure::Failure;
 
@@ -34,14 +35,14 @@ impl Work<'_> {
         self.add_to_plan("vrrp-id", i64::from(*id).into(), &why)
     }
 
-    /// Brings a host's `keepalived.conf` in line with its new settings. Returns the files that change.
+    /// Brings a host's `keepalived.conf` in line with its new settings. Returns its name if it changes.
     pub(super) fn update_floating(
         &mut self,
         node: &Node,
         old: &Document,
         new: &Document,
-    ) -> Result<Vec<&'static str>, Failure> {
-        let mut files = Vec::new();
+        found: &mut Keepalived,
+    ) -> Result<Option<&'static str>, Failure> {
         if let Some(before) = old.string("floating-address")
             && new.string("floating-address") != Some(before)
             && !node.is_learner
@@ -51,19 +52,19 @@ impl Work<'_> {
         let text = keepalived::text(self.plan, node, new, self.hosts.rank(node))?;
         let Some(text) = text else {
             if new.changed().contains(&"floating-address") {
-                self.rollout.no_longer_floating.push(node.clone());
+                *found = Keepalived::Astray;
             }
-            return Ok(files);
+            return Ok(None);
         };
         let has_new_settings = new.changed().iter().any(|it| KEYS.contains(it));
-        if self.gives_way(node, &text, has_new_settings) {
+        let is_new = self.gives_way(node, &text, has_new_settings);
+        if is_new {
             self.write(self.out.join(&node.name).join(KEEPALIVED), PUBLIC, text);
-            files.push(KEEPALIVED);
         }
-        if !files.is_empty() || old.get("floating-address").is_none() {
-            self.rollout.floating.push(node.clone());
+        if is_new || old.get("floating-address").is_none() {
+            *found = Keepalived::Off;
         }
-        Ok(files)
+        Ok(is_new.then_some(KEEPALIVED))
     }
 
     /// Returns true if a host's file is to be replaced by `text`. One with edits stays for as long as it fits the settings.

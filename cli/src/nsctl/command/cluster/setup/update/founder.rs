@@ -11,9 +11,8 @@ use super::Lab;
 impl Lab {
     /// Returns true if a host would form a cluster alone, although the plan has other voters.
     fn has_sole_founder(&self) -> bool {
-        let mut settings = self.hosts.members.iter().flat_map(|it| &it.settings);
-        let founders = settings.find_map(|it| it.get("initial-cluster")?.as_array());
-        founders.is_some_and(|it| it.len() == 1) && self.hosts.voters().count() > 1
+        let is_sole = self.hosts.written().any(|it| it.1.founders().len() == 1);
+        is_sole && self.hosts.voters().count() > 1
     }
 
     /// Returns true if such a founder's cluster has grown.

@@ -1,133 +1,154 @@
 //! The reasons for changing no host that need a look at the whole cluster. `checks.rs` has those of one host alone.
 
-use super::super::super::rollout::Applied;
+use std::path::Path;
+
+use super::super::super::comparison::has_outside_key;
+use super::super::super::planner::Action;
 use super::super::super::target::cluster_command;
 use super::super::super::update::Draft;
-use super::super::facts::{Facts, Wanted};
-use super::{Seen, Work};
+use super::super::super::views::Views;
+use super::super::checks;
+use super::super::host::Host;
+use super::Work;
 use crate::nsctl::floating;
 
-impl Work<'_> {
-    /// Returns true if a machine that is no member answers at the floating address. A cluster that has one then keeps it.
-    pub(super) fn is_address_taken(&mut self, seen: &[Seen<'_>]) -> bool {
-        let Some(address) = seen.iter().find_map(|it| it.0.floating_address()) else {
-            return false;
+impl Work {
+    pub(super) fn check(
+        &mut self,
+        out: &Path,
+        draft: &Draft,
+        hosts: &[Host<'_>],
+        views: &Views,
+        rejoins: bool,
+    ) {
+        self.check_address(hosts, views);
+        let has_key = hosts.iter().any(Host::has_key) || views.members().any(has_outside_key);
+        let apply = cluster_command("apply", out);
+        for (index, host) in hosts.iter().enumerate() {
+            let twin = (hosts[..index].iter()).find(|it| it.facts.machine == host.facts.machine);
+            let obstacle = (twin.map(|it| &it.node().name))
+                .map(|it| format!("it is the same machine as {it}. List each host once"))
+                .or_else(|| checks::obstacle(out, &host.wanted, &host.facts))
+                .or_else(|| other_node(draft, host))
+                .or_else(|| self.lost_data(&apply, host, rejoins))
+                .or_else(|| second_founding(&apply, host, hosts))
+                .or_else(|| {
+                    (has_key && host.is_empty() && !host.has_key()).then(|| NO_KEY.to_owned())
+                });
+            let line = |text| format!("{}: {text}", host.node().name);
+            self.refusals.extend(obstacle.map(line));
+            // A cluster that exists may need this very change to mend its network.
+            match host.unreachable(hosts) {
+                Some((text, true)) => self.refusals.push(text),
+                other => self.rollout.warnings.extend(other.map(|it| it.0)),
+            }
+        }
+        if views.all.is_empty() && self.refusals.is_empty() {
+            self.check_silence(hosts, &views.errors.join("; "));
+        }
+    }
+
+    /// Finds a machine that is no member, and has the floating address. A cluster that has another one then keeps it.
+    fn check_address(&mut self, hosts: &[Host<'_>], views: &Views) {
+        let Some(address) = hosts.iter().find_map(|it| it.wanted.floating_address()) else {
+            return;
         };
-        let members = self
-            .views
+        let members = views
             .all
             .iter()
             .flat_map(|it| floating::members(&it.status));
-        let held = Vec::from_iter(
-            members
-                .filter(|(_, it)| it.held)
-                .map(|(_, it)| it.address.to_string()),
-        );
-        let is_held = held.iter().any(|it| it == address) || seen.iter().any(|it| it.1.has_address);
-        let is_taken = !is_held && seen.iter().any(|it| it.1.address_answers);
-        if let Some(old) = held.first().filter(|_| is_taken) {
-            self.refusals.push(format!(
+        let held =
+            Vec::from_iter(members.filter_map(|(_, it)| it.held.then(|| it.address.to_string())));
+        if held.iter().any(|it| it == address) || hosts.iter().any(|it| it.facts.has_address) {
+            return;
+        }
+        self.rollout.is_address_taken = hosts.iter().any(|it| it.facts.address_answers);
+        match (self.rollout.is_address_taken, held.first()) {
+            (true, Some(old)) => self.refusals.push(format!(
                 "another machine answers at {address}, so the cluster cannot move there from {old}. Take the address from that \
                  machine, or choose another"
-            ));
+            )),
+            (true, None) => self.rollout.warnings.push("another machine answers at the floating address, so keepalived is not started. Take the address from that machine, and run the command again".to_owned()),
+            _ if hosts.iter().any(|it| it.facts.router_answers) => self.rollout.warnings.push(format!(
+                "the router answers ARP for {address}, so nothing tells whether that address is free"
+            )),
+            _ => {}
         }
-        is_taken
-    }
-
-    /// Finds a founder without data that would form a new cluster beside the one that the other nodes have.
-    pub(super) fn second_founding(&self, wanted: &Wanted, seen: &[Seen<'_>]) -> Option<String> {
-        let founders = wanted.founders();
-        let is_founder = |it: &&Seen<'_>| founders.contains(&it.0.target.node.peer_addr().as_str());
-        let with_data = || seen.iter().filter(|it| it.1.has_data);
-        let are_all_empty = !founders.is_empty()
-            && seen
-                .iter()
-                .filter(is_founder)
-                .filter(|it| !it.1.has_data)
-                .count()
-                == founders.len();
-        (are_all_empty && (self.view().is_some() || with_data().next().is_some())).then(|| {
-            format!(
-                "it has no data, and would form a second cluster beside that of the other nodes. If its disk is only not mounted, mount \
-                 it. If the data is lost, start the other voters, and run `{} --rejoin`. If the cluster has never served, empty the \
-                 others' data directories",
-                cluster_command("apply", self.out)
-            )
-        })
-    }
-
-    /// Finds a host that runs another node of this cluster, as after a mistake in DNS or a new name in the plan.
-    pub(super) fn other_node(
-        &self,
-        draft: &Draft,
-        wanted: &Wanted,
-        facts: &Facts,
-    ) -> Option<String> {
-        let addr = facts
-            .peer_addr
-            .as_deref()
-            .filter(|_| facts.service.pid > 0 && wanted.is_installed(facts))?;
-        let mut nodes = draft
-            .rollout
-            .hosts
-            .iter()
-            .map(|it| &it.target.node)
-            .chain(&draft.rollout.removed);
-        let other = nodes.find(|it| it.host.eq_ignore_ascii_case(hearth_net::host_of(addr)))?;
-        (other.name != wanted.target.node.name).then(|| {
-            format!(
-                "it runs the node {addr}. If only the host's name has changed, stop that node first"
-            )
-        })
     }
 
     /// Finds a member whose host has lost its data. It can only return as a new member.
-    pub(super) fn lost_data(&mut self, wanted: &Wanted, facts: &Facts) -> Option<String> {
-        let is_empty = wanted.data_dir().is_some() && !facts.has_data;
-        let member = self
-            .member(&wanted.target.node)
-            .filter(|it| is_empty && !it.reachable)?;
-        let addr = member.peer_addr.clone()?;
-        if self.choices.extras.rejoin && self.choices.may_remove.contains(&addr) {
-            self.lines.push(format!(
-                "{}: has lost its data; the member is removed, and joins anew",
-                wanted.target.node.name
-            ));
-            self.lost.push(addr);
+    fn lost_data(&mut self, apply: &str, host: &Host<'_>, rejoins: bool) -> Option<String> {
+        let is_empty = host.wanted.data_dir().is_some() && !host.facts.has_data;
+        let member = host.member().filter(|it| is_empty && !it.reachable)?;
+        if rejoins {
+            self.ask_to_remove(
+                host.node(),
+                member,
+                "has lost its data, and joins anew after its removal",
+            );
+            self.lost.extend(member.peer_addr.clone());
             return None;
         }
         Some(format!(
-            "it is node {} of the cluster, and has no data. If its disk is only not mounted, mount it. If the data is lost, run `{} --rejoin`",
-            member.id,
-            cluster_command("apply", self.out)
+            "it is node {} of the cluster, and has no data. If its disk is only not mounted, mount it. If the data is lost, run `{apply} --rejoin`",
+            member.id
         ))
     }
 
     /// Refuses what cannot end well while no voter answers.
-    pub(super) fn check_silence(&mut self, voters: &[&Seen<'_>]) {
-        let starts_voter = self
-            .rollout
-            .targets(Applied::Start)
-            .any(|it| !it.node.is_learner);
-        if self.rollout.targets(Applied::Restart).next().is_some() && !starts_voter {
+    fn check_silence(&mut self, hosts: &[Host<'_>], errors: &str) {
+        let has = |action| self.rollout.turn(action).next().is_some();
+        let voters = || hosts.iter().filter(|it| !it.node().is_learner);
+        let starts_voter =
+            voters().any(|it| !it.is_new() && !(it.facts.service.is_active && it.is_installed()));
+        if voters().next().is_some() && voters().all(|it| it.is_new() && it.is_empty()) {
             self.refusals.push(format!(
-                "no voter answers the administrator, so nothing tells whether a node may be restarted: {}. Let this machine reach \
-                 the voters' ports for clients, or stop all nodes first",
-                self.views.errors.join("; ")
+                "these voters have no data, and no cluster answers that they could join: {errors}. If the cluster has never run and its \
+                 founders have changed, run `nsctl cluster init` again, into a new directory. Otherwise see docs/guides/lost-nodes.md"
+            ));
+        } else if !starts_voter && (has(Action::Restart) || hosts.iter().any(Host::is_new)) {
+            self.refusals.push(format!(
+                "no voter answers the administrator, so nothing tells whether a node may be restarted or has joined: {errors}. Let \
+                 this machine reach the voters' ports for clients, with their HMAC key if they have one; or stop all nodes first"
             ));
         }
-        if self.rollout.targets(Applied::Reload).next().is_some() {
-            self.lines.push("warning: no voter answers the administrator, so nothing checks the nodes after a copy".to_owned());
-        }
-        let only_joins = |(wanted, facts, _): &&(Wanted, Facts, _)| {
-            !facts.has_data && wanted.settings.get("join").is_some()
-        };
-        if !voters.is_empty() && voters.iter().all(only_joins) {
-            self.refusals.push(format!(
-                "these voters have no data, and no cluster answers that they could join: {}. If the cluster has never run and its \
-                 founders have changed, run `nsctl cluster init` again, into a new directory. Otherwise see docs/guides/lost-nodes.md",
-                self.views.errors.join("; ")
-            ));
+        if has(Action::Copy) {
+            self.rollout.warnings.push(
+                "no voter answers the administrator, so nothing checks the nodes after a copy"
+                    .to_owned(),
+            );
         }
     }
+}
+
+const NO_KEY: &str = "other nodes have an HMAC key, and this one would serve clients without it. Put key = \"THE-KEY\" under \
+                      [settings] in cluster.toml, or first give this host the others' drop-in for hearthd.service";
+
+/// Finds a founder without data that would form a new cluster beside the one that the other nodes have.
+fn second_founding(apply: &str, host: &Host<'_>, hosts: &[Host<'_>]) -> Option<String> {
+    let founders = host.wanted.settings.founders();
+    let is_empty = |addr: &String| {
+        (hosts.iter()).any(|it| it.node().peer_addr() == *addr && !it.facts.has_data)
+    };
+    let exists = host.view.is_some() || hosts.iter().any(|it| it.facts.has_data);
+    (exists && !founders.is_empty() && founders.iter().all(is_empty)).then(|| {
+        format!(
+            "it has no data, and would form a second cluster beside that of the other nodes. If its disk is only not mounted, mount \
+             it. If the data is lost, start the other voters, and run `{apply} --rejoin`. If the cluster has never served, empty the \
+             others' data directories"
+        )
+    })
+}
+
+/// Finds a host that runs another node of this cluster, as after a mistake in DNS or a new name in the plan.
+fn other_node(draft: &Draft, host: &Host<'_>) -> Option<String> {
+    let (addr, mut nodes) = (host.facts.peer_addr.as_ref()?, draft.rollout.nodes());
+    let other = nodes.find(|it| it.host.eq_ignore_ascii_case(hearth_net::host_of(addr)))?;
+    (other.name != host.node().name && host.facts.service.pid > 0 && host.is_installed()).then(
+        || {
+            format!(
+                "it runs the node {addr}. If only the host's name has changed, stop that node first"
+            )
+        },
+    )
 }

@@ -1,6 +1,7 @@
 """The output of Ansible for `nsctl cluster apply`: one line for each host and step, and the cause of a failure.
 
 A task has such a line in its variable `hearth_says`, and may have the next step after its failure in `hearth_cure`.
+With `hearth_is_quiet`, its failure is not shown.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ class CallbackModule(CallbackBase):  # type: ignore[misc]
     CALLBACK_NAME = "hearth_steps"
 
     def v2_playbook_on_task_start(self, task: Any, is_conditional: bool) -> None:
-        """Begins no further task once nsctl was killed: its lock is gone, and the next run may have begun."""
+        """Begins no further task once nsctl was killed: the next run may have begun."""
         try:
             os.kill(int(os.environ.get("NSCTL_APPLY_PID", os.getpid())), 0)
         except ProcessLookupError:
@@ -51,11 +52,11 @@ class CallbackModule(CallbackBase):  # type: ignore[misc]
 
     def v2_runner_on_failed(self, result: Any, ignore_errors: bool = False) -> None:
         task, told = part(result, "task"), part(result, "result")
-        if ignore_errors and "hearth_says" not in task.vars:
+        if "hearth_is_quiet" in task.vars or (ignore_errors and "hearth_says" not in task.vars):
             return
         told = next((it for it in told.get("results", []) if it.get("failed") or it.get("unreachable")), told)
-        texts = (str(told.get(key) or "").strip() for key in ("stderr", "module_stderr", "msg"))
-        text = next(filter(None, texts), "")
+        keys = ["stderr"] if told.get("stderr") else ["msg", "module_stdout", "module_stderr"]
+        text = "\n".join(str(told[key]).strip() for key in keys if told.get(key))
         # nsctl and the playbook's own messages name the host and the next step themselves.
         if not task.action.endswith("fail") and not text.startswith("Error: "):
             cure = task.vars.get("hearth_cure", "mend that, and run the command again")

@@ -1,0 +1,214 @@
+//! A host that has answered: its state for the planner, and its change for people and for `change.yml`.
+
+use std::path::Path;
+
+use hearth_cli::MemberStatus;
+use serde_json::{Value as Json, json};
+
+use super::super::comparison::{pending, running};
+use super::super::contents::{ACCESS, CLUSTER_KEY, read_bytes};
+use super::super::keepalived::digest_in;
+use super::super::node::Node;
+use super::super::plan::SETTINGS;
+use super::super::planner::{Action, Keepalived, Observed, Process, Standing};
+use super::super::views::View;
+use super::facts::{Facts, Wanted, digest};
+use crate::nsctl::floating;
+use crate::nsctl::health_status::is_ready;
+
+pub(super) struct Host<'a> {
+    pub(super) wanted: Wanted,
+    pub(super) facts: Facts,
+    pub(super) view: Option<&'a View>,
+}
+
+pub(super) fn standing(view: &View, member: Option<&MemberStatus>) -> Standing {
+    match member {
+        None => Standing::NoMember,
+        Some(it) if !is_ready(it) => Standing::Unready,
+        Some(it) if it.voter && !view.may_stop(it) => Standing::Needed,
+        Some(_) => Standing::Spare,
+    }
+}
+
+impl Host<'_> {
+    pub(super) const fn node(&self) -> &Node {
+        &self.wanted.target.node
+    }
+
+    pub(super) fn member(&self) -> Option<&MemberStatus> {
+        self.view?.member(self.node())
+    }
+
+    pub(super) fn is_installed(&self) -> bool {
+        self.wanted.is_installed(&self.facts)
+    }
+
+    /// Returns true if no node of this cluster has run there, or its data is gone.
+    pub(super) fn is_empty(&self) -> bool {
+        !self.is_installed() || self.wanted.data_dir().is_some() && !self.facts.has_data
+    }
+
+    /// Returns true if it joins the cluster, and has never passed its check.
+    pub(super) fn is_new(&self) -> bool {
+        self.wanted.settings.get("join").is_some() && (self.is_empty() || self.facts.is_unchecked)
+    }
+
+    /// Returns true if its node will have an HMAC key.
+    pub(super) fn has_key(&self) -> bool {
+        self.facts.unit_has_key || self.wanted.settings.get("key").is_some()
+    }
+
+    pub(super) const fn lacks_keepalived(&self) -> bool {
+        let found = &self.facts.keepalived;
+        self.wanted.keepalived.is_some() && !found.service.is_loaded && !found.is_foreign()
+    }
+
+    /// Says who cannot connect to it, and whether that concerns a host without a node.
+    pub(super) fn unreachable(&self, hosts: &[Self]) -> Option<(String, bool)> {
+        let (node, mut is_first) = (self.node(), self.is_empty());
+        let (name, own) = (&node.name, self.facts.unreached_by_admin.iter());
+        let mut all =
+            Vec::from_iter(own.map(|it| format!("this machine at {}: {it}", node.address())));
+        for other in hosts {
+            if let Some(error) = other.facts.unreached.get(name) {
+                let (from, addr) = (&other.node().name, node.peer_addr());
+                all.push(format!("{from} at {addr}: {error}"));
+                is_first |= other.is_empty();
+            }
+        }
+        let (all, needs) = (all.join("; nor from "), node.network_needs());
+        let text = format!("{name} cannot be reached from {all}. {needs}");
+        (!all.is_empty()).then_some((text, is_first))
+    }
+
+    /// Names the files that would be replaced, and that neither `apply` nor this directory has put there.
+    pub(super) fn own_files(&self, out: &Path) -> Option<String> {
+        let (facts, dir) = (&self.facts, out.join(&self.node().name));
+        let is_adopted = !self.is_installed() && (facts.has_data || facts.service.pid > 0);
+        let mut files = self.wanted.uncopied(facts);
+        files.retain(|name| {
+            let here = read_bytes(&dir.join(name)).map(|it| digest(&it));
+            let mut known =
+                (facts.applied_files.iter().chain(&here)).chain(self.wanted.files.get(name));
+            (facts.files.get(name)).is_some_and(|there| known.all(|it| it != there))
+        });
+        let (name, files) = (&self.node().name, files.join(", "));
+        (!files.is_empty() && (is_adopted || facts.last_run.is_some())).then(|| {
+            format!("{name} has its own {files} in /etc/hearth. To keep what was written there, put it into this directory first")
+        })
+    }
+
+    pub(super) fn observe(&self, has_program: bool) -> Observed {
+        let (wanted, facts, service) = (&self.wanted, &self.facts, &self.facts.service);
+        let uncopied = wanted.uncopied(facts);
+        let may_differ = facts.is_unfinished || uncopied.iter().any(|it| it == SETTINGS);
+        let mut pending = match self.member().filter(|it| it.reachable).and_then(running) {
+            Some(running) => pending(&running, &wanted.settings.sources().digests()),
+            None => Vec::from_iter(may_differ.then(|| "its settings".to_owned())),
+        };
+        let is_stale = facts.runs_other_program && (has_program || facts.is_unfinished);
+        pending
+            .extend((is_stale || facts.new_program().is_some()).then(|| "the program".to_owned()));
+        Observed {
+            process: match service.is_active {
+                true if self.is_installed() => Process::Running,
+                false if service.pid > 0 => Process::Waiting,
+                _ => Process::Absent,
+            },
+            uncopied,
+            pending,
+            is_unfinished: facts.is_unfinished || facts.is_unchecked || !service.is_enabled,
+            keepalived: self.keepalived(),
+            standing: (self.view).map_or(Standing::NoMember, |it| standing(it, self.member())),
+            has_address: facts.has_address,
+        }
+    }
+
+    fn keepalived(&self) -> Keepalived {
+        let found = &self.facts.keepalived;
+        let Some(file) = &self.wanted.keepalived else {
+            return found.on_or_off();
+        };
+        let text = String::from_utf8_lossy(file);
+        let is_copied = found.digest == Some(digest(file));
+        let has_address = found.address.as_deref() == self.wanted.floating_address();
+        let in_use = self.member().and_then(floating::file_digest);
+        let is_read = in_use.is_none_or(|it| it == digest_in(&text).unwrap_or_default());
+        match found.service.is_active && found.service.is_enabled {
+            _ if found.is_foreign() && !is_copied => Keepalived::Unmanaged,
+            true if is_copied && is_read => Keepalived::Current,
+            true if has_address => Keepalived::Outdated,
+            _ => found.on_or_off(),
+        }
+    }
+
+    pub(super) fn lines(&self, found: &Observed, needs: impl Fn(Action) -> bool) -> Vec<String> {
+        let (facts, service, new) = (&self.facts, &self.facts.service, self.facts.new_program());
+        let programs = new.into_iter().chain(&facts.installed);
+        let versions = Vec::from_iter(programs.map(|it| &*it.version));
+        let (files, pending) = (found.uncopied.join(", "), found.pending.join(", "));
+        let restarts = needs(Action::Start) || needs(Action::Restart);
+        let floats = needs(Action::StartKeepalived) || needs(Action::ReloadKeepalived);
+        let is_unchecked = needs(Action::Copy) && (facts.is_unfinished || facts.is_unchecked);
+        let all = [
+            (new.is_some(), &*versions.join(" in place of ")),
+            (restarts && facts.has_earlier_unit, "a new hearthd.service"),
+            (!files.is_empty(), &format!("a copy of {files}")),
+            (needs(Action::Restart), &format!("a restart for {pending}")),
+            (needs(Action::Start) && service.pid > 0, "a restart"),
+            (needs(Action::Start) && service.pid == 0, "a start"),
+            (needs(Action::Await), "to find its cluster"),
+            (is_unchecked, "the check after its last change"),
+            (!service.is_enabled && !restarts, "its service enabled"),
+            (self.lacks_keepalived(), "keepalived installed"),
+            (floats, "keepalived to run its file"),
+            (needs(Action::StopKeepalived), "keepalived stopped"),
+        ];
+        let mut all = Vec::from_iter(all.iter().filter(|it| it.0).map(|it| it.1));
+        all.extend(all.is_empty().then_some("no change"));
+        let mut lines = vec![format!("{}: needs {}", self.node().name, all.join("; "))];
+        if new.is_some_and(|it| !it.is_package) && service.is_of_package {
+            lines.push("  warning: this replaces a file of the Debian package, whose next upgrade replaces it again".to_owned());
+        }
+        if found.keepalived == Keepalived::Unmanaged {
+            lines.push("  warning: /etc/keepalived/keepalived.conf has more than Hearth's lines, so keepalived is left as it is".to_owned());
+        }
+        lines
+    }
+
+    /// Returns `hearth_change`, which `change.yml` describes.
+    pub(super) fn change(
+        &self,
+        found: &Observed,
+        needs: impl Fn(Action) -> bool,
+        hosts: &[Self],
+    ) -> Json {
+        let (facts, service, files) = (&self.facts, &self.facts.service, &found.uncopied);
+        let restarts = needs(Action::Start) || needs(Action::Restart);
+        // A node that is in trouble before the change cannot show that the change is sound, unless it is restarted.
+        let serves =
+            found.standing >= Standing::Spare && self.view.and_then(View::surplus).is_some();
+        let is_for_tls = |it: &String| ![SETTINGS, ACCESS, CLUSTER_KEY].contains(&it.as_str());
+        let surplus = self.view.map_or(0, View::probed_surplus);
+        let mut gate = vec![format!("--could-fail={surplus}")];
+        gate.extend((!restarts && files.iter().any(is_for_tls)).then(|| "--anew".to_owned()));
+        let suspect = ([self].into_iter().chain(hosts)).find_map(|it| it.unreachable(hosts));
+        gate.extend(suspect.map(|it| format!("--suspect={}", it.0)));
+        let had_settings =
+            facts.files.contains_key(SETTINGS) && (self.is_installed() || service.pid > 0);
+        let disturbs = !files.is_empty() || restarts && service.is_active;
+        json!({
+            "files": files,
+            "digests": Vec::from_iter(self.wanted.files.values()),
+            "installs": facts.new_program().map(|it| if it.is_package { "package" } else { "file" }),
+            "restarts": restarts,
+            "lacks_keepalived": self.lacks_keepalived(),
+            "tests_keepalived": self.wanted.keepalived.is_some() && ![Keepalived::Current, Keepalived::Unmanaged].contains(&found.keepalived),
+            "reloads_keepalived": needs(Action::ReloadKeepalived),
+            "new_addr": self.is_new().then(|| self.node().peer_addr()),
+            "may_go_back": !self.is_new() && (facts.is_unfinished || had_settings && disturbs),
+            "gate": (serves || self.is_new() || !needs(Action::Copy)).then_some(gate),
+        })
+    }
+}

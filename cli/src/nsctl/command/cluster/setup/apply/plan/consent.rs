@@ -1,0 +1,81 @@
+//! What a run must not do beside another run, or without a person's yes.
+
+use std::path::Path;
+use std::{env, fs};
+
+use hearth_cli::MemberStatus;
+
+use super::super::super::node::{Node, refused};
+use super::super::super::record::CATCH_UP;
+use super::super::facts::{Facts, digest};
+use super::super::host::Host;
+use super::{Choices, Work};
+use crate::nsctl::command::cluster::cells::label;
+use crate::nsctl::failure::Failure;
+use crate::nsctl::platform::{has_exited, process_name};
+
+/// Returns what this run writes into the hosts' locks.
+pub(super) fn this_run() -> String {
+    process_name(&env::var("NSCTL_APPLY_PID").unwrap_or_default())
+}
+
+/// Fails while another run has the lock of a host. `apply.yml` describes the lock.
+pub(super) fn check_locks(hosts: impl Iterator<Item = Facts>) -> Result<(), Failure> {
+    let is_held = |it: &Facts| it.lock_holder != this_run() && !has_exited(&it.lock_holder);
+    let locks = hosts
+        .filter(is_held)
+        .map(|it| (it.lock_seconds, it.last_run));
+    let Some((seconds @ 1.., run)) = locks.max() else {
+        return Ok(());
+    };
+    let run = run.unwrap_or_default();
+    Err(refused(
+        format!("no host was changed, because another run of apply has locked them: {run:?}"),
+        &format!(
+            "wait until it has ended, and then {CATCH_UP}. If it has failed or was killed, its lock ends in {seconds} s, or when you delete /run/hearth-apply on each host"
+        ),
+    ))
+}
+
+impl Work {
+    pub(super) fn ask_to_remove(&mut self, node: &Node, member: &MemberStatus, why: &str) {
+        let (addr, label) = (member.peer_addr.clone().unwrap_or_default(), label(member));
+        (self.lines).push(format!("{}: {why}, as node {}", node.name, member.id));
+        (self.questions).push((addr, format!("Remove {label} from the cluster permanently")));
+    }
+
+    /// Returns true if the plan replaces something that this copy of the directory has never known.
+    pub(super) fn ask_to_replace(&mut self, out: &Path, hosts: &[Host<'_>]) -> bool {
+        let behind = self
+            .behind
+            .iter()
+            .map(|it| format!("{it}. To keep that change, {CATCH_UP}"));
+        let unknown = Vec::from_iter(behind.chain(hosts.iter().filter_map(|it| it.own_files(out))));
+        let replaces = !unknown.is_empty() && !self.rollout.actions().is_empty();
+        if replaces {
+            let question = "Replace what this copy does not know, as listed above".to_owned();
+            (self.questions).insert(0, (digest(unknown.concat().as_bytes()), question));
+        }
+        (self.lines).extend(unknown.iter().map(|it| format!("warning: {it}")));
+        replaces
+    }
+
+    /// Returns false if `nsctl cluster apply` must ask first.
+    pub(super) fn is_agreed(&mut self, choices: &Choices) -> Result<bool, Failure> {
+        let is_agreed = |key: &str| choices.agreed.iter().any(|it| it.eq_ignore_ascii_case(key));
+        (self.questions).retain(|(key, _)| !choices.yes && !is_agreed(key));
+        match (self.questions.first(), &choices.questions) {
+            (None, _) => Ok(true),
+            (_, Some(file)) => Ok(
+                fs::write(file, serde_json::json!(self.questions).to_string()).map(|()| false)?,
+            ),
+            (Some((_, question)), None) => Err(refused(
+                format!(
+                    "no host was changed:\n{}\n{question}?",
+                    self.lines.join("\n")
+                ),
+                "to agree, set hearth_yes to true. For a removal, the peer address in hearth_may_remove is enough",
+            )),
+        }
+    }
+}
