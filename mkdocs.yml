@@ -50,6 +50,7 @@ nav:
       - guides/containers.md
       - guides/kubernetes.md
       - guides/set-up-a-cluster.md
+      - guides/cluster-directory.md
       - guides/cluster-without-ansible.md
       - guides/client-failover.md
       - guides/learners.md

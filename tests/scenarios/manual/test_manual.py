@@ -13,7 +13,7 @@ SLOW = """
 dead-programs worker-pools take-a-worker-out-of-its-pool standbys wait-and-watch cluster-without-ansible
 run-as-a-service tls one-machine-one-prefix troubleshooting health-checks-and-leases package_settings
 """
-FULL = "move-from-pyro set-up-a-cluster client-failover change-a-cluster"
+FULL = "move-from-pyro set-up-a-cluster client-failover change-a-cluster cluster-directory"
 
 
 def pages():
