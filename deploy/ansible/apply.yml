@@ -29,7 +29,7 @@
     hearth_facts: "{{ hearth_inspection.stdout | from_json }}"
     # The Python with which Ansible works there, unless that is Python 2.
     hearth_python: [sh, -c, 'it=$(readlink /proc/$PPID/exe); case $it in *python2*) it=python3; esac; exec "$it" -I - "$@"', sh]
-    hearth_renew: touch -d '{{ hearth_seconds | int + 60 }} seconds' /run/hearth-apply
+    hearth_renew: touch -d '{{ [hearth_seconds | int, 540] | min + 60 }} seconds' /run/hearth-apply
     hearth_is_last: grep -qxF {{ hearth_plan.run | quote }} /etc/hearth/.applied
     hearth_hold: |
       set -e; trap '' HUP; cd /etc/hearth
@@ -42,11 +42,11 @@
       ignore_errors: true # noqa: ignore-errors
       ignore_unreachable: true
       block:
-        # One host at a time, because ssh may ask about its key.
+        # One voter at a time, because ssh may ask about its key. Many learners may be off, and each would add a timeout.
         - name: Log in
           ansible.builtin.raw: sh -c 'echo "uid=$(id -u);pid=$$;"'
           become: false
-          throttle: 1
+          throttle: "{{ 1 if (hearth_questions | string | from_json).get('endpoint') else 0 }}"
           changed_when: false
           register: hearth_login
 
@@ -259,7 +259,7 @@
 
     - name: Wait until the cluster can do without the node
       hearth_local:
-        argv: "{{ hearth_wait + ['--may-stop'] }}"
+        argv: "{{ hearth_wait + ['--may-stop', '--behind=' ~ hearth_plan.behind | default('', true)] }}"
 
     - name: Change the host
       ansible.builtin.import_tasks: apply/change.yml

@@ -6,6 +6,7 @@
 #
 # In hearth_change, `files` are those to copy, and `installs` is "file", "package" or none. `new_addr` is the peer address of a
 # new node. `gate` has the options of `nsctl cluster wait`, unless nobody could tell whether the node is back.
+# `drops_backup` is true if the change of an interrupted run has proved sound, so that no later failure may undo it.
 
 - name: Keep the earlier files
   ansible.builtin.shell: |
@@ -13,7 +14,7 @@
     {% if hearth_change.new_addr %}
     touch .unchecked
     {% elif hearth_change.may_go_back %}
-    [ ! -d .before-apply ] || exit 0
+    {{ 'rm -rf .before-apply' if hearth_change.drops_backup else '[ ! -d .before-apply ] || exit 0' }}
     rm -rf .before-apply.new; mkdir -m 700 .before-apply.new
     find . -mindepth 1 -maxdepth 1 ! -type d ! -name '.applied*' -exec cp -a -t .before-apply.new {} +
     {{ 'cp /usr/lib/systemd/system/hearthd.service .before-apply.new/.unit' if hearth_facts.has_earlier_unit else '' }}
@@ -38,7 +39,7 @@
         dest: /etc/hearth/{{ item }}
         mode: "0600"
         owner: hearth
-        backup: "{{ hearth_plan.keeps_replaced }}"
+        backup: "{{ hearth_plan.keeps_replaced or hearth_facts.last_run is none }}"
         validate: "{{ hearth_is_last }} %s"
       loop: "{{ hearth_change.files }}"
       # They hold keys.
@@ -139,7 +140,11 @@
         - name: Let the cluster do without the new node
           hearth_local:
             argv: "{{ hearth_step }}"
-            input: "{{ {'withdraw': [hearth_change.new_addr, hearth_plan.new]} }}"
+            input: "{{ {'withdraw': [hearth_change.new_addr, hearth_failed]} }}"
+          vars:
+            hearth_failed: >-
+              {{ ansible_play_batch | map('extract', hostvars) | selectattr('hearth_log', 'defined') | map(attribute='inventory_hostname')
+                 | map('extract', hearth_plan.changes, 'new_addr') | select | list }}
           throttle: 1
           register: hearth_withdrawal
 

@@ -97,7 +97,7 @@ def test_a_rollback_without_its_backup_touches_nothing(lab):
 
 @debian
 @pytest.mark.full
-@pytest.mark.machines("alpha", "beta", "gamma")
+@pytest.mark.machines("alpha", "beta", "gamma", "desk")
 def test_a_new_host_serves_nobody_without_the_hmac_key_of_the_others(lab):
     def give_key(host, key):
         drop_in = "[Service]\nEnvironmentFile=/etc/hmac.env"
@@ -131,3 +131,37 @@ def test_a_new_host_serves_nobody_without_the_hmac_key_of_the_others(lab):
         assert is_off("gamma")
     give_key("gamma", "right")
     assert "3 of 3; 1 may fail" in apply()
+
+    append("[[learner]]\nhost = 'desk'")
+    give_key("desk", "wrong")
+    assert "does not have the HMAC key of the others" in apply("--timeout 40 -- --limit desk", code=4)
+    assert is_off("desk")
+    lab.run("desk", "rm /etc/hmac.env")
+    assert "desk: other nodes have an HMAC key" in apply("-- --limit desk", code=4)
+
+
+@current
+@pytest.mark.full
+@pytest.mark.machines("alpha", "beta", "gamma")
+def test_of_two_new_voters_the_one_that_fails_stays_a_member(lab):
+    found_and_copy(lab)
+    append("[[voter]]\nhost = 'beta'\n[[voter]]\nhost = 'gamma'")
+    lab.run("gamma", "nft insert rule inet firewall input tcp dport 9090 reject with tcp reset")
+    assert "gamma: the new node is stopped and disabled. It is a member" in apply("--timeout 60", code=4)
+    lab.run("gamma", "nft insert rule inet firewall input tcp dport 9090 accept")
+    assert "3 of 3; 1 may fail" in apply()
+
+    # What runs leave behind if they are interrupted before a check that would have passed.
+    lab.run("beta", "cd /etc/hearth && touch .unchecked && mkdir .before-apply && cp -a * .before-apply")
+    lab.run("beta", "echo '# revoked since' >> /etc/hearth/.before-apply/access.toml")
+    append('[settings]\naudit-log = "/var/lib/hearth/names"')
+    assert "beta: serves in the cluster again" in apply("--timeout 45 -- --limit beta", code=4)
+    lab.run("beta", "! grep revoked /etc/hearth/access.toml")
+
+    # Another run begins at a host that this one leaves out.
+    first = start("cluster apply lab -- --limit beta")
+    read_until(first, "beta: needs")
+    os.killpg(first.pid, signal.SIGSTOP)
+    lab.run("gamma", "echo 2027-01-01T00:00:00Z root@desk 0123456789abcdef > /etc/hearth/.applied")
+    os.killpg(first.pid, signal.SIGCONT)
+    assert "must not be stopped: another run of apply has begun" in first.communicate(timeout=LONG_PATIENCE)[0]

@@ -81,6 +81,7 @@ def test_where_plain_ansible_gets_in_apply_does(lab, _):
     lab.run("alpha", "printf '%s\n' 'Defaults requiretty' 'operator ALL=ALL' > /etc/sudoers.d/operator")
     lab.run("alpha", "echo operator:secret | chpasswd && cp /usr/bin/python3 /usr/bin/own && rm /usr/bin/python3*")
     append("ssh_extra_args = -p 2222\ntransfer_method = piped\n[defaults]\ninventory = site", ".ansible.cfg")
+    append("[inventory]\nenable_plugins = ini", ".ansible.cfg")
     Path("site").write_text("alpha ansible_become_password=secret\n")
     script("programs/sudo", "echo no sudo on this machine >&2; exit 1")
     nsctl(f"cluster init alpha --out lab --floating-address {FLOATING}")

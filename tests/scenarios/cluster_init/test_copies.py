@@ -13,7 +13,7 @@ def test_open_keys_are_reported_and_new_secrets_are_closed(lab):
     for command in "verify lab", "update lab", "rotate-key lab", "init --add beta --out lab":
         assert "has mode 644. Run chmod -R go= lab" in lab.run("", f"nsctl cluster {command}")
     lab.run("", """echo 'key = "secret"' >> lab/admin/cluster.toml && nsctl cluster update lab""")
-    assert set(lab.run("", "stat -c %a lab/*/{cluster.key,hearthd.toml,nsctl.toml}").split()) == {"600"}
+    assert set(lab.run("", "stat -c %a lab/*/{cluster.key,cluster.toml,hearthd.toml,nsctl.toml}").split()) == {"600"}
 
 
 def test_an_outdated_key_is_reported_once(lab):

@@ -79,7 +79,7 @@ def test_the_unit_works_without_the_package_and_its_user(lab):
     lab.run("alpha", "systemctl daemon-reload && systemctl start hearthd && nsctl -n localhost register a PYRO:a@b:1")
 
 
-@pytest.mark.parametrize("place", ["mkdir hearth && mount -t tmpfs tmpfs hearth", "ln -s /srv hearth"])
+@pytest.mark.parametrize("place", ["mkdir hearth && mount -t tmpfs tmpfs hearth", "mkdir own && ln -s own hearth"])
 def test_the_data_moves_to_a_disk_or_behind_a_link(lab, alpha, place):
     lab.run("alpha", f"systemctl stop hearthd && cd /var/lib && mv hearth old && {place} && cp -r old/* hearth")
     lab.run("alpha", "systemctl start hearthd")
@@ -101,6 +101,11 @@ def test_the_data_of_an_earlier_unit_stays_where_it_is(lab, disk):
         lab.run("", f"{LOOKUP} && nsctl -n alpha register --replace a PYRO:a@b:1")
     # Whoever deletes the data leaves the link.
     lab.run("alpha", f"systemctl stop hearthd && umount {disk} && rm -rf /var/lib/private/hearth && {restart}")
+
+
+def test_the_service_does_not_start_while_the_disk_behind_the_link_is_missing(lab, alpha):
+    lab.run("alpha", "systemctl stop hearthd && rm -r /var/lib/hearth && ln -s /srv/hearth /var/lib")
+    lab.run("alpha", "! systemctl start hearthd && test ! -e /srv/hearth && test -L /var/lib/hearth")
 
 
 def test_the_guides_read_the_files_of_the_service_through_sudo(lab, alpha):

@@ -180,10 +180,8 @@ fn check_program(path: &Path) -> Result<(), Failure> {
     let hint = "--program takes the file hearthd of a release for Linux, or the release's .deb; unpack an archive or a wheel first";
     read.map_err(|error| invalid(format!("{}: {error}", path.display()), hint))?;
     if !start.starts_with(b"\x7fELF") && !start.starts_with(b"!<arch>\ndebian-binary") {
-        let reason = format!(
-            "{} is neither a program for Linux nor a Debian package",
-            path.display()
-        );
+        let path = path.display();
+        let reason = format!("{path} is neither a program for Linux nor a Debian package");
         return Err(invalid(reason, hint));
     }
     Ok(())

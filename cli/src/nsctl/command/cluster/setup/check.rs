@@ -57,13 +57,9 @@ impl Checked {
         new.mistakes
             .into_iter()
             .for_each(|it| self.mistakes.add(node, it));
-        for notice in new.notices {
-            if old
-                .as_ref()
-                .is_some_and(|old| !old.notices.contains(&notice))
-            {
-                self.warnings.add(node, notice);
-            }
+        let is_new = |it: &String| old.as_ref().is_some_and(|old| !old.notices.contains(it));
+        for notice in new.notices.into_iter().filter(is_new) {
+            self.warnings.add(node, notice);
         }
     }
 
@@ -72,11 +68,8 @@ impl Checked {
         let path = |key: &str| {
             let name = file_name(settings.string(key)?)?;
             // The directory is about to get these from the administrator's.
-            let dir = if [ACCESS, CA, CLUSTER_KEY].contains(&name) {
-                ADMIN
-            } else {
-                &node.name
-            };
+            let is_shared = [ACCESS, CA, CLUSTER_KEY].contains(&name);
+            let dir = if is_shared { ADMIN } else { &node.name };
             Some(out.join(dir).join(name)).filter(|it| it.is_file())
         };
         for (mode, certificate, key, authorities) in [

@@ -179,6 +179,18 @@ pub(super) fn has_outside_key(member: &MemberStatus) -> bool {
     running(member).is_some_and(|it| it.overridden.contains_key("key"))
 }
 
+/// Reports a member that lacks an HMAC key of the others. Such a key may come from outside the directories.
+pub(super) fn hmac_problem(status: &ClusterStatus, member: &MemberStatus) -> Option<String> {
+    let key = |it: &MemberStatus| Enforced::of(it)?.hmac_key;
+    let own = key(member)?;
+    let all = Vec::from_iter(status.members.iter().filter_map(key));
+    let count = |key: &String| all.iter().filter(|it| *it == key).count();
+    let is_odd = all
+        .iter()
+        .any(|it| *it != own && !it.is_empty() && (own.is_empty() || count(it) >= count(&own)));
+    is_odd.then(|| "does not have the HMAC key of the others: restart it with that key".to_owned())
+}
+
 fn has_rules(enforced: &Enforced, file: &Path) -> bool {
     read_rules(file).is_ok_and(|it| Access::digest(&it) == enforced.access)
 }

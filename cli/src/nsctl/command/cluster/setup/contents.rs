@@ -57,12 +57,8 @@ impl Shared {
     /// Returns the cluster keys, the one in use first.
     pub(super) fn keys(&self) -> Result<Vec<Vec<u8>>, Failure> {
         let secrets = Secrets::parse(&self.cluster_key, KEY_COUNT_MAX);
-        let invalid = |error| {
-            failed(
-                format!("{ADMIN}/{CLUSTER_KEY} {error}"),
-                "copy the file back from a node",
-            )
-        };
+        let hint = "copy the file back from a node";
+        let invalid = |error| failed(format!("{ADMIN}/{CLUSTER_KEY} {error}"), hint);
         Ok(secrets.map_err(invalid)?.listed)
     }
 

@@ -145,7 +145,11 @@ impl Document {
 
     /// Returns the mode for its file.
     pub(super) fn mode(&self) -> u32 {
-        let has_secret = self.values.keys().any(|it| is_secret(it));
+        let shared = self.get("settings").and_then(Value::as_table);
+        let has_secret = shared
+            .unwrap_or(&self.values)
+            .keys()
+            .any(|it| is_secret(it));
         if has_secret { SECRET } else { PUBLIC }
     }
 

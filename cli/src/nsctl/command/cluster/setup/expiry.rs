@@ -51,10 +51,7 @@ fn is_near(end: SystemTime) -> bool {
 }
 
 fn expires(end: SystemTime) -> String {
-    let verb = if end < SystemTime::now() {
-        "expired"
-    } else {
-        "expires"
-    };
+    let is_past = end < SystemTime::now();
+    let verb = if is_past { "expired" } else { "expires" };
     format!("{verb} on {}", date(end))
 }

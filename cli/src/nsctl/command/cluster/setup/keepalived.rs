@@ -211,9 +211,8 @@ pub(super) fn text(
         unicast = unicast_lines(plan, node),
         name = node.name,
     );
-    Ok(Some(
-        text.replace(HEADER, &format!("{HEADER}{}", digest(&text))),
-    ))
+    let header = format!("{HEADER}{}", digest(&text));
+    Ok(Some(text.replace(HEADER, &header)))
 }
 
 /// Returns the lines that make a voter send VRRP to each other voter, or nothing for multicast.

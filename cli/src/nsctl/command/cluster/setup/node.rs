@@ -260,11 +260,9 @@ impl Node {
 
     /// Returns the owner of the node's certificate. That of a voter covers the cluster's `floating` address.
     pub(super) fn subject(&self, floating: Option<IpAddr>) -> Result<Subject, Failure> {
-        let floating = floating
-            .filter(|_| !self.is_learner)
-            .map(|it| it.to_string());
-        Subject::node(&Vec::from_iter(
-            [self.host.clone()].into_iter().chain(floating),
-        ))
+        let mut names = vec![self.host.clone()];
+        let floating = floating.filter(|_| !self.is_learner);
+        names.extend(floating.map(|it| it.to_string()));
+        Subject::node(&names)
     }
 }

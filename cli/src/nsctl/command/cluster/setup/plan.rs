@@ -165,12 +165,8 @@ impl Plan {
         let hint =
             "name the directory that `nsctl cluster init HOST...` wrote, or correct the file";
         let table = read_toml(&path).map_err(|reason| failed(reason, hint))?;
-        let invalid = |reason: String| {
-            failed(
-                format!("{}: {reason}", path.display()),
-                "`nsctl help cluster update` describes the file",
-            )
-        };
+        let hint = "`nsctl help cluster update` describes the file";
+        let invalid = |reason: String| failed(format!("{}: {reason}", path.display()), hint);
         let plan: Self = table.try_into().map_err(|error: toml::de::Error| {
             invalid(error.to_string().trim().replace('\n', " "))
         })?;

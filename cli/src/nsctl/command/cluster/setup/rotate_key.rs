@@ -76,10 +76,8 @@ impl RotateKey {
         let apply = Apply::plain(out, &self.words);
         let (mut step, mut playbook) = (0, None);
         if is_last_step_unfinished(out).await? {
-            progress(
-                session,
-                "Some nodes still accept an old key, so this only ends that rotation.",
-            );
+            let text = "Some nodes still accept an old key, so this only ends that rotation.";
+            progress(session, text);
             step = 3;
         }
         // The first round checks the hosts, and ends a step that was interrupted.
@@ -149,10 +147,8 @@ impl RotateKey {
         } else {
             // Beside a single key, the file means nothing.
             let _ = hearth_platform::remove_file(admin.join(ROTATION));
-            Step::new(
-                "Check that no host still accepts the old key:",
-                [cluster_command("verify", out)],
-            )
+            let verify = cluster_command("verify", out);
+            Step::new("Check that no host still accepts the old key:", [verify])
         };
         let mut lines = vec![format!("Step {step} of 3: {done}.")];
         lines.extend(rollout.lines(out, last));

@@ -298,10 +298,9 @@ impl<'a> Work<'a> {
             .warnings
             .extend(contents::open_secrets(self.out, hosts.nodes()));
         let access = read_rules(&self.out.join(ADMIN).join(ACCESS))?;
-        access
-            .warnings(None)
-            .iter()
-            .for_each(|it| self.warn(format!("{ACCESS}: {it}")));
+        for warning in access.warnings(None) {
+            self.warn(format!("{ACCESS}: {warning}"));
+        }
         let address = Some(Ipv4Addr::UNSPECIFIED.into());
         let holder = Identity {
             address,
@@ -309,10 +308,8 @@ impl<'a> Work<'a> {
             has_cluster_key: true,
             certificate_names: [].into(),
         };
-        if [Ask::Read, Ask::Admin]
-            .iter()
-            .any(|ask| !access.decide(&holder, *ask).is_allowed)
-        {
+        let may = |ask| access.decide(&holder, ask).is_allowed;
+        if !may(Ask::Read) || !may(Ask::Admin) {
             self.warn(format!(
                 "{ACCESS} does not give read and admin to cluster-key, which may lock you out"
             ));
@@ -366,7 +363,7 @@ impl<'a> Work<'a> {
                     "write each host as a table: [[voter]] or [[learner]]",
                 )
             })?;
-            self.write(admin.join(PLAN), PUBLIC, listed.text());
+            self.write(admin.join(PLAN), listed.mode(), listed.text());
         }
         let mut config = Document::read(&admin.join(NSCTL))?;
         let earlier = config.text();
@@ -402,7 +399,7 @@ impl<'a> Work<'a> {
         let change = format!("{PLAN}: {key} = {value} added, {why}");
         self.rollout.admin.push(change);
         document.set(key, value);
-        self.write(path, PUBLIC, document.text());
+        self.write(path, document.mode(), document.text());
         Ok(())
     }
 
@@ -524,7 +521,7 @@ impl<'a> Work<'a> {
             ("health-check", self.plan.health_check.is_none()),
         ];
         for (key, _) in unchosen.into_iter().filter(|it| it.1) {
-            if let Some(value) = new.get(key) {
+            if let Some(value) = new.get(key).filter(|_| !self.is_for_verify) {
                 self.warn(format!("{PLAN} has no {key}, so {name} keeps {key} = {value}. To change that, set it at the top of {PLAN}"));
             }
         }

@@ -8,7 +8,7 @@ use hearth_admin::findings::{Finding, Kind};
 use hearth_cli::{Cluster, ClusterStatus, Health, MemberStatus};
 use serde_json::{Value as Json, json};
 
-use super::comparison::{Comparison, has_outside_key};
+use super::comparison::{Comparison, has_outside_key, hmac_problem};
 use super::contents::{open_secrets, read_bytes};
 use super::keepalived::{KEEPALIVED, digest_in};
 use super::node::{ADMIN, Node};
@@ -19,7 +19,6 @@ use super::target::{Target, cluster_command};
 use super::update::Lab;
 use super::views::{AdminClient, take};
 use crate::nsctl::command::cluster::cells::label;
-use crate::nsctl::command::cluster::enforced::Enforced;
 use crate::nsctl::exit_code::EXIT_CONFLICT;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::floating;
@@ -296,18 +295,6 @@ fn keepalived_problem(
     let is_same = floating::file_digest(member)?
         == digest_in(&String::from_utf8_lossy(&file)).unwrap_or_default();
     (!is_same).then_some("keepalived does not run the keepalived.conf of its directory")
-}
-
-/// Reports a member that lacks an HMAC key of the others. Such a key may come from outside the directories.
-fn hmac_problem(status: &ClusterStatus, member: &MemberStatus) -> Option<String> {
-    let key = |it: &MemberStatus| Enforced::of(it)?.hmac_key;
-    let own = key(member)?;
-    let all = Vec::from_iter(status.members.iter().filter_map(key));
-    let count = |key: &String| all.iter().filter(|it| *it == key).count();
-    let is_odd = all
-        .iter()
-        .any(|it| *it != own && !it.is_empty() && (own.is_empty() || count(it) >= count(&own)));
-    is_odd.then(|| "does not have the HMAC key of the others: restart it with that key".to_owned())
 }
 
 #[cfg(test)]

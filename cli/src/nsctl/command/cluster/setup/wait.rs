@@ -9,10 +9,11 @@ use clap::Args;
 use hearth_admin::findings::{Kind, Severity};
 use serde_json::json;
 
-use super::comparison::{Comparison, running};
+use super::comparison::{Comparison, has_outside_key, hmac_problem, running};
 use super::hosts::{Hosts, Member};
 use super::node::{ADMIN, Node, invalid, refused};
 use super::plan::Plan;
+use super::record::{Record, last_run};
 use super::views::{AdminClient, View, Views};
 use crate::nsctl::command::cluster::cells::label;
 use crate::nsctl::failure::Failure;
@@ -66,6 +67,14 @@ pub(crate) struct Wait {
     /// For the playbook: a warning of the plan, which is the likely cause of a failure
     #[arg(long, hide = true)]
     suspect: Option<String>,
+
+    /// For the playbook: the node is new, so it must have the HMAC key that others have from outside their files
+    #[arg(long, hide = true)]
+    joins: bool,
+
+    /// For the playbook: how far the plan was behind. A later run may be stopping a voter that `--limit` has left out here
+    #[arg(long, hide = true)]
+    behind: Option<String>,
 }
 
 impl Wait {
@@ -80,8 +89,13 @@ impl Wait {
         };
         let (client, name) = (AdminClient::new(out)?, &member.node.name);
         let (timeout, mut passed_since) = (node_timeout(session), None);
+        let record = Record::read(out)?;
         let request = async |waited: Duration| {
             let views = client.ask().await;
+            let later = record.unknown(views.members().filter_map(last_run));
+            if self.behind.is_some() && later > self.behind {
+                return (Err("another run of apply has begun".into()), Duration::ZERO);
+            }
             let found = match self.may_stop {
                 true => may_stop(&views, &member.node, hosts.voters().count()),
                 false => self.is_back(&views, member, out),
@@ -153,6 +167,11 @@ impl Wait {
         else {
             return Ok(view);
         };
+        let needs_key =
+            self.joins && settings.get("key").is_none() && views.members().any(has_outside_key);
+        if let Some(problem) = hmac_problem(&view.status, own).filter(|_| needs_key) {
+            return Err(format!("it {problem}"));
+        }
         // Otherwise the last host could shut the administrator out, with nobody left to tell of it.
         if !node.is_learner && !views.all.iter().any(|it| it.is_of(own)) {
             return Err(format!(

@@ -210,11 +210,9 @@ fn yaml(value: &Json) -> String {
         '"' | '\\' => format!("\\{c}"),
         _ => format!("\\U{:08x}", u32::from(c)),
     };
+    let escaped = |text: &str| String::from_iter(text.chars().map(escape));
     match value {
-        Json::String(text) => format!(
-            "!unsafe \"{}\"",
-            String::from_iter(text.chars().map(escape))
-        ),
+        Json::String(text) => format!("!unsafe \"{}\"", escaped(text)),
         Json::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(yaml)).join(", ")),
         other => other.to_string(),
     }

@@ -5,13 +5,13 @@ use std::path::Path;
 use hearth_cli::MemberStatus;
 use serde_json::{Value as Json, json};
 
-use super::super::comparison::{pending, running};
+use super::super::comparison::{hmac_problem, pending, running};
 use super::super::contents::{ACCESS, CLUSTER_KEY, read_bytes};
 use super::super::keepalived::digest_in;
 use super::super::node::Node;
 use super::super::plan::SETTINGS;
 use super::super::planner::{Action, Keepalived, Observed, Process, Standing};
-use super::super::views::View;
+use super::super::views::{View, Views};
 use super::facts::{Facts, Wanted, digest};
 use crate::nsctl::floating;
 use crate::nsctl::health_status::is_ready;
@@ -19,7 +19,7 @@ use crate::nsctl::health_status::is_ready;
 pub(super) struct Host<'a> {
     pub(super) wanted: Wanted,
     pub(super) facts: Facts,
-    pub(super) view: Option<&'a View>,
+    pub(super) views: &'a Views,
 }
 
 pub(super) fn standing(view: &View, member: Option<&MemberStatus>) -> Standing {
@@ -37,7 +37,7 @@ impl Host<'_> {
     }
 
     pub(super) fn member(&self) -> Option<&MemberStatus> {
-        self.view?.member(self.node())
+        self.views.best()?.member(self.node())
     }
 
     pub(super) fn is_installed(&self) -> bool {
@@ -51,7 +51,19 @@ impl Host<'_> {
 
     /// Returns true if it joins the cluster, and has never passed its check.
     pub(super) fn is_new(&self) -> bool {
-        self.wanted.settings.get("join").is_some() && (self.is_empty() || self.facts.is_unchecked)
+        let is_unchecked = self.facts.is_unchecked && !self.is_sound();
+        self.wanted.settings.get("join").is_some() && (self.is_empty() || is_unchecked)
+    }
+
+    /// Returns true if its node serves with the settings on its disk, so that an interrupted change has turned out well.
+    fn is_sound(&self) -> bool {
+        let own = |view: &View| {
+            let member = view.member(self.node()).filter(|it| is_ready(it))?;
+            let answers = self.node().is_learner || view.is_of(member);
+            running(member).filter(|_| answers && hmac_problem(&view.status, member).is_none())
+        };
+        let running = self.views.all.iter().find_map(own);
+        running.is_some_and(|it| it.started == it.on_disk)
     }
 
     /// Returns true if its node will have an HMAC key.
@@ -110,6 +122,7 @@ impl Host<'_> {
         let is_stale = facts.runs_other_program && (has_program || facts.is_unfinished);
         pending
             .extend((is_stale || facts.new_program().is_some()).then(|| "the program".to_owned()));
+        let standing = self.views.best().map(|it| standing(it, self.member()));
         Observed {
             process: match service.is_active {
                 true if self.is_installed() => Process::Running,
@@ -120,7 +133,7 @@ impl Host<'_> {
             pending,
             is_unfinished: facts.is_unfinished || facts.is_unchecked || !service.is_enabled,
             keepalived: self.keepalived(),
-            standing: (self.view).map_or(Standing::NoMember, |it| standing(it, self.member())),
+            standing: standing.unwrap_or(Standing::NoMember),
             has_address: facts.has_address,
         }
     }
@@ -187,12 +200,13 @@ impl Host<'_> {
         let (facts, service, files) = (&self.facts, &self.facts.service, &found.uncopied);
         let restarts = needs(Action::Start) || needs(Action::Restart);
         // A node that is in trouble before the change cannot show that the change is sound, unless it is restarted.
-        let serves =
-            found.standing >= Standing::Spare && self.view.and_then(View::surplus).is_some();
+        let view = self.views.best();
+        let serves = found.standing >= Standing::Spare && view.and_then(View::surplus).is_some();
         let is_for_tls = |it: &String| ![SETTINGS, ACCESS, CLUSTER_KEY].contains(&it.as_str());
-        let surplus = self.view.map_or(0, View::probed_surplus);
+        let surplus = view.map_or(0, View::probed_surplus);
         let mut gate = vec![format!("--could-fail={surplus}")];
         gate.extend((!restarts && files.iter().any(is_for_tls)).then(|| "--anew".to_owned()));
+        gate.extend(self.is_new().then(|| "--joins".to_owned()));
         let suspect = ([self].into_iter().chain(hosts)).find_map(|it| it.unreachable(hosts));
         gate.extend(suspect.map(|it| format!("--suspect={}", it.0)));
         let had_settings =
@@ -208,6 +222,7 @@ impl Host<'_> {
             "reloads_keepalived": needs(Action::ReloadKeepalived),
             "new_addr": self.is_new().then(|| self.node().peer_addr()),
             "may_go_back": !self.is_new() && (facts.is_unfinished || had_settings && disturbs),
+            "drops_backup": !files.is_empty() && self.is_sound(),
             "gate": (serves || self.is_new() || !needs(Action::Copy)).then_some(gate),
         })
     }

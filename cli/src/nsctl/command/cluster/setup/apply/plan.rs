@@ -118,7 +118,7 @@ impl Work {
                 None => self.lines.push(format!("{name}: left out by --limit")),
                 Some((Ok(facts), _)) => {
                     let wanted = Wanted::of(out, draft, &changed.target)?;
-                    let host = Host { wanted, facts, view };
+                    let host = Host { wanted, facts, views };
                     let found = host.observe(choices.has_program);
                     (self.rollout).add(changed.target.clone(), changed.changes.clone(), found);
                     hosts.push(host);
@@ -215,7 +215,7 @@ impl Work {
             "changes": changes,
             "lost": self.lost,
             "left": Vec::from_iter(rollout.turn(Action::Remove).map(Node::peer_addr)),
-            "new": Vec::from_iter(hosts.iter().filter(|it| it.is_new()).map(|it| it.node().peer_addr())),
+            "behind": self.behind,
         })
     }
 }

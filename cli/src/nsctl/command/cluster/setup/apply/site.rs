@@ -39,6 +39,10 @@ pub(super) fn fit(command: &mut Command, words: &[OsString]) {
     for (_, variable, default) in DEFAULTS.iter().filter(|it| value(it.0).is_none()) {
         command.env(format!("ANSIBLE_{variable}"), default);
     }
+    if let Some(list) = value("INVENTORY_ENABLED") {
+        let list = list.replace(['[', ']', '\'', ' '], "");
+        command.env("ANSIBLE_INVENTORY_ENABLED", list + ",yaml");
+    }
     let mut words = words.iter().map(|it| it.to_string_lossy());
     if !words.any(|it| it.starts_with("-i") || it.starts_with("--inv")) {
         let list = value("DEFAULT_HOST_LIST").unwrap_or("['/etc/ansible/hosts']");
@@ -47,8 +51,8 @@ pub(super) fn fit(command: &mut Command, words: &[OsString]) {
     }
 }
 
-/// Takes `-K` out of the words, and asks for sudo's password once for all runs. Without a terminal, Ansible asks.
-pub(super) fn take_password(words: &mut Vec<OsString>) -> Option<Vec<u8>> {
+/// Replaces `-K` in the words, and asks for sudo's password once for all runs. Without a terminal, Ansible asks.
+pub(super) fn take_password(words: &mut [OsString]) -> Option<Vec<u8>> {
     const ASK: &str = r#"exec <>/dev/tty 2>&0 && IFS= read -rsp 'BECOME password: ' it && echo >&2 && printf %s "$it""#;
     let index = (words.iter()).position(|it| it == "-K" || it == "--ask-become-pass")?;
     let password = Command::new("bash").args(["-c", ASK]).output().ok()?.stdout;

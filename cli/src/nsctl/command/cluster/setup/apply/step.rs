@@ -34,7 +34,7 @@ enum Request {
         remove: Vec<String>,
         seconds: u64,
     },
-    /// Prepares the stop of the node at a peer address, which is one of these new ones.
+    /// Prepares the stop of the node at a peer address, which is one of these that have failed.
     Withdraw(String, Vec<String>),
 }
 
@@ -50,7 +50,7 @@ impl PlaybookStep {
         let out = self.dir.canonicalize()?;
         let json = match request {
             Request::Plan(choices) => plan(&out, &choices).await?,
-            Request::Withdraw(addr, new) => withdraw(&out, &addr, &new).await?,
+            Request::Withdraw(addr, failed) => withdraw(&out, &addr, &failed).await?,
             Request::Members { remove, seconds } => {
                 change_members(&out, &remove, Duration::from_secs(seconds)).await?
             }
@@ -60,14 +60,17 @@ impl PlaybookStep {
 }
 
 /// Returns whether a new node that has failed its check may be stopped, and what it is in the cluster.
-async fn withdraw(out: &Path, addr: &str, new: &[String]) -> Result<Json, Failure> {
+async fn withdraw(out: &Path, addr: &str, failed: &[String]) -> Result<Json, Failure> {
     let views = AdminClient::new(out)?.ask_until_known().await;
     let Some(view) = views.best() else {
         return Ok(json!({"stops": false, "text": "may be a member, because no voter answers"}));
     };
     let votes = |it: &&MemberStatus| it.voter || it.promotes_itself && is_ready(it);
     let stays = |it: &&MemberStatus| {
-        is_ready(it) && !new.iter().any(|new| it.peer_addr.as_ref() == Some(new))
+        is_ready(it)
+            && !failed
+                .iter()
+                .any(|addr| it.peer_addr.as_ref() == Some(addr))
     };
     let is_spare =
         view.voters().filter(stays).count() * 2 > view.status.members.iter().filter(votes).count();
@@ -100,10 +103,8 @@ async fn change_members(out: &Path, remove: &[String], timeout: Duration) -> Res
         let Some(view) = views.best() else {
             let errors = views.errors.join("; ");
             let reason = format!("no voter answers the administrator: {errors}");
-            return Err(refused(
-                reason,
-                "run the command again when the cluster serves",
-            ));
+            let hint = "run the command again when the cluster serves";
+            return Err(refused(reason, hint));
         };
         // A node that has moved with its data has another address by now, and stays.
         for id in remove.iter().flat_map(|it| view.at(it)).map(|it| it.id) {

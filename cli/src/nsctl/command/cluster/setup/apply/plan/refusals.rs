@@ -25,6 +25,7 @@ impl Work {
         let has_key = hosts.iter().any(Host::has_key) || views.members().any(has_outside_key);
         let apply = cluster_command("apply", out);
         for (index, host) in hosts.iter().enumerate() {
+            let is_first = host.is_empty() || !host.facts.service.is_enabled;
             let twin = (hosts[..index].iter()).find(|it| it.facts.machine == host.facts.machine);
             let obstacle = (twin.map(|it| &it.node().name))
                 .map(|it| format!("it is the same machine as {it}. List each host once"))
@@ -32,9 +33,7 @@ impl Work {
                 .or_else(|| other_node(draft, host))
                 .or_else(|| self.lost_data(&apply, host, rejoins))
                 .or_else(|| second_founding(&apply, host, hosts))
-                .or_else(|| {
-                    (has_key && host.is_empty() && !host.has_key()).then(|| NO_KEY.to_owned())
-                });
+                .or_else(|| (has_key && is_first && !host.has_key()).then(|| NO_KEY.to_owned()));
             let line = |text| format!("{}: {text}", host.node().name);
             self.refusals.extend(obstacle.map(line));
             // A cluster that exists may need this very change to mend its network.
@@ -57,8 +56,8 @@ impl Work {
             .all
             .iter()
             .flat_map(|it| floating::members(&it.status));
-        let held =
-            Vec::from_iter(members.filter_map(|(_, it)| it.held.then(|| it.address.to_string())));
+        let holders = members.filter(|(_, it)| it.held);
+        let held = Vec::from_iter(holders.map(|(_, it)| it.address.to_string()));
         if held.iter().any(|it| it == address) || hosts.iter().any(|it| it.facts.has_address) {
             return;
         }
@@ -99,8 +98,8 @@ impl Work {
     fn check_silence(&mut self, hosts: &[Host<'_>], errors: &str) {
         let has = |action| self.rollout.turn(action).next().is_some();
         let voters = || hosts.iter().filter(|it| !it.node().is_learner);
-        let starts_voter =
-            voters().any(|it| !it.is_new() && !(it.facts.service.is_active && it.is_installed()));
+        let runs = |it: &Host<'_>| it.facts.service.is_active && it.is_installed();
+        let starts_voter = voters().any(|it| !it.is_new() && !runs(it));
         if voters().next().is_some() && voters().all(|it| it.is_new() && it.is_empty()) {
             self.refusals.push(format!(
                 "these voters have no data, and no cluster answers that they could join: {errors}. If the cluster has never run and its \
@@ -130,7 +129,7 @@ fn second_founding(apply: &str, host: &Host<'_>, hosts: &[Host<'_>]) -> Option<S
     let is_empty = |addr: &String| {
         (hosts.iter()).any(|it| it.node().peer_addr() == *addr && !it.facts.has_data)
     };
-    let exists = host.view.is_some() || hosts.iter().any(|it| it.facts.has_data);
+    let exists = !host.views.all.is_empty() || hosts.iter().any(|it| it.facts.has_data);
     (exists && !founders.is_empty() && founders.iter().all(is_empty)).then(|| {
         format!(
             "it has no data, and would form a second cluster beside that of the other nodes. If its disk is only not mounted, mount \
