@@ -72,7 +72,7 @@ def test_a_second_run_is_refused_and_one_that_has_lost_its_lock_touches_nothing(
     first = start("cluster apply lab --timeout 30")
     read_until(first, "started the node")
     os.killpg(first.pid, signal.SIGSTOP)
-    lab.run("alpha", "touch -c -r /run/hearth-apply -d '1 hour' /run/hearth-apply")
+    lab.run("alpha", "touch -c -d '1 hour' /run/hearth-apply")
     assert "another run of apply has locked them" in nsctl("cluster apply second --yes", code=4)
     lab.run("alpha", "touch /run/hearth-apply")
     nsctl("cluster apply second --yes")

@@ -7,6 +7,7 @@ mod ansible;
 mod checks;
 mod facts;
 mod host;
+mod lock;
 mod plan;
 mod site;
 mod step;
@@ -141,7 +142,8 @@ impl Apply {
                 "hearth_renew_certificates": self.extras.renew_certificates,
                 "hearth_timeout": node_timeout(session).as_secs().clamp(1, u32::MAX.into()),
             });
-            let is_done = playbook.run(self, session, &draft, variables)?;
+            let program = self.program.as_deref();
+            let is_done = playbook.run(out, self.dry_run, program, session, &draft, variables)?;
             let Ok(questions) = serde_json::from_reader::<_, Vec<(String, String)>>(file) else {
                 return Ok(is_done);
             };

@@ -10,7 +10,7 @@ use super::directory::{Directory, PUBLIC, SECRET};
 use super::document::{Document, FILE_LEN_MAX};
 use super::keepalived::{self, KEEPALIVED};
 use super::node::{ADMIN, Node, failed};
-use super::plan::{PLAN, Plan, SETTINGS};
+use super::plan::{NSCTL, PLAN, Plan, SETTINGS};
 use super::target::{Target, path_word};
 use crate::nsctl::command::certs::Made;
 use crate::nsctl::failure::Failure;
@@ -19,7 +19,6 @@ use crate::nsctl::platform::open_mode;
 pub(super) const ACCESS: &str = "access.toml";
 pub(super) const CA: &str = "ca.pem";
 pub(super) const CLUSTER_KEY: &str = "cluster.key";
-pub(super) const NSCTL: &str = "nsctl.toml";
 /// `nsctl.toml` before its last change. It reaches the nodes that the change has not.
 pub(super) const EARLIER_NSCTL: &str = "nsctl.toml.old";
 pub(super) const CA_KEY: &str = "ca-key.pem";

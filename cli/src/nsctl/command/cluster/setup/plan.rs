@@ -20,6 +20,9 @@ pub(super) const PLAN: &str = "cluster.toml";
 /// The name of a node's settings file.
 pub(super) const SETTINGS: &str = "hearthd.toml";
 
+/// The name of the administrator's settings file.
+pub(super) const NSCTL: &str = "nsctl.toml";
+
 /// The only directory in which the service of the Debian package may keep data.
 pub(super) const PACKAGE_DATA_DIR: &str = "/var/lib/hearth";
 

@@ -6,9 +6,9 @@ use std::time::SystemTime;
 use hearth_cli::Address;
 use serde_json::{Value as Json, json};
 
-use super::contents::{CA, NSCTL};
+use super::contents::CA;
 use super::node::{ADMIN, BROADCAST_PORT, CLIENT_PORT, Node};
-use super::plan::{PACKAGE_DATA_DIR, Plan, Reads, SETTINGS};
+use super::plan::{NSCTL, PACKAGE_DATA_DIR, Plan, Reads, SETTINGS};
 use super::target::{
     Target, WITHOUT_PACKAGE, cluster_command, nsctl, offer_apply, path_word, word,
 };

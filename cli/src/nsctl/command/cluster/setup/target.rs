@@ -5,11 +5,10 @@
 
 use std::path::{Component, Path};
 
-use super::contents::NSCTL;
 use super::document::Document;
 use super::keepalived::KEEPALIVED;
 use super::node::{ADMIN, Node};
-use super::plan::{PACKAGE_DATA_DIR, SETTINGS};
+use super::plan::{NSCTL, PACKAGE_DATA_DIR, SETTINGS};
 use super::planner::Role;
 use crate::nsctl::platform::check_apply;
 pub(super) use crate::nsctl::platform::word;

@@ -17,7 +17,7 @@ use serde::Deserialize;
 
 use super::check::Checked;
 use super::contents::{
-    self, ACCESS, CA, CERTIFICATE, CLUSTER_KEY, EARLIER_NSCTL, NSCTL, Shared, read_bytes,
+    self, ACCESS, CA, CERTIFICATE, CLUSTER_KEY, EARLIER_NSCTL, Shared, read_bytes,
 };
 use super::directory::{self, Directory, Edit, PUBLIC};
 use super::document::{Document, FILE_LEN_MAX};
@@ -26,7 +26,7 @@ use super::init::{check_free, check_offline};
 use super::keepalived;
 use super::node::{ADMIN, Node, failed};
 use super::peers::Peers;
-use super::plan::{ClientTls, INTERFACE, PACKAGE_DATA_DIR, PLAN, Plan, SETTINGS};
+use super::plan::{ClientTls, INTERFACE, NSCTL, PACKAGE_DATA_DIR, PLAN, Plan, SETTINGS};
 use super::planner::{Keepalived, Observed, Process};
 use super::rollout::{PAUSE_WARNING, Rollout, Step};
 use super::settings;

@@ -9,8 +9,9 @@ use hearth_cli::{
 };
 use tokio::task::JoinSet;
 
-use super::contents::{EARLIER_NSCTL, NSCTL};
+use super::contents::EARLIER_NSCTL;
 use super::node::{ADMIN, Node, failed};
+use super::plan::NSCTL;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::health_status::{PROBE_TIMEOUT, findings, is_pending, is_ready, key, poll};
 use crate::nsctl::session::{ENDPOINT_TIMEOUT, Place, Session};

@@ -15,7 +15,7 @@ use super::super::node::{ADMIN, failed};
 use super::super::rollout::Changed;
 use super::super::update::Draft;
 use super::facts::Wanted;
-use super::{Apply, site};
+use super::site;
 use crate::nsctl::args::Format;
 use crate::nsctl::draft::named;
 use crate::nsctl::failure::Failure;
@@ -78,12 +78,13 @@ impl Playbook {
     /// Returns false if the playbook has stopped, and said why.
     pub(super) fn run(
         &self,
-        apply: &Apply,
+        out: &Path,
+        is_dry: bool,
+        program: Option<&Path>,
         session: &Session,
         draft: &Draft,
         mut variables: Json,
     ) -> Result<bool, Failure> {
-        let out = apply.dir.as_path();
         let scratch = tempfile::Builder::new().prefix("nsctl-apply-").tempdir()?;
         // Ansible expands variables in paths, and splits them at commas and colons. So it gets links with plain names.
         let link = |target: &Path, name: &str| {
@@ -95,7 +96,7 @@ impl Playbook {
         };
         let (dir, admin) = (link(out, "cluster")?, out.join(ADMIN));
         let mut place = dir.join(ADMIN);
-        if apply.dry_run {
+        if is_dry {
             let names = ["host_vars", "group_vars"].into_iter();
             for name in names.filter(|it| admin.join(it).exists()) {
                 link(&admin.join(name), name)?;
@@ -103,9 +104,9 @@ impl Playbook {
             scratch.path().clone_into(&mut place);
         }
         let inventory = inventory(out, draft)?;
-        write(if apply.dry_run { &place } else { &admin }, &inventory)?;
+        write(if is_dry { &place } else { &admin }, &inventory)?;
         variables["hearth_dir"] = text_of(&dir)?.into();
-        let program = (apply.program.as_ref()).map(|it| text_of(&link(it, "program")?));
+        let program = program.map(|it| text_of(&link(it, "program")?));
         variables["hearth_program"] = program.transpose()?.into();
         let (file, pairs) = (scratch.path().join("vars.yml"), variables.as_object());
         let line = |(name, value)| format!("{name}: {}\n", yaml(value));
@@ -118,7 +119,7 @@ impl Playbook {
         site::fit(&mut command, &self.words);
         command
             .arg(format!("--extra-vars=@{}", text_of(&file)?))
-            .args(apply.dry_run.then_some("--check"))
+            .args(is_dry.then_some("--check"))
             .args(&self.words)
             .env("ANSIBLE_STDOUT_CALLBACK", "hearth_steps")
             .env("ANSIBLE_HOST_PATTERN_MISMATCH", "ignore")

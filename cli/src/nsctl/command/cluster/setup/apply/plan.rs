@@ -21,6 +21,7 @@ use super::super::views::{AdminClient, Views};
 use super::ansible::{self, INVENTORY};
 use super::facts::{Facts, Wanted};
 use super::host::{Host, standing};
+use super::lock;
 use super::visit::Visit;
 use crate::nsctl::failure::Failure;
 
@@ -45,7 +46,7 @@ pub(super) struct Choices {
 pub(super) async fn plan(out: &Path, choices: &Choices) -> Result<Json, Failure> {
     let facts = |node: &Node| choices.visits.get(&node.name)?.facts().ok();
     let mut lab = Lab::read(out)?;
-    consent::check_locks(lab.hosts.nodes().filter_map(facts))?;
+    lock::check(lab.hosts.nodes().filter_map(facts))?;
     lab.fit_to_service(|_| true);
     let listed = ansible::hosts(out, &lab.draft(out, choices.extras)?)?;
     let inventory = read_bytes(&out.join(ADMIN).join(INVENTORY)).unwrap_or_default();
@@ -81,7 +82,7 @@ pub(super) async fn plan(out: &Path, choices: &Choices) -> Result<Json, Failure>
         let prepares = work.behind.is_none() && hosts.iter().any(is_unprepared);
         if prepares || !work.rollout.actions().is_empty() {
             json["run"] = record.add(out)?.into();
-            json["holder"] = consent::this_run().into();
+            json["holder"] = lock::this_run().into();
         }
     }
     json["lines"] = work.lines.into();

@@ -1,41 +1,17 @@
-//! What a run must not do beside another run, or without a person's yes.
+//! What a run must not do without a person's yes.
 
+use std::fs;
 use std::path::Path;
-use std::{env, fs};
 
 use hearth_cli::MemberStatus;
 
 use super::super::super::node::{Node, refused};
 use super::super::super::record::CATCH_UP;
-use super::super::facts::{Facts, digest};
+use super::super::facts::digest;
 use super::super::host::Host;
 use super::{Choices, Work};
 use crate::nsctl::command::cluster::cells::label;
 use crate::nsctl::failure::Failure;
-use crate::nsctl::platform::{has_exited, process_name};
-
-/// Returns what this run writes into the hosts' locks.
-pub(super) fn this_run() -> String {
-    process_name(&env::var("NSCTL_APPLY_PID").unwrap_or_default())
-}
-
-/// Fails while another run has the lock of a host. `apply.yml` describes the lock.
-pub(super) fn check_locks(hosts: impl Iterator<Item = Facts>) -> Result<(), Failure> {
-    let is_held = |it: &Facts| it.lock_holder != this_run() && !has_exited(&it.lock_holder);
-    let locks = hosts
-        .filter(is_held)
-        .map(|it| (it.lock_seconds, it.last_run));
-    let Some((seconds @ 1.., run)) = locks.max() else {
-        return Ok(());
-    };
-    let run = run.unwrap_or_default();
-    Err(refused(
-        format!("no host was changed, because another run of apply has locked them: {run:?}"),
-        &format!(
-            "wait until it has ended, and then {CATCH_UP}. If it has failed or was killed, its lock ends in {seconds} s, or when you delete /run/hearth-apply on each host"
-        ),
-    ))
-}
 
 impl Work {
     pub(super) fn ask_to_remove(&mut self, node: &Node, member: &MemberStatus, why: &str) {
