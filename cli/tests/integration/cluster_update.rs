@@ -660,6 +660,21 @@ fn a_choice_that_has_left_the_plan_is_said_to_stay() {
 }
 
 #[test]
+fn a_port_that_has_left_the_plan_is_said_to_stay() {
+    for (key, usual) in [("port", 9090), ("peer-port", 9092), ("http-port", 9093)] {
+        let out = Out::lab();
+        let (line, own) = (format!("\n{key} = {usual}"), format!("\n{key} = 7000"));
+        out.edit(PLAN, &line, "");
+        assert!(!out.update(&[]).done().contains("keeps"));
+        out.edit(PLAN, "host = \"a\"", &format!("host = \"a\"{own}"));
+        assert!(!out.update(&[]).done().contains("keeps"));
+        out.edit(PLAN, &own, "");
+        let told = out.update(&[]).done();
+        assert!(told.contains(&format!("a keeps {key} = 7000")), "{told}");
+    }
+}
+
+#[test]
 fn init_ends_with_the_next_command() {
     let dir = Out::new();
     let dir = dir.path("");

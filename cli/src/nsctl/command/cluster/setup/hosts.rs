@@ -12,7 +12,7 @@ use hearth_cli::Address;
 use toml::Value;
 
 use super::document::Document;
-use super::node::{CLIENT_PORT, Host, Node, failed};
+use super::node::{CLIENT_PORT, Host, Node, PEER_PORT_OFFSET, failed};
 use super::plan::{Listed, PLAN, Plan, Reads, SETTINGS};
 use crate::nsctl::draft::named;
 use crate::nsctl::failure::Failure;
@@ -40,6 +40,8 @@ pub(super) struct Hosts {
     pub(super) strays: Vec<String>,
     /// Settings that cannot be read.
     pub(super) unreadable: Vec<Failure>,
+    /// A warning for each unusual port that a node's directory has, and its entry does not.
+    pub(super) kept_ports: Vec<String>,
 }
 
 impl Hosts {
@@ -72,9 +74,23 @@ impl Hosts {
                         (Node::added(&host, is_learner, &known)?, None)
                     }
                 };
-                node.port = host.port.unwrap_or(node.port);
-                node.peer_port = listed.peer_port.map_or(node.peer_port, NonZeroU16::get);
-                node.http_port = listed.http_port.map_or(node.http_port, NonZeroU16::get);
+                let usual = |offset| host.port.unwrap_or(node.port).saturating_add(offset);
+                let (peer, http) = (usual(PEER_PORT_OFFSET), usual(PEER_PORT_OFFSET + 1));
+                let given = host.port.and_then(NonZeroU16::new);
+                for (key, given, port, usual) in [
+                    ("port", given, &mut node.port, CLIENT_PORT),
+                    ("peer-port", listed.peer_port, &mut node.peer_port, peer),
+                    ("http-port", listed.http_port, &mut node.http_port, http),
+                ] {
+                    match given {
+                        Some(given) => *port = given.get(),
+                        None if [0, usual].contains(port) => {}
+                        None => hosts.kept_ports.push(format!(
+                            "{} keeps {key} = {port}, which its entry in {PLAN} lacks. To change that, set it there",
+                            node.name
+                        )),
+                    }
+                }
                 node.is_learner = is_learner;
                 node.interface.clone_from(&listed.interface);
                 let is_local = listed.local.unwrap_or(node.serves_itself_only) && is_learner;

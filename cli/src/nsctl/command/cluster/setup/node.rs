@@ -21,7 +21,7 @@ pub(super) const CLIENT_PORT: u16 = 9090;
 pub(super) const BROADCAST_PORT: u16 = 9091;
 
 /// The distance from the port for clients to that for peers, as from 9090 to 9092. The port for HTTP follows.
-const PEER_PORT_OFFSET: u16 = 2;
+pub(super) const PEER_PORT_OFFSET: u16 = 2;
 
 /// `HOST[:PORT]` of the command line.
 #[derive(Debug, Clone)]

@@ -15,12 +15,11 @@ use hearth_text::Secrets;
 use super::apply::{Apply, progress, stopped};
 use super::contents::{CLUSTER_KEY, Shared, new_key, open_secrets, read_bytes};
 use super::directory::{self, Edit, SECRET};
-use super::hosts::Hosts;
 use super::node::{ADMIN, failed, refused};
-use super::plan::Plan;
 use super::planner::Observed;
 use super::rollout::{Rollout, Step};
 use super::target::{Target, cluster_command};
+use super::update::Lab;
 use super::verify::RELOAD_TIMEOUT;
 use super::views::{AdminClient, View, admin_session};
 use crate::nsctl::command::cluster::cells::label;
@@ -103,9 +102,8 @@ impl RotateKey {
     /// Makes the next step in the directories, and returns its number.
     async fn make_step(&self, session: &Session) -> Result<(u8, Outcome), Failure> {
         let (out, admin) = (self.dir.as_path(), self.dir.join(ADMIN));
-        let plan = Plan::read(&admin)?;
-        let hosts = Hosts::read(out, &plan)?.complete()?;
-        let mut keys = Shared::read(&admin)?.keys()?;
+        let Lab { hosts, shared, .. } = Lab::read(out)?;
+        let mut keys = shared.keys()?;
         let status = self.await_members(session, &keys).await?;
 
         let mut pending = read_bytes(&admin.join(ROTATION)).unwrap_or_default();

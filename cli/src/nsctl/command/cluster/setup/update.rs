@@ -294,9 +294,9 @@ impl<'a> Work<'a> {
         for node in hosts.nodes().filter(is_idle) {
             self.warn(format!("{PLAN}: the interface of {} has no effect, because no floating address moves there", node.name));
         }
-        self.rollout
-            .warnings
-            .extend(contents::open_secrets(self.out, hosts.nodes()));
+        let warnings = &mut self.rollout.warnings;
+        warnings.extend(contents::open_secrets(self.out, hosts.nodes()));
+        warnings.extend_from_slice(&hosts.kept_ports);
         let access = read_rules(&self.out.join(ADMIN).join(ACCESS))?;
         for warning in access.warnings(None) {
             self.warn(format!("{ACCESS}: {warning}"));
@@ -376,12 +376,10 @@ impl<'a> Work<'a> {
             _ => {}
         }
         settings::apply_hmac_key(&mut config, plan);
-        if !config.changed().is_empty() {
-            let changes = config
-                .changed()
-                .into_iter()
-                .map(|key| format!("{NSCTL}: {}", config.change(key)));
-            self.rollout.admin.extend(changes);
+        let keys = config.changed();
+        let change = |key: &&str| format!("{NSCTL}: {}", config.change(key));
+        self.rollout.admin.extend(keys.iter().map(change));
+        if !keys.is_empty() {
             self.write(admin.join(EARLIER_NSCTL), directory::SECRET, earlier);
             self.write(admin.join(NSCTL), config.mode(), config.text());
         }
