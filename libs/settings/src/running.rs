@@ -29,7 +29,8 @@ pub struct Running {
     /// The option or variable of each setting that has another value than in the file.
     pub overridden: BTreeMap<String, String>,
     /// The certificates and tokens in use, by the settings that name their files. `applied` is no digest, but the line that
-    /// the last `nsctl cluster apply` has left beside the file of settings.
+    /// the last `nsctl cluster apply` has left beside the file of settings. `locked` has the remaining seconds and the holder of
+    /// that run's lock.
     pub contents: Digests,
 }
 

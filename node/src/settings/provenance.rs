@@ -1,7 +1,9 @@
 //! The settings that a node was started with, for a comparison with its file and with its directory.
 
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use hearth_raft::ClusterKeys;
 use hearth_settings::running::{Digests, Running, digest_of_all, digest_of_certificates};
@@ -40,7 +42,7 @@ impl Provenance {
         let file = sources.given(&CONFIG).filter(|file| !file.is_empty());
         let started = file.as_ref().map(|_| sources.digests());
         Self(Arc::new(Shared {
-            file: file.filter(|file| std::path::Path::new(file).is_file()),
+            file: file.filter(|file| Path::new(file).is_file()),
             at_start: Mutex::new(Running {
                 on_disk: started.clone(),
                 started,
@@ -73,9 +75,7 @@ impl Provenance {
         if self.0.file.is_some() {
             running.on_disk = self.on_disk().await;
             let last_run = self.last_run().await;
-            running
-                .contents
-                .extend(last_run.map(|it| ("applied".to_owned(), it)));
+            running.contents.extend(last_run.unwrap_or_default());
         }
         let mut add = |name: &str, digest| running.contents.insert(name.to_owned(), digest);
         for tls in certificates {
@@ -99,22 +99,18 @@ impl Provenance {
         running
     }
 
-    /// Returns the line that `nsctl cluster apply` has left beside the file.
-    async fn last_run(&self) -> Option<String> {
-        const LEN_MAX: u64 = 256;
+    /// Returns what `nsctl cluster apply` has left on this host.
+    async fn last_run(&self) -> Option<Digests> {
         let turn = Arc::clone(&self.0.reading).lock_owned().await;
-        let line = move |file: &str| {
+        let record = move |file: &str| {
             let _turn = turn;
-            let path = std::path::Path::new(file).with_file_name(".applied");
-            Ok(hearth_text::TextFile::new(&path, LEN_MAX).read().ok())
+            let run = line_in(&Path::new(file).with_file_name(".applied"));
+            let lock = run.as_ref().and_then(|_| lock_of_apply());
+            let lines = [("applied", run), ("locked", lock)].into_iter();
+            let entries = lines.filter_map(|(key, line)| Some((key.to_owned(), line?)));
+            Ok(entries.collect())
         };
-        Some(
-            read(self.0.file.as_ref()?, line)
-                .await
-                .ok()??
-                .trim()
-                .to_owned(),
-        )
+        read(self.0.file.as_ref()?, record).await.ok()
     }
 
     async fn on_disk(&self) -> Option<Digests> {
@@ -126,4 +122,18 @@ impl Provenance {
         };
         read(self.0.file.as_ref()?, digests).await.ok()?
     }
+}
+
+/// Returns the remaining seconds and the holder of the lock that `deploy/ansible/apply.yml` describes.
+fn lock_of_apply() -> Option<String> {
+    let path = Path::new("/run/hearth-apply");
+    let end = path.metadata().and_then(|it| it.modified()).ok()?;
+    let left = end.duration_since(SystemTime::now()).ok()?;
+    Some(format!("{} {}", left.as_secs(), line_in(path)?))
+}
+
+fn line_in(path: &Path) -> Option<String> {
+    const LEN_MAX: u64 = 256;
+    let text = hearth_text::TextFile::new(path, LEN_MAX).read().ok()?;
+    Some(text.trim().to_owned())
 }
