@@ -17,8 +17,9 @@
   hosts: hearth_nodes
   gather_facts: false
   strategy: ansible.builtin.linear
-  become: &become "{{ 'uid=0;' not in hearth_login.stdout | default('') }}"
   vars: &variables
+    # An inventory's variable would override the keyword, and all steps need root.
+    ansible_become: "{{ 'uid=0;' not in hearth_login.stdout | default('') }}"
     hearth_place: "{{ hearth_dir | default(playbook_dir | dirname) }}"
     hearth_seconds: "{{ hearth_timeout | default(60) }}"
     hearth_step: ["{{ hearth_nsctl }}", cluster, playbook-step, "{{ hearth_place }}", --output, json]
@@ -45,7 +46,8 @@
         # One voter at a time, because ssh may ask about its key. Many learners may be off, and each would add a timeout.
         - name: Log in
           ansible.builtin.raw: sh -c 'echo "uid=$(id -u);pid=$$;"'
-          become: false
+          vars:
+            ansible_become: false
           throttle: "{{ 1 if (hearth_questions | string | from_json).get('endpoint') else 0 }}"
           changed_when: false
           register: hearth_login
@@ -108,6 +110,7 @@
 
     - name: Make the plan
       run_once: true # noqa: run-once[task]
+      no_log: false
       block:
         - name: Check the hosts, and update the directories
           hearth_local:
@@ -148,7 +151,6 @@
   serial: [1, 100%]
   strategy: ansible.builtin.linear
   any_errors_fatal: true
-  become: *become
   vars: *variables
   tasks:
     - name: Lock the host, and record this run
@@ -158,17 +160,18 @@
         if [ "$(cat .applied 2> /dev/null)" != {{ hearth_facts.last_run | default('', true) | quote }} ]; then
           echo "Error: no host was changed, because another run of apply has just begun: $(cat .applied)" >&2; exit 1
         fi
-        echo {{ hearth_plan.holder | quote }} > /run/hearth-apply; {{ hearth_renew }}
-        echo {{ (hearth_change.digests + hearth_facts.files.values() | list) | join(' ') | quote }} >&9
+        echo {{ hearth_plan.holder | quote }} > /run/hearth-apply; chmod 644 /run/hearth-apply; {{ hearth_renew }}
+        echo {{ (hearth_change.digests + hearth_facts.files.values() | list + [hearth_facts.keepalived.digest]) | join(' ') | quote }} >&9
         echo {{ hearth_plan.run | quote }} > .applied.new; chmod 644 .applied.new; sync .applied.new; mv .applied.new .applied
       changed_when: true
+      vars:
+        hearth_cure: no node was changed. Mend that, or leave the host out with -- --limit '!HOST'
 
 - name: Prepare keepalived, before clients notice anything
   hosts: hearth_locked
   gather_facts: false
   strategy: ansible.builtin.linear
   any_errors_fatal: true
-  become: *become
   vars: *variables
   tasks:
     - name: Install keepalived
@@ -216,7 +219,6 @@
   hosts: hearth_copy
   gather_facts: false
   serial: 1
-  become: *become
   vars: *variables
   tasks:
     - name: Change the host
@@ -226,7 +228,6 @@
   hosts: hearth_start
   gather_facts: false
   strategy: ansible.builtin.linear
-  become: *become
   vars: *variables
   tasks:
     - name: Remove the members that have lost their data
@@ -252,7 +253,6 @@
   hosts: hearth_repair
   gather_facts: false
   serial: 1
-  become: *become
   vars: *variables
   tasks: &restart
     - *hold
@@ -260,6 +260,7 @@
     - name: Wait until the cluster can do without the node
       hearth_local:
         argv: "{{ hearth_wait + ['--may-stop', '--behind=' ~ hearth_plan.behind | default('', true)] }}"
+      no_log: false
 
     - name: Change the host
       ansible.builtin.import_tasks: apply/change.yml
@@ -268,7 +269,6 @@
   hosts: hearth_nodes
   gather_facts: false
   strategy: ansible.builtin.linear
-  become: *become
   vars: *variables
   tasks:
     - name: Keep the lock before a removal # noqa: command-instead-of-shell
@@ -290,7 +290,6 @@
 - name: End the nodes that have left
   hosts: hearth_retire
   gather_facts: false
-  become: *become
   vars: *variables
   tasks:
     - name: Stop and disable the service
@@ -307,7 +306,6 @@
   hosts: hearth_floating
   gather_facts: false
   strategy: ansible.builtin.linear
-  become: *become
   vars: *variables
   tasks:
     - *hold
@@ -335,14 +333,12 @@
   hosts: hearth_restart
   gather_facts: false
   serial: 1
-  become: *become
   vars: *variables
   tasks: *restart
 
 - name: Stop keepalived where the floating address no longer belongs
   hosts: hearth_no_longer_floating
   gather_facts: false
-  become: *become
   vars: *variables
   tasks:
     - name: Stop and disable keepalived
@@ -356,7 +352,6 @@
 - name: Unlock the hosts
   hosts: hearth_locked
   gather_facts: false
-  become: *become
   vars: *variables
   tasks:
     - name: Record the files, and unlock the host

@@ -171,10 +171,7 @@ fn an_unfit_host_is_refused_with_the_way_out() {
             json!({"unit_has_key": true}),
             "b.invalid: other nodes have an HMAC key",
         ),
-        (
-            json!({"lock_holder": "elsewhere/1/1", "lock_seconds": 9}),
-            "its lock ends in 9 s",
-        ),
+        (json!({"lock": "9 elsewhere/1/1"}), "its lock ends in 9 s"),
         (json!({"installed": null}), "`make dist`"),
         (json!({"has_data": true}), "names, of its own"),
         (json!({"service": {"is_masked": true}}), "systemctl unmask"),
@@ -281,15 +278,27 @@ fn an_error_of_ansible_is_passed_on_with_a_hint_only_where_its_cause_is_known() 
 
 #[test]
 #[ignore = "slow"]
+fn a_host_that_is_left_out_and_tells_no_record_may_be_ahead() {
+    let visits = json!({"plan": {"is_dry": true, "rejoin": false, "renew_certificates": false}});
+    let words = ["-o", "json"];
+    let told = cluster(&lab(), "playbook-step", &words, &visits.to_string()).done();
+    assert!(told.contains("this copy may be behind that host"), "{told}");
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_stored_record_is_understood_also_after_a_merge() {
     let out = lab();
     let stored = include_str!("../support/applied-0.7.0.txt");
+    let key = hearth_text::hex(&Sha256::digest(out.read("admin/cluster.key").trim()));
     let is_behind = |run: &str| {
-        plan(&out, &json!({"last_run": run}))
+        plan(&out, &json!({"last_run": run, "keys": [key]}))
             .done()
             .contains("is behind")
     };
     assert!(stored.lines().all(is_behind));
+    let emptied = plan(&out, &json!({"last_run": stored.lines().next()})).done();
+    assert!(!emptied.contains("is behind"), "{emptied}");
     let merged = format!(
         "\u{feff}<<<<<<< HEAD\r\n{}",
         stored.replace('\n', "\r\n=======\r\n")

@@ -116,6 +116,7 @@
       hearth_local:
         argv: "{{ hearth_wait + ['--changed'] + hearth_change.gate }}"
       when: hearth_change.gate is not none
+      no_log: false
       vars:
         hearth_says: "{host}: serves in the cluster, with its files"
 
@@ -133,9 +134,11 @@
     - name: Show the node's log
       ansible.builtin.debug:
         msg: "{{ [inventory_hostname ~ ': the end of its log is:'] + hearth_log.stdout_lines | default([]) | map('regex_replace', '^', '  ') | list }}"
+      no_log: false
 
     - name: Withdraw the new node
       when: hearth_change.new_addr is not none
+      no_log: false
       block:
         - name: Let the cluster do without the new node
           hearth_local:
@@ -196,7 +199,10 @@
       ansible.builtin.fail:
         msg: >-
           Stopped at {{ inventory_hostname }}. Correct the change or the host, and run the command again.
+          {{ 'Its service was left on, so it may serve clients.'
+             if hearth_change.restarts and not (hearth_change.new_addr or hearth_change.may_go_back) else '' }}
           {{ 'No earlier program is put back; to go back to one, name it with --program.' if hearth_change.installs and hearth_facts.installed else '' }}
+      no_log: false
 
 # Not before the node is back, because the file's checks follow the node's ports.
 - name: Copy keepalived.conf

@@ -194,10 +194,10 @@ def unreached(peers: Dict[str, Tuple[str, int]]) -> Dict[str, str]:
 
 
 def record() -> Facts:
-    """Returns the last run, its lock, and the digests of the files that are no person's own."""
+    """Returns the last run, its lock's seconds and holder, and the digests of the files that are no person's own."""
     found: Facts = {"last_run": read(f"{SETTINGS}/.applied").decode(errors="replace").strip() or None}
     with contextlib.suppress(OSError):
-        found.update(lock_seconds=int(os.path.getmtime(LOCK) - time.time()), lock_holder=read(LOCK).decode().strip())
+        found["lock"] = f"{int(os.path.getmtime(LOCK) - time.time())} {read(LOCK).decode().strip()}"
     digests = re.findall("[0-9a-f]{64}", read(f"{SETTINGS}/.applied-files").decode(errors="replace"))
     return {**found, "applied_files": [*digests, digest(read("/usr/share/hearth/hearthd.toml"))]}
 
@@ -208,7 +208,9 @@ def unit_has_key() -> bool:
     text = b"\n".join([run("systemctl", "cat", "hearthd")[1].encode(), *map(read, drop_ins)])
     for pattern in re.findall(rb"(?m)^\s*EnvironmentFile\s*=\s*-?(.*\S)", text):
         text = b"\n".join([text, *map(read, glob.glob(os.fsdecode(pattern)))])
-    return bool(re.search(rb"""(?m)^[^#;\n]*(PYRO_HMAC_KEY *= *["']?[^\s"']|hearthd .*(--key[ =]| -k))""", text))
+    # systemd ignores a line that begins with `export`.
+    variable = rb"""(?m)^\s*(Environment *=(.*[ "'])?)?PYRO_HMAC_KEY *= *["']?[^\s"']"""
+    return bool(re.search(variable, text) or re.search(rb"(?m)^[^#;\n]*hearthd .*(--key[ =]| -k)", text))
 
 
 def key_digests(directory: str) -> List[str]:

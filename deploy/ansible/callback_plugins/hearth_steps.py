@@ -36,8 +36,17 @@ class CallbackModule(CallbackBase):  # type: ignore[misc]
     CALLBACK_TYPE = "stdout"
     CALLBACK_NAME = "hearth_steps"
 
+    has_begun = False
+
+    def v2_playbook_on_no_hosts_matched(self) -> None:
+        """Ansible accepts a limit that names only other hosts of the site's inventory."""
+        if not self.has_begun:
+            say("Error: --limit names no host of this cluster; use the names of their directories", is_error=True)
+            sys.exit(1)
+
     def v2_playbook_on_task_start(self, task: Any, is_conditional: bool) -> None:
         """Begins no further task once nsctl was killed: the next run may have begun."""
+        self.has_begun = True
         try:
             os.kill(int(os.environ.get("NSCTL_APPLY_PID", os.getpid())), 0)
         except ProcessLookupError:

@@ -6,7 +6,7 @@ import signal
 from pathlib import Path
 
 import pytest
-from lab.applying import PLAN, append, apply, nsctl, start, states
+from lab.applying import PLAN, WITH_ADDRESS, append, apply, nsctl, start, states
 from lab.lab import edit
 from lab.processes import LONG_PATIENCE
 
@@ -99,10 +99,10 @@ def test_a_rollback_without_its_backup_touches_nothing(lab):
 @pytest.mark.full
 @pytest.mark.machines("alpha", "beta", "gamma", "desk")
 def test_a_new_host_serves_nobody_without_the_hmac_key_of_the_others(lab):
-    def give_key(host, key):
+    def give_key(host, key, prefix=""):
         drop_in = "[Service]\nEnvironmentFile=/etc/hmac.env"
         lab.run(host, f"install -D <(echo '{drop_in}') /etc/systemd/system/hearthd.service.d/a.conf")
-        lab.run(host, f"echo PYRO_HMAC_KEY={key} > /etc/hmac.env")
+        lab.run(host, f"echo {prefix}PYRO_HMAC_KEY={key} > /etc/hmac.env")
 
     def is_off(host):
         return "MainPID=0\nUnitFileState=disabled" in lab.run(host, "systemctl show -p MainPID,UnitFileState hearthd")
@@ -111,6 +111,8 @@ def test_a_new_host_serves_nobody_without_the_hmac_key_of_the_others(lab):
     os.environ["PYRO_HMAC_KEY"] = "right"
     found_and_copy(lab)
     append("[[voter]]\nhost = 'beta'")
+    # systemd ignores this line.
+    give_key("beta", "right", "export ")
     for variables in "", "-u PYRO_HMAC_KEY":
         assert "beta: other nodes have an HMAC key" in apply("--timeout 40", code=4, variables=variables)
     lab.run("beta", "test ! -e /etc/hearth")
@@ -134,7 +136,8 @@ def test_a_new_host_serves_nobody_without_the_hmac_key_of_the_others(lab):
 
     append("[[learner]]\nhost = 'desk'")
     give_key("desk", "wrong")
-    assert "does not have the HMAC key of the others" in apply("--timeout 40 -- --limit desk", code=4)
+    # The check must not wait for its timeout, because the node serves meanwhile.
+    assert "does not have the HMAC key of the others" in apply("--timeout 7200 -- --limit desk", code=4)
     assert is_off("desk")
     lab.run("desk", "rm /etc/hmac.env")
     assert "desk: other nodes have an HMAC key" in apply("-- --limit desk", code=4)
@@ -158,10 +161,59 @@ def test_of_two_new_voters_the_one_that_fails_stays_a_member(lab):
     assert "beta: serves in the cluster again" in apply("--timeout 45 -- --limit beta", code=4)
     lab.run("beta", "! grep revoked /etc/hearth/access.toml")
 
-    # Another run begins at a host that this one leaves out.
+    # Another run is at work on a host that this one leaves out.
+    lab.run("gamma", "umask 022 && echo elsewhere > /run/hearth-apply && touch -d '1 hour' /run/hearth-apply")
+    assert "another run of apply has locked them" in apply("--yes -- --limit beta", code=4)
+    lab.run("gamma", "rm /run/hearth-apply")
+
+    # Another run begins there.
     first = start("cluster apply lab -- --limit beta")
     read_until(first, "beta: needs")
     os.killpg(first.pid, signal.SIGSTOP)
     lab.run("gamma", "echo 2027-01-01T00:00:00Z root@desk 0123456789abcdef > /etc/hearth/.applied")
     os.killpg(first.pid, signal.SIGCONT)
     assert "must not be stopped: another run of apply has begun" in first.communicate(timeout=LONG_PATIENCE)[0]
+    # The node can read the lock that this run has left.
+    lab.run("beta", "touch -c -d '1 hour' /run/hearth-apply")
+    assert '"locked"' in lab.nsctl("-o json cluster status")
+
+
+@debian
+@pytest.mark.full
+@pytest.mark.machines("alpha", "desk")
+def test_a_key_in_the_file_of_one_host_counts_also_if_that_host_is_left_out(lab):
+    nsctl("cluster init alpha --out lab")
+    append('key = "sesame"', "lab/alpha/hearthd.toml")
+    os.environ["PYRO_HMAC_KEY"] = "sesame"
+    apply()
+    append("[[learner]]\nhost = 'desk'")
+    assert "desk: other nodes have an HMAC key" in apply("-- --limit desk", code=4)
+    lab.update(["desk"])
+    lab.hosts["desk"].install()
+    lab.start_services(["desk"])
+    lab.retry("", "nsctl cluster verify lab | grep '^desk: does not have the HMAC key of the others'")
+    nsctl("cluster verify lab", code=4)
+
+
+@debian
+@pytest.mark.full
+def test_a_founder_that_fails_its_check_is_said_to_stay_on(lab):
+    nsctl("cluster init alpha --out lab")
+    lab.run("alpha", "nft insert rule inet firewall input iif != lo tcp dport 9090 reject with tcp reset")
+    assert "Its service was left on, so it may serve clients" in apply("--timeout 5", code=4)
+
+
+@debian
+@pytest.mark.full
+def test_an_edit_for_keepalived_is_asked_about_and_the_record_of_an_emptied_host_is_not(lab):
+    nsctl(f"cluster init alpha --out lab {WITH_ADDRESS}")
+    assert "only keepalived can try VRRP" in apply()
+    edit(PLAN, "client-tls", "vrrp-id = 7\nclient-tls")
+    nsctl("cluster update lab")
+    assert "VRRP (IP" not in apply()
+    lab.run("alpha", "echo '# urgent' >> /etc/keepalived/keepalived.conf")
+    assert "alpha has its own keepalived.conf" in apply(code=4)
+
+    lab.run("alpha", "systemctl disable --now hearthd keepalived && rm -r /{etc,var/lib}/hearth/* /etc/keepalived/*")
+    lab.run("", "rm -r lab && nsctl cluster init alpha --out lab")
+    assert "behind" not in apply()

@@ -36,6 +36,20 @@ def test_closed_ports_and_unknown_names_are_found_before_any_change(lab):
 
 
 @debian
+@pytest.mark.machines("alpha", "beta", "desk")
+def test_a_learner_that_needs_no_change_holds_nobody_up(lab):
+    nsctl("cluster init alpha --out lab")
+    append("[[learner]]\nhost = 'desk'")
+    apply()
+    lab.run("desk", "mount --bind -o ro /etc/hearth /etc/hearth")
+    append("autoclean = 700", "lab/alpha/hearthd.toml")
+    assert "desk: needs no change" in apply()
+    lab.run("desk", "nft insert rule inet firewall input ip saddr 10.9.0.3 tcp dport 9092 reject")
+    append("[[voter]]\nhost = 'beta'")
+    assert "warning: desk cannot be reached from beta" in apply("--dry-run")
+
+
+@debian
 @pytest.mark.hosts("pc")
 def test_a_machine_that_answers_only_arp_keeps_its_address(lab):
     lab.run("pc", f"ip address add {FLOATING}/24 dev eth0")
@@ -82,13 +96,18 @@ def test_where_plain_ansible_gets_in_apply_does(lab, _):
     lab.run("alpha", "echo operator:secret | chpasswd && cp /usr/bin/python3 /usr/bin/own && rm /usr/bin/python3*")
     append("ssh_extra_args = -p 2222\ntransfer_method = piped\n[defaults]\ninventory = site", ".ansible.cfg")
     append("[inventory]\nenable_plugins = ini", ".ansible.cfg")
-    Path("site").write_text("alpha ansible_become_password=secret\n")
+    Path("site").write_text("alpha ansible_become_password=secret\nalpha.example.org ansible_host=alpha\n")
     script("programs/sudo", "echo no sudo on this machine >&2; exit 1")
     nsctl(f"cluster init alpha --out lab --floating-address {FLOATING}")
     Path("lab/admin/group_vars").mkdir()
     append("ansible_become: true\nansible_python_interpreter: /usr/bin/own", "lab/admin/group_vars/all.yml")
     lab.run("", "ansible alpha -b -m ping -e @lab/admin/group_vars/all.yml")
     apply("--dry-run -- -e @lab/admin/group_vars/all.yml")
+    assert "--limit names no host of this cluster" in apply("-- --limit alpha.example.org", code=1)
+    edit(".ansible.cfg", "[defaults]", "[defaults]\nno_log = true")
+    edit("lab/admin/group_vars/all.yml", "become: true", "become: false")
+    assert "alpha: needs hearthd" in apply("--dry-run")
+    edit("lab/admin/group_vars/all.yml", "become: false", "become: true")
     assert "healthy" in apply()
     assert f'floating-interface = "{INTERFACE}"' in Path(PLAN).read_text()
 

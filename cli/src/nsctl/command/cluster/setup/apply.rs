@@ -148,15 +148,10 @@ impl Apply {
                 return Ok(is_done);
             };
             for (key, question) in questions {
-                // Since 0.6.0, a removal without an answer is an error, and no refusal.
                 let answer = session.confirm().is_sure(&format!("{question} (y/n)?"));
-                if !answer.or_else(|it| {
-                    if key.contains(':') {
-                        Err(it)
-                    } else {
-                        Ok(false)
-                    }
-                })? {
+                // Since 0.6.0, a removal without an answer is an error, and no refusal.
+                let is_removal = key.contains(':');
+                if !answer.or_else(|error| if is_removal { Err(error) } else { Ok(false) })? {
                     let hint = "bring this directory up to date, and list each member that is to stay in cluster.toml; or agree with --yes";
                     return Err(refused("no host was changed", hint));
                 }

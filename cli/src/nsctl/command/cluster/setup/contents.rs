@@ -8,6 +8,7 @@ use toml::Value;
 
 use super::directory::{Directory, PUBLIC, SECRET};
 use super::document::{Document, FILE_LEN_MAX};
+use super::hosts::Hosts;
 use super::keepalived::{self, KEEPALIVED};
 use super::node::{ADMIN, Node, failed};
 use super::plan::{NSCTL, PLAN, Plan, SETTINGS};
@@ -121,11 +122,8 @@ pub(super) fn of_admin(plan: &Plan, founders: &[Node], shared: &Shared, ca: &Mad
 }
 
 /// Warns of keys that are open to other users, as after `git clone`.
-pub(super) fn open_secrets<'a>(
-    out: &Path,
-    nodes: impl Iterator<Item = &'a Node>,
-) -> Option<String> {
-    let dirs = [ADMIN].into_iter().chain(nodes.map(|it| &*it.name));
+pub(super) fn open_secrets(out: &Path, hosts: &Hosts) -> Option<String> {
+    let dirs = [ADMIN].into_iter().chain(hosts.nodes().map(|it| &*it.name));
     let mut keys =
         dirs.flat_map(|dir| [CLUSTER_KEY, CA_KEY, PRIVATE_KEY].map(|it| out.join(dir).join(it)));
     let (key, mode) = keys.find_map(|it| Some((path_word(&it), open_mode(&it)?)))?;

@@ -36,12 +36,10 @@ pub(super) struct Hosts {
     pub(super) members: Vec<Member>,
     /// Nodes that have a directory, and were taken out of the plan.
     pub(super) removed: Vec<Node>,
-    /// Directories with settings that are not named after their host, such as backups, or whose host is invalid.
-    pub(super) strays: Vec<String>,
     /// Settings that cannot be read.
     pub(super) unreadable: Vec<Failure>,
-    /// A warning for each unusual port that a node's directory has, and its entry does not.
-    pub(super) kept_ports: Vec<String>,
+    /// About directories that are ignored, such as backups, and about unusual ports that only a directory has.
+    pub(super) warnings: Vec<String>,
 }
 
 impl Hosts {
@@ -85,7 +83,7 @@ impl Hosts {
                     match given {
                         Some(given) => *port = given.get(),
                         None if [0, usual].contains(port) => {}
-                        None => hosts.kept_ports.push(format!(
+                        None => hosts.warnings.push(format!(
                             "{} keeps {key} = {port}, which its entry in {PLAN} lacks. To change that, set it there",
                             node.name
                         )),
@@ -146,6 +144,12 @@ impl Hosts {
         (self.members.iter()).filter_map(|it| Some((&it.node, it.settings.as_ref()?)))
     }
 
+    /// Returns true unless all directories have the same HMAC key, or none.
+    pub(super) fn differ_in_key(&self) -> bool {
+        let keys = Vec::from_iter(self.written().map(|it| it.1.get("key")));
+        keys.windows(2).any(|pair| pair[0] != pair[1])
+    }
+
     pub(super) fn voters(&self) -> impl Iterator<Item = &Node> {
         self.nodes().filter(|it| !it.is_learner)
     }
@@ -172,7 +176,9 @@ impl Hosts {
             match Document::read(&out.join(&name).join(SETTINGS)) {
                 Ok(settings) => match node_of(&name, &settings) {
                     Some(node) => found.push((node, settings)),
-                    None => self.strays.push(name),
+                    None => self.warnings.push(format!(
+                        "{name:?} is ignored: the directory is not named after the host in its peer-addr, or that is no valid host"
+                    )),
                 },
                 Err(failure) => self.unreadable.push(failure),
             }

@@ -213,7 +213,7 @@ impl Init {
         checked.add_settings(&target, None, &settings);
         let mut peers = Peers::left_alone(&self.out, &hosts);
         peers.add(&node, None, &settings, Some(&made));
-        let open = Vec::from_iter(contents::open_secrets(&self.out, hosts.nodes()));
+        let open = Vec::from_iter(contents::open_secrets(&self.out, &hosts));
         for warning in [checked.finish()?, peers.finish()?, open].concat() {
             error_line(&format!("warning: {warning}"));
         }

@@ -138,7 +138,7 @@ impl RotateKey {
                 ));
             }
         }
-        rollout.warnings.extend(open_secrets(out, hosts.nodes()));
+        rollout.warnings.extend(open_secrets(out, &hosts));
         directory::change(out, &edits, &[])?;
         let last = if step < 3 {
             Step::new("Make the next step:", [cluster_command("rotate-key", out)])

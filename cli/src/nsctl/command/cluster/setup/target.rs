@@ -24,6 +24,7 @@ pub(super) struct Target {
     /// The files that the node reads.
     pub(super) files: Vec<String>,
     pub(super) has_keepalived: bool,
+    pub(super) has_hmac_key: bool,
     /// True if the node can run as the service of the Debian package.
     pub(super) fits_package: bool,
 }
@@ -45,6 +46,7 @@ impl Target {
             node: node.clone(),
             files,
             has_keepalived: settings.get("floating-address").is_some() && has(KEEPALIVED),
+            has_hmac_key: settings.get("key").is_some(),
             fits_package: has_place && !node.has_neighbours(),
         }
     }

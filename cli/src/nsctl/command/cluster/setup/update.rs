@@ -295,8 +295,8 @@ impl<'a> Work<'a> {
             self.warn(format!("{PLAN}: the interface of {} has no effect, because no floating address moves there", node.name));
         }
         let warnings = &mut self.rollout.warnings;
-        warnings.extend(contents::open_secrets(self.out, hosts.nodes()));
-        warnings.extend_from_slice(&hosts.kept_ports);
+        warnings.extend(contents::open_secrets(self.out, hosts));
+        warnings.extend_from_slice(&hosts.warnings);
         let access = read_rules(&self.out.join(ADMIN).join(ACCESS))?;
         for warning in access.warnings(None) {
             self.warn(format!("{ACCESS}: {warning}"));
@@ -312,11 +312,6 @@ impl<'a> Work<'a> {
         if !may(Ask::Read) || !may(Ask::Admin) {
             self.warn(format!(
                 "{ACCESS} does not give read and admin to cluster-key, which may lock you out"
-            ));
-        }
-        for name in &hosts.strays {
-            self.warn(format!(
-                "{name:?} is ignored: the directory is not named after the host in its peer-addr, or that is no valid host"
             ));
         }
         let mut stores = hosts.written().filter_map(|it| it.1.string("storage"));

@@ -63,7 +63,7 @@ impl Verify {
         if let Some(mut report) = Report::of_unwritten(out, &pending) {
             let views = AdminClient::new(out)?.ask().await;
             report.behind = record.unknown(views.members().filter_map(last_run));
-            report.warnings.extend(open_secrets(out, lab.hosts.nodes()));
+            report.warnings.extend(open_secrets(out, &lab.hosts));
             return Ok(report.outcome(EXIT_CONFLICT));
         }
         let request = async |waited| {
@@ -173,8 +173,8 @@ impl Report {
                 "the founder would form a second cluster if it lost its data; run `{update}`"
             ));
         }
-        // A key in the directories is compared with the other settings.
-        let has_outside_key = status.members.iter().any(has_outside_key);
+        // A key that all directories have is compared with the other settings.
+        let may_lack_key = lab.hosts.differ_in_key() || status.members.iter().any(has_outside_key);
         let mut unmatched = Vec::from_iter(&status.members);
         for (node, settings) in lab.hosts.written() {
             let (mut found, mut observed) = (Comparison::default(), Observed::default());
@@ -188,7 +188,7 @@ impl Report {
                     found.problems.push(problem.to_owned());
                     observed.keepalived = Keepalived::Off;
                 }
-                if has_outside_key {
+                if may_lack_key {
                     found.problems.extend(hmac_problem(status, member));
                 }
             } else {
@@ -233,8 +233,8 @@ impl Report {
 
     fn add(&mut self, name: &str, found: Comparison) {
         self.may_pass |= !found.uncopied.is_empty() || !found.problems.is_empty();
-        self.warnings
-            .extend(found.warnings.iter().map(|it| format!("{name}: {it}")));
+        let named = |warning| format!("{name}: {warning}");
+        self.warnings.extend(found.warnings.iter().map(named));
         self.hosts.push((name.to_owned(), found.texts()));
     }
 

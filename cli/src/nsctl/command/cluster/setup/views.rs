@@ -32,12 +32,9 @@ impl View {
 
     /// Returns the members with exactly this peer address.
     pub(super) fn at(&self, addr: &str) -> impl Iterator<Item = &MemberStatus> {
-        let is_it = move |it: &&MemberStatus| {
-            it.peer_addr
-                .as_deref()
-                .is_some_and(|it| it.eq_ignore_ascii_case(addr))
-        };
-        self.status.members.iter().filter(is_it)
+        let is_it = move |other: &String| other.eq_ignore_ascii_case(addr);
+        let members = self.status.members.iter();
+        members.filter(move |it| it.peer_addr.as_ref().is_some_and(is_it))
     }
 
     pub(super) fn voters(&self) -> impl Iterator<Item = &MemberStatus> {

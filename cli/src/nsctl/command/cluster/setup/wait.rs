@@ -68,7 +68,7 @@ pub(crate) struct Wait {
     #[arg(long, hide = true)]
     suspect: Option<String>,
 
-    /// For the playbook: the node is new, so it must have the HMAC key that others have from outside their files
+    /// For the playbook: the node is new, so it must have the HMAC key of the others
     #[arg(long, hide = true)]
     joins: bool,
 
@@ -87,7 +87,8 @@ impl Wait {
             let reason = format!("{} has no node {:?}", out.display(), self.name);
             return Err(invalid(reason, &format!("name one of these: {names}")));
         };
-        let (client, name) = (AdminClient::new(out)?, &member.node.name);
+        let (client, node, name) = (AdminClient::new(out)?, &member.node, &member.node.name);
+        let needs_key = self.joins && member.settings.iter().all(|it| it.get("key").is_none());
         let (timeout, mut passed_since) = (node_timeout(session), None);
         let record = Record::read(out)?;
         let request = async |waited: Duration| {
@@ -96,10 +97,19 @@ impl Wait {
             if self.behind.is_some() && later > self.behind {
                 return (Err("another run of apply has begun".into()), Duration::ZERO);
             }
-            let found = match self.may_stop {
-                true => may_stop(&views, &member.node, hosts.voters().count()),
-                false => self.is_back(&views, member, out),
+            let mut found = match self.may_stop {
+                true => may_stop(&views, node, hosts.voters().count()),
+                false => self.is_back(&views, node),
             };
+            if let (Ok(view), true) = (&found, self.changed) {
+                let may_lack_key = hosts.differ_in_key() || views.members().any(has_outside_key);
+                let own = view.member(node).filter(|_| needs_key && may_lack_key);
+                // No wait mends this, and the node serves meanwhile.
+                if let Some(problem) = own.and_then(|it| hmac_problem(&view.status, it)) {
+                    return (Err(format!("it {problem}")), Duration::ZERO);
+                }
+                found = unchanged(&views, view, member, out).map_or(found, Err);
+            }
             passed_since = passed_since.or(Some(waited)).filter(|_| found.is_ok());
             let since = passed_since.unwrap_or(waited);
             let timeout = match &found {
@@ -113,39 +123,25 @@ impl Wait {
             };
             (found.map(drop), timeout)
         };
-        let done = |text| {
-            Ok(Outcome::done(
-                format!("{name} {text}"),
-                json!({"host": name}),
-            ))
-        };
-        match (poll(request).await, self.may_stop) {
-            (Ok(()), true) => done("may stop"),
-            (Ok(()), false) => done("is back in the cluster"),
-            (Err(why), true) => Err(refused(
-                format!("{name} must not be stopped: {why}"),
-                MEND_FIRST,
-            )),
-            (Err(why), false) => {
-                let why =
-                    Vec::from_iter(self.suspect.clone().into_iter().chain([why])).join(".\n  ");
-                let hint = format!("{READ_LOG}. {}", member.node.network_needs());
-                Err(refused(
-                    format!("{name} is not back in the cluster: {why}"),
-                    &hint,
-                ))
+        let text = match (poll(request).await, self.may_stop) {
+            (Ok(()), true) => format!("{name} may stop"),
+            (Ok(()), false) => format!("{name} is back in the cluster"),
+            (Err(why), true) => {
+                let reason = format!("{name} must not be stopped: {why}");
+                return Err(refused(reason, MEND_FIRST));
             }
-        }
+            (Err(why), false) => {
+                let suspect = String::from_iter(self.suspect.iter().map(|it| format!("{it}.\n  ")));
+                let reason = format!("{name} is not back in the cluster: {suspect}{why}");
+                let hint = format!("{READ_LOG}. {}", node.network_needs());
+                return Err(refused(reason, &hint));
+            }
+        };
+        Ok(Outcome::done(text, json!({"host": name})))
     }
 
-    fn is_back<'a>(
-        &self,
-        views: &'a Views,
-        member: &Member,
-        out: &Path,
-    ) -> Result<&'a View, String> {
-        let node = &member.node;
-        let view = first_to_agree(views, |view| {
+    fn is_back<'a>(&self, views: &'a Views, node: &Node) -> Result<&'a View, String> {
+        first_to_agree(views, |view| {
             let own = view
                 .member(node)
                 .ok_or(Some("it is not a member".to_owned()))?;
@@ -162,30 +158,22 @@ impl Wait {
                 _ if own.voter && !view.surplus().is_some_and(is_tried) => Err(Some(trouble(view))),
                 _ => Ok(()),
             }
-        })?;
-        let (Some(own), Some(settings), true) = (view.member(node), &member.settings, self.changed)
-        else {
-            return Ok(view);
-        };
-        let needs_key =
-            self.joins && settings.get("key").is_none() && views.members().any(has_outside_key);
-        if let Some(problem) = hmac_problem(&view.status, own).filter(|_| needs_key) {
-            return Err(format!("it {problem}"));
-        }
-        // Otherwise the last host could shut the administrator out, with nobody left to tell of it.
-        if !node.is_learner && !views.all.iter().any(|it| it.is_of(own)) {
-            return Err(format!(
-                "it does not answer the administrator: {}",
-                views.errors.join("; ")
-            ));
-        }
-        let found =
-            Comparison::with_directory(own, node, &out.join(&node.name), settings, &view.status);
-        match found.uncopied.is_empty() && (found.pending.is_empty() || running(own).is_none()) {
-            true => Ok(view),
-            false => Err(format!("it still {}", found.texts().join("; "))),
-        }
+        })
     }
+}
+
+/// Says why a node that is back does not count as changed.
+fn unchanged(views: &Views, view: &View, member: &Member, out: &Path) -> Option<String> {
+    let (node, settings) = (&member.node, member.settings.as_ref()?);
+    let (own, errors) = (view.member(node)?, views.errors.join("; "));
+    // Otherwise the last host could shut the administrator out, with nobody left to tell of it.
+    if !node.is_learner && !views.all.iter().any(|it| it.is_of(own)) {
+        return Some(format!("it does not answer the administrator: {errors}"));
+    }
+    let dir = out.join(&node.name);
+    let found = Comparison::with_directory(own, node, &dir, settings, &view.status);
+    let differs = !found.uncopied.is_empty() || !found.pending.is_empty() && running(own).is_some();
+    differs.then(|| format!("it still {}", found.texts().join("; ")))
 }
 
 const READ_LOG: &str = "stop no other node, and read this one's log. If it only needs more time, use --timeout SECONDS";
@@ -225,10 +213,11 @@ fn first_to_agree(
     views: &Views,
     judge: impl Fn(&View) -> Result<(), Option<String>>,
 ) -> Result<&View, String> {
-    views.all.iter().find(|it| judge(it).is_ok()).ok_or_else(|| {
-    let mut all = views.best().into_iter().chain(&views.all);
-    let (objection, errors) = (all.find_map(|it| judge(it).err()?), views.errors.join("; "));
-    objection.unwrap_or(format!("no other voter answers the administrator, by nsctl.toml or as before its last change: {errors}"))
+    let agreeing = views.all.iter().find(|it| judge(it).is_ok());
+    agreeing.ok_or_else(|| {
+        let mut all = views.best().into_iter().chain(&views.all);
+        let (objection, errors) = (all.find_map(|it| judge(it).err()?), views.errors.join("; "));
+        objection.unwrap_or(format!("no other voter answers the administrator, by nsctl.toml or as before its last change: {errors}"))
     })
 }
 

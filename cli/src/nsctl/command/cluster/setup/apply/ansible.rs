@@ -110,10 +110,8 @@ impl Playbook {
         variables["hearth_program"] = program.transpose()?.into();
         let (file, pairs) = (scratch.path().join("vars.yml"), variables.as_object());
         let line = |(name, value)| format!("{name}: {}\n", yaml(value));
-        fs::write(
-            &file,
-            String::from_iter(pairs.into_iter().flatten().map(line)),
-        )?;
+        let text = String::from_iter(pairs.into_iter().flatten().map(line));
+        fs::write(&file, text)?;
         let mut command = Command::new(&self.ansible);
         command.args([place.join(FILES[0].0), "-i".into(), place.join(INVENTORY)]);
         site::fit(&mut command, &self.words);

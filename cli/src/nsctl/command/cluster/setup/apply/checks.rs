@@ -102,9 +102,7 @@ fn stranger(wanted: &Wanted, facts: &Facts) -> Option<String> {
 fn unfit_service(wanted: &Wanted, facts: &Facts) -> Option<String> {
     let service = &facts.service;
     if service.is_masked {
-        return Some(
-            "hearthd.service is masked. Run `sudo systemctl unmask hearthd` there".to_owned(),
-        );
+        return Some("hearthd.service is masked. Run `sudo systemctl unmask hearthd` there".into());
     }
     if service.is_loaded && !service.command.contains(&format!("/etc/hearth/{SETTINGS}")) {
         return Some(format!(

@@ -98,8 +98,7 @@ pub(super) struct Facts {
     pub(super) unit_has_key: bool,
     pub(super) last_run: Option<String>,
     pub(super) applied_files: Vec<String>,
-    pub(super) lock_holder: String,
-    pub(super) lock_seconds: i64,
+    pub(super) lock: Option<String>,
     pub(super) is_unchecked: bool,
     pub(super) files: BTreeMap<String, String>,
     /// Those of them that are not for the service's user alone.

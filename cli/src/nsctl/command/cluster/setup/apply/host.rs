@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 
 use super::super::comparison::{hmac_problem, pending, running};
 use super::super::contents::{ACCESS, CLUSTER_KEY, read_bytes};
-use super::super::keepalived::digest_in;
+use super::super::keepalived::{KEEPALIVED, digest_in};
 use super::super::node::Node;
 use super::super::plan::SETTINGS;
 use super::super::planner::{Action, Keepalived, Observed, Process, Standing};
@@ -68,7 +68,7 @@ impl Host<'_> {
 
     /// Returns true if its node will have an HMAC key.
     pub(super) fn has_key(&self) -> bool {
-        self.facts.unit_has_key || self.wanted.settings.get("key").is_some()
+        self.facts.unit_has_key || self.wanted.target.has_hmac_key
     }
 
     pub(super) const fn lacks_keepalived(&self) -> bool {
@@ -76,9 +76,13 @@ impl Host<'_> {
         self.wanted.keepalived.is_some() && !found.service.is_loaded && !found.is_foreign()
     }
 
-    /// Says who cannot connect to it, and whether that concerns a host without a node.
+    /// Says who cannot connect to it, and whether that keeps a new node from working. An existing learner does not.
     pub(super) fn unreachable(&self, hosts: &[Self]) -> Option<(String, bool)> {
-        let (node, mut is_first) = (self.node(), self.is_empty());
+        let node = self.node();
+        let mut is_first = self.is_empty() && self.facts.unreached_by_admin.is_some();
+        let needs = |one: &Self, other: &Self| {
+            one.is_empty() && (other.is_empty() || !other.node().is_learner)
+        };
         let (name, own) = (&node.name, self.facts.unreached_by_admin.iter());
         let mut all =
             Vec::from_iter(own.map(|it| format!("this machine at {}: {it}", node.address())));
@@ -86,7 +90,7 @@ impl Host<'_> {
             if let Some(error) = other.facts.unreached.get(name) {
                 let (from, addr) = (&other.node().name, node.peer_addr());
                 all.push(format!("{from} at {addr}: {error}"));
-                is_first |= other.is_empty();
+                is_first |= needs(self, other) || needs(other, self);
             }
         }
         let (all, needs) = (all.join("; nor from "), node.network_needs());
@@ -98,16 +102,23 @@ impl Host<'_> {
     pub(super) fn own_files(&self, out: &Path) -> Option<String> {
         let (facts, dir) = (&self.facts, out.join(&self.node().name));
         let is_adopted = !self.is_installed() && (facts.has_data || facts.service.pid > 0);
-        let mut files = self.wanted.uncopied(facts);
-        files.retain(|name| {
+        let is_unknown = |name: &str, there: Option<&String>, wanted: &String| {
             let here = read_bytes(&dir.join(name)).map(|it| digest(&it));
-            let mut known =
-                (facts.applied_files.iter().chain(&here)).chain(self.wanted.files.get(name));
-            (facts.files.get(name)).is_some_and(|there| known.all(|it| it != there))
-        });
+            let mut known = facts.applied_files.iter().chain(&here).chain([wanted]);
+            there.is_some_and(|there| known.all(|it| it != there))
+        };
+        let files = self.wanted.files.iter();
+        let files = files.filter(|(name, it)| is_unknown(name, facts.files.get(*name), it));
+        let mut files = Vec::from_iter(files.map(|it| it.0.as_str()));
+        let found = &facts.keepalived;
+        let there = found.digest.as_ref().filter(|_| !found.is_foreign());
+        let wanted = self.wanted.keepalived.as_deref().map(digest);
+        if wanted.is_some_and(|it| is_unknown(KEEPALIVED, there, &it)) {
+            files.push(KEEPALIVED);
+        }
         let (name, files) = (&self.node().name, files.join(", "));
         (!files.is_empty() && (is_adopted || facts.last_run.is_some())).then(|| {
-            format!("{name} has its own {files} in /etc/hearth. To keep what was written there, put it into this directory first")
+            format!("{name} has its own {files} in /etc. To keep what was written there, put it into this directory first")
         })
     }
 
@@ -212,9 +223,13 @@ impl Host<'_> {
         let had_settings =
             facts.files.contains_key(SETTINGS) && (self.is_installed() || service.pid > 0);
         let disturbs = !files.is_empty() || restarts && service.is_active;
+        let keepalived = match needs(Action::StartKeepalived) || needs(Action::ReloadKeepalived) {
+            true => self.wanted.keepalived.as_deref().map(digest),
+            false => facts.keepalived.digest.clone(),
+        };
         json!({
             "files": files,
-            "digests": Vec::from_iter(self.wanted.files.values()),
+            "digests": Vec::from_iter(self.wanted.files.values().chain(&keepalived)),
             "installs": facts.new_program().map(|it| if it.is_package { "package" } else { "file" }),
             "restarts": restarts,
             "lacks_keepalived": self.lacks_keepalived(),

@@ -1,6 +1,8 @@
 //! Keeps a second run away from the hosts. `apply.yml` takes and renews the lock.
 
+use super::super::comparison::running;
 use super::super::record::CATCH_UP;
+use super::super::views::Views;
 use super::facts::Facts;
 use crate::nsctl::failure::{Failure, refused};
 use crate::nsctl::platform::{has_exited, process_name};
@@ -10,16 +12,19 @@ pub(super) fn this_run() -> String {
     process_name(&std::env::var("NSCTL_APPLY_PID").unwrap_or_default())
 }
 
-/// Fails while another run has the lock of a host.
-pub(super) fn check(hosts: impl Iterator<Item = Facts>) -> Result<(), Failure> {
-    let is_held = |it: &Facts| it.lock_holder != this_run() && !has_exited(&it.lock_holder);
-    let locks = hosts
-        .filter(is_held)
-        .map(|it| (it.lock_seconds, it.last_run));
-    let Some((seconds @ 1.., run)) = locks.max() else {
+/// Fails while another run has the lock of a host. The nodes tell of the hosts that `--limit` leaves out.
+pub(super) fn check(hosts: impl Iterator<Item = Facts>, views: &Views) -> Result<(), Failure> {
+    let told = views.members().filter_map(running);
+    let told = told.map(|mut it| (it.contents.remove("locked"), it.contents.remove("applied")));
+    let held = |(lock, run): (Option<String>, Option<String>)| {
+        let (seconds, holder) = lock.as_ref()?.split_once(' ')?;
+        let seconds: u64 = seconds.parse().ok()?;
+        (holder != this_run() && !has_exited(holder)).then(|| (seconds, run.unwrap_or_default()))
+    };
+    let locks = hosts.map(|it| (it.lock, it.last_run)).chain(told);
+    let Some((seconds @ 1.., run)) = locks.filter_map(held).max() else {
         return Ok(());
     };
-    let run = run.unwrap_or_default();
     Err(refused(
         format!("no host was changed, because another run of apply has locked them: {run:?}"),
         &format!(

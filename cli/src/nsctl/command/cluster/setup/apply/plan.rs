@@ -46,7 +46,6 @@ pub(super) struct Choices {
 pub(super) async fn plan(out: &Path, choices: &Choices) -> Result<Json, Failure> {
     let facts = |node: &Node| choices.visits.get(&node.name)?.facts().ok();
     let mut lab = Lab::read(out)?;
-    lock::check(lab.hosts.nodes().filter_map(facts))?;
     lab.fit_to_service(|_| true);
     let listed = ansible::hosts(out, &lab.draft(out, choices.extras)?)?;
     let inventory = read_bytes(&out.join(ADMIN).join(INVENTORY)).unwrap_or_default();
@@ -57,6 +56,7 @@ pub(super) async fn plan(out: &Path, choices: &Choices) -> Result<Json, Failure>
     }
     let views = AdminClient::new(out)?.ask_until_known().await;
     let (mut lab, record) = (Lab::read(out)?, Record::read(out)?);
+    lock::check(lab.hosts.nodes().filter_map(facts), &views)?;
     lab.fit_to_service(|node| facts(node).is_some());
     lab.fit_interface(|node| facts(node).unwrap_or_default().subnet_interfaces);
     lab.retire_founder(&views);
@@ -64,7 +64,9 @@ pub(super) async fn plan(out: &Path, choices: &Choices) -> Result<Json, Failure>
     if views.are_all_earlier() {
         draft.keep_earlier_config();
     }
-    let runs = lab.hosts.nodes().filter_map(|it| facts(it)?.last_run);
+    // A host whose keys were deleted has nothing left of that run.
+    let runs = lab.hosts.nodes().filter_map(facts);
+    let runs = runs.filter_map(|it| it.last_run.filter(|_| !it.keys.is_empty()));
     let mut work = Work::default();
     let hosts = work.collect(out, choices, &draft, &views)?;
     work.behind = record.unknown(runs.chain(views.members().filter_map(last_run)));
@@ -79,7 +81,8 @@ pub(super) async fn plan(out: &Path, choices: &Choices) -> Result<Json, Failure>
     if !choices.is_dry && work.is_agreed(choices)? {
         draft.write(out)?;
         let is_unprepared = |it: &Host<'_>| it.facts.last_run.is_none() || it.lacks_keepalived();
-        let prepares = work.behind.is_none() && hosts.iter().any(is_unprepared);
+        let mut voters = hosts.iter().filter(|it| !it.node().is_learner);
+        let prepares = work.behind.is_none() && voters.any(is_unprepared);
         if prepares || !work.rollout.actions().is_empty() {
             json["run"] = record.add(out)?.into();
             json["holder"] = lock::this_run().into();
@@ -113,10 +116,14 @@ impl Work {
         views: &'a Views,
     ) -> Result<Vec<Host<'a>>, Failure> {
         let (mut hosts, view) = (Vec::new(), views.best());
+        let doubt = match views.members().find_map(last_run) {
+            Some(_) => "",
+            None => "; no node tells the last change, so this copy may be behind that host",
+        };
         for changed in &draft.rollout.hosts {
             let (name, is_learner) = (&changed.target.node.name, changed.target.node.is_learner);
             match choices.visits.get(name).map(|it| (it.facts(), it.is_silent())) {
-                None => self.lines.push(format!("{name}: left out by --limit")),
+                None => self.lines.push(format!("{name}: left out by --limit{doubt}")),
                 Some((Ok(facts), _)) => {
                     let wanted = Wanted::of(out, draft, &changed.target)?;
                     let host = Host { wanted, facts, views };
@@ -176,7 +183,7 @@ impl Work {
     /// Adds the lines for people, and returns the playbook's variables.
     fn describe(&mut self, draft: &Draft, hosts: &[Host<'_>]) -> Json {
         let (rollout, mut changes, mut lines) = (&self.rollout, Map::new(), Vec::new());
-        for (host, changed) in hosts.iter().zip(&rollout.hosts) {
+        for (index, (host, changed)) in hosts.iter().zip(&rollout.hosts).enumerate() {
             let (name, needs) = (&host.node().name, |action| rollout.needs(changed, action));
             lines.extend(host.lines(&changed.found, needs));
             // These compare with the directory, which the host may not have had.
@@ -184,7 +191,10 @@ impl Work {
                 let settings = changed.changes.iter().filter(|it| it.contains(' '));
                 lines.extend(settings.map(|it| format!("  {it}")));
             }
-            changes.insert(name.clone(), host.change(&changed.found, needs, hosts));
+            // A learner that needs nothing is not even locked, so that its full disk holds nobody up.
+            if !host.node().is_learner || rollout.actions().iter().any(|it| it.1 == index) {
+                changes.insert(name.clone(), host.change(&changed.found, needs, hosts));
+            }
         }
         let (admin, warnings) = (&draft.rollout.admin, &draft.rollout.warnings);
         lines.extend(admin.iter().map(|it| format!("{ADMIN}: {it}")));

@@ -66,14 +66,9 @@ async fn withdraw(out: &Path, addr: &str, failed: &[String]) -> Result<Json, Fai
         return Ok(json!({"stops": false, "text": "may be a member, because no voter answers"}));
     };
     let votes = |it: &&MemberStatus| it.voter || it.promotes_itself && is_ready(it);
-    let stays = |it: &&MemberStatus| {
-        is_ready(it)
-            && !failed
-                .iter()
-                .any(|addr| it.peer_addr.as_ref() == Some(addr))
-    };
-    let is_spare =
-        view.voters().filter(stays).count() * 2 > view.status.members.iter().filter(votes).count();
+    let has_failed = |it: &MemberStatus| it.peer_addr.iter().any(|addr| failed.contains(addr));
+    let staying = view.voters().filter(|it| is_ready(it) && !has_failed(it));
+    let is_spare = staying.count() * 2 > view.status.members.iter().filter(votes).count();
     let text = match view.at(addr).next() {
         None => "is not a member",
         Some(it) if is_spare || !votes(&it) => {

@@ -22,10 +22,8 @@ impl Work {
 
     /// Returns true if the plan replaces something that this copy of the directory has never known.
     pub(super) fn ask_to_replace(&mut self, out: &Path, hosts: &[Host<'_>]) -> bool {
-        let behind = self
-            .behind
-            .iter()
-            .map(|it| format!("{it}. To keep that change, {CATCH_UP}"));
+        let advise = |behind| format!("{behind}. To keep that change, {CATCH_UP}");
+        let behind = self.behind.iter().map(advise);
         let unknown = Vec::from_iter(behind.chain(hosts.iter().filter_map(|it| it.own_files(out))));
         let replaces = !unknown.is_empty() && !self.rollout.actions().is_empty();
         if replaces {
@@ -40,18 +38,16 @@ impl Work {
     pub(super) fn is_agreed(&mut self, choices: &Choices) -> Result<bool, Failure> {
         let is_agreed = |key: &str| choices.agreed.iter().any(|it| it.eq_ignore_ascii_case(key));
         (self.questions).retain(|(key, _)| !choices.yes && !is_agreed(key));
-        match (self.questions.first(), &choices.questions) {
-            (None, _) => Ok(true),
-            (_, Some(file)) => Ok(
-                fs::write(file, serde_json::json!(self.questions).to_string()).map(|()| false)?,
-            ),
-            (Some((_, question)), None) => Err(refused(
-                format!(
-                    "no host was changed:\n{}\n{question}?",
-                    self.lines.join("\n")
-                ),
-                "to agree, set hearth_yes to true. For a removal, the peer address in hearth_may_remove is enough",
-            )),
-        }
+        let Some((_, question)) = self.questions.first() else {
+            return Ok(true);
+        };
+        let Some(file) = &choices.questions else {
+            let lines = self.lines.join("\n");
+            let reason = format!("no host was changed:\n{lines}\n{question}?");
+            let hint = "to agree, set hearth_yes to true. For a removal, the peer address in hearth_may_remove is enough";
+            return Err(refused(reason, hint));
+        };
+        fs::write(file, serde_json::json!(self.questions).to_string())?;
+        Ok(false)
     }
 }

@@ -22,7 +22,9 @@ impl Work {
         rejoins: bool,
     ) {
         self.check_address(hosts, views);
-        let has_key = hosts.iter().any(Host::has_key) || views.members().any(has_outside_key);
+        let has_key = hosts.iter().any(Host::has_key)
+            || views.members().any(has_outside_key)
+            || draft.rollout.hosts.iter().any(|it| it.target.has_hmac_key);
         let apply = cluster_command("apply", out);
         for (index, host) in hosts.iter().enumerate() {
             let is_first = host.is_empty() || !host.facts.service.is_enabled;
@@ -42,6 +44,11 @@ impl Work {
                 other => self.rollout.warnings.extend(other.map(|it| it.0)),
             }
         }
+        let is_off = |it: &Host<'_>| !it.facts.keepalived.service.is_active;
+        let starts = self.rollout.turn(Action::StartKeepalived).next().is_some();
+        if starts && (hosts.iter()).any(|it| it.wanted.keepalived.is_some() && is_off(it)) {
+            self.rollout.warnings.push(UNTRIED_VRRP.to_owned());
+        }
         if views.all.is_empty() && self.refusals.is_empty() {
             self.check_silence(hosts, &views.errors.join("; "));
         }
@@ -52,11 +59,8 @@ impl Work {
         let Some(address) = hosts.iter().find_map(|it| it.wanted.floating_address()) else {
             return;
         };
-        let members = views
-            .all
-            .iter()
-            .flat_map(|it| floating::members(&it.status));
-        let holders = members.filter(|(_, it)| it.held);
+        let statuses = views.all.iter().map(|it| &it.status);
+        let holders = statuses.flat_map(floating::members).filter(|it| it.1.held);
         let held = Vec::from_iter(holders.map(|(_, it)| it.address.to_string()));
         if held.iter().any(|it| it == address) || hosts.iter().any(|it| it.facts.has_address) {
             return;
@@ -80,11 +84,8 @@ impl Work {
         let is_empty = host.wanted.data_dir().is_some() && !host.facts.has_data;
         let member = host.member().filter(|it| is_empty && !it.reachable)?;
         if rejoins {
-            self.ask_to_remove(
-                host.node(),
-                member,
-                "has lost its data, and joins anew after its removal",
-            );
+            let why = "has lost its data, and joins anew after its removal";
+            self.ask_to_remove(host.node(), member, why);
             self.lost.extend(member.peer_addr.clone());
             return None;
         }
@@ -112,13 +113,14 @@ impl Work {
             ));
         }
         if has(Action::Copy) {
-            self.rollout.warnings.push(
-                "no voter answers the administrator, so nothing checks the nodes after a copy"
-                    .to_owned(),
-            );
+            let text =
+                "no voter answers the administrator, so nothing checks the nodes after a copy";
+            self.rollout.warnings.push(text.to_owned());
         }
     }
 }
+
+const UNTRIED_VRRP: &str = "only keepalived can try VRRP (IP protocol 112). Unless the firewalls pass it, each voter takes the floating address";
 
 const NO_KEY: &str = "other nodes have an HMAC key, and this one would serve clients without it. Put key = \"THE-KEY\" under \
                       [settings] in cluster.toml, or first give this host the others' drop-in for hearthd.service";
@@ -143,11 +145,9 @@ fn second_founding(apply: &str, host: &Host<'_>, hosts: &[Host<'_>]) -> Option<S
 fn other_node(draft: &Draft, host: &Host<'_>) -> Option<String> {
     let (addr, mut nodes) = (host.facts.peer_addr.as_ref()?, draft.rollout.nodes());
     let other = nodes.find(|it| it.host.eq_ignore_ascii_case(hearth_net::host_of(addr)))?;
-    (other.name != host.node().name && host.facts.service.pid > 0 && host.is_installed()).then(
-        || {
-            format!(
-                "it runs the node {addr}. If only the host's name has changed, stop that node first"
-            )
-        },
-    )
+    let text = format!(
+        "it runs the node {addr}. If only the host's name has changed, stop that node first"
+    );
+    let runs = host.facts.service.pid > 0 && host.is_installed();
+    (runs && other.name != host.node().name).then_some(text)
 }
