@@ -12,6 +12,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hearth_net::{Policy, Resolver, first_success};
@@ -71,8 +72,16 @@ pub(super) struct Connector {
     resolver: Resolver,
     /// The earliest time of the next connection to another machine.
     turns: Mutex<HashMap<IpAddr, Instant>>,
-    /// The source of the claims of each daemon, by its IP address and port, or its path.
-    claims: Mutex<HashMap<String, watch::Sender<()>>>,
+    /// The daemons by their IP address and port, or their path.
+    daemons: Mutex<HashMap<String, Arc<Daemon>>>,
+}
+
+/// The connections to one daemon.
+#[derive(Debug, Default)]
+struct Daemon {
+    /// Locked by the check that is connecting. It cannot take a claim yet, because that would prove that the daemon exists.
+    connecting: tokio::sync::Mutex<()>,
+    claims: watch::Sender<()>,
 }
 
 impl Connector {
@@ -86,14 +95,15 @@ impl Connector {
                 logs_slow_names: false,
             }),
             turns: Mutex::default(),
-            claims: Mutex::default(),
+            daemons: Mutex::default(),
         }
     }
 
     /// Forgets the turns and claims that have expired.
     pub(super) fn tidy(&self, now: Instant) {
         self.turns.lock().retain(|_, turn| now < *turn);
-        self.claims.lock().retain(|_, claims| !claims.is_closed());
+        let is_in_use = |it: &Arc<Daemon>| Arc::strong_count(it) > 1 || !it.claims.is_closed();
+        self.daemons.lock().retain(|_, daemon| is_in_use(daemon));
     }
 
     /// Returns the addresses of a host, or the verdict on all objects there. The first IPv4 and the first IPv6 address come
@@ -161,32 +171,55 @@ impl Connector {
     /// # Errors
     /// The report on a daemon that does not take that connection.
     async fn wait_for_earlier(&self, daemon: &str, is_far: bool, plan: Plan) -> Result<(), Report> {
-        let claims = self.claims.lock().get(daemon).cloned();
-        let Some(claims) = claims.filter(|claims| !claims.is_closed()) else {
+        let daemon = self.daemons.lock().get(daemon).cloned();
+        let Some(daemon) = daemon.filter(|it| !it.claims.is_closed()) else {
             return Ok(());
         };
         let alive = Report::new(Verdict::Alive, is_far);
         if !plan.shakes_hands {
             return Err(alive);
         }
-        let closed = patiently(plan.patience, claims.closed()).await;
+        let closed = patiently(plan.patience, daemon.claims.closed()).await;
         closed.ok_or_else(|| alive.failing(Failure::Hung))
     }
 
-    fn claim(&self, daemon: String, stream: impl Stream + 'static) -> Connection {
-        Connection {
+    /// Runs `connect` while no other check connects to the daemon `name`, or has a connection to it. Returns `None` if the
+    /// daemon is silent.
+    ///
+    /// # Errors
+    /// Those of [`Self::wait_for_earlier`].
+    async fn connect_alone<S: Stream + 'static, F: Future<Output = io::Result<S>>>(
+        &self,
+        name: &str,
+        is_far: bool,
+        plan: Plan,
+        connect: impl Fn() -> F,
+    ) -> Result<Option<io::Result<Connection>>, Report> {
+        let daemon = Arc::clone(self.daemons.lock().entry(name.to_owned()).or_default());
+        let claim = |stream| Connection {
             stream: Box::new(stream),
-            claim: self.claims.lock().entry(daemon).or_default().subscribe(),
+            claim: daemon.claims.subscribe(),
+        };
+        loop {
+            let attempt = async {
+                let _alone = daemon.connecting.lock().await;
+                match daemon.claims.is_closed() {
+                    true => Some(connect().await.map(claim)),
+                    false => None,
+                }
+            };
+            match patiently(plan.patience, attempt).await {
+                Some(None) => self.wait_for_earlier(name, is_far, plan).await?,
+                ended => return Ok(ended.flatten()),
+            }
         }
     }
 
     async fn connect_unix(&self, path: &str, plan: Plan) -> Connected {
-        self.wait_for_earlier(path, false, plan).await?;
         let near = |verdict| Report::new(verdict, false);
-        let error = match patiently(plan.patience, hearth_net::platform::connect_unix(path)).await {
-            Some(Ok(stream)) => {
-                return Ok((self.claim(path.to_owned(), stream), near(Verdict::Alive)));
-            }
+        let connect = || hearth_net::platform::connect_unix(path);
+        let error = match self.connect_alone(path, false, plan, connect).await? {
+            Some(Ok(connection)) => return Ok((connection, near(Verdict::Alive))),
             Some(Err(error)) => error,
             None => return Err(near(Verdict::Unclear)),
         };
@@ -206,13 +239,19 @@ impl Connector {
         if is_far {
             sleep(self.take_turn(to.ip())).await;
         }
-        let verdict = match patiently(plan.patience, hearth_net::platform::connect(to)).await {
-            Some(Ok(stream)) if is_its_own_peer(&stream) => Verdict::Refused,
-            Some(Ok(stream)) => {
-                prepare(&stream);
+        let connect = || async move {
+            let stream = hearth_net::platform::connect(to).await?;
+            if is_its_own_peer(&stream) {
+                return Err(io::ErrorKind::ConnectionRefused.into());
+            }
+            prepare(&stream);
+            Ok(stream)
+        };
+        let verdict = match self.connect_alone(&daemon, is_far, plan, connect).await? {
+            Some(Ok(connection)) => {
                 let mut report = Report::new(Verdict::Alive, is_far);
                 report.place = Some(to);
-                return Ok((self.claim(daemon, stream), report));
+                return Ok((connection, report));
             }
             Some(Err(error)) => verdict_of(&error),
             None => Verdict::Silent,
@@ -282,6 +321,23 @@ pub(super) fn is_here(place: SocketAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn checks_that_begin_together_make_one_connection() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = Address::Tcp("127.0.0.1".into(), listener.local_addr().unwrap().port());
+        let plan = Plan {
+            shakes_hands: false,
+            patience: hearth_test_support::PATIENCE,
+            is_spread: false,
+        };
+        let connector = Connector::new();
+        let checks = (0..8).map(|_| connector.connect(&address, plan));
+        let results = futures::future::join_all(checks).await;
+        assert_eq!(results.iter().filter(|it| it.is_ok()).count(), 1);
+        let mut others = results.iter().filter_map(|it| it.as_ref().err());
+        assert!(others.all(|it| it.finding.verdict == Verdict::Alive));
+    }
 
     #[test]
     fn failures_on_this_node_are_told_from_others() {
