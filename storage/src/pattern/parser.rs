@@ -1,5 +1,5 @@
 //! A parser for the syntax of Python's `re` for text. It refuses what CPython 3.11 refuses, with the same texts
-//! and positions. Positions count code points.
+//! and positions, except for `\z`, which is `\Z` since Python 3.14. Positions count code points.
 //!
 //! Three properties of Python's own reader show in its error positions and are reproduced: a backslash and the
 //! character behind it are one token; the reader is one token ahead, so a pattern that ends in a backslash is
@@ -917,7 +917,7 @@ impl Parser {
         }
         let anchor = match escaped {
             'A' => Some(Anchor::TextStart),
-            'Z' => Some(Anchor::TextEnd),
+            'Z' | 'z' => Some(Anchor::TextEnd),
             'b' => Some(Anchor::WordBoundary),
             'B' => Some(Anchor::NotWordBoundary),
             _ => None,

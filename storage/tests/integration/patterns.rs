@@ -43,6 +43,10 @@ fn patterns_are_refused_and_matched_as_cpython_does() {
     let mut compared = 0;
     for line in &lines[1..] {
         let source = line["pattern"].as_str().unwrap();
+        // Python 3.14 accepts it, and so does the next test.
+        if source == r"\z" {
+            continue;
+        }
         let parsed = Pattern::parse(source);
         if let Err(PatternError::TooExpensive(_)) = parsed {
             out_of_bounds += 1;
@@ -92,6 +96,17 @@ fn patterns_are_refused_and_matched_as_cpython_does() {
         compared > 500 && out_of_bounds * 50 < compared,
         "{out_of_bounds} patterns refused by a bound"
     );
+}
+
+#[test]
+fn a_small_z_ends_the_text_as_in_python_3_14() {
+    for source in [r"lamp\z", r"(?m)lamp\z", r"(?=lamp\z)l"] {
+        let pattern = Pattern::parse(source).unwrap();
+        let found = ["lamp", "lamp\n", "lampz"].map(|name| pattern.matches(name).unwrap());
+        assert_eq!(found, [true, false, false], "{source}");
+    }
+    let error = Pattern::parse(r"[\z]").unwrap_err();
+    assert_eq!(error.to_string(), r"bad escape \z at position 1");
 }
 
 /// Runs `work` on a thread with the smallest stack of all threads that parse patterns.

@@ -209,7 +209,7 @@ impl Service {
                 // A node of an earlier version cannot read `RemoveListed`. Each node matches the pattern itself
                 // then, which is known to be cheap at this point, and removes all names that match by then.
                 self.permit(caller, Ask::WriteAll(&prefix))?;
-                let pattern = pattern.source().to_owned();
+                let pattern = without_small_z(pattern.source());
                 Command::RemoveRegex { pattern }
             };
             match self.write(command, deadline, audited).await? {
@@ -270,6 +270,12 @@ impl Service {
     }
 }
 
+/// Writes `\z` as `\Z`. A node of an earlier release would refuse the pattern, and keep the names that the others remove.
+fn without_small_z(pattern: &str) -> String {
+    let parts = pattern.split(r"\\").map(|part| part.replace(r"\z", r"\Z"));
+    Vec::from_iter(parts).join(r"\\")
+}
+
 /// Turns the error of a list into that of the removal which needs it.
 fn of_removal(error: ServiceError) -> ServiceError {
     match error {
@@ -297,4 +303,14 @@ fn too_many_to_remove(count: usize) -> ServiceError {
         "{count} names or more match, of more than {REMOVAL_LEN_MAX} bytes, which is too much for one removal; \
          remove them in parts, by prefix for example"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_anchor_is_rewritten_for_earlier_releases() {
+        assert_eq!(without_small_z(r"z\z|\\z|\\\z|\.z"), r"z\Z|\\z|\\\Z|\.z");
+    }
 }
