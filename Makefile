@@ -63,6 +63,7 @@ test-deploy: ## Follow the manual under systemd, Docker and Kubernetes in an emu
 test-platforms: ## Lint both programs for Windows and test their wheel under Wine; lint and link them for macOS
 	scripts/setup.sh platforms
 	scripts/release/windows.sh clippy
+	scripts/release/windows.sh test
 	scripts/release/all.sh wheel windows
 	scripts/platforms/wine.sh "$$(ls -t "$$(scripts/build/target_dir.sh)"/wheels/*-win_amd64.whl | head -n 1)"
 	scripts/platforms/macos.sh

@@ -2,7 +2,7 @@
 # Builds hearthd.exe and nsctl.exe on Linux, optimised, and prints their directory. They need only the libraries of
 # Windows 10. Needs `scripts/setup.sh dist windows`.
 #
-# usage: scripts/release/windows.sh [clippy]    with `clippy`, it only lints them
+# usage: scripts/release/windows.sh [clippy|test]    `clippy` only lints them; `test` runs the unit tests of libs/platform under Wine
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -12,7 +12,7 @@ PATH=${HEARTH_VENV:-$cache/venv}/bin:$PATH
 PATH=$(python -c 'import pathlib, ziglang; print(pathlib.Path(ziglang.__file__).parent)'):$PATH
 # A directory of its own, because the compiler may be another one.
 folder=$(scripts/build/target_dir.sh)/windows
-options=(--release --locked --target "$target" --target-dir "$folder" --package hearth-node --package hearth-cli)
+options=(--release --locked --target "$target" --target-dir "$folder")
 
 if [ ! -d "$(rustc --print target-libdir --target $target)" ]; then
     # Without rustup's library for Windows, conda-forge's compiler builds it from its sources.
@@ -27,6 +27,12 @@ if [ ! -d "$(rustc --print target-libdir --target $target)" ]; then
     done
 fi
 
+if [ "${1:-}" = test ]; then
+    export CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER="$PWD/scripts/platforms/in_wine.sh wine"
+    exec cargo-zigbuild test "${options[@]}" --package hearth-platform --lib
+fi
+
+options+=(--package hearth-node --package hearth-cli)
 ROCKSDB_LIB_DIR=$(CXX="zig c++ -target x86_64-windows-gnu -g0" AR="zig ar" scripts/build/rocksdb.sh $target)
 export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1 CXXSTDLIB=c++
 unset ROCKSDB_COMPILE

@@ -12,7 +12,9 @@ use std::path::Path;
 use windows_permissions::constants::SeObjectType::SE_FILE_OBJECT;
 use windows_permissions::constants::{AceFlags, AceType, SecurityInformation};
 use windows_permissions::utilities::current_process_sid;
-use windows_permissions::wrappers::{GetNamedSecurityInfo, SetNamedSecurityInfo};
+use windows_permissions::wrappers::{
+    ConvertSecurityDescriptorToStringSecurityDescriptor, GetNamedSecurityInfo, SetNamedSecurityInfo,
+};
 use windows_permissions::{LocalBox, SecurityDescriptor};
 
 use crate::Stamp;
@@ -145,8 +147,18 @@ fn protect(path: &Path, inheritance: &str) {
     });
 }
 
-fn list_of(path: &Path) -> io::Result<LocalBox<SecurityDescriptor>> {
-    GetNamedSecurityInfo(path, SE_FILE_OBJECT, SecurityInformation::Dacl)
+/// Returns the security descriptor of a file, if it has an access control list.
+fn list_of(path: &Path) -> Option<LocalBox<SecurityDescriptor>> {
+    let descriptor = GetNamedSecurityInfo(path, SE_FILE_OBJECT, SecurityInformation::Dacl);
+    descriptor.ok().filter(|it| has_list(it))
+}
+
+/// On FAT and exFAT the list is present but null, at which [`SecurityDescriptor::dacl`] panics.
+fn has_list(descriptor: &SecurityDescriptor) -> bool {
+    let text =
+        ConvertSecurityDescriptorToStringSecurityDescriptor(descriptor, SecurityInformation::Dacl);
+    text.is_ok_and(|it| !it.to_string_lossy().contains("NO_ACCESS_CONTROL"))
+        && descriptor.dacl().is_some()
 }
 
 /// Sets the access control list of a file, which then inherits nothing from its directory.
@@ -159,7 +171,7 @@ fn set_list(path: &Path, list: &SecurityDescriptor) -> io::Result<()> {
 pub fn command_to_revoke(path: &Path, rights: u32) -> Option<String> {
     let user = current_process_sid().ok()?.to_string();
     let mut others = Vec::new();
-    match list_of(path).ok().as_ref().and_then(|it| it.dacl()) {
+    match list_of(path).as_ref().and_then(|it| it.dacl()) {
         // Without a list, everybody has all rights.
         None => others.push("S-1-1-0".to_owned()),
         Some(list) => others.extend(
@@ -192,7 +204,7 @@ pub use self::pass_mode as pass_rights;
 
 /// Passes on the access control list, where the file system has one.
 pub fn pass_mode(from: &Path, _: &File, path: &Path) -> io::Result<()> {
-    if let Some(list) = list_of(from).ok().filter(|it| it.dacl().is_some()) {
+    if let Some(list) = list_of(from) {
         let _ = set_list(path, &list);
     }
     Ok(())
@@ -209,4 +221,22 @@ pub fn give(_: &Path, _: (u32, u32)) -> io::Result<()> {
 
 pub fn give_tree(_: &File, _: &CStr, _: (u32, u32)) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_null_list_as_on_fat_counts_as_none() {
+        for (text, expected) in [
+            ("D:NO_ACCESS_CONTROL", false),
+            ("O:BA", false),
+            ("D:", true),
+            ("D:(A;;FA;;;BA)", true),
+        ] {
+            let descriptor: LocalBox<SecurityDescriptor> = text.parse().unwrap();
+            assert_eq!(has_list(&descriptor), expected, "{text}");
+        }
+    }
 }
