@@ -110,7 +110,7 @@ fn readiness(server: &Server, is_verbose: bool) -> (bool, String) {
             "refused, because there is a second registry; see nsctl cluster health"
         }
         Some(Condition::DiskHung) => &format!(
-            "the disk of this node takes none: {}",
+            "the disk of this node does not complete writes: {}",
             service.disk_fault().unwrap_or_default()
         ),
         Some(Condition::DiskFull) => "the disk of this node is full; free some space there",
