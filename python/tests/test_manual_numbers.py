@@ -90,6 +90,7 @@ CLAIMS = {
         size of the history | {EVENT_LEN_MAX}; {EVENT_LEN_MAX_IN_MEMORY}
         number of names in one removal…| {SINGLE_COUNT_MAX}
         can be undone…| {REMOVED_COUNT_MAX}, with up to {REMOVED_LEN_MAX}
+        restores or skips | {FOUND_COUNT_MAX}, with up to {FOUND_LEN_MAX}
         size of the entries in one removal…| {SINGLE_LEN_MAX}; {LEASED_LEN_MAX}
         `--reads linearizable` (the default) | {MAJORITY_WAIT_MAX}
         decompression | {max-message-size};…up to {MESSAGE_LEN_MAX@VALUE_COUNT_MAX}

@@ -9,9 +9,10 @@ import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 
 import pytest
-from faults import OTHER_URI, PATIENCE, URI, errors, single_node, stock_proxy
+from faults import OTHER_URI, PATIENCE, URI, errors, followers, hung, single_node, stock_proxy
 from prerequisites import release
 from test_start_ns import wait_until
 
@@ -208,6 +209,18 @@ def test_owners_come_back_and_nobody_exceeds_the_access_rules(tmp_path, monkeypa
             own_ns.set_metadata("a.1", ["mine"])
             assert others[0][0].remove(prefix="a") == 0
 
+        fill(ns, ["b"])
+        for undoer, prefix in (owner, "a"), (admin, ""):
+            for name in "a.1", "a.2", "b":
+                ns.remove(name)
+            for other in owner, *(registry for _, registry in others):
+                for dry_run in True, False:
+                    with pytest.raises(NamingError, match="^denied"):
+                        other.undo_since("1h", dry_run)
+            assert state(ns) == {} and len(undoer.undo_since("1h", prefix=prefix)["restored"]) == 3 - len(prefix)
+            own_ns.set_metadata("a.2", ["mine"])
+            assert others[0][0].remove(prefix="a") == 0
+
 
 def test_each_change_has_a_line_with_its_revision_in_the_audit_log(tmp_path):
     log = tmp_path / "audit"
@@ -338,3 +351,136 @@ def test_release_0_5_0_and_this_one_read_each_others_history(tmp_path, monkeypat
         assert "before 0.6.0" in nsctl(node, "--yes", "undo", last(registry, "b"), code=4).stderr
         registry.undo(last(registry, "a"))
         assert list(state(ns)) == ["a"]
+
+
+def undo_since(node, since, *words, **options):
+    done = nsctl(node, "-o", "json", "--yes", "undo", "--since", since, *words, **options)
+    return done.stderr if options else json.loads(done.stdout)
+
+
+def test_one_command_brings_back_what_a_loop_has_removed(three):
+    ns, registry = proxies(three[0])
+    names = [f"loop.{number:04}" for number in range(1000)]
+    ns.remove(regex=".")
+    fill(ns, [*names, "loop.earlier", "loop.twice", "loop.back", "loopy"])
+    registry.register("loop.lock", URI, lease=registry.grant_lease(3600))
+    ns.remove("loop.earlier")
+    ns.remove("loop.twice")
+    first = last(registry, "loop.twice")
+    ns.register("loop.twice", OTHER_URI, metadata={"last"})
+    for name in state(ns):
+        ns.remove(name)
+    ns.register("loop.back", OTHER_URI)
+
+    planned = undo_since(three[1], first, "--prefix", "loop.", "--dry-run")
+    assert list(state(ns)) == ["loop.back"]
+    done = undo_since(three[2], first, "--prefix", "loop.")
+    assert done == {**planned, "dry_run": False}
+    assert {it["name"]: it["reason"] for it in done["skipped"]} == {
+        "loop.back": "registered_since",
+        "loop.lock": "leased",
+    }
+    others = {"loop.twice": (OTHER_URI, {"last"}), "loop.back": (OTHER_URI, set())}
+    assert state(ns) == {**dict.fromkeys(names, (URI, {"tag"})), **others}
+    assert [it["name"] for it in undo_since(three[0], first)["restored"]] == ["loopy"]
+
+
+def test_the_answer_applies_to_the_list_that_was_shown(tmp_path):
+    with single_node("--audit-log", str(tmp_path / "audit")) as node:
+        ns, _ = proxies(node)
+        fill(ns, "abcd")
+        ns.remove(regex="[ab]")
+        ns.remove("c")
+        command = [program("nsctl"), "--endpoints", node.location, "undo", "--since", "1h"]
+        pipes = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
+        with subprocess.Popen(command, text=True, **pipes) as undo:
+            assert [undo.stderr.readline()[0] for _ in range(3)] == list("abc")
+            fill(ns, "a")
+            ns.remove(regex="[ad]")
+            assert undo.communicate("y\n")[0].endswith("2 restored, 1 skipped\n")
+        assert sorted(state(ns)) == ["b", "c"]
+        wait_until(lambda: re.search(r'"action":"undo".*"since":"\d+\.0".*"ok"', (tmp_path / "audit").read_text()))
+
+
+@pytest.mark.slow
+def test_a_duration_leaves_out_an_earlier_removal_also_at_a_node_that_applied_it_late():
+    with hearth.Cluster(environment={"HEARTH_CALL_TIMEOUT": "60"}) as cluster:
+        late, other = followers(cluster)
+        ns, registry = proxies(other)
+        fill(ns, "ab")
+        with hung(late):
+            ns.remove("a")
+
+            def has_aged():
+                """A change of the last second has no recorded time yet, and shows the present one."""
+                removed_at = datetime.fromisoformat(registry.history("a", 1, True)[0]["changed_at"][:-1] + "+00:00")
+                return time.time() - removed_at.timestamp() > 3
+
+            wait_until(has_aged)
+            cutoff = time.monotonic() - 1
+        ns.remove("b")
+        _, at_late = proxies(late)
+        # The duration starts when the node gets the call, so a slow call means a later cutoff.
+        while True:
+            asked_at = time.monotonic()
+            with contextlib.suppress(NamingError):
+                planned = at_late.undo_since(f"{int((asked_at - cutoff) * 1000)}ms", dry_run=True)
+                if time.monotonic() - asked_at < 1:
+                    break
+            assert asked_at < cutoff + PATIENCE
+        assert [it["name"] for it in planned["restored"]] == ["b"]
+
+
+def test_removals_that_the_history_cannot_tell_exactly_are_refused(tmp_path):
+    def refused(node, since, *words, code=4):
+        before = proxies(node)[1].events()["revision"]
+        error = undo_since(node, since, *words, code=code)
+        assert proxies(node)[1].events()["revision"] == before
+        return error
+
+    with single_node("-s", f"sql:{tmp_path}/names.sqlite") as node:
+        fill(proxies(node)[0], "ab")
+        proxies(node)[0].remove("a")
+        node.stop()
+    with single_node("-s", f"sql:{tmp_path}/names.sqlite") as node:
+        proxies(node)[0].remove("b")
+        begin = re.search(r"not reach back to 1h; it begins at the revision (\S+)\. .*snapshot", refused(node, "1h"))[1]
+        assert [it["name"] for it in undo_since(node, begin)["restored"]] == ["b"]
+
+    storage = ("-s", f"rocksdb:{tmp_path}/names")
+    with single_node(*storage) as node:
+        ns, _ = proxies(node)
+        assert "no removal since 1h" in refused(node, "1h")
+        fill(ns, "ab")
+        ns.remove("a")
+        assert "begins with 'a*'" in refused(node, "1h", "--prefix", "a*")
+        for text in "", "10", "soon", "10 parsecs", "9" * 30 + "h":
+            assert re.search(f"invalid revision '{text}'.*10m", refused(node, text, code=1))
+        assert "another registry" in refused(node, "10.5")
+        for words in ["1.0", "--since", "1h"], ["1.0", "--prefix", "a"], [], ["--since", "1h", "--prefix", ""]:
+            nsctl(node, "undo", *words, code=2)
+        node.stop()
+    (tmp_path / "names/rocksdb/hearth-times").unlink()
+    with single_node(*storage) as node:
+        ns, _ = proxies(node)
+        ns.remove("b")
+        both, later = re.search(r"times .* lost.* revision (\S+) instead.*, or (\S+) to", refused(node, "1h")).groups()
+        assert [it["name"] for it in undo_since(node, later)["restored"]] == ["b"]
+        assert [it["name"] for it in undo_since(node, both)["restored"]] == ["a"]
+        fill(ns, [f"many.{number}" for number in range(10_001)])
+        ns.remove(prefix="many")
+        assert re.search("more than 10000 names.*snapshot", refused(node, later))
+
+
+@pytest.mark.full
+def test_the_largest_undo_works_and_a_larger_one_names_the_prefix():
+    with single_node() as node:
+        ns, registry = proxies(node)
+        fill(ns, ["other"])
+        for group in range(10):
+            fill(ns, [f"many.{group}.{number}" for number in range(10_000)])
+        first = registry.register("other", URI)["revision"]
+        for prefix in [*(f"many.{group}." for group in range(10)), "other"]:
+            ns.remove(prefix=prefix)
+        assert re.search("more than 100000 names.*by prefix", undo_since(node, first, code=4))
+        assert len(undo_since(node, first, "--prefix", "many.")["restored"]) == 100_000 == ns.count() - 1

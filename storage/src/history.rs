@@ -14,7 +14,7 @@
 //! and 3 for many names that were removed as a whole; that one has no texts.
 
 use std::fmt;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, RangeInclusive};
 use std::str::FromStr;
 
 use crate::error::StoreError;
@@ -223,12 +223,17 @@ pub trait History: Send + Sync {
         })
     }
 
-    /// Returns what the removal at a revision took. May read the whole history, and blocks on the disk.
+    /// Returns the names with `prefix` that the removals at `revisions` took. May read the whole history, and blocks on the
+    /// disk.
     ///
     /// # Errors
     /// [`StoreError`]; also from a history that keeps no such records, as by default.
     #[doc(hidden)]
-    fn removed(&self, _revision: Revision) -> Result<Removed, StoreError> {
+    fn removed(
+        &self,
+        _revisions: RangeInclusive<Revision>,
+        _prefix: &str,
+    ) -> Result<Removed, StoreError> {
         Err(StoreError::Stopped {
             reason: "this store keeps no records of removals; import the names from a snapshot"
                 .into(),

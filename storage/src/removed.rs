@@ -10,7 +10,7 @@
 
 use crate::format::{self, Reader};
 use crate::history::{read_texts, write_texts};
-use crate::model::{Entry, Name, Tags};
+use crate::model::{Entry, Name, Revision, Tags};
 
 /// Maximum number of names in a removal that gets a record.
 pub const REMOVED_COUNT_MAX: usize = 10_000;
@@ -18,20 +18,28 @@ pub const REMOVED_COUNT_MAX: usize = 10_000;
 /// Maximum number of bytes of a record.
 pub const REMOVED_LEN_MAX: usize = 4 << 20;
 
+/// Maximum number of names that a search collects from several removals.
+pub const FOUND_COUNT_MAX: usize = 100_000;
+
+/// Maximum number of bytes of their texts.
+pub const FOUND_LEN_MAX: usize = 32 << 20;
+
 const LEASED: u8 = 1;
 const OWNED: u8 = 2;
 
-/// What the history knows about the removal at one revision.
+/// What the history knows about the removals in a range of revisions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Removed {
-    /// All names that it took, sorted.
+    /// All names that they took, sorted, each as its last removal found it.
     Names(Vec<RemovedName>),
-    /// No name was removed at this revision.
+    /// No name was removed.
     Nothing,
-    /// The history begins later.
-    BeyondHistory,
-    /// It was too large for a record, or an earlier release has applied it.
-    NotRecorded,
+    /// The history begins later, after this revision.
+    BeyondHistory(Revision),
+    /// The removal at this revision was too large for a record, or an earlier release has applied it.
+    NotRecorded(Revision),
+    /// The names exceed [`FOUND_COUNT_MAX`] or [`FOUND_LEN_MAX`].
+    TooMany,
 }
 
 /// A name as it was before its removal.
@@ -49,6 +57,14 @@ pub struct RemovedName {
     pub was_leased: bool,
     /// True if it has been registered since, even if it was then removed again.
     pub is_superseded: bool,
+}
+
+impl RemovedName {
+    /// Returns the bytes of the texts, as a record counts them.
+    pub(crate) fn len(&self) -> usize {
+        let texts = [&self.name, &self.uri].into_iter().chain(&self.tags);
+        texts.chain(&self.owner).map(|text| 4 + text.len()).sum()
+    }
 }
 
 /// A record under construction.
@@ -103,7 +119,6 @@ pub(crate) fn read(record: &[u8]) -> Result<Vec<RemovedName>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Revision;
 
     /// A record as 0.6.0 stores it. It never changes.
     const FIXTURE: &[u8] = b"\0\0\0\x01b\0\0\0\x01u\0\0\0\x01\0\0\0\x01t\x02\0\0\0\x02me\

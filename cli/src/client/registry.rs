@@ -321,6 +321,27 @@ impl<'c> Registry<'c> {
         self.ask("undo", arguments).await
     }
 
+    /// As [`Self::undo`], for the names with `prefix` in all removals since a revision, or within a duration.
+    ///
+    /// # Errors
+    /// Those of [`Self::undo`].
+    #[doc(hidden)]
+    pub async fn undo_since(
+        &mut self,
+        since: &str,
+        until: Option<&str>,
+        prefix: &str,
+        is_dry_run: bool,
+    ) -> Result<Undone, ClientError> {
+        let arguments = vec![
+            ("since", text(since)),
+            ("dry_run", Value::Bool(is_dry_run)),
+            ("prefix", text(prefix)),
+            ("until", until.map_or(Value::None, text)),
+        ];
+        self.ask("undo_since", arguments).await
+    }
+
     /// Registers a name, or replaces its entry, and returns the record. The name is removed when `lease` ends.
     /// `if_revision` is the revision that the name must have, or [`ABSENT`](crate::ABSENT).
     ///

@@ -53,6 +53,7 @@ pub(crate) use self::names::pages::{NamePage, NameRecord, PageRequest};
 pub(crate) use self::names::reader::Reader;
 pub(crate) use self::names::reads::with_one_barrier;
 pub(crate) use self::names::revisions::Revisions;
+pub(crate) use self::names::undo::Removals;
 pub(crate) use self::names::upkeep::Registered;
 pub(crate) use self::watch::events::EventRecord;
 

@@ -379,6 +379,7 @@ const METHODS: [(&str, &[&str]); 5] = [
             "renew_lease",
             "revoke_lease",
             "undo",
+            "undo_since",
         ],
     ),
     ("Nobody", &["list"]),

@@ -8,6 +8,7 @@ use hearth_storage::{
     Answer, Bounds, Entries, Event, EventId, Events, Filter, FoundPage, ListRefusal, Name, Pattern,
     Query, Revision, Selection, StoreError,
 };
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -130,15 +131,20 @@ impl Replica {
         }
     }
 
-    /// Returns what the removal at `revision` took. May read all that the node keeps, and blocks on the disk.
+    /// Returns the names with `prefix` that the removals at `revisions` took. May read all that the node keeps, and blocks
+    /// on the disk.
     ///
     /// # Errors
     /// Those of [`Self::events_of`].
     #[doc(hidden)]
-    pub fn removed_at(&self, revision: Revision) -> Result<Removed, StoreError> {
+    pub fn removed_at(
+        &self,
+        revisions: RangeInclusive<Revision>,
+        prefix: &str,
+    ) -> Result<Removed, StoreError> {
         match self.shared.storage()?.registry.history() {
-            Some(history) => history.removed(revision),
-            None => Ok(Removed::BeyondHistory),
+            Some(history) => history.removed(revisions, prefix),
+            None => Ok(Removed::BeyondHistory(*revisions.end())),
         }
     }
 

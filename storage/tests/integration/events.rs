@@ -337,9 +337,9 @@ fn a_removal_of_any_size_is_in_the_history_of_its_names() {
     let recorded = remove_many("a", REMOVED_COUNT_MAX);
     let too_large = remove_many("b", REMOVED_COUNT_MAX + 1);
     remove_many("c", REMOVED_COUNT_MAX + 1);
-    let removed = |revision| log.history().removed(revision).unwrap();
+    let removed = |revision| log.history().removed(revision..=revision, "").unwrap();
     assert!(matches!(removed(recorded), Removed::Names(all) if all.len() == REMOVED_COUNT_MAX));
-    assert_eq!(removed(too_large), Removed::NotRecorded);
+    assert_eq!(removed(too_large), Removed::NotRecorded(too_large));
     assert_eq!(removed(Revision::new(recorded.index, 0)), Removed::Nothing);
     for (name, id) in [("a0", "3.1"), ("a7", "3.1"), ("b7", "0.0:0"), ("c7", "7.1")] {
         for (count_max, count) in [(1, 1), (9, 2)] {

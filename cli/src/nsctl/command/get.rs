@@ -15,7 +15,7 @@ Examples:
 
 Unlike `lookup`, it does not wait at a server with --lookup-wait. The exit code is 3 if the name is not registered.
 
-JSON: {\"name\": \"sensor.1\", \"uri\": \"PYRO:obj@host:4000\", \"metadata\": [], \"revision\": \"81552.3\", \
+JSON: {\"name\": \"sensor.1\", \"uri\": \"PYRO:obj@host:4000\", \"metadata\": [], \"revision\": \"1798832190425015.0\", \
 \"created\": \"81550.0\", \"changed_at\": \"2026-03-01T12:00:00Z\", \"lease\": null, \"health\": \"unknown\", \
 \"health_since\": null, \"health_reason\": null}";
 

@@ -19,7 +19,7 @@ Examples:
 A node keeps the latest changes of all names together, so the older ones of a name may be missing. A removal shows the \
 URI and the tags that the name had. Times are in UTC. The audit log tells who made the change with a revision.
 
-JSON: [{\"revision\": \"81552.3\", \"event\": \"register\", \"name\": \"a\", \"uri\": \"PYRO:o@h:4000\", \"metadata\": [], \
+JSON: [{\"revision\": \"1798832190425015.0\", \"event\": \"register\", \"name\": \"a\", \"uri\": \"PYRO:o@h:4000\", \"metadata\": [], \
 \"changed_at\": \"2026-03-01T12:00:00Z\"}]";
 
 /// Print the latest changes of one name, newest first
@@ -75,6 +75,9 @@ fn advice(latest: &PastChange) -> Option<String> {
     let time = latest.changed_at.as_deref().unwrap_or("an unknown time");
     (latest.change.event == "remove").then(|| match revision {
         ABSENT => "One of several very large removals took the name. `nsctl import` brings it back from a snapshot.".to_owned(),
-        _ => format!("The name was removed at {time}. To see what can come back: nsctl undo {revision}"),
+        _ => format!(
+            "The name was removed at {time}. If a script has removed names one by one, use `nsctl undo --since`. To see what \
+             can come back of this removal: nsctl undo {revision}"
+        ),
     })
 }

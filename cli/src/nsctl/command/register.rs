@@ -16,7 +16,7 @@ Examples:
   nsctl register sensor.1 PYRO:obj_7@10.0.0.9:4000
   nsctl register sensor.1 PYRO:obj_8@10.0.0.9:4000 --replace
   nsctl register sensor.1 PYRO:obj_7@10.0.0.9:4000 --meta roof --meta outdoor
-  nsctl register sensor.1 PYRO:obj_8@10.0.0.9:4000 --if-revision 81552.3
+  nsctl register sensor.1 PYRO:obj_8@10.0.0.9:4000 --if-revision 1798832190425015.0
   nsctl register worker. PYRO:obj@10.0.0.9:4001 --unique --lease $lease
 
 --lease, --if-revision and --unique require Hearth. The exit code is 4 if the name is taken or has another revision, and 3 \

@@ -17,7 +17,7 @@ use crate::nsctl::session::{Effect, Session};
 const REMOVE_EXAMPLES: &str = "\
 Examples:
   nsctl remove sensor.1
-  nsctl remove sensor.1 --if-revision 81552.3
+  nsctl remove sensor.1 --if-revision 1798832190425015.0
 
 The exit code is 3 if the name is not registered, and 4 if it does not have the revision of --if-revision.
 

@@ -1,6 +1,7 @@
 //! The `undo` command.
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use hearth_cli::{NameServer, Registry, Undone};
 use hearth_wire::NamingErrorKind;
 use serde_json::json;
@@ -13,24 +14,33 @@ use crate::nsctl::session::{Effect, Session};
 
 const EXAMPLES: &str = "\
 Examples:
-  nsctl history lab.camera        shows the revision of its removal
-  nsctl undo 81552.3              shows all names of that removal, and asks
-  nsctl --yes undo 81552.3        for scripts
+  nsctl history lab.camera                 shows the revision of its removal
+  nsctl undo 1798832190425015.0            shows all names of that removal, and asks
+  nsctl undo --since 10m --prefix lab.     the same for all removals of the last ten minutes
+  nsctl --yes undo 1798832190425015.0      for scripts
 
 The names get the URIs, tags and owners that they had. A name is skipped if it has been registered since, or if it had a \
 lease. An undo may be repeated. It needs the rights to read, and to write each of the names.
 
-The exit code is 4 if the revision is not a removal that the node's history has in full. Nothing is changed then.
+The exit code is 4 if there is no such removal, or if the node's history does not have all of them in full. Nothing is \
+changed then.
 
 JSON: {\"restored\": [{\"name\": \"a\", \"uri\": \"PYRO:o@h:4000\", \"metadata\": []}], \"skipped\": [{\"name\": \"b\", \
 \"reason\": \"leased\"}], \"dry_run\": false}; the other reason is \"registered_since\"";
 
-/// Register again the names that one removal took
+/// Register again the names that a removal took
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Undo {
     /// The revision of the removal, as `nsctl history` shows it for any of its names
-    revision: String,
+    #[arg(required_unless_present = "since", conflicts_with_all = ["since", "prefix"])]
+    revision: Option<String>,
+    /// Undo all removals within a duration such as 10m, or from a revision on, including that one
+    #[arg(long, value_name = "WHEN")]
+    since: Option<String>,
+    /// With --since, only the names that begin with this
+    #[arg(long, requires = "since", value_parser = NonEmptyStringValueParser::new())]
+    prefix: Option<String>,
     /// Show the names, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -40,7 +50,12 @@ impl Undo {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
         let mut confirm = session.confirm();
         let asks = !self.dry_run && confirm != Confirm::Assumed;
-        let mut done = self.call(session, self.dry_run || asks).await?;
+        // A duration means other removals at each moment, so a dry run first turns it into revisions.
+        let is_planned = self.dry_run || asks || self.since.is_some();
+        let mut done = self.call(session, is_planned, None).await?;
+        if is_planned && !self.dry_run && !asks {
+            done = self.call(session, false, Some(&done)).await?;
+        }
         let mut lines = restored(&done);
         if asks && !lines.is_empty() {
             let shown = lines.drain(..).chain(skipped(&done));
@@ -53,7 +68,7 @@ impl Undo {
                     json,
                 ));
             }
-            done = self.call(session, false).await?;
+            done = self.call(session, false, Some(&done)).await?;
         }
         lines.extend(skipped(&done));
         lines.push(format!(
@@ -72,10 +87,26 @@ impl Undo {
         ))
     }
 
-    async fn call(&self, session: &Session, is_dry_run: bool) -> Result<Undone, Failure> {
+    async fn call(
+        &self,
+        session: &Session,
+        is_dry_run: bool,
+        plan: Option<&Undone>,
+    ) -> Result<Undone, Failure> {
+        let since = plan.map_or(&self.since, |plan| &plan.since).as_deref();
+        let until = plan.and_then(|plan| plan.until.as_deref());
+        let [revision, prefix] =
+            [&self.revision, &self.prefix].map(|it| it.as_deref().unwrap_or_default());
         let work = async |server: &mut NameServer| {
             let mut registry = Registry::on(server.connection().await?);
-            Ok(registry.undo(&self.revision, is_dry_run).await?)
+            Ok(match since {
+                Some(since) => {
+                    registry
+                        .undo_since(since, until, prefix, is_dry_run)
+                        .await?
+                }
+                None => registry.undo(revision, is_dry_run).await?,
+            })
         };
         let effect = if is_dry_run {
             Effect::Reads
@@ -86,14 +117,25 @@ impl Undo {
             Ok((_, done)) => return Ok(done),
             Err(failure) => failure,
         };
-        let hint = match &failure {
-            Failure::Unknown(_) => "some names may be back; repeat the undo for the rest",
-            Failure::Call(error) if error.naming_kind() == Some(NamingErrorKind::Refused) => {
-                "nothing was changed"
+        let hint = match (&failure, since) {
+            (Failure::Unknown(_), None) => {
+                "some names may be back; repeat the undo for the rest".to_owned()
+            }
+            (Failure::Unknown(_), Some(since)) => {
+                format!("some names may be back; repeat the undo with --since {since} for the rest")
+            }
+            (Failure::Call(error), _) if error.naming_kind() == Some(NamingErrorKind::Refused) => {
+                "nothing was changed".to_owned()
+            }
+            (Failure::Call(error), Some(_)) if error.is_denied() => {
+                format!(
+                    "select the names that you may write with --prefix. Otherwise {}",
+                    failure.hint()
+                )
             }
             _ => return Err(failure),
         };
-        Err(failure.with_hint(hint.to_owned()))
+        Err(failure.with_hint(hint))
     }
 }
 

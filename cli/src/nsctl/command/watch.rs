@@ -37,7 +37,7 @@ const EXAMPLES: &str = "\
 Examples:
   nsctl watch                            all changes from now on, until Ctrl-C
   nsctl --endpoints a,b,c watch lab.     continues at another node if one fails
-  nsctl watch lab. --since 81552.3       first the changes after this revision
+  nsctl watch lab. --since REVISION      first the changes after this revision
   nsctl watch lab. --count 1             exits after the first change
 
 Each line has the revision, the event (register, remove or metadata), the name, the URI and the tags. No change is lost \
@@ -45,7 +45,7 @@ or repeated when the node fails. The event `reset` means that the server no long
 
 A watch does not end because nothing changes. --timeout is the time for which it tries to reconnect; 0 means no limit.
 
-JSON, one object per line: {\"revision\": \"81552.3\", \"event\": \"register\", \"name\": \"a\", \"uri\": \"PYRO:o@h:4000\", \
+JSON, one object per line: {\"revision\": \"1798832190425015.0\", \"event\": \"register\", \"name\": \"a\", \"uri\": \"PYRO:o@h:4000\", \
 \"metadata\": []}";
 
 /// Print the changes of names as they happen

@@ -62,6 +62,7 @@ function removalNote({name, revision, changed_at: time}) {
   if (removal === "0.0") return [when, element("p", {}, "Its history cannot undo that. Import the name from a snapshot, with nsctl import.")];
   return [when, commandLine(cluster ? nsctl("undo", removal) : `nsctl undo ${removal}`), element("p", {class: "muted"},
     "This brings back all names of that removal, except those that had a lease or have been registered since. It shows them and asks first. ",
+    "If a script has removed names one by one, use nsctl undo --since instead. ",
     cluster ? reach(false).note : "Add the options that reach this server.")];
 }
 

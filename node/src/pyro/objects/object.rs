@@ -70,6 +70,7 @@ pub(crate) enum Method {
     RegistryRenewLease,
     RegistryRevokeLease,
     RegistryUndo,
+    RegistryUndoSince,
     RegistryWait,
     RegistryWatch,
 }
@@ -166,6 +167,7 @@ impl Object {
                 M::RegistryRenewLease,
                 M::RegistryRevokeLease,
                 M::RegistryUndo,
+                M::RegistryUndoSince,
                 M::RegistryWait,
                 M::RegistryWatch,
             ],
@@ -364,6 +366,9 @@ impl Method {
             (Self::RegistryRenewLease, _) => signature!("renew_lease", 1, "id"),
             (Self::RegistryRevokeLease, _) => signature!("revoke_lease", 1, "id"),
             (Self::RegistryUndo, _) => signature!("undo", 1, "revision", "dry_run"),
+            (Self::RegistryUndoSince, _) => {
+                signature!("undo_since", 1, "since", "dry_run", "prefix", "until")
+            }
             (Self::RegistryWait, _) => signature!("wait", 1, "name", "timeout"),
             (Self::RegistryWatch, _) => signature!("watch", 0, "prefix", "since", "progress"),
         }

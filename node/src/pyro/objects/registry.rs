@@ -16,7 +16,9 @@ use super::nameserver::text_for_tags;
 use super::object::Method;
 use super::python::{self, int_or_none, text, text_or_none, wrong_type};
 use super::results::{int, plain};
-use crate::service::{AuditRecord, Caller, Change, Changed, PageRequest, Registration, Service};
+use crate::service::{
+    AuditRecord, Caller, Change, Changed, PageRequest, Registration, Removals, Service,
+};
 
 /// Runs a method with arguments that were bound to its signature.
 ///
@@ -58,11 +60,10 @@ pub(super) async fn call(
             let id = text("revoke_lease() argument id", arguments.required(0));
             int(Box::pin(service.revoke_lease(caller, &id.inspect_err(note)?)).await?)
         }
-        Method::RegistryUndo => {
-            let revision =
-                text("undo() argument revision", arguments.required(0)).inspect_err(note)?;
+        Method::RegistryUndo | Method::RegistryUndoSince => {
+            let removals = removals(method, arguments).inspect_err(note)?;
             let is_dry_run = arguments.or_none(1).is_truthy();
-            let undone = Box::pin(service.undo(caller, &revision, is_dry_run)).await?;
+            let undone = Box::pin(service.undo(caller, &removals, is_dry_run)).await?;
             let encode = move |_: &_| plain(&undone);
             service.long_work().run(caller.presence(), encode).await?
         }
@@ -89,6 +90,7 @@ pub(super) fn deed(method: Method, arguments: &Arguments) -> Option<AuditRecord>
         Method::RegistryRemove => (AuditRecord::new("remove"), AuditRecord::name),
         Method::RegistryRevokeLease => (AuditRecord::new("revoke_lease"), AuditRecord::lease),
         Method::RegistryUndo => (AuditRecord::new("undo"), AuditRecord::removal),
+        Method::RegistryUndoSince => (AuditRecord::new("undo"), AuditRecord::since),
         Method::RegistryGrantLease => return Some(AuditRecord::new("grant_lease")),
         _ => return None,
     };
@@ -147,6 +149,18 @@ fn registration(
     }
     new.condition = condition(service, arguments.or_none(4))?;
     Ok(new)
+}
+
+fn removals(method: Method, arguments: &mut Arguments) -> Result<Removals, Exception> {
+    if method == Method::RegistryUndo {
+        return text("undo() argument revision", arguments.required(0)).map(Removals::At);
+    }
+    Ok(Removals::Since {
+        since: text("undo_since() argument since", arguments.required(0))?,
+        prefix: text_or_none("undo_since() argument prefix", arguments.or_none(2))?
+            .unwrap_or_default(),
+        until: text_or_none("undo_since() argument until", arguments.or_none(3))?,
+    })
 }
 
 fn removal(service: &Service, arguments: &mut Arguments) -> Result<Change, Exception> {

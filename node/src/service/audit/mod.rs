@@ -106,6 +106,9 @@ pub(crate) struct AuditRecord {
     /// The revision that an undo takes back.
     #[serde(skip_serializing_if = "Option::is_none")]
     removal: Option<String>,
+    /// The revision or the duration since which an undo takes all removals back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    since: Option<String>,
     /// The revision at which names have changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     revision: Option<String>,
@@ -155,6 +158,11 @@ impl AuditRecord {
 
     pub(crate) fn removal(mut self, revision: &str) -> Self {
         self.removal = Some(cut(revision).into_owned());
+        self
+    }
+
+    pub(crate) fn since(mut self, since: &str) -> Self {
+        self.since = Some(cut(since).into_owned());
         self
     }
 

@@ -55,6 +55,9 @@ pub(crate) enum Request {
     CheckSettings(Option<HealthCheck>),
     #[serde(rename = "Check")]
     Check(Plan, Doubts),
+    /// Asks how much of the log the member had applied this long ago.
+    #[serde(rename = "Cutoff")]
+    Cutoff(Duration),
 }
 
 impl Request {
@@ -108,6 +111,7 @@ impl Service {
             }
             Request::CheckSettings(leaders) => by?.settings(leaders),
             Request::Check(plan, doubts) => by?.check(plan, doubts).await,
+            Request::Cutoff(age) => json(self.timeline.cutoff(age)),
         })
     }
 
@@ -129,7 +133,7 @@ impl Service {
     }
 
     /// Sends a request to the members that `is_asked` selects, and returns the responses that are not empty.
-    pub(super) async fn ask_each<T: DeserializeOwned>(
+    pub(in crate::service) async fn ask_each<T: DeserializeOwned>(
         &self,
         is_asked: impl Fn(&MemberInfo) -> bool,
         request: &Request,

@@ -1,9 +1,10 @@
-//! The bytes of 0.6.0, which must not change. The responses about probes and the floating address are beside their types.
+//! The bytes of 0.6.0, and for `Cutoff` of 0.7.0, which must not change. The responses about probes and the floating address are beside their types.
 
 use super::super::contacts::Contact;
 use super::super::enforced::Enforced;
 use super::super::transfers::Transfers;
 use super::*;
+use crate::service::watch::timeline::Cutoff;
 
 #[test]
 fn each_request_keeps_its_bytes() {
@@ -34,6 +35,10 @@ fn each_request_keeps_its_bytes() {
         (
             Request::EndGranting(name(), 5, second),
             r#"{"EndGranting":["a",5,{"secs":1,"nanos":0}]}"#,
+        ),
+        (
+            Request::Cutoff(second),
+            r#"{"Cutoff":{"secs":1,"nanos":0}}"#,
         ),
         (Request::CheckSettings(None), r#"{"Settings":null}"#),
         (
@@ -69,6 +74,7 @@ fn responses_keep_their_bytes() {
     check::<Vec<Contact>>(
         r#"[{"id":1,"voter":true,"ns_addr":"h:9090"},{"id":4,"voter":false,"ns_addr":null}]"#,
     );
+    check::<Cutoff>(r#"{"older":20,"unknown":30}"#);
     check::<Transfers>(r#"{"3":180500}"#);
     check::<Enforced>(
         r#"{"access":"a","client_tls":"off","keys":["k"],"hmac_key":"","certificate_expires":"2030-01-01T00:00:00Z"}"#,

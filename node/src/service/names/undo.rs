@@ -1,13 +1,20 @@
-//! The undo of a removal. It consists of ordinary registrations of free names, so it needs no new rules, and another
+//! The undo of removals. It consists of ordinary registrations of free names, so it needs no new rules, and another
 //! registration that races with it wins.
 
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
 use hearth_admin::access::Ask;
-use hearth_storage::removed::{REMOVED_COUNT_MAX, REMOVED_LEN_MAX, Removed, RemovedName};
+use hearth_storage::removed::{
+    FOUND_COUNT_MAX, FOUND_LEN_MAX, REMOVED_COUNT_MAX, REMOVED_LEN_MAX, Removed, RemovedName,
+};
 use hearth_storage::{Action, Command, Edit, Name, Reply, Revision, Tags, Term};
 use serde::Serialize;
 
 use crate::logging::excerpt;
+use crate::service::cluster::messages::Request;
 use crate::service::names::conditions;
+use crate::service::watch::timeline::Cutoff;
 use crate::service::{AuditRecord, Caller, Service, ServiceError};
 
 /// Number of names that are proposed together, within one call's timeout.
@@ -16,15 +23,38 @@ const GROUP_COUNT_MAX: usize = 512;
 /// The way out where the history has no exact answer.
 const SNAPSHOT: &str = "import the names from a snapshot (nsctl import --prefix PREFIX FILE)";
 
+const FIND: &str = "`nsctl history NAME` shows the revision at which a name was removed";
+
+/// Time for the voters to tell their [`Cutoff`].
+const CUTOFF_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The reasons why a name is skipped.
 const LEASED: &str = "leased";
 const REGISTERED_SINCE: &str = "registered_since";
+
+/// The removals that a client wants to undo, in its own words.
+#[derive(Debug)]
+pub(crate) enum Removals {
+    /// The removal at this revision, which may be that of any of its events.
+    At(String),
+    /// All removals from a revision on or within a duration, and up to a revision, as far as their names have a prefix.
+    Since {
+        since: String,
+        until: Option<String>,
+        prefix: String,
+    },
+}
 
 /// The result of an undo, or of its dry run.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Undone {
     restored: Vec<Restored>,
     skipped: Vec<Skipped>,
+    /// For [`Removals::Since`], the arguments that select the same removals later, and at any node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    since: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    until: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -43,22 +73,29 @@ struct Skipped {
 }
 
 impl Service {
-    /// Registers again the names that the removal at `revision` took. After an error of the cluster some may be back, and
-    /// a repetition brings the rest.
+    /// Registers again the names that `removals` took. After an error of the cluster some may be back, and a repetition
+    /// brings the rest.
     pub(crate) async fn undo(
         &self,
         caller: &Caller,
-        revision: &str,
+        removals: &Removals,
         is_dry_run: bool,
     ) -> Result<Undone, ServiceError> {
-        let deed = || AuditRecord::new("undo").removal(revision);
-        let audited = (!is_dry_run).then(|| self.audited(caller, deed));
+        let deed = AuditRecord::new("undo");
+        let (deed, subject) = match removals {
+            Removals::At(revision) => (deed.removal(revision), revision),
+            Removals::Since { since, prefix, .. } => (
+                deed.since(since).prefixes(std::slice::from_ref(prefix)),
+                since,
+            ),
+        };
+        let audited = (!is_dry_run).then(|| self.audited(caller, || deed));
         let result = async {
             // The answer tells names and URIs.
             self.permit(caller, Ask::Read)?;
-            self.permit_any_change(caller, "undoing the removal", Some(revision))?;
+            self.permit_any_change(caller, "undoing the removal", Some(subject))?;
             let _turn = self.undos.take_soon().await?;
-            let plan = self.plan_undo(caller, revision).await?;
+            let plan = self.plan_undo(caller, removals).await?;
             match is_dry_run {
                 true => Ok(plan),
                 false => self.restore(caller, plan).await,
@@ -69,10 +106,40 @@ impl Service {
         result
     }
 
-    async fn plan_undo(&self, caller: &Caller, revision: &str) -> Result<Undone, ServiceError> {
+    async fn plan_undo(
+        &self,
+        caller: &Caller,
+        removals: &Removals,
+    ) -> Result<Undone, ServiceError> {
         let (mut plan, client) = (Undone::default(), self.owner(caller));
-        for removed in self.removed(caller, revision).await? {
-            let (name, owner) = (removed.name, removed.owner);
+        let (revisions, prefix) = match removals {
+            Removals::At(text) => {
+                let revision = self
+                    .past_revision(text, "one such as 1798832190425015.0")
+                    .await?;
+                (revision..=revision, "")
+            }
+            Removals::Since {
+                since,
+                until,
+                prefix,
+            } => {
+                let first = self.first_revision(caller, since, prefix).await?;
+                let last = match until {
+                    Some(text) => self.past_revision(text, "the `until` of a dry run").await?,
+                    None => self.replica.latest_event()?.revision,
+                };
+                [plan.since, plan.until] =
+                    [first, last].map(|it| Some(self.revisions().revision(it)));
+                (first..=last, prefix.as_str())
+            }
+        };
+        let names = match self.removed(caller, revisions, prefix).await? {
+            Removed::Names(names) => names,
+            other => return Err(self.refuse_undo(removals, &other)),
+        };
+        for removed in names {
+            let RemovedName { name, owner, .. } = removed;
             let is_own = owner.as_ref().is_some_and(|it| client.is(it));
             if self.check_change(caller, &name)?.is_some() && !is_own {
                 return Err(self.refuse_foreign(caller, &name));
@@ -92,13 +159,12 @@ impl Service {
         Ok(plan)
     }
 
-    /// Returns all names of the removal at the revision `text`, which may be that of any of its events.
-    async fn removed(&self, caller: &Caller, text: &str) -> Result<Vec<RemovedName>, ServiceError> {
-        const FIND: &str = "`nsctl history NAME` shows the revision at which a name was removed";
+    /// Reads a revision, and returns once this node has applied it and all other acknowledged changes.
+    async fn past_revision(&self, text: &str, expected: &str) -> Result<Revision, ServiceError> {
         let (id, text) = (self.revisions().parse(text), excerpt(text));
         let id = id.map_err(|_| {
             ServiceError::Invalid(format!(
-                "invalid revision '{text}': expected one such as 81552.3; {FIND}"
+                "invalid revision '{text}': expected {expected}; {FIND}"
             ))
         })?;
         self.catch_up().await?;
@@ -108,22 +174,87 @@ impl Service {
                  begun anew since the removal, {SNAPSHOT}"
             )));
         }
-        let replica = self.replica.clone();
-        let read = move |_: &_| replica.removed_at(id.revision);
-        let reason = match self.pages.run_soon(caller.presence(), read).await?? {
-            Removed::Names(names) => return Ok(names),
-            Removed::Nothing => format!("the revision {text} is not a removal; {FIND}"),
-            Removed::BeyondHistory => format!(
-                "the revision {text} is older than the history of this node; try another node, or {SNAPSHOT}"
-            ),
-            Removed::NotRecorded => format!(
-                "the history has no full record of the removal {text}, because it took more than {REMOVED_COUNT_MAX} names \
+        Ok(id.revision)
+    }
+
+    /// Returns the revision `since`, or the first one within that duration.
+    async fn first_revision(
+        &self,
+        caller: &Caller,
+        since: &str,
+        prefix: &str,
+    ) -> Result<Revision, ServiceError> {
+        let Ok(age) = humantime::parse_duration(since) else {
+            let expected = "one such as 1798832190425015.0, or a duration such as 90s, 10m or 2h";
+            return self.past_revision(since, expected).await;
+        };
+        let (own, request) = (self.timeline.cutoff(age), Request::Cutoff(age));
+        let voters = self.ask_each(|it| it.voter, &request, CUTOFF_TIMEOUT).await;
+        self.catch_up().await?;
+        let Cutoff { older, unknown } = voters.iter().fold(own, |all, it| all.merge(it.1));
+        // The names with which a registry began, as from a `sql:` file, have the index 0. Their past is not in its history.
+        let after = |index: u64| Revision::new(index.saturating_add(u64::from(index > 0)), 0);
+        let untimed = after(older)..=Revision::end_of(unknown);
+        // Whatever else is wrong, the search for all removals finds it too.
+        if let Removed::Names(names) = self.removed(caller, untimed, prefix).await? {
+            let [with, without] = [older, unknown].map(|it| self.revisions().revision(after(it)));
+            return Err(ServiceError::refused(format_args!(
+                "the times of some removals were lost in a restart, so they may be older than {}; give the revision {with} \
+                 instead to include them, or {without} to leave them out. One of them took '{}'",
+                excerpt(since),
+                excerpt(&names[0].name)
+            )));
+        }
+        Ok(after(older))
+    }
+
+    async fn removed(
+        &self,
+        caller: &Caller,
+        revisions: RangeInclusive<Revision>,
+        prefix: &str,
+    ) -> Result<Removed, ServiceError> {
+        let (replica, prefix) = (self.replica.clone(), prefix.to_owned());
+        let read = move |_: &_| replica.removed_at(revisions, &prefix);
+        Ok(self.pages.run_soon(caller.presence(), read).await??)
+    }
+
+    fn refuse_undo(&self, removals: &Removals, found: &Removed) -> ServiceError {
+        let shown = |revision| self.revisions().revision(revision);
+        ServiceError::Refused(match (found, removals) {
+            (Removed::NotRecorded(revision), _) => format!(
+                "the history has no full record of the removal {}, because it took more than {REMOVED_COUNT_MAX} names \
                  or {} MiB, or this node ran a release before 0.6.0 at that time, in which case another node may have it; otherwise \
                  {SNAPSHOT}",
+                shown(*revision),
                 REMOVED_LEN_MAX >> 20
             ),
-        };
-        Err(ServiceError::Refused(reason))
+            (Removed::TooMany, _) => format!(
+                "the removals took more than {FOUND_COUNT_MAX} names or {} MiB; undo them in parts, by prefix",
+                FOUND_LEN_MAX >> 20
+            ),
+            (Removed::BeyondHistory(_), Removals::At(text)) => format!(
+                "the revision {} is older than the history of this node; try another node, or {SNAPSHOT}",
+                excerpt(text)
+            ),
+            (Removed::BeyondHistory(begin), Removals::Since { since, .. }) => format!(
+                "the history of this node does not reach back to {}; it begins at the revision {}. Give that revision \
+                 instead, try another node, or {SNAPSHOT}",
+                excerpt(since),
+                shown(Revision::new(begin.index.saturating_add(1), 0))
+            ),
+            (_, Removals::At(text)) => {
+                format!("the revision {} is not a removal; {FIND}", excerpt(text))
+            }
+            (_, Removals::Since { since, prefix, .. }) => format!(
+                "the history has no removal since {}{}; {FIND}",
+                excerpt(since),
+                match prefix.is_empty() {
+                    true => String::new(),
+                    false => format!(" of a name that begins with '{}'", excerpt(prefix)),
+                }
+            ),
+        })
     }
 
     async fn restore(&self, caller: &Caller, mut done: Undone) -> Result<Undone, ServiceError> {

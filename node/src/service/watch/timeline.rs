@@ -17,6 +17,7 @@ use std::time::{Duration, SystemTime};
 
 use hearth_storage::Revision;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -49,6 +50,27 @@ pub(crate) struct Timeline {
     file: OnceLock<(PathBuf, String)>,
     /// The last index in the file. It is locked while the file is written.
     saved_index: Mutex<u64>,
+    /// The index at the start of this process. Whatever their times, the entries up to it are older than the process.
+    start: (u64, SystemTime),
+}
+
+/// The place in the log at which a node was some time ago.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Cutoff {
+    /// The entries up to this index were applied before that time.
+    pub(crate) older: u64,
+    /// Any further entries up to this index have no time.
+    pub(crate) unknown: u64,
+}
+
+impl Cutoff {
+    /// Combines the records of two nodes. A node that was cut off has applied old entries late, so the higher index counts.
+    pub(crate) fn merge(self, other: Self) -> Self {
+        Self {
+            older: self.older.max(other.older),
+            unknown: self.unknown.min(other.unknown),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +91,7 @@ impl Timeline {
             samples: Mutex::new(vec![start]),
             file: OnceLock::new(),
             saved_index: Mutex::new(applied_index),
+            start: (applied_index, SystemTime::now()),
         }
     }
 
@@ -155,6 +178,22 @@ impl Timeline {
             // It was applied within the last second.
             None => Some(SystemTime::now()),
         }
+    }
+
+    /// Returns how much of the log this node had applied `age` ago.
+    pub(crate) fn cutoff(&self, age: Duration) -> Cutoff {
+        let now = SystemTime::now();
+        let is_older = |time| now.duration_since(time).is_ok_and(|it| it > age);
+        let samples = self.samples.lock();
+        let known = samples
+            .iter()
+            .filter_map(|it| Some((it.applied_index, it.time?)));
+        let older = known.chain([self.start]).filter(|it| is_older(it.1));
+        let older = older.map(|it| it.0).max().unwrap_or(0);
+        let later = samples.iter().filter(|it| it.applied_index > older);
+        let unknown = later.take_while(|it| it.time.is_none()).last();
+        let unknown = unknown.map_or(older, |it| it.applied_index);
+        Cutoff { older, unknown }
     }
 }
 
@@ -289,6 +328,28 @@ mod tests {
             fs::write(dir.path().join(FILE), text).expect("written");
             assert_eq!(times(&start(10, "a")), [None; 5], "{damaged}");
         }
+    }
+
+    #[test]
+    fn a_cutoff_separates_older_entries_from_those_without_a_time() {
+        let hours = |count: u64| Duration::from_secs(count * 3600);
+        let ago = |count| SystemTime::now() - hours(count);
+        let mut timeline = Timeline::new(10);
+        timeline.start.1 = ago(9);
+        timeline.add(20, ago(7));
+        // The node was killed, and had applied ten more entries when it was back.
+        timeline.samples.lock().push(Sample {
+            applied_index: 30,
+            time: None,
+        });
+        timeline.add(40, ago(3));
+        let cutoff = |older, unknown| Cutoff { older, unknown };
+        for (age, older, unknown) in [(2, 40, 40), (5, 20, 30), (8, 10, 10), (10, 0, 10)] {
+            assert_eq!(timeline.cutoff(hours(age)), cutoff(older, unknown));
+        }
+        assert_eq!(timeline.cutoff(Duration::MAX), cutoff(0, 10));
+        // Another node has the times that this one lacks.
+        assert_eq!(cutoff(20, 30).merge(cutoff(25, 25)), cutoff(25, 25));
     }
 
     #[test]

@@ -97,6 +97,7 @@ fn methods(object: &str, family: Family) -> Vec<(&'static str, Vec<Value>, &'sta
             ("renew_lease", vec!["none".into()], "write"),
             ("revoke_lease", vec!["none".into()], "write"),
             ("undo", vec!["1.0".into()], "read write"),
+            ("undo_since", vec!["10m".into()], "read write"),
             ("wait", vec![name(), Value::Int(0)], "read"),
             ("watch", vec![], "read"),
         ],

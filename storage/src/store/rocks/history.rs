@@ -19,6 +19,8 @@
 
 mod search;
 
+use std::ops::RangeInclusive;
+
 use parking_lot::Mutex;
 use rocksdb::WriteBatch;
 
@@ -378,8 +380,13 @@ impl History for RocksStore {
         Search::of(self).map_or(Ok(Vec::new()), |it| it.events_of(name, count_max, len_max))
     }
 
-    fn removed(&self, revision: Revision) -> Result<Removed, StoreError> {
-        Search::of(self).map_or(Ok(Removed::BeyondHistory), |it| it.removed(revision))
+    fn removed(
+        &self,
+        revisions: RangeInclusive<Revision>,
+        prefix: &str,
+    ) -> Result<Removed, StoreError> {
+        let beyond = Removed::BeyondHistory(*revisions.end());
+        Search::of(self).map_or(Ok(beyond), |it| it.removed(revisions, prefix))
     }
 
     fn events(
@@ -491,9 +498,9 @@ mod tests {
                 .database()
                 .record(family, &removal_key(revision));
             assert_eq!(record.unwrap().is_some(), index > 180);
-            match store.removed(revision).unwrap() {
+            match store.removed(revision..=revision, "").unwrap() {
                 Removed::Names(names) => assert!(index > 180 && !names[0].is_superseded),
-                other => assert!(index < 170 && other == Removed::BeyondHistory),
+                other => assert!(index < 170 && matches!(other, Removed::BeyondHistory(_))),
             }
         }
     }

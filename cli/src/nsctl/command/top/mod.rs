@@ -52,7 +52,7 @@ Search: each word is a part of a name, a host or a tag, in any case; * stands fo
 as in optics.*. /regex/ is a Python regular expression, #tag a whole tag, #this|that one of \
 several, health:unhealthy a result of the health checks. All of them can be combined. Quotes keep spaces and signs: #\"my tag\".
 
-JSON: {\"answered\": true, \"address\": \"a:9090\", \"status\": {...}, \"health\": {...}, \"revision\": \"81552.3\", \
+JSON: {\"answered\": true, \"address\": \"a:9090\", \"status\": {...}, \"health\": {...}, \"revision\": \"1798832190425015.0\", \
 \"changes_per_second\": 1.5, \"changes\": [...], \"names\": {\"total\": 12, \"names\": [...], ...}, ...}";
 
 /// Watch nodes, rates, names and changes live in the terminal

@@ -1,13 +1,16 @@
-//! Searches in the history: for the changes of one name, and for what one removal took.
+//! Searches in the history: for the changes of one name, and for what removals took.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use rocksdb::{DBRawIteratorWithThreadMode, ReadOptions};
 
-use super::{EVENT, Ends, HEAD_LEN, event_key, key_behind, removal_key};
+use super::{BEGIN, EVENT, Ends, HEAD_LEN, event_key, key_behind, read_begin, removal_key};
 use crate::error::StoreError;
 use crate::format;
 use crate::history::{Event, EventId, EventKind, Head, heads};
 use crate::model::Revision;
-use crate::removed::{self, Removed, RemovedName};
+use crate::removed::{self, FOUND_COUNT_MAX, FOUND_LEN_MAX, Removed, RemovedName};
 use crate::store::Store;
 use crate::store::rocks::RocksStore;
 use crate::store::rocks::database::{Db, Family, record_name};
@@ -95,34 +98,71 @@ impl<'a> Search<'a> {
     }
 
     /// See [`crate::History::removed`].
-    pub(super) fn removed(&self, revision: Revision) -> Result<Removed, StoreError> {
+    pub(super) fn removed(
+        &self,
+        revisions: RangeInclusive<Revision>,
+        prefix: &str,
+    ) -> Result<Removed, StoreError> {
+        let (revision, last) = revisions.into_inner();
         let first = EventId { revision, part: 0 };
-        if first < self.ends.begin.id {
-            return Ok(Removed::BeyondHistory);
-        }
-        // In this order: if the record has not been deleted yet, the iterator has all later events.
-        let mut iterator = self.iterator();
-        let mut names = self.record(revision)?;
+        let found = self.collect(first, last, prefix)?;
+        // Afterwards, because old events may be deleted during the search.
+        let database = self.store.shared.database();
+        let begin = database
+            .record(self.family, BEGIN)?
+            .map(|record| read_begin(&record));
+        Ok(match database.decoded(begin.transpose())? {
+            Some(begin) if begin.id.max(self.ends.begin.id) <= first => found,
+            begin => Removed::BeyondHistory(begin.map_or(last, |begin| begin.id.revision)),
+        })
+    }
+
+    /// Collects the names of the removals from `first` to `last`, and notes which were registered afterwards.
+    fn collect(&self, first: EventId, last: Revision, prefix: &str) -> Result<Removed, StoreError> {
+        let mut names = BTreeMap::<Vec<u8>, RemovedName>::new();
+        let (mut len, mut collected, mut iterator) = (0, None, self.iterator());
         iterator.seek(event_key(first));
         while let Some((key @ [EVENT, ..], record)) = iterator.item() {
             for head in self.heads(key, record)?.iter().filter(|it| it.id >= first) {
-                let Some(names) = &mut names else {
-                    let removes = head.kind.is_none_or(|kind| kind == EventKind::Remove);
-                    return Ok(match removes && head.id.revision == revision {
-                        true => Removed::NotRecorded,
-                        false => Removed::Nothing,
-                    });
+                let revision = head.id.revision;
+                if revision > last && names.is_empty() {
+                    return Ok(Removed::Nothing);
+                }
+                let may_match = match head.kind {
+                    None => true,
+                    Some(EventKind::Remove) => head.name.starts_with(prefix.as_bytes()),
+                    Some(EventKind::Metadata) => false,
+                    Some(EventKind::Register) => {
+                        names
+                            .get_mut(head.name)
+                            .into_iter()
+                            .for_each(|it| it.is_superseded = true);
+                        false
+                    }
                 };
-                if head.kind == Some(EventKind::Register)
-                    && let Ok(at) = names.binary_search_by(|it| it.name.as_bytes().cmp(head.name))
-                {
-                    names[at].is_superseded = true;
+                // One record has the names of all events of its removal.
+                if !may_match || revision > last || collected.replace(revision) == Some(revision) {
+                    continue;
+                }
+                let Some(taken) = self.record(revision)? else {
+                    return Ok(Removed::NotRecorded(revision));
+                };
+                for removed in taken.into_iter().filter(|it| it.name.starts_with(prefix)) {
+                    len += removed.len();
+                    let earlier = names.insert(removed.name.clone().into(), removed);
+                    len -= earlier.map_or(0, |it| it.len());
+                }
+                if names.len() > FOUND_COUNT_MAX || len > FOUND_LEN_MAX {
+                    return Ok(Removed::TooMany);
                 }
             }
             iterator.next();
         }
         self.store.shared.database().read(iterator.status())?;
-        Ok(names.map_or(Removed::Nothing, Removed::Names))
+        Ok(match names.is_empty() {
+            true => Removed::Nothing,
+            false => Removed::Names(names.into_values().collect()),
+        })
     }
 
     fn iterator(&self) -> DBRawIteratorWithThreadMode<'a, Db> {
