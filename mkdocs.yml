@@ -40,6 +40,7 @@ nav:
       - guides/register-and-look-up.md
       - guides/wait-and-watch.md
       - guides/dead-programs.md
+      - guides/power-cuts.md
       - guides/worker-pools.md
       - guides/take-a-worker-out-of-its-pool.md
       - guides/standbys.md

@@ -32,7 +32,10 @@ _PROXY_SETTINGS = ("_pyroSerializer", "_pyroHandshake", "_pyroHmacKey")
 
 
 class Client:
-    """The methods of ``Pyro.NameServer`` and ``Hearth.Registry``. :func:`hearth.connect` returns it.
+    """A client with the methods below, which call ``Pyro.NameServer`` and ``Hearth.Registry``.
+
+    :func:`hearth.connect` returns it. For the registry's other methods and arguments, such as ``undo``, ``leases`` or
+    ``times=``, use a Pyro proxy of ``Hearth.Registry``.
 
     Threads may share it. It raises the errors of its Pyro: ``NamingError`` as the name server does, and
     ``CommunicationError`` if it reaches no node. A read is repeated at other nodes. A write is repeated only if it has

@@ -176,6 +176,15 @@ class Search:
         reasons = dict.fromkeys(f"{node}: {failure}" for node, failure in self.failures.items())
         return "; ".join(reasons) or "none was found"
 
+    def advice(self, timeout: float) -> str:
+        """Returns the end of the error for a search that has run out of the client's ``timeout``, or an empty string."""
+        if timeout != self._timeout or time.monotonic() < self._failing_since + timeout or self._is_rejected():
+            return ""
+        return (
+            f" (gave up after {timeout:g} s; to wait longer, as at a boot, use the client"
+            " hearth.connect(timeout=SECONDS), which serve and publish take as ns=)"
+        )
+
     def declined(self) -> str | None:
         """Returns the error of a node that runs but cannot serve, if there is one."""
         return next((str(failure) for failure in self.failures.values() if isinstance(failure, Declined)), None)

@@ -116,12 +116,12 @@ class Nodes:
             else:
                 self.rotation.served(endpoint)
                 return result
-        declined = search.declined()
+        declined, advice = search.declined(), search.advice(self.timeout)
         if declined is not None:
-            raise self.pyro.errors.NamingError(declined)
+            raise self.pyro.errors.NamingError(declined + advice)
         if denial := search.denial():
             raise self.pyro.errors.NamingError(denial) from Denied(search.reasons())
-        raise self.pyro.errors.CommunicationError(f"cannot reach the name server: {search.reasons()}")
+        raise self.pyro.errors.CommunicationError(f"cannot reach the name server: {search.reasons()}{advice}")
 
     def call(
         self,

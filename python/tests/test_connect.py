@@ -102,7 +102,7 @@ def test_it_moves_on_from_a_node_without_a_quorum(cluster: hearth.Cluster, heart
         ]
         ns.register("quorum", URI)
         for call in calls:
-            with pytest.raises(errors("Pyro4").NamingError, match="^no quorum: "):
+            with pytest.raises(errors("Pyro4").NamingError, match=r"^no quorum: .*connect\(timeout="):
                 call.result()
     assert "quorum" in hearth.connect(hearth_ns.location).list()
     assert "quorum" not in hearth.connect(alone.location, timeout=60).list()

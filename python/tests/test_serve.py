@@ -4,7 +4,7 @@ import socket
 
 import Pyro5.api
 import pytest
-from conftest import start_python
+from conftest import reserved_port, start_python
 from faults import PATIENCE, Background, allows_for_stalls, both_pyros, errors, hung, single_node
 from processes import IS_WINDOWS, ask_to_stop, press_ctrl_c
 from test_handles import GREEN
@@ -211,3 +211,28 @@ def test_a_mistake_is_named(hearth_ns, objects, options):
 def test_a_port_beside_a_daemon_is_not_ignored(hearth_ns):
     with Pyro5.api.Daemon() as daemon, pytest.raises(ValueError, match="its constructor"):
         hearth.serve({int: "a"}, port=4000, daemon=daemon)
+
+
+def test_a_start_without_a_name_server_names_the_way_to_wait():
+    ns = hearth.connect(f"127.0.0.1:{reserved_port()}", timeout=0.2, pyro="Pyro5")
+    for begin in lambda: hearth.serve({int: "a"}, ns=ns), hearth.publish("a", "PYRO:a@b:1", ns=ns).start, ns.ping:
+        with pytest.raises(errors("Pyro5").CommunicationError, match=r"^cannot reach .* 0.2 s; .*connect\(timeout="):
+            begin()
+    # A wait has a timeout of its own.
+    with pytest.raises(errors("Pyro5").NamingError, match="^timed out: (?!.*timeout=)"):
+        ns.wait("a", 0.3)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(IS_WINDOWS, reason="needs SIGTERM")
+def test_a_signal_ends_the_wait_for_the_name_server():
+    options = f"ns=hearth.connect('127.0.0.1:{reserved_port()}', timeout=float('inf'))"
+    programs = [start_python(PROGRAM.format(module="Pyro5.api", name="thing", options=options)) for _ in range(2)]
+    try:
+        for program, stop in (programs[0], ask_to_stop), (programs[1], press_ctrl_c):
+            assert program.stderr.readline().startswith("waiting for the name server: ")
+            stop(program)
+            assert (program.communicate(timeout=PATIENCE)[0], program.returncode) == ("returned\n", 0)
+    finally:
+        for program in programs:
+            program.kill()

@@ -8,7 +8,7 @@ What a block is for is in its info string:
     console servers  All commands keep running. All are started before the page waits for their output.
     console case     Not run here, nor is `console case fails`: `scenarios/recovery` runs them, each after its failure.
     python, toml,    If the first line is a comment with a file name, the block is saved as that file. Any other
-    ini              Python block is run, and the comment after each `print(...)` is the line that it prints.
+    ini, bash        Python block is run, and the comment after each `print(...)` is the line that it prints.
     text             Not run: a form, or an excerpt of output.
     sh               Not run: commands that need what a test lacks, such as a package, or that another test runs.
 
@@ -51,7 +51,7 @@ NOT_RUN = ("text", "sh", "console case", "console case fails")
 
 FENCE = re.compile(r"^( *)```(.*)$")
 PROMPT = re.compile(r"^([a-z]*)\$ (.*)$")
-FILE = re.compile(r"^# (\S+\.(?:py|toml|yml|service))$")
+FILE = re.compile(r"^# (\S+\.(?:py|sh|toml|yml|service))$")
 PRINTS = re.compile(r"^ *print\(.*\)  # (.*)$")
 
 
