@@ -110,8 +110,9 @@ def test_the_service_does_not_start_while_the_disk_behind_the_link_is_missing(la
 
 def test_the_guides_read_the_files_of_the_service_through_sudo(lab, alpha):
     lab.retry("alpha", "ls /var/lib/hearth/snapshots/*.snapshot && echo 7.1 > /var/lib/hearth/audit.jsonl.1")
+    given = f"REVISION=7.1 SNAPSHOT={lab.run('alpha', 'ls /var/lib/hearth/snapshots/*.snapshot').split()[0]}; "
     for page in "undo-a-removal", "backup-and-restore":
-        lab.run("", "REVISION=7.1; " + re.search("(?m)^ssh -t .*", (ROOT / f"docs/guides/{page}.md").read_text())[0])
+        lab.run("", given + re.search("(?m)^ssh -t .*", (ROOT / f"docs/guides/{page}.md").read_text())[0])
     lab.run("", "nsctl snapshot status names.snap")
 
 
