@@ -35,11 +35,13 @@ def main(lab):
             for number in range(1, count + 1):
                 nodes[0].register(f"{prefix}.{number}", f"PYRO:unit{number}@{host}:{port}", tags.split())
         chromium = browser.launch(playwright, ["--disable-lcd-text"])
-        for (width, height), scheme in itertools.product([(1366, 620), (390, 800)], ["light", "dark"]):
+        for (width, height), scheme in itertools.product([(1366, 660), (390, 800)], ["light", "dark"]):
             page = chromium.new_page(viewport={"width": width, "height": height}, color_scheme=scheme)
             page.goto(nodes[0].url)
             expect(page.locator("#summary")).to_contain_text("15 of 287", timeout=60_000)
             expect(page.locator("#live")).to_have_text("live", timeout=60_000)
+            page.locator("summary", has_text="Nodes").click()
+            page.mouse.move(0, 0)
             page.screenshot(path=Path(FOLDER, f"{width}-{scheme}.png"))
     for daemon in daemons:
         daemon.close()
