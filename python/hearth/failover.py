@@ -177,7 +177,7 @@ class Search:
         return "; ".join(reasons) or "none was found"
 
     def advice(self, timeout: float) -> str:
-        """Returns the end of the error for a search that has run out of the client's ``timeout``, or an empty string."""
+        """Returns the end of the error, which is empty unless the search has run out of the client's ``timeout``."""
         if timeout != self._timeout or time.monotonic() < self._failing_since + timeout or self._is_rejected():
             return ""
         return (

@@ -213,7 +213,7 @@ def test_owners_come_back_and_nobody_exceeds_the_access_rules(tmp_path, monkeypa
         for undoer, prefix in (owner, "a"), (admin, ""):
             for name in "a.1", "a.2", "b":
                 ns.remove(name)
-            for other in owner, *(registry for _, registry in others):
+            for other in [owner, *(registry for _, registry in others)]:
                 for dry_run in True, False:
                     with pytest.raises(NamingError, match="^denied"):
                         other.undo_since("1h", dry_run)
