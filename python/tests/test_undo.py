@@ -464,12 +464,14 @@ def test_removals_that_the_history_cannot_tell_exactly_are_refused(tmp_path):
     with single_node(*storage) as node:
         ns, _ = proxies(node)
         ns.remove("b")
-        both, later = re.search(r"times .* lost.* revision (\S+) instead.*, or (\S+) to", refused(node, "1h")).groups()
+        both, later = re.search(r"times were lost.* revision (\S+) instead.*, or (\S+) to", refused(node, "1h")).groups()
         assert [it["name"] for it in undo_since(node, later)["restored"]] == ["b"]
         assert [it["name"] for it in undo_since(node, both)["restored"]] == ["a"]
         fill(ns, [f"many.{number}" for number in range(10_001)])
         ns.remove(prefix="many")
-        assert re.search("more than 10000 names.*snapshot", refused(node, later))
+        ns.remove("a")
+        after = re.search(r"more than 10000 names.*snapshot.* since the revision (\S+)", refused(node, later))[1]
+        assert [it["name"] for it in undo_since(node, after)["restored"]] == ["a"]
 
 
 @pytest.mark.full

@@ -190,8 +190,9 @@ impl Service {
         };
         let (own, request) = (self.timeline.cutoff(age), Request::Cutoff(age));
         let voters = self.ask_each(|it| it.voter, &request, CUTOFF_TIMEOUT).await;
+        let voters = Vec::from_iter(voters.into_iter().map(|it| it.1));
         self.catch_up().await?;
-        let Cutoff { older, unknown } = voters.iter().fold(own, |all, it| all.merge(it.1));
+        let Cutoff { older, unknown } = Cutoff::median(&voters).unwrap_or(own);
         // The names with which a registry began, as from a `sql:` file, have the index 0. Their past is not in its history.
         let after = |index: u64| Revision::new(index.saturating_add(u64::from(index > 0)), 0);
         let untimed = after(older)..=Revision::end_of(unknown);
@@ -199,8 +200,8 @@ impl Service {
         if let Removed::Names(names) = self.removed(caller, untimed, prefix).await? {
             let [with, without] = [older, unknown].map(|it| self.revisions().revision(after(it)));
             return Err(ServiceError::refused(format_args!(
-                "the times of some removals were lost in a restart, so they may be older than {}; give the revision {with} \
-                 instead to include them, or {without} to leave them out. One of them took '{}'",
+                "some removals may be older than {}, but their times were lost in a restart, or differ between the nodes; give the \
+                 revision {with} instead to include them, or {without} to leave them out. One of them took '{}'",
                 excerpt(since),
                 excerpt(&names[0].name)
             )));
@@ -225,9 +226,13 @@ impl Service {
             (Removed::NotRecorded(revision), _) => format!(
                 "the history has no full record of the removal {}, because it took more than {REMOVED_COUNT_MAX} names \
                  or {} MiB, or this node ran a release before 0.6.0 at that time, in which case another node may have it; otherwise \
-                 {SNAPSHOT}",
+                 {SNAPSHOT}. Later removals can be undone since the revision {}",
                 shown(*revision),
-                REMOVED_LEN_MAX >> 20
+                REMOVED_LEN_MAX >> 20,
+                shown(Revision::new(
+                    revision.index,
+                    revision.position.saturating_add(1)
+                ))
             ),
             (Removed::TooMany, _) => format!(
                 "the removals took more than {FOUND_COUNT_MAX} names or {} MiB; undo them in parts, by prefix",

@@ -51,7 +51,7 @@ pub(crate) struct Timeline {
     /// The last index in the file. It is locked while the file is written.
     saved_index: Mutex<u64>,
     /// The index at the start of this process. Whatever their times, the entries up to it are older than the process.
-    start: (u64, SystemTime),
+    start: (u64, Instant),
 }
 
 /// The place in the log at which a node was some time ago.
@@ -64,12 +64,17 @@ pub(crate) struct Cutoff {
 }
 
 impl Cutoff {
-    /// Combines the records of two nodes. A node that was cut off has applied old entries late, so the higher index counts.
-    pub(crate) fn merge(self, other: Self) -> Self {
-        Self {
-            older: self.older.max(other.older),
-            unknown: self.unknown.min(other.unknown),
-        }
+    /// Combines the records of several nodes. One that was cut off has applied old entries late, and one with a wrong
+    /// clock or another log may take new entries for old. So the median counts, and between two medians nothing is known.
+    pub(crate) fn median(all: &[Self]) -> Option<Self> {
+        let mut older = Vec::from_iter(all.iter().map(|it| it.older));
+        let mut unknown = Vec::from_iter(all.iter().map(|it| it.unknown));
+        older.sort_unstable();
+        unknown.sort_unstable();
+        Some(Self {
+            unknown: *unknown.get(all.len() / 2)?,
+            older: *older.get((all.len() - 1) / 2)?,
+        })
     }
 }
 
@@ -91,7 +96,7 @@ impl Timeline {
             samples: Mutex::new(vec![start]),
             file: OnceLock::new(),
             saved_index: Mutex::new(applied_index),
-            start: (applied_index, SystemTime::now()),
+            start: (applied_index, Instant::now()),
         }
     }
 
@@ -185,11 +190,12 @@ impl Timeline {
         let now = SystemTime::now();
         let is_older = |time| now.duration_since(time).is_ok_and(|it| it > age);
         let samples = self.samples.lock();
-        let known = samples
-            .iter()
-            .filter_map(|it| Some((it.applied_index, it.time?)));
-        let older = known.chain([self.start]).filter(|it| is_older(it.1));
-        let older = older.map(|it| it.0).max().unwrap_or(0);
+        let older = samples.iter().rfind(|it| it.time.is_some_and(is_older));
+        let before_start = (self.start.1.elapsed() > age).then_some(self.start.0);
+        let older = older
+            .map(|it| it.applied_index)
+            .max(before_start)
+            .unwrap_or(0);
         let later = samples.iter().filter(|it| it.applied_index > older);
         let unknown = later.take_while(|it| it.time.is_none()).last();
         let unknown = unknown.map_or(older, |it| it.applied_index);
@@ -330,12 +336,12 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_cutoff_separates_older_entries_from_those_without_a_time() {
+    #[tokio::test(start_paused = true)]
+    async fn a_cutoff_separates_older_entries_from_those_without_a_time() {
         let hours = |count: u64| Duration::from_secs(count * 3600);
         let ago = |count| SystemTime::now() - hours(count);
-        let mut timeline = Timeline::new(10);
-        timeline.start.1 = ago(9);
+        let timeline = Timeline::new(10);
+        sleep(hours(9)).await;
         timeline.add(20, ago(7));
         // The node was killed, and had applied ten more entries when it was back.
         timeline.samples.lock().push(Sample {
@@ -348,8 +354,20 @@ mod tests {
             assert_eq!(timeline.cutoff(hours(age)), cutoff(older, unknown));
         }
         assert_eq!(timeline.cutoff(Duration::MAX), cutoff(0, 10));
-        // Another node has the times that this one lacks.
-        assert_eq!(cutoff(20, 30).merge(cutoff(25, 25)), cutoff(25, 25));
+    }
+
+    #[test]
+    fn no_single_node_decides_a_cutoff() {
+        let cutoff = |older, unknown| Cutoff { older, unknown };
+        let right = cutoff(25, 25);
+        // It was killed, was cut off, or has a wrong clock or another log.
+        for wrong in [cutoff(20, 30), cutoff(5, 5), cutoff(80, 80)] {
+            assert_eq!(Cutoff::median(&[wrong, right, right]), Some(right));
+            let both = cutoff(wrong.older.min(25), wrong.unknown.max(25));
+            assert_eq!(Cutoff::median(&[right, wrong]), Some(both));
+            assert_eq!(Cutoff::median(&[wrong]), Some(wrong));
+        }
+        assert_eq!(Cutoff::median(&[]), None);
     }
 
     #[test]
