@@ -181,8 +181,8 @@ class Search:
         if timeout != self._timeout or time.monotonic() < self._failing_since + timeout or self._is_rejected():
             return ""
         return (
-            f" (gave up after {timeout:g} s; to wait longer, as at a boot, use the client"
-            " hearth.connect(timeout=SECONDS), which serve and publish take as ns=)"
+            f" (gave up after {timeout:g} s; to wait at a boot, first call hearth.wait_for('Pyro.NameServer'),"
+            " or use hearth.connect(timeout=SECONDS), which serve and publish take as ns=)"
         )
 
     def declined(self) -> str | None:

@@ -68,7 +68,7 @@ def serve(
         ttl: Seconds after which the names of a dead program expire; 2 or more.
         ns: As for :func:`hearth.wait_for`. Its HMAC key also becomes the daemon's, unless you pass ``daemon``.
             Unless it is a standby, the start fails after this client's ``timeout`` without a name server, by default
-            10 seconds. To wait at a boot, pass ``hearth.connect(timeout=math.inf)``.
+            10 seconds. To wait at a boot, first call ``hearth.wait_for("Pyro.NameServer")``.
         daemon: A Pyro daemon of your own, in place of ``host`` and ``port``.
     """
     names, tags = _names(objects, unique, standby), tag_list(metadata)
