@@ -464,7 +464,7 @@ def test_removals_that_the_history_cannot_tell_exactly_are_refused(tmp_path):
     with single_node(*storage) as node:
         ns, _ = proxies(node)
         ns.remove("b")
-        both, later = re.search(r"times were lost.* revision (\S+) instead.*, or (\S+) to", refused(node, "1h")).groups()
+        both, later = re.search(r"were lost.* revision (\S+) instead.*, or (\S+) to", refused(node, "1h")).groups()
         assert [it["name"] for it in undo_since(node, later)["restored"]] == ["b"]
         assert [it["name"] for it in undo_since(node, both)["restored"]] == ["a"]
         fill(ns, [f"many.{number}" for number in range(10_001)])
