@@ -153,12 +153,12 @@ fn list_of(path: &Path) -> Option<LocalBox<SecurityDescriptor>> {
     descriptor.ok().filter(|it| has_list(it))
 }
 
-/// On FAT and exFAT the list is present but null, at which [`SecurityDescriptor::dacl`] panics.
+/// On FAT and exFAT the list is present but null, at which [`SecurityDescriptor::dacl`] panics. Windows and Wine write that
+/// differently, so this looks for an entry. An empty list counts as none too, but nobody can open a file that has one.
 fn has_list(descriptor: &SecurityDescriptor) -> bool {
     let text =
         ConvertSecurityDescriptorToStringSecurityDescriptor(descriptor, SecurityInformation::Dacl);
-    text.is_ok_and(|it| !it.to_string_lossy().contains("NO_ACCESS_CONTROL"))
-        && descriptor.dacl().is_some()
+    text.is_ok_and(|it| it.to_string_lossy().contains('('))
 }
 
 /// Sets the access control list of a file, which then inherits nothing from its directory.
@@ -225,18 +225,29 @@ pub fn give_tree(_: &File, _: &CStr, _: (u32, u32)) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::process::{Child, Command};
+
+    use windows_permissions::constants::SeObjectType::SE_KERNEL_OBJECT;
+    use windows_permissions::wrappers::{GetSecurityInfo, SetSecurityInfo};
+
     use super::*;
 
     #[test]
     fn a_null_list_as_on_fat_counts_as_none() {
-        for (text, expected) in [
-            ("D:NO_ACCESS_CONTROL", false),
-            ("O:BA", false),
-            ("D:", true),
-            ("D:(A;;FA;;;BA)", true),
-        ] {
-            let descriptor: LocalBox<SecurityDescriptor> = text.parse().unwrap();
-            assert_eq!(has_list(&descriptor), expected, "{text}");
-        }
+        // Wine keeps a null list for a process, but not for a file.
+        let mut child = Command::new("cmd").args(["/c", "exit"]).spawn().unwrap();
+        child.wait().unwrap();
+        let what = SecurityInformation::Dacl;
+        let read = |child: &Child| GetSecurityInfo(child, SE_KERNEL_OBJECT, what).unwrap();
+        assert!(has_list(&read(&child)));
+
+        SetSecurityInfo(&mut child, SE_KERNEL_OBJECT, what, None, None, None, None).unwrap();
+        assert!(!has_list(&read(&child)));
+    }
+
+    #[test]
+    fn a_descriptor_without_a_list_has_none() {
+        let descriptor: LocalBox<SecurityDescriptor> = "O:BA".parse().unwrap();
+        assert!(!has_list(&descriptor));
     }
 }
