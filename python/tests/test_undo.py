@@ -174,6 +174,14 @@ def test_a_removal_beyond_the_history_names_the_snapshot():
         assert re.search("older than the history.*snapshot", nsctl(node, "--yes", "undo", revision, code=4).stderr)
         assert list(state(ns)) == ["large"]
 
+        fill(ns, "b")
+        ns.remove("b")
+        for since in revision, "1h":
+            error = undo_since(node, since, code=4)
+            begin = re.search(rf"not reach back to {since}; it begins at the revision (\S+)\. .*snapshot", error)[1]
+            assert list(state(ns)) == ["large"]
+        assert [it["name"] for it in undo_since(node, begin)["restored"]] == ["b"]
+
 
 def test_owners_come_back_and_nobody_exceeds_the_access_rules(tmp_path, monkeypatch):
     from Pyro5 import socketutil
@@ -486,3 +494,18 @@ def test_the_largest_undo_works_and_a_larger_one_names_the_prefix():
             ns.remove(prefix=prefix)
         assert re.search("more than 100000 names.*by prefix", undo_since(node, first, code=4))
         assert len(undo_since(node, first, "--prefix", "many.")["restored"]) == 100_000 == ns.count() - 1
+
+
+@pytest.mark.slow
+def test_an_undo_of_too_many_bytes_is_refused_and_works_in_parts(tmp_path):
+    with single_node("-s", f"rocksdb:{tmp_path}/names") as node:
+        ns, registry = proxies(node)
+        names = [f"{group}.{number}" for group in "ab" for number in range(20)]
+        for name in names:
+            ns.register(name, URI, metadata={"x" * 900_000})
+            ns.remove(name)
+        assert re.search("32 MiB.*by prefix", undo_since(node, "1h", code=4))
+        assert ns.count() == 1
+        for prefix in "ab":
+            assert len(registry.undo_since("1h", prefix=prefix)["restored"]) == 20
+        assert sorted(ns.list(regex="[ab]")) == sorted(names)
