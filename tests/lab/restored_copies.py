@@ -13,6 +13,8 @@ from .processes import until
 
 #: The number of registrations between two copies.
 GAP = 10
+#: The attempts at the last two copies. They are counted, because on a slow machine one takes most of `PATIENCE`.
+ATTEMPTS = 20
 
 
 def register(cluster: Cluster, name: str, host: str, times: int = 1) -> None:
@@ -35,18 +37,21 @@ def copy(cluster: Cluster, host: str, name: str) -> None:
     node.send_signal(signal.SIGCONT)
 
 
-def copy_last_two(cluster: Cluster, older: str, newest: str) -> bool:
-    """Returns false after an election. With its later term, the newest copy could come to lead the others."""
+def copy_last_two(cluster: Cluster, older: str, newest: str) -> None:
+    """Begins anew after an election. With its later term, the newest copy could come to lead the others."""
 
     def is_forgotten() -> bool:
         cluster.lab.nsctl(f"--yes remove {LOST}", None)
         return "unknown name" in cluster.lab.nsctl(f"-n {newest} lookup {LOST}", None)
 
-    until(f"no earlier attempt has left {LOST}", is_forgotten)
-    before = term(cluster)
-    copy(cluster, older, f"lab.{older}")
-    copy(cluster, newest, LOST)
-    return term(cluster) == before
+    for _ in range(ATTEMPTS):
+        until(f"no earlier attempt has left {LOST}", is_forgotten)
+        before = term(cluster)
+        copy(cluster, older, f"lab.{older}")
+        copy(cluster, newest, LOST)
+        if term(cluster) == before:
+            return
+    raise AssertionError(f"each of {ATTEMPTS} attempts to make two copies of one term met an election")
 
 
 def empty(cluster: Cluster, host: str) -> None:
@@ -74,7 +79,7 @@ def restored(cluster: Cluster, hosts: list[str], is_outgrown: bool = False) -> I
     newest, older = hosts[0], cluster.others(*hosts)
     for host in older[:-1]:
         copy(cluster, host, f"lab.{host}")
-    until("two copies of one term", lambda: copy_last_two(cluster, older[-1], newest))
+    copy_last_two(cluster, older[-1], newest)
     print("copied", [*older, newest], "under the leader", cluster.leader())
     cluster.kill(cluster.voters)
     for host in cluster.voters:

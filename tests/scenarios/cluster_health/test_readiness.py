@@ -306,7 +306,7 @@ def test_diverged_learners_serve_nobody_and_keep_their_names(lab, reads="lineari
         lab.add_learner(SPARE)
     for host in "alpha", "beta":
         copy(cluster, host, "lab.fan")
-    until("two copies of one term", lambda: copy_last_two(cluster, "gamma", "bench"))
+    copy_last_two(cluster, "gamma", "bench")
     until(f"{SPARE} has {LOST}", lambda: "PYRO:" in lab.nsctl(f"-n {SPARE} lookup {LOST}", None))
     cluster.kill([*VOTERS, "bench"])
     for host in VOTERS:
