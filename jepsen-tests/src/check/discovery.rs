@@ -3,7 +3,7 @@
 //!
 //! Lookups at each node show when it could serve. An answer is wrong if all lookups at that node failed shortly
 //! before and after it. Without lookups on both sides, the answer is not judged. Nor is it if the process
-//! that gave it started or exited within the tolerance: it may have served when no lookup reached it.
+//! that gave it started, opened its port or exited within the tolerance: it may have served when no lookup reached it.
 //!
 //! Lookups also fail on a machine that is too slow for them. So they count against a node only if other nodes answered
 //! promptly in the same time, or if a nemesis had taken the majority away.
@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Verdict, Violation};
 use crate::artifacts::{FaultLine, FaultOutcome, healing_of};
-use crate::history::{Action, Answer, Nanos, Operation, SECOND};
+use crate::history::{Action, Answer, Nanos, Operation, Outcome, SECOND};
 
 /// The kind of an operation that sends a broadcast. Its answer has one line for each node that answered, with
 /// the number and the address of the node, and the URI that it returned.
@@ -190,7 +190,10 @@ fn wrong(
             life.node == node && life.start <= answered.end && answered.call <= life.exit;
         may_have_answered && (from < life.start || life.exit < to)
     });
-    (!served && !is_cut_short && tried_before && tried_after).then(|| {
+    let has_just_opened = near
+        .windows(2)
+        .any(|pair| pair[0].call <= answered.end && was_refused(pair[0]) && !was_refused(pair[1]));
+    (!served && !is_cut_short && !has_just_opened && tried_before && tried_after).then(|| {
         let reason = format!(
             "node {node} answers a broadcast, but no lookup within {} s before or after",
             SLACK / SECOND
@@ -200,6 +203,10 @@ fn wrong(
             near.into_iter().map(|probe| (*probe).clone()).collect(),
         )
     })
+}
+
+fn was_refused(probe: &Operation) -> bool {
+    matches!(&probe.outcome, Outcome::Failed(reason) if reason.contains("Connection refused"))
 }
 
 /// Returns true if most seconds of the tolerance before and after an answer had a prompt lookup, at any node.
@@ -321,6 +328,25 @@ mod tests {
         assert!(!holds(1, 14, 26), "it ran for the whole tolerance");
         assert!(!holds(1, 0, 19) && !holds(1, 21, 40), "it did not run");
         assert!(!holds(2, 19, 21), "that is another node");
+    }
+
+    #[test]
+    fn a_node_may_be_cut_off_as_soon_as_it_has_opened_its_port() {
+        // Node 1 answers at second 20. Its port is closed before `opened`, and later lookups fail too.
+        let holds = |opened: Nanos| {
+            let closed = (0..opened).map(|second| Operation {
+                outcome: Outcome::Failed("not sent: [Errno 111] Connection refused".into()),
+                ..probe(1, second * SECOND, false)
+            });
+            let open = (opened..40).map(|second| probe(1, second * SECOND, false));
+            let answer = asked(BROADCAST, "", 20 * SECOND, &answer_of(1));
+            check(&closed.chain(open).chain([answer]).collect::<Vec<_>>())
+                .0
+                .holds()
+        };
+        assert!(holds(16) && holds(21));
+        assert!(!holds(15), "it was open for the whole tolerance");
+        assert!(!holds(22) && !holds(40), "it answered with a closed port");
     }
 
     /// Node 1 answers at second 20, and all its lookups fail. Node 2 answers one every `step` seconds, in `time`.
