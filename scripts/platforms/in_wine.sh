@@ -4,6 +4,12 @@
 # usage: scripts/platforms/in_wine.sh COMMAND...
 set -euo pipefail
 
+# Debian's Wine cannot start a process whose randomly placed heap covers an address that Windows needs. A container may
+# forbid turning that randomness off.
+if [ "$(cat /proc/self/personality)" = 00000000 ] && setarch --addr-no-randomize true 2> /dev/null; then
+    exec setarch --addr-no-randomize "$0" "$@"
+fi
+
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth/wine
 mkdir -p "$cache"
 # The end of a run ends all processes of the prefix, so runs take turns.
