@@ -121,7 +121,8 @@ def test_nothing_survives_a_killed_test_process(tmp_path: Path) -> None:
         "    print(*[server.port for server in [hearth_ns, *hearth_cluster.nodes]], flush=True)\n"
         "    time.sleep(60)\n"
     )
-    options = [*WITH_PLUGIN, "-s", "-q", str(test)]
+    # On Windows, pytest would otherwise fail if another test removes a temporary directory while it collects.
+    options = [*WITH_PLUGIN, f"--confcutdir={tmp_path}", "-s", "-q", str(test)]
     program = start_python(f"import pytest; pytest.main({options!r})")
     assert program.stdout is not None
     ports = [int(port) for port in program.stdout.readline().split()]
