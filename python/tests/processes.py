@@ -49,5 +49,22 @@ def resume(process):
         assert ctypes.windll.ntdll.NtResumeProcess(_handle(process)) == 0
 
 
+def is_gone(pid):
+    """Tells whether no process has this id. Under Wine, `/proc` has other ids, those of Linux."""
+    if not IS_WINDOWS:
+        return not os.path.exists(f"/proc/{pid}")
+    import _winapi
+
+    try:
+        handle = _winapi.OpenProcess(_winapi.SYNCHRONIZE, False, pid)
+    except OSError as error:
+        # ERROR_INVALID_PARAMETER
+        return error.winerror == 87
+    try:
+        return _winapi.WaitForSingleObject(handle, 0) == _winapi.WAIT_OBJECT_0
+    finally:
+        _winapi.CloseHandle(handle)
+
+
 def _handle(process):
     return ctypes.c_void_p(getattr(process, "_process", process)._handle)

@@ -13,7 +13,7 @@ from typing import Any, Callable
 
 import pytest
 from conftest import reserved_port, start_python
-from processes import KILLED_CODE, needs, press_ctrl_c
+from processes import KILLED_CODE, is_gone, needs, press_ctrl_c
 
 import hearth
 
@@ -278,7 +278,7 @@ def test_the_server_serves_exit_handlers_and_is_gone_with_its_program(first: str
         "-Wignore",
     )
     output, errors = program.communicate(timeout=PATIENCE)
-    assert (output[:2], errors) == ("1 ", "") and not Path(f"/proc/{output.split()[1]}").exists()
+    assert (output[:2], errors) == ("1 ", "") and is_gone(int(output.split()[1]))
 
 
 def test_a_guard_in_the_class_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
