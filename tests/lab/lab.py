@@ -209,6 +209,15 @@ class Lab:
         """Waits until one of these hosts has a floating address, and no other of them."""
         return until("one holder", lambda: len(found := self.holders(names)) == 1 and found[0])
 
+    def forget_old_connections(self):
+        """Closes the connections that former holders still have at the floating address, as minutes of waiting would.
+
+        A holder does not reset a connection whose port matches one of these; see the limits in failover.md. Scenes that
+        follow each other within seconds, with many programs on one host, would meet that about once in 200 times.
+        """
+        for host in self.keepers.keys() - self.holders(self.keepers):
+            self.run(host, f"ss --kill state connected src {FLOATING}")
+
     def takeovers(self, names=VOTERS):
         """Returns how often these hosts' keepalived has taken the address."""
         return sum(self.log(host, "keepalived").count("Entering MASTER STATE") for host in names)
@@ -251,6 +260,7 @@ class Callers:
     """`caller.py` on a host, connected and waiting for `go`. It runs until the end of its `with` block."""
 
     def __init__(self, lab, host, ways, families=("Pyro4", "Pyro5")):
+        lab.forget_old_connections()
         self.lab, self.host, self.families = lab, host, families
         self.ways = [f"{family} {way}" for family in families for way in ways]
         command = f"python {shlex.quote(str(PROGRAMS / 'caller.py'))}"
