@@ -39,6 +39,11 @@ mod release_7cedfdae {
 }
 
 #[allow(warnings, clippy::all)]
+mod release_48f8b88a {
+    include!("48f8b88a/api.rs");
+}
+
+#[allow(warnings, clippy::all)]
 #[rustfmt::skip]
 #[path = "f65d5bb/own_event_loop.rs"]
 mod own_event_loop_f65d5bb;
