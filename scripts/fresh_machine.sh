@@ -131,7 +131,7 @@ case $suite in
 esac
 [[ ${TIMES:=1} =~ ^[1-9][0-9]*$ ]] || { echo "fresh_machine: invalid TIMES '$TIMES': expected 1 or more" >&2; exit 2; }
 [ "$(id -u)" = 0 ] || { echo "fresh_machine: mounting needs root" >&2; exit 2; }
-for program in debootstrap git python3 rustc unshare $conda; do
+for program in debootstrap git pivot_root python3 rustc unshare $conda; do
     command -v $program > /dev/null || { echo "fresh_machine: there is no $program" >&2; exit 2; }
 done
 

@@ -138,6 +138,8 @@ has_pgrep() { pgrep --version; }
 has_patch() { patch --version; }
 # For the units of deploy, and the lab's machines.
 has_systemd() { systemd-analyze --version && dbus-daemon --version && [ -e /lib/systemd/system/dbus.service ]; }
+# For the lab's machines. After release 13, Debian has it in util-linux-extra.
+has_pivot_root() { pivot_root --version; }
 # For `nsctl cluster apply`: the distribution's Ansible beside the current one of PyPI, and what the tests' hosts run.
 has_ansible() { [ -x /usr/bin/ansible-playbook ] && ssh -V && sudo --version; }
 # For the earlier releases, which are built from the history.
@@ -211,6 +213,7 @@ look() {
         look_for has_patch patch patch
         look_for has_ansible "ansible-core openssh-client sudo" "Ansible, ssh and sudo"
         look_for has_systemd "systemd dbus" "systemd and D-Bus"
+        look_for has_pivot_root util-linux-extra pivot_root
     fi
     if is_for deploy; then
         look_for has_mmdebstrap "mmdebstrap debian-archive-keyring xz-utils" mmdebstrap

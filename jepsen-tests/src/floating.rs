@@ -39,10 +39,12 @@ pub(crate) fn start(
         let dir = out.join(net.address(place).to_string());
         let mut command = net.command(place, "keepalived");
         command.args(["--dont-fork", "--vrrp", "--log-console", "--no-syslog"]);
+        // The places share /run. Since 2.3.2, keepalived locks the pid file of BFD even if it does not use BFD.
         for (option, file) in [
             ("-f", "keepalived.conf"),
             ("-p", "parent.pid"),
             ("-r", "vrrp.pid"),
+            ("-b", "bfd.pid"),
         ] {
             command.arg(option).arg(dir.join(file));
         }

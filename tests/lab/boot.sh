@@ -51,7 +51,7 @@ if [ ! -e /var/run ]; then
     mkdir -m 700 /var/lib/private
     chmod 1777 /tmp /var/tmp
     rm -rf /etc/systemd/{system/*,*.conf,*.conf.d} /{etc,usr/lib}/systemd/system-generators /lib/systemd/system/{*.wants,hearth*} \
-        /etc/{hearth,keepalived/*,ansible,fstab,resolv.conf,environment,machine-id,hostname,profile.d/*,sudoers.d/*,ssh/*} \
+        /etc/{hearth,keepalived/*.conf,ansible,fstab,resolv.conf,environment,machine-id,hostname,profile.d/*,sudoers.d/*,ssh/*} \
         /etc/apt/{sources.list*,apt.conf.d/*} /usr/{,local/}bin/hearthd /usr/sbin/policy-rc.d
     echo "$name" > /etc/hostname
     systemd-id128 new > /etc/machine-id

@@ -166,7 +166,8 @@ class Lab:
     def start_keepalived(self, names=VOTERS, variables=""):
         needs_root("keepalived")
         for host in names:
-            files = f"-f ~/{host}/keepalived.conf -p ~/parent.pid -r ~/vrrp.pid"
+            # The hosts share /run. Since 2.3.2, keepalived locks the pid file of BFD even if it does not use BFD.
+            files = f"-f ~/{host}/keepalived.conf -p ~/parent.pid -r ~/vrrp.pid -b ~/bfd.pid"
             command = f"env {variables} keepalived --dont-fork --vrrp -l -G {files}"
             self.keepers[host] = self.spawn(host, "keepalived", command)
 

@@ -214,6 +214,7 @@ def test_an_edit_for_keepalived_is_asked_about_and_the_record_of_an_emptied_host
     lab.run("alpha", "echo '# urgent' >> /etc/keepalived/keepalived.conf")
     assert "alpha has its own keepalived.conf" in apply(code=4)
 
-    lab.run("alpha", "systemctl disable --now hearthd keepalived && rm -r /{etc,var/lib}/hearth/* /etc/keepalived/*")
+    lab.run("alpha", "systemctl disable --now hearthd keepalived")
+    lab.run("alpha", "rm -r /{etc,var/lib}/hearth/* /etc/keepalived/keepalived.conf*")
     lab.run("", "rm -r lab && nsctl cluster init alpha --out lab")
     assert "behind" not in apply()
