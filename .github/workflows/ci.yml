@@ -35,7 +35,8 @@ jobs:
           name: ci
           command: timeout 80m .ci/run
 
-  # The README's test command on the newest Ubuntu, which has Python 3.14 and the Rust coreutils.
+  # The README's test command on the newest Ubuntu, which has Python 3.14 and the Rust coreutils, and with the Rust that a
+  # new user gets.
   newest:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
@@ -44,7 +45,7 @@ jobs:
       options: --privileged --init
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make rustup
-      - run: rustup default 1.95
+      - run: rustup default stable
       - uses: actions/checkout@v5
       - uses: ./.github/actions/check
         with:
@@ -55,7 +56,10 @@ jobs:
   windows-wheel:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
-    container: rust:1.95-bookworm
+    container:
+      image: rust:1.95-bookworm
+      # Wine needs a heap at a fixed address, and Docker's default filter of system calls refuses `setarch`.
+      options: --privileged --init
     steps:
       - uses: actions/checkout@v5
       - run: git config --global --add safe.directory "$PWD"

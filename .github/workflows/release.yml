@@ -12,7 +12,10 @@ jobs:
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
-    container: rust:1.95-bookworm
+    container:
+      image: rust:1.95-bookworm
+      # Wine needs a heap at a fixed address, and Docker's default filter of system calls refuses `setarch`.
+      options: --privileged --init
     strategy:
       matrix:
         arch: [x86_64, aarch64, windows]

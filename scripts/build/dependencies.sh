@@ -11,6 +11,7 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth/dependencies
 archive=$cache/compiled.tar
 build=$(scripts/build/target_dir.sh build)
 
+# In cargo's newer layout everything lies in `build`, and the other patterns match nothing.
 pack() (
     cd "$build"
     tar --create --format=posix --exclude='*hearth[-_]*' --exclude='*nsctl-*' --exclude='*hearthd-*' \
@@ -26,13 +27,13 @@ case ${1:-} in
         tar --extract --file "$archive" --directory "$build" || rm -rf "$build"
         ;;
     save)
-        [ -d "$build/release/deps" ] || exit 0
+        [ -d "$build/release/build" ] || exit 0
         mkdir -p "$cache"
         pack > "$cache/partial"
         rm -f "$cache"/*.tar
         mv "$cache/partial" "$archive"
         ;;
-    copy) [ ! -d "$build/release/deps" ] || pack | tar --extract --directory "${2:?a directory}" --exclude=loadgen ;;
+    copy) [ ! -d "$build/release/build" ] || pack | tar --extract --directory "${2:?a directory}" --exclude=loadgen ;;
     *)
         sed -n 's/^# usage/usage/p' scripts/build/dependencies.sh >&2
         exit 2

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
@@ -80,16 +80,20 @@ pub fn tool(purpose: &str, name: &str) -> PathBuf {
 /// Returns the directory of an up-to-date `hearthd` and `nsctl` in the caller's profile, or the reason why there is none.
 pub fn try_programs() -> Result<PathBuf, String> {
     let own = env::current_exe().unwrap_or_default();
-    let is_release = own
-        .ancestors()
-        .take(3)
-        .any(|folder| folder.ends_with("release"));
-    let profile = match (is_release, cfg!(debug_assertions)) {
+    let profile = match (is_release_build(&own), cfg!(debug_assertions)) {
         (true, true) => "test",
         (false, true) => "dev",
         (_, false) => "release",
     };
     ask(&["programs", profile]).map(PathBuf::from)
+}
+
+/// Returns true if cargo has built `program` with `--release`. Its depth below the directory of its profile depends on
+/// the version of cargo.
+fn is_release_build(program: &Path) -> bool {
+    let mut names = program.iter().rev();
+    let profile = names.find(|&name| name == "release" || name == "debug");
+    profile.is_some_and(|name| name == "release")
 }
 
 /// Returns the directory of an up-to-date `hearthd` and `nsctl`.
@@ -114,4 +118,21 @@ pub fn releases() -> Vec<PathBuf> {
 #[track_caller]
 pub fn release(commit: &str) -> PathBuf {
     required(ask(&["release", commit])).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_profile_is_found_in_both_layouts_of_cargo() {
+        for (program, expected) in [
+            ("/hearth/target/release/deps/faults-1", true),
+            ("/hearth/target/release/build/hearth-node/1/out/it-1", true),
+            ("/release/target/debug/deps/faults-1", false),
+            ("/release/target/debug/build/hearth-node/1/out/it-1", false),
+        ] {
+            assert_eq!(is_release_build(Path::new(program)), expected, "{program}");
+        }
+    }
 }
