@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::support;
 use crate::support::{PATIENCE, TestCluster, folder, has, start, started};
@@ -306,7 +306,9 @@ async fn a_node_of_the_old_cluster_does_not_meet_the_recovered_one() {
     cluster.register(2, "old").await;
     support::until("the recovered node refuses writes", || async {
         let late = support::register("late");
-        match cluster.node(1).write(late, support::soon()).await {
+        // A write that is accepted just before the node begins to refuse is repeated until its deadline.
+        let deadline = Instant::now() + Duration::from_secs(1);
+        match cluster.node(1).write(late, deadline).await {
             Err(error) if error.to_string().contains("another registry") => Ok(()),
             other => Err(format!("{other:?}")),
         }
