@@ -3,7 +3,7 @@
 # Expects only a Rust toolchain (rustup). On macOS it only checks for `build`, with bash 3.2 and BSD's tools.
 #
 # Each prerequisite is tried in the way in which it will be used. If some are missing and cannot be installed from
-# here, one line names them and the command to run, and the exit code is 1.
+# here, one line names them and the way to install them, and the exit code is 1.
 #
 # usage: scripts/setup.sh build|test|repeat|ci|full|lint|docs|wheel|dist|compare|deploy|platforms [x86_64|aarch64|windows] [--no-sudo]
 #
@@ -28,6 +28,8 @@ for word in "$@"; do
 done
 # Succeeds if the set-up is for one of these targets.
 is_for() { [[ " $* " = *" $what "* ]]; }
+is_root() { [ "$(id -u)" = 0 ]; }
+has_apt() { command -v apt-get > /dev/null; }
 
 system=$(uname)
 case $system:$what in
@@ -198,11 +200,14 @@ look() {
         look_for has_dbm python3-gdbm "Python's dbm.gnu"
         look_for has_ip iproute2 ip
         look_for has_nft nftables nft
+        look_for has_curl curl curl
+        look_for has_openssl openssl openssl
+    fi
+    # The tests that use these two skip themselves without root.
+    if is_for test repeat ci full && is_root; then
         # Its service does not start without a configuration file.
         look_for has_keepalived keepalived keepalived
         look_for has_mkfs e2fsprogs mkfs.ext4
-        look_for has_curl curl curl
-        look_for has_openssl openssl openssl
     fi
     if is_for lint ci full; then
         look_for has_shellcheck shellcheck shellcheck
@@ -230,11 +235,11 @@ look() {
 }
 
 can_be_root() {
-    [ "$(id -u)" = 0 ] || { [ $may_sudo = yes ] && command -v sudo > /dev/null && { sudo -n true 2> /dev/null || [ -t 0 ]; }; }
+    is_root || { [ $may_sudo = yes ] && command -v sudo > /dev/null && { sudo -n true 2> /dev/null || [ -t 0 ]; }; }
 }
 
 as_root() {
-    if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi
+    if is_root; then "$@"; else sudo "$@"; fi
 }
 
 apt_install() {
@@ -248,7 +253,7 @@ apt_install() {
 # Prints the command with which an operator installs packages.
 apt_command() {
     local command="apt-get update && apt-get install -y $*"
-    if [ "$(id -u)" = 0 ]; then
+    if is_root; then
         echo "$command"
     elif command -v sudo > /dev/null; then
         echo "${command//apt-get/sudo apt-get}"
@@ -268,7 +273,7 @@ look
 if [ ${#packages[@]} -gt 0 ]; then
     if [ "$system" = Darwin ]; then
         why_not=$reason
-    elif ! command -v apt-get > /dev/null; then
+    elif ! has_apt; then
         why_not="no apt-get here"
     elif ! can_be_root; then
         why_not="no root and no sudo"
@@ -282,6 +287,7 @@ if [ ${#packages[@]} -gt 0 ]; then
 fi
 
 commands=()
+way_out=
 if ! is_for docs && ! has_rust > "$scratch/rust.log" 2>&1; then
     wanted=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
     needs+=("a Rust toolchain, $wanted or newer")
@@ -295,12 +301,17 @@ if ! is_for docs && ! has_rust > "$scratch/rust.log" 2>&1; then
 fi
 if [ ${#packages[@]} -gt 0 ] && [ "$system" = Darwin ]; then
     commands+=("xcode-select --install")
-elif [ ${#packages[@]} -gt 0 ]; then
+elif [ ${#packages[@]} -gt 0 ] && has_apt; then
     commands+=("$(apt_command "${packages[@]}")")
+elif [ ${#packages[@]} -gt 0 ]; then
+    way_out="; install your distribution's packages (docs/install.md names those for the build)"
+fi
+if [ ${#commands[@]} -gt 0 ]; then
+    printf -v text '%s && ' "${commands[@]}"
+    way_out+="; run: ${text% && }"
 fi
 if [ ${#needs[@]} -gt 0 ]; then
-    printf -v text '%s && ' "${commands[@]}"
-    echo "setup: missing: $(join "${needs[@]}")${why_not:+ ($why_not)}; run: ${text% && }" >&2
+    echo "setup: missing: $(join "${needs[@]}")${why_not:+ ($why_not)}$way_out" >&2
     exit 1
 fi
 
@@ -437,11 +448,13 @@ if is_for ci full; then
     fi
     # Ubuntu has Chromium in another form than packages. Without a browser, only the test of the web page fails.
     if ! has_browser > "$scratch/browser.log" 2>&1; then
-        if command -v apt-get > /dev/null && can_be_root; then
-            apt_install chromium || true
+        way_out="install Chromium, or name it in CHROMIUM"
+        if has_apt; then
+            way_out="run: $(apt_command chromium)"
+            ! can_be_root || apt_install chromium || true
         fi
         has_browser > "$scratch/browser.log" 2>&1 ||
-            echo "setup: no browser for the tests of the web page ($(tail -n 1 "$scratch/browser.log")); run: $(apt_command chromium)"
+            echo "setup: no browser for the tests of the web page ($(tail -n 1 "$scratch/browser.log")); $way_out"
     fi
 fi
 if is_for test repeat ci full; then

@@ -17,8 +17,12 @@ use crate::find::{python, tool};
 #[track_caller]
 pub fn skipped(reason: impl Display) {
     python();
-    for name in ["cc", "ip", "keepalived", "mkfs.ext4", "nft", "openssl"] {
+    for name in ["cc", "ip", "nft", "openssl"] {
         tool("test", name);
+    }
+    if rustix::process::geteuid().is_root() {
+        tool("test", "keepalived");
+        tool("test", "mkfs.ext4");
     }
     let reason = reason.to_string().replace('\n', " ");
     let is_ci = env::var("CI").is_ok_and(|value| value == "true");
