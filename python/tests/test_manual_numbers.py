@@ -96,6 +96,9 @@ CLAIMS = {
         decompression | {max-message-size};…up to {MESSAGE_LEN_MAX@VALUE_COUNT_MAX}
         values in a request…| {VALUE_COUNT_MAX}
         results of a batch | {BATCH_RESULT_LEN_MAX}
+        works on at once…to {LONG_TURN_COUNT_MAX}
+        matches at once…to {LONG_TURN_COUNT_MAX}
+        serve connections…to {WORKER_COUNT_MAX}
         open connections | {max-connections}
         quarter of `--max-connections`, but at least {SHARE_COUNT_MIN}
         1 s for each {SLOWEST_CLIENT_RATE}
@@ -165,7 +168,7 @@ def sources():
     """Returns the constants of each source file of the product."""
     found = []
     for directory, children, names in os.walk(ROOT):
-        children[:] = [name for name in children if not re.fullmatch(r"\..*|target|scripts|fuzz|.*tests", name)]
+        children[:] = [name for name in children if not re.fullmatch(r"\..*|target|scripts|.*tests", name)]
         for path in (Path(directory, name) for name in names):
             if path.suffix in DEFINITIONS and not path.stem.endswith("_test"):
                 found.append(dict(DEFINITIONS[path.suffix].findall(path.read_text("utf-8"))))

@@ -16,6 +16,10 @@ const STORE_THREAD_COUNT: usize = 18;
 /// Number of threads that a node starts besides those for connections: also for Raft, logs and blocking work.
 const OTHER_THREAD_COUNT: usize = STORE_THREAD_COUNT + 7;
 
+/// The most threads that serve connections. Each has a stack and a cache of the allocator, and may hold one answer beyond
+/// the budget for answers, so without this limit a node's memory would grow with the cores.
+const WORKER_COUNT_MAX: usize = 16;
+
 /// Bytes of address space that a node reserves as it starts, without the stacks of RocksDB, and that each thread for
 /// connections adds. Little of it is ever used. `ulimit -v` and `ulimit -d` count it all the same.
 const RESERVED_LEN: u64 = 176 << 20;
@@ -37,14 +41,14 @@ pub fn prepare_process() -> io::Result<()> {
 }
 
 /// Returns the number of threads that serve connections: one for each core, minus one core for the replica's own thread,
-/// at least 1, and no more than the limits of the process allow. More threads than cores wake each other for work that
-/// another thread has finished by then: on two cores, a second thread costs a quarter of the lookups.
+/// from 1 to [`WORKER_COUNT_MAX`], and no more than the limits of the process allow. More threads than cores wake each other
+/// for work that another thread has finished by then: on two cores, a second thread costs a quarter of the lookups.
 ///
 /// # Errors
 /// The limits do not even allow one.
 pub(crate) fn worker_count() -> io::Result<usize> {
     let wanted = thread::available_parallelism().map_or(1, |cores| cores.get() - 1);
-    workers_within_limits(wanted.max(1))
+    workers_within_limits(wanted.clamp(1, WORKER_COUNT_MAX))
 }
 
 fn workers_within_limits(mut wanted: usize) -> io::Result<usize> {

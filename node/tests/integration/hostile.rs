@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 use crate::support;
 use crate::support::client::{Client, Entry};
 use crate::support::cluster::{Cluster, until};
-use crate::support::start_node;
 use flate2::Compression;
 use flate2::write::ZlibEncoder;
 use hearth_wire::frame::{Annotations, EncodeOptions, FrameDecoder};
@@ -234,7 +233,7 @@ fn misbehaving_clients_harm_nobody_and_memory_stays_bounded() {
     allow_many_sockets();
     let seed = hearth_test_support::seed();
     // Among these clients, a call to an unoptimised server on a busy machine can outlast the default timeout.
-    let server = start_node(&[
+    let server = support::start_large_node(&[
         "-n",
         "127.0.0.1",
         "-p",

@@ -405,13 +405,24 @@ fn a_removal_by_pattern_is_one_step_while_names_come() {
     assert_healthy(&cluster);
 }
 
+#[test]
+fn a_node_has_a_worker_for_each_core_but_one_and_at_most_sixteen() {
+    for (core_count, worker_count) in [(1, 1), (9, 8), (512, 16)] {
+        let server = support::start_node_with_cores(core_count, &["-n", "127.0.0.1", "-p", "0"]);
+        // Threads for blocking work have the same name, and exit when they are idle.
+        until("only the workers are left", || {
+            hearth_test_support::thread_count(server.id(), "hearth-front") == worker_count
+        });
+    }
+}
+
 /// Regression test: clients that request the whole list and read nothing must not each hold a list in memory.
 #[test]
 #[ignore = "slow"]
 fn many_clients_that_ask_for_everything_take_the_memory_of_few() {
     const ENTRY_LEN: usize = 900_000;
     const COUNT: usize = 40;
-    let server = start_node(&["-n", "127.0.0.1", "-p", "0"]);
+    let server = support::start_large_node(&["-n", "127.0.0.1", "-p", "0"]);
     let mut client = Client::connect(server.port()).unwrap();
     for number in 0..COUNT {
         let uri = format!("PYRO:{}@h:1", "o".repeat(ENTRY_LEN));
@@ -448,7 +459,7 @@ fn many_clients_that_list_in_batches_take_the_memory_of_few() {
     const ENTRY_LEN: usize = 900_000;
     const COUNT: usize = 10;
     const CLIENT_COUNT: usize = 100;
-    let server = start_node(&["-n", "127.0.0.1", "-p", "0", "--call-timeout", "2"]);
+    let server = support::start_large_node(&["-n", "127.0.0.1", "-p", "0", "--call-timeout", "2"]);
     let mut client = Client::connect(server.port()).unwrap();
     let uri = format!("PYRO:{}@h:1", "o".repeat(ENTRY_LEN));
     for number in 0..COUNT {
@@ -481,7 +492,7 @@ fn many_clients_that_look_up_much_take_the_memory_of_few() {
     // A unix socket buffers less than one answer for a reader, a TCP socket buffers several.
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("ns.sock").display().to_string();
-    let server = start_node(&["-u", &socket]);
+    let server = support::start_large_node(&["-u", &socket]);
     let mut client = Client::connect_unix(&socket).unwrap();
     let uri = format!("PYRO:{}@h:1", "o".repeat(ENTRY_LEN));
     client.register("large", &entry(&uri)).unwrap();
@@ -513,7 +524,7 @@ fn many_clients_that_look_up_much_take_the_memory_of_few() {
 fn batches_that_look_up_much_end_before_they_take_much() {
     const ENTRY_LEN: usize = 900_000;
     const CLIENT_COUNT: usize = 20;
-    let server = start_node(&["-n", "127.0.0.1", "-p", "0"]);
+    let server = support::start_large_node(&["-n", "127.0.0.1", "-p", "0"]);
     let mut client = Client::connect(server.port()).unwrap();
     let uri = format!("PYRO:{}@h:1", "o".repeat(ENTRY_LEN));
     client.register("large", &entry(&uri)).unwrap();

@@ -51,6 +51,20 @@ pub fn start_node(args: &[&str]) -> Server {
     Server::run(hearthd(args))
 }
 
+/// Like [`start_node`], but the node sees `core_count` cores.
+pub fn start_node_with_cores(core_count: usize, args: &[&str]) -> Server {
+    let directory = tempfile::tempdir().unwrap();
+    let library = hearth_test_support::imitate_cores(core_count, directory.path()).unwrap();
+    let mut command = hearthd(args);
+    command.env("LD_PRELOAD", library);
+    Server::run(command)
+}
+
+/// Starts a node that sees many cores. Tests of memory use it, because their bounds must hold on any machine.
+pub fn start_large_node(args: &[&str]) -> Server {
+    start_node_with_cores(64, args)
+}
+
 /// Returns a value of `/proc/ID/status` in KiB, such as `VmHWM:`.
 pub fn memory_kib(id: u32, field: &str) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap();

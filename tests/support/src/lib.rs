@@ -1,5 +1,6 @@
 //! What the tests of all crates share.
 
+mod cores;
 mod find;
 mod ports;
 mod process;
@@ -8,6 +9,7 @@ mod server;
 mod skipped;
 mod small_disk;
 
+pub use cores::{imitate_cores, thread_count};
 pub use find::{
     mutants, programs, python, python_minor, python_with, release, releases, tool, try_programs,
     try_python,

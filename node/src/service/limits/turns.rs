@@ -11,6 +11,10 @@ use crate::service::{Presence, ServiceError};
 /// The longest time that a request waits for its turn, where it is told to try again.
 const PATIENCE: Duration = Duration::from_secs(5);
 
+/// The most turns that [`Turns::per_processor`] gives. A piece of work holds its memory before any budget counts it, so the
+/// bounds on memory are multiplied by the number of turns.
+const LONG_TURN_COUNT_MAX: usize = 4;
+
 /// Runs long work on blocking threads, a few pieces at a time. Further pieces wait for a turn. Clones share the turns.
 #[derive(Debug, Clone)]
 pub(crate) struct Turns {
@@ -28,10 +32,11 @@ impl Turns {
         }
     }
 
-    /// Creates one turn for each processor and at least two, so that one slow pattern does not delay every list.
+    /// Creates one turn for each processor, up to [`LONG_TURN_COUNT_MAX`]. There are at least two, so that one slow
+    /// pattern does not delay every list.
     pub(in crate::service) fn per_processor() -> Self {
         let processor_count = std::thread::available_parallelism().map_or(1, usize::from);
-        Self::new(processor_count.max(2))
+        Self::new(processor_count.clamp(2, LONG_TURN_COUNT_MAX))
     }
 
     /// Returns a permit to make an answer. The caller holds it from the check of the memory for answers until
