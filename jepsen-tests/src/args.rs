@@ -110,7 +110,7 @@ pub(crate) struct RunArgs {
         allow_hyphen_values = true
     )]
     pub(crate) node_options: Vec<String>,
-    /// Minimum number of faults of each selected nemesis
+    /// Minimum number of faults of each selected nemesis; the run goes on after --seconds until it has them
     #[arg(long, value_name = "N")]
     pub(crate) min_installed: Option<u64>,
     /// Number of names to register before the workloads begin

@@ -10,7 +10,7 @@ scripts=$(dirname "$0")
 
 declare -A suites=(
     [simulation]='test(/^simulation::forty_seeds_hold$/)'
-    [faults]='test(/^mixture::all_faults_/)'
+    [faults]='test(/^mixture::every_kind_of_fault_/)'
     [leases]='test(/^mixture::leases_/) | test(/^mixture::holders_/)'
     [floating]='test(/^mixture::histories_through_the_floating_/)'
     [strangers]='test(/^mixture::strangers_/) | test(/^hostile::/)'

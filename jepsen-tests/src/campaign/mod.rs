@@ -124,6 +124,7 @@ impl<'a> Campaign<'a> {
         dir.write_run_info(&info)?;
 
         let run = Run::begin("campaign")?;
+        settings.imitate_cores(&run)?;
         nemesis::prepare(&mut settings, nemeses, &run, network);
         let (mut cluster, keepalived) = bootstrap(options, settings, &run, network).await?;
         let learner = start_learner(options, &mut cluster).await?;
@@ -188,6 +189,7 @@ impl<'a> Campaign<'a> {
             nemeses,
             random: random(self.options, "faults"),
             until: self.begin + Duration::from_secs(self.options.seconds),
+            min_installed: self.options.min_installed,
             clock: Arc::clone(&self.clock),
             log: JsonLines::create(&self.dir.faults_path())?,
             faults: Vec::new(),

@@ -72,7 +72,7 @@ pub struct Options {
     pub node_options: Vec<String>,
     /// Additional environment variables of every node.
     pub environment: Vec<(String, String)>,
-    /// The minimum number of faults of each nemesis.
+    /// The minimum number of faults of each nemesis. The run goes on after its time until they have been injected.
     pub min_installed: u64,
     /// The number of names to register before the workloads begin.
     pub names: u64,

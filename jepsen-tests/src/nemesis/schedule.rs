@@ -2,7 +2,8 @@
 //!
 //! Each selected nemesis is injected once per round, in an order that the seed decides, so that all are injected
 //! about equally often. Before each fault there is a pause. In three of four cases the schedule also waits for a
-//! healthy cluster; otherwise the next fault hits nodes that are still recovering.
+//! healthy cluster; otherwise the next fault hits nodes that are still recovering. When the time is over, the schedule
+//! goes on with those nemeses that have not injected their minimum number of faults.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -29,11 +30,9 @@ const PAUSE: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(4);
 /// The longest wait for a healthy cluster before a fault.
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Number of faults that a run gets even on a slow machine, if their pauses and holds fit into its time.
-const OWED_COUNT: u32 = 2;
-
-/// Number of attempts after which no fault is owed any more: the nemeses may all be skipped.
-const OWED_ATTEMPTS_MAX: u64 = 10;
+/// Number of attempts that a nemesis gets for each fault that it must inject. An attempt may be skipped, for example
+/// while the cluster has no leader.
+const ATTEMPT_COUNT_MAX: u64 = 5;
 
 /// Injects and heals faults, one after the other.
 pub struct Schedule<'a> {
@@ -41,8 +40,10 @@ pub struct Schedule<'a> {
     pub nemeses: &'a mut [Box<dyn Nemesis>],
     /// Decides the order of the nemeses, their pauses and their choices.
     pub random: SmallRng,
-    /// The end of the time. Only a fault that the run is owed stays in place longer.
+    /// The end of the time.
     pub until: Instant,
+    /// The minimum number of faults of each nemesis.
+    pub min_installed: u64,
     /// The clock of the run.
     pub clock: Arc<Recorder>,
     /// The fault log.
@@ -52,7 +53,8 @@ pub struct Schedule<'a> {
 }
 
 impl Schedule<'_> {
-    /// Injects faults until the time is over or `interrupted` becomes true. All faults are healed then.
+    /// Injects faults until the time is over and no nemesis is due, or until `interrupted` becomes true. All faults are
+    /// healed then.
     ///
     /// # Errors
     /// [`RigError::System`](crate::RigError::System) if the fault log cannot be written.
@@ -62,26 +64,14 @@ impl Schedule<'_> {
         interrupted: &mut watch::Receiver<bool>,
     ) -> Result<()> {
         let mut round: Vec<usize> = Vec::new();
-        let has_room = self.until > Instant::now() + (PAUSE.end + HOLD.end) * OWED_COUNT;
         for number in 1.. {
             let pause = self.random.random_range(PAUSE);
             sleep_until(Instant::now() + pause, interrupted).await;
             if self.random.random_ratio(3, 4) {
                 self.wait_until_healthy(cluster, interrupted).await;
             }
-            let mut left = self.until.saturating_duration_since(Instant::now());
-            let counts = count_faults(&self.faults);
-            let installed: u64 = counts.values().map(|counts| counts.installed).sum();
-            if has_room && installed < OWED_COUNT.into() && number <= OWED_ATTEMPTS_MAX {
-                left = left.max(HOLD.start);
-            }
-            let hold = hold_within(left, &mut self.random);
-            if round.is_empty() {
-                round = (0..self.nemeses.len()).collect();
-                round.shuffle(&mut self.random);
-            }
-            let next = round.pop().zip(hold).filter(|_| !*interrupted.borrow());
-            let Some((nemesis, hold)) = next else {
+            let next = self.next_fault(&mut round);
+            let Some((nemesis, hold)) = next.filter(|_| !*interrupted.borrow()) else {
                 break;
             };
             if self.inject(number, nemesis, cluster).await {
@@ -92,6 +82,36 @@ impl Schedule<'_> {
         }
         sleep_until(self.until, interrupted).await;
         self.log.flush()
+    }
+
+    /// Takes the next nemesis from `round`, which holds those that this round has not had yet. Also returns the time for
+    /// which its fault stays. Returns `None` if the time is over and no nemesis is due.
+    fn next_fault(&mut self, round: &mut Vec<usize>) -> Option<(usize, Duration)> {
+        let hold = self.random.random_range(HOLD);
+        let left = self.until.saturating_duration_since(Instant::now());
+        let has_time = left >= HOLD.start;
+        let due = self.due();
+        let may_run = |nemesis: &usize| has_time || due.contains(nemesis);
+        round.retain(may_run);
+        if round.is_empty() {
+            round.extend((0..self.nemeses.len()).filter(may_run));
+            round.shuffle(&mut self.random);
+        }
+        let nemesis = round.pop()?;
+        Some((nemesis, if has_time { hold.min(left) } else { hold }))
+    }
+
+    /// Returns the nemeses that have not injected their minimum number of faults, and have attempts left.
+    fn due(&self) -> Vec<usize> {
+        let counts = count_faults(&self.faults);
+        let is_due = |&nemesis: &usize| {
+            let name = self.nemeses[nemesis].name();
+            let count = counts.get(name).copied().unwrap_or_default();
+            let attempt_count = count.installed + count.skipped + count.indeterminate;
+            count.installed < self.min_installed
+                && attempt_count < self.min_installed.saturating_mul(ATTEMPT_COUNT_MAX)
+        };
+        (0..self.nemeses.len()).filter(is_due).collect()
     }
 
     /// Injects a fault. Returns false if it was skipped.
@@ -156,19 +176,16 @@ impl Schedule<'_> {
         cluster: &mut Cluster,
         interrupted: &mut watch::Receiver<bool>,
     ) {
-        let left = self.until.saturating_duration_since(Instant::now());
+        let mut timeout = HEALTHY_TIMEOUT;
+        if self.due().is_empty() {
+            timeout = timeout.min(self.until.saturating_duration_since(Instant::now()));
+        }
         if let Some(&node) = cluster.running().first() {
             // The next fault follows even if the cluster does not recover in time.
-            let healthy = cluster.wait_until_healthy(node, left.min(HEALTHY_TIMEOUT));
+            let healthy = cluster.wait_until_healthy(node, timeout);
             unless_interrupted(healthy, interrupted).await;
         }
     }
-}
-
-/// Returns the time for which the next fault stays, at most `left`; `None` if that is too short for any fault.
-fn hold_within(left: Duration, random: &mut SmallRng) -> Option<Duration> {
-    let hold = random.random_range(HOLD).min(left);
-    HOLD.contains(&hold).then_some(hold)
 }
 
 async fn sleep_until(deadline: Instant, interrupted: &mut watch::Receiver<bool>) {
@@ -211,13 +228,53 @@ mod tests {
 
     use super::*;
 
+    /// Returns the nemeses and times of the faults that a schedule tries, if its time stays at `seconds` from the end and
+    /// each attempt of `kill-all` is skipped. It stops after 20 faults.
+    fn tried(seconds: u64, min_installed: u64) -> Vec<(&'static str, Duration)> {
+        let directory = tempfile::tempdir().expect("a directory");
+        let names = ["kill-one", "kill-all", "halves"].map(str::to_owned);
+        let mut nemeses = crate::nemesis::named(&names).expect("they exist");
+        let mut schedule = Schedule {
+            nemeses: &mut nemeses,
+            random: SmallRng::seed_from_u64(1),
+            until: Instant::now(),
+            min_installed,
+            clock: Arc::default(),
+            log: JsonLines::create(&directory.path().join("faults")).expect("a file"),
+            faults: Vec::new(),
+        };
+        let (mut round, mut tried) = (Vec::new(), Vec::new());
+        for number in 1..=20 {
+            schedule.until = Instant::now() + Duration::from_secs(seconds);
+            let Some((nemesis, hold)) = schedule.next_fault(&mut round) else {
+                break;
+            };
+            let name = schedule.nemeses[nemesis].name();
+            let outcome = match name {
+                "kill-all" => Outcome::Skipped(String::new()),
+                _ => Outcome::Installed(String::new()),
+            };
+            for phase in [FaultPhase::Inject, FaultPhase::Heal] {
+                schedule.record(number, name, phase, outcome.clone(), Vec::new(), 0);
+            }
+            tried.push((name, hold));
+        }
+        tried
+    }
+
     #[test]
     fn a_fault_is_shortened_to_the_time_that_is_left() {
-        let random = &mut SmallRng::seed_from_u64(1);
-        for _ in 0..100 {
-            assert_eq!(hold_within(HOLD.start, random), Some(HOLD.start));
-            assert_eq!(hold_within(HOLD.start / 2, random), None);
-        }
+        let allowed = HOLD.start..=Duration::from_secs(5);
+        assert!(tried(5, 0).iter().all(|(_, hold)| allowed.contains(hold)));
+        assert_eq!(tried(2, 0), []);
+    }
+
+    #[test]
+    fn after_its_time_a_run_tries_only_the_nemeses_that_are_due() {
+        let tried = tried(0, 2);
+        let count = |name| tried.iter().filter(|fault| fault.0 == name).count() as u64;
+        assert_eq!((count("kill-one"), count("halves")), (2, 2));
+        assert_eq!(count("kill-all"), 2 * ATTEMPT_COUNT_MAX);
     }
 
     #[test]

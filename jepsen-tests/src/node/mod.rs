@@ -374,6 +374,9 @@ impl Node {
         if let Some(Ok(shims)) = &self.settings.shims {
             shims.put_under(&mut command, &self.data(), &self.folder);
         }
+        for library in &self.settings.libraries {
+            shim::preload(&mut command, library);
+        }
         command
     }
 }

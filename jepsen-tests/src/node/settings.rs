@@ -2,13 +2,17 @@
 
 use std::path::PathBuf;
 
-use crate::error::Result;
+use crate::error::{Result, RigError};
 use crate::programs;
+use crate::run::Run;
 use crate::shim::Shims;
 
 /// The environment variable with additional options for every node, for experiments. With `--reads stale`, the
 /// tests of lookups must fail.
 pub const NODE_OPTIONS: &str = "HEARTH_NODE_OPTIONS";
+
+/// The number of imitated cores. A node has a worker thread for each core but one.
+const CORE_COUNT: usize = 9;
 
 /// The settings that all nodes of a run have in common.
 #[derive(Debug, Clone)]
@@ -25,6 +29,8 @@ pub struct Settings {
     pub options: Vec<String>,
     /// Additional environment variables.
     pub environment: Vec<(String, String)>,
+    /// The libraries that the node loads before the C library, besides [`Self::shims`].
+    pub libraries: Vec<PathBuf>,
     /// Makes the node answer broadcasts.
     pub broadcast: bool,
     /// Makes the node record what is durable, for [`Node::lose_unsynced`](super::Node::lose_unsynced) and [`Node::lose_pages`](super::Node::lose_pages).
@@ -49,11 +55,24 @@ impl Settings {
             stale_reads: false,
             options: options.split_whitespace().map(str::to_owned).collect(),
             environment: Vec::new(),
+            libraries: Vec::new(),
             broadcast: false,
             notes_syncs: false,
             shims: None,
             volume_len: None,
         })
+    }
+
+    /// Gives the nodes eight worker threads on any machine. On two cores they would have one, which hides every race
+    /// between workers.
+    ///
+    /// # Errors
+    /// [`RigError::System`] if the library that imitates the cores cannot be compiled.
+    pub(crate) fn imitate_cores(&mut self, run: &Run) -> Result<()> {
+        let library = hearth_test_support::imitate_cores(CORE_COUNT, run.folder())
+            .map_err(RigError::system("cannot compile cores.c with cc"))?;
+        self.libraries.push(library);
+        Ok(())
     }
 
     /// Returns the path of the `hearthd` under test.

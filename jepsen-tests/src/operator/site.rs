@@ -75,6 +75,7 @@ impl Site {
         let net = Net::build(&run, learner)?;
         let surroundings = Surroundings::compile(run.folder())?;
         settings.environment.extend(surroundings.environment());
+        settings.imitate_cores(&run)?;
         let host = |place| format!("host-{place}.test");
         swarm.apply(&mut settings, &run, (1..=learner).map(host))?;
         let mut cluster = Cluster::new(run, Some(net), settings);

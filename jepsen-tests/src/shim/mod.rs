@@ -7,6 +7,7 @@
 
 mod surroundings;
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -47,9 +48,10 @@ impl Shims {
     /// Makes `command` load the libraries. Its data directory is `data`; its orders and the log of failed calls
     /// are in `folder`.
     pub fn put_under(&self, command: &mut Command, data: &Path, folder: &Path) {
-        let libraries = SHIMS.map(|(name, _)| self.library(name).display().to_string());
+        for (name, _) in SHIMS {
+            preload(command, &self.library(name));
+        }
         command
-            .env("LD_PRELOAD", libraries.join(":"))
             .env("FAILING_DISK_FOLDER", data)
             .env("FAILING_DISK_ORDER", disk_order(folder))
             .env("FAILING_DISK_LOG", disk_log(folder))
@@ -67,6 +69,18 @@ impl Shims {
     fn library(&self, name: &str) -> PathBuf {
         self.folder.join(format!("{name}.so"))
     }
+}
+
+/// Makes `command` load `library` before the C library, after the libraries that it has been given already.
+pub(crate) fn preload(command: &mut Command, library: &Path) {
+    let mut libraries = OsString::new();
+    let given = command.get_envs().find(|(name, _)| *name == "LD_PRELOAD");
+    if let Some((_, Some(earlier))) = given {
+        libraries.push(earlier);
+        libraries.push(":");
+    }
+    libraries.push(library);
+    command.env("LD_PRELOAD", libraries);
 }
 
 /// Compiles the source of a library to `name.so` in `folder`.

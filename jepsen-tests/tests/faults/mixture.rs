@@ -17,8 +17,9 @@ use hearth_jepsen_tests::campaign::{self, Options, verdict};
 use hearth_jepsen_tests::nemesis;
 use hearth_jepsen_tests::net::Net;
 use hearth_jepsen_tests::swarm::Swarm;
+use hearth_jepsen_tests::volume::Volume;
 use hearth_jepsen_tests::{programs, workload};
-use hearth_test_support::Process;
+use hearth_test_support::{Process, thread_count};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::watch;
 
@@ -54,15 +55,15 @@ fn options(folder: &Path) -> Options {
         swarm: true,
         rate: Some(200),
         clients: 3,
-        workloads: all_workloads(),
-        nemeses: names(nemesis::all().iter().map(|one| one.name())),
+        workloads: Vec::new(),
+        nemeses: Vec::new(),
         folder: folder.to_owned(),
         loopback: false,
         hearthd: None,
         log_size_max: Some(24 << 10),
         node_options: Vec::new(),
         environment: Vec::new(),
-        min_installed: 0,
+        min_installed: 1,
         names: 0,
         resident_max: None,
         restart_max: None,
@@ -70,10 +71,11 @@ fn options(folder: &Path) -> Options {
     }
 }
 
-/// Returns the workloads that this machine can run and that have no test of their own. Reports those that it cannot
-/// run as skipped.
-fn all_workloads() -> Vec<String> {
-    let (mut here, not) = workload::all_here(Network::Namespaces);
+/// Returns the workloads that can run on `network` and that have no test of their own. Reports those that this machine
+/// could not run on any network as skipped.
+fn all_workloads(network: Network) -> Vec<String> {
+    let (mut here, _) = workload::all_here(network);
+    let (_, not) = workload::all_here(Network::Namespaces);
     here.retain(|name| !workload::LIVE_NAMES.contains(&name.as_str()));
     here.retain(|name| !workload::LEASE_HOLDERS.contains(&name.as_str()));
     for (name, reason) in not {
@@ -122,34 +124,42 @@ fn figures(verdict: &Verdict) {
     }
 }
 
-/// With three nodes, the leader and one follower are a majority, and followers read on another path.
-#[tokio::test(flavor = "multi_thread")]
-async fn all_faults_show_no_anomaly_on_three_nodes() {
-    all_faults_show_no_anomaly(3).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow"]
-async fn all_faults_show_no_anomaly_on_five_nodes() {
-    all_faults_show_no_anomaly(5).await;
-}
-
-async fn all_faults_show_no_anomaly(nodes: u64) {
-    if let Some(reason) = Net::why_not() {
-        return hearth_test_support::skipped(reason);
+/// Asserts that a run has injected each of its nemeses, and has found no anomaly.
+async fn assert_no_anomaly(options: Options) -> Verdict {
+    let nemeses = options.nemeses.clone();
+    let verdict = run_until_decided(options).await;
+    figures(&verdict);
+    assert_eq!(verdict.valid, Valid::True, "{verdict:#?}");
+    for nemesis in nemeses {
+        let installed = verdict.faults.get(&nemesis).map(|counts| counts.installed);
+        assert!(installed >= Some(1), "{nemesis} was left out");
     }
+    verdict
+}
+
+/// Without network namespaces, as for an ordinary user, the nodes run on loopback addresses. The leader is then paused
+/// instead of partitioned, and the workloads that need a network are left out.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_leader_a_silent_leader_and_a_power_failure_show_no_anomaly() {
     let _alone = alone().await;
-    let scratch = Scratch::new(&format!("all-faults-{nodes}"));
-    let verdict = run_until_decided(Options {
-        nodes,
+    let scratch = Scratch::new("quick");
+    let (network, silence) = match Net::why_not() {
+        None => (Network::Namespaces, "isolate-leader"),
+        Some(_) => (Network::Loopback, "pause-leader"),
+    };
+    assert_no_anomaly(Options {
+        // With three nodes, the leader and one follower are a majority, and followers read on another path.
+        nodes: 3,
+        seconds: 20,
+        loopback: network == Network::Loopback,
+        workloads: all_workloads(network),
+        nemeses: names(["kill-leader", silence, "power-all"].into_iter()),
         ..options(&scratch.0)
     })
     .await;
-    figures(&verdict);
-    assert_eq!(verdict.valid, Valid::True, "{verdict:#?}");
-    assert!(installed(&verdict) >= 2, "{:?}", verdict.faults);
     let history = std::fs::read_to_string(scratch.0.join("history.jsonl")).unwrap();
-    assert!(history.contains(hearth_jepsen_tests::check::discovery::START));
+    let has_broadcasts = history.contains(hearth_jepsen_tests::check::discovery::START);
+    assert_eq!(has_broadcasts, network == Network::Namespaces);
     for file in [
         "run.json",
         "history.jsonl",
@@ -162,8 +172,23 @@ async fn all_faults_show_no_anomaly(nodes: u64) {
     }
 }
 
-fn installed(verdict: &Verdict) -> u64 {
-    verdict.faults.values().map(|counts| counts.installed).sum()
+/// An odd seed, such as the default one, gives five nodes. An even seed gives three.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn every_kind_of_fault_shows_no_anomaly() {
+    if let Some(reason) = Net::why_not().or_else(Volume::why_not) {
+        return hearth_test_support::skipped(reason);
+    }
+    let _alone = alone().await;
+    let scratch = Scratch::new("every-kind");
+    let options = options(&scratch.0);
+    assert_no_anomaly(Options {
+        nodes: if options.seed % 2 == 1 { 5 } else { 3 },
+        workloads: all_workloads(Network::Namespaces),
+        nemeses: names(nemesis::all().iter().map(|one| one.name())),
+        ..options
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -180,7 +205,7 @@ async fn leases_elections_watches_and_health_checks_hold_under_faults() {
         "isolate-leader",
         "clock-jump",
     ];
-    let verdict = run_until_decided(Options {
+    assert_no_anomaly(Options {
         nodes: 3,
         rate: Some(100),
         workloads: names(workload::LIVE_NAMES.into_iter()),
@@ -192,9 +217,6 @@ async fn leases_elections_watches_and_health_checks_hold_under_faults() {
         ..options(&scratch.0)
     })
     .await;
-    figures(&verdict);
-    assert_eq!(verdict.valid, Valid::True, "{verdict:#?}");
-    assert!(installed(&verdict) >= 2, "{:?}", verdict.faults);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -206,7 +228,7 @@ async fn holders_keep_their_names_under_drawn_settings() {
     let _alone = alone().await;
     let scratch = Scratch::new("holders");
     let nemeses = ["pause-one", "halves", "client-address", "client-firewall"];
-    let verdict = run_until_decided(Options {
+    assert_no_anomaly(Options {
         nodes: 3,
         seconds: 45,
         workloads: names(workload::LEASE_HOLDERS.into_iter()),
@@ -214,9 +236,6 @@ async fn holders_keep_their_names_under_drawn_settings() {
         ..options(&scratch.0)
     })
     .await;
-    figures(&verdict);
-    assert_eq!(verdict.valid, Valid::True, "{verdict:#?}");
-    assert!(installed(&verdict) >= 2, "{:?}", verdict.faults);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -239,7 +258,7 @@ async fn histories_through_the_floating_address_are_linearizable() {
     while !Swarm::draw(options.seed).floating {
         options.seed = options.seed.wrapping_add(1);
     }
-    let verdict = run_until_decided(Options {
+    assert_no_anomaly(Options {
         nodes: 3,
         rate: Some(100),
         workloads: names([workload::kept::NAME, workload::discovery::NAME].into_iter()),
@@ -247,9 +266,6 @@ async fn histories_through_the_floating_address_are_linearizable() {
         ..options
     })
     .await;
-    figures(&verdict);
-    assert_eq!(verdict.valid, Valid::True, "{verdict:#?}");
-    assert!(installed(&verdict) >= 2, "{:?}", verdict.faults);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -262,7 +278,7 @@ async fn strangers_get_nothing_and_harm_nobody() {
     let scratch = Scratch::new("strangers");
     let workloads = campaign::BESIDE_STRANGERS.into_iter();
     let nemeses = ["kill-one", "kill-leader", "pause-one", "halves", "impostor"];
-    let verdict = run_until_decided(Options {
+    let verdict = assert_no_anomaly(Options {
         nodes: 3,
         rate: Some(100),
         clients: 2,
@@ -273,9 +289,6 @@ async fn strangers_get_nothing_and_harm_nobody() {
         ..options(&scratch.0)
     })
     .await;
-    figures(&verdict);
-    assert_eq!(verdict.valid, Valid::True, "{verdict:#?}");
-    assert!(installed(&verdict) >= 2, "{:?}", verdict.faults);
     assert!(
         verdict
             .nodes
@@ -364,7 +377,12 @@ impl Program {
         // The program continues to write to this pipe.
         std::thread::spawn(move || lines.for_each(drop));
         let nodes = children(child.id());
-        assert!(nodes.len() >= 3, "{nodes:?}");
+        // Threads for blocking work have the same name as the workers, but far fewer of them exist this early.
+        let has_eight_workers = |node: &&u32| thread_count(**node, "hearth-front") >= 8;
+        assert!(
+            nodes.iter().filter(has_eight_workers).count() >= 3,
+            "{nodes:?}"
+        );
         Self {
             child: Process(child),
             nodes,
