@@ -64,7 +64,7 @@ fn what_a_build_makes_is_no_path_into_the_sources() {
     for built in [
         "target/wheels",
         "./target/dist",
-        "libs/wire/fuzz/target/release",
+        "scripts/measure/loadgen/target/release",
     ] {
         assert!(!is_source_path(built), "{built}");
     }

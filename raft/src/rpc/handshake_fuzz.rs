@@ -1,4 +1,4 @@
-//! A handshake with a peer that a fuzzer controls, for `raft/fuzz`.
+//! A handshake with a peer that a fuzzer controls, for `tests/fuzz`.
 
 use tokio::io::{AsyncWriteExt, DuplexStream};
 

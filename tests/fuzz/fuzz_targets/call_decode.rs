@@ -2,8 +2,8 @@
 
 #![no_main]
 
+use hearth_fuzz::{check_call, dialect, settings};
 use hearth_wire::Serializer;
-use hearth_wire_fuzz::{check_call, dialect, settings};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {

@@ -4,9 +4,9 @@
 
 #![no_main]
 
+use hearth_fuzz::{KEY, check_frame, decode_all, limits, mend_headers, settings};
 use hearth_wire::frame::FrameDecoder;
 use hearth_wire::{Family, MessageType};
-use hearth_wire_fuzz::{KEY, check_frame, decode_all, limits, mend_headers, settings};
 use libfuzzer_sys::fuzz_target;
 
 const CONNECT: &[MessageType] = &[MessageType::Connect];

@@ -3,9 +3,9 @@
 
 #![no_main]
 
+use hearth_fuzz::{limits, mend_headers};
 use hearth_wire::frame::{EncodeOptions, FrameDecoder};
 use hearth_wire::{Dialect, MessageType, Serializer};
-use hearth_wire_fuzz::{limits, mend_headers};
 use libfuzzer_sys::fuzz_target;
 
 const CONNECT: &[MessageType] = &[MessageType::Connect];
