@@ -36,7 +36,7 @@ install: build ## Build, and copy both programs into /usr/local/bin or PREFIX/bi
 	echo "$${command[*]}"; { [ -d "$$bin" ] || install -d "$$bin"; } 2> /dev/null || sudo install -d "$$bin" || exit; \
 	"$${command[@]}" 2> /dev/null || sudo "$${command[@]}"
 
-test: ## Unit and integration tests with the real Pyro4 and Pyro5, the Python client, a short fault run; BUSY=8 adds load
+test: ## Unit and integration tests with the real Pyro4 and Pyro5, the Python client, a short fault run; BUSY=8 adds load, CORES=64 imitates cores
 	scripts/setup.sh test
 	scripts/test/run.sh quick
 
@@ -44,7 +44,7 @@ test-ci: ## What .ci/run adds: fixed scenarios, the browser, cluster apply, the 
 	scripts/setup.sh ci
 	scripts/test/run.sh ci
 
-test-full: ## The rest: packages, older releases, models, mutants, the search; PARTS="...", TESTS=FILTER or PYTESTS=NAME picks some
+test-full: ## The rest: packages, older releases, models, mutants, every fault, fuzzing, the search; PARTS="...", TESTS=FILTER or PYTESTS=NAME picks some
 	scripts/setup.sh full
 	scripts/test/run.sh full
 

@@ -21,6 +21,7 @@ PACKAGE = ROOT / "python"
 TESTED = Path(hearth.__file__).resolve().parent.parent
 #: pytest finds the plugin of an installed package by itself.
 PLUGINS = ["hearth.pytest_plugin"] if TESTED == PACKAGE else []
+SKIPPED_LIST = ENVIRONMENT.get("HEARTH_SKIPPED_LIST")
 SEED = int(ENVIRONMENT.get("HEARTH_SEED") or 1)
 
 pytest_plugins = PLUGINS + ["lab.plugin"] * (sys.platform == "linux")
@@ -63,6 +64,15 @@ def pytest_configure(config):
     is_by_name = config.option.keyword.split()[:1] not in ([], ["not"]) or any("::" in it for it in config.args)
     if config.option.markexpr == "default":
         config.option.markexpr = "" if is_by_name else "not slow and not full"
+
+
+def pytest_terminal_summary(terminalreporter):
+    """Adds the skipped tests to the list from which `scripts/test/run.sh` counts them."""
+    if SKIPPED_LIST:
+        with open(SKIPPED_LIST, "a", encoding="utf-8") as file:
+            for report in terminalreporter.stats.get("skipped", []):
+                # In the list, a colon and a space end the name.
+                print("skipped:", report.nodeid.replace(": ", ":"), file=file)
 
 
 def pytest_sessionstart():

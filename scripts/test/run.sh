@@ -3,11 +3,12 @@
 # and together they have all. `repeat` runs tests TIMES times: the quick ones, or those of any tier that are picked.
 #
 # PARTS picks among the parts of a tier. TESTS is a filter of nextest, and PYTESTS an expression for `pytest -k`; with
-# either, only those tests of the tier run. BUSY is a number of busy loops that run beside the tests. The time of each
-# test goes to target/test-times.
+# either, only those tests of the tier run. BUSY is a number of busy loops that run beside the tests. CORES is a number of
+# cores that the tests and their programs see in place of this machine's. The time of each test goes to target/test-times.
+# The last line has the verdict, and says how many tests skipped themselves.
 #
-# usage: [BUSY=0] [PARTS='rust python' | TESTS='test(plateau::)' PYTESTS=doctor] scripts/test/run.sh quick|ci|full
-#        [BUSY=0] [TIMES=10] [TESTS='test(plateau::)'] [PYTESTS=doctor] scripts/test/run.sh repeat
+# usage: [BUSY=0] [CORES=N] [PARTS='rust python' | TESTS='test(plateau::)' PYTESTS=doctor] scripts/test/run.sh quick|ci|full
+#        [BUSY=0] [CORES=N] [TIMES=10] [TESTS='test(plateau::)'] [PYTESTS=doctor] scripts/test/run.sh repeat
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -23,7 +24,7 @@ tier=${1:-}
 case $tier in
     quick) parts="rust examples python" options=() filter="all()" ;;
     ci) parts="rust python browser ansible seeds" options=("${slow[@]}") filter="not default()" marks="slow and not full" workers=7 ;;
-    full) parts="dependencies loadgen packages rust python ansible search" options=("${slow[@]}") filter="default()" marks=full ;;
+    full) parts="dependencies loadgen packages rust python ansible fuzz search" options=("${slow[@]}") filter="default()" marks=full ;;
     repeat) parts="rust python" rounds=${TIMES:-10} options=(--stress-count "$rounds" ${TESTS:+--run-ignored all}) filter="all()" ;;
     *) refuse "$(sed -n 's/^# \(usage: \|       \)/\1/p' scripts/test/run.sh)" ;;
 esac
@@ -32,6 +33,7 @@ has_part() { [[ " $parts " = *" $1 "* ]]; }
 PATH=${XDG_CACHE_HOME:-$HOME/.cache}/hearth/tools/bin:$PATH
 cargo nextest show-config version > /dev/null 2>&1 && has_nextest=yes || has_nextest=no
 [[ ${BUSY:-0} =~ ^(0|[1-9][0-9]?)$ ]] || refuse "invalid BUSY '$BUSY': expected 0 to 99"
+[[ ${CORES:-1} =~ ^[1-9][0-9]{0,2}$ ]] || refuse "invalid CORES '$CORES': expected 1 to 999"
 [[ $rounds =~ ^[1-9][0-9]{0,5}$ ]] || refuse "invalid TIMES '$rounds': expected 1 to 999999"
 [[ ${MINUTES:-1} =~ ^[1-9][0-9]{0,3}$ ]] || refuse "invalid MINUTES '$MINUTES': expected 1 to 9999"
 [ -z "${APPLY_SCENES:-}" ] || refuse "APPLY_SCENES has no effect; use PYTESTS=NAME"
@@ -58,6 +60,10 @@ trap 'jobs -p | xargs -r kill 2> /dev/null || true; rm -rf "$scratch"' EXIT
 # nextest catches Ctrl-C and only fails.
 trap 'exit 130' INT
 status=0
+# Each test that skips itself gets a line `skipped: NAME: REASON` in this file. The search runs this script for each of its
+# cases, which add their lines to the file of the tier.
+export HEARTH_SKIPPED_LIST=${HEARTH_SKIPPED_LIST:-$scratch/skipped}
+touch "$HEARTH_SKIPPED_LIST"
 
 step() { printf '\n== %s (after %d s)\n' "$*" "$SECONDS"; }
 
@@ -92,7 +98,7 @@ if has_part dependencies; then
         cargo-deny --log-level error check advisories || status=$?
     else
         # Offline there is no database to compare with; the next run with a network finds the advisories.
-        echo "skipped: the advisory database cannot be fetched: $(tail -n 1 <<< "$fetched")"
+        echo "skipped: advisories: their database cannot be fetched: $(tail -n 1 <<< "$fetched")" | tee -a "$HEARTH_SKIPPED_LIST"
     fi
 fi
 if has_part loadgen; then
@@ -129,6 +135,16 @@ if has_part rust || has_part python || has_part browser || has_part ansible; the
     fi
 fi
 
+if [ -n "${CORES:-}" ]; then
+    # Compilers keep to the real cores.
+    export CARGO_BUILD_JOBS=${CARGO_BUILD_JOBS:-$(nproc)}
+    cc -shared -fPIC -O1 -DCORE_COUNT="$CORES" -o "$scratch/cores.so" tests/support/src/cores.c
+    # Some tests start programs as another user.
+    chmod a+rx "$scratch" "$scratch/cores.so"
+    export LD_PRELOAD=$scratch/cores.so${LD_PRELOAD:+:$LD_PRELOAD}
+    # A test that runs this script must not load a second copy.
+    unset CORES
+fi
 for ((loop = 0; loop < ${BUSY:-0}; loop++)); do
     while kill -0 $$ 2> /dev/null; do :; done &
 done
@@ -169,6 +185,10 @@ if has_part ansible; then
 fi
 # The search starts its own busy loops.
 jobs -p | xargs -r kill 2> /dev/null || true
+if has_part fuzz; then
+    step "the fuzz targets"
+    scripts/test/fuzz.sh || status=$?
+fi
 if has_part seeds; then
     step "the seeds that have found a fault"
     env -u HEARTH_SEED scripts/test/search.sh --replay scripts/test/seeds.txt || status=$?
@@ -176,5 +196,8 @@ fi
 if has_part search; then
     env -u HEARTH_SEED scripts/test/search.sh || status=$?
 fi
-step "$([ $status = 0 ] && echo passed || echo "FAILED; see above")"
+# A test may skip several of its parts, and run several times.
+skipped_count=$(awk -F ': ' '{ print $2 }' "$HEARTH_SKIPPED_LIST" | sort -u | wc -l)
+[ $status = 0 ] && verdict=passed || verdict="FAILED; see above"
+step "$verdict; tests that skipped themselves: $skipped_count"
 exit $status

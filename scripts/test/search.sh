@@ -2,11 +2,13 @@
 # Searches for faults: runs the suites below in a random order, each with a new seed and beside BUSY busy loops. It begins
 # no suite after MINUTES minutes. With arguments it repeats one case, or the cases of a file such as seeds.txt.
 #
-# usage: [MINUTES=20] [BUSY=2] scripts/test/search.sh
-#        [BUSY=0] scripts/test/search.sh SUITE SEED
-#        [BUSY=0] scripts/test/search.sh --replay FILE
+# usage: [MINUTES=20] [BUSY=2] [CORES=9] scripts/test/search.sh
+#        [BUSY=0] [CORES=9] scripts/test/search.sh SUITE SEED
+#        [BUSY=0] [CORES=9] scripts/test/search.sh --replay FILE
 set -euo pipefail
 scripts=$(dirname "$0")
+# With nine cores a node has eight worker threads, and races between them can show on a small machine too.
+export CORES=${CORES:-9}
 
 declare -A suites=(
     [simulation]='test(/^simulation::forty_seeds_hold$/)'
@@ -48,7 +50,7 @@ run_case() { # a suite, a seed
 report() {
     echo "search: ${#failed[@]} of $count cases failed"
     [ ${#failed[@]} != 0 ] || return 0
-    printf "    BUSY=${BUSY:-0} scripts/test/search.sh %s\n" "${failed[@]}"
+    printf "    BUSY=${BUSY:-0} CORES=$CORES scripts/test/search.sh %s\n" "${failed[@]}"
     echo "These commands repeat them. With the fix, add the suite and the seed to scripts/test/seeds.txt."
 }
 

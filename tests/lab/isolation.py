@@ -168,7 +168,11 @@ def _enter(scratch, programs, obstacle):
     signal.signal(signal.SIGINT, signal.default_int_handler)
     folders = [f"{scratch}/programs", ROOT / "tests/lab/bin", Path(programs).resolve(), Path(sys.executable).parent]
     path = ":".join(map(str, [*folders, os.environ["PATH"], "/usr/sbin", "/sbin"]))
+    # It has the library with which `scripts/test/run.sh` imitates more cores.
+    preloaded = os.environ.get("LD_PRELOAD")
     os.environ.clear()
+    if preloaded:
+        os.environ["LD_PRELOAD"] = preloaded
     os.environ.update(PATH=path, HOME=scratch, TMPDIR=scratch, LANG="C.UTF-8", NSCTL_CONFIG="")
     os.environ.update(PYTHONPATH=str(ROOT / "python"), PYTHONUNBUFFERED="1", PYTHONDONTWRITEBYTECODE="1")
     os.environ["HEARTH_BIN_DIR"] = str(Path(programs).resolve())

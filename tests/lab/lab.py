@@ -226,7 +226,8 @@ class Lab:
     def preload_slow_syncs(self):
         """Lets `delayed_syncs` reach the nodes that start from now on."""
         self.run("", f"cc -shared -fPIC -o slow_syncs.so {shlex.quote(str(PROGRAMS / 'slow_syncs.c'))}")
-        os.environ["LD_PRELOAD"] = str(Path("slow_syncs.so").resolve())
+        libraries = [str(Path("slow_syncs.so").resolve()), *os.environ.get("LD_PRELOAD", "").split()]
+        os.environ["LD_PRELOAD"] = ":".join(libraries)
 
     def drop(self, host, what):
         """Lets a host drop the packets in `DROPS`; with None, none."""

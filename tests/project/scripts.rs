@@ -4,9 +4,11 @@
 
 use std::fs;
 use std::net::TcpListener;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+
+use hearth_test_support::tool;
 
 pub(crate) fn script(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -41,6 +43,7 @@ pub(crate) fn over_a_cargo(folder: &Path, text: &str, name: &str) -> Command {
         .env_remove("HEARTH_VENV")
         .env_remove("HEARTH_PREVIOUS_BIN_DIR")
         .env_remove("HEARTH_SEED")
+        .env_remove("HEARTH_SKIPPED_LIST")
         .env_remove("BUSY")
         .env_remove("CI");
     command
@@ -273,6 +276,100 @@ fn the_manual_needs_no_compiler() {
     let expected =
         "python -m pip --version\npython -m pip install --quiet -r scripts/requirements/docs.txt\n";
     assert_eq!(fs::read_to_string(log).unwrap(), expected);
+}
+
+/// Runs the set-up on a machine that has Rust and none of the packages. Returns its error.
+fn missing_on_a_bare_machine(purpose: &str, user_id: u32, has_apt: bool) -> String {
+    let folder = tempfile::tempdir().unwrap();
+    let basics = "bash cat cksum cut basename dirname grep head mktemp rm sed sort tail uname";
+    for name in basics.split(' ') {
+        symlink(tool("test", name), folder.path().join(name)).unwrap();
+    }
+    write_program(&folder.path().join("id"), &format!("echo {user_id}"));
+    write_program(&folder.path().join("cargo"), "echo cargo 1.100.0");
+    write_program(&folder.path().join("rustc"), "");
+    // The set-up also looks into /usr/sbin, where the real ones may be.
+    for name in ["ip", "nft", "keepalived", "mkfs.ext4"] {
+        write_program(&folder.path().join(name), "exit 127");
+    }
+    if has_apt {
+        write_program(&folder.path().join("apt-get"), "exit 1");
+    }
+    let mut command = Command::new(script("setup.sh"));
+    command.args([purpose, "--no-sudo"]).env_clear();
+    command
+        .env("PATH", folder.path())
+        .env("HOME", folder.path());
+    let output = command.output().unwrap();
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    errors(&output)
+}
+
+#[test]
+fn the_set_up_advises_apt_only_where_there_is_one() {
+    let said = missing_on_a_bare_machine("build", 1000, true);
+    assert!(said.contains("apt-get install -y g++ make"), "{said}");
+    let said = missing_on_a_bare_machine("build", 1000, false);
+    assert!(said.contains("a C++20 compiler, make"), "{said}");
+    assert!(said.contains("docs/install.md"), "{said}");
+    assert!(!said.contains("apt-get install"), "{said}");
+}
+
+#[test]
+fn only_root_needs_the_tools_of_the_tests_that_need_root() {
+    for (user_id, is_needed) in [(0, true), (1000, false)] {
+        let said = missing_on_a_bare_machine("test", user_id, true);
+        assert!(said.contains("nftables"), "{said}");
+        assert_eq!(said.contains("keepalived"), is_needed, "{said}");
+        assert_eq!(said.contains("e2fsprogs"), is_needed, "{said}");
+    }
+}
+
+/// Git for Windows converts line ends by default, and its clones are also built in WSL.
+#[test]
+#[ignore = "slow"]
+fn git_converts_no_line_ends() {
+    let folder = tempfile::tempdir().unwrap();
+    let output = Command::new(tool("full", "git"))
+        .args(["-c", "core.autocrlf=true", "checkout-index"])
+        .arg(format!("--prefix={}/", folder.path().display()))
+        .arg("setup.sh")
+        .current_dir(script(""))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", errors(&output));
+    let text = fs::read_to_string(folder.path().join("scripts/setup.sh")).unwrap();
+    assert!(text.starts_with("#!/usr/bin/env bash\n"));
+}
+
+#[test]
+fn each_fuzz_target_is_run_and_a_finding_fails_the_command() {
+    let folder = tempfile::tempdir().unwrap();
+    let programs = folder.path().join("target/fuzz/host/release");
+    fs::create_dir_all(&programs).unwrap();
+    write_program(&folder.path().join("rustc"), "echo host");
+    let manifest = fs::read_to_string(script("../tests/fuzz/Cargo.toml")).unwrap();
+    let mut names = Vec::new();
+    for file in fs::read_dir(script("../tests/fuzz/fuzz_targets")).unwrap() {
+        let file = file.unwrap().file_name().into_string().unwrap();
+        let name = file.trim_end_matches(".rs").to_owned();
+        assert!(manifest.contains(&format!("fuzz_targets/{file}")), "{file}");
+        assert!(script("../tests/fuzz/seeds").join(&name).exists(), "{name}");
+        write_program(&programs.join(&name), "echo Done 1 runs");
+        names.push(name);
+    }
+    let fuzz = || over_a_cargo(folder.path(), "", "test/fuzz.sh");
+    assert!(fuzz().output().unwrap().status.success());
+
+    write_program(&programs.join(&names[0]), "echo it panicked; exit 77");
+    let output = fuzz().output().unwrap();
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(!output.status.success(), "{said}");
+    assert!(said.contains("it panicked"), "{said}");
+    assert_eq!(said.matches("Done 1 runs").count(), names.len() - 1);
+
+    let output = fuzz().arg("jsn").output().unwrap();
+    assert!(errors(&output).contains("unknown target 'jsn': expected"));
 }
 
 #[test]

@@ -52,6 +52,35 @@ fn a_failure_in_any_part_fails_the_test_command() {
 }
 
 #[test]
+fn the_last_line_counts_each_skipped_test_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let skipping = r#"case $* in
+        *pytest*) echo 'skipped: test_a.py::test_b' >> "$HEARTH_SKIPPED_LIST" ;;
+        nextest?run*) printf 'skipped: one::two: %s\n' 'no root' 'no IPv6' >> "$HEARTH_SKIPPED_LIST" ;;
+    esac"#;
+    for (text, count) in [("", 0), (skipping, 2)] {
+        let said = printed(&quick_tests(folder.path(), text).output().unwrap());
+        let expected = format!("== passed; tests that skipped themselves: {count} (");
+        assert!(
+            said.lines().last().unwrap().starts_with(&expected),
+            "{said}"
+        );
+    }
+}
+
+#[test]
+fn the_search_imitates_several_cores() {
+    let folder = tempfile::tempdir().unwrap();
+    let cargo = "[ $2 != run ] || env -u OMP_NUM_THREADS nproc";
+    for (cores, expected) in [("", "\n9\n"), ("64", "\n64\n")] {
+        let mut command = with_runners(folder.path(), cargo, "search.sh");
+        command.args(["faults", "1"]).env("CORES", cores);
+        let said = printed(&command.output().unwrap());
+        assert!(said.contains(expected), "{said}");
+    }
+}
+
+#[test]
 fn programs_can_be_interrupted_in_every_part() {
     let folder = tempfile::tempdir().unwrap();
     let text = "[ $1 = build ] || ! sh -c 'kill -INT $$'\n";
@@ -66,6 +95,7 @@ fn a_wrong_choice_of_tests_is_refused() {
         ("PARTS", "rust pyton", "invalid part 'pyton'"),
         ("PARTS", " ", "invalid part ''"),
         ("TESTS", "test(a)", "needs nextest"),
+        ("CORES", "0", "invalid CORES '0': expected 1 to"),
         ("APPLY_SCENES", "bad_input", "use PYTESTS="),
     ] {
         let mut command = quick_tests(folder.path(), "[ $1 != nextest ]");
@@ -128,20 +158,27 @@ fn asking_for_one_release_builds_no_other() {
 
 #[test]
 fn the_cache_returns_the_dependencies_and_none_of_hearths_crates() {
-    let folder = tempfile::tempdir().unwrap();
-    let target = folder.path().join("target");
-    let files = ["libtokio-1.rlib", "libhearth_raft-1.rlib"]
-        .map(|name| target.join("release/deps").join(name));
-    fs::create_dir_all(target.join("release/deps")).unwrap();
-    for file in &files {
-        fs::write(file, "").unwrap();
+    let older_layout = ["deps/libtokio-1.rlib", "deps/libhearth_raft-1.rlib"];
+    let newer_layout = [
+        "build/tokio/1/out/libtokio-1.rlib",
+        "build/hearth-raft/1/out/libhearth_raft-1.rlib",
+    ];
+    for layout in [older_layout, newer_layout] {
+        let folder = tempfile::tempdir().unwrap();
+        let target = folder.path().join("target");
+        fs::create_dir_all(target.join("release/build")).unwrap();
+        let files = layout.map(|path| target.join("release").join(path));
+        for file in &files {
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, "").unwrap();
+        }
+        let run = |action| {
+            let mut command = over_a_cargo(folder.path(), "", "build/dependencies.sh");
+            assert!(command.arg(action).status().unwrap().success());
+        };
+        run("save");
+        fs::remove_dir_all(&target).unwrap();
+        run("restore");
+        assert_eq!(files.map(|file| file.exists()), [true, false], "{layout:?}");
     }
-    let run = |action| {
-        let mut command = over_a_cargo(folder.path(), "", "build/dependencies.sh");
-        assert!(command.arg(action).status().unwrap().success());
-    };
-    run("save");
-    fs::remove_dir_all(&target).unwrap();
-    run("restore");
-    assert_eq!(files.map(|file| file.exists()), [true, false]);
 }

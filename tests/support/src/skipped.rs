@@ -10,6 +10,9 @@ use std::path::PathBuf;
 
 use crate::find::{python, tool};
 
+/// The variable in which `scripts/test/run.sh` names the file from which it counts the skipped tests.
+const TIER_LIST: &str = "HEARTH_SKIPPED_LIST";
+
 /// Reports that the running test is skipped, or a part of it. The test must call this in its own thread.
 ///
 /// # Panics
@@ -33,14 +36,17 @@ pub fn skipped(reason: impl Display) {
     std::io::stderr()
         .write_all(line.as_bytes())
         .expect("standard error is open");
+    let append = |path: PathBuf| {
+        File::options()
+            .create(true)
+            .append(true)
+            .open(path)?
+            .write_all(line.as_bytes())
+    };
+    if let Some(list) = env::var_os(TIER_LIST) {
+        append(list.into()).expect("the list of skipped tests can be written");
+    }
     if let Some(list) = list() {
-        let append = |path| {
-            File::options()
-                .create(true)
-                .append(true)
-                .open(path)?
-                .write_all(line.as_bytes())
-        };
         append(list).expect("the list of skipped tests can be written");
         // A filter may leave out the test that prints the list, so nextest's own output gets the line too, if it can.
         let _ = append(format!("/proc/{}/fd/2", std::os::unix::process::parent_id()).into());
@@ -81,6 +87,7 @@ mod tests {
                 .arg(name)
                 .env_remove("CI")
                 .env_remove("NEXTEST_RUN_ID")
+                .env_remove(TIER_LIST)
                 .env("HEARTH_SKIPPED_CHILD", "yes")
                 .env("TMPDIR", folder.path())
                 .env(variable, value)
@@ -92,9 +99,11 @@ mod tests {
             )
         };
         let line = format!("skipped: {name}: the reason, in two lines\n");
+        let tier_list = folder.path().join("tier");
         for (variable, value, passes, expected) in [
             ("CI", "false", true, &*line),
             ("NEXTEST_RUN_ID", "1", true, &line.repeat(2)),
+            (TIER_LIST, &*tier_list.to_string_lossy(), true, &line),
             ("CI", "true", false, "no test may skip itself"),
             ("HEARTH_TEST_PYTHON", "/nowhere", false, "pip install -r"),
         ] {
@@ -106,5 +115,6 @@ mod tests {
         }
         let listed = std::fs::read_to_string(folder.path().join("hearth-skipped-1"));
         assert_eq!(listed.expect("a list"), line);
+        assert_eq!(std::fs::read_to_string(tier_list).expect("a list"), line);
     }
 }
