@@ -21,6 +21,7 @@ use tokio::sync::{Semaphore, watch};
 pub use config::FrontConfig;
 pub(crate) use connection::listener::serve_as;
 
+use self::connection::expansion::Expansions;
 use self::connection::{listener, places};
 use self::objects::streams::Streams;
 pub use crate::config::{ReadMode, SerializerSet, ServerType};
@@ -45,6 +46,7 @@ pub struct Front {
     large_calls: Semaphore,
     /// Like `large_calls`, but for batches, which may take long and must not delay other large calls.
     large_batches: Semaphore,
+    expansions: Expansions,
     requests: budget::Budget,
     answers: budget::Budget,
     /// One permit: while a large list is made, it takes a multiple of its bytes.
@@ -99,6 +101,7 @@ impl Front {
             refusals: Arc::new(Semaphore::new(open_files::REFUSALS.count())),
             large_calls: Semaphore::new(connection::LARGE_CALL_COUNT_MAX),
             large_batches: Semaphore::new(connection::LARGE_CALL_COUNT_MAX),
+            expansions: Expansions::new(),
             drops: DropLog::default(),
             requests: budget::Budget::new(config.request_memory_max),
             answers: budget::Budget::new(config.answer_memory_max),

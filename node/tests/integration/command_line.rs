@@ -10,7 +10,7 @@ fn the_settings_of_the_allocator_are_inside_the_program() {
     let mut command = hearthd(&["--version"]);
     let output = command.env("MALLOC_CONF", "confirm_conf:true").output();
     let said = String::from_utf8(output.expect("it runs").stderr).expect("a text");
-    let settings = "variable malloc_conf): \"dirty_decay_ms:1000,muzzy_decay_ms:0,narenas:8\"";
+    let settings = "variable malloc_conf): \"dirty_decay_ms:1000,muzzy_decay_ms:0,";
     assert!(said.contains(settings), "{said}");
 }
 

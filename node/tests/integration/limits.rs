@@ -407,11 +407,13 @@ fn a_removal_by_pattern_is_one_step_while_names_come() {
 
 #[test]
 fn a_node_has_a_worker_for_each_core_but_one_and_at_most_sixteen() {
-    for (core_count, worker_count) in [(1, 1), (9, 8), (512, 16)] {
-        let server = support::start_node_with_cores(core_count, &["-n", "127.0.0.1", "-p", "0"]);
-        // Threads for blocking work have the same name, and exit when they are idle.
+    let start =
+        |core_count| support::start_node_with_cores(core_count, &["-n", "127.0.0.1", "-p", "0"]);
+    for (server, worker_count) in [(start(1), 1), (start(9), 8), (start(512), 16)] {
+        // Threads for blocking work have the same name. An idle node keeps at most one of them.
         until("only the workers are left", || {
-            hearth_test_support::thread_count(server.id(), "hearth-front") == worker_count
+            let count = hearth_test_support::thread_count(server.id(), "hearth-front");
+            (worker_count..=worker_count + 1).contains(&count)
         });
     }
 }

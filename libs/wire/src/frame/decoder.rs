@@ -134,6 +134,18 @@ impl FrameDecoder {
         next
     }
 
+    /// Returns the number of bytes that [`Self::next_frame`] would inflate now: 0 unless a whole compressed message is next.
+    #[doc(hidden)]
+    pub fn next_compressed_len(&self) -> usize {
+        let Ok(Some(header)) = Header::decode(self.pending(), self.family) else {
+            return 0;
+        };
+        if !header.flags.compressed || self.pending().len() < message_len(&header) {
+            return 0;
+        }
+        usize::try_from(header.payload_len).unwrap_or(0)
+    }
+
     /// The family, once the first six bytes have arrived.
     pub fn family(&self) -> Option<Family> {
         self.family

@@ -7,7 +7,7 @@ use crate::pyro::objects::dispatch;
 use crate::pyro::objects::outcome::Outcome;
 use crate::pyro::objects::python;
 use crate::service::{Caller, Presence};
-use hearth_wire::{Call, Dialect, Exception, Frame, Serializer, Value};
+use hearth_wire::{Call, Dialect, Exception, Frame, Limits, Serializer, Value};
 use tokio::time::timeout;
 
 /// The annotation that names the object and method of a keep-serialized call.
@@ -57,13 +57,15 @@ async fn decode(
     frame: Frame,
 ) -> Result<Call, Exception> {
     if frame.flags.keep_serialized {
-        return blob_call(front, &frame);
+        return Box::pin(blob_call(front, &frame)).await;
     }
     let dialect = reply.dialect;
+    let limits = &front.config.clients.limits;
     let (call, dialect) = if frame.payload.len() <= INLINE_PAYLOAD_LEN_MAX {
-        Call::decode(dialect, &frame.payload, &front.config.clients.limits)?
+        let decode = |limits: &Limits| Call::decode(dialect, &frame.payload, limits);
+        front.expansions.decode(limits, decode).await?
     } else {
-        let limits = front.config.clients.limits;
+        let limits = *limits;
         let work = move |_: &Presence| Call::decode(dialect, &frame.payload, &limits);
         Box::pin(front.service.long_work().run(presence, work)).await?
     };
@@ -73,12 +75,14 @@ async fn decode(
 
 /// Returns a keep-serialized call. An annotation names the object and the method. The payload stays serialized,
 /// for the method to decode, and is the only argument.
-fn blob_call(front: &Front, frame: &Frame) -> Result<Call, Exception> {
+async fn blob_call(front: &Front, frame: &Frame) -> Result<Call, Exception> {
     let Some(info) = frame.annotations.get(BLOB_INFO) else {
         return Err(python::key_error("BLBI".into()));
     };
     let marshal = Dialect::new(frame.family, Serializer::Marshal);
-    let info = marshal.decode(info, &front.config.clients.limits)?;
+    let decode = |limits: &Limits| marshal.decode(info, limits);
+    let limits = &front.config.clients.limits;
+    let info = front.expansions.decode(limits, decode).await?;
     let [_info, object, method] = python::unpack_three(info)?;
     let blob = Value::Object(Box::new(hearth_wire::value::Object {
         type_name: "SerializedBlob".to_owned(),

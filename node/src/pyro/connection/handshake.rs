@@ -1,9 +1,12 @@
 //! The CONNECT handshake: acceptance of a client, and the metadata of the object that it asks for.
 
-use hearth_wire::{Dialect, Exception, Family, Flags, Frame, MessageType, Serializer, Value};
+use hearth_wire::{
+    Dialect, Exception, Family, Flags, Frame, Limits, MessageType, Serializer, Value,
+};
 
 use super::reason::Reason;
 use super::reply;
+use crate::pyro::Front;
 use crate::pyro::config::FrontConfig;
 use crate::pyro::objects::object::Object;
 use crate::pyro::objects::python;
@@ -21,7 +24,8 @@ pub(super) enum Greeting {
 
 /// Answers the first message of a connection, which is a CONNECT. `is_welcome` is false if its client lacks the HMAC key
 /// and needs it.
-pub(super) fn greet(config: &FrontConfig, frame: &Frame, is_welcome: bool) -> Greeting {
+pub(super) async fn greet(front: &Front, frame: &Frame, is_welcome: bool) -> Greeting {
+    let config = &front.config;
     let family = frame.family;
     let id = frame.serializer_id;
     if family == Family::Pyro5 && !is_welcome {
@@ -43,7 +47,12 @@ pub(super) fn greet(config: &FrontConfig, frame: &Frame, is_welcome: bool) -> Gr
         let text = exception.text();
         return Greeting::Refused(refusal(frame, false, &text), text.into());
     }
-    match welcome(config, frame, dialect) {
+    let decode = |limits: &Limits| dialect.decode(&frame.payload, limits);
+    let request = front
+        .expansions
+        .decode(&config.clients.limits, decode)
+        .await;
+    match request.and_then(|request| welcome(frame, dialect, &request)) {
         Ok(welcome) => Greeting::Welcome(welcome),
         Err(exception) => {
             let text = exception.text();
@@ -58,15 +67,14 @@ pub(super) fn greet(config: &FrontConfig, frame: &Frame, is_welcome: bool) -> Gr
     }
 }
 
-fn welcome(config: &FrontConfig, frame: &Frame, dialect: Dialect) -> Result<Frame, Exception> {
+fn welcome(frame: &Frame, dialect: Dialect, request: &Value) -> Result<Frame, Exception> {
     let family = frame.family;
-    let request = dialect.decode(&frame.payload, &config.clients.limits)?;
     // The handshake data is for applications to validate. The name server only requires it to be
     // present.
-    python::entry(&request, "handshake")?;
+    python::entry(request, "handshake")?;
     let with_metadata = family == Family::Pyro5 || frame.flags.meta_on_connect;
     let answer = if with_metadata {
-        let object = Object::by_id(python::entry(&request, "object")?)?;
+        let object = Object::by_id(python::entry(request, "object")?)?;
         Value::Dict(vec![
             ("handshake".into(), "hello".into()),
             (

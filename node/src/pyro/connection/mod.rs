@@ -4,6 +4,7 @@
 //! Calls run one after the other, as in Pyro. An idle connection owns no buffer.
 
 mod calls;
+pub(super) mod expansion;
 mod handshake;
 pub(super) mod listener;
 mod measure;
@@ -200,6 +201,7 @@ impl Connection {
     pub(super) async fn turn_away(mut self, text: &str) {
         let limits = Limits {
             message_len_max: transfer::READ_LEN_MAX,
+            inflated_len_max: transfer::READ_LEN_MAX,
             ..self.front.config.clients.limits
         };
         self.decoder = FrameDecoder::new(limits, self.front.config.clients.hmac_key.clone());
@@ -237,7 +239,7 @@ impl Connection {
             self.recognise();
         }
         loop {
-            match self.decoder.next_frame() {
+            match self.front.expansions.next_frame(&mut self.decoder).await {
                 Ok(Some(frame)) => {
                     self.handle(frame).await?;
                     self.request.clear();
@@ -285,7 +287,7 @@ impl Connection {
                 self.ping(&frame);
                 Ok(())
             }
-            MessageType::Connect if !self.is_greeted => self.greet(&frame),
+            MessageType::Connect if !self.is_greeted => Box::pin(self.greet(&frame)).await,
             other => Err(End::Dropped(format!("unexpected message {other:?}").into())),
         }
     }
@@ -318,12 +320,12 @@ impl Connection {
         }
     }
 
-    fn greet(&mut self, frame: &Frame) -> Result<(), End> {
+    async fn greet(&mut self, frame: &Frame) -> Result<(), End> {
         if frame.family == Family::Pyro4 && self.decoder.has_key() {
             self.caller.show_key();
         }
         let is_welcome = self.front.service.gate().is_welcome(&self.caller);
-        match handshake::greet(&self.front.config, frame, is_welcome) {
+        match handshake::greet(&self.front, frame, is_welcome).await {
             Greeting::Welcome(welcome) => {
                 self.append(&welcome);
                 self.is_greeted = true;
