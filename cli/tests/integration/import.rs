@@ -52,7 +52,10 @@ fn assert_one_message(finished: &Finished, code: i32, text: &str) {
 fn the_files_of_real_servers_are_recognised_and_stay_as_they_are() {
     let bench = empty_bench(&[]);
     bench
-        .sh(&format!("mkdir old; cp {}/pyro/* old", compat().display()))
+        .sh(&format!(
+            "mkdir old; cp '{}'/pyro/* old",
+            compat().display()
+        ))
         .done();
     let state = || bench.sh("ls -l --full-time old; cat old/* | cksum").done();
     let before = state();
@@ -241,7 +244,7 @@ fn other_files_get_one_message_and_change_nothing() {
         ("n.dir", "pyro4-ns -n localhost"),
         ("folder", "a directory"),
         ("missing", "No such file"),
-        (&format!("{}/v2", compat().display()), "hearthd dump"),
+        (&format!("'{}/v2'", compat().display()), "hearthd dump"),
     ] {
         assert_one_message(&bench.sh(&format!("ns import {source}")), 1, text);
     }
