@@ -24,7 +24,7 @@ PLUGINS = ["hearth.pytest_plugin"] if TESTED == PACKAGE else []
 SKIPPED_LIST = ENVIRONMENT.get("HEARTH_SKIPPED_LIST")
 SEED = int(ENVIRONMENT.get("HEARTH_SEED") or 1)
 
-pytest_plugins = PLUGINS + ["lab.plugin"] * (sys.platform == "linux")
+pytest_plugins = PLUGINS + ["lab.fork_server", "lab.plugin"] * (sys.platform == "linux")
 
 
 def find(*arguments):

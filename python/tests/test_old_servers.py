@@ -24,7 +24,8 @@ def test_a_server_without_tags_is_imported(hearth_ns):
 
     daemon = Pyro4.Daemon("127.0.0.1")
     daemon.register(NameServer, "Pyro.NameServer")
-    Background(daemon.requestLoop)
+    # Pyro4's `requestLoop` only wraps this, and calls a deprecated method of Python.
+    Background(daemon.transportServer.loop)
     done = import_from(daemon.locationStr)
     daemon.shutdown()
     assert (done.returncode, hearth.connect().list("lamp")) == (0, {"lamp": URI}), done.stderr

@@ -15,6 +15,8 @@ from pathlib import Path
 
 import pytest
 
+from . import fork_server
+
 ROOT = Path(__file__).resolve().parents[2]
 IS_CI = os.environ.get("CI") == "true"
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -61,6 +63,7 @@ def run_apart(function, programs, seconds=0):
 
     It runs in a new directory, with the directory `programs` on its path and without this process's variables.
     Without the right to make namespaces it runs all the same, so it must call `needs_namespaces` before it uses them.
+    This process must have no other thread; see `fork_server`.
     """
     with tempfile.TemporaryFile() as result:
 
@@ -84,6 +87,12 @@ def run_script(script, folder, **variables):
     """Runs a script of bash at 10.7.0.2, with the caller's variables. It sees only its own processes."""
     folder.mkdir(exist_ok=True)
     options = {"cwd": folder, "env": os.environ | variables, "stdin": subprocess.DEVNULL, "timeout": 240}
+    done = fork_server.call(_run_script, script, options, os.environ["HEARTH_BIN_DIR"])
+    return skip(f"this needs root or user namespaces: {done}") if isinstance(done, str) else done
+
+
+def _run_script(script, options, programs):
+    """Returns the completed process, or the reason why this machine cannot run it."""
 
     def run():
         subprocess.run(["ip", "address", "add", "10.7.0.2/32", "dev", "lo"], check=True)
@@ -91,8 +100,7 @@ def run_script(script, folder, **variables):
         words = ["unshare", "--pid", "--kill-child", "--mount-proc", "bash", "-c", f"{script}\nexit"]
         return subprocess.run(words, capture_output=True, text=True, **options)
 
-    done = run_apart(lambda: _obstacle or run(), os.environ["HEARTH_BIN_DIR"])
-    return skip(f"this needs root or user namespaces: {done}") if isinstance(done, str) else done
+    return run_apart(lambda: _obstacle or run(), programs)
 
 
 def _fork(function, signal_if_orphaned):

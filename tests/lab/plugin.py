@@ -9,7 +9,7 @@ import pytest
 from _pytest.runner import runtestprotocol
 from prerequisites import find, release
 
-from . import processes
+from . import fork_server, processes
 from .isolation import run_apart
 from .lab import HOSTS, Lab
 
@@ -56,21 +56,18 @@ def pytest_runtest_protocol(item, nextitem):
     if "nodes" not in getattr(item, "fixturenames", ()):
         return None
     config = item.config
+    if config.option.fork_server:
+        return _run_in_a_fork(item)
     item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
     for mark in item.iter_markers("release"):
         # A build may need the network. The fixture reports a failure.
         with contextlib.suppress(pytest.UsageError):
             release(*mark.args)
-    # This process must own the directory of `tmp_path`.
-    config._tmp_path_factory.getbasetemp()
-
-    def run():
-        # The fixtures of wider scopes belong to the parent process, so they are not torn down here.
-        reports = runtestprotocol(item, log=False, nextitem=item.parent)
-        return [config.hook.pytest_report_to_serializable(config=config, report=it) for it in reports]
-
     try:
-        sent = run_apart(run, os.environ["HEARTH_BIN_DIR"], SECONDS_MAX)
+        if fork_server.has_threads():
+            sent = fork_server.call(fork_server.run_test, item.nodeid)
+        else:
+            sent = _run_in_a_fork(item)
         reports = [config.hook.pytest_report_from_serializable(config=config, data=it) for it in sent]
     except ChildProcessError as error:
         reports = [pytest.TestReport(item.nodeid, item.location, {}, "failed", str(error), "call")]
@@ -79,3 +76,17 @@ def pytest_runtest_protocol(item, nextitem):
         item.ihook.pytest_runtest_logreport(report=report)
     item.ihook.pytest_runtest_logfinish(nodeid=item.nodeid, location=item.location)
     return True
+
+
+def _run_in_a_fork(item):
+    """Returns the serialized reports of a test."""
+    config = item.config
+    # This process must own the directory of `tmp_path`.
+    config._tmp_path_factory.getbasetemp()
+
+    def run():
+        # The fixtures of wider scopes belong to the parent process, so they are not torn down here.
+        reports = runtestprotocol(item, log=False, nextitem=item.parent)
+        return [config.hook.pytest_report_to_serializable(config=config, report=it) for it in reports]
+
+    return run_apart(run, os.environ["HEARTH_BIN_DIR"], SECONDS_MAX)

@@ -33,6 +33,8 @@ def releases_with(name):
 @pytest.fixture
 def data(release, tmp_path):
     with tarfile.open(HERE / release / "data.tar.xz") as archive:
+        # Python before 3.11.4 has no filters, and later versions warn without one.
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(tmp_path)
     return tmp_path
 

@@ -13,6 +13,14 @@ from lab.processes import PATIENCE, until
 
 pytestmark = pytest.mark.slow
 
+#: Gives the process of pytest a second thread, as xdist does, and keeps it from forking. Its fork server is left alone.
+THREAD = """
+import sys, threading
+if "--fork-server" not in str(sys.argv):
+    threading.Thread(target=time.sleep, args=[999], daemon=True).start()
+    os.fork = None
+"""
+
 
 @pytest.fixture
 def start_pytest(tmp_path):
@@ -55,9 +63,17 @@ def test_failures_are_reported_and_so_is_a_lack_of_rights(start_pytest, tmp_path
         assert text in printed
 
 
+def test_a_process_with_threads_leaves_its_forks_to_the_fork_server(start_pytest):
+    run = start_pytest(f"{THREAD}def test_a(nodes): pass\ndef test_b(nodes): assert [1, 2] == [1, 3]")
+    printed = run.communicate()[0]
+    assert "1 failed, 1 passed" in printed and "At index 1 diff: 2 != 3" in printed, printed
+
+
+@pytest.mark.parametrize("thread", ["", THREAD], ids=["alone", "with the fork server"])
 @pytest.mark.parametrize("end", [signal.SIGINT, signal.SIGKILL])
-def test_an_interrupted_run_leaves_nothing(start_pytest, end):
-    run = start_pytest("@pytest.mark.machines('alpha')\ndef test_it(lab): print(os.getcwd(), flush=1); time.sleep(999)")
+def test_an_interrupted_run_leaves_nothing(start_pytest, end, thread):
+    test = "@pytest.mark.machines('alpha')\ndef test_it(lab): print(os.getcwd(), flush=1); time.sleep(999)"
+    run = start_pytest(thread + test)
     scratch = Path(run.stdout.readline().strip())
     if not scratch.is_absolute() and run.wait(PATIENCE) == 0:
         pytest.skip(run.stdout.read())
