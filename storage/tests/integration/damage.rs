@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -213,6 +214,40 @@ fn every_altered_bit_of_a_record_header_is_noticed() {
             );
         }
         at += 7 + usize::from(u16::from_le_bytes([bytes[at + 4], bytes[at + 5]]));
+    }
+}
+
+/// Regression test: a note that lags lets the next start take damage in acknowledged bytes for an interrupted write.
+#[test]
+fn each_sync_is_noted_also_right_after_a_change_of_wal() {
+    let folder = tempfile::tempdir().unwrap();
+    let options = RocksOptions {
+        wal_len_max: 64 << 10,
+        ..RocksOptions::default()
+    };
+    let store = RocksStore::open(&Location::Directory(folder.path().to_owned()), &options).unwrap();
+    let registry = Registry::new(Arc::new(store.clone()));
+    let log = store.log();
+    let mut wals = BTreeSet::new();
+    for index in 1.. {
+        // This write has no sync of its own, so one sync may cover the end of a log and the beginning of the next.
+        commit(&registry, index);
+        let (tell, told) = mpsc::channel();
+        let done = Box::new(move |result| tell.send(result).unwrap());
+        log.append([(index, vec![7; 10_000])], done).unwrap();
+        told.recv().unwrap().unwrap();
+
+        let wal = files(folder.path(), "log").pop().unwrap();
+        let number: u64 = wal.file_stem().unwrap().to_str().unwrap().parse().unwrap();
+        let len = fs::metadata(&wal).unwrap().len();
+        let expected = [number.to_be_bytes(), len.to_be_bytes()].concat();
+        let note = fs::read(folder.path().join("SYNCED")).unwrap();
+        let noted = std::cmp::max(&note[5..21], &note[512..][5..21]);
+        assert_eq!(noted, expected, "after entry {index}");
+        wals.insert(number);
+        if wals.len() == 10 {
+            break;
+        }
     }
 }
 

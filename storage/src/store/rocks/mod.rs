@@ -34,6 +34,7 @@ mod history;
 mod install;
 mod log;
 pub mod lost_writes;
+mod newest_wal;
 mod options;
 mod record_check;
 mod scan;

@@ -39,7 +39,8 @@ use parking_lot::Mutex;
 
 use hearth_platform::{rename, sync_folder, write_at};
 
-use super::data_dir::{at, wals};
+use super::data_dir::at;
+use super::newest_wal::NewestWal;
 use crate::crash::crash_point;
 use crate::error::StoreError;
 
@@ -145,10 +146,9 @@ fn create(data_dir: &Path, path: &Path) -> io::Result<()> {
 
 /// The note of one open database. It belongs to the thread that syncs.
 pub(super) struct Notes {
-    database: PathBuf,
     file: File,
     path: PathBuf,
-    current: Option<Current>,
+    newest: NewestWal,
     /// The end of the logs when the present sync began.
     before: Synced,
     noted: Synced,
@@ -172,15 +172,6 @@ impl ForLog {
     }
 }
 
-/// The newest log.
-struct Current {
-    number: u64,
-    file: File,
-    /// Its length when it was found. RocksDB creates the file before it writes to it, and syncs it only then.
-    found_len: u64,
-    len: u64,
-}
-
 impl Notes {
     /// Opens the file, or creates it. An existing note stays until the first sync.
     pub(super) fn open(
@@ -200,10 +191,9 @@ impl Notes {
             .map_err(at(&path))?;
         let noted = known.unwrap_or_default();
         Ok(Self {
-            database: database.to_owned(),
             file,
             path,
-            current: None,
+            newest: NewestWal::new(database),
             before: noted,
             noted,
             unsettled_count: 0,
@@ -217,7 +207,7 @@ impl Notes {
     /// be covered.
     pub(super) fn before_sync(&mut self) {
         // If this fails, the earlier note stays, which is still true.
-        if let Ok(Some(now)) = self.newest() {
+        if let Ok(Some(now)) = self.newest.end() {
             self.before = now.max(self.noted);
         }
     }
@@ -263,51 +253,6 @@ impl Notes {
         }
         Ok(())
     }
-
-    /// Returns the present end of the logs; `None` if there is no log.
-    fn newest(&mut self) -> io::Result<Option<Synced>> {
-        if let Some(current) = &mut self.current {
-            let len = current.file.metadata()?.len();
-            if len > current.len {
-                current.len = len;
-                return Ok(Some(current.synced()));
-            }
-        }
-        // The log has not grown, so there may be a newer one.
-        let Some(path) = wals(&self.database)?.pop() else {
-            return Ok(None);
-        };
-        let number = path
-            .file_stem()
-            .and_then(|stem| stem.to_str()?.parse().ok());
-        let Some(number) = number else {
-            return Ok(None);
-        };
-        if self.current.as_ref().is_none_or(|c| c.number != number) {
-            let file = File::open(&path)?;
-            let len = file.metadata()?.len();
-            self.current = Some(Current {
-                number,
-                file,
-                found_len: len,
-                len,
-            });
-        }
-        Ok(self.current.as_ref().map(Current::synced))
-    }
-}
-
-impl Current {
-    fn synced(&self) -> Synced {
-        Synced {
-            wal: self.number,
-            len: if self.len > self.found_len {
-                self.len
-            } else {
-                0
-            },
-        }
-    }
 }
 
 #[cfg(test)]
@@ -324,9 +269,9 @@ mod tests {
         let mut notes = Notes::open(data_dir.path(), &database, for_log.clone()).unwrap();
         assert_eq!(read(data_dir.path()).unwrap(), Some(Synced::default()));
         let wal = database.join("000007.log");
-        fs::write(&wal, [1; 40]).unwrap();
+        fs::write(&wal, [1; 31]).unwrap();
         let mut grown = File::options().append(true).open(&wal).unwrap();
-        for (more, len) in [(0, 0), (10, 50), (0, 50), (5, 55)] {
+        for (more, len) in [(0, 0), (19, 50), (0, 50), (5, 55)] {
             io::Write::write_all(&mut grown, &vec![1; more]).unwrap();
             notes.before_sync();
             notes.after_sync(Duration::ZERO).unwrap();
@@ -365,7 +310,7 @@ mod tests {
         let mut notes = Notes::open(dir.path(), dir.path(), ForLog::default()).unwrap();
         let mut wal = File::create(dir.path().join("000007.log")).unwrap();
         for (sync_micros, idle_millis) in [(200, 20), (10_000, 250), (3_000_000, 1000), (800, 20)] {
-            io::Write::write_all(&mut wal, &[1]).unwrap();
+            io::Write::write_all(&mut wal, &[1; 40]).unwrap();
             // The second sync has nothing to write, so it says nothing about the disk.
             for micros in [sync_micros, 0] {
                 notes.before_sync();

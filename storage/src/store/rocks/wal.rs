@@ -28,6 +28,9 @@ const SET_COMPRESSION: u8 = 9;
 const TIMESTAMP_LEN: u8 = 10;
 const PREDECESSOR: u8 = 130;
 
+/// Bytes of a new log before its first batch: the record that names its predecessor.
+pub(super) const PREAMBLE_LEN: u64 = HEADER_LEN as u64 + 24;
+
 /// Bytes of a batch before its operations.
 const BATCH_HEADER_LEN: usize = 12;
 /// Type of the operation that is written to the log alone.
