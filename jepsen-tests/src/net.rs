@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use crate::error::{Result, RigError};
 use crate::programs;
-use crate::run::Run;
+use crate::run::{Run, bridge_name};
 
 /// A network partition: a set of pairs of nodes. Messages from the first to the second node of a pair are
 /// dropped.
@@ -316,7 +316,7 @@ impl Net {
     }
 
     fn bridge(&self) -> String {
-        format!("hj{}", self.run.number())
+        bridge_name(self.run.number())
     }
 
     /// Returns the name of the network namespace of a node.

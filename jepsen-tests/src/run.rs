@@ -88,6 +88,11 @@ else
 fi
 "#;
 
+/// Returns the name of the bridge of the run with this number.
+pub(crate) fn bridge_name(number: u8) -> String {
+    format!("hj{number}")
+}
+
 /// A run. Dropping it ends and removes everything that belongs to it.
 #[derive(Debug)]
 pub struct Run {
@@ -122,7 +127,15 @@ impl Run {
         let lock = File::create(base.join("lock")).map_err(RigError::system("lock"))?;
         lock.lock().map_err(RigError::system("lock"))?;
         clear_dead_runs(&base)?;
+        // A run with another directory for its numbers may share this machine's network, as one of
+        // `scripts/fresh_machine.sh` does. With its number, the guardian would remove its bridge.
+        let has_bridge = |number| {
+            Path::new("/sys/class/net")
+                .join(bridge_name(number))
+                .exists()
+        };
         let (number, folder) = NUMBERS
+            .filter(|&number| !has_bridge(number))
             .map(|number| (number, base.join(number.to_string())))
             .find(|(_, folder)| fs::create_dir(folder).is_ok())
             .ok_or_else(|| RigError::Refused {

@@ -16,7 +16,7 @@ use hearth_jepsen_tests::cluster::{Cluster, RECOVERY_TIMEOUT, until};
 use hearth_jepsen_tests::history::{Action, Answer, Entry, Operation, Outcome};
 use hearth_jepsen_tests::net::{Cut, Net};
 use hearth_jepsen_tests::node::Settings;
-use hearth_jepsen_tests::run::Run;
+use hearth_jepsen_tests::run::{RUNS_DIR, Run};
 use rustix::process::Signal;
 
 /// Starts standalone nodes, which do not know each other.
@@ -311,4 +311,30 @@ fn nothing_is_left_behind() {
             std::thread::sleep(Duration::from_millis(10));
         }
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_run_leaves_the_number_of_a_foreign_bridge_alone() {
+    if let Some(reason) = Net::why_not() {
+        return hearth_test_support::skipped(reason);
+    }
+    let runs = tempfile::tempdir().unwrap();
+    let script = "mount -t sysfs sysfs /sys && ip link set lo up && ip link add hj1 type bridge && exec \"$@\"";
+    let victim = Command::new("unshare")
+        .args(["--net", "--mount", "sh", "-c", script, "sh"])
+        .arg(std::env::current_exe().unwrap())
+        .args(["--exact", "rig::victim", "--nocapture"])
+        .env(VICTIM, "loopback")
+        .env(RUNS_DIR, runs.path())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut victim = hearth_test_support::Process(victim);
+    let lines = BufReader::new(victim.stdout.take().unwrap()).lines();
+    let line = lines
+        .map_while(Result::ok)
+        .find(|line| line.contains(runs.path().to_str().unwrap()))
+        .unwrap();
+    assert!(line.ends_with("/2"), "{line}");
 }
