@@ -345,8 +345,12 @@ unpack() (
     dpkg-deb --extract "$1"_*.deb "$1"
 )
 
+# Since Debian 13 it has a package of its own.
 fetch_promtool() {
-    unpack prometheus && install -D "$scratch/prometheus/usr/bin/promtool" "$cache/tools/bin/promtool"
+    local package
+    for package in promtool prometheus; do
+        unpack $package && install -D "$scratch/$package/usr/bin/promtool" "$cache/tools/bin/promtool" && return
+    done
 }
 
 # The tests' hosts lay this tree over their /usr.

@@ -224,8 +224,8 @@ fn other_files_get_one_message_and_change_nothing() {
         .execute_batch("CREATE TABLE cookies (name, uri)")
         .expect("a table");
     let prepare = format!(
-        "cp {0}/pyro/dumb.dat half.dat; cp {0}/pyro/dumb.dir short.dir; echo > short.dat; touch n.pag n.dir; mkdir folder
-         head -c 5000 {0}/pyro/pyro4.sqlite > cut.sqlite; head -c 5000 {0}/pyro/gnu.dbm > cut.dbm
+        "cp '{0}'/pyro/dumb.dat half.dat; cp '{0}'/pyro/dumb.dir short.dir; echo > short.dat; touch n.pag n.dir; mkdir folder
+         head -c 5000 '{0}'/pyro/pyro4.sqlite > cut.sqlite; head -c 5000 '{0}'/pyro/gnu.dbm > cut.dbm
          echo \"'key', (0, 5)\" > shelf.dir; echo value > shelf.dat; echo '[{{\"a\": 1}}, {{\"a\": 2}}]' > json",
         compat().display()
     );

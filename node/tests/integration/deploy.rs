@@ -13,6 +13,9 @@ use std::process::{Command, Output};
 use crate::support::hearthd;
 use hearth_test_support::{python_with, tool};
 
+/// systemd splits a command line at its spaces, and the path of the clone may have some.
+const QUOTED_HEARTHD: &str = concat!('"', env!("CARGO_BIN_EXE_hearthd"), '"');
+
 /// The highest exposure of a unit that is accepted, in tenths on systemd's scale from 0 to 10.
 const EXPOSURE_MAX: &str = "--threshold=20";
 
@@ -43,7 +46,6 @@ fn succeeds(command: &mut Command) -> String {
 fn the_units_are_valid_and_confine_the_server() {
     tool("full", "systemd-analyze");
     let folder = tempfile::tempdir().unwrap();
-    let program = env!("CARGO_BIN_EXE_hearthd");
     let units = [
         "hearthd.service",
         "hearthd-learner.service",
@@ -52,8 +54,8 @@ fn the_units_are_valid_and_confine_the_server() {
     .map(|name| {
         let text = read(&format!("deploy/systemd/{name}"));
         let unit = folder.path().join(name);
-        let text = text.replace("/opt/hearth/bin/hearth-ns", program);
-        fs::write(&unit, text.replace("/usr/bin/hearthd", program)).unwrap();
+        let text = text.replace("/opt/hearth/bin/hearth-ns", QUOTED_HEARTHD);
+        fs::write(&unit, text.replace("/usr/bin/hearthd", QUOTED_HEARTHD)).unwrap();
         unit
     });
     let said = succeeds(
@@ -77,7 +79,7 @@ fn the_units_do_not_hold_up_the_boot() {
     for name in ["hearthd.service", "hearthd-learner.service"] {
         let folder = tempfile::tempdir().unwrap();
         let text = read(&format!("deploy/systemd/{name}"));
-        let text = text.replace("/usr/bin/hearthd", env!("CARGO_BIN_EXE_hearthd"));
+        let text = text.replace("/usr/bin/hearthd", QUOTED_HEARTHD);
         fs::write(folder.path().join(name), text).unwrap();
         let target = folder.path().join("booted.target");
         fs::write(&target, format!("[Unit]\nWants={name}\n")).unwrap();
