@@ -160,7 +160,7 @@ objects[Counter()] = None
 daemons = {
     "custom": Custom,
     "unix": lambda: pyro.Daemon(unixsocket=os.path.abspath("socket")),
-    "nat": lambda: pyro.Daemon(nathost="127.0.0.1", natport=0),
+    "nat": lambda: pyro.Daemon("127.0.0.1", nathost="127.0.0.1", natport=0),
 }
 if kind == "handler":
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(7))

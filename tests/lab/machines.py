@@ -111,7 +111,9 @@ class Machine(Host):
 
     def enter(self):
         namespaces = [f"--target={self.pid}", "--net", "--mount", "--uts", "--ipc", "--pid"]
-        return ["nsenter", *namespaces, "env", "--chdir=/home/operator", "HOME=/home/operator", "TMPDIR=/tmp"]
+        settings = ["--chdir=/home/operator", "HOME=/home/operator", "TMPDIR=/tmp"]
+        # The machine does not have the libraries that this one preloads.
+        return ["env", "--unset=LD_PRELOAD", "nsenter", *namespaces, "env", *settings]
 
     def install(self):
         """Installs the program, the units and the user, as the package would."""
