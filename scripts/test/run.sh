@@ -142,8 +142,6 @@ if [ -n "${CORES:-}" ]; then
     # Some tests start programs as another user.
     chmod a+rx "$scratch" "$scratch/cores.so"
     export LD_PRELOAD=$scratch/cores.so${LD_PRELOAD:+:$LD_PRELOAD}
-    # A test that runs this script must not load a second copy.
-    unset CORES
 fi
 for ((loop = 0; loop < ${BUSY:-0}; loop++)); do
     while kill -0 $$ 2> /dev/null; do :; done &
