@@ -183,7 +183,7 @@ pub(crate) struct NightlyArgs {
     /// The `hearthd` under test; by default the one beside this program
     #[arg(long, value_name = "PATH")]
     hearthd: Option<PathBuf>,
-    /// Minimum number of faults of each nemesis
+    /// Minimum number of faults of each nemesis; the run goes on after --seconds until it has them
     #[arg(long, default_value_t = 5, value_name = "N")]
     pub(crate) min_installed: u64,
 }

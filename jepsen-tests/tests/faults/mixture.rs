@@ -176,16 +176,21 @@ async fn a_killed_leader_a_silent_leader_and_a_power_failure_show_no_anomaly() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn every_kind_of_fault_shows_no_anomaly() {
-    if let Some(reason) = Net::why_not().or_else(Volume::why_not) {
+    if let Some(reason) = Net::why_not() {
         return hearth_test_support::skipped(reason);
     }
     let _alone = alone().await;
+    let mut nemeses = nemesis::all();
+    if let Some(reason) = Volume::why_not() {
+        hearth_test_support::skipped(format_args!("disk-full: {reason}"));
+        nemeses.retain(|one| one.name() != "disk-full");
+    }
     let scratch = Scratch::new("every-kind");
     let options = options(&scratch.0);
     assert_no_anomaly(Options {
         nodes: if options.seed % 2 == 1 { 5 } else { 3 },
         workloads: all_workloads(Network::Namespaces),
-        nemeses: names(nemesis::all().iter().map(|one| one.name())),
+        nemeses: names(nemeses.iter().map(|one| one.name())),
         ..options
     })
     .await;
