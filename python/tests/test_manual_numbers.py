@@ -98,7 +98,7 @@ CLAIMS = {
         results of a batch | {BATCH_RESULT_LEN_MAX}
         works on at once…to {LONG_TURN_COUNT_MAX}
         matches at once…to {LONG_TURN_COUNT_MAX}
-        compressed ones of more than {COMPRESSED_FREE_LEN} bytes…more than {FREE_VALUE_COUNT} values
+        decompress to more than {EXPANDED_FREE_LEN},…more than {FREE_VALUE_COUNT} values
         serve connections…to {WORKER_COUNT_MAX}
         open connections | {max-connections}
         quarter of `--max-connections`, but at least {SHARE_COUNT_MIN}

@@ -556,3 +556,70 @@ fn whatever_is_called_a_full_cluster_serves_and_memory_stays_bounded() {
         assert_eq!(count, Value::Int(i64::try_from(NAME_COUNT).unwrap() + 2));
     }
 }
+
+/// Returns a batch of 2.5 kB in marshal: a list, and a lookup of 280 references to one list of 1,000 values.
+fn expanding_batch() -> Vec<u8> {
+    let text = |text: &str| [&b"z"[..], &[text.len() as u8], text.as_bytes()].concat();
+    let counted = |kind: u8, count: u32| [&[kind][..], &count.to_le_bytes()].concat();
+    let referable_list = b'[' | 0x80;
+    let parts = [
+        counted(b'(', 4),
+        text("Pyro.NameServer"),
+        text("<batch>"),
+        counted(b'[', 2),
+        counted(b'(', 3),
+        text("list"),
+        counted(b'(', 0),
+        b"{0".to_vec(),
+        counted(b'(', 3),
+        text("lookup"),
+        counted(b'(', 1),
+        counted(b'[', 280),
+        counted(referable_list, 1000),
+        vec![b'N'; 1000],
+        counted(b'r', 0).repeat(279),
+        b"{0{0".to_vec(),
+    ];
+    let message = frame(Family::Pyro4, MessageType::Invoke, 3, parts.concat());
+    with_flag(8, Family::Pyro4, message)
+}
+
+/// Regression test: a short call can decode to megabytes, which it holds while it waits.
+#[test]
+#[ignore = "slow"]
+fn short_calls_that_expand_take_the_memory_of_few() {
+    const CLIENT_COUNT: usize = 40;
+    let server = support::start_large_node(&["-n", "127.0.0.1", "-p", "0"]);
+    let connect = || Client::connect(server.port()).unwrap();
+    let large = Entry {
+        uri: format!("PYRO:{}@h:1", "o".repeat(900_000)),
+        tags: [].into(),
+    };
+    for number in 0..10 {
+        until("it is registered", || {
+            connect().register(&format!("n{number}"), &large).is_ok()
+        });
+    }
+    // These clients read nothing, so each further list has to wait for memory.
+    let mut readers: Vec<Client> = (0..8).map(|_| connect()).collect();
+    for reader in &mut readers {
+        reader.send("list").unwrap();
+    }
+    for reader in &mut readers[..4] {
+        let _ = reader.wait_for_bytes();
+    }
+    let before = support::memory_kib(server.id(), "VmHWM:");
+    let mut streams = Vec::new();
+    for _ in 0..CLIENT_COUNT {
+        let mut stream = TcpStream::connect(("127.0.0.1", server.port())).unwrap();
+        stream.write_all(&connect_message(Family::Pyro4)).unwrap();
+        assert!(stream.read(&mut [0; 1 << 16]).unwrap() > 0);
+        stream.write_all(&expanding_batch()).unwrap();
+        streams.push(stream);
+    }
+    for stream in &mut streams {
+        let _ = stream.read(&mut [0]);
+    }
+    let grown = (support::memory_kib(server.id(), "VmHWM:") - before) >> 10;
+    assert!(grown < 200, "{grown} MiB more, for {CLIENT_COUNT} clients");
+}

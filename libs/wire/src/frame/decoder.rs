@@ -7,6 +7,7 @@
 use super::compression::inflate;
 use super::header::Header;
 use super::{Annotations, CORR, Foreign, Frame, MessageType};
+use crate::error::InflateError;
 use crate::hmac::{self, HMAC};
 use crate::{DecodeError, Family, Limits};
 
@@ -119,10 +120,20 @@ impl FrameDecoder {
     /// # Errors
     /// [`DecodeError`] as soon as the received bytes cannot become a message.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, DecodeError> {
+        self.next_frame_within(usize::MAX)
+    }
+
+    /// Like [`Self::next_frame`], but a message that inflates to more than `inflated_len_max` bytes stays in the buffer,
+    /// and the result is `None`.
+    #[doc(hidden)]
+    pub fn next_frame_within(
+        &mut self,
+        inflated_len_max: usize,
+    ) -> Result<Option<Frame>, DecodeError> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
         }
-        let next = self.try_next();
+        let next = self.try_next(inflated_len_max);
         match &next {
             Err(error) if !error.is_recoverable() => {
                 self.failed = Some(error.clone());
@@ -134,16 +145,11 @@ impl FrameDecoder {
         next
     }
 
-    /// Returns the number of bytes that [`Self::next_frame`] would inflate now: 0 unless a whole compressed message is next.
+    /// Returns true if [`Self::next_frame_within`] has left a whole message in the buffer.
     #[doc(hidden)]
-    pub fn next_compressed_len(&self) -> usize {
-        let Ok(Some(header)) = Header::decode(self.pending(), self.family) else {
-            return 0;
-        };
-        if !header.flags.compressed || self.pending().len() < message_len(&header) {
-            return 0;
-        }
-        usize::try_from(header.payload_len).unwrap_or(0)
+    pub fn has_whole_frame(&self) -> bool {
+        self.header
+            .is_some_and(|header| self.pending().len() >= message_len(&header))
     }
 
     /// The family, once the first six bytes have arrived.
@@ -162,7 +168,7 @@ impl FrameDecoder {
         Foreign::of(self.pending())
     }
 
-    fn try_next(&mut self) -> Result<Option<Frame>, DecodeError> {
+    fn try_next(&mut self, inflated_len_max: usize) -> Result<Option<Frame>, DecodeError> {
         let header = match self.header {
             Some(header) => header,
             None => {
@@ -179,7 +185,7 @@ impl FrameDecoder {
             return Ok(None);
         }
         self.header = None;
-        self.take_frame(&header).map(Some)
+        self.take_frame(&header, inflated_len_max)
     }
 
     /// Checks size, type and sign in the order of the real programs.
@@ -211,8 +217,13 @@ impl FrameDecoder {
             })
     }
 
-    /// Consumes the whole message that `header` begins, and returns its frame.
-    fn take_frame(&mut self, header: &Header) -> Result<Frame, DecodeError> {
+    /// Consumes the whole message that `header` begins, and returns its frame. Leaves the message and returns `None` if
+    /// it inflates to more than `inflated_len_max` bytes, and the decoder's own limit is higher.
+    fn take_frame(
+        &mut self,
+        header: &Header,
+        inflated_len_max: usize,
+    ) -> Result<Option<Frame>, DecodeError> {
         let kind = self.kind(header)?;
         let body = Header::len(header.family)..message_len(header);
         let body = self.pending().get(body).unwrap_or(&[]);
@@ -236,7 +247,13 @@ impl FrameDecoder {
         // Pyro4 answers a PING without looking at its payload.
         let is_compressed = header.flags.compressed
             && !(header.family == Family::Pyro4 && kind == MessageType::Ping);
-        let inflated = is_compressed.then(|| inflate(payload, self.limits.inflated_len_max));
+        let len_max = inflated_len_max.min(self.limits.inflated_len_max);
+        let inflated = is_compressed.then(|| inflate(payload, len_max));
+        let is_too_large = matches!(inflated, Some(Err(InflateError::TooLarge { .. })));
+        if is_too_large && len_max < self.limits.inflated_len_max {
+            self.header = Some(*header);
+            return Ok(None);
+        }
         let (payload, error) = match inflated {
             None => (self.take_payload(header), None),
             Some(inflated) => {
@@ -262,7 +279,7 @@ impl FrameDecoder {
             payload,
         };
         match error {
-            None => Ok(frame),
+            None => Ok(Some(frame)),
             Some(error) => Err(DecodeError::Inflate {
                 frame: Box::new(frame),
                 error,

@@ -1,5 +1,6 @@
 //! Decodes a call and runs it.
 
+use super::expansion::decode_if_small;
 use super::reply::Reply;
 use crate::pyro::Front;
 use crate::pyro::budget::unread_answers;
@@ -25,7 +26,8 @@ pub(super) async fn run(
     frame: Frame,
 ) -> Result<Outcome, Exception> {
     let family = frame.family;
-    let _turn = if frame.payload.len() > INLINE_PAYLOAD_LEN_MAX {
+    let small = decode_small(front, reply.dialect, &frame);
+    let _turn = if small.is_none() {
         let turns = if reply.is_batch {
             &front.large_batches
         } else {
@@ -43,46 +45,53 @@ pub(super) async fn run(
     } else {
         None
     };
-    let call = decode(front, caller.presence(), reply, frame).await?;
+    let (call, dialect) = match small {
+        Some(decoded) => {
+            drop(frame);
+            decoded?
+        }
+        None => {
+            let (dialect, limits) = (reply.dialect, front.config.clients.limits);
+            let work = move |_: &Presence| decode(dialect, &frame, &limits);
+            Box::pin(front.service.long_work().run(caller.presence(), work)).await?
+        }
+    };
+    reply.dialect = dialect;
     let (measure, is_batch) = (&mut reply.measure, reply.is_batch);
     let call = measure.identify(front, caller.peer(), call, is_batch);
     dispatch::invoke(front, caller, family, call, is_batch).await
 }
 
-/// Decodes the call in a message.
-async fn decode(
+/// Decodes a call on this reactor thread. Returns `None` for a large call: one with a long payload, or one that expands much.
+fn decode_small(
     front: &Front,
-    presence: &Presence,
-    reply: &mut Reply,
-    frame: Frame,
-) -> Result<Call, Exception> {
-    if frame.flags.keep_serialized {
-        return Box::pin(blob_call(front, &frame)).await;
+    dialect: Dialect,
+    frame: &Frame,
+) -> Option<Result<(Call, Dialect), Exception>> {
+    if frame.payload.len() > INLINE_PAYLOAD_LEN_MAX {
+        return None;
     }
-    let dialect = reply.dialect;
-    let limits = &front.config.clients.limits;
-    let (call, dialect) = if frame.payload.len() <= INLINE_PAYLOAD_LEN_MAX {
-        let decode = |limits: &Limits| Call::decode(dialect, &frame.payload, limits);
-        front.expansions.decode(limits, decode).await?
-    } else {
-        let limits = *limits;
-        let work = move |_: &Presence| Call::decode(dialect, &frame.payload, &limits);
-        Box::pin(front.service.long_work().run(presence, work)).await?
-    };
-    reply.dialect = dialect;
-    Ok(call)
+    decode_if_small(&front.config.clients.limits, |limits| {
+        decode(dialect, frame, limits)
+    })
+}
+
+/// Decodes the call in a message. Also returns the dialect for the reply.
+fn decode(dialect: Dialect, frame: &Frame, limits: &Limits) -> Result<(Call, Dialect), Exception> {
+    if frame.flags.keep_serialized {
+        return Ok((blob_call(frame, limits)?, dialect));
+    }
+    Call::decode(dialect, &frame.payload, limits)
 }
 
 /// Returns a keep-serialized call. An annotation names the object and the method. The payload stays serialized,
 /// for the method to decode, and is the only argument.
-async fn blob_call(front: &Front, frame: &Frame) -> Result<Call, Exception> {
+fn blob_call(frame: &Frame, limits: &Limits) -> Result<Call, Exception> {
     let Some(info) = frame.annotations.get(BLOB_INFO) else {
         return Err(python::key_error("BLBI".into()));
     };
     let marshal = Dialect::new(frame.family, Serializer::Marshal);
-    let decode = |limits: &Limits| marshal.decode(info, limits);
-    let limits = &front.config.clients.limits;
-    let info = front.expansions.decode(limits, decode).await?;
+    let info = marshal.decode(info, limits)?;
     let [_info, object, method] = python::unpack_three(info)?;
     let blob = Value::Object(Box::new(hearth_wire::value::Object {
         type_name: "SerializedBlob".to_owned(),

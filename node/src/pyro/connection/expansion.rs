@@ -1,23 +1,37 @@
 //! Bounds the memory of messages that expand on a reactor thread.
 //!
 //! A few kilobytes can inflate to megabytes, or decode to hundreds of thousands of values, before any budget has counted
-//! them. Each reactor thread could do that at the same moment, so such messages take turns. Ordinary ones never wait.
+//! them. Each reactor thread could do that at the same moment. So a message is first expanded within low limits, and only
+//! one that exceeds them waits for a turn.
 
 use hearth_wire::frame::FrameDecoder;
-use hearth_wire::{DecodeError, Exception, Frame, Limits};
+use hearth_wire::{DecodeError, Exception, ExceptionClass, Frame, Limits, PyroClass};
 use tokio::sync::Semaphore;
 
-/// Maximum length in bytes of a compressed payload that is inflated without a turn. zlib expands about a thousand times
-/// at most.
-const COMPRESSED_FREE_LEN: usize = 512;
+/// Maximum number of bytes that zlib, or the back references of marshal and pickle, may produce without a turn.
+const EXPANDED_FREE_LEN: usize = 512 << 10;
 
-/// Maximum number of values that are decoded without a turn.
-const FREE_VALUE_COUNT: usize = 8192;
+/// Maximum number of values that are decoded without a turn. A short call exceeds it only by back references.
+const FREE_VALUE_COUNT: usize = 65_536;
 
-/// Maximum number of bytes that the back references of marshal and pickle may copy without a turn.
-const COPIED_FREE_LEN: usize = 512 << 10;
+/// Returns the result of `decode`, or `None` if the payload expands too much to be decoded without a turn.
+pub(super) fn decode_if_small<T>(
+    limits: &Limits,
+    decode: impl FnOnce(&Limits) -> Result<T, Exception>,
+) -> Option<Result<T, Exception>> {
+    let free = Limits {
+        value_count_max: limits.value_count_max.min(FREE_VALUE_COUNT),
+        inflated_len_max: limits.inflated_len_max.min(EXPANDED_FREE_LEN),
+        ..*limits
+    };
+    match decode(&free) {
+        Err(error) if error.class == ExceptionClass::Pyro(PyroClass::MessageTooLargeError) => None,
+        result => Some(result),
+    }
+}
 
-/// Lets one message expand at a time. The turn ends with the expansion: its caller counts or drops the result at once.
+/// Lets one message expand at a time. The turn ends with the expansion, so the caller must count or drop the result before
+/// it waits for anything.
 #[derive(Debug)]
 pub(in crate::pyro) struct Expansions {
     turn: Semaphore,
@@ -30,33 +44,29 @@ impl Expansions {
         }
     }
 
-    /// Returns the decoder's next message. If that may inflate to much, it waits for the turn first.
+    /// Returns the decoder's next message. If that inflates to much, it waits for the turn first.
     pub(super) async fn next_frame(
         &self,
         decoder: &mut FrameDecoder,
     ) -> Result<Option<Frame>, DecodeError> {
-        if decoder.next_compressed_len() <= COMPRESSED_FREE_LEN {
-            return decoder.next_frame();
+        let next = decoder.next_frame_within(EXPANDED_FREE_LEN)?;
+        if next.is_some() || !decoder.has_whole_frame() {
+            return Ok(next);
         }
         let _turn = Box::pin(self.turn.acquire()).await;
         decoder.next_frame()
     }
 
-    /// Returns the result of `decode` under `limits`. It tries much lower limits first, which need no turn.
+    /// Returns the result of `decode` under `limits`. If the payload expands much, it waits for the turn first.
     pub(super) async fn decode<T>(
         &self,
         limits: &Limits,
         decode: impl Fn(&Limits) -> Result<T, Exception>,
     ) -> Result<T, Exception> {
-        let free = Limits {
-            value_count_max: limits.value_count_max.min(FREE_VALUE_COUNT),
-            inflated_len_max: limits.inflated_len_max.min(COPIED_FREE_LEN),
-            ..*limits
-        };
-        if let Ok(decoded) = decode(&free) {
-            return Ok(decoded);
+        if let Some(result) = decode_if_small(limits, &decode) {
+            return result;
         }
-        let _turn = Box::pin(self.turn.acquire()).await;
+        let _turn = self.turn.acquire().await;
         decode(limits)
     }
 }
@@ -66,14 +76,12 @@ mod tests {
     use futures::FutureExt;
     use hearth_wire::frame::EncodeOptions;
     use hearth_wire::{Dialect, Family, MessageType, Serializer};
-    use rand::RngCore;
 
     use super::*;
 
-    /// Returns a decoder that holds a compressed message with about `len` bytes.
+    /// Returns a decoder that holds a compressed message, which inflates to `len` bytes.
     fn with_compressed(len: usize) -> FrameDecoder {
-        let mut payload = vec![0; 10_000];
-        rand::rng().fill_bytes(&mut payload[..len]);
+        let payload = vec![0; len];
         let options = EncodeOptions {
             compress: true,
             ..EncodeOptions::default()
@@ -86,7 +94,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_message_that_may_expand_much_waits_for_the_turn() {
+    async fn only_a_message_that_expands_much_waits_for_the_turn() {
         let expansions = Expansions::new();
         let inflates = |len| {
             let mut decoder = with_compressed(len);
@@ -102,9 +110,9 @@ mod tests {
             matches!(decoded, Some(Ok(_)))
         };
         let turn = expansions.turn.acquire().await;
-        assert!(inflates(100) && decodes(100));
-        assert!(!inflates(1000) && !decodes(FREE_VALUE_COUNT));
+        assert!(inflates(EXPANDED_FREE_LEN) && decodes(100));
+        assert!(!inflates(EXPANDED_FREE_LEN + 1) && !decodes(FREE_VALUE_COUNT));
         drop(turn);
-        assert!(inflates(1000) && decodes(FREE_VALUE_COUNT));
+        assert!(inflates(EXPANDED_FREE_LEN + 1) && decodes(FREE_VALUE_COUNT));
     }
 }
