@@ -25,8 +25,9 @@ flags=(--cfg fuzzing -Cdebug-assertions -Coverflow-checks -Cpasses=sancov-module
 flags+=(-Cllvm-args=-sanitizer-coverage-{level=4,inline-8bit-counters,pc-table,trace-compares})
 host=$(rustc --print host-tuple)
 directory=$(scripts/build/target_dir.sh)/fuzz
+# Optimising hearth-raft would take minutes, and the handshake spends its time in other crates.
 RUSTFLAGS=${flags[*]} scripts/cargo.sh build --quiet --locked --release --package hearth-fuzz --features targets \
-    --target "$host" --target-dir "$directory"
+    --target "$host" --target-dir "$directory" --config profile.release.package.hearth-raft.opt-level=0
 
 findings=$directory/findings
 mkdir -p "$findings"
