@@ -19,6 +19,8 @@ from lab.processes import LONG_PATIENCE, until
 
 pytestmark = [pytest.mark.slow, pytest.mark.machines(*VOTERS), pytest.mark.hosts("bench", "desk", "pc")]
 current, debian = pytest.mark.ansible, pytest.mark.ansible("debian")
+#: The option of `apply` that installs the `hearthd` of this build.
+THIS_PROGRAM = '--program "$(command -v hearthd)"'
 
 
 @pytest.mark.full
@@ -291,7 +293,7 @@ def test_a_cluster_of_0_5_0_is_upgraded_while_a_program_calls(lab, earlier):
 
     with Callers(lab, "bench", ["retry"]) as callers:
         callers.go()
-        assert apply(f"--program {shutil.which('hearthd')}").count("in place of hearthd 0.5.0") == 3
+        assert apply(THIS_PROGRAM).count("in place of hearthd 0.5.0") == 3
         calls = callers.calls()
     assert all(len(it) > 10 and not any(call["error"] for call in it) for it in calls.values()), calls
     assert '"0.5.0"' not in lab.nsctl("-o json cluster status")
@@ -300,13 +302,13 @@ def test_a_cluster_of_0_5_0_is_upgraded_while_a_program_calls(lab, earlier):
 @debian
 @pytest.mark.release("last")
 def test_hosts_that_the_last_release_has_set_up_are_upgraded(lab, earlier):
-    path = f"PATH={shlex.quote(earlier)}:$PATH"
+    path = f'PATH={shlex.quote(earlier)}:"$PATH"'
     nsctl(f"cluster init {' '.join(VOTERS)} --out lab {WITH_ADDRESS}", variables=path)
     apply(variables=path)
     lab.nsctl("register lab.lamp PYRO:lamp@bench:4002")
     version = f'"{nsctl("--version", variables=path).split()[-1]}"'
     assert lab.nsctl("-o json cluster status").count(version) == 3
-    assert "3 of 3; 1 may fail" in apply(f"--program {shutil.which('hearthd')}")
+    assert "3 of 3; 1 may fail" in apply(THIS_PROGRAM)
     assert version not in lab.nsctl("-o json cluster status")
     assert stops(lab) == [1, 1, 1]
     for host in VOTERS:
