@@ -300,8 +300,15 @@ def test_a_cluster_of_0_5_0_is_upgraded_while_a_program_calls(lab, earlier):
 
 
 @debian
-@pytest.mark.release("last")
-def test_hosts_that_the_last_release_has_set_up_are_upgraded(lab, earlier):
+@pytest.mark.parametrize(
+    "recorded_count",
+    [
+        pytest.param(2, id="last", marks=pytest.mark.release("last")),
+        # This release keeps no record of its runs.
+        pytest.param(1, id="7cedfdae", marks=[pytest.mark.release("7cedfdae"), pytest.mark.full]),
+    ],
+)
+def test_hosts_that_an_earlier_release_has_set_up_are_upgraded(lab, earlier, recorded_count):
     path = f'PATH={shlex.quote(earlier)}:"$PATH"'
     nsctl(f"cluster init {' '.join(VOTERS)} --out lab {WITH_ADDRESS}", variables=path)
     apply(variables=path)
@@ -311,8 +318,10 @@ def test_hosts_that_the_last_release_has_set_up_are_upgraded(lab, earlier):
     assert "3 of 3; 1 may fail" in apply(THIS_PROGRAM)
     assert version not in lab.nsctl("-o json cluster status")
     assert stops(lab) == [1, 1, 1]
+    runs = Path("lab/admin/applied.txt").read_text().splitlines(keepends=True)
+    assert len(runs) == recorded_count
     for host in VOTERS:
-        assert lab.run(host, "cat /etc/hearth/.applied") == Path("lab/admin/applied.txt").read_text()
+        assert lab.run(host, "cat /etc/hearth/.applied") == runs[-1]
         assert Path("lab/admin/apply/hearthd.service").read_text() in lab.run(host, "systemctl cat hearthd")
         assert lab.run(host, "systemctl show --value -p StateDirectory hearthd") == "\n"
     assert "PYRO:lamp" in lab.run("pc", f"nsctl -n {FLOATING} lookup lab.lamp")
