@@ -336,5 +336,13 @@ fn a_run_leaves_the_number_of_a_foreign_bridge_alone() {
         .map_while(Result::ok)
         .find(|line| line.contains(runs.path().to_str().unwrap()))
         .unwrap();
+    // The guardian needs the run's directory to find the node, and removes that directory last.
+    drop(victim);
+    let folder = Path::new(line.rsplit_once(' ').unwrap().1);
+    let deadline = Instant::now() + RECOVERY_TIMEOUT;
+    while folder.exists() {
+        assert!(Instant::now() < deadline, "left behind: {line}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
     assert!(line.ends_with("/2"), "{line}");
 }
