@@ -46,6 +46,47 @@ fn a_wait_begins_before_the_server_and_outlasts_its_restart() {
     assert_fails(&never_up.join().expect("no panic"), 5, "connection refused");
 }
 
+/// Waits for URIs at a server without names.
+fn assert_waits_for_uris(address: &str) {
+    let nsctl = |arguments: &[&str]| at(address, arguments, "");
+    let waits = ["PYRONAME:cam 1", "PYROMETA:cam, dome", "PYROMETA:a name"];
+    let waits = waits.map(|uri| Running::start(address, &["wait", uri, "--timeout", "0"]));
+    for waiting in &waits {
+        waiting.says("Waiting for");
+    }
+    nsctl(&["register", "cam 0", "PYRO:one_tag@h:1", "--meta", "cam"]).done();
+    let both_tags = ["--meta", "cam", "--meta", "dome"];
+    nsctl(&[&["register", "cam 1", URI], &both_tags[..]].concat()).done();
+    nsctl(&["register", "PYROMETA:a name", URI]).done();
+    for waiting in waits {
+        assert_eq!(waiting.line(), URI);
+        assert_eq!(waiting.finish().code, Some(0));
+    }
+    let found = nsctl(&["-o", "json", "wait", "PYROMETA:dome"]).done();
+    let found: Json = serde_json::from_str(&found).expect("JSON");
+    assert_eq!(found["name"], "cam 1");
+
+    let located = "PYRONAME:cam@neptune";
+    let refused = nsctl(&["wait", located, "--timeout", "0"]);
+    assert_fails(&refused, 2, "it has a location");
+    for name in [located, "PYRONAME:cam 1", "PYROMETA:dome", "PYROMETA:"] {
+        nsctl(&["register", name, "PYRO:spelled@h:1"]).done();
+        assert_eq!(nsctl(&["wait", name]).done(), "PYRO:spelled@h:1\n");
+    }
+    let absent = nsctl(&["wait", "PYROMETA:fan", "--timeout", "0.3"]);
+    assert_fails(&absent, 124, " within 0.3 s");
+}
+
+#[test]
+fn a_wait_takes_uris_and_finds_names_that_are_spelled_like_them() {
+    let port = reserved_port();
+    let node = Node::spawn(port, &[]);
+    node.wait_until_ready();
+    assert_waits_for_uris(&format!("127.0.0.1:{port}"));
+    let server = RealServer::start(&Python::find(), "pyro5-ns");
+    assert_waits_for_uris(&format!("127.0.0.1:{}", server.port()));
+}
+
 #[test]
 fn a_server_of_pyro_is_polled_and_lacks_the_rest() {
     let python = Python::find();
