@@ -92,9 +92,10 @@ def serve(
                 if standby:
                     station.stand_by(functools.partial(_served, elect, *named.popitem(), ttl, client, tags))
                 else:
-                    station.open(threading.Event(), ", ".join(named))
+                    station.gate.open(threading.Event())
                     handles = [running.enter_context(_served(publish, *it, tags, ttl, client)) for it in named.items()]
                     stop.withdraw = functools.partial(_close_all, handles)
+                    station.announce(", ".join(named))
             stop.is_in_call = functools.partial(station.gate.busy.__contains__, thread)
             if station.run(lambda: not stop.is_requested):
                 return
@@ -174,8 +175,8 @@ class _Station:
         if certificate is not None and uri.host and not certificate.covers(uri.host):
             log.warning("%s", certificate.complaint(uri.host))
 
-    def open(self, lost: threading.Event, names: str) -> None:
-        self.gate.open(lost)
+    def announce(self, names: str) -> None:
+        """Says that it serves. Scripts wait for this line, so the names must be registered by now."""
         log.info("serving %s at %s", names, self._location)
         if not log.hasHandlers():
             print(f"serving {names} at {self._location}", file=sys.stderr)
@@ -203,7 +204,8 @@ class _Station:
                     if self._is_closed.is_set():
                         return self._election.close()
                     with self._election as term:
-                        self.open(term.lost, term.name)
+                        self.gate.open(term.lost)
+                        self.announce(term.name)
                         term.lost.wait()
                         self.gate.close()
                         if not self._is_closed.is_set():

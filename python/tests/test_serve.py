@@ -5,7 +5,7 @@ import socket
 import Pyro5.api
 import pytest
 from conftest import reserved_port, start_python
-from faults import PATIENCE, Background, allows_for_stalls, both_pyros, errors, hung, single_node
+from faults import PATIENCE, Background, Tap, allows_for_stalls, both_pyros, errors, hung, single_node
 from processes import IS_WINDOWS, ask_to_stop, press_ctrl_c
 from test_handles import GREEN
 from test_start_ns import wait_until
@@ -54,6 +54,26 @@ def test_a_pool_has_a_name_for_each_worker_until_sigterm(start, pyro):
     assert {call.result() for call in calls} == {worker.pid for worker in workers}
     assert [(worker.stdout.read(), worker.wait()) for worker in workers] == [("returned\n", 0)] * 2
     assert ns.count() == 1
+
+
+def test_it_says_that_it_serves_only_when_clients_find_its_names(hearth_ns):
+    with Tap(hearth_ns) as tap:
+        tap.hold = b"register"
+        program = start_python(PROGRAM.format(module="Pyro5.api", name="thing", options=f"ns={tap.location!r}"))
+        try:
+            line = Background(program.stderr.readline)
+            wait_until(lambda: tap.count(b"register"))
+            line.thread.join(0.2)
+            assert line.thread.is_alive()
+            tap.released.set()
+            assert line.result().startswith("serving thing at ")
+            hearth.connect().lookup("thing")
+        finally:
+            program.kill()
+            program.communicate()
+    failing = start_python(PROGRAM.format(module="Pyro5.api", name="thing", options="ttl=1"))
+    log = failing.communicate()[1]
+    assert "invalid ttl 1" in log and "serving thing" not in log
 
 
 @both_pyros
