@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
+import re
 import time
-from typing import Any, Iterable, List, Tuple, Union, cast, overload
+from typing import Any, Iterable, Iterator, List, Tuple, Union, cast, overload
 
 from .changes import Watch, present
 from .cluster import Cluster
@@ -44,6 +46,10 @@ class Client:
 
     def __init__(self, nodes: Nodes) -> None:
         self._nodes = nodes
+
+    def __repr__(self) -> str:
+        given = ",".join(map(str, self._nodes.rotation.given)) or "the name server that Pyro locates"
+        return f"<hearth.Client of {given}>"
 
     def _read(self, target: str, method: str, /, *args: Any, **kwargs: Any) -> Any:
         return self._nodes.read(self._nodes.search(), target, method, *args, **kwargs)
@@ -136,17 +142,21 @@ class Client:
         if not isinstance(safe, int) and safe is not None:
             raise TypeError(f"invalid safe {safe!r}: expected a bool; pass tags as metadata=")
         if lease is None and if_revision is None:
-            self._write(NAME_SERVER, "register", name, uri_text(uri), safe, tag_list(metadata))
+            with explaining_uri(self._nodes, name, uri):
+                self._write(NAME_SERVER, "register", name, uri_text(uri), safe, tag_list(metadata))
             return None
         if safe and if_revision not in (None, ABSENT):
             raise ValueError(f"safe=True needs an absent name, and if_revision={if_revision!r} a registered one")
         condition = ABSENT if safe else if_revision
         args = (name, uri_text(uri), tag_list(metadata), lease, condition)
-        return cast(Record, self._write(REGISTRY, "register", *args))
+        with explaining_uri(self._nodes, name, uri):
+            return cast(Record, self._write(REGISTRY, "register", *args))
 
     def register_unique(self, prefix: str, uri: URI, metadata: Tags | None = None, lease: str | None = None) -> Record:
         """Registers a new name that starts with ``prefix``, and returns its record."""
-        return cast(Record, self._write(REGISTRY, "register_unique", prefix, uri_text(uri), tag_list(metadata), lease))
+        args = (prefix, uri_text(uri), tag_list(metadata), lease)
+        with explaining_uri(self._nodes, prefix, uri):
+            return cast(Record, self._write(REGISTRY, "register_unique", *args))
 
     def set_metadata(self, name: str, metadata: Tags | None) -> None:
         """Replaces the tags of a name."""
@@ -286,7 +296,8 @@ def connect(
         timeout: Seconds that a call keeps trying while no node serves it. A slow call at a working node has no limit.
         pyro: ``"Pyro4"`` or ``"Pyro5"``. By default the one that the program has imported; Pyro5 if both or neither.
         hmac_key: The HMAC key. It selects Pyro4.
-        learn: Also uses the other members of the cluster, so one host is enough. Turn it off behind a tunnel or NAT.
+        learn: Also uses the other members of the cluster, once a given node has answered. Turn it off behind a tunnel
+            or NAT.
     """
     if pyro not in (None, "Pyro4", "Pyro5"):
         raise ValueError(f"invalid pyro {pyro!r}: expected 'Pyro4' or 'Pyro5'")
@@ -356,11 +367,31 @@ def uri_text(uri: object) -> str:
     return str(uri)
 
 
+@contextlib.contextmanager
+def explaining_uri(nodes: Nodes, name: object, uri: object) -> Iterator[None]:
+    """Adds the value and the way out to the name server's error for an invalid URI, which has neither."""
+    try:
+        yield
+    except nodes.pyro.errors.PyroError as error:
+        if not str(error).startswith(("invalid uri", "invalid port in uri", "invalid ipv6 address")):
+            raise
+        hint = "a URI has the form PYRO:OBJECT_ID@HOST:PORT"
+        if address := re.fullmatch(r"(?:\w+://|PYRO:)?([^\s@]+@)?([^\s@]+:\d+)", str(uri)):
+            hint += f", here PYRO:{address[1] or 'OBJECT_ID@'}{address[2]}"
+        hint += "; the object's daemon.register() returns it"
+        if str(name).startswith("PYRO:"):
+            hint = "the name comes first, and then the URI"
+        raise type(error)(f"{error}: {str(uri)!r}; {hint}") from None
+
+
 def tag_list(tags: Tags | None) -> list[str] | None:
     """Returns tags in a form that every serializer can send."""
-    if isinstance(tags, (str, bytes)):
+    if tags is None:
+        return None
+    is_iterable = hasattr(type(tags), "__iter__") or hasattr(type(tags), "__getitem__")
+    if isinstance(tags, (str, bytes)) or not is_iterable:
         raise TypeError(f"invalid metadata {tags!r}: expected a list or a set of strings")
-    return None if tags is None else list(tags)
+    return list(tags)
 
 
 def seconds(what: str, value: object, minimum: float) -> float:

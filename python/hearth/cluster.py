@@ -50,6 +50,10 @@ class Cluster:
                 self.close()
                 raise
 
+    def __repr__(self) -> str:
+        running = sum(node.is_running for node in self.nodes)
+        return f"<hearth.Cluster at {','.join(node.location for node in self.nodes)}: {running} running>"
+
     def _found(self, size: int, folder: str, environment: Mapping[str, str] | None) -> None:
         os.makedirs(folder, exist_ok=True)
         ports = self._reserve_ports(2 * size)

@@ -22,6 +22,7 @@ class Handle(abc.ABC):
         """The name."""
         self._state = "not started"
         self._is_closed = threads.Event()
+        self._has_block = False
 
     @abc.abstractmethod
     def _open(self) -> None: ...
@@ -54,6 +55,7 @@ class Handle(abc.ABC):
             exits.discard(self.close)
 
     def __enter__(self: Self) -> Self:
+        self._has_block = True
         return self.start()
 
     def __exit__(self, *_: object) -> None:

@@ -8,12 +8,13 @@ import math
 import os
 import threading
 import time
+import weakref
 from typing import Any, Callable, cast
 
-from . import threads
+from . import exits, threads
 from .addresses import is_own, repaired_host, warn_if_unusable
 from .changes import Watch, present
-from .client import ABSENT, NameServer, nodes_of, seconds, tag_list, uri_text
+from .client import ABSENT, NameServer, explaining_uri, nodes_of, seconds, tag_list, uri_text
 from .connection import THROTTLED
 from .endpoints import Endpoint
 from .failover import OUTCOME_UNKNOWN, PATIENCE, TRY_ELSEWHERE, Denied, Search, log
@@ -37,6 +38,11 @@ _PAUSE = 0.2
 _RIVAL_TIMEOUT = 1.0
 #: More than the commands in one log entry, whose position is the second part of a revision.
 _POSITION_COUNT = 1000
+
+#: The claims of this process, each with its handle.
+_claims: dict[_Claim, weakref.ref[_Holder]] = {}
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_claims.clear)
 
 
 class Term:
@@ -79,6 +85,7 @@ class _Holder(Handle):
     def _open(self) -> None:
         ns, uri, metadata, ttl = self._arguments
         claim = self._claim = _Claim(nodes_of(ns, uri), self.name, uri, metadata, ttl, self._is_closed)
+        _claims[claim] = weakref.ref(self)
         try:
             record = self._take(claim)
             claim.start(lambda: warn_if_unusable(claim.nodes, claim.name, record["uri"], self._cure)).join(_PAUSE)
@@ -104,6 +111,9 @@ class Publication(_Holder):
                 unknown = f"{OUTCOME_UNKNOWN}no node has confirmed the registration of {claim.name}"
                 raise claim.errors.NamingError(claim.refusal or unknown)
         claim.start(lambda: _keep_published(claim))
+        # After a block, the name is meant to return to the handle that had it before.
+        if not self._has_block:
+            _replace_earlier(claim)
         return record
 
 
@@ -139,11 +149,13 @@ def publish(name: str, uri: URI, metadata: Tags | None = None, ttl: float = 10, 
     - A thread renews the lease every third of ``ttl``, and at least every 10 seconds. It registers the name again
       whenever it is absent.
     - If another program has overwritten the name, that registration stays, also when the block ends.
+    - If you call ``start()`` for a name again, as when a notebook's cell runs twice, the earlier handle ends once no
+      variable refers to it.
     - Leaving the block revokes the lease. If that fails, or a signal kills the program, the name expires.
     - After a fork, the name remains the parent's. A daemon must fork before it enters the block.
 
-    Raises ``ValueError`` for a ``ttl`` below 2 seconds or above a week, ``TypeError`` for a name or tags of the wrong
-    type, and Pyro's ``PyroError`` for an invalid URI. The start raises ``CommunicationError`` if it reaches no node,
+    The start raises ``ValueError`` for a ``ttl`` below 2 seconds or above a week, ``TypeError`` for a name or tags of
+    the wrong type, and Pyro's ``PyroError`` for an invalid URI. It raises ``CommunicationError`` if it reaches no node,
     and a ``NamingError`` that starts with ``denied: `` if the access rules forbid the name.
     """
     return Publication(name, uri, metadata, ttl, ns)
@@ -198,6 +210,10 @@ class _Claim:
         """True from the time at which it registers its name again for a new address."""
         self.is_standby = False
         """True if others may have been woken with it, so that its next request for a lease gives way to theirs."""
+        self.is_replaced = False
+        """True from the time at which a later handle of this process has taken the name, until it has it back."""
+        self.starter = threading.current_thread()
+        """The thread that has started its handle."""
         #: The address of this machine that ``--repair-addresses`` has put into the URI.
         self._address: str | None = None
         self._changes: Watch | None = None
@@ -231,7 +247,8 @@ class _Claim:
 
     def register(self, if_revision: str | None, timeout: float) -> Record | None:
         """Registers the name and returns its record, or ``None`` if it is worth another try."""
-        record = self._register(if_revision, timeout)
+        with explaining_uri(self.nodes, self.name, self._entry[1]):
+            record = self._register(if_revision, timeout)
         if record is not None:
             self._address = repaired_host(self.nodes, self._entry[1], record["uri"])
         return record
@@ -362,12 +379,38 @@ class _Claim:
         """Stops the threads and revokes the lease. In a forked child, the name remains the parent's."""
         if os.getpid() != self._pid:
             return
+        self.is_closed.set()
+        _claims.pop(self, None)
         if self._changes is not None:
             self._changes.close()
         self.revoke()
+        exits.discard(self.close)
         for thread in self._threads:
             if thread is not threading.current_thread():
                 thread.join(PATIENCE)
+
+
+def _replace_earlier(later: _Claim) -> None:
+    """Lets the earlier publications of a name end when the program drops their handles."""
+    for claim, reference in _claims.copy().items():
+        handle = reference()
+        if claim is later or claim.name != later.name or claim.lease is None or not isinstance(handle, Publication):
+            continue
+        try:
+            # The same name may be published at another name server, which does not know this lease.
+            later.nodes.read(later.nodes.search(), REGISTRY, "renew_lease", claim.lease)
+        except later.errors.PyroError:
+            continue
+        claim.is_replaced = True
+        # The list for the exit would keep the handle alive.
+        exits.add(claim.close)
+        exits.discard(handle.close)
+
+
+def _is_forgotten(claim: _Claim) -> bool:
+    """Returns true if a later handle has replaced the claim, and the program can no longer close it."""
+    reference = _claims.get(claim)
+    return claim.is_replaced and reference is not None and reference() is None
 
 
 def _keep_published(claim: _Claim) -> None:
@@ -377,9 +420,14 @@ def _keep_published(claim: _Claim) -> None:
         try:
             claim.renew(claim.interval)
             record = claim.look(claim.interval)
-            if record is None:
+            if _is_forgotten(claim):
+                claim.close()
+            elif record is None:
                 if claim.register(ABSENT, claim.interval) is not None:
+                    claim.is_replaced = False
                     log.warning("%s was absent and is registered again", claim.name)
+            elif claim.is_replaced:
+                problem = "a later handle of this process has replaced it; close the earlier one if it is done"
             elif claim.lease is None or record["lease"] != claim.lease:
                 problem = f"it is now registered as {record['uri']} outside of this block"
             else:
@@ -471,10 +519,14 @@ def _next_event(claim: _Claim, changes: Watch, timeout: float) -> str | None:
 
 
 def _log_holder(record: Record) -> str:
-    reason = f"held by {record['uri']}"
+    own_leases = [claim.lease for claim in _claims.copy() if claim.starter is threading.current_thread()]
+    remark = ""
     if record["lease"] is None:
-        reason += " without a lease; remove the name if its program has exited"
-    (log.info if record["lease"] else log.warning)("waiting for %s: %s", record["name"], reason)
+        remark = " without a lease; remove the name if its program has exited"
+    elif record["lease"] in own_leases:
+        remark = " through an earlier handle of this thread; close that handle first"
+    reason = f"held by {record['uri']}{remark}"
+    (log.warning if remark else log.info)("waiting for %s: %s", record["name"], reason)
     return reason
 
 

@@ -65,6 +65,10 @@ class Server:
         self.announcement: list[str] = []
         """The lines that the server printed when it began to serve, as ``pyro4-ns`` prints them."""
 
+    def __repr__(self) -> str:
+        place = f" at {self.location}" if self.location else ""
+        return f"<hearth.Server{place}: {'running' if self.is_running else 'not running'}>"
+
     def start(self, timeout: float | None = None) -> None:
         """Starts the server and returns when it serves. After a stop, it listens on the same port again.
 

@@ -1,11 +1,26 @@
 """The handles of `publish` and `elect`, in the processes that people have."""
 
 import asyncio
+import contextlib
+import itertools
 import signal
+import threading
+import weakref
 
 import pytest
 from conftest import start_python
-from faults import PATIENCE, PATIENT, URI, Background, errors, single_node, stock_proxy
+from faults import (
+    OTHER_URI,
+    PATIENCE,
+    PATIENT,
+    URI,
+    Background,
+    both_pyros,
+    endpoints,
+    errors,
+    single_node,
+    stock_proxy,
+)
 from processes import IS_WINDOWS, needs
 from test_start_ns import wait_until
 
@@ -126,3 +141,65 @@ def test_a_call_that_holds_the_gil_is_logged(hearth_ns):
         f"    {sleep}\n    time.sleep(1)\n    hearth.wait_for('a')"
     )
     assert "held the GIL" in program.communicate(timeout=PATIENCE)[1]
+
+
+def keepers(name):
+    return [thread for thread in threading.enumerate() if thread.name == f"hearth-{name}"]
+
+
+def test_a_cell_that_runs_again_leaves_no_handle_behind(hearth_ns, patient):
+    ns = hearth.connect()
+    for uri in URI, URI, OTHER_URI:
+        handle = hearth.publish("lamp", uri, ttl=2).start()
+    handle.close()
+    wait_until(lambda: not keepers("lamp"))
+    assert ns.list("lamp") == {}
+
+
+@pytest.mark.parametrize("earlier", ["block", "kept", "dropped before a block", "dropped at another server"])
+def test_other_earlier_handles_get_their_name_back(hearth_ns, patient, earlier):
+    with single_node() as other, contextlib.ExitStack() as stack:
+        ns = hearth.connect(other if "another" in earlier else None)
+        handle = hearth.publish("lamp", URI, ttl=2, ns=ns)
+        stack.enter_context(handle) if earlier == "block" else handle.start()
+        reference = weakref.ref(handle)
+        stack.callback(lambda: reference() and reference().close())
+        if earlier != "kept":
+            del handle
+        if earlier == "dropped before a block":
+            with hearth.publish("lamp", OTHER_URI):
+                pass
+        else:
+            hearth.publish("lamp", OTHER_URI).start().close()
+        ns.remove("lamp")
+        assert ns.wait("lamp", PATIENCE)["uri"] == URI
+
+
+def test_a_standby_says_that_it_waits_for_its_own_thread(hearth_ns, patient, caplog):
+    with hearth.elect("a", URI, ttl=600), pytest.raises(NamingError, match="^timed out: "):
+        hearth.elect("a", URI, timeout=3).start()
+    assert "through an earlier handle of this thread" in caplog.text
+
+
+@both_pyros
+def test_mistaken_arguments_are_named(hearth_ns, patient, pyro):
+    ns = hearth.connect(pyro=pyro)
+    registrations = [ns.register, ns.register_unique, lambda *given: hearth.publish(*given, ns=ns).start()]
+    hints = {
+        ("a", "localhost:1"): "invalid uri: 'localhost:1'; .*, here PYRO:OBJECT_ID@localhost:1; ",
+        ("a", "lamp@bench:1"): "invalid uri: 'lamp@bench:1'; .*, here PYRO:lamp@bench:1; ",
+        ("a", "PYRO:lamp@bench"): "invalid port in uri.*'PYRO:lamp@bench'; a URI has the form",
+        (URI, "a"): "invalid uri: 'a'; the name comes first",
+    }
+    for register, (arguments, hint) in itertools.product(registrations, hints.items()):
+        with pytest.raises(errors(pyro).PyroError, match=hint):
+            register(*arguments)
+    with pytest.raises(TypeError, match="invalid metadata 30"):
+        hearth.publish("a", URI, 30).start()
+
+
+def test_clients_and_servers_show_their_addresses(hearth_ns, cluster):
+    assert repr(hearth.connect("alpha,beta:1")) == f"<hearth.Client of alpha:{hearth_ns.port},beta:1>"
+    assert repr(hearth_ns) == f"<hearth.Server at {hearth_ns.location}: running>"
+    assert repr(hearth.Server()) == "<hearth.Server: not running>"
+    assert repr(cluster) == f"<hearth.Cluster at {endpoints(*cluster.nodes)}: 3 running>"
