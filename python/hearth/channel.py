@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import select
 import selectors
 import socket
 import sys
@@ -27,6 +28,17 @@ def readable(sockets: list[socket.socket], timeout: float | None) -> list[socket
         return [key.data for key, _ in selector.select(timeout)]
 
 
+def is_readable(sock: socket.socket, timeout: float = 0) -> bool:
+    """As :func:`readable` for one socket, which may also have been closed here. It is quick enough for each call."""
+    if sock.fileno() < 0:
+        return True
+    if not hasattr(select, "poll"):
+        return bool(readable([sock], timeout))
+    poller = select.poll()
+    poller.register(sock, select.POLLIN)
+    return bool(poller.poll(1000 * timeout))
+
+
 def open_socket(endpoint: Endpoint, patience: float, timeout: float) -> socket.socket:
     """Connects within ``patience`` seconds. The connection closes within ``timeout`` if its packets vanish."""
     if endpoint.port is None:
@@ -42,15 +54,31 @@ def open_socket(endpoint: Endpoint, patience: float, timeout: float) -> socket.s
         raise OSError("the host name does not resolve")
     sock = socket.create_connection((endpoint.address, endpoint.port), patience)
     half = max(int(min(0.7 * timeout, _LOSS_MAX) / 2), 1)
-    named = {"TCP_NODELAY": 1, "TCP_KEEPIDLE": half, "TCP_KEEPALIVE": half, "TCP_KEEPINTVL": 1, "TCP_KEEPCNT": half}
-    options = [(getattr(socket, name), value) for name, value in named.items() if hasattr(socket, name)]
-    if _RETRANSMISSION_LIMIT:
-        options.append((_RETRANSMISSION_LIMIT[0], 2 * half * _RETRANSMISSION_LIMIT[1]))
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for option, value in options:
-        with contextlib.suppress(OSError):
-            sock.setsockopt(socket.IPPROTO_TCP, option, value)
+    _try_option(sock, socket.TCP_NODELAY, 1)
+    keep_alive(sock, half)
+    limit_retransmissions(sock, 2 * half)
     return sock
+
+
+def keep_alive(sock: socket.socket, seconds: int) -> None:
+    """Probes a connection that has been idle for that long, and closes it if the probes vanish for as long again."""
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    options = {"TCP_KEEPIDLE": seconds, "TCP_KEEPALIVE": seconds, "TCP_KEEPINTVL": 1, "TCP_KEEPCNT": seconds}
+    for name, value in options.items():
+        if hasattr(socket, name):
+            _try_option(sock, getattr(socket, name), value)
+
+
+def limit_retransmissions(sock: socket.socket, seconds: int) -> None:
+    """Closes a connection whose data stays unacknowledged for that long."""
+    if _RETRANSMISSION_LIMIT:
+        option, units_per_second = _RETRANSMISSION_LIMIT
+        _try_option(sock, option, seconds * units_per_second)
+
+
+def _try_option(sock: socket.socket, option: int, value: int) -> None:
+    with contextlib.suppress(OSError):
+        sock.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
 def shut_down(sock: socket.socket, how: int = socket.SHUT_RDWR) -> None:
@@ -74,33 +102,46 @@ class Channel:
 
     def send(self, data: bytes) -> None:
         """Sends all of ``data``."""
-        rest = memoryview(data)
+        rest, silence_count = memoryview(data), 0
         while rest:
             try:
                 rest = rest[self.socket.send(rest[:_CHUNK_LEN_MAX]) :]
+                silence_count = 0
             except socket.timeout as error:
-                self._wait_on(error)
+                silence_count += 1
+                self._wait_on(error, silence_count)
 
     def receive(self, length: int) -> bytes:
         """Returns exactly ``length`` bytes."""
         chunks = []
         while length:
+            chunks.append(self.receive_some(min(length, _CHUNK_LEN_MAX)))
+            length -= len(chunks[-1])
+        return b"".join(chunks)
+
+    def receive_some(self, length_max: int) -> bytes:
+        """Returns at least one byte."""
+        silence_count = 0
+        while True:
             try:
-                chunk = self.socket.recv(min(length, _CHUNK_LEN_MAX))
+                chunk = self.socket.recv(length_max)
             except socket.timeout as error:
-                self._wait_on(error)
+                silence_count += 1
+                self._wait_on(error, silence_count)
                 continue
             if not chunk:
                 raise ConnectionError("the connection closed")
-            chunks.append(chunk)
-            length -= len(chunk)
-        return b"".join(chunks)
+            return chunk
 
-    def _wait_on(self, error: OSError) -> None:
+    def _wait_on(self, error: OSError, silence_count: int) -> None:
         reraise_interruption(error)
         # With a number, it is the system that has given up the connection.
         if error.errno is not None:
             raise error
+        self._after_silence(silence_count)
+
+    def _after_silence(self, count: int) -> None:
+        """Is called when the timeout of the socket has passed for ``count`` times in a row."""
         self.on_silence()
 
     def interrupt(self) -> None:

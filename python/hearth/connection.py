@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import importlib
 import os
 import weakref
 from typing import Any, Callable, Mapping, Sequence
 
-from .channel import Channel, give_up, open_socket, readable
+from .channel import Channel, give_up, is_readable, open_socket
 from .endpoints import Endpoint
 from .failover import TRY_ELSEWHERE, Declined, NodeFailure, refusal
+from .handshake import handshake_of
 from .interruptions import reraise_interruption
 from .pyro import Family
 from .rotation import NAME_SERVER
@@ -45,15 +45,18 @@ class Connection:
         self._proxy = pyro.Proxy(f"PYRO:{NAME_SERVER}@{endpoint}")
         for name, value in settings.items():
             setattr(self._proxy, name, value)
-        sockets, transport = importlib.import_module(f"{pyro.name}.socketutil"), None
+        transport = None
         try:
-            transport = sockets.SocketConnection(open_socket(endpoint, patience, timeout), NAME_SERVER)
-            if endpoint.port is not None and (context := tls() if tls else _tls_context(pyro, sockets)):
+            transport = pyro.sockets.SocketConnection(open_socket(endpoint, patience, timeout), NAME_SERVER)
+            if endpoint.port is not None and (context := tls() if tls else pyro.tls_context()):
                 transport.sock = context.wrap_socket(transport.sock, server_hostname=endpoint.host)
             self.channel = Channel(transport.sock)
             _connections.add(self)
             transport.send, transport.recv = self.channel.send, self.channel.receive
-            (_greet_as_pyro4 if pyro.name == "Pyro4" else _greet_as_pyro5)(self._proxy, transport)
+            handshake = handshake_of(pyro, self._proxy, NAME_SERVER, asks_for_metadata=False)
+            transport.send(handshake.request)
+            if (reason := handshake.rejection(handshake.receive(transport))) is not None:
+                raise ConnectionError(f"connection rejected: {reason}")
         except (OSError, pyro.errors.PyroError) as error:
             if transport is not None:
                 transport.sock.close()
@@ -102,44 +105,11 @@ class Connection:
     @property
     def is_open(self) -> bool:
         """False once either side has closed it. Only meaningful between calls."""
-        return self.channel.socket.fileno() >= 0 and not readable([self.channel.socket], 0)
+        return not is_readable(self.channel.socket)
 
     def close(self) -> None:
         """Closes the socket of this process."""
         self.channel.socket.close()
-
-
-def _tls_context(pyro: Family, sockets: Any) -> Any:
-    if not pyro.config.SSL:
-        return None
-    create, config = sockets.getSSLcontext if pyro.name == "Pyro4" else sockets.get_ssl_context, pyro.config
-    files = {"clientcert": config.SSL_CLIENTCERT, "clientkey": config.SSL_CLIENTKEY, "cacerts": config.SSL_CACERTS}
-    return create(**files, keypassword=config.SSL_CLIENTKEYPASSWD)
-
-
-def _greet_as_pyro4(proxy: Any, transport: Any) -> None:
-    from Pyro4 import config, message, util
-
-    codec, key = util.get_serializer(proxy._pyroSerializer or config.SERIALIZER), proxy._pyroHmacKey
-    hello = codec.dumps({"handshake": proxy._pyroHandshake})
-    transport.send(message.Message(message.MSG_CONNECT, hello, codec.serializer_id, 0, 0, hmac_key=key).to_bytes())
-    reply = message.Message.recv(transport, [message.MSG_CONNECTOK, message.MSG_CONNECTFAIL], hmac_key=key)
-    if reply.type != message.MSG_CONNECTOK:
-        codec = util.get_serializer_by_id(reply.serializer_id)
-        reason = codec.deserializeData(reply.data, reply.flags & message.FLAGS_COMPRESSED)
-        raise ConnectionError(f"connection rejected: {reason}")
-
-
-def _greet_as_pyro5(proxy: Any, transport: Any) -> None:
-    from Pyro5 import config, protocol, serializers
-
-    codec = serializers.serializers[proxy._pyroSerializer or config.SERIALIZER]
-    hello = codec.dumps({"handshake": proxy._pyroHandshake, "object": NAME_SERVER})
-    transport.send(protocol.SendingMessage(protocol.MSG_CONNECT, 0, 0, codec.serializer_id, hello).data)
-    reply = protocol.recv_stub(transport, [protocol.MSG_CONNECTOK, protocol.MSG_CONNECTFAIL])
-    if reply.type != protocol.MSG_CONNECTOK:
-        reason = serializers.serializers_by_id[reply.serializer_id].loads(reply.data)
-        raise ConnectionError(f"connection rejected: {reason}")
 
 
 _connections: weakref.WeakSet[Connection] = weakref.WeakSet()

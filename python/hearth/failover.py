@@ -93,7 +93,8 @@ class Search:
         self._stop = stop or threading.Event()
         self._first = first
         self._failing_since = time.monotonic()
-        self._was_serving = False
+        #: True once the current node has passed a check during a slow call.
+        self.was_serving = False
 
     def __iter__(self) -> Iterator[Endpoint]:
         pause, has_warned = _PAUSE_MIN, False
@@ -104,7 +105,7 @@ class Search:
                 yield endpoint
                 if self._stop.is_set() or (pause > _PAUSE_MIN and self.has_timed_out):
                     return
-            if self.has_timed_out or self._is_rejected():
+            if self.has_timed_out or self.is_rejected():
                 return
             if not has_warned and time.monotonic() - self._failing_since > _WARNING_DELAY:
                 has_warned = True
@@ -121,7 +122,8 @@ class Search:
     def _seconds_left(self) -> float:
         return min(self._failing_since + self._timeout, self._deadline) - time.monotonic()
 
-    def _is_rejected(self) -> bool:
+    def is_rejected(self) -> bool:
+        """Returns true if each node that was tried has refused the handshake."""
         # A node need not listen at each address of its name.
         rejecting = {str(node) for node, failure in self.failures.items() if isinstance(failure, Rejected)}
         return bool(rejecting) and rejecting == set(map(str, self.failures))
@@ -138,9 +140,9 @@ class Search:
         self.failures[endpoint] = type(failure)(str(failure))
         self._rotation.failed(endpoint)
         # The time that a call has waited at a working node is no time of failure.
-        if self._was_serving and not isinstance(failure, Declined):
+        if self.was_serving and not isinstance(failure, Declined):
             self._failing_since = time.monotonic()
-        self._was_serving = False
+        self.was_serving = False
 
     def checking(self, check: Callable[[], None], grace: float = 0) -> Callable[[], None]:
         """Returns a function for ``Channel.on_silence``, which tells a slow call from a node that has failed.
@@ -167,7 +169,7 @@ class Search:
                 if time.monotonic() - passed_at >= grace:
                     raise
                 return
-            passed_at, self._was_serving = time.monotonic(), True
+            passed_at, self.was_serving = time.monotonic(), True
 
         return on_silence
 
@@ -178,7 +180,7 @@ class Search:
 
     def advice(self, timeout: float) -> str:
         """Returns the end of the error, which is empty unless the search has run out of the client's ``timeout``."""
-        if timeout != self._timeout or time.monotonic() < self._failing_since + timeout or self._is_rejected():
+        if timeout != self._timeout or time.monotonic() < self._failing_since + timeout or self.is_rejected():
             return ""
         return (
             f" (gave up after {timeout:g} s; to wait at a boot, first call hearth.wait_for('Pyro.NameServer'),"

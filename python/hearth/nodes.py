@@ -53,7 +53,7 @@ class Nodes:
         #: The key with which Pyro4 signs the messages.
         self.hmac_key: str | bytes | None = settings.get("_pyroHmacKey")
         self.rotation = Rotation(endpoints, ask) if endpoints else _Located(pyro, self.hmac_key, ask, learn)
-        self._settings = settings
+        self.settings = settings
         # The operations of a deque are atomic. A lock could be held at the moment of a fork.
         self._idle: dict[Endpoint, collections.deque[Connection]] = {}
 
@@ -189,7 +189,7 @@ class Nodes:
                 if connection.is_open:
                     return connection
                 connection.close()
-        connection = Connection(self.pyro, endpoint, self._settings, patience, self.timeout)
+        connection = Connection(self.pyro, endpoint, self.settings, patience, self.timeout)
         if self.rotation.is_learned(endpoint):
             self.rotation.verify(lambda target, method: connection.call(target, method, (), {}, patience))
         elif self.rotation.run is None and isinstance(self.rotation, _Located):

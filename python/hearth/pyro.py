@@ -53,8 +53,22 @@ class Family:
         self.config: Any = package.config
         #: The class ``URI``.
         self.URI: Any = importlib.import_module(f"{name}.core").URI
+        client = importlib.import_module(_CLIENT_MODULES[name])
         #: The class ``Proxy``.
-        self.Proxy: Any = importlib.import_module(_CLIENT_MODULES[name]).Proxy
+        self.Proxy: Any = client.Proxy
+        #: ``current_context``, which has the annotations of each thread's calls.
+        self.context: Any = getattr(client, "current_context", None) or package.core.current_context
+        #: The module ``socketutil``.
+        self.sockets: Any = client.socketutil
+
+    def tls_context(self) -> Any:
+        """Returns Pyro's context for the connections of clients, or ``None`` without TLS."""
+        config = self.config
+        if not config.SSL:
+            return None
+        create = self.sockets.getSSLcontext if self.name == "Pyro4" else self.sockets.get_ssl_context
+        files = {"clientcert": config.SSL_CLIENTCERT, "clientkey": config.SSL_CLIENTKEY, "cacerts": config.SSL_CACERTS}
+        return create(**files, keypassword=config.SSL_CLIENTKEYPASSWD)
 
     def locate(self, hmac_key: str | bytes | None) -> Any:
         """Returns a proxy for the name server that Pyro finds."""
@@ -111,5 +125,10 @@ def family(preferred: str) -> Family | None:
 
 def family_name_of(value: object) -> str | None:
     """Returns ``Pyro4`` or ``Pyro5`` for a proxy, a URI or another object of that package."""
-    packages = (base.__module__.partition(".")[0] for base in type(value).__mro__)
+    return family_name_of_class(type(value))
+
+
+def family_name_of_class(cls: type) -> str | None:
+    """Returns ``Pyro4`` or ``Pyro5`` for a class of that package, or a subclass."""
+    packages = (base.__module__.partition(".")[0] for base in cls.__mro__)
     return next((package for package in packages if package in _CLIENT_MODULES), None)

@@ -92,6 +92,9 @@ def start(name: str, work: Callable[[], object]) -> threading.Thread:
 
 def in_thread(name: str, work: Callable[[], object]) -> threading.Thread | None:
     """Starts a thread, unless the interpreter is exiting or has too many."""
+    # Before Python 3.12, the start of a thread would hang now.
+    if sys.is_finalizing():
+        return None
     try:
         return start(name, work)
     except RuntimeError:
