@@ -58,8 +58,8 @@ class Gate:
         self._lock = threading.RLock()
         #: Each connection, and the end of the term in which it was made.
         self._connections: weakref.WeakKeyDictionary[Any, threading.Event] = weakref.WeakKeyDictionary()
-        #: The threads that have begun a request, and not yet answered it.
-        self.busy: set[int] = set()
+        #: The threads that have begun a request, and not yet answered it, with its connection.
+        self.busy: dict[int, Any] = {}
         _watch_calls(pyro.name)
         daemon._handshake = functools.partial(self._admit, daemon._handshake)
         daemon.handleRequest = functools.partial(self._handle, daemon.handleRequest)
@@ -85,7 +85,7 @@ class Gate:
         def check() -> None:
             # It counts before it looks, so that `close` cannot miss it. A batch that has begun may finish.
             has_begun = thread in self.busy
-            self.busy.add(thread)
+            self.busy.setdefault(thread, connection)
             if lost.is_set() or not (has_begun or self._is_open.is_set()):
                 raise self._errors.ConnectionClosedError("this server does not hold its name")
 
@@ -97,25 +97,32 @@ class Gate:
                 _checks[thread] = outer
             else:
                 _checks.pop(thread, None)
-                self.busy.discard(thread)
+                self.busy.pop(thread, None)
 
     def close(self) -> None:
         """Closes all connections. Unless the term is lost, running calls may finish within the ttl."""
         self._is_open.clear()
         deadline = time.monotonic() + self._ttl
         try:
-            while self._is_in_use() and time.monotonic() < deadline and not self._lost.wait(_TICK):
-                pass
+            while (in_use := self._connections_in_use()) and time.monotonic() < deadline:
+                # A caller that learns of the end before its next call can send that call to another worker.
+                self._shut_down_all_but(in_use)
+                if self._lost.wait(_TICK):
+                    break
         finally:
             self._lost.set()
-            with self._lock:
-                connections = list(self._connections)
-            for connection in connections:
+            self._shut_down_all_but([])
+
+    def _shut_down_all_but(self, kept: list[Any]) -> None:
+        with self._lock:
+            connections = list(self._connections)
+        for connection in connections:
+            if connection not in kept:
                 shut_down(connection.sock)
 
-    def _is_in_use(self) -> bool:
-        if self.busy:
-            return True
+    def _connections_in_use(self) -> list[Any]:
+        requests = list(self.busy.copy().values())
         # Pyro runs each oneway call in a thread of its own, which it starts before the request ends.
         contexts = [getattr(thread, "parent_context", {}) for thread in threading.enumerate()]
-        return any(isinstance(context, dict) and context.get("client") in self._connections for context in contexts)
+        clients = [context.get("client") for context in contexts if isinstance(context, dict)]
+        return requests + [client for client in clients if client in self._connections]
