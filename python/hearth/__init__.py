@@ -1,8 +1,22 @@
 """Hearth, the replicated name server for Pyro4 and Pyro5, for Python programs.
 
->>> import hearth
->>> uri, daemon, _ = hearth.start_ns(port=0)
->>> daemon.close()
+Each worker of a pool serves under a name that lasts as long as it runs::
+
+    hearth.serve({Squarer: "squarer."}, unique=True, metadata={"squarer"})
+
+A caller reaches a living worker, also while workers and nodes of the name server fail::
+
+    hearth.Proxy("PYROMETA:squarer").square(3)
+
+Begin with the help of one of these, as in ``help(hearth.serve)``:
+
+- ``serve`` runs a Pyro daemon, and keeps the names of its objects registered.
+- ``Proxy`` is Pyro's proxy, whose calls go to a living object.
+- ``publish`` keeps a name registered while a block of code runs.
+- ``elect`` waits until a name is free and holds it, for a standby.
+- ``wait_for`` waits until a name is registered, and ``watch`` yields the changes.
+- ``connect`` returns a client of the name server that moves to another node when one fails.
+- ``start_ns`` starts a name server, as Pyro's function of that name does.
 """
 
 from .changes import Watch
@@ -10,6 +24,7 @@ from .client import Client, connect, wait_for, watch
 from .cluster import Cluster
 from .leases import Election, Publication, Term, elect, publish
 from .naming import BroadcastServer, NameServerDaemon, start_ns, start_ns_loop, startNS, startNSloop
+from .object_proxy import Proxy
 from .programs import program
 from .records import Change, ChangePage, Record, RecordPage
 from .server import ConfigurationError, HearthError, Server, ServerError
@@ -26,6 +41,7 @@ __all__ = [
     "Election",
     "HearthError",
     "NameServerDaemon",
+    "Proxy",
     "Publication",
     "Record",
     "RecordPage",

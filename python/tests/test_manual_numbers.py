@@ -153,6 +153,8 @@ CLAIMS = {
         a data directory | {NOTICE_TIMEOUT@PORT_TIMEOUT}; up to {STOP_TIMEOUT@PORT_TIMEOUT}
         the HTTP port | {DRAIN_TIMEOUT@PORT_TIMEOUT}
         a Unix socket | {PORT_TIMEOUT}
+        After {_HEAD_START} the proxy…last for {_SILENCE_AGE_MAX}…at least {_ANSWER_TIME_MIN}
+        After {_LOSS_MAX@_READ_AHEAD_LEN} without a packet
     """,
 }
 

@@ -20,6 +20,9 @@ MAIN_USES = [
     "test_leases.py::test_holders_take_turns_with_growing_tokens",
     "test_changes.py::test_a_lost_item_comes_again_and_a_new_registry_is_a_reset",
     "test_serve.py::test_a_pool_has_a_name_for_each_worker_until_sigterm",
+    "test_object_proxy.py::test_a_kept_proxy_moves_before_it_sends_and_never_after",
+    "test_object_proxy.py::test_a_frozen_worker_is_left_out_and_gets_one_connection",
+    "test_object_proxy_beside_pyro.py::test_calls_and_settings",
     "test_proxy.py::test_the_name_server_is_at_the_proxy_and_batches_pass",
     "test_start_ns.py::test_it_returns_what_pyro_returns",
 ]

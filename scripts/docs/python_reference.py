@@ -19,7 +19,7 @@ PAGE = "docs/reference/python.md"
 SCRIPT = "scripts/docs/python_reference.py"
 MARKER = f"<!-- {SCRIPT} generates the rest of this page from the docstrings. -->"
 SECTIONS = {
-    "Living names": "serve publish elect wait_for watch Publication Election Term Watch",
+    "Living names": "serve Proxy publish elect wait_for watch Publication Election Term Watch",
     "Client": "connect Client Record RecordPage Change ChangePage",
     "Servers": (
         "start_ns start_ns_loop startNS startNSloop NameServerDaemon BroadcastServer Server Cluster program __version__"
@@ -28,7 +28,7 @@ SECTIONS = {
     "Errors": "HearthError ServerError ConfigurationError",
 }
 #: The classes whose constructors users call.
-CONSTRUCTED = ("Server", "Cluster")
+CONSTRUCTED = ("Proxy", "Server", "Cluster")
 TEXT_WIDTH, CODE_WIDTH = 125, 88
 
 Item = griffe.Object | griffe.Alias

@@ -18,12 +18,17 @@ declare -A suites=(
     [strangers]='test(/^mixture::strangers_/) | test(/^hostile::/)'
     [operator]='test(/^operator::no_step_/)'
     [oracle]=''
+    [callers]=''
     [crashes]='test(/^power::/) | test(/^kill::/) | package(hearth-storage) & test(/^crash::/)'
     [originals]='test(/::generated_command_lines_/)'
     [properties]='package(hearth-wire) | package(hearth-storage) & (test(/^random::/) | test(/^file::/) | test(/^leases::/))
         | package(hearth-raft) & kind(lib) & !test(/::model::/) | test(/^check::wgl::/)'
 )
-declare -A pytests=([oracle]=test_a_drawn_case [originals]=test_every_method_answers_as_the_originals_do)
+declare -A pytests=(
+    [oracle]=test_a_drawn_case
+    [callers]=test_no_call_runs_twice
+    [originals]=test_every_method_answers_as_the_originals_do
+)
 count=0
 failed=()
 
