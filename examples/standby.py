@@ -29,24 +29,23 @@ def serve(label: str, name: str = "lab.scheduler") -> None:
     hearth.serve({Scheduler(label): name}, standby=True)
 
 
-def ask(name: str) -> int:
-    record = hearth.wait_for(name, timeout=30)
-    with pyro.Proxy(f"PYRONAME:{name}") as scheduler:
-        print("served by the", scheduler.identify())
+def ask(scheduler: hearth.Proxy, name: str) -> int:
+    """Calls the holder, and returns its token. The call waits while no server holds the name."""
+    print("served by the", scheduler.identify())
     # A database or a device that remembers the greatest token can refuse the writes of an earlier holder.
-    return int(record["token"])
+    return int(hearth.wait_for(name)["token"])
 
 
 def main() -> None:
     name = f"example.scheduler.{secrets.token_hex(4)}"
+    scheduler = hearth.Proxy(f"PYRONAME:{name}", timeout=60)
     servers = [subprocess.Popen([sys.executable, __file__, "first server", name])]
     try:
-        first_token = ask(name)
+        first_token = ask(scheduler, name)
         servers.append(subprocess.Popen([sys.executable, __file__, "standby", name]))
-        with hearth.watch(name) as changes:
-            servers[0].kill()
-            next(changes)  # the removal of the name
-        print("its token is greater:", ask(name) > first_token)
+        servers[0].kill()
+        servers[0].wait()
+        print("its token is greater:", ask(scheduler, name) > first_token)
     finally:
         for server in servers:
             server.terminate()

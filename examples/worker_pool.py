@@ -7,16 +7,13 @@ own, calls any of them, and kills one, whose name then expires. Needs a Hearth n
 import secrets
 import subprocess
 import sys
-import time
 
 import hearth
 
 try:
     import Pyro5.api as pyro
-    from Pyro5 import errors
 except ImportError:
     import Pyro4 as pyro
-    from Pyro4 import errors
 
 
 @pyro.expose
@@ -30,17 +27,9 @@ def work(tag: str = "squarer") -> None:
 
 
 def square(tag: str, number: int) -> int:
-    """Asks any worker. Until the name of a dead one has expired, that may take several tries."""
-    deadline = time.monotonic() + 60
-    while True:
-        try:
-            with pyro.Proxy(f"PYROMETA:{tag}") as worker:
-                worker._pyroTimeout = 10  # a dead machine refuses nothing
-                return int(worker.square(number))
-        except (errors.CommunicationError, errors.NamingError):
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.1)
+    """Asks any living worker, even while the name of a dead one is still registered."""
+    with hearth.Proxy(f"PYROMETA:{tag}") as worker:
+        return int(worker.square(number))
 
 
 def main() -> None:
@@ -52,6 +41,7 @@ def main() -> None:
                 next(changes)  # its registration
             print(len(ns.list(tag)), "workers:", [square(tag, number) for number in range(5)])
             workers[0].kill()
+            workers[0].wait()
             print("one was killed:", [square(tag, number) for number in range(5, 10)])
             print("its name expired:", next(changes)["event"])
             print(len(ns.list(tag)), "workers:", [square(tag, number) for number in range(10, 15)])
