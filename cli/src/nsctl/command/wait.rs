@@ -23,7 +23,7 @@ use crate::nsctl::session::Session;
 /// The longest wait of one call. Only a reply shows that the node is still there.
 const CALL_DURATION_MAX: Duration = Duration::from_secs(2);
 
-/// Time between two queries for tags, and between two lookups at a server that cannot wait.
+/// Time between two looks for a URI, and between two lookups at a server that cannot wait.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Time after the limit in which the last reply may arrive.
@@ -158,7 +158,12 @@ impl Waiting<'_> {
         // The name server's own entry has no record.
         let mut has_records = self.wanted != Wanted::Name(NAME_SERVER);
         loop {
-            let wait = self.time_left().min(CALL_DURATION_MAX);
+            // A URI has two meanings, and the server waits for only one name at a time.
+            let is_polled = !has_records || self.wanted != Wanted::Name(self.argument);
+            let wait = match is_polled {
+                true => Duration::ZERO,
+                false => self.time_left().min(CALL_DURATION_MAX),
+            };
             let call = self.ask(&mut server, has_records, wait);
             match self.nodes.within(wait, call).await {
                 Ok(Some(outcome)) => return Ok(Some(outcome)),
@@ -183,7 +188,7 @@ impl Waiting<'_> {
                 let mut cluster = Cluster::on(server.connection().await?);
                 self.nodes.within(Duration::ZERO, cluster.ping()).await?;
             }
-            if !has_records || matches!(self.wanted, Wanted::Tags(_)) {
+            if is_polled {
                 sleep(self.time_left().min(POLL_INTERVAL)).await;
             }
             self.nodes.served();
