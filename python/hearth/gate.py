@@ -98,17 +98,18 @@ class Gate:
             else:
                 _checks.pop(thread, None)
                 self.busy.pop(thread, None)
+                if not self._is_open.is_set():
+                    shut_down(connection.sock)
 
     def close(self) -> None:
         """Closes all connections. Unless the term is lost, running calls may finish within the ttl."""
         self._is_open.clear()
         deadline = time.monotonic() + self._ttl
         try:
-            while (in_use := self._connections_in_use()) and time.monotonic() < deadline:
-                # A caller that learns of the end before its next call can send that call to another worker.
-                self._shut_down_all_but(in_use)
-                if self._lost.wait(_TICK):
-                    break
+            # A caller that learns of the end before its next call can send that call to another worker.
+            self._shut_down_all_but(list(self.busy.copy().values()))
+            while self._is_in_use() and time.monotonic() < deadline and not self._lost.wait(_TICK):
+                pass
         finally:
             self._lost.set()
             self._shut_down_all_but([])
@@ -120,9 +121,9 @@ class Gate:
             if connection not in kept:
                 shut_down(connection.sock)
 
-    def _connections_in_use(self) -> list[Any]:
-        requests = list(self.busy.copy().values())
+    def _is_in_use(self) -> bool:
+        if self.busy:
+            return True
         # Pyro runs each oneway call in a thread of its own, which it starts before the request ends.
         contexts = [getattr(thread, "parent_context", {}) for thread in threading.enumerate()]
-        clients = [context.get("client") for context in contexts if isinstance(context, dict)]
-        return requests + [client for client in clients if client in self._connections]
+        return any(isinstance(context, dict) and context.get("client") in self._connections for context in contexts)
