@@ -9,7 +9,7 @@ import os
 import threading
 import time
 import weakref
-from typing import Any, Callable, cast
+from typing import Any, Callable, Iterator, Sequence, cast
 
 from . import exits, threads
 from .addresses import is_own, repaired_host, warn_if_unusable
@@ -18,7 +18,7 @@ from .client import ABSENT, NameServer, explaining_uri, nodes_of, seconds, tag_l
 from .connection import THROTTLED
 from .endpoints import Endpoint
 from .failover import OUTCOME_UNKNOWN, PATIENCE, TRY_ELSEWHERE, Denied, Search, log
-from .handle import Handle
+from .handle import Handle, Self
 from .interruptions import reraise_interruption
 from .last_holder import LastHolder
 from .nodes import REGISTRY, Nodes
@@ -104,6 +104,15 @@ class _Holder(Handle):
 class Publication(_Holder):
     """Keeps a name registered. :func:`hearth.publish` returns it."""
 
+    #: The earlier claims that its start has replaced.
+    _replaced: Sequence[_Claim] = ()
+
+    def __enter__(self: Self) -> Self:
+        # The program has written `with publish(…).start():`, which is a block after all.
+        for claim in cast(Publication, self)._replaced:
+            claim.is_replaced = False
+        return Handle.__enter__(self)
+
     def _take(self, claim: _Claim) -> Record:
         deadline = time.monotonic() + claim.nodes.timeout
         while (record := claim.register(None, claim.nodes.timeout)) is None:
@@ -113,7 +122,7 @@ class Publication(_Holder):
         claim.start(lambda: _keep_published(claim))
         # After a block, the name is meant to return to the handle that had it before.
         if not self._has_block:
-            _replace_earlier(claim)
+            self._replaced = list(_replace_earlier(claim))
         return record
 
 
@@ -390,8 +399,8 @@ class _Claim:
                 thread.join(PATIENCE)
 
 
-def _replace_earlier(later: _Claim) -> None:
-    """Lets the earlier publications of a name end when the program drops their handles."""
+def _replace_earlier(later: _Claim) -> Iterator[_Claim]:
+    """Lets the earlier publications of a name end when the program drops their handles, and yields their claims."""
     for claim, reference in _claims.copy().items():
         handle = reference()
         if claim is later or claim.name != later.name or claim.lease is None or not isinstance(handle, Publication):
@@ -405,6 +414,7 @@ def _replace_earlier(later: _Claim) -> None:
         # The list for the exit would keep the handle alive.
         exits.add(claim.close)
         exits.discard(handle.close)
+        yield claim
 
 
 def _is_forgotten(claim: _Claim) -> bool:

@@ -5,7 +5,6 @@ import contextlib
 import itertools
 import signal
 import threading
-import weakref
 
 import pytest
 from conftest import start_python
@@ -156,21 +155,23 @@ def test_a_cell_that_runs_again_leaves_no_handle_behind(hearth_ns, patient):
     assert ns.list("lamp") == {}
 
 
-@pytest.mark.parametrize("earlier", ["block", "kept", "dropped before a block", "dropped at another server"])
+@pytest.mark.parametrize(
+    "earlier", ["block", "kept", "dropped before a block", "dropped before a started block", "at another server"]
+)
 def test_other_earlier_handles_get_their_name_back(hearth_ns, patient, earlier):
     with single_node() as other, contextlib.ExitStack() as stack:
         ns = hearth.connect(other if "another" in earlier else None)
         handle = hearth.publish("lamp", URI, ttl=2, ns=ns)
         stack.enter_context(handle) if earlier == "block" else handle.start()
-        reference = weakref.ref(handle)
-        stack.callback(lambda: reference() and reference().close())
-        if earlier != "kept":
-            del handle
-        if earlier == "dropped before a block":
-            with hearth.publish("lamp", OTHER_URI):
-                pass
+        stack.callback(handle._claim.close)
+        if earlier != "kept" and "started" not in earlier:
+            handle = None
+        later = hearth.publish("lamp", OTHER_URI)
+        if "before" in earlier:
+            with later.start() if "started" in earlier else later:
+                handle = None
         else:
-            hearth.publish("lamp", OTHER_URI).start().close()
+            later.start().close()
         ns.remove("lamp")
         assert ns.wait("lamp", PATIENCE)["uri"] == URI
 
