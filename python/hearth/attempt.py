@@ -15,7 +15,9 @@ import threading
 import time
 from typing import Any
 
+from . import exits
 from .channel import is_readable
+from .failover import log
 from .handshake import Handshake
 from .interruptions import reraise_interruption
 from .pyro import Family
@@ -28,6 +30,8 @@ _CONNECT_TIMEOUT = 4.0
 _SILENCE_AGE_MAX = 30.0
 #: The abandoned connections to one daemon at which it gets no further ones.
 _ABANDONED_COUNT_MAX = 4
+#: Seconds for which the exit of the process waits for a daemon that has not finished a TLS handshake.
+_EXIT_DELAY_MAX = 10.0
 _NEEDS_NO_DNS = re.compile(r"localhost|[0-9.]+|.*:.*")
 
 # Threads share these without a lock, which a fork could leave held.
@@ -89,10 +93,10 @@ class Attempt:
             if self.transport is None:
                 self._send(_CONNECT_TIMEOUT, timeout)
             assert self.transport is not None
-            self.transport.timeout = timeout
+            self.transport.sock.settimeout(timeout)
             self.reply = self.handshake.receive(self.transport)
         except Exception as error:
-            reraise_interruption(error.__cause__ or error)
+            reraise_interruption(error)
             self._end(error)
         else:
             _silent_at.pop(self.location, None)
@@ -105,12 +109,12 @@ class Attempt:
         sock = self._socket = create(connect=self._address, timeout=connect_timeout, **options)
         if isinstance(self._address, tuple):
             watch_for_loss(sock)
+        sock.settimeout(timeout)
         if self._tls is not None:
             host = self._address[0]
             sock = self._socket = self._tls.wrap_socket(sock, server_hostname=host, do_handshake_on_connect=False)
-            sock.settimeout(timeout)
             sock.do_handshake()
-        self.transport = transport_for(pyro, sock, timeout)
+        self.transport = transport_for(pyro, sock)
         # A daemon that refuses the client's certificate may close first. Its reason can still be read.
         with contextlib.suppress(pyro.errors.ConnectionClosedError):
             self.transport.send(self.handshake.request)
@@ -124,8 +128,18 @@ class Attempt:
             self.close()
         self.news.set()
 
+    def is_like(self, handshake: Handshake) -> bool:
+        """Returns true if it has done what a new attempt with this handshake would do."""
+        return self.handshake.request == handshake.request and (self._tls is not None) == bool(self._pyro.config.SSL)
+
     def abandon(self) -> None:
         """Lets it close its connection once it is done."""
+        if self._tls is not None:
+            exits.add(_await_tls_handshakes, is_last=True)
+        if self._socket is not None and isinstance(self._address, tuple):
+            # If the machine starts anew, the next caller must not wait for this connection.
+            with contextlib.suppress(OSError):
+                watch_for_loss(self._socket, idle=1)
         _abandoned[self] = self.location
         if self.is_done and _abandoned.pop(self, None) is not None:
             self.close()
@@ -138,16 +152,12 @@ class Attempt:
             self._socket.close()
 
 
-def may_pass(error: Exception) -> bool:
+def may_pass(pyro: Family, error: Exception) -> bool:
     """Returns true if the error of an attempt is one of the network or of a daemon that is away, and no refusal."""
-    # Pyro has imported it by now. At the top, the import could come before a program's monkey-patching.
-    import ssl
-
-    cause = error.__cause__ or error
-    if isinstance(cause, ssl.SSLError):
-        is_cut = isinstance(cause, (ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError))
-        return is_cut or "UNEXPECTED_EOF" in str(cause)
-    return isinstance(cause, OSError)
+    # Pyro keeps only the text of an error of TLS.
+    if "[SSL" in str(error):
+        return "UNEXPECTED_EOF" in str(error)
+    return isinstance(error, (OSError, pyro.errors.ConnectionClosedError, pyro.errors.TimeoutError))
 
 
 def take_over(location: str, news: threading.Event) -> Attempt | None:
@@ -173,6 +183,20 @@ def silent_locations() -> set[str]:
         if time.monotonic() > noted_at + _SILENCE_AGE_MAX:
             _silent_at.pop(location, None)
     return {*_silent_at.copy(), *_abandoned.copy().values()}
+
+
+def _await_tls_handshakes() -> None:
+    """Delays the exit, which would drop them."""
+
+    def is_under_way(attempt: Attempt) -> bool:
+        is_connected = attempt._tls is not None and attempt._socket is not None
+        return is_connected and attempt.transport is None
+
+    end = time.monotonic() + _EXIT_DELAY_MAX
+    if locations := [location for attempt, location in _abandoned.copy().items() if is_under_way(attempt)]:
+        log.info("waiting for %s to finish a TLS handshake, before the exit drops it", ", ".join(locations))
+    while any(map(is_under_way, _abandoned.copy())) and time.monotonic() < end:
+        time.sleep(0.02)
 
 
 def _forget_in_child() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import select
 import selectors
 import socket
@@ -28,15 +29,18 @@ def readable(sockets: list[socket.socket], timeout: float | None) -> list[socket
         return [key.data for key, _ in selector.select(timeout)]
 
 
-def is_readable(sock: socket.socket, timeout: float = 0) -> bool:
-    """As :func:`readable` for one socket, which may also have been closed here. It is quick enough for each call."""
-    if sock.fileno() < 0:
-        return True
+def poller_of(sock: socket.socket) -> Callable[[float], object]:
+    """Returns :func:`readable` for one socket, which takes milliseconds. It is quick enough for each call."""
     if not hasattr(select, "poll"):
-        return bool(readable([sock], timeout))
+        return lambda milliseconds: readable([sock], milliseconds / 1000)
     poller = select.poll()
     poller.register(sock, select.POLLIN)
-    return bool(poller.poll(1000 * timeout))
+    return poller.poll
+
+
+def is_readable(sock: socket.socket, timeout: float = 0) -> bool:
+    """Returns true if a socket has data, or either side has closed it, after waiting up to ``timeout`` seconds."""
+    return sock.fileno() < 0 or bool(poller_of(sock)(1000 * timeout))
 
 
 def open_socket(endpoint: Endpoint, patience: float, timeout: float) -> socket.socket:
@@ -55,18 +59,22 @@ def open_socket(endpoint: Endpoint, patience: float, timeout: float) -> socket.s
     sock = socket.create_connection((endpoint.address, endpoint.port), patience)
     half = max(int(min(0.7 * timeout, _LOSS_MAX) / 2), 1)
     _try_option(sock, socket.TCP_NODELAY, 1)
-    keep_alive(sock, half)
+    keep_alive(sock, idle=half, lost=half)
     limit_retransmissions(sock, 2 * half)
     return sock
 
 
-def keep_alive(sock: socket.socket, seconds: int) -> None:
-    """Probes a connection that has been idle for that long, and closes it if the probes vanish for as long again."""
+def keep_alive(sock: socket.socket, idle: int, lost: int) -> None:
+    """Probes a connection after ``idle`` seconds of silence, and closes it if the probes vanish for ``lost`` more."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    options = {"TCP_KEEPIDLE": seconds, "TCP_KEEPALIVE": seconds, "TCP_KEEPINTVL": 1, "TCP_KEEPCNT": seconds}
-    for name, value in options.items():
-        if hasattr(socket, name):
-            _try_option(sock, getattr(socket, name), value)
+    for option, value in _keepalive_options(idle, lost):
+        _try_option(sock, option, value)
+
+
+@functools.lru_cache(maxsize=None)
+def _keepalive_options(idle: int, lost: int) -> list[tuple[int, int]]:
+    named = {"TCP_KEEPIDLE": idle, "TCP_KEEPALIVE": idle, "TCP_KEEPINTVL": 1, "TCP_KEEPCNT": lost}
+    return [(getattr(socket, name), value) for name, value in named.items() if hasattr(socket, name)]
 
 
 def limit_retransmissions(sock: socket.socket, seconds: int) -> None:
@@ -102,46 +110,33 @@ class Channel:
 
     def send(self, data: bytes) -> None:
         """Sends all of ``data``."""
-        rest, silence_count = memoryview(data), 0
+        rest = memoryview(data)
         while rest:
             try:
                 rest = rest[self.socket.send(rest[:_CHUNK_LEN_MAX]) :]
-                silence_count = 0
             except socket.timeout as error:
-                silence_count += 1
-                self._wait_on(error, silence_count)
+                self._wait_on(error)
 
     def receive(self, length: int) -> bytes:
         """Returns exactly ``length`` bytes."""
         chunks = []
         while length:
-            chunks.append(self.receive_some(min(length, _CHUNK_LEN_MAX)))
-            length -= len(chunks[-1])
-        return b"".join(chunks)
-
-    def receive_some(self, length_max: int) -> bytes:
-        """Returns at least one byte."""
-        silence_count = 0
-        while True:
             try:
-                chunk = self.socket.recv(length_max)
+                chunk = self.socket.recv(min(length, _CHUNK_LEN_MAX))
             except socket.timeout as error:
-                silence_count += 1
-                self._wait_on(error, silence_count)
+                self._wait_on(error)
                 continue
             if not chunk:
                 raise ConnectionError("the connection closed")
-            return chunk
+            chunks.append(chunk)
+            length -= len(chunk)
+        return b"".join(chunks)
 
-    def _wait_on(self, error: OSError, silence_count: int) -> None:
+    def _wait_on(self, error: OSError) -> None:
         reraise_interruption(error)
         # With a number, it is the system that has given up the connection.
         if error.errno is not None:
             raise error
-        self._after_silence(silence_count)
-
-    def _after_silence(self, count: int) -> None:
-        """Is called when the timeout of the socket has passed for ``count`` times in a row."""
         self.on_silence()
 
     def interrupt(self) -> None:

@@ -10,13 +10,14 @@ import os
 import sys
 from typing import Callable
 
-_closers: set[Callable[[], None]] = set()
+#: Each function, and whether it runs after the others.
+_closers: dict[Callable[[], None], bool] = {}
 _finalized_pids: set[int] = set()
 
 
-def add(close: Callable[[], None]) -> None:
-    """Calls a function at the exit."""
-    _closers.add(close)
+def add(close: Callable[[], None], is_last: bool = False) -> None:
+    """Calls a function at the exit. With ``is_last``, it does not delay the others."""
+    _closers[close] = is_last
     children = sys.modules.get("multiprocessing.util")
     if children is not None and os.getpid() not in _finalized_pids:
         _finalized_pids.add(os.getpid())
@@ -25,12 +26,13 @@ def add(close: Callable[[], None]) -> None:
 
 def discard(close: Callable[[], None]) -> None:
     """Takes back :func:`add`."""
-    _closers.discard(close)
+    _closers.pop(close, None)
 
 
 @atexit.register
 def _close_all() -> None:
-    for close in list(_closers):
+    closers = _closers.copy()
+    for close in sorted(closers, key=closers.__getitem__):
         close()
 
 

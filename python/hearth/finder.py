@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import random
+import socket
 import time
 from typing import Any, Callable, NamedTuple, Sequence
 
@@ -14,8 +15,10 @@ from .handshake import Handshake, handshake_of
 from .interruptions import reraise_interruption
 from .pyro import Family
 from .resolver import Terms, Unresolved
+from .rotation import ANOTHER_CLUSTER, host_of
 
-#: Seconds of silence after which the next match is tried as well. Whichever answers first gets the call.
+#: Seconds of silence after which the next match is tried as well. Whichever answers first gets the call. It shrinks
+#: with each silent match, so that a pool that has lost a rack is searched within the timeout.
 _HEAD_START = 0.5
 #: Seconds that the name server and each match have for their first answer, even if the timeout passes meanwhile.
 _ANSWER_TIME_MIN = 2.0
@@ -73,6 +76,7 @@ class Finder:
         self._reasons: dict[str, str] = {}
         #: The errors that another try cannot cure.
         self._refusals: dict[str, Exception] = {}
+        self._silent_count = 0
         self._first_answers_due = -math.inf
         self._found: str | None = None
         self._news = threads.Event()
@@ -114,14 +118,28 @@ class Finder:
             return
         # Without a timeout, it has only this round.
         end = max(self._deadline, time.monotonic() + _ANSWER_TIME_MIN) if self._timeout else math.inf
-        silent = silent_locations()
-        _random.shuffle(self._matches)
-        self._matches.sort(key=lambda match: (_location_of(match) in silent, match != self._preferred))
-        for match in self._matches:
-            if self._found is not None or time.monotonic() > end:
-                return
-            if match not in self._refusals and _location_of(match) not in self._pending:
+        untried = [match for match in self._matches if match not in self._refusals]
+        _random.shuffle(untried)
+        self._sort(untried)
+        while untried and self._found is None and time.monotonic() <= end:
+            match = untried.pop()
+            location = _location_of(match)
+            if location not in self._pending:
                 self._try(match)
+                if location in self._pending:
+                    self._sort(untried)
+
+    def _sort(self, matches: list[str]) -> None:
+        """Puts the most promising match at the end. The neighbours of a silent daemon may have lost power with it."""
+        if len(matches) < 2:
+            return
+        silent, silent_hosts = silent_locations(), set(map(host_of, self._pending))
+
+        def rank(match: str) -> tuple[bool, ...]:
+            location = _location_of(match)
+            return location not in silent, host_of(location) not in silent_hosts, match == self._preferred
+
+        matches.sort(key=rank)
 
     def _resolve(self, is_waiting: bool) -> bool:
         """Looks the matches up, and returns true if the name server has answered."""
@@ -144,7 +162,9 @@ class Finder:
     def _try(self, match: str) -> None:
         is_first = match not in self._reasons
         self._reasons.setdefault(match, _SILENT)
-        began_at, head_start = time.monotonic(), _HEAD_START if is_first else _PAUSE_MIN
+        began_at, head_start = time.monotonic(), _PAUSE_MIN
+        if is_first:
+            head_start = max(_HEAD_START / (1 + self._silent_count), _PAUSE_MIN)
         # While this thread works on one attempt, it cannot take the answer to another.
         attempt = self._begin(match, 0 if self._pending else head_start)
         if attempt is None:
@@ -153,6 +173,7 @@ class Finder:
             self._first_answers_due = began_at + _ANSWER_TIME_MIN
         self._await(began_at + head_start, [attempt])
         if is_first and not attempt.is_done:
+            self._silent_count += 1
             note_silence(attempt.location)
 
     def _begin(self, match: str, patience: float) -> Attempt | None:
@@ -189,12 +210,14 @@ class Finder:
         attempt = done.attempt
         # The traceback of its cause leads back to the attempt, and to the proxy.
         error, attempt.error = attempt.error, None
-        if attempt.handshake.request != done.handshake.request:
+        # The end of an older connection says nothing about the daemon that is there now.
+        has_failed_earlier = error is not None and attempt.handshake is not done.handshake
+        if has_failed_earlier or not attempt.is_like(done.handshake):
             attempt.close()
             self._begin(done.match, 0)
         elif error is None:
             self._judge_reply(done)
-        elif may_pass(error):
+        elif may_pass(self._pyro, error):
             self._reasons[done.match] = str(error)
         else:
             self._refuse(done.match, error)
@@ -229,14 +252,19 @@ class Finder:
         transport = done.attempt.transport
         assert transport is not None
         transport.objectId = done.uri.object
-        transport.timeout = self._proxy._pyroTimeout
+        # Without a timeout of its own, Pyro5 leaves a new socket at Python's default.
+        timeout, default = self._proxy._pyroTimeout, socket.getdefaulttimeout() if self._pyro.name == "Pyro5" else None
+        transport.sock.settimeout(timeout if timeout and timeout > 0 else default)
         self._proxy._pyroConnection = transport
         done.handshake.complete(done.attempt.reply)
         self._found = done.match
 
     def _refuse(self, match: str, error: Exception) -> None:
         kind = type(error) if isinstance(error, self._errors.ProtocolError) else self._errors.CommunicationError
-        refusal = kind(f"cannot connect to {match}: {error}")
+        advice = ""
+        if "protocol version" in str(error):
+            advice = f" (this is a proxy of {self._pyro.name}; for the other Pyro, pass one of its URI objects)"
+        refusal = kind(f"cannot connect to {match}: {error}{advice}")
         refusal.__cause__ = error
         self._reasons[match], self._refusals[match] = str(error), refusal
 
@@ -257,6 +285,8 @@ class Finder:
         if self._is_refused():
             return self._refusals[self._matches[0]]
         advice = f"(gave up after {self._timeout:g} s; to wait longer, give hearth.Proxy a timeout=)"
+        if ANOTHER_CLUSTER in (self._unresolved or ""):
+            advice = "(a process stays with its name server; if that has moved, pass ns=, or restart the program)"
         if self._unresolved is not None or not self._matches:
             return self._errors.NamingError(f"{self._summary()} {advice}")
         is_silent = all(self._reasons.get(match, _SILENT) == _SILENT for match in self._matches)

@@ -63,8 +63,8 @@ class Proxy(_PyroProxy):  # type: ignore[misc]
     ``CommunicationError``. If the name server denies the lookup, or all matches refuse the key, the certificate or the
     handshake, it does not wait.
 
-    It is an instance of the proxy class of the Pyro that the program has imported. If that is both, it is Pyro5's,
-    unless ``uri`` or ``ns`` is an object of Pyro4, or a client for it.
+    It is an instance of the proxy class of the Pyro that the program has imported. If that is both, as under the
+    pytest fixtures where both are installed, it is Pyro5's. To get Pyro4's, pass a ``Pyro4.URI``.
 
     Args:
         uri: A ``PYRONAME``, ``PYROMETA`` or ``PYRO`` URI. The location in the first two names the name server.
@@ -112,14 +112,17 @@ class Proxy(_PyroProxy):  # type: ignore[misc]
         state, pyro, uri = self._hearth, self._hearth_pyro, self._hearth_uri()
         is_bound = uri is not self._pyroUri
         hmac_key = self._pyroHmacKey if pyro.name == "Pyro4" else None
-        look_up = functools.partial(state.resolver.matches, uri, hmac_key)
+        wanted, timeout = uri, state.timeout
         # Pyro closes a dropped stream through a copy of its proxy, which must not make the garbage collector wait.
-        timeout = 0 if is_for_stream else state.timeout
-        preferred = state.target if is_bound or is_for_stream else None
-        target = Finder(pyro, self, uri, look_up, timeout, preferred).connect()
+        if is_for_stream and state.target is not None:
+            wanted, timeout = pyro.URI(state.target), 0
+        look_up = functools.partial(state.resolver.matches, wanted, hmac_key)
+        target = Finder(pyro, self, wanted, look_up, timeout, preferred=state.target if is_bound else None).connect()
 
         if state.transport is not None and state.transport.is_lost:
             log.warning("the proxy for %s lost its connection to %s, and now calls %s", uri, state.target, target)
+        elif is_bound and target != state.target:
+            log.warning("the proxy for %s was bound to %s, and now calls %s", uri, state.target, target)
         state.target, state.transport = target, self._pyroConnection
         if is_bound:
             self._pyroUri = state.bound = pyro.URI(target)

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import importlib
 import os
 import sys
-from typing import Any, Iterator
+from typing import Any, Iterator, cast
 
 _CLIENT_MODULES = {"Pyro5": "Pyro5.client", "Pyro4": "Pyro4.core"}
 
@@ -125,9 +126,10 @@ def family(preferred: str) -> Family | None:
 
 def family_name_of(value: object) -> str | None:
     """Returns ``Pyro4`` or ``Pyro5`` for a proxy, a URI or another object of that package."""
-    return family_name_of_class(type(value))
+    return family_name_of_class(cast(type, type(value)))
 
 
+@functools.lru_cache(maxsize=256)
 def family_name_of_class(cls: type) -> str | None:
     """Returns ``Pyro4`` or ``Pyro5`` for a class of that package, or a subclass."""
     packages = (base.__module__.partition(".")[0] for base in cls.__mro__)

@@ -81,7 +81,7 @@ class Resolver:
             settings = {**settings, "_pyroHmacKey": hmac_key}
         configured = Endpoint(config.NS_HOST, config.NS_PORT)
         place = endpoints or [configured, config.NS_BCPORT, *FIXTURES.get(configured, [])]
-        key = (self._pyro.name, *place, repr(settings))
+        key = (self._pyro.name, *place, bool(config.SSL), repr(settings))
         nodes = _shared.get(key)
         if nodes is None:
             nodes = _shared.setdefault(key, Nodes(self._pyro, endpoints or None, settings, _LOSS_TIMEOUT, True))

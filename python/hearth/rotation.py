@@ -26,6 +26,8 @@ MAJORITY_CHECKS = [(CLUSTER, "ping", ()), (REGISTRY, "renew_lease", ("0" * 32,))
 
 #: The start of the error for a client that lacks a right.
 DENIED = "denied: "
+#: The failure of a node that was found or learned, and serves another registry.
+ANOTHER_CLUSTER = "it belongs to another cluster"
 
 #: The values of ``--reads``, strongest first.
 _READ_MODES = ("linearizable", "available", "stale")
@@ -164,7 +166,7 @@ class Rotation:
             reraise_interruption(error)
             raise NodeFailure(f"it does not tell its cluster: {error}") from None
         if run != self.run:
-            raise NodeFailure("it belongs to another cluster")
+            raise NodeFailure(ANOTHER_CLUSTER)
         if self._reads in _READ_MODES and reads in _READ_MODES[_READ_MODES.index(self._reads) + 1 :]:
             raise NodeFailure("its --reads is weaker than that of the given node")
 

@@ -10,7 +10,8 @@ import struct
 import sys
 from typing import Any, Callable
 
-from .channel import Channel, is_readable, keep_alive, limit_retransmissions
+from .channel import is_readable, keep_alive, limit_retransmissions, poller_of
+from .interruptions import reraise_interruption
 from .pyro import Family
 
 #: Seconds for which a machine may leave all packets unanswered.
@@ -19,15 +20,15 @@ _LOSS_MAX = 24
 _TICK = 2.0
 #: The packets that must be lost in a row. The system probes a daemon that does not read only every two minutes.
 _LOST_COUNT_MIN = 3
-#: The bytes of a first read. Pyro reads a reply in two or three parts, each of which would be two system calls.
-_READ_AHEAD_LEN = 4096
+#: The bytes that the system takes without waiting for the daemon.
+_BUFFERED_LEN_MIN = 8192
 #: The fields ``retransmits``, ``probes`` and ``last_ack_recv`` of Linux's ``tcp_info``.
 _TCP_INFO = struct.Struct("=2xBB52xI")
 
 
-def transport_for(pyro: Family, sock: socket.socket, timeout: float | None) -> Transport:
+def transport_for(pyro: Family, sock: socket.socket) -> Transport:
     """Returns an instance of Pyro's ``SocketConnection``, which owns the socket."""
-    transport: Transport = _class_for(pyro.sockets.SocketConnection)(pyro, sock, timeout)
+    transport: Transport = _class_for(pyro.sockets.SocketConnection)(pyro, sock)
     return transport
 
 
@@ -36,9 +37,9 @@ def _class_for(connection: type) -> type:
     return type("Transport", (Transport, connection), {})
 
 
-def watch_for_loss(sock: socket.socket) -> None:
-    """Lets the system close a TCP connection whose packets vanish."""
-    keep_alive(sock, _LOSS_MAX // 2)
+def watch_for_loss(sock: socket.socket, idle: int = _LOSS_MAX // 2) -> None:
+    """Lets the system close a TCP connection whose packets vanish. It probes after ``idle`` seconds of silence."""
+    keep_alive(sock, idle=idle, lost=_LOSS_MAX - idle)
     # Linux would also close the connection of a large call that a busy daemon has not read in that time.
     if sys.platform != "linux":
         limit_retransmissions(sock, _LOSS_MAX)
@@ -53,73 +54,91 @@ def _has_vanished(sock: socket.socket) -> bool:
     return bool(max(retransmissions, probes) >= _LOST_COUNT_MIN and silent_milliseconds >= 1000 * _LOSS_MAX)
 
 
-class _TickingChannel(Channel):
-    """Divides Pyro's timeout into ticks of the socket, and looks at the connection after each."""
-
-    def __init__(self, sock: socket.socket, timeout: float | None) -> None:
-        super().__init__(sock)
-        self.timeout = timeout or None
-        self._tick_count = math.ceil(timeout / _TICK) if timeout else math.inf
-        sock.settimeout(timeout / self._tick_count if timeout else _TICK)
-
-    def _after_silence(self, count: int) -> None:
-        if count >= self._tick_count:
-            raise socket.timeout
-        if _has_vanished(self.socket):
-            raise OSError(errno.ETIMEDOUT, f"the daemon's machine has not answered for {_LOSS_MAX} s")
-
-
 class Transport:
-    """Replaces the methods of Pyro's ``SocketConnection`` that wait, and raises the same errors."""
+    """Looks at the connection now and then while a request is under way. Pyro's own methods read the reply."""
 
     sock: socket.socket
     objectId: str | None
     close: Callable[[], None]
 
-    def __init__(self, pyro: Family, sock: socket.socket, timeout: float | None) -> None:
-        super().__init__(sock)  # type: ignore[call-arg]
+    def __init__(self, pyro: Family, sock: socket.socket) -> None:
+        self._base = pyro.sockets.SocketConnection
+        self._base.__init__(self, sock)
         #: True once it has failed, or the daemon has closed it.
         self.is_lost = False
         self._errors = pyro.errors
-        self._unread = b""
-        self._channel = _TickingChannel(sock, timeout)
-
-    def gettimeout(self) -> float | None:
-        return self._channel.timeout
-
-    def settimeout(self, timeout: float | None) -> None:
-        if (timeout or None) != self._channel.timeout:
-            self._channel = _TickingChannel(self.sock, timeout)
-
-    getTimeout, setTimeout = gettimeout, settimeout
-    timeout = property(gettimeout, settimeout)
+        #: The bytes that were sent since the latest reply. Oneway calls add up.
+        self._unanswered_len = 0
+        self._poll = poller_of(sock)
 
     def has_ended(self) -> bool:
         """Returns true if it can take no call. Between calls, there is nothing to read on a sound connection."""
-        return bool(self._unread) or is_readable(self.sock)
+        # Not with `_poll`, in which the proxy's owner may be waiting.
+        return self.is_lost or is_readable(self.sock)
 
     def send(self, data: bytes) -> None:
+        self._unanswered_len += len(data)
         try:
-            self._channel.send(data)
-        except OSError as error:
-            raise self._error("sending", error) from error
+            if self._unanswered_len <= _BUFFERED_LEN_MIN:
+                self._base.send(self, data)
+            else:
+                self._send_in_parts(memoryview(data))
+        except BaseException as error:
+            self._note_failure("sending", error)
+            raise
 
-    def recv(self, size: int) -> bytes:
-        data = self._unread
+    def recv(self, size: int) -> Any:
         try:
-            if size and not data:
-                data = self._channel.receive_some(_READ_AHEAD_LEN)
-            if len(data) < size:
-                data += self._channel.receive(size - len(data))
-        except OSError as error:
-            raise self._error("receiving", error) from error
-        self._unread = data[size:]
-        return data[:size]
+            if self._unanswered_len:
+                self._unanswered_len = 0
+                self._await_reply()
+            return self._base.recv(self, size)
+        except BaseException as error:
+            self._note_failure("receiving", error)
+            raise
 
-    def _error(self, step: str, error: OSError) -> Any:
+    def _await_reply(self) -> None:
+        left = self.sock.gettimeout() or math.inf
+        while not self._poll(1000 * min(left, _TICK)):
+            left = self._after_tick(left)
+
+    def _send_in_parts(self, rest: memoryview) -> None:
+        timeout = self.sock.gettimeout()
+        try:
+            while rest:
+                left = timeout or math.inf
+                while not (sent_len := self._send_part(rest, min(left, _TICK))):
+                    left = self._after_tick(left)
+                rest = rest[sent_len:]
+        finally:
+            self.sock.settimeout(timeout)
+
+    def _send_part(self, data: memoryview, seconds: float) -> int:
+        self.sock.settimeout(seconds)
+        try:
+            return self.sock.send(data)
+        except socket.timeout as error:
+            reraise_interruption(error)
+            # With a number, it is the system that has given up the connection.
+            if error.errno is not None:
+                raise
+            return 0
+
+    def _after_tick(self, left: float) -> float:
+        """Returns what remains of Pyro's timeout after a tick without progress, unless the wait must end."""
+        if left <= _TICK:
+            raise socket.timeout
+        if _has_vanished(self.sock):
+            raise OSError(errno.ETIMEDOUT, "the daemon's machine no longer answers")
+        return left - _TICK
+
+    def _note_failure(self, step: str, error: BaseException) -> None:
+        """Marks it as lost, also after an interruption, and raises Pyro's error for one of the socket."""
         self.is_lost = True
-        if error.errno is None and isinstance(error, socket.timeout):
-            return self._errors.TimeoutError(f"{step}: timeout")
-        if error.errno is None and isinstance(error, ConnectionError):
-            return self._errors.ConnectionClosedError(f"{step}: not enough data")
-        return self._errors.ConnectionClosedError(f"{step}: connection lost: {error}")
+        # From Python 3.10 on, Pyro takes the end that keepalive has found for its own timeout.
+        if isinstance(error, self._errors.TimeoutError) and getattr(error.__context__, "errno", None):
+            raise self._errors.ConnectionClosedError(f"{step}: connection lost: {error.__context__}") from None
+        if isinstance(error, socket.timeout) and error.errno is None:
+            raise self._errors.TimeoutError(f"{step}: timeout") from error
+        if isinstance(error, OSError):
+            raise self._errors.ConnectionClosedError(f"{step}: connection lost: {error}") from error

@@ -154,7 +154,8 @@ CLAIMS = {
         the HTTP port | {DRAIN_TIMEOUT@PORT_TIMEOUT}
         a Unix socket | {PORT_TIMEOUT}
         After {_HEAD_START} the proxy…last for {_SILENCE_AGE_MAX}…at least {_ANSWER_TIME_MIN}
-        After {_LOSS_MAX@_READ_AHEAD_LEN} without a packet
+        waits up to {_EXIT_DELAY_MAX} for it
+        After {_LOSS_MAX@_LOST_COUNT_MIN} without a packet
     """,
 }
 

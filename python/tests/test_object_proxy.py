@@ -3,9 +3,11 @@
 The workers' names last for ten minutes, so a call that succeeds has not just waited for an expiry.
 """
 
+import contextlib
 import gc
 import logging
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -66,6 +68,18 @@ def test_a_frozen_worker_is_left_out_and_gets_one_connection(hearth_ns, workers,
         wait_until(lambda: frozen.location not in attempt._abandoned.values())
     assert waiting.result() == ["hello"]
     assert frozen.location not in attempt.silent_locations()
+
+
+def test_a_silent_machine_with_many_workers_costs_one_try(hearth_ns, workers, monkeypatch):
+    living, ns = workers.start(), hearth.connect()
+    with contextlib.ExitStack() as stack:
+        listeners = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(30)]
+        for number, listener in enumerate(listeners):
+            ns.register(f"silent.{number}", f"PYRO:a@127.0.0.1:{listener.getsockname()[1]}", metadata={"worker"})
+        tried, begin = [], hearth.finder.Finder._try
+        monkeypatch.setattr("hearth.finder.Finder._try", lambda self, match: tried.append(match) or begin(self, match))
+        assert workers.proxy(POOL).pid() == living.pid
+    assert any(match.endswith(f"@{living.location}") for match in tried[:2])
 
 
 def patiently_resolved(workers, call):
@@ -157,16 +171,26 @@ def test_it_waits_for_the_name_server_and_the_name(hearth_ns, workers, caplog):
 
 
 def test_a_worker_that_stops_sends_its_idle_callers_elsewhere(hearth_ns, workers):
-    stopping, idle = workers.start(), workers.proxy(NAMED)
+    def call_twice():
+        proxy = workers.proxy(NAMED)
+        first = proxy.work("short")
+        wait_until(proxy._pyroConnection.has_ended)
+        return first, proxy.pid()
+
+    stopping, idle, oneway = workers.start(), workers.proxy(NAMED), workers.proxy(NAMED)
     idle.pid()
-    call = Background(lambda: workers.proxy(NAMED).work("done"))
-    wait_until(lambda: os.path.exists("done.begun"))
+    oneway.work_later("oneway")
+    long, short = Background(lambda: workers.proxy(NAMED).work("long")), Background(call_twice)
+    wait_until(lambda: all(os.path.exists(f"{file}.begun") for file in ("oneway", "long", "short")))
     other = workers.start()
     ask_to_stop(stopping)
-    wait_until(idle._pyroConnection.has_ended)
-    assert idle.pid() == other.pid
-    Path("done").touch()
-    assert call.result() == stopping.pid
+    for proxy in idle, oneway:
+        wait_until(proxy._pyroConnection.has_ended)
+        assert proxy.pid() == other.pid
+    Path("short").touch()
+    assert short.result() == (stopping.pid, other.pid)
+    Path("long").touch()
+    assert long.result() == stopping.pid and stopping.poll() is None
 
 
 def test_after_the_timeout_it_raises_what_pyro_would(hearth_ns, workers, unhurried):
@@ -229,6 +253,21 @@ def test_a_refusal_ends_the_wait_once_no_match_is_left(hearth_ns, workers):
         workers.proxy("PYRONAME:alias", timeout=None).pid()
 
 
+def test_a_daemon_of_the_other_pyro_is_explained(hearth_ns, workers):
+    workers.start()
+    other = hearth.pyro.Family("Pyro5" if workers.pyro.name == "Pyro4" else "Pyro4")
+    with pytest.raises(other.errors.ProtocolError, match=f"this is a proxy of {other.name}; "):
+        hearth.Proxy(other.URI(NAMED), timeout=PATIENCE).pid()
+
+
+def test_a_bound_proxy_says_that_it_has_moved(hearth_ns, workers, caplog):
+    first, proxy = workers.start(), workers.proxy(NAMED)
+    proxy._pyroBind()
+    proxy._pyroRelease()
+    assert workers.start().pid == proxy.pid()
+    assert re.search(f"was bound to .*@{first.location}, and now calls", caplog.text)
+
+
 def test_a_denied_lookup_is_raised_at_once(workers, tmp_path):
     (tmp_path / "access.toml").write_text('[[rule]]\nwho = "10.1.2.3"\nmay = "read"\n')
     denied = pytest.raises(workers.pyro.errors.NamingError, match="^denied: ")
@@ -267,6 +306,20 @@ def test_giving_up_on_a_tls_daemon_with_its_own_loop_does_not_harm_it(workers, t
         assert {workers.proxy(POOL).pid() for _ in range(30)} == {living.pid}
     wait_until(lambda: frozen.location not in attempt.silent_locations())
     assert workers.proxy("PYRONAME:frozen").handshakes() == ["hello"] * 2
+
+
+@pytest.mark.slow
+def test_an_exit_does_not_drop_a_tls_handshake(workers, tls):
+    busy, living = workers.start("busy", own_loop=True), workers.start()
+    with hung(busy):
+        program = start_python(
+            f"import logging, hearth, {workers.pyro.Proxy.__module__}\n"
+            f"logging.basicConfig(level=logging.INFO); hearth.attempt._EXIT_DELAY_MAX = {PATIENCE}\n"
+            f"print(*{{hearth.Proxy({POOL!r}, timeout=None).pid() for _ in range(30)}})"
+        )
+        assert any(f"waiting for {busy.location} to finish a TLS handshake" in line for line in program.stderr)
+    assert program.communicate()[0] == f"{living.pid}\n"
+    assert workers.proxy("PYRONAME:busy").pid() == busy.pid
 
 
 @pytest.mark.slow

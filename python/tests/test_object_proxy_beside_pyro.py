@@ -4,6 +4,7 @@ import copy
 import importlib
 import os
 import pickle
+import socket
 import time
 import uuid
 from pathlib import Path
@@ -110,6 +111,27 @@ def test_calls_and_settings(hearth_ns, workers, pyro, kind):
         assert (True, uri) in seen
     for name in SERIALIZERS[pyro]:
         compare_programs(workers, lambda kind, name=name: uses(workers, kind, NAMED, _pyroSerializer=name))
+
+
+@both_pyros
+def test_timeouts(hearth_ns, workers):
+    workers.start()
+
+    def program(kind):
+        proxy, seen = kind(workers.pyro.URI(NAMED)), []
+        for default, own in (None, None), (500, 0), (500, 600):
+            socket.setdefaulttimeout(default)
+            try:
+                with proxy:
+                    proxy._pyroTimeout = own
+                    seen.append((proxy.count(), proxy._pyroConnection.timeout))
+            finally:
+                socket.setdefaulttimeout(None)
+        proxy._pyroBind()
+        proxy._pyroTimeout = 0.2
+        return seen, outcome(lambda: proxy.work("never")), proxy._pyroConnection
+
+    assert compare_programs(workers, program)[1:] == (workers.pyro.errors.TimeoutError, None)
 
 
 @both_pyros
@@ -273,6 +295,7 @@ def test_a_stream_stays_with_its_daemon_and_only_max_retries_repeats_a_call(hear
         second = workers.start()
         kill(first)
         seen.append(outcome(lambda: next(stream)))
+        stream.close()
         assert proxy.pid() == second.pid
         workers.start()
         proxy._pyroMaxRetries, call = 1, uuid.uuid4().hex

@@ -56,6 +56,10 @@ class Worker:
             time.sleep(0.01)
         return os.getpid()
 
+    @pyro.oneway
+    def work_later(self, file):
+        self.work(file)
+
     def count(self):
         self._count += 1
         return self._count

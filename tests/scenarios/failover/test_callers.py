@@ -1,5 +1,6 @@
 """`hearth.Proxy` across a network, where machines vanish without closing their connections."""
 
+import contextlib
 import importlib
 import shlex
 import time
@@ -49,7 +50,11 @@ def test_calls_end_when_a_machine_vanishes_and_last_while_a_daemon_is_busy(lab, 
         return getattr(proxy, method)(*args)
 
     done = {host: str(Path(f"{host}-done").resolve()) for host in ("bench", "pc")}
-    with ThreadPoolExecutor(6) as threads:
+    with ThreadPoolExecutor(6) as threads, contextlib.ExitStack() as after_a_failure:
+        # Otherwise the threads would never end.
+        after_a_failure.callback(sh, "ip link set bench up")
+        for file in done.values():
+            after_a_failure.callback(Path(file).touch)
         calls = [("bench", "work", done["bench"]), ("bench", "pid"), ("bench", "length", LARGE)]
         lost = [threads.submit(call, *it) for it in calls]
         calls = [("pc", "work", done["pc"]), ("pc", "pid"), ("pc", "length", LARGE)]
