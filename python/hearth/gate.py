@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import importlib
+import socket
 import threading
 import time
 import weakref
@@ -99,27 +100,29 @@ class Gate:
                 _checks.pop(thread, None)
                 self.busy.pop(thread, None)
                 if not self._is_open.is_set():
-                    shut_down(connection.sock)
+                    shut_down(connection.sock, socket.SHUT_WR)
 
     def close(self) -> None:
         """Closes all connections. Unless the term is lost, running calls may finish within the ttl."""
         self._is_open.clear()
         deadline = time.monotonic() + self._ttl
         try:
-            # A caller that learns of the end before its next call can send that call to another worker.
-            self._shut_down_all_but(list(self.busy.copy().values()))
+            # A caller that learns of the end before its next call can send that call to another worker. Only the
+            # sending side closes, because Pyro would release the resources that a running oneway call may still use.
+            replying = list(self.busy.copy().values())
+            for connection in self._all_connections():
+                if connection not in replying:
+                    shut_down(connection.sock, socket.SHUT_WR)
             while self._is_in_use() and time.monotonic() < deadline and not self._lost.wait(_TICK):
                 pass
         finally:
             self._lost.set()
-            self._shut_down_all_but([])
-
-    def _shut_down_all_but(self, kept: list[Any]) -> None:
-        with self._lock:
-            connections = list(self._connections)
-        for connection in connections:
-            if connection not in kept:
+            for connection in self._all_connections():
                 shut_down(connection.sock)
+
+    def _all_connections(self) -> list[Any]:
+        with self._lock:
+            return list(self._connections)
 
     def _is_in_use(self) -> bool:
         if self.busy:

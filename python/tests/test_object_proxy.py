@@ -186,9 +186,11 @@ def test_a_worker_that_stops_sends_its_idle_callers_elsewhere(hearth_ns, workers
     ask_to_stop(stopping)
     for proxy in idle, oneway:
         wait_until(proxy._pyroConnection.has_ended)
-        assert proxy.pid() == other.pid
     Path("short").touch()
     assert short.result() == (stopping.pid, other.pid)
+    # Pyro releases the resources of a connection at its end.
+    assert not os.path.exists("oneway.disconnected")
+    assert idle.pid() == oneway.pid() == other.pid
     Path("long").touch()
     assert long.result() == stopping.pid and stopping.poll() is None
 

@@ -19,7 +19,7 @@ import hearth
 gc.disable()
 family, name, options = sys.argv[1], sys.argv[2], ast.literal_eval(sys.argv[3])
 pyro = importlib.import_module(family.replace("5", "5.api"))
-handshakes = []
+handshakes, oneway_callers = [], []
 
 
 def append(file, line):
@@ -58,6 +58,7 @@ class Worker:
 
     @pyro.oneway
     def work_later(self, file):
+        oneway_callers.append(pyro.current_context.client)
         self.work(file)
 
     def count(self):
@@ -100,6 +101,10 @@ class Daemon(pyro.Daemon):
         if rejects or data == "intruder":
             raise ValueError("go away")
         return os.getpid()
+
+    def clientDisconnect(self, connection):
+        if connection in oneway_callers:
+            append("oneway.disconnected", os.getpid())
 
 
 rejects = options.pop("rejects", False)
