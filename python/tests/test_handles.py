@@ -146,10 +146,11 @@ def keepers(name):
     return [thread for thread in threading.enumerate() if thread.name == f"hearth-{name}"]
 
 
-def test_a_cell_that_runs_again_leaves_no_handle_behind(hearth_ns, patient):
+def test_a_cell_that_runs_again_leaves_no_handle_behind(hearth_ns, patient, monkeypatch):
+    monkeypatch.setattr("hearth.leases._RENEWAL_INTERVAL_MAX", 0.5)
     ns = hearth.connect()
     for uri in URI, URI, OTHER_URI:
-        handle = hearth.publish("lamp", uri, ttl=2).start()
+        handle = hearth.publish("lamp", uri, ttl=600).start()
     handle.close()
     wait_until(lambda: not keepers("lamp"))
     assert ns.list("lamp") == {}
@@ -177,9 +178,15 @@ def test_other_earlier_handles_get_their_name_back(hearth_ns, patient, earlier):
 
 
 def test_a_standby_says_that_it_waits_for_its_own_thread(hearth_ns, patient, caplog):
-    with hearth.elect("a", URI, ttl=600), pytest.raises(NamingError, match="^timed out: "):
-        hearth.elect("a", URI, timeout=3).start()
-    assert "through an earlier handle of this thread" in caplog.text
+    def close_after_the_warning():
+        wait_until(lambda: "through an earlier handle of this thread" in caplog.text)
+        second.close()
+
+    second = hearth.elect("a", URI, timeout=PATIENCE)
+    closer = Background(close_after_the_warning)
+    with hearth.elect("a", URI, ttl=600), pytest.raises(NamingError, match="^cancelled: "):
+        second.start()
+    closer.result()
 
 
 @both_pyros

@@ -112,7 +112,7 @@ def test_a_kept_proxy_moves_before_it_sends_and_never_after(hearth_ns, workers, 
 
 
 @pytest.mark.parametrize("port", ["another", "the same"])
-def test_a_restart_is_a_pause(hearth_ns, workers, caplog, port):
+def test_a_restart_is_a_pause(hearth_ns, workers, unhurried, caplog, port):
     caplog.set_level(logging.INFO, "hearth")
     options = {"port": reserved_port()} if port == "the same" else {}
     first, proxy = workers.start(**options), workers.proxy(NAMED)
@@ -302,7 +302,8 @@ def tls(workers, tmp_path, monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["thread", "multiplex"])
-def test_giving_up_on_a_tls_daemon_with_its_own_loop_does_not_harm_it(workers, tls, kind):
+def test_giving_up_on_a_tls_daemon_with_its_own_loop_does_not_harm_it(workers, tls, kind, monkeypatch):
+    monkeypatch.setattr("hearth.attempt._SILENCE_AGE_MAX", 10 * PATIENCE)
     frozen, living = workers.start("frozen", own_loop=True, environment={"PYRO_SERVERTYPE": kind}), workers.start()
     with hung(frozen):
         assert {workers.proxy(POOL).pid() for _ in range(30)} == {living.pid}
@@ -335,7 +336,9 @@ def test_a_refused_certificate_is_raised_at_once(workers, tls, tmp_path):
             workers.proxy(NAMED, timeout=None).pid()
 
 
-def test_proxies_share_a_connection_to_the_name_server(hearth_ns, workers, unhurried):
+def test_proxies_share_a_connection_to_the_name_server(hearth_ns, workers, unhurried, monkeypatch):
+    # The client keeps its connections once it has learned that the server is Hearth.
+    monkeypatch.setattr("hearth.rotation._MOMENT", PATIENCE)
     workers.start()
     with Tap(hearth_ns) as tap:
         for _ in range(10):
