@@ -30,7 +30,10 @@ def readable(sockets: list[socket.socket], timeout: float | None) -> list[socket
 
 
 def poller_of(sock: socket.socket) -> Callable[[float], object]:
-    """Returns :func:`readable` for one socket, which takes milliseconds. It is quick enough for each call."""
+    """Returns a function that waits for some milliseconds until a socket is readable, and then returns a true value.
+
+    Unlike :func:`readable`, it is quick enough to run for each call.
+    """
     if not hasattr(select, "poll"):
         return lambda milliseconds: readable([sock], milliseconds / 1000)
     poller = select.poll()

@@ -253,7 +253,8 @@ class Finder:
         assert transport is not None
         transport.objectId = done.uri.object
         # Without a timeout of its own, Pyro5 leaves a new socket at Python's default.
-        timeout, default = self._proxy._pyroTimeout, socket.getdefaulttimeout() if self._pyro.name == "Pyro5" else None
+        default = socket.getdefaulttimeout() if self._pyro.name == "Pyro5" else None
+        timeout = self._proxy._pyroTimeout
         transport.sock.settimeout(timeout if timeout and timeout > 0 else default)
         self._proxy._pyroConnection = transport
         done.handshake.complete(done.attempt.reply)

@@ -43,6 +43,7 @@ class Resolver:
 
     def __init__(self, pyro: Family, ns: NameServer) -> None:
         self._pyro = pyro
+        # The URI only tells `nodes_of` which Pyro to use.
         given = None if ns is None else nodes_of(ns, pyro.URI("PYRONAME:any"))
         self._client = given if isinstance(ns, Client) else None
         self._endpoints = given.rotation.given if given else []
