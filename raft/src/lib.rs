@@ -27,6 +27,7 @@ mod node;
 mod read;
 mod replication;
 mod report;
+mod roles;
 mod rpc;
 mod store;
 mod time;

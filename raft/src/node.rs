@@ -7,9 +7,11 @@ use std::time::Duration;
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::codec::Identity;
 use crate::conditions::Conditions;
+use crate::roles::Roles;
 use crate::rpc::handshake::PROTOCOL_CONDITIONS;
 use crate::rpc::message::{ConditionsAsk, Report, ReportAsk};
 use crate::rpc::{CallError, LinkState, Peers};
@@ -25,6 +27,7 @@ pub(crate) const SUCCESSOR_PATIENCE: Duration = Duration::from_millis(8500);
 pub(crate) struct Node {
     pub(crate) me: Arc<Identity>,
     pub(crate) raft: Raft,
+    pub(crate) roles: watch::Receiver<Roles>,
     pub(crate) peers: Peers,
     /// True if this process began the registry, so that no earlier version has ever served it.
     pub(crate) began_registry: bool,

@@ -52,6 +52,7 @@ use crate::replication::retention::{Limits, keep_log_short};
 use crate::replication::reversions::Reversions;
 use crate::replication::snapshot_send::Outgoing;
 use crate::report::Reporter;
+use crate::roles::Roles;
 use crate::rpc::credentials::{Credentials, LocalNode};
 use crate::rpc::refusal::{Refusal, RefusalCode};
 use crate::rpc::{Peers, server};
@@ -337,12 +338,13 @@ impl Core {
         let bootstrap = config.cluster.as_ref().map(|it| &it.bootstrap);
         let node = Node {
             me: Arc::new(settled.identity.clone()),
+            roles: Roles::watch(&raft, tasks),
             raft,
             peers: settled.peers.clone(),
             timer_pause_count: Arc::default(),
             began_registry: !has_state && !matches!(bootstrap, Some(Bootstrap::Join { .. })),
         };
-        tasks.spawn(watch_core(node.raft.clone(), end, Arc::clone(&failure)));
+        tasks.spawn(watch_core(node.clone(), end, Arc::clone(&failure)));
         let own_addr = config.cluster.as_ref().map(|it| it.peer_addr.clone());
         tasks.spawn(follow_members(
             node.clone(),

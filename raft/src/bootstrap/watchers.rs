@@ -5,7 +5,6 @@ use crate::node::Node;
 use crate::read::Reads;
 use crate::replication::reversions::Reversions;
 use crate::rpc::{IDLE_DURATION_MAX, LinkState};
-use crate::store::Raft;
 use crate::store::sole_voter::FastPath;
 use hearth_storage::Home;
 use openraft::async_runtime::WatchReceiver;
@@ -24,12 +23,11 @@ const LINK_INTERVAL: Duration = Duration::from_millis(500);
 /// Keeps the connections that the members need. Another member at this node's own address is one whose place this node
 /// has taken, such as a learner in memory before its restart.
 pub(super) async fn follow_members(node: Node, own_addr: String, reversions: Reversions) {
-    // This watch changes with roles and members, not with each entry, and ends with the core.
-    let mut server = node.raft.server_metrics();
+    let mut roles = node.roles.clone();
     loop {
         {
-            let now = server.borrow_watched();
-            let membership = now.membership_config.membership();
+            let now = roles.borrow_and_update();
+            let membership = now.members.membership();
             reversions.keep(|id| membership.get_node(&id).is_some());
             let nodes = membership.nodes();
             let others = nodes.filter(|(_, member)| member.peer_addr != own_addr);
@@ -38,7 +36,7 @@ pub(super) async fn follow_members(node: Node, own_addr: String, reversions: Rev
             let voters = membership.voter_ids().chain(coming.map(|(&id, _)| id));
             // A member that lags may take its leader for a learner.
             node.peers
-                .follow(&others, voters.chain(now.current_leader).collect());
+                .follow(&others, voters.chain(now.leader).collect());
         }
         // Links between learners end with time.
         let patience = if node.is_voter() {
@@ -46,7 +44,7 @@ pub(super) async fn follow_members(node: Node, own_addr: String, reversions: Rev
         } else {
             IDLE_DURATION_MAX
         };
-        if let Ok(Err(_)) = tokio::time::timeout(patience, server.changed()).await {
+        if let Ok(Err(_)) = tokio::time::timeout(patience, roles.changed()).await {
             return;
         }
     }
@@ -65,10 +63,9 @@ pub(super) async fn watch_link(node: Node, reads: Arc<Reads>) {
 }
 
 /// Reports a failure when openraft's core or the state machine ends for any reason but a shutdown.
-pub(super) async fn watch_core(raft: Raft, end: oneshot::Receiver<Infallible>, failure: Failure) {
-    // This watch changes with roles and members, not with each entry, and ends with the core.
-    let mut server = raft.server_metrics();
-    let core_ended = async { while server.changed().await.is_ok() {} };
+pub(super) async fn watch_core(node: Node, end: oneshot::Receiver<Infallible>, failure: Failure) {
+    let mut roles = node.roles.clone();
+    let core_ended = async { while roles.changed().await.is_ok() {} };
     tokio::pin!(core_ended);
     tokio::select! {
         () = &mut core_ended => {}
@@ -77,7 +74,7 @@ pub(super) async fn watch_core(raft: Raft, end: oneshot::Receiver<Infallible>, f
             let _ = tokio::time::timeout(CORE_END_DURATION_MAX, core_ended).await;
         }
     }
-    let state = raft.metrics().borrow_watched().running_state.clone();
+    let state = node.raft.metrics().borrow_watched().running_state.clone();
     match state {
         Err(Fatal::Stopped) => {}
         Err(error) => report(&failure, format!("Raft has stopped: {error}")),

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -84,7 +83,7 @@ impl Watch {
     /// Runs the watch. Never returns.
     async fn run(self) {
         let mut memory = Memory::default();
-        let mut server = self.node.raft.server_metrics();
+        let mut roles = self.node.roles.clone();
         loop {
             self.disk.look();
             self.speak(&mut memory).await;
@@ -94,7 +93,7 @@ impl Watch {
             tokio::select! {
                 () = tokio::time::sleep(self.disk.limits.look_interval) => {}
                 // A new leader broadcasts its decision at once.
-                changed = server.changed() => if changed.is_err() {
+                changed = roles.changed() => if changed.is_err() {
                     // Raft has ended, and its own watcher acts on that.
                     return std::future::pending().await;
                 }

@@ -93,18 +93,14 @@ impl Watch {
     }
 
     fn leader(&self) -> Option<u64> {
-        self.node
-            .raft
-            .server_metrics()
-            .borrow_watched()
-            .current_leader
+        self.node.roles.borrow().leader
     }
 
     /// Resolves when another leader was elected or none.
     async fn leader_changes(&self, before: Option<u64>) -> Result<(), Stopped> {
-        let mut server = self.node.raft.server_metrics();
-        while server.borrow_and_update().current_leader == before {
-            server.changed().await.map_err(|_| Stopped::Stopped)?;
+        let mut roles = self.node.roles.clone();
+        while roles.borrow_and_update().leader == before {
+            roles.changed().await.map_err(|_| Stopped::Stopped)?;
         }
         Ok(())
     }
@@ -179,7 +175,7 @@ impl Watch {
         let began = Instant::now();
         let mut voted_since: Option<Instant> = None;
         loop {
-            match self.node.leader() {
+            match self.leader() {
                 Some(id) if id != leader => {
                     let took = began.elapsed();
                     tracing::info!(leader = id, ?took, "another leader was elected");

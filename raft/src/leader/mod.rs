@@ -36,7 +36,7 @@ pub(crate) fn start(
     node.peers.set_round_trip_max(min / 2);
     let leadership = Leadership::of(node, max);
     leadership.set_timeout(min);
-    tasks.spawn(leadership.clone().follow(node.raft.clone()));
+    tasks.spawn(leadership.clone().follow(node.roles.clone()));
     // A simulation has one thread only.
     if probes && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread {
         let (node, leadership) = (node.clone(), leadership.clone());

@@ -16,7 +16,7 @@ use tokio::sync::{Notify, watch};
 
 use super::progress::Progress;
 use crate::node::Node;
-use crate::store::Raft;
+use crate::roles::Roles;
 use crate::time::Moment;
 
 /// The known leader. See the module's documentation. Cheap to clone; all clones are the same one.
@@ -110,13 +110,11 @@ impl Leadership {
     }
 
     /// Publishes changes of the leader until Raft ends.
-    pub(super) async fn follow(self, raft: Raft) {
-        // Server metrics change with roles and members only, not with each entry.
-        let mut server = raft.server_metrics();
+    pub(super) async fn follow(self, mut roles: watch::Receiver<Roles>) {
         loop {
-            let leader = server.borrow_and_update().current_leader;
+            let leader = roles.borrow_and_update().leader;
             self.set_leader(leader);
-            if server.changed().await.is_err() {
+            if roles.changed().await.is_err() {
                 self.set_leader(None);
                 return;
             }

@@ -6,7 +6,6 @@ use super::{
 };
 use crate::status::{ClusterChange, ClusterError, ClusterReply};
 use futures::future::join_all;
-use openraft::async_runtime::WatchReceiver;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::time::Instant;
@@ -20,16 +19,16 @@ impl Admin {
     /// returns.
     pub(super) async fn promote_learners(self: Arc<Self>) {
         let mut obstacles: BTreeMap<u64, Obstacle> = BTreeMap::new();
-        let mut server = self.node.raft.server_metrics();
+        let mut roles = self.node.roles.clone();
         loop {
-            let stored = Arc::clone(&server.borrow_and_update().membership_config);
+            let stored = Arc::clone(&roles.borrow_and_update().members);
             let members = stored.membership();
             if !members
                 .non_write_voter_ids()
                 .any(|id| members.get_node(&id).is_some_and(|it| it.promotes_itself))
             {
                 // An error means that Raft has stopped, and this task is about to be dropped.
-                let _ = server.changed().await;
+                let _ = roles.changed().await;
             }
             tokio::time::sleep(PROMOTION_INTERVAL).await;
             let metrics = self.node.metrics();

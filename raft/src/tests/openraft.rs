@@ -16,7 +16,7 @@ use openraft::raft::{
 };
 use openraft::{Config, RaftNetworkFactory, RaftNetworkV2, ReadPolicy, ServerState};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
 use hearth_storage::{Location, Registry, RocksOptions, RocksStore};
@@ -25,6 +25,7 @@ use hearth_test_support::PATIENCE;
 use crate::codec::{encode_vote, log_id};
 use crate::config::Tuning;
 use crate::replication::network::last_log_id;
+use crate::roles::Roles;
 use crate::store::Raft;
 use crate::store::log_store::LogStore;
 use crate::store::snapshot::{Snapshot, SnapshotData};
@@ -405,4 +406,42 @@ async fn a_node_that_forgot_the_result_of_an_election_keeps_its_promise() {
         assert_eq!(response.is_ok(), is_accepted, "{vote}");
     }
     assert_eq!(node.vote().await, winner);
+}
+
+#[tokio::test]
+async fn appends_wake_no_watcher_of_roles_but_a_new_leader_and_the_end_do() {
+    let node = Bare::follower(LONG_LEASE).await;
+    let mut tasks = JoinSet::new();
+    let wait = node.raft.wait(Some(PATIENCE));
+    wait.vote(leader(), "the vote is durable").await.unwrap();
+    let mut roles = Roles::watch(&node.raft, &mut tasks);
+    let settled = roles.wait_for(|it| it.leader == Some(2) && it.members.log_id().is_some());
+    drop(timeout(PATIENCE, settled).await.unwrap().unwrap());
+
+    let mut server = node.raft.server_metrics();
+    for _ in 0..10 {
+        drop(server.borrow_and_update());
+        node.hears(Vec::new()).await;
+        // If this fails, openraft's own watch has become quiet, and `Roles` can go.
+        timeout(PATIENCE, server.changed()).await.unwrap().unwrap();
+    }
+    assert!(timeout(A_WHILE, roles.changed()).await.is_err());
+
+    let next_leader = Append {
+        vote: Vote::new_committed(2, 3),
+        prev_log_id: None,
+        entries: Vec::new(),
+        leader_commit: None,
+    };
+    node.raft
+        .append_entries(next_leader)
+        .await
+        .unwrap()
+        .unwrap();
+    let changed = roles.wait_for(|it| it.leader != Some(2));
+    drop(timeout(PATIENCE, changed).await.unwrap().unwrap());
+
+    node.raft.shutdown().await.unwrap();
+    let ended = roles.wait_for(|_| false);
+    assert!(timeout(PATIENCE, ended).await.unwrap().is_err());
 }
