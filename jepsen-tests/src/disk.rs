@@ -47,7 +47,7 @@ pub struct SyncedLog {
     pub path: PathBuf,
     /// The length of the durable prefix, in bytes.
     pub synced_len: u64,
-    /// The length of the file, in bytes.
+    /// The length of what was written, in bytes. The file may be extended beyond that with zeros.
     pub len: u64,
 }
 
@@ -62,10 +62,11 @@ impl SyncedLog {
         let Some((name, path)) = newest_log(&data.join("rocksdb"))? else {
             return Ok(None);
         };
-        let len = fs::metadata(&path)
-            .map_err(RigError::system(path.display().to_string()))?
-            .len();
-        let synced_len = durable.get(&name).copied().unwrap_or(0).min(len);
+        let bytes = fs::read(&path).map_err(RigError::system(path.display().to_string()))?;
+        let recorded_len = durable.get(&name).copied().unwrap_or(0);
+        let synced_len = recorded_len.min(bytes.len() as u64);
+        let last = bytes.iter().rposition(|&byte| byte != 0);
+        let len = last.map_or(0, |last| last as u64 + 1).max(synced_len);
         Ok(Some(Self {
             path,
             synced_len,
@@ -118,11 +119,11 @@ pub fn lose_pages(data: &Path, record: &Path, random: &mut SmallRng) -> Result<L
         .open(&log.path)
         .map_err(what())?;
     let mut lost = Lost::default();
-    let end = match random.random() {
-        true => log.len,
-        false => random.random_range(log.synced_len..=log.len),
-    };
-    file.set_len(end).map_err(what())?;
+    let mut end = log.len;
+    if random.random() {
+        end = random.random_range(log.synced_len..=log.len);
+        file.set_len(end).map_err(what())?;
+    }
     lost.cut_len = log.len - end;
     let share = *[0.1, 0.5, 0.9].choose(random).unwrap_or(&0.5);
     let mut from = log.synced_len;

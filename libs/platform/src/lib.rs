@@ -4,6 +4,7 @@
 //! keeps other users out becomes an access control list. The crate serves only Hearth's own, and its items may change in any
 //! release.
 
+mod extend;
 #[cfg(any(windows, test))]
 pub mod powershell;
 #[cfg(unix)]
@@ -19,6 +20,7 @@ use std::time::{Duration, SystemTime};
 /// These avoid Windows' form `\\?\C:\…`, which neither RocksDB nor a person reads.
 pub use dunce::{canonicalize, simplified};
 
+pub use self::extend::{extend, open_to_extend};
 #[cfg(unix)]
 pub use self::unix::*;
 #[cfg(windows)]

@@ -12,6 +12,7 @@ mod command_line;
 mod config_file;
 mod deploy;
 mod embedded;
+mod extended_log;
 mod failing_disk;
 mod founders;
 mod front;

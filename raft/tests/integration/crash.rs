@@ -242,9 +242,11 @@ async fn a_log_that_was_altered_in_the_middle_is_refused() {
         .max_by_key(|path| fs::metadata(path).unwrap().len())
         .unwrap();
     let good = fs::read(&wal).unwrap();
-    assert!(good.len() > 4096, "{} bytes", good.len());
+    // The file is longer than the log.
+    let len = good.iter().rposition(|&byte| byte != 0).unwrap();
+    assert!(len > 4096, "{len} bytes");
     let mut bad = good.clone();
-    bad[good.len() / 2] ^= 0x40;
+    bad[len / 2] ^= 0x40;
     fs::write(&wal, bad).unwrap();
     for _ in 0..2 {
         let error = Replica::start(config(folder)).await.unwrap_err();

@@ -422,7 +422,7 @@ async fn looking_into_a_folder_changes_nothing_and_finds_damage() {
     let wal = files(&dir, "log").pop().unwrap();
     let good = fs::read(&wal).unwrap();
     let mut bad = good.clone();
-    let at = bad.len() / 2;
+    let at = bad.iter().rposition(|&byte| byte != 0).unwrap() / 2;
     bad[at] ^= 1;
     fs::write(&wal, &bad).unwrap();
     let verified = offline::verify(&dir).unwrap();

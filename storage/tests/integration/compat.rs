@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::leftovers::{copy, open, wait_until_erased};
+use crate::leftovers::{copy, files, open, wait_until_erased};
 use hearth_storage::{
     Answer, Command, Entry, Filter, IfTaken, Location, Query, RULES, Registry, Revision,
     RocksOptions, RocksStore, Store, Summary, Tags,
@@ -210,9 +210,24 @@ fn write_format_2() {
 fn format_2_opens() {
     let folder = tempfile::tempdir().unwrap();
     copy(&fixture(2), folder.path());
+    check_format_2(folder.path());
+}
+
+/// Since 0.8.0, a kill leaves zeros behind the newest write-ahead log.
+#[test]
+fn format_2_opens_with_an_extended_log() {
+    let folder = tempfile::tempdir().unwrap();
+    copy(&fixture(2), folder.path());
+    let wal = files(folder.path(), "log").pop().unwrap();
+    let wal = fs::File::options().write(true).open(wal).unwrap();
+    wal.set_len(1 << 20).unwrap();
+    check_format_2(folder.path());
+}
+
+fn check_format_2(folder: &Path) {
     // The second round opens what this version made of the directory.
     for _ in 0..2 {
-        let store = open(folder.path()).unwrap();
+        let store = open(folder).unwrap();
         let registry = Registry::new(Arc::new(store.clone()));
         assert_eq!(registry.rules().unwrap(), 2);
         let expected = entries_of_story();

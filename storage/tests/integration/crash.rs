@@ -16,7 +16,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use crate::leftovers::{Random, files};
+use crate::leftovers::{Random, files, log_end};
+use hearth_platform::open_to_extend;
 use hearth_storage::store::rocks::lost_writes;
 use hearth_storage::{
     Command, Entry, EventId, EventKind, Events, IfTaken, Location, Query, RULES, Registry,
@@ -462,14 +463,18 @@ fn a_power_failure_may_keep_a_part_of_what_was_not_synced() {
         let Some(wal) = files(folder, "log").pop() else {
             return;
         };
-        let before = fs::metadata(&wal).unwrap().len();
         let bytes = fs::read(&wal).unwrap();
+        let before = log_end(&wal).min(bytes.len() as u64);
         lost_writes::cut_to_last_sync(folder, &record(folder)).unwrap();
         let synced = fs::metadata(&wal).unwrap().len();
         let keep = synced + random.below(before - synced + 1);
         let mut file = File::options().append(true).open(&wal).unwrap();
         file.write_all(&bytes[synced as usize..keep as usize])
             .unwrap();
+        if random.below(2) == 0 {
+            // The length of the file was durable, as that of an extended one is.
+            file.set_len(bytes.len() as u64).unwrap();
+        }
     });
 }
 
@@ -504,6 +509,11 @@ const CRASHES: &[&[&str]] = &[
     &["synced:1"],
     &["synced:23"],
     &["sync-told:9"],
+    &["wal-extended:1"],
+    &["wal-extended:3"],
+    &["wal-superseded:1"],
+    &["wal-superseded:3"],
+    &["wal-shortened:2"],
     &["record-written:1"],
     &["record-written:3"],
     &["apply:2"],
@@ -550,7 +560,13 @@ fn crash_everywhere(damage: impl Fn(&Path)) {
     let folder = tempfile::tempdir().unwrap();
     let mut expected = Expected::new();
     let (mut acknowledged, mut voted) = (0, 0);
+    let probe = tempfile::NamedTempFile::new().unwrap();
+    let can_extend = open_to_extend(probe.path()).unwrap().is_some();
     for plans in CRASHES {
+        if plans[0].starts_with("wal-") && !can_extend {
+            hearth_test_support::skipped("logs are not extended in the temporary directory");
+            continue;
+        }
         let case = format!("{plans:?}");
         let first = ["format-", "open-first", "note-"];
         if first.iter().any(|place| plans[0].starts_with(place)) {
@@ -636,4 +652,12 @@ fn a_full_disk_stops_the_store_and_loses_nothing() {
         &mut Expected::new(),
         "full disk",
     );
+}
+
+#[test]
+fn a_limit_on_files_below_an_extension_does_not_end_the_process() {
+    // The limit is 400 to 800 kB, by the shell. The writer's own files stay below it.
+    let folder = tempfile::tempdir().unwrap();
+    let writer = Writer::start(folder.path(), 7, "ulimit -f 800;");
+    assert!(last(&writer.kill_after(20), "acknowledged").is_some());
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc;
 
-use crate::leftovers::{copy, files, flip, open};
+use crate::leftovers::{copy, files, flip, log_end, memory_folder, open};
 use hearth_storage::{
     Answer, Command, Filter, IfTaken, Location, Query, Registry, Revision, RocksOptions,
     RocksStore, Store, StoreError, Tags,
@@ -43,6 +43,11 @@ fn count(store: &RocksStore) -> u64 {
 
 /// Fills a data directory with `entries` log entries, as many names and a vote, with nothing in tables.
 fn written(folder: &Path, entries: u64) {
+    drop(filled(folder, entries));
+}
+
+/// Does what [`written`] does, and returns the store while it is open.
+fn filled(folder: &Path, entries: u64) -> RocksStore {
     let store = open(folder).unwrap();
     let registry = Registry::new(Arc::new(store.clone()));
     let log = store.log();
@@ -51,8 +56,9 @@ fn written(folder: &Path, entries: u64) {
         let payload = format!("payload of entry {index}").into_bytes();
         log.append([(index, payload)], Box::new(|_| ())).unwrap();
         commit(&registry, index);
+        log.sync().unwrap();
     }
-    log.sync().unwrap();
+    store
 }
 
 #[test]
@@ -160,23 +166,30 @@ fn an_altered_byte_of_the_wal_is_refused_with_the_file_and_what_to_do() {
     assert_eq!(count(&open(folder.path()).unwrap()), 6);
 }
 
-/// Returns a directory whose syncs cost no time, where there is one: these tests open a database for each byte.
-fn memory_folder() -> tempfile::TempDir {
-    tempfile::tempdir_in("/dev/shm")
-        .or_else(|_| tempfile::tempdir())
-        .unwrap()
+/// Returns two directories as [`written`] makes them: one that was closed, and one as a kill leaves it, with an extended log.
+fn closed_and_killed(entries: u64) -> [tempfile::TempDir; 2] {
+    let (closed, killed) = (memory_folder(), memory_folder());
+    let store = filled(closed.path(), entries);
+    copy(closed.path(), killed.path());
+    drop(store);
+    let wal = files(killed.path(), "log").pop().unwrap();
+    let is_extended = fs::metadata(&wal).unwrap().len() > log_end(&wal);
+    assert_eq!(is_extended, cfg!(target_os = "linux"));
+    [closed, killed]
 }
 
 #[test]
 #[ignore = "slow"]
 fn no_altered_bit_of_wal_or_manifest_goes_unnoticed() {
-    let original = memory_folder();
-    written(original.path(), 4);
-    let manifest = manifest(original.path());
-    let wal = files(original.path(), "log").pop().unwrap();
-    for file in [wal, manifest] {
+    let [closed, killed] = closed_and_killed(4);
+    let wal = |folder: &Path| files(folder, "log").pop().unwrap();
+    for (original, file) in [
+        (&closed, wal(closed.path())),
+        (&killed, wal(killed.path())),
+        (&closed, manifest(closed.path())),
+    ] {
         let name = file.file_name().unwrap();
-        let len = fs::metadata(&file).unwrap().len() as usize;
+        let len = log_end(&file) as usize;
         for at in 0..len {
             let folder = memory_folder();
             copy(original.path(), folder.path());
@@ -194,10 +207,14 @@ fn no_altered_bit_of_wal_or_manifest_goes_unnoticed() {
 
 #[test]
 fn every_altered_bit_of_a_record_header_is_noticed() {
-    let original = memory_folder();
-    written(original.path(), 2);
+    for original in closed_and_killed(2) {
+        alter_each_header(&original);
+    }
+}
+
+fn alter_each_header(original: &tempfile::TempDir) {
     let wal = files(original.path(), "log").pop().unwrap();
-    let len = fs::metadata(&wal).unwrap().len() as usize;
+    let len = log_end(&wal) as usize;
     let bytes = fs::read(&wal).unwrap();
     let mut at = 0;
     while at < len {
@@ -237,9 +254,18 @@ fn each_sync_is_noted_also_right_after_a_change_of_wal() {
         log.append([(index, vec![7; 10_000])], done).unwrap();
         told.recv().unwrap().unwrap();
 
-        let wal = files(folder.path(), "log").pop().unwrap();
+        let mut logs = files(folder.path(), "log");
+        let wal = logs.pop().unwrap();
+        // Releases up to 0.7.0 would cut off the acknowledged entry if a log before it were still extended.
+        for older in logs {
+            let copy = folder.path().join("older");
+            // RocksDB may have deleted it by now.
+            if let Ok(len) = fs::copy(older, &copy) {
+                assert_eq!(len, log_end(&copy), "after entry {index}");
+            }
+        }
         let number: u64 = wal.file_stem().unwrap().to_str().unwrap().parse().unwrap();
-        let len = fs::metadata(&wal).unwrap().len();
+        let len = log_end(&wal);
         let expected = [number.to_be_bytes(), len.to_be_bytes()].concat();
         let note = fs::read(folder.path().join("SYNCED")).unwrap();
         let noted = std::cmp::max(&note[5..21], &note[512..][5..21]);
@@ -268,6 +294,28 @@ fn a_wal_that_lacks_what_was_synced_is_refused() {
         assert!(
             matches!(opened, Err(StoreError::Damaged { .. })),
             "{keep} of {len}: {opened:?}"
+        );
+    }
+}
+
+#[test]
+fn zeros_in_place_of_what_was_synced_are_refused() {
+    let [_, killed] = closed_and_killed(2);
+    let wal = files(killed.path(), "log").pop().unwrap();
+    let intact = fs::read(&wal).unwrap();
+    let last = intact.iter().rposition(|&byte| byte != 0).unwrap();
+    for keep in 0..=last {
+        let mut bytes = intact.clone();
+        bytes[keep..=last].fill(0);
+        fs::write(&wal, &bytes).unwrap();
+        let opened = open(killed.path());
+        assert!(
+            matches!(opened, Err(StoreError::Damaged { .. })),
+            "{keep} of {last}: {opened:?}"
+        );
+        assert!(
+            fs::read(&wal).unwrap() == bytes,
+            "a refusal changes nothing"
         );
     }
 }
@@ -352,9 +400,11 @@ fn a_hole_in_what_was_not_synced_is_cut_off_and_kept_aside() {
     let store = open(folder.path()).unwrap();
     let registry = Registry::new(Arc::new(store.clone()));
     commit(&registry, 1);
+    // The second sync extends the log.
+    store.log().sync().unwrap();
     store.log().sync().unwrap();
     let wal = files(folder.path(), "log").pop().unwrap();
-    let synced = fs::metadata(&wal).unwrap().len() as usize;
+    let synced = log_end(&wal) as usize;
     for index in 2..=9 {
         commit(&registry, index);
     }

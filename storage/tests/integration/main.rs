@@ -10,6 +10,7 @@ mod cost;
 mod crash;
 mod damage;
 mod events;
+mod extension;
 mod file;
 mod largest;
 mod leases;

@@ -53,6 +53,30 @@ pub(crate) fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
     found
 }
 
+/// Returns the end of the records of a write-ahead log. Its file may be longer.
+pub(crate) fn log_end(wal: &Path) -> u64 {
+    let bytes = fs::read(wal).unwrap();
+    let mut end = 0;
+    loop {
+        // A block ends with filler if no header fits in.
+        let left_in_block = 32_768 - end % 32_768;
+        let start = end + if left_in_block < 7 { left_in_block } else { 0 };
+        match bytes.get(start..start + 7) {
+            Some(&[_, _, _, _, low, high, kind]) if kind != 0 => {
+                end = start + 7 + usize::from(u16::from_le_bytes([low, high]));
+            }
+            _ => return end as u64,
+        }
+    }
+}
+
+/// Returns a directory in memory, where there is one. Syncs cost no time there, and logs are extended.
+pub(crate) fn memory_folder() -> tempfile::TempDir {
+    tempfile::tempdir_in("/dev/shm")
+        .or_else(|_| tempfile::tempdir())
+        .unwrap()
+}
+
 /// Inverts bits of one byte of a file.
 pub(crate) fn flip(file: &Path, at: usize, bits: u8) {
     let mut bytes = fs::read(file).unwrap();

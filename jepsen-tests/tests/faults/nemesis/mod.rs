@@ -343,20 +343,13 @@ async fn a_node_with_an_altered_log_stops_and_is_replaced() {
     scene.register(1, "kept").await;
     let load = scene.load();
     // The log must be long enough to be altered.
-    let log = scene.cluster.node(1).data().join("rocksdb");
+    let node = &*scene.cluster.node(1);
     // Each step has a time limit of its own, so a slow machine only needs to make progress.
     for kib in (4..=64).step_by(4) {
         until("a longer log", RECOVERY_TIMEOUT, || async {
-            let files = std::fs::read_dir(&log).map_err(|error| error.to_string())?;
-            let lens = files.filter_map(|file| {
-                let file = file.ok()?;
-                let is_log = file.path().extension().is_some_and(|end| end == "log");
-                is_log.then(|| file.metadata().map_or(0, |metadata| metadata.len()))
-            });
-            let longest = lens.max().unwrap_or(0);
-            (longest > kib << 10)
-                .then_some(())
-                .ok_or(longest.to_string())
+            let log = node.synced_log().map_err(|error| error.to_string())?;
+            let len = log.map_or(0, |log| log.synced_len);
+            (len > kib << 10).then_some(()).ok_or(len.to_string())
         })
         .await
         .unwrap();

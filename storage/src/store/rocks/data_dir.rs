@@ -195,17 +195,19 @@ pub(super) fn newest_wal(database: &Path) -> Option<PathBuf> {
     wals(database).ok()?.pop()
 }
 
+/// Returns the number of a write-ahead log; `None` for another file.
+pub(super) fn wal_number(path: &Path) -> Option<u64> {
+    path.extension().filter(|extension| *extension == "log")?;
+    path.file_stem()?.to_str()?.parse().ok()
+}
+
 /// Returns the write-ahead logs of a database, oldest first.
 pub(super) fn wals(database: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for file in fs::read_dir(database)? {
         let path = file?.path();
-        let number = path
-            .file_stem()
-            .and_then(|stem| stem.to_str()?.parse::<u64>().ok());
-        match (number, path.extension()) {
-            (Some(number), Some(extension)) if extension == "log" => found.push((number, path)),
-            _ => {}
+        if let Some(number) = wal_number(&path) {
+            found.push((number, path));
         }
     }
     found.sort_unstable();

@@ -14,6 +14,7 @@
 //! data directory, shorten the one with the highest number to the length in its line, or to nothing if it has
 //! no line. The example `cut_to_last_sync` is the function as a program.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
@@ -21,7 +22,8 @@ use std::path::{Path, PathBuf};
 
 use super::data_dir;
 use super::database::Fixed;
-use super::synced;
+use super::synced::{self, Synced};
+use super::wal;
 
 const PAGE_LEN: u64 = 4096;
 const SECTOR_LEN: usize = 512;
@@ -52,14 +54,20 @@ impl SyncRecord {
         Some(record)
     }
 
-    pub(super) fn before_sync(&mut self) {
+    /// Takes the lengths. `end` is the end of the newest log, whose file may be longer.
+    pub(super) fn before_sync(&mut self, end: Synced) {
         self.lens.clear();
         for wal in data_dir::wals(&self.database).unwrap_or_default() {
             // A log that was deleted meanwhile is not needed any more.
             let (Some(name), Ok(file)) = (wal.file_name(), fs::metadata(&wal)) else {
                 continue;
             };
-            let line = format!("{} {}\n", name.display(), file.len());
+            let len = match data_dir::wal_number(&wal).cmp(&Some(end.wal)) {
+                Ordering::Less => file.len(),
+                Ordering::Equal => end.len,
+                Ordering::Greater => 0,
+            };
+            let line = format!("{} {len}\n", name.display());
             self.lens.push_str(&line);
         }
     }
@@ -102,7 +110,7 @@ pub fn lose_pages(
         let name = wal.file_name().unwrap_or_default().to_string_lossy();
         let keep = durable.get(name.as_ref()).copied().unwrap_or(0);
         let mut bytes = fs::read(&wal)?;
-        let len = bytes.len() as u64;
+        let len = wal::written_len(&wal, keep)?;
         let lost_of_eight = 1 + below(7);
         let mut start = keep;
         while start < len {

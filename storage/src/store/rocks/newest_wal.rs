@@ -1,27 +1,56 @@
-//! Finds the end of the write-ahead logs before each sync.
+//! Follows the newest write-ahead log: finds its end before each sync, and keeps its file longer than that.
 //!
-//! RocksDB begins a new log without telling its user. Listing the directory for each sync would slow every write, so it is
-//! listed only if its modification time has changed, or if the known log has not grown. The second rule finds a new log one
-//! sync later on a file system that does not keep that time.
+//! A sync of a file that has grown must commit the file system's journal, which flushes the disk a second time. So where it
+//! is safe, the file is extended in steps, and RocksDB writes over the zeros. This has two consequences:
+//!
+//! - The length of the file is not the end of the log. The end is found by reading the batches, up to the sequence number
+//!   of the last write that RocksDB has completed. A batch that can be read may not have reached the part of the cache that
+//!   a sync covers, but a completed one has.
+//! - Each log records the length of the one before it, and releases up to 0.7.0 take any other length for damage. So a log
+//!   that has a successor is shortened durably before a write in the successor is acknowledged.
+//!
+//! RocksDB begins a new log without telling its user. The directory is listed when the known log lacks a completed write.
 
-use std::fs::{self, File, Metadata};
-use std::io;
+use std::fs::File;
+use std::io::{self, BufReader, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::sync::Arc;
 
-use super::data_dir::wals;
+use hearth_platform::{extend, open_to_extend};
+
+use super::data_dir::{at, wal_number, wals};
 use super::synced::Synced;
-use super::wal::PREAMBLE_LEN;
+use super::wal::{self, Predecessor};
+use crate::crash::crash_point;
+use crate::error::StoreError;
+
+/// Bytes by which the file is ahead of the log's end after an extension. The next one follows when half of them are used.
+const AHEAD_LEN: u64 = 1 << 20;
+
+/// Bytes that are read at once.
+const READ_LEN: usize = 4096;
 
 /// Follows the newest log of an open database.
 pub(super) struct NewestWal {
     database: PathBuf,
-    /// The number and the file of the newest log at the last listing.
-    wal: Option<(u64, File)>,
-    /// The modification time of the directory at that listing, if any later change must give it another one.
-    listed: Option<SystemTime>,
-    /// The length of the newest log at the last call of [`Self::end`].
-    len: u64,
+    /// `None` before the first listing.
+    wal: Option<Wal>,
+    /// An extended log that has a successor, or may have one. Its length is yet to be synced.
+    superseded: Option<Arc<File>>,
+}
+
+/// A log that RocksDB has begun.
+struct Wal {
+    number: u64,
+    file: Arc<File>,
+    /// The end of the last batch that was read. It is zero before the first, because RocksDB syncs a new log only once it
+    /// has switched to it.
+    end: u64,
+    /// The last sequence number in that batch.
+    sequence: u64,
+    can_extend: bool,
+    /// The length that the last extension has asked for; `None` before the first.
+    extended_len: Option<u64>,
 }
 
 impl NewestWal {
@@ -29,107 +58,293 @@ impl NewestWal {
         Self {
             database: database.to_owned(),
             wal: None,
-            listed: None,
-            len: 0,
+            superseded: None,
         }
     }
 
-    /// Returns the position up to which a sync that begins now makes the logs durable; `None` if there is no log.
-    pub(super) fn end(&mut self) -> io::Result<Option<Synced>> {
-        let modified = fs::metadata(&self.database)?.modified()?;
-        let mut wal = self.metadata()?;
-        let has_grown = wal.as_ref().is_some_and(|wal| wal.len() > self.len);
-        if !has_grown || self.listed != Some(modified) {
-            // The clock of a file system advances in steps, and two changes within one step get the same time. The step of
-            // the directory's last change is over once the log has a later time.
-            let written = wal.map(|wal| wal.modified()).transpose()?;
-            self.list()?;
-            self.listed = (written > Some(modified)).then_some(modified);
-            wal = self.metadata()?;
+    /// Returns the position up to which a sync that begins now makes the logs durable; `None` if there is no log. `completed`
+    /// is the sequence number of the last completed write.
+    pub(super) fn before_sync(&mut self, completed: u64) -> io::Result<Option<Synced>> {
+        let end = self.find_end(completed);
+        if end.is_err() {
+            // If there is a successor, RocksDB shortens the log during the sync, but does not sync the new length.
+            self.sync_length_later();
         }
-        let (Some((number, _)), Some(wal)) = (&self.wal, wal) else {
-            return Ok(None);
+        end
+    }
+
+    /// Makes the length of a superseded log durable. No write may be acknowledged before this has succeeded.
+    pub(super) fn after_sync(&mut self) -> Result<(), StoreError> {
+        match self.superseded.take() {
+            Some(file) => file.sync_all().map_err(at(&self.database)),
+            None => Ok(()),
+        }
+    }
+
+    fn find_end(&mut self, completed: u64) -> io::Result<Option<Synced>> {
+        let mut may_have_successor = true;
+        if let Some(wal) = &mut self.wal {
+            wal.read_batches(completed)?;
+            // RocksDB may have closed the log just before the extension, and then nobody else would shorten it.
+            let has_extended = wal.extend_if_due();
+            may_have_successor = has_extended || wal.sequence < completed;
+        }
+        if may_have_successor {
+            self.follow_successors(completed)?;
+        }
+        Ok(self.wal.as_ref().map(|wal| Synced {
+            wal: wal.number,
+            len: wal.end,
+        }))
+    }
+
+    /// Goes on to the newest log that RocksDB has begun.
+    fn follow_successors(&mut self, completed: u64) -> io::Result<()> {
+        for path in wals(&self.database)? {
+            let number = wal_number(&path).unwrap_or_default();
+            if self.wal.as_ref().is_some_and(|wal| wal.number >= number) {
+                continue;
+            }
+            let mut next = match Wal::open(&path, number) {
+                // Its batches are in tables by now.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                opened => opened?,
+            };
+            let predecessor = wal::read_predecessor(&*next.file)?;
+            next.read_batches(completed)?;
+            if predecessor.is_none() && next.end == 0 && self.wal.is_some() {
+                // RocksDB has only created the file so far.
+                continue;
+            }
+            if let (Some(wal), Some(predecessor)) = (&self.wal, predecessor) {
+                wal.shorten(predecessor)?;
+            }
+            self.sync_length_later();
+            self.wal = Some(next);
+        }
+        Ok(())
+    }
+
+    /// Lets [`Self::after_sync`] sync the length of the known log, if it was extended.
+    fn sync_length_later(&mut self) {
+        if let Some(wal) = &self.wal
+            && wal.extended_len.is_some()
+        {
+            self.superseded = Some(Arc::clone(&wal.file));
+        }
+    }
+}
+
+impl Wal {
+    fn open(path: &Path, number: u64) -> io::Result<Self> {
+        // The log is followed also if it cannot be extended.
+        let extendable = open_to_extend(path).ok().flatten();
+        let can_extend = extendable.is_some();
+        let file = match extendable {
+            Some(file) => file,
+            None => File::open(path)?,
         };
-        self.len = wal.len();
-        // RocksDB writes the preamble before it switches to a new log, and syncs that log only after the switch.
-        let len = if self.len > PREAMBLE_LEN { self.len } else { 0 };
-        Ok(Some(Synced { wal: *number, len }))
+        Ok(Self {
+            number,
+            file: Arc::new(file),
+            end: 0,
+            sequence: 0,
+            can_extend,
+            extended_len: None,
+        })
     }
 
-    fn metadata(&self) -> io::Result<Option<Metadata>> {
-        let file = self.wal.as_ref().map(|(_, file)| file);
-        file.map(File::metadata).transpose()
+    /// Moves the end behind the batches up to the sequence number `completed`.
+    fn read_batches(&mut self, completed: u64) -> io::Result<()> {
+        let mut reader = BufReader::with_capacity(READ_LEN, &*self.file);
+        reader.seek(SeekFrom::Start(self.end))?;
+        while self.sequence < completed
+            && let Some(batch) = wal::read_batch(&mut reader, self.end)?
+            && batch.last_sequence <= completed
+        {
+            self.end = batch.end;
+            self.sequence = batch.last_sequence;
+        }
+        Ok(())
     }
 
-    fn list(&mut self) -> io::Result<()> {
-        let Some(path) = wals(&self.database)?.pop() else {
+    /// Extends the file if little of it is left. Returns true if it may have become longer.
+    fn extend_if_due(&mut self) -> bool {
+        let left_len = self.extended_len.unwrap_or(0).saturating_sub(self.end);
+        if !self.can_extend || self.end == 0 || left_len > AHEAD_LEN / 2 {
+            return false;
+        }
+        let len = self.end + AHEAD_LEN;
+        self.extended_len = Some(len);
+        if let Err(error) = extend(&self.file, self.end..len) {
+            // The file then grows with each write, until the next attempt.
+            tracing::debug!(%error, "cannot extend the write-ahead log");
+        }
+        crash_point("wal-extended");
+        true
+    }
+
+    /// Takes the extension back. The length is the one that RocksDB has recorded in the next log, so nothing written is cut
+    /// off. If that log names another predecessor, this one is closed and obsolete.
+    fn shorten(&self, recorded: Predecessor) -> io::Result<()> {
+        if self.extended_len.is_none() || recorded.number != self.number {
             return Ok(());
-        };
-        let stem = path.file_stem().and_then(|stem| stem.to_str());
-        if let Some(number) = stem.and_then(|stem| stem.parse().ok()) {
-            self.wal = Some((number, File::open(&path)?));
         }
+        crash_point("wal-superseded");
+        self.file.set_len(recorded.len)?;
+        crash_point("wal-shortened");
         Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
-    use std::time::Duration;
+    use std::fs;
 
+    use hearth_platform::write_at;
+
+    use super::super::wal::made::{batch, following};
     use super::*;
 
-    /// Appends 100 bytes to a log, and sets the times of the log and of its directory, in seconds.
-    fn append(directory: &Path, wal: u64, directory_time: u64, wal_time: u64) {
-        let time = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
-        let path = directory.join(format!("{wal:06}.log"));
-        let mut file = File::options()
-            .create(true)
-            .append(true)
-            .open(path)
-            .unwrap();
-        file.write_all(&[1; 100]).unwrap();
-        file.set_modified(time(wal_time)).unwrap();
-        let directory = File::open(directory).unwrap();
-        directory.set_modified(time(directory_time)).unwrap();
+    /// A directory of logs that are written as RocksDB does it: at an offset of its own, whatever the file's length is.
+    struct Logs {
+        directory: tempfile::TempDir,
+        newest: NewestWal,
+        /// The number and the end of the log that is written.
+        number: u64,
+        end: u64,
+    }
+
+    impl Logs {
+        fn new() -> Self {
+            // Files there can be extended, whatever the machine's disks have.
+            let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+            let directory = directory.unwrap();
+            let newest = NewestWal::new(directory.path());
+            Self {
+                directory,
+                newest,
+                number: 4,
+                end: 0,
+            }
+        }
+
+        fn path(&self, number: u64) -> PathBuf {
+            self.directory.path().join(format!("{number:06}.log"))
+        }
+
+        fn file_len(&self, number: u64) -> u64 {
+            fs::metadata(self.path(number)).unwrap().len()
+        }
+
+        fn append(&mut self, bytes: &[u8]) {
+            let mut options = File::options();
+            options.create(true).write(true).truncate(false);
+            let file = options.open(self.path(self.number)).unwrap();
+            write_at(&file, bytes, self.end).unwrap();
+            self.end += bytes.len() as u64;
+        }
+
+        fn switch(&mut self) {
+            let preamble = following(self.number, self.end as usize);
+            (self.number, self.end) = (self.number + 1, 0);
+            self.append(&preamble);
+        }
+
+        fn found(&mut self, completed: u64) -> (u64, u64) {
+            let end = self.newest.before_sync(completed).unwrap().unwrap();
+            (end.wal, end.len)
+        }
+
+        /// Returns logs whose first has two batches of 100 bytes, and was extended if that is possible.
+        fn extended() -> Self {
+            let mut logs = Self::new();
+            for sequence in [1, 2] {
+                logs.append(&batch(sequence, 1, 100));
+                assert_eq!(logs.found(sequence), (4, 100 * sequence));
+            }
+            logs
+        }
+    }
+
+    #[test]
+    fn a_batch_counts_only_once_its_write_is_complete() {
+        let mut logs = Logs::extended();
+        // Sequence numbers 3 to 9 belong to writes without a log.
+        logs.append(&batch(10, 3, 100));
+        assert_eq!(logs.found(2), (4, 200));
+        assert_eq!(logs.found(9), (4, 200));
+        assert_eq!(logs.found(12), (4, 300));
+        let next = batch(20, 1, 100);
+        for part in next[..99].chunks(3) {
+            logs.append(part);
+            assert_eq!(logs.found(19), (4, 300));
+        }
     }
 
     #[test]
     fn a_new_log_is_found_although_the_old_one_has_grown_too() {
-        // The old log is written in the same step of the clock as the directory, or in a later one.
-        for now in [1, 2] {
-            let directory = tempfile::tempdir().unwrap();
-            let mut newest = NewestWal::new(directory.path());
-            for len in [100, 200] {
-                append(directory.path(), 4, 1, now);
-                assert_eq!(newest.end().unwrap(), Some(Synced { wal: 4, len }));
-            }
-            append(directory.path(), 4, 1, now);
-            append(directory.path(), 5, now, now);
-            assert_eq!(newest.end().unwrap(), Some(Synced { wal: 5, len: 100 }));
-        }
+        let mut logs = Logs::extended();
+        logs.append(&batch(3, 1, 100));
+        logs.switch();
+        logs.append(&batch(4, 1, 100));
+        logs.switch();
+        logs.append(&batch(5, 1, 100));
+        assert_eq!(logs.found(5), (6, 131));
+        assert_eq!([4, 5].map(|number| logs.file_len(number)), [300, 131]);
     }
 
     #[test]
-    fn a_new_log_is_found_although_the_time_of_the_directory_never_changes() {
-        let directory = tempfile::tempdir().unwrap();
-        let mut newest = NewestWal::new(directory.path());
-        for (wal, len) in [(4, 100), (4, 200), (5, 100), (5, 200)] {
-            append(directory.path(), wal, 1, 2);
-            assert_eq!(newest.end().unwrap(), Some(Synced { wal, len }));
-        }
+    fn a_log_without_a_batch_has_nothing_durable() {
+        let mut logs = Logs::extended();
+        fs::write(logs.path(5), b"").unwrap();
+        assert_eq!(logs.found(3), (4, 200));
+        logs.switch();
+        assert_eq!(logs.found(3), (5, 0));
+        assert_eq!(logs.found(3), (5, 0));
+        assert_eq!(logs.file_len(5), 31);
     }
 
-    /// If a later RocksDB wrote more than the preamble before the switch, a note could name bytes that are not durable.
     #[test]
-    fn a_log_without_a_batch_has_only_the_preamble() {
-        let directory = tempfile::tempdir().unwrap();
-        let location = crate::Location::Directory(directory.path().to_owned());
-        let store = crate::RocksStore::open(&location, &crate::RocksOptions::default()).unwrap();
-        store.log().save_vote(b"vote").unwrap();
-        store.flush_for_good().unwrap();
-        let wal = wals(&directory.path().join("rocksdb")).unwrap().pop();
-        assert_eq!(fs::metadata(wal.unwrap()).unwrap().len(), PREAMBLE_LEN);
+    fn a_log_that_is_extended_after_its_close_is_shortened_at_once() {
+        let mut logs = Logs::new();
+        logs.append(&batch(1, 1, 100));
+        assert_eq!(logs.found(1), (4, 100));
+        logs.switch();
+        // No write follows the switch, and this sync is the first to extend the log.
+        logs.found(1);
+        assert_eq!(logs.file_len(4), 100);
+    }
+
+    #[test]
+    fn a_log_with_an_unreadable_batch_keeps_all_its_bytes() {
+        let mut logs = Logs::extended();
+        logs.append(&[0xff; 100]);
+        logs.append(&batch(4, 1, 100));
+        assert_eq!(logs.found(4), (4, 200));
+        logs.switch();
+        logs.append(&batch(5, 1, 100));
+        assert_eq!(logs.found(5), (5, 131));
+        assert_eq!(logs.file_len(4), 400);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn the_length_of_an_extended_log_is_synced_if_it_may_have_a_successor() {
+        let mut logs = Logs::extended();
+        assert_eq!(logs.file_len(4), 200 + AHEAD_LEN);
+        assert!(logs.newest.superseded.is_none());
+
+        logs.newest.database = logs.directory.path().join("cannot be listed");
+        assert!(logs.newest.before_sync(3).is_err());
+        assert!(logs.newest.superseded.is_some());
+        logs.newest.after_sync().unwrap();
+        assert!(logs.newest.superseded.is_none());
+
+        logs.newest.database = logs.directory.path().to_owned();
+        logs.switch();
+        logs.append(&batch(3, 1, 100));
+        assert_eq!(logs.found(3), (5, 131));
+        assert!(logs.newest.superseded.is_some());
     }
 }

@@ -365,16 +365,16 @@ impl Worker {
 
     fn sync(&mut self) -> Result<(), StoreError> {
         let database = self.fixed.borrow_owner();
-        // The note must never be ahead of the record, to which a test cuts the logs.
         if let Some(notes) = &mut self.notes {
-            notes.before_sync();
-        }
-        if let Some(record) = &mut self.record {
-            record.before_sync();
+            let end = notes.before_sync(database.db.latest_sequence_number());
+            if let Some(record) = &mut self.record {
+                record.before_sync(end);
+            }
         }
         let began = clock();
         database.sync().and_then(|()| database.health.check())?;
         let duration = began.elapsed();
+        // The note must never be ahead of the record, to which a test cuts the logs.
         if let Some(record) = &mut self.record {
             record.after_sync();
         }

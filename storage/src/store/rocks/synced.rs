@@ -203,13 +203,14 @@ impl Notes {
         })
     }
 
-    /// Notes the end of the logs. Must be called before each sync: bytes written while it runs may or may not
-    /// be covered.
-    pub(super) fn before_sync(&mut self) {
+    /// Notes and returns the end of the logs, where `completed` is the sequence number of the last completed write. Must be
+    /// called before each sync: bytes written while it runs may or may not be covered.
+    pub(super) fn before_sync(&mut self, completed: u64) -> Synced {
         // If this fails, the earlier note stays, which is still true.
-        if let Ok(Some(now)) = self.newest.end() {
+        if let Ok(Some(now)) = self.newest.before_sync(completed) {
             self.before = now.max(self.noted);
         }
+        self.before
     }
 
     /// Writes the note. Must be called after each sync that succeeded, with the time that it took.
@@ -217,6 +218,7 @@ impl Notes {
     /// # Errors
     /// [`StoreError::Io`].
     pub(super) fn after_sync(&mut self, duration: Duration) -> Result<(), StoreError> {
+        self.newest.after_sync()?;
         if self.before == self.noted {
             return Ok(());
         }
@@ -257,6 +259,7 @@ impl Notes {
 
 #[cfg(test)]
 mod tests {
+    use super::super::wal::made::{batch, following};
     use super::*;
 
     #[test]
@@ -268,20 +271,18 @@ mod tests {
         let for_log = ForLog::default();
         let mut notes = Notes::open(data_dir.path(), &database, for_log.clone()).unwrap();
         assert_eq!(read(data_dir.path()).unwrap(), Some(Synced::default()));
-        let wal = database.join("000007.log");
-        fs::write(&wal, [1; 31]).unwrap();
-        let mut grown = File::options().append(true).open(&wal).unwrap();
-        for (more, len) in [(0, 0), (19, 50), (0, 50), (5, 55)] {
-            io::Write::write_all(&mut grown, &vec![1; more]).unwrap();
-            notes.before_sync();
+        let log = [following(3, 9), batch(1, 1, 19), batch(2, 1, 24)].concat();
+        fs::write(database.join("000007.log"), log).unwrap();
+        for (completed, len) in [(0, 0), (1, 50), (1, 50), (2, 74)] {
+            notes.before_sync(completed);
             notes.after_sync(Duration::ZERO).unwrap();
             let synced = Synced { wal: 7, len };
             assert_eq!(read(data_dir.path()).unwrap(), Some(synced));
         }
-        assert_eq!(for_log.take(), Some(Synced { wal: 7, len: 55 }));
+        assert_eq!(for_log.take(), Some(Synced { wal: 7, len: 74 }));
         assert_eq!(for_log.take(), None);
-        fs::write(database.join("000012.log"), b"").unwrap();
-        notes.before_sync();
+        fs::write(database.join("000012.log"), following(7, 74)).unwrap();
+        notes.before_sync(3);
         notes.after_sync(Duration::ZERO).unwrap();
         notes.settle().unwrap();
         assert_eq!(notes.idle_max(), None);
@@ -296,7 +297,7 @@ mod tests {
         fs::write(&path, &bad).unwrap();
         assert_eq!(
             read(data_dir.path()).unwrap(),
-            Some(Synced { wal: 7, len: 55 })
+            Some(Synced { wal: 7, len: 74 })
         );
         bad[512 - torn + 20] ^= 1;
         fs::write(&path, &bad).unwrap();
@@ -309,11 +310,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut notes = Notes::open(dir.path(), dir.path(), ForLog::default()).unwrap();
         let mut wal = File::create(dir.path().join("000007.log")).unwrap();
-        for (sync_micros, idle_millis) in [(200, 20), (10_000, 250), (3_000_000, 1000), (800, 20)] {
-            io::Write::write_all(&mut wal, &[1; 40]).unwrap();
+        let cases = [(200, 20), (10_000, 250), (3_000_000, 1000), (800, 20)];
+        for (sequence, (sync_micros, idle_millis)) in (1..).zip(cases) {
+            io::Write::write_all(&mut wal, &batch(sequence, 1, 40)).unwrap();
             // The second sync has nothing to write, so it says nothing about the disk.
             for micros in [sync_micros, 0] {
-                notes.before_sync();
+                notes.before_sync(sequence);
                 notes.after_sync(Duration::from_micros(micros)).unwrap();
                 assert_eq!(notes.idle_max(), Some(Duration::from_millis(idle_millis)));
             }

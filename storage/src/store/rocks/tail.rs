@@ -8,15 +8,19 @@
 //!
 //! The bytes cut off are kept in `cut/` beside the database until the next cut, as `NUMBER.log.from-BYTE`, so
 //! that operators can examine them.
+//!
+//! Zeros behind the last record are the extension of a log (`newest_wal.rs`). They are checked and cut like any other
+//! damage, since lost writes read as zeros too, but they get no warning and no copy. Only if the next log confirms the end,
+//! they are no damage at all.
 
 use std::cmp::Ordering;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use super::data_dir::{at, wals};
+use super::data_dir::{at, wal_number, wals};
 use super::synced::Synced;
-use super::wal::{self, Intact};
+use super::wal::{self, Intact, Predecessor};
 use crate::error::StoreError;
 
 const KEPT: &str = "cut";
@@ -26,6 +30,20 @@ struct Wal {
     number: u64,
     path: PathBuf,
     intact: Intact,
+    /// Length of the file without the zeros behind its last record.
+    written_len: u64,
+}
+
+impl Wal {
+    /// Returns true if all that follows the last batch is zeros, and `next` says that the log ended there.
+    fn is_only_extended(&self, next: Option<&Wal>) -> bool {
+        let own = Predecessor {
+            number: self.number,
+            len: self.intact.len,
+        };
+        let named = next.and_then(|next| next.intact.predecessor);
+        self.intact.file_len > own.len && self.written_len == own.len && named == Some(own)
+    }
 }
 
 /// The end of the intact sequence of logs, and the reason for it.
@@ -57,19 +75,18 @@ impl Tail {
     pub(super) fn read(database: &Path) -> Result<Self, StoreError> {
         let mut found: Vec<Wal> = Vec::new();
         for path in wals(database).map_err(at(database))? {
-            let number = path
-                .file_stem()
-                .and_then(|stem| stem.to_str()?.parse().ok());
             let intact = File::open(&path)
                 .and_then(|file| {
                     let len = file.metadata()?.len();
                     wal::read_intact(file, len)
                 })
                 .map_err(at(&path))?;
+            let written_len = wal::written_len(&path, intact.len).map_err(at(&path))?;
             found.push(Wal {
-                number: number.unwrap_or_default(),
+                number: wal_number(&path).unwrap_or_default(),
                 path,
                 intact,
+                written_len,
             });
         }
         let damage = first_damage(&found);
@@ -134,28 +151,42 @@ impl Tail {
     /// # Errors
     /// [`StoreError::Io`].
     pub(super) fn cut(&self, data_dir: &Path) -> Result<Cut, StoreError> {
+        let intact_count = self.damage.as_ref().map_or(self.wals.len(), |it| it.index);
+        for (index, wal) in self.wals.iter().enumerate().take(intact_count) {
+            if wal.is_only_extended(self.wals.get(index + 1)) {
+                shorten(&wal.path, wal.intact.len).map_err(at(&wal.path))?;
+            }
+        }
         let Some(damage) = &self.damage else {
             return Ok(Cut::default());
         };
+        let kept_len = |index: usize| if index == damage.index { damage.len } else { 0 };
+        let damaged = self.wals.iter().enumerate().skip(damage.index);
+        let has_data = |(index, wal): (usize, &Wal)| wal.written_len > kept_len(index);
+        let keeps_copies = damaged.clone().any(has_data);
         let kept = data_dir.join(KEPT);
-        let _ = fs::remove_dir_all(&kept);
+        if keeps_copies {
+            let _ = fs::remove_dir_all(&kept);
+        }
         let mut cut = Cut::default();
         // The last log is cut first: an interruption then leaves logs without a hole.
-        for (index, wal) in self.wals.iter().enumerate().skip(damage.index).rev() {
-            let len = if index == damage.index { damage.len } else { 0 };
-            if wal.intact.file_len > len {
+        for (index, wal) in damaged.rev() {
+            let len = kept_len(index);
+            if wal.written_len > len {
                 tracing::warn!(
                     file = %wal.path.display(),
                     kept_len = len,
-                    cut_len = wal.intact.file_len - len,
+                    cut_len = wal.written_len - len,
                     reason = damage.reason,
                     "cutting off what was written and never acknowledged when the power failed"
                 );
             }
-            match keep(wal, len, &kept) {
-                Ok(copy) => cut.0.push((wal.path.clone(), len, copy)),
-                // A full disk must not keep the node from starting.
-                Err(error) => tracing::warn!(%error, "no copy of what is cut off is kept"),
+            if keeps_copies {
+                match keep(wal, len, &kept) {
+                    Ok(copy) => cut.0.push((wal.path.clone(), len, copy)),
+                    // A full disk must not keep the node from starting.
+                    Err(error) => tracing::warn!(%error, "no copy of what is cut off is kept"),
+                }
             }
             if index == damage.index {
                 shorten(&wal.path, len).map_err(at(&wal.path))?;
@@ -207,20 +238,10 @@ fn refuse_durable(wal: &Wal, damage: &Damage, known: Synced) -> Result<(), Store
 }
 
 fn first_damage(found: &[Wal]) -> Option<Damage> {
-    let mut before: Option<&Wal> = None;
     for (index, wal) in found.iter().enumerate() {
-        if let (Some(before), Some(named)) = (before, wal.intact.predecessor)
-            && (named.number, named.len) != (before.number, before.intact.file_len)
-        {
-            return Some(Damage {
-                index: index - 1,
-                len: before.intact.len,
-                stop: before.intact.file_len,
-                reason: format!(
-                    "it has {} bytes, and the log after it says that log {} before it has {}",
-                    before.intact.file_len, named.number, named.len
-                ),
-            });
+        let next = found.get(index + 1);
+        if wal.is_only_extended(next) {
+            continue;
         }
         if wal.intact.len < wal.intact.file_len {
             return Some(Damage {
@@ -233,7 +254,19 @@ fn first_damage(found: &[Wal]) -> Option<Damage> {
                 ),
             });
         }
-        before = Some(wal);
+        if let Some(named) = next.and_then(|next| next.intact.predecessor)
+            && (named.number, named.len) != (wal.number, wal.intact.file_len)
+        {
+            return Some(Damage {
+                index,
+                len: wal.intact.len,
+                stop: wal.intact.file_len,
+                reason: format!(
+                    "it has {} bytes, and the log after it says that log {} before it has {}",
+                    wal.intact.file_len, named.number, named.len
+                ),
+            });
+        }
     }
     None
 }
@@ -380,6 +413,44 @@ mod tests {
                 }
             }
         }
+    }
+
+    fn extended(mut bytes: Vec<u8>) -> Vec<u8> {
+        bytes.resize(bytes.len() + 3 * wal::BLOCK_LEN, 0);
+        bytes
+    }
+
+    #[test]
+    fn extensions_are_taken_back_without_a_copy() {
+        // The last record itself ends in zeros.
+        let one = [record(b"one"), record(&[0; 3])].concat();
+        let two = [following(4, one.len()), record(b"three")].concat();
+        for (wal, len) in [(0, 0), (4, one.len()), (9, 0), (9, two.len())] {
+            let logs = [(4, extended(one.clone())), (9, extended(two.clone()))];
+            let database = Database::with(&logs);
+            let earlier_copy = database.0.path().join("cut/000002.log.from-7");
+            fs::create_dir(earlier_copy.parent().unwrap()).unwrap();
+            fs::write(&earlier_copy, b"evidence").unwrap();
+            assert!(database.cut(wal, len).0.is_empty());
+            assert_eq!(fs::read(database.log(4)).unwrap(), one);
+            assert_eq!(fs::read(database.log(9)).unwrap(), two);
+            assert!(earlier_copy.exists());
+        }
+    }
+
+    #[test]
+    fn zeros_in_place_of_durable_records_are_no_extension() {
+        let one = [record(b"one"), record(b"two")].concat();
+        let zeroed = extended(one[..10].to_vec());
+        let database = Database::with(&[(4, zeroed.clone())]);
+        assert!(database.check(4, 20).is_err());
+        // The next log says that the second record was there, so it must not be replayed without that.
+        let two = [following(4, one.len()), record(b"three")].concat();
+        let database = Database::with(&[(4, zeroed), (9, two)]);
+        assert!(database.check(9, 0).is_err());
+        database.cut(4, 10);
+        assert_eq!(fs::read(database.log(4)).unwrap(), one[..10]);
+        assert!(!database.log(9).exists());
     }
 
     #[test]

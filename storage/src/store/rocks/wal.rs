@@ -10,10 +10,13 @@
 //! ```
 //! A batch is a sequence number u64 and a count u32, little-endian, then its operations. A predecessor is the
 //! number, the length and the last sequence number of the log before this one, each u64, little-endian.
+//! Zeros may follow the last record, see `newest_wal.rs`.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
+
+use crc32c::{crc32c, crc32c_append};
 
 use super::synced::Synced;
 
@@ -29,7 +32,7 @@ const TIMESTAMP_LEN: u8 = 10;
 const PREDECESSOR: u8 = 130;
 
 /// Bytes of a new log before its first batch: the record that names its predecessor.
-pub(super) const PREAMBLE_LEN: u64 = HEADER_LEN as u64 + 24;
+const PREAMBLE_LEN: u64 = HEADER_LEN as u64 + 24;
 
 /// Bytes of a batch before its operations.
 const BATCH_HEADER_LEN: usize = 12;
@@ -106,8 +109,85 @@ pub(super) fn read_intact(mut file: impl Read, file_len: u64) -> io::Result<Inta
     }
 }
 
+/// Returns the offset behind the last byte of a log that is not zero, or `from` if only zeros follow that.
+pub(super) fn written_len(path: &Path, from: u64) -> io::Result<u64> {
+    let mut file = File::open(path)?;
+    file.seek(SeekFrom::Start(from))?;
+    let mut start = from;
+    let mut written_len = from;
+    loop {
+        let block = next_block(&mut file)?;
+        if block.is_empty() {
+            return Ok(written_len);
+        }
+        if let Some(last) = block.iter().rposition(|&byte| byte != 0) {
+            written_len = start + last as u64 + 1;
+        }
+        start += block.len() as u64;
+    }
+}
+
+/// Reads the beginning of a log, and returns the predecessor that it names.
+pub(super) fn read_predecessor(file: impl Read) -> io::Result<Option<Predecessor>> {
+    let preamble = read_intact(file.take(PREAMBLE_LEN), PREAMBLE_LEN)?;
+    Ok(preamble.predecessor)
+}
+
+/// An intact batch in a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Batch {
+    /// The offset behind its last record.
+    pub(super) end: u64,
+    /// The sequence number of its last operation.
+    pub(super) last_sequence: u64,
+}
+
+/// Reads the next batch from `file`, which stands at the offset `start`. Returns `None` if no intact one is there.
+pub(super) fn read_batch(file: &mut impl Read, start: u64) -> io::Result<Option<Batch>> {
+    let mut end = start;
+    // The header of a batch may be spread over two records.
+    let mut header = Vec::new();
+    while let Some((kind, payload)) = read_record(file, &mut end)? {
+        if !(WHOLE..=LAST).contains(&kind) {
+            continue;
+        }
+        header.extend(payload.iter().take(BATCH_HEADER_LEN - header.len()));
+        if matches!(kind, WHOLE | LAST) {
+            let batch = last_sequence(&header).map(|last_sequence| Batch { end, last_sequence });
+            return Ok(batch);
+        }
+    }
+    Ok(None)
+}
+
+fn last_sequence(batch_header: &[u8]) -> Option<u64> {
+    let (first, rest) = batch_header.split_first_chunk::<8>()?;
+    let count = u32::from_le_bytes(*rest.first_chunk::<4>()?);
+    let next = u64::from_le_bytes(*first).checked_add(count.into())?;
+    next.checked_sub(1)
+}
+
+/// Reads the record at `offset`, where `file` stands, and moves both behind it. Returns its type and its payload if it is
+/// intact.
+fn read_record(file: &mut impl Read, offset: &mut u64) -> io::Result<Option<(u8, Vec<u8>)>> {
+    let left_in_block = BLOCK_LEN - (*offset % BLOCK_LEN as u64) as usize;
+    let filler_len = if left_in_block < HEADER_LEN {
+        left_in_block
+    } else {
+        0
+    };
+    let head = read_up_to(file, filler_len + HEADER_LEN)?;
+    let Some(header) = Header::read(&head, filler_len) else {
+        return Ok(None);
+    };
+    let payload = read_up_to(file, header.payload_len)?;
+    *offset += (head.len() + payload.len()) as u64;
+    let is_intact = payload.len() == header.payload_len && header.fits(&payload);
+    Ok(is_intact.then_some((header.kind, payload)))
+}
+
 /// Returns true if the record at `stop`, which is not intact, may have been only begun when the first `durable`
-/// bytes of the log became durable: the length of a log is read while it is written to.
+/// bytes of the log became durable: releases up to 0.7.0 noted the length of a file while it was written to.
 pub(super) fn may_be_begun(path: &Path, stop: u64, durable: u64) -> io::Result<bool> {
     let in_block = stop % BLOCK_LEN as u64;
     let block_end = stop - in_block + BLOCK_LEN as u64;
@@ -166,9 +246,14 @@ fn synced_in(payload: &[u8]) -> Option<Synced> {
 }
 
 pub(super) fn next_block(file: &mut impl Read) -> io::Result<Vec<u8>> {
-    let mut block = Vec::new();
-    file.take(BLOCK_LEN as u64).read_to_end(&mut block)?;
-    Ok(block)
+    read_up_to(file, BLOCK_LEN)
+}
+
+/// Reads `len` bytes, or fewer at the end of the file.
+fn read_up_to(file: &mut impl Read, len: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(len);
+    file.take(len as u64).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 /// The header of a record.
@@ -219,63 +304,10 @@ pub(super) fn data_record_at(block: &[u8], offset: usize) -> Option<&[u8]> {
 }
 
 fn masked_crc(kind: u8, payload: &[u8]) -> u32 {
-    let crc = crc32c(crc32c(0, &[kind]), payload);
+    let crc = crc32c_append(crc32c(&[kind]), payload);
     crc.rotate_right(15).wrapping_add(0xa282_ead8)
 }
 
-/// For each byte, its CRC remainder alone and with one to seven zero bytes behind it.
-static CRC_TABLES: [[u32; 256]; 8] = crc_tables();
-
-const fn crc_tables() -> [[u32; 256]; 8] {
-    let mut tables = [[0; 256]; 8];
-    let mut byte = 0;
-    while byte < 256 {
-        let mut crc = byte as u32;
-        let mut bit = 0;
-        while bit < 8 {
-            crc = (crc >> 1) ^ (0x82f6_3b78 * (crc & 1));
-            bit += 1;
-        }
-        tables[0][byte] = crc;
-        byte += 1;
-    }
-    let mut zeros = 1;
-    while zeros < 8 {
-        let mut byte = 0;
-        while byte < 256 {
-            let crc: u32 = tables[zeros - 1][byte];
-            tables[zeros][byte] = (crc >> 8) ^ tables[0][(crc & 0xff) as usize];
-            byte += 1;
-        }
-        zeros += 1;
-    }
-    tables
-}
-
-/// Returns the CRC-32C of `bytes` behind other bytes whose checksum is `before`. Takes eight bytes per step,
-/// since a start reads every log as a whole.
-fn crc32c(before: u32, bytes: &[u8]) -> u32 {
-    let table = |zeros: usize, byte: u32| CRC_TABLES[zeros][(byte & 0xff) as usize];
-    let mut crc = !before;
-    let (steps, rest) = bytes.as_chunks::<8>();
-    for &[b0, b1, b2, b3, b4, b5, b6, b7] in steps {
-        let low = crc ^ u32::from_le_bytes([b0, b1, b2, b3]);
-        crc = table(7, low)
-            ^ table(6, low >> 8)
-            ^ table(5, low >> 16)
-            ^ table(4, low >> 24)
-            ^ table(3, u32::from(b4))
-            ^ table(2, u32::from(b5))
-            ^ table(1, u32::from(b6))
-            ^ table(0, u32::from(b7));
-    }
-    for &byte in rest {
-        crc = (crc >> 8) ^ table(0, crc ^ u32::from(byte));
-    }
-    !crc
-}
-
-/// Hand-made logs for tests.
 /// Finds a record that was altered after it was written, in the last block of a file: its length is wrong, or an
 /// intact record follows it. Returns its offset in the block, and the reason.
 pub(super) fn altered_tail(block: &[u8]) -> Option<(usize, String)> {
@@ -305,6 +337,7 @@ fn is_record_at(block: &[u8], offset: usize) -> bool {
     data_record_at(block, offset).is_some()
 }
 
+/// Hand-made logs for tests.
 #[cfg(test)]
 pub(super) mod made {
     use super::*;
@@ -321,6 +354,14 @@ pub(super) mod made {
     /// Returns a record that holds a whole batch.
     pub(in crate::store::rocks) fn record(payload: &[u8]) -> Vec<u8> {
         record_of(WHOLE, payload)
+    }
+
+    /// Returns a record of `len` bytes with a batch of `count` operations, of which the first has the number `sequence`.
+    pub(in crate::store::rocks) fn batch(sequence: u64, count: u32, len: usize) -> Vec<u8> {
+        let mut payload = sequence.to_le_bytes().to_vec();
+        payload.extend_from_slice(&count.to_le_bytes());
+        payload.resize(len - HEADER_LEN, 7);
+        record(&payload)
     }
 
     /// Returns a record that notes what was synced before it.
@@ -343,18 +384,11 @@ pub(super) mod made {
 
 #[cfg(test)]
 mod tests {
-    use super::made::{following, record, record_of};
+    use super::made::{batch, following, record, record_of};
     use super::*;
 
     fn intact(bytes: &[u8]) -> Intact {
         read_intact(bytes, bytes.len() as u64).unwrap()
-    }
-
-    #[test]
-    fn the_checksum_is_crc32c() {
-        assert_eq!(crc32c(0, b"123456789"), 0xe306_9283);
-        assert_eq!(crc32c(crc32c(0, b"1234"), b"56789"), 0xe306_9283);
-        assert_eq!(crc32c(0, &[0; 32]), 0x8a91_36aa);
     }
 
     #[test]
@@ -411,6 +445,36 @@ mod tests {
         log.resize(BLOCK_LEN, 0);
         log.extend_from_slice(&record(b"two"));
         assert_eq!(intact(&log).len, 107);
+    }
+
+    #[test]
+    fn a_batch_is_read_wherever_the_end_of_a_block_divides_it() {
+        let payload = &batch(5, 3, 100)[HEADER_LEN..];
+        for left_in_block in 0..30 {
+            let mut bytes = Vec::new();
+            match usize::checked_sub(left_in_block, HEADER_LEN) {
+                None => {
+                    bytes.resize(left_in_block, 0);
+                    bytes.extend(record(payload));
+                }
+                Some(first_len) => {
+                    bytes.extend(record_of(FIRST, &payload[..first_len]));
+                    bytes.extend(record_of(LAST, &payload[first_len..]));
+                }
+            }
+            let start = (BLOCK_LEN - left_in_block) as u64;
+            let expected = Batch {
+                end: start + bytes.len() as u64,
+                last_sequence: 7,
+            };
+            assert_eq!(read_batch(&mut &bytes[..], start).unwrap(), Some(expected));
+            for len in 0..bytes.len() {
+                let mut begun = bytes[..len].to_vec();
+                assert_eq!(read_batch(&mut &begun[..], start).unwrap(), None);
+                begun.resize(200, 0);
+                assert_eq!(read_batch(&mut &begun[..], start).unwrap(), None);
+            }
+        }
     }
 
     #[test]
