@@ -195,6 +195,8 @@ look() {
         look_for has_zookeeper libzookeeper-java ZooKeeper
         look_for has_ip iproute2 ip
         look_for has_strace strace strace
+        # Only root can give the nodes file systems of their own.
+        ! is_root || look_for has_mkfs e2fsprogs mkfs.ext4
     fi
     if is_for test repeat ci full; then
         look_for has_dbm python3-gdbm "Python's dbm.gnu"

@@ -19,14 +19,14 @@ import shutil
 import signal
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable
 from typing import Any
 
+import disks
 import nodes
 from comparison import ageing, peers
-from comparison.bench import progress
+from comparison.bench import Bench, disk_size, progress
 from comparison.report import SECTIONS, Report
 
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -52,7 +52,11 @@ def parse_options() -> argparse.Namespace:
     add("--only", "SECTION", list(SECTIONS), "the sections to measure", nargs="+", choices=SECTIONS)
     add("--rounds", "N", 5, "runs of each load on each server", type=count)
     add("--seconds", "S", 1.5, "duration of a run", type=at_least(float, 0.5))
-    add("--warm-up", "S", 60, "duration of ZooKeeper's warm-up; the others get a share", type=at_least(float, 0))
+    warm_up = (
+        "least duration of ZooKeeper's warm-up for each load, which goes on until its rate has stopped rising; "
+        "the others get a tenth of S, and 0 skips all warm-ups"
+    )
+    add("--warm-up", "S", 60, warm_up, type=at_least(float, 0))
     add("--failovers", "N", 3, "failures of each kind for each system", type=count)
     add("--round-trip", "MS", 50, "round trip between the nodes in the section delays", type=count)
     add("--sync", "MS", 50, "time that is added to each sync in the section delays", type=count)
@@ -64,7 +68,12 @@ def parse_options() -> argparse.Namespace:
     add("--removals", "N", 9000, "departed workers or changed tags of an aged server", type=at_least(int, 0))
     add("--staying", "N", 90, "names that stay on an aged server, beside ten workers", type=at_least(int, 0))
     add("--churn", "N", 2000, "workers of the steady churn, which follows the history `leased`", type=count)
-    add("--dir", "DIR", "/var/tmp", "where the servers keep their data; must be on a disk")
+    add("--dir", "DIR", "/var/tmp", "where the servers keep their data, or their images; must be on a disk")
+    file_system = (
+        "ext4 or xfs: each node has its own, on a loop device; as-is: all nodes share --dir; "
+        "auto: as-is if --dir is on ext4 with a journal or if no loop device can be made, else ext4"
+    )
+    add("--file-system", "KIND", disks.AUTO, file_system, choices=[disks.AUTO, *disks.FORMATS, disks.AS_IS])
     add("--programs", "DIR", nodes.TARGET, "the directory of hearthd and nsctl")
     add("--etcd", "PATH", peers.default_etcd(), "etcd, 3.5 or newer")
     add("--zookeeper", "CLASSPATH", "/usr/share/java/zookeeper.jar", "ZooKeeper's jars, 3.8 or newer")
@@ -105,8 +114,8 @@ def output_of(*command: str) -> str:
     return subprocess.run(command, capture_output=True, text=True).stdout.strip() if shutil.which(command[0]) else ""
 
 
-def describe(options: argparse.Namespace) -> str:
-    """Returns the lines about the machine and the versions. Exits if a program is missing or too old."""
+def find_versions(options: argparse.Namespace) -> list[str]:
+    """Returns the versions of the programs that the sections need. Exits if a program is missing or too old."""
     nodes.want(nodes.HEARTHD, nodes.NSCTL)
     commit = output_of("git", "-C", nodes.ROOT, "describe", "--always", "--dirty", "--exclude=*") or "unknown"
     versions = [f"{output_of(nodes.HEARTHD, '--version')}, commit `{commit}`"]
@@ -118,13 +127,18 @@ def describe(options: argparse.Namespace) -> str:
     ]:
         if any(name in SECTIONS[section].peers for section in options.only):
             versions.append(f"{name} {version(program)}")
-    with tempfile.TemporaryDirectory(prefix="hearth-compare-", dir=options.dir) as folder:
+    return versions
+
+
+def describe(options: argparse.Namespace, versions: list[str], disks_text: str) -> str:
+    """Returns the lines about the machine, the nodes' disks and the versions."""
+    with Bench.disks.sample(disk_size(options)) as folder:
         sync_ms = nodes.sync_time(folder)
     memory_gb = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 1e9
-    disk = output_of("findmnt", "--noheadings", "--first-only", "--output", "FSTYPE", "--target", options.dir)
     return (
-        f"- Machine: {nodes.machine()}, {memory_gb:.0f} GB. A synced write of 4 kB on {disk or 'its disk'} takes "
-        f"{sync_ms:.2f} ms.\n- Versions: {'; '.join(versions)}.\n"
+        f"- Machine: {nodes.machine()}, {memory_gb:.0f} GB.\n"
+        f"- Data: {disks_text} A synced write of 4 kB takes {sync_ms:.2f} ms.\n"
+        f"- Versions: {'; '.join(versions)}.\n"
         f"- Medians of {options.rounds} rounds of {options.seconds:g} s, and of {options.failovers} failovers."
     )
 
@@ -140,12 +154,13 @@ def main() -> None:
     options = parse_options()
     nodes.use_programs(options.programs)
     allow_open_files(options)
-    description = describe(options)
+    versions = find_versions(options)
     if any(SECTIONS[section].needs_loadgen for section in options.only):
         options.loadgen = options.loadgen or build_loadgen()
     if options.loadgen and not shutil.which(options.loadgen):
         sys.exit(f"--loadgen {options.loadgen} is not a program; without the option, the load generator is built")
-    print(description, flush=True)
+    Bench.disks, disks_text = disks.prepare(options.dir, options.file_system, disk_size(options))
+    print(describe(options, versions, disks_text), flush=True)
     report, failed = Report(options), []
     for name, section in SECTIONS.items():
         if name not in options.only:

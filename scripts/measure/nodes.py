@@ -5,6 +5,7 @@ A module of other scripts. Needs the optimised binaries (`make build`; CARGO_TAR
 
 import json
 import os
+import shutil
 import signal
 import socket
 import statistics
@@ -22,6 +23,9 @@ NSCTL = os.path.join(TARGET, "nsctl")
 
 # The longest time in seconds that a cluster may take to start, on a busy machine.
 START_TIME_MAX = 60
+
+# Put before a command, this ends it when its parent is killed. A process that stayed would keep the nodes' disks mounted.
+ENDS_WITH_PARENT = ["setpriv", "--pdeathsig", "KILL"] if shutil.which("setpriv") else []
 
 
 def use_programs(folder):
@@ -120,7 +124,7 @@ class Node:
     def start(self):
         self.ready.clear()
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(self.command, stdout=subprocess.PIPE, stderr=log,
+            self.process = subprocess.Popen(ENDS_WITH_PARENT + self.command, stdout=subprocess.PIPE, stderr=log,
                                             env=environment(), start_new_session=True)
         threading.Thread(target=self._read, args=(self.process, self.ready), daemon=True).start()
 
@@ -188,8 +192,9 @@ class Single(Node):
     def __init__(self, folder, *arguments, program=None):
         self.port, = free_ports(1)
         self.endpoints = ["127.0.0.1:%d" % self.port]
+        self.homes = [tempfile.mkdtemp(prefix="data", dir=folder)]
         command = [program or HEARTHD, "-n", "127.0.0.1", "-p", str(self.port), "-x",
-                   "-s", "rocksdb:" + tempfile.mkdtemp(prefix="data", dir=folder)] + list(arguments)
+                   "-s", "rocksdb:" + self.homes[0]] + list(arguments)
         super().__init__(self.port, folder, command)
 
 
@@ -245,11 +250,12 @@ class Hearth(Cluster):
         self.endpoints = ["127.0.0.1:%d" % port for port in ports[:count]]
         self.peers = ["127.0.0.1:%d" % port for port in ports[count:]]
         founders = ",".join("%d=%s" % (index + 1, address) for index, address in enumerate(self.peers))
+        self.homes = [os.path.join(folder, "hearth%d" % (index + 1)) for index in range(count)]
         self.nodes = []
         for index in range(count):
             number = index + 1
             command = [program or HEARTHD, "-n", "127.0.0.1", "-p", str(ports[index]), "-x",
-                       "-s", "rocksdb:" + os.path.join(folder, "hearth%d" % number), "--node-id", str(number),
+                       "-s", "rocksdb:" + self.homes[index], "--node-id", str(number),
                        "--peer-addr", self.peers[index], "--initial-cluster", founders] + list(arguments)
             self.nodes.append(Node(number, folder, command))
 

@@ -16,12 +16,16 @@ import sys
 import tempfile
 import time
 
+import devices
+import disks
 import nodes
 
 # Far above the time of a call, and far below the election timeout.
 TURN_SECONDS = 0.05
 # The longest time in seconds that a load may take to begin and to end.
 SLACK_SECONDS = 60
+# The duration of the load in which flushes are counted.
+COUNT_SECONDS = 1
 
 
 def rates_in_turns(servers, seconds, arguments):
@@ -37,6 +41,7 @@ def rates_in_turns(servers, seconds, arguments):
         for server in servers:
             command = [nodes.NSCTL, "-o", "json", "--endpoints", ",".join(server.endpoints), "bench", *arguments,
                        "--seconds", str(total)]
+            command = nodes.ENDS_WITH_PARENT + command
             load = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, env=nodes.environment()))
             stack.callback(load.kill)
             stack.callback(send, signal.SIGCONT, server, load)
@@ -58,17 +63,51 @@ def rates_in_turns(servers, seconds, arguments):
                 for (_, load), share in zip(sides, granted)]
 
 
-def measure(starts, rounds, seconds, operation, connections):
-    """Returns pairs of rates of the servers that the two `starts` make in a directory. Each pair has new servers."""
-    found = []
+def flushes_per_write(server, arguments):
+    """Returns the flushes for each write and node under `nsctl bench ARGUMENTS`.
+
+    The load runs by itself and without a warm-up, whose writes nsctl would not count.
+    """
+    counter = devices.FlushCounter(server.homes)
+    done = nodes.nsctl("--endpoints", ",".join(server.endpoints), "bench", *arguments,
+                       "--warm-up", "0", "--seconds", str(COUNT_SECONDS))
+    if not done or not done.get("operations"):
+        sys.exit("nsctl bench %s failed" % " ".join(arguments))
+    return counter.per_write(done["operations"])
+
+
+def disk_size(seconds):
+    """Returns the bytes of a node's file system, for turns of `seconds` in all."""
+    return disks.size_for(seconds + COUNT_SECONDS)
+
+
+def measure(starts, rounds, seconds, operation, connections, node_disks=None):
+    """Returns pairs of rates of the servers that the two `starts` make in a directory. Each pair has new servers.
+
+    Also returns pairs of flushes for each write, if the load writes to `node_disks` that count them.
+    """
+    found, flushes = [], []
+    arguments = [operation, "--connections", str(connections)]
     for number in range(rounds):
         # The side that starts first may have an advantage.
         order = -1 if number % 2 else 1
         with contextlib.ExitStack() as stack:
             folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="hearth-pairs-"))
-            servers = [stack.enter_context(start(tempfile.mkdtemp(dir=folder))) for start in starts[::order]]
-            found.append(rates_in_turns(servers, seconds, [operation, "--connections", str(connections)])[::order])
-    return found
+            servers = []
+            for start in starts[::order]:
+                server = start(tempfile.mkdtemp(dir=folder))
+                if node_disks:
+                    stack.enter_context(node_disks.under(server.homes, disk_size(seconds)))
+                servers.append(stack.enter_context(server))
+            found.append(rates_in_turns(servers, seconds, arguments)[::order])
+            if node_disks and operation == "register":
+                with contextlib.suppress(devices.Uncounted):
+                    flushes.append([flushes_per_write(server, arguments) for server in servers][::order])
+    return found, flushes
+
+
+def report_flushes(flushes):
+    print("  flushes per write and node: %.3f, then %.3f" % tuple(map(statistics.median, zip(*flushes))), flush=True)
 
 
 def report(what, found, ratio_min):

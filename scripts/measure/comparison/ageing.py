@@ -23,8 +23,8 @@ def measure(options: Namespace, history: str) -> dict[str, Figures]:
     with Bench(options) as bench:
         folder = bench.folder()
         servers = {
-            "aged": bench.enter_context(nodes.Single(folder)),
-            "new": bench.enter_context(nodes.Single(folder)),
+            "aged": bench.launch(nodes.Single(folder)),
+            "new": bench.launch(nodes.Single(folder)),
             "pyro5": bench.enter_context(peers.Pyro5(folder, options.python)),
         }
         addresses = {name: [server.endpoints[0], server.pid] for name, server in servers.items()}

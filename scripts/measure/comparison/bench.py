@@ -14,9 +14,11 @@ import tempfile
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
+import devices
 import nodes
+from disks import Disks, size_for
 
 from . import initialised, peers, tables
 from .tables import Figures
@@ -26,6 +28,10 @@ NAME_COUNT = 10_000
 LEAD_IN_SECONDS = 0.3
 RUN_SECONDS_MAX = 3600
 SETTLE_SECONDS_MAX = 60
+# The share of --warm-up for the servers that have no JVM.
+WARM_UP_SHARE = 0.1
+# The room on the disk for each name of a large registry, with its log entry and the copies of a compaction.
+BYTES_PER_NAME = 300
 
 
 def progress(text: str) -> None:
@@ -60,6 +66,12 @@ def memory_mb(pid: int, field: str) -> float:
         return next(int(line.split()[1]) for line in status if line.startswith(field + ":")) * 1024 / 1e6
 
 
+def disk_size(options: argparse.Namespace) -> int:
+    """Returns the bytes of a node's file system: enough for a warm-up, the rounds, and the count of flushes."""
+    run_seconds = LEAD_IN_SECONDS + options.seconds
+    return size_for(options.warm_up * WARM_UP_SHARE + (options.rounds + 1) * run_seconds)
+
+
 @dataclass
 class System:
     """A running server or cluster."""
@@ -75,6 +87,9 @@ class System:
 class Bench(contextlib.ExitStack):
     """Owns the servers and directories of one measurement. Leaving the `with` block removes them."""
 
+    # The program sets this once, so that all its measurements use the same images.
+    disks: ClassVar[Disks]
+
     def __init__(self, options: argparse.Namespace) -> None:
         super().__init__()
         self.options = options
@@ -82,9 +97,15 @@ class Bench(contextlib.ExitStack):
     def folder(self) -> str:
         return self.enter_context(tempfile.TemporaryDirectory(prefix="hearth-compare-", dir=self.options.dir))
 
+    def launch(self, servers: Any, name_count: int = 0) -> Any:
+        """Starts the servers, each on its own disk. The disks have extra room for so many names."""
+        size = disk_size(self.options) + name_count * BYTES_PER_NAME
+        self.enter_context(self.disks.under(servers.homes, size))
+        return self.enter_context(servers)
+
     def start(self, protocol: str, servers: Any, name_count: int = NAME_COUNT) -> System:
         """Starts the servers, and registers the names."""
-        system = System(protocol, self.enter_context(servers), name_count)
+        system = System(protocol, self.launch(servers), name_count)
         self.fill(system)
         return system
 
@@ -115,6 +136,16 @@ class Bench(contextlib.ExitStack):
         options = {**defaults, "names": system.name_count, "warm_up": LEAD_IN_SECONDS, **options}
         return self.loadgen("load", operation=operation, clients=clients, seconds=seconds, **options)
 
+    def count_flushes(self, system: System, clients: int, **options: object) -> Figures:
+        """Returns the flushes for each registration and node, or no figure if the disks do not count them."""
+        try:
+            counter = devices.FlushCounter(system.servers.homes)
+        except devices.Uncounted:
+            return {}
+        # The load generator does not count the calls of a lead-in, nor the last call of each client.
+        figures = self.load(system, "register", clients, self.options.seconds, warm_up=0, **options)
+        return {"flushes": counter.per_write(figures["rate"] * self.options.seconds + clients)}
+
     def in_turns(
         self, what: str, systems: Mapping[str, System], run: Callable[[System], Figures]
     ) -> dict[str, Figures]:
@@ -131,7 +162,7 @@ class Bench(contextlib.ExitStack):
         what = f"{operation}, clients: {clients}"
         return self.in_turns(what, systems, lambda system: self.load(system, operation, clients, self.options.seconds))
 
-    def warm_up(self, system: System, operation: str, clients: int, share: float = 1) -> None:
+    def warm_up(self, system: System, operation: str, clients: int, **options: object) -> None:
         """Runs a load for a share of --warm-up, and discards the result."""
         if self.options.warm_up > 0:
-            self.load(system, operation, clients, self.options.warm_up * share)
+            self.load(system, operation, clients, self.options.warm_up * WARM_UP_SHARE, **options)

@@ -11,49 +11,83 @@ import sys
 import time
 from argparse import Namespace
 from pathlib import Path
+from typing import NamedTuple
 
 import nodes
 
 from . import initialised, tables
 from .bench import Bench, System, memory_mb, progress, settle
 from .tables import Figures
+from .warming import WarmUp, until_steady
 
 # Registrations per second while learners are measured: few enough that twenty of them fit on two cores.
 LEARNER_RATE = 200
 
 
-def warm_up(bench: Bench, systems: dict[str, System], operation: str) -> None:
-    progress("warm-up")
-    for name, system in systems.items():
-        # The JVM compiles its code under load.
-        bench.warm_up(system, operation, 64, 1 if name == "ZooKeeper" else 0.1)
+class Compared(NamedTuple):
+    """The result of one load on all systems."""
+
+    figures: dict[str, Figures]
+    zookeeper_warm_up: WarmUp
 
 
-def registrations(options: Namespace) -> dict[int, dict[str, Figures]]:
-    """Returns the figures for 64 clients and for one."""
+def _target(system: System, clients: int) -> str:
+    if clients > 1:
+        return system.target()
+    # A follower adds a round trip, so chance must not decide where the one client connects.
+    return system.target([system.servers.endpoints[system.servers.leader().number - 1]])
+
+
+def warm_up(bench: Bench, systems: dict[str, System], operation: str, clients: int) -> WarmUp:
+    """Warms all systems with a load, and returns how that went for ZooKeeper, whose JVM compiles under load."""
+    if bench.options.warm_up == 0:
+        return WarmUp(seconds=0, is_steady=False)
+    progress(f"warm-up: {operation}, clients: {clients}")
+    zookeeper = systems["ZooKeeper"]
+    rates = []
+
+    def run(seconds: float) -> float:
+        figures = bench.load(zookeeper, operation, clients, seconds, target=_target(zookeeper, clients), warm_up=0)
+        zookeeper.servers.purge()
+        rates.append(tables.number(figures["rate"]) + "/s")
+        return figures["rate"]
+
+    found = until_steady(run, bench.options.warm_up)
+    progress(f"  ZooKeeper took {found}: {', '.join(rates)}")
+    for system in systems.values():
+        if system is not zookeeper:
+            bench.warm_up(system, operation, clients, target=_target(system, clients))
+    return found
+
+
+def _compare_warm(bench: Bench, systems: dict[str, System], operation: str, clients: int) -> Compared:
+    def run(system: System) -> Figures:
+        return bench.load(system, operation, clients, bench.options.seconds, target=_target(system, clients))
+
+    zookeeper_warm_up = warm_up(bench, systems, operation, clients)
+    figures = bench.in_turns(f"{operation}, clients: {clients}", systems, run)
+    if operation == "register":
+        for name, system in systems.items():
+            figures[name] = {**figures[name], **bench.count_flushes(system, clients, target=_target(system, clients))}
+    return Compared(figures=figures, zookeeper_warm_up=zookeeper_warm_up)
+
+
+def registrations(options: Namespace) -> dict[int, Compared]:
+    """Returns the results for 64 clients and for one."""
     with Bench(options) as bench:
         systems = bench.start_clusters()
-        warm_up(bench, systems, "register")
-
-        def at_leader(system: System) -> Figures:
-            # A follower adds a round trip, so chance must not decide where the one client connects.
-            endpoint = system.servers.endpoints[system.servers.leader().number - 1]
-            return bench.load(system, "register", 1, options.seconds, target=system.target([endpoint]))
-
-        many = bench.compare(systems, "register", 64)
-        return {64: many, 1: bench.in_turns("register, one client at the leader", systems, at_leader)}
+        return {clients: _compare_warm(bench, systems, "register", clients) for clients in (64, 1)}
 
 
-def lookups(options: Namespace) -> dict[str, dict[str, Figures]]:
-    """Returns the figures for linearizable and for stale lookups."""
+def lookups(options: Namespace) -> dict[str, Compared]:
+    """Returns the results for linearizable and for stale lookups."""
     with Bench(options) as bench:
         systems = bench.start_clusters()
-        warm_up(bench, systems, "lookup")
-        linearizable = bench.compare(systems, "lookup", 64)
+        linearizable = _compare_warm(bench, systems, "lookup", 64)
         systems.pop(initialised.NAME).servers.stop()
         systems["Hearth"].servers.stop()
         systems["Hearth"] = bench.start("pyro4", nodes.Hearth(bench.folder(), arguments=["--reads", "stale"]))
-        return {"linearizable": linearizable, "stale": bench.compare(systems, "stale-lookup", 64)}
+        return {"linearizable": linearizable, "stale": _compare_warm(bench, systems, "stale-lookup", 64)}
 
 
 def failover(options: Namespace, signal_name: str) -> dict[str, list[float]]:

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import nodes
+from disks import Disks
 
 from . import clusters, network, peers
 from .bench import Bench, System, progress
@@ -37,10 +38,13 @@ def measure(options: Namespace) -> list[Row]:
     """Runs this module as a program in its own namespaces."""
     if missing := [name for name in ("cc", "ip", "nsenter", "strace", "unshare") if not shutil.which(name)]:
         sys.exit(f"missing: {', '.join(missing)}; run `scripts/setup.sh compare`")
+    # The program makes images of its own.
+    Bench.disks.close()
     with Bench(options) as bench:
-        settings = json.dumps({**vars(options), "dir": str(Path(bench.folder()).resolve())})
+        folder = str(Path(bench.folder()).resolve())
+        settings = json.dumps({**vars(options), "dir": folder, "file_system": Bench.disks.file_system})
         command = ["env", f"PYTHONPATH={Path(__file__).parents[1]}", sys.executable, "-B", "-m", __name__, settings]
-        done = subprocess.run(network.isolated(*command), stdout=subprocess.PIPE)
+        done = subprocess.run([*nodes.ENDS_WITH_PARENT, *network.isolated(*command)], stdout=subprocess.PIPE)
     if done.returncode != 0:
         sys.exit("see the error above; this section needs root, or user namespaces")
     rows: list[Row] = json.loads(done.stdout)
@@ -138,12 +142,13 @@ def _one_slow_disk(bench: Bench, systems: dict[str, System]) -> Iterator[Row]:
 
 def _measure_isolated(options: Namespace) -> list[Row]:
     nodes.use_programs(options.programs)
+    Bench.disks = Disks(options.dir, options.file_system)
     network.create_hosts()
     links, syncs = f"round trip {options.round_trip} ms", f"syncs {options.sync} ms"
     with Bench(options) as bench:
         progress("starting three hosts")
         systems = _start(bench)
-        clusters.warm_up(bench, systems, "register")
+        clusters.warm_up(bench, systems, "register", 64)
         with network.delayed(itertools.permutations(network.ADDRESSES, 2), options.round_trip):
             rows = list(_writes(bench, systems, links))
             _delay_all_syncs(systems, options.sync)

@@ -12,6 +12,7 @@ import shutil
 import socket
 import subprocess
 import sys
+import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -22,6 +23,8 @@ CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "hearth
 LOOPBACK = ("127.0.0.1",) * 3
 ETCD_VERSION_MIN = (3, 5)
 ZOOKEEPER_VERSION_MIN = (3, 8)
+# ZooKeeper begins a log with each snapshot. Its own purge keeps three snapshots and the log before them.
+ZOOKEEPER_FILES_KEPT = {"snapshot": 3, "log": 4}
 
 # The timeouts are those of ZooKeeper's sample configuration: it has no defaults for a cluster.
 ZOOKEEPER_SETTINGS = """\
@@ -99,7 +102,12 @@ def _ask(endpoint: str, request: bytes) -> bytes:
 
 
 class Pyro4(nodes.Node):
-    def __init__(self, folder: str, python: str, storage: str) -> None:
+    def __init__(self, folder: str, python: str, is_durable: bool) -> None:
+        self.homes: list[str] = []
+        storage = "memory"
+        if is_durable:
+            self.homes = [tempfile.mkdtemp(prefix="data", dir=folder)]
+            storage = f"sql:{self.homes[0]}/names.sqlite"
         (port,) = nodes.free_ports(1)
         self.endpoints = [f"127.0.0.1:{port}"]
         # Each connection needs a thread, and the default of 40 is fewer than the clients.
@@ -189,6 +197,15 @@ class ZooKeeper(_Peers):
             command = ["java", "-Xmx1000m", "-XX:-UsePerfData", "-cp", class_path]
             command += ["org.apache.zookeeper.server.quorum.QuorumPeerMain", str(data / "zoo.cfg")]
             self.nodes.append(nodes.Node(number, folder, command))
+
+    def purge(self) -> None:
+        """Removes old logs and snapshots, which would fill the disk. ZooKeeper does that at most once an hour."""
+        for home in self.homes:
+            for kind, kept in ZOOKEEPER_FILES_KEPT.items():
+                files = Path(home, "version-2").glob(f"{kind}.*")
+                # The suffix is the number of a transaction.
+                for file in sorted(files, key=lambda file: int(file.suffix[1:], 16))[:-kept]:
+                    file.unlink()
 
     def is_leader(self, endpoint: str) -> bool | None:
         response = _ask(endpoint, b"srvr")

@@ -23,12 +23,12 @@ def measure(options: Namespace, sizes: Sequence[int]) -> dict[int, Figures]:
         for size in sizes:
             name = f"{size:,} names"
             progress(f"registering {name}")
-            node = bench.enter_context(nodes.Single(bench.folder()))
+            node = bench.launch(nodes.Single(bench.folder()), size)
             systems[name] = system = System("pyro4", node, size)
             found[name] = {"fill_seconds": bench.fill(system), "fill_peak_mb": memory_mb(node.pid, "VmHWM")}
             found[name]["restart_ms"] = _restart(node) * 1000
             settle([node.pid])
-            bench.warm_up(system, "lookup", 16, 0.1)
+            bench.warm_up(system, "lookup", 16)
         lookups = bench.compare(systems, "lookup", 16)
         for name, system in systems.items():
             writes = bench.load(system, "register", 64, options.seconds * 2)

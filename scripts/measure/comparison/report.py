@@ -12,16 +12,30 @@ from .tables import Figures, ageing_cells, number, pause_target, rate_target, ta
 
 T = TypeVar("T")
 
-LOAD_HEADER = ["load", "server", "calls/s", "p50 ms", "p99 ms", "CPU µs per call: servers", "client", "Hearth's ratio"]
+LOAD_COLUMNS = {
+    "rate": "calls/s",
+    "p50_ms": "p50 ms",
+    "p99_ms": "p99 ms",
+    "server_cpu_us": "CPU µs per call: servers",
+    "client_cpu_us": "client",
+    "flushes": "flushes per write and node",
+}
+LOAD_HEADER = ["load", "server", *LOAD_COLUMNS.values(), "Hearth's ratio"]
 
 
 def _load_rows(load: str, found: Mapping[str, Figures]) -> list[list[str]]:
     rows = []
     for name, figures in found.items():
-        cells = [number(figures[key]) for key in ("rate", "p50_ms", "p99_ms", "server_cpu_us", "client_cpu_us")]
+        cells = [number(figures[key]) if key in figures else "" for key in LOAD_COLUMNS]
         ratio = f"{found['Hearth']['rate'] / figures['rate']:.2f}"
         rows.append([load, name, *cells, ""] if name == "Hearth" else ["", name, *cells, ratio])
     return rows
+
+
+def _warm_ups(loads: Mapping[str, clusters.Compared]) -> str:
+    """Returns the paragraph that follows a table with rates of ZooKeeper."""
+    times = "; ".join(f"{load}: {found.zookeeper_warm_up}" for load, found in loads.items())
+    return f"\n\nZooKeeper's warm-up for {times}."
 
 
 class Report:
@@ -50,13 +64,14 @@ class Report:
         pauses = {name: statistics.median(found) for name, found in self._once(clusters.failover, "STOP").items()}
         del pauses[initialised.NAME]
         rows = [
-            beside_peers("registrations, three nodes, 64 clients", writes[64], ["ZooKeeper", "etcd"], 1.5),
-            beside_peers("the same, one client", writes[1], ["ZooKeeper", "etcd"], 1.2),
+            beside_peers("registrations, three nodes, 64 clients", writes[64].figures, ["ZooKeeper", "etcd"], 1.5),
+            beside_peers("the same, one client", writes[1].figures, ["ZooKeeper", "etcd"], 1.2),
             beside_peers("lookups, one node on `rocksdb:`, 16 clients", lookups, ["TCP echo"], 0.75),
             rate_target(f"lookups among {many:,} names", large["rate"], {f"among {few:,}": small["rate"]}, 0.85),
             pause_target("pause when the leader goes silent", pauses.pop("Hearth"), pauses, 500),
         ]
-        return table(["work", "Hearth", "beside it", "ratio", "target", "met"], rows)
+        warm_ups = _warm_ups({"64 clients": writes[64], "one client": writes[1]})
+        return table(["work", "Hearth", "beside it", "ratio", "target", "met"], rows) + warm_ups
 
     def single(self) -> str:
         rows = _load_rows("lookups, 16 clients", self._once(single.lookups, "lookup", 16))
@@ -68,10 +83,11 @@ class Report:
 
     def cluster(self) -> str:
         writes = self._once(clusters.registrations)
-        rows = _load_rows("registrations, 64 clients", writes[64]) + _load_rows("registrations, one client", writes[1])
+        loads = {"registrations, 64 clients": writes[64], "registrations, one client": writes[1]}
         for reads, found in self._once(clusters.lookups).items():
-            rows += _load_rows(f"{reads} lookups, 64 clients", found)
-        return table(LOAD_HEADER, rows, text_columns=2)
+            loads[f"{reads} lookups, 64 clients"] = found
+        rows = [row for load, found in loads.items() for row in _load_rows(load, found.figures)]
+        return table(LOAD_HEADER, rows, text_columns=2) + _warm_ups(loads)
 
     def delays(self) -> str:
         rows, above = [], ""

@@ -28,7 +28,7 @@ def lookups(options: Namespace, operation: str, clients: int) -> dict[str, Figur
         systems = {
             "Hearth": bench.start("pyro4", nodes.Single(bench.folder())),
             initialised.NAME: bench.start("pyro4", _initialised(bench)),
-            "`pyro4-ns`": bench.start("pyro4", peers.Pyro4(bench.folder(), options.python, "memory")),
+            "`pyro4-ns`": bench.start("pyro4", peers.Pyro4(bench.folder(), options.python, is_durable=False)),
         }
         if operation == "lookup":
             systems["TCP echo"] = System("echo", bench.enter_context(peers.Echo(bench.folder(), options.loadgen)))
@@ -38,13 +38,14 @@ def lookups(options: Namespace, operation: str, clients: int) -> dict[str, Figur
 def registrations(options: Namespace, clients: int) -> dict[str, Figures]:
     with Bench(options) as bench:
         folder = bench.folder()
-        pyro4 = peers.Pyro4(folder, options.python, f"sql:{folder}/names.sqlite")
+        pyro4 = peers.Pyro4(folder, options.python, is_durable=True)
         systems = {
             "Hearth": bench.start("pyro4", nodes.Single(folder), DURABLE_NAME_COUNT),
             initialised.NAME: bench.start("pyro4", _initialised(bench), DURABLE_NAME_COUNT),
             "`pyro4-ns -s sql:`": bench.start("pyro4", pyro4, DURABLE_NAME_COUNT),
         }
-        return bench.compare(systems, "register", clients)
+        found = bench.compare(systems, "register", clients)
+        return {name: {**found[name], **bench.count_flushes(system, clients)} for name, system in systems.items()}
 
 
 def tls(options: Namespace) -> dict[str, dict[str, Figures]]:
@@ -54,8 +55,8 @@ def tls(options: Namespace) -> dict[str, dict[str, Figures]]:
         run_json([*nsctl, "certs", "init", "--dir", folder])
         run_json([*nsctl, "certs", "node", "127.0.0.1", "--dir", folder])
         certificate = ["--tls-cert", f"{folder}/127.0.0.1.pem", "--tls-key", f"{folder}/127.0.0.1-key.pem"]
-        plain = System("pyro4", bench.enter_context(nodes.Single(folder)))
-        secure = System("pyro4", bench.enter_context(nodes.Single(folder, *certificate)))
+        plain = System("pyro4", bench.launch(nodes.Single(folder)))
+        secure = System("pyro4", bench.launch(nodes.Single(folder, *certificate)))
 
         def run(system: System) -> Figures:
             trust = ["--tls-ca", f"{folder}/ca.pem"] if system is secure else []
