@@ -470,7 +470,7 @@ fn packages_of_the_same_programs_have_the_same_checksums_also_without_git() {
 #[test]
 fn the_comparison_computes_its_medians_and_verdicts() {
     let output = Command::new("python3")
-        .args(["-B", "-m", "unittest", "comparison.test_tables"])
+        .args(["-B", "-m", "unittest"])
         .current_dir(script("measure"))
         .output()
         .unwrap();
