@@ -47,7 +47,7 @@ impl Cluster {
         byte_time * count * len
     }
 
-    async fn transfer(&self, to: Option<u64>) -> Result<ClusterReply, String> {
+    pub(super) async fn transfer(&self, to: Option<u64>) -> Result<ClusterReply, String> {
         let deadline = (Instant::now() + PATIENCE).into_std();
         let change = ClusterChange::TransferLeader { to };
         let done = self

@@ -1,5 +1,7 @@
 //! The round trips and syncs that overlapping writes take, and faults among them, in virtual time.
 
+use hearth_raft::WriteError;
+
 use super::*;
 
 const ROUND_TRIP: Duration = Duration::from_millis(200);
@@ -191,15 +193,95 @@ async fn a_silent_partition_leaves_few_outcomes_unknown() {
     }
 }
 
-/// Tries twenty registrations for 25 ms each. Returns the number of those whose outcome is unknown.
-async fn count_unknown(node: &Replica) -> u32 {
-    let mut count = 0;
+/// Begins twenty registrations, 25 ms apart and with one deadline. Returns the number of those whose outcome is unknown.
+async fn count_unknown(node: &Replica) -> usize {
+    let deadline = (Instant::now() + MILLIS(525)).into_std();
+    let mut writes = JoinSet::new();
     for number in 0..20 {
-        let deadline = (Instant::now() + MILLIS(25)).into_std();
-        let written = node
-            .write(registration(&number.to_string()), deadline)
-            .await;
-        count += u32::from(matches!(written, Err(hearth_raft::WriteError::Unknown(_))));
+        let (node, command) = (node.clone(), registration(&number.to_string()));
+        writes.spawn(async move { node.write(command, deadline).await });
+        sleep(MILLIS(25)).await;
     }
-    count
+    let outcomes = writes.join_all().await.into_iter();
+    outcomes
+        .filter(|it| matches!(it, Err(WriteError::Unknown(_))))
+        .count()
+}
+
+/// Registers the name `daemon` at `port`, with a deadline of two seconds.
+async fn move_daemon(node: &Replica, port: u16) -> Result<Reply, WriteError> {
+    let command = Command::Register {
+        name: "daemon".to_owned(),
+        uri: format!("PYRO:daemon@localhost:{port}"),
+        tags: BTreeSet::new(),
+        if_taken: IfTaken::Replace,
+    };
+    node.write(command, (Instant::now() + MILLIS(2000)).into_std())
+        .await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_registration_does_not_replace_a_later_one_after_an_outage() {
+    for leads in [true, false] {
+        for outage in [2300, 3100, 4700, 6500] {
+            let cluster = Cluster::of(3, LAN).await;
+            let node = match leads {
+                true => cluster.node(cluster.leader()).clone(),
+                false => cluster.followers()[0].clone(),
+            };
+            cluster.silence(node.node_id(), MILLIS(outage));
+            let first = move_daemon(&node, 1).await;
+            assert!(matches!(first, Err(WriteError::Unknown(_))), "{first:?}");
+            let mut port = 2;
+            while move_daemon(&node, port).await.is_err() {
+                port += 1;
+                assert!(port < 10, "the node does not return");
+            }
+            sleep(MILLIS(6000)).await;
+            let found = node.answer(&Query::Lookup("daemon".to_owned())).unwrap();
+            let Answer::Entry(Some(entry)) = found else {
+                panic!("{found:?}");
+            };
+            let expected = format!("PYRO:daemon@localhost:{port}");
+            assert_eq!(entry.uri, expected, "leads: {leads}, {outage} ms");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_of_writes_keeps_its_order_through_changes_of_leader_and_none_fails() {
+    for round_trip in [LAN, MILLIS(20)] {
+        let cluster = Cluster::of(3, round_trip).await;
+        let faults = async {
+            sleep(MILLIS(100)).await;
+            cluster.transfer(None).await.unwrap();
+            sleep(MILLIS(200)).await;
+            cluster.wires.lock().break_count += 1;
+            sleep(MILLIS(400)).await;
+            cluster.silence(cluster.leader(), MILLIS(900));
+        };
+        let streams = [1, 2, 3].map(|id| check_stream(cluster.node(id)));
+        let [one, two, three] = streams;
+        tokio::join!(faults, one, two, three);
+    }
+}
+
+/// Begins a registration every 7 ms for two seconds, and checks that their revisions rise.
+async fn check_stream(node: &Replica) {
+    let mut writes = Vec::new();
+    for number in 0..300 {
+        let command = registration(&format!("{} {number}", node.node_id()));
+        let (node, deadline) = (node.clone(), (Instant::now() + PATIENCE).into_std());
+        writes.push(tokio::spawn(async move {
+            node.register(command, deadline).await
+        }));
+        sleep(MILLIS(7)).await;
+    }
+    let mut revisions = Vec::new();
+    for write in writes {
+        let entry = write.await.unwrap().unwrap().unwrap();
+        revisions.push(entry.revision);
+    }
+    let inversion = revisions.windows(2).find(|pair| pair[0] >= pair[1]);
+    assert_eq!(inversion, None, "at node {}", node.node_id());
 }

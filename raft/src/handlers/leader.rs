@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Mutex, Semaphore, oneshot};
 
 use crate::disk_space::Disk;
 use crate::leader::proposals::Proposals;
@@ -27,6 +27,8 @@ pub(crate) struct Lead {
     reads: Arc<Reads>,
     disk: Arc<Disk>,
     places: Arc<Semaphore>,
+    /// Held by the next proposal until Raft has it. Proposals that get their places together would run in any order.
+    turn: Arc<Mutex<()>>,
 }
 
 impl Lead {
@@ -45,6 +47,7 @@ impl Lead {
             reads,
             disk,
             places: Arc::new(Semaphore::new(PROPOSAL_COUNT_MAX)),
+            turn: Arc::default(),
         }
     }
 
@@ -59,6 +62,7 @@ impl Lead {
             }
         }
         let proposal = Proposal::from(record);
+        let turn = self.turn.lock().await;
         let Ok(_place) = self.places.acquire().await else {
             return ProposeAnswer::NotProposed("this node is stopping".to_owned());
         };
@@ -67,6 +71,7 @@ impl Lead {
             // The caller may have been cancelled.
             let _ = done.send(proposed);
         });
+        drop(turn);
         let unknown = |reason: &str| ProposeAnswer::Unknown(reason.to_owned());
         match tokio::time::timeout(PROPOSAL_DURATION_MAX, result).await {
             Ok(Ok(Some(answer))) => answer,

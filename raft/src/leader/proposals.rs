@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use openraft::raft::ClientWriteResult;
+use tokio::task::coop::unconstrained;
 
 use crate::leader::fence::Fence;
 use crate::leader::router::propose_answer;
@@ -42,10 +43,11 @@ impl Proposals {
     pub(crate) fn new(raft: Raft, fence: Fence) -> Self {
         Self::through(fence, move |proposal, done| {
             let raft = raft.clone();
-            let mut submitting = Box::pin(async move {
+            // Unconstrained, because tasks may overtake each other: only a full queue leaves the proposal to one.
+            let mut submitting = Box::pin(unconstrained(async move {
                 // If Raft has stopped, it drops the callback, which calls it with `None`.
                 let _ = raft.client_write_ff(proposal, Some(done)).await;
-            });
+            }));
             // Raft's queue has room but in an emergency, and a task costs more than the proposal.
             if (&mut submitting).now_or_never().is_none() {
                 tokio::spawn(submitting);

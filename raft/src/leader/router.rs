@@ -5,10 +5,12 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{
     ClientWriteError, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError,
 };
+use tokio::task::coop::unconstrained;
 
 use crate::divergence::Divergence;
 use crate::leader::proposals::{Proposals, Proposed};
@@ -45,8 +47,24 @@ impl Route {
         self.proposals.submit(proposal, done);
     }
 
-    /// Proposes through the leader `to`, and returns the outcome.
-    pub(crate) async fn propose_at(&self, to: u64, record: ProposalRecord) -> ProposeAnswer {
+    /// Proposes through the leader `to`. Proposals are sent in the order of these calls. `done` gets the outcome.
+    pub(crate) fn propose_at(
+        &self,
+        to: u64,
+        record: ProposalRecord,
+        done: impl FnOnce(ProposeAnswer) + Send + 'static,
+    ) {
+        let route = self.clone();
+        let mut asking = Box::pin(unconstrained(async move {
+            done(route.ask(to, record).await);
+        }));
+        // Started here, because tasks may overtake each other.
+        if (&mut asking).now_or_never().is_none() {
+            tokio::spawn(asking);
+        }
+    }
+
+    async fn ask(&self, to: u64, record: ProposalRecord) -> ProposeAnswer {
         let called = tokio::select! {
             biased;
             called = self.peers.call(to, record, PROPOSAL_DURATION_MAX) => called,

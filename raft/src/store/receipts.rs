@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use hearth_storage::{Entry, Revision, StoreError};
 
 /// The session of a command, and its number there.
-type Number = (u64, u64);
+pub(crate) type Number = (u64, u64);
 
 /// The receipts of the commands that are under way and have one.
 #[derive(Debug, Clone, Default)]

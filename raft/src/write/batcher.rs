@@ -10,13 +10,15 @@ use tokio::time::Instant;
 
 use crate::codec;
 use crate::error::WriteError;
-use crate::leader::router::{NO_LEADER, Route};
+use crate::leader::router::Route;
 use crate::rpc::message::{ProposalRecord, ProposeAnswer};
+use crate::store::receipts::Number;
 use crate::store::session::WINDOW;
 use crate::store::state_machine::Counters;
 use crate::time::Backoff;
 use crate::types::{NumberedCommand, NumberedReply};
-use crate::window::{Sent, Window};
+use crate::window::Window;
+use crate::write::backlog::{Backlog, Failure, Reign};
 use crate::write::crowd::Crowd;
 use crate::write::limits::{ENTRY_COMMANDS_MAX, ENTRY_LEN_MAX};
 use crate::write::outcome::{Group, Package, Replied, Stage};
@@ -135,8 +137,8 @@ struct RaftStopped;
 
 /// The end of a proposal.
 struct Answered {
-    /// The commands; `None` for a proposal to open a session.
-    package: Option<(Package, Sent)>,
+    /// The number of the package; `None` for a proposal to open a session.
+    package: Option<Number>,
     /// The node that was asked to propose.
     leader: u64,
     /// `None` if this node's Raft has stopped.
@@ -160,13 +162,11 @@ pub(crate) struct Batcher {
     numbers: Numbers,
     /// Groups that were taken from the queue and have no numbers yet; at most [`ENTRY_COMMANDS_MAX`].
     gathered: VecDeque<Group>,
-    /// Packages to be proposed again, under the numbers that they have; at most `entries_in_flight_max`.
-    refused: VecDeque<Package>,
-    /// The time at which to propose the refused packages, or a session, again. Not needed while no leader is
+    /// The packages without a final reply; at most `entries_in_flight_max`.
+    backlog: Backlog,
+    /// The time at which to propose the failed packages, or a session, again. Not needed while no leader is
     /// known: a new leader is an event.
     retry: Retry,
-    /// The proposals without an outcome.
-    in_flight: Window,
     /// Packages that the leader has applied and this node has not, with their log index.
     answering: Vec<(u64, Replied)>,
 }
@@ -201,9 +201,8 @@ impl Batcher {
             answers,
             numbers: Numbers::default(),
             gathered: VecDeque::new(),
-            refused: VecDeque::new(),
+            backlog: Backlog::new(Window::new(BURST_COUNT, entries_in_flight_max)),
             retry: Retry::default(),
-            in_flight: Window::new(BURST_COUNT, entries_in_flight_max),
             answering: Vec::new(),
         }
     }
@@ -212,9 +211,8 @@ impl Batcher {
     pub(crate) async fn run(mut self) {
         let mut drain_until = None;
         while let Ok(()) = self.step(&mut drain_until).await {
-            let idle = self.in_flight.is_empty()
+            let idle = self.backlog.is_empty()
                 && self.answering.is_empty()
-                && self.refused.is_empty()
                 && self.gathered.is_empty()
                 && self.queue.is_empty();
             let late = drain_until.is_some_and(|until| Instant::now() >= until);
@@ -231,7 +229,15 @@ impl Batcher {
         let draining = drain_until.is_some();
         if self.retry.at.is_some_and(|at| Instant::now() >= at) {
             self.retry.at = None;
-            self.propose_again();
+        }
+        // Decided once for the step, so that the packages after a failure go together.
+        let reign = self.reign_for_sending();
+        if let Some(reign) = reign
+            && self.retry.at.is_none()
+            && self.backlog.has_failed()
+        {
+            self.propose_again(reign);
+            self.gather();
         }
         if self.session.borrow().is_none() && self.retry.at.is_none() {
             self.open_session();
@@ -241,12 +247,17 @@ impl Batcher {
         }
         let now = Instant::now();
         let mut opens_at = self.opens_at(now);
-        while opens_at == Some(now) && self.may_propose() && self.propose_gathered() {
+        while let Some(reign) = reign
+            && opens_at == Some(now)
+            && self.propose_gathered(reign)
+        {
             opens_at = self.opens_at(now);
         }
-        let room = self.numbers.room().min(ENTRY_COMMANDS_MAX);
+        let room = self.room();
         let exhausted = self.queue.is_closed() && self.queue.is_empty();
-        let takes = (opens_at == Some(now) && self.may_propose() || self.opening.no_member)
+        let is_open =
+            opens_at == Some(now) && self.reign_for_sending().is_some() && self.may_propose();
+        let takes = (is_open || self.opening.no_member)
             && self.gathered.is_empty()
             && room > 0
             && !exhausted;
@@ -276,8 +287,7 @@ impl Batcher {
                 }
             }
             () = queued(&self.queue, &self.progress), if takes => {
-                let taken = std::iter::from_fn(|| self.queue.try_recv().ok());
-                self.gathered.extend(taken.take(room));
+                self.gather();
                 if let Some(crowd) = &self.crowd {
                     crowd.gather(&mut self.queue, &mut self.gathered, room);
                 }
@@ -291,24 +301,48 @@ impl Batcher {
         Ok(())
     }
 
+    /// Returns the number of commands that the next entry may have.
+    fn room(&self) -> usize {
+        self.numbers.room().min(ENTRY_COMMANDS_MAX)
+    }
+
+    /// Takes groups from the queue, unless some are gathered already.
+    fn gather(&mut self) {
+        if self.gathered.is_empty() {
+            let room = self.room();
+            let taken = std::iter::from_fn(|| self.queue.try_recv().ok());
+            self.gathered.extend(taken.take(room));
+        }
+    }
+
+    /// Returns the reign of the known leader, if packages may be sent to it now.
+    fn reign_for_sending(&self) -> Option<Reign> {
+        let reign = Reign {
+            leader: self.leader()?,
+            change_count: self.route.leadership.change_count(),
+        };
+        self.backlog.may_send(reign).then_some(reign)
+    }
+
     /// Returns the time from which the window takes another entry. While no majority responds it takes only a few,
     /// because the outcome of each would stay unknown.
     fn opens_at(&self, now: Instant) -> Option<Instant> {
+        let window = self.backlog.window();
         let spacing = match self.leader()? {
-            _ if self.in_flight.count() < BURST_COUNT => Duration::ZERO,
+            _ if window.count() < BURST_COUNT => Duration::ZERO,
             leader if self.leads(leader) => self.route.peers.majority_spacing()?,
             leader => self.route.peers.spacing(leader)?,
         };
-        self.in_flight.opens_at(now, IN_FLIGHT_LEN_MAX, spacing)
+        window.opens_at(now, IN_FLIGHT_LEN_MAX, spacing)
     }
 
-    /// Returns true if new commands may be numbered and proposed. Refused packages go first, because they hold
-    /// up the window.
+    /// Returns true if new commands may be numbered and proposed. Failed packages go first, because they are older.
     fn may_propose(&self) -> bool {
         self.answering.len() < ANSWERING_COUNT_MAX
-            && self.refused.is_empty()
+            && !self.backlog.has_failed()
             && self.numbers.room() > 0
             && self.session.borrow().is_some()
+            && !self.backlog.is_held_up()
     }
 
     fn leader(&self) -> Option<u64> {
@@ -333,7 +367,7 @@ impl Batcher {
     }
 
     /// Has `leader` propose `record`. The answer comes to [`Self::handle`], together with `package`.
-    fn submit(&self, leader: u64, record: ProposalRecord, package: Option<(Package, Sent)>) {
+    fn submit(&self, leader: u64, record: ProposalRecord, package: Option<Number>) {
         let answers = self.answers_sender.clone();
         let done = move |answer| {
             // If the batcher is gone, the answer is not needed.
@@ -346,8 +380,8 @@ impl Batcher {
         if self.leads(leader) {
             return self.route.propose_here(record.into(), done);
         }
-        let route = self.route.clone();
-        tokio::spawn(async move { done(Some(route.propose_at(leader, record).await)) });
+        let answered = move |answer| done(Some(answer));
+        self.route.propose_at(leader, record, answered);
     }
 
     fn opened(&mut self, answer: ProposeAnswer, asked: u64) {
@@ -359,9 +393,6 @@ impl Batcher {
                 self.progress.done();
                 self.session.send_replace(Some(id));
                 self.retry = Retry::default();
-                if !self.refused.is_empty() {
-                    self.retry.now();
-                }
             }
             ProposeAnswer::Session { id: None, .. } => {
                 if !std::mem::replace(&mut self.opening.no_member, true) {
@@ -374,15 +405,15 @@ impl Batcher {
                 let reason = obstacle(answer);
                 tracing::debug!(reason, "no session yet");
                 self.progress.set_obstacle(Obstacle::Other(reason));
-                self.ask_again(Some(asked));
+                self.ask_again(asked);
             }
         }
     }
 
     /// Schedules a retry after the node `asked` gave no usable answer.
-    fn ask_again(&mut self, asked: Option<u64>) {
+    fn ask_again(&mut self, asked: u64) {
         match self.leader() {
-            Some(leader) if Some(leader) != asked => self.retry.now(),
+            Some(leader) if leader != asked => self.retry.now(),
             Some(_) => self.retry.later(),
             None => {}
         }
@@ -397,12 +428,15 @@ impl Batcher {
     }
 
     /// Numbers the gathered groups, as many as fit into one entry and into the window, and proposes them. Returns
-    /// false if there is none.
-    fn propose_gathered(&mut self) -> bool {
+    /// false if there is none, or if they have to wait.
+    fn propose_gathered(&mut self, reign: Reign) -> bool {
+        if self.gathered.is_empty() || !self.may_propose() {
+            return false;
+        }
         let Some(session) = *self.session.borrow() else {
             return false;
         };
-        let count_max = self.numbers.room().min(ENTRY_COMMANDS_MAX);
+        let count_max = self.room();
         let mut list = Vec::new();
         let mut callers = Vec::with_capacity(self.gathered.len().min(count_max));
         let mut len = 0;
@@ -441,22 +475,39 @@ impl Batcher {
         if let Some(crowd) = &mut self.crowd {
             crowd.proposed(callers.len());
         }
-        self.propose(Package::new(list, callers));
+        self.propose(Package::new(list, callers), reign);
         true
     }
 
-    /// Proposes the refused packages again, without the commands whose callers have gone.
-    fn propose_again(&mut self) {
-        for package in std::mem::take(&mut self.refused) {
-            let package = if package.is_in_doubt() {
-                package
+    /// Proposes the failed packages again, oldest first, without the commands that their callers have withdrawn. The
+    /// groups of a session that has ended are gathered again, before all others.
+    fn propose_again(&mut self, reign: Reign) {
+        let mut unnumbered = VecDeque::new();
+        while !self.backlog.is_held_up()
+            && let Some(failed) = self.backlog.take_failed()
+        {
+            let is_overtaken = self.backlog.is_overtaken(&failed);
+            let package = failed.package;
+            let has_session = package.session() == *self.session.borrow();
+            if is_overtaken {
+                self.finish(&package.list);
+                package.fail("the leader refused it, and took a later write of this node");
+            } else if !has_session && package.is_in_doubt() {
+                // An earlier proposal of the package may have been executed while the session was open.
+                package.give_up("the session ended while the write was under way");
+            } else if !has_session {
+                unnumbered.extend(package.into_unnumbered());
+            } else if package.is_in_doubt() {
+                self.propose(package, reign);
             } else {
-                self.without_withdrawn(package)
-            };
-            if !package.list.is_empty() {
-                self.propose(package);
+                let rest = self.without_withdrawn(package);
+                if !rest.list.is_empty() {
+                    self.propose(rest, reign);
+                }
             }
         }
+        unnumbered.append(&mut self.gathered);
+        self.gathered = unnumbered;
     }
 
     fn without_withdrawn(&mut self, package: Package) -> Package {
@@ -485,13 +536,8 @@ impl Batcher {
     }
 
     /// Has the leader propose a package. Its commands must be claimed.
-    fn propose(&mut self, package: Package) {
-        let Some(leader) = self.leader() else {
-            return self.keep_for_later(package, None, NO_LEADER.to_owned());
-        };
-        let len = package.list.iter().map(codec::numbered_len).sum();
-        let sent = self.in_flight.add(len);
-        let count = match self.leads(leader) {
+    fn propose(&mut self, package: Package, reign: Reign) {
+        let count = match self.leads(reign.leader) {
             true => &self.progress.local_count,
             false => &self.progress.forwarded_count,
         };
@@ -500,18 +546,18 @@ impl Batcher {
             again: package.is_in_doubt(),
             list: Arc::clone(&package.list),
         };
-        self.submit(leader, record, Some((package, sent)));
+        self.submit(reign.leader, record, Some(package.number()));
+        self.backlog.add_in_flight(package, reign);
     }
 
     fn handle(&mut self, answered: Answered) -> Result<(), RaftStopped> {
-        match (answered.package, answered.answer) {
-            (Some((package, sent)), Some(answer)) => {
-                self.in_flight.remove(sent);
-                self.proposed(package, answer, answered.leader);
-            }
+        let number = answered.package;
+        let package = number.and_then(|number| self.backlog.take_in_flight(number));
+        match (package, answered.answer) {
+            (Some(package), Some(answer)) => self.proposed(package, answer, answered.leader),
             (None, Some(answer)) => self.opened(answer, answered.leader),
             (package, None) => {
-                if let Some((package, _)) = package {
+                if let Some(package) = package {
                     package.give_up("Raft stopped while the write was under way");
                 }
                 return Err(RaftStopped);
@@ -530,6 +576,7 @@ impl Batcher {
                 self.retry.backoff.reset();
                 self.progress.done();
                 self.finish(&package.list);
+                self.backlog.note_applied(&package);
                 if let Some(crowd) = &mut self.crowd {
                     crowd.answered(self.queue.len());
                 }
@@ -548,19 +595,21 @@ impl Batcher {
             ProposeAnswer::DiskFull(reason) if !package.is_in_doubt() => {
                 self.after_disk_full(package, asked, reason);
             }
-            ProposeAnswer::NotProposed(reason) => self.keep_for_later(package, Some(asked), reason),
+            ProposeAnswer::NotProposed(reason) => {
+                self.keep_for_later(package, Failure::Refused, asked, reason)
+            }
             answer => {
                 package.advance(Stage::InDoubt);
-                self.keep_for_later(package, Some(asked), obstacle(answer));
+                self.keep_for_later(package, Failure::Unanswered, asked, obstacle(answer));
             }
         }
     }
 
     /// Keeps a package for the next retry. Unless it is in doubt, its callers may withdraw until then.
-    fn keep_for_later(&mut self, package: Package, asked: Option<u64>, reason: String) {
+    fn keep_for_later(&mut self, package: Package, failure: Failure, asked: u64, reason: String) {
         package.advance(Stage::Waiting);
         self.progress.set_obstacle(Obstacle::Other(reason));
-        self.refused.push_back(package);
+        self.backlog.add_failed(package, failure);
         self.ask_again(asked);
     }
 
@@ -579,7 +628,8 @@ impl Batcher {
             }
         }
         if !list.is_empty() {
-            self.keep_for_later(Package::new(list, callers), Some(asked), reason);
+            let removals = Package::new(list, callers);
+            self.keep_for_later(removals, Failure::Refused, asked, reason);
         }
     }
 
@@ -591,16 +641,8 @@ impl Batcher {
         if package.session() == *self.session.borrow() {
             self.session.send_replace(None);
         }
-        if package.is_in_doubt() {
-            // An earlier proposal of the package may have been executed while the session was open.
-            return package.give_up("the session ended while the write was under way");
-        }
         package.advance(Stage::Waiting);
-        let groups: Vec<_> = package.into_groups().collect();
-        for (caller, group) in groups.into_iter().rev() {
-            let commands = group.into_iter().map(|numbered| numbered.command).collect();
-            self.gathered.push_front(Group { commands, caller });
-        }
+        self.backlog.add_failed(package, Failure::Refused);
     }
 }
 

@@ -14,8 +14,11 @@
 //! deadline passes in between, it is told "unknown", and the batcher continues until there is a reply. Only
 //! then is the number acknowledged, so that no number is ever lost from the window.
 //!
+//! Commands are applied in the order in which the batcher takes them; [`backlog`] has the rules.
+//!
 //! A change of leader ends every wait. Without one, the batcher retries after a pause that grows.
 
+mod backlog;
 pub(crate) mod batcher;
 mod crowd;
 pub(crate) mod limits;

@@ -9,7 +9,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use hearth_storage::{Command, Reply, Revision};
 
 use crate::error::WriteError;
-use crate::store::receipts::{Filed, Receipt};
+use crate::store::receipts::{Filed, Number, Receipt};
 use crate::types::{NumberedCommand, NumberedReply};
 
 /// Commands that go into one log entry, one after the other, and whose caller waits for their replies.
@@ -103,6 +103,12 @@ impl Package {
         first.is_some_and(|(caller, _)| *caller.tracker.0.lock() == Stage::InDoubt)
     }
 
+    /// Returns true if a caller no longer waits for its replies.
+    pub(super) fn has_lost_a_caller(&self) -> bool {
+        let mut callers = self.callers.iter();
+        callers.any(|(caller, _)| caller.reply.is_closed())
+    }
+
     /// Notes in the receipts that the package is the log entry at `index`, unless it may also be an earlier one.
     pub(super) fn note_places(&self, index: u64) {
         let mut position = 0;
@@ -132,8 +138,32 @@ impl Package {
         }
     }
 
+    /// Tells all callers that the package is not proposed again. One that is in doubt may have been executed before.
+    pub(super) fn fail(self, reason: &str) {
+        if self.is_in_doubt() {
+            return self.give_up(reason);
+        }
+        for (caller, _) in self.callers {
+            caller.answer(Err(WriteError::NotProposed(reason.to_owned())));
+        }
+    }
+
+    /// Returns the number of the first command, by which packages are ordered.
+    pub(super) fn number(&self) -> Number {
+        let first = self.list.first();
+        first.map_or_else(Number::default, |first| (first.session, first.seq))
+    }
+
     pub(super) fn session(&self) -> Option<u64> {
         self.list.first().map(|numbered| numbered.session)
+    }
+
+    /// Takes the package apart into groups that can get other numbers.
+    pub(super) fn into_unnumbered(self) -> impl Iterator<Item = Group> {
+        self.into_groups().map(|(caller, group)| Group {
+            commands: group.into_iter().map(|numbered| numbered.command).collect(),
+            caller,
+        })
     }
 
     /// Takes the package apart into its groups.

@@ -7,8 +7,8 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use openraft::errors::{ClientWriteError, ForwardToLeader};
-use openraft::raft::ClientWriteResponse;
 use openraft::raft::responder::Responder;
+use openraft::raft::{ClientWriteResponse, ClientWriteResult};
 
 use hearth_storage::IfTaken;
 
@@ -21,6 +21,9 @@ use crate::rpc::net::Net;
 use crate::rpc::server::{Answer, Caller as Peer};
 use crate::store::session::{Admission, Sessions, WINDOW};
 use crate::types::{NumberedReply, Outcome, Proposal};
+
+#[path = "order_test.rs"]
+mod order;
 
 const ME: u64 = 1;
 
@@ -112,18 +115,7 @@ impl Fake {
                             answer = fake.meet(fate, record(proposal)) => answer,
                             _ = fake.leadership.passes_from(ME) => ProposeAnswer::Unknown(String::new()),
                         };
-                        done.on_complete(match answer {
-                            ProposeAnswer::Session { index, id } => {
-                                Ok(applied(index, Outcome::Session(id)))
-                            }
-                            ProposeAnswer::Replies { index, replies } => {
-                                Ok(applied(index, Outcome::Replies(replies)))
-                            }
-                            ProposeAnswer::Unknown(_) => {
-                                Err(ClientWriteError::LogEntryDiscarded(ForwardToLeader::empty()))
-                            }
-                            _ => Err(ForwardToLeader::empty().into()),
-                        });
+                        done.on_complete(raft_result(answer));
                     });
                 },
             ),
@@ -270,6 +262,18 @@ fn record(proposal: Proposal) -> ProposalRecord {
         Proposal::OpenSession { node, nonce } => ProposalRecord::OpenSession { node, nonce },
         Proposal::Commands(list) => ProposalRecord::Commands { again: true, list },
         other => panic!("{other:?}"),
+    }
+}
+
+/// Returns the result by which this node's own Raft gives `answer`.
+fn raft_result(answer: ProposeAnswer) -> ClientWriteResult<crate::types::TypeConfig> {
+    match answer {
+        ProposeAnswer::Session { index, id } => Ok(applied(index, Outcome::Session(id))),
+        ProposeAnswer::Replies { index, replies } => Ok(applied(index, Outcome::Replies(replies))),
+        ProposeAnswer::Unknown(_) => {
+            Err(ClientWriteError::LogEntryDiscarded(ForwardToLeader::empty()))
+        }
+        _ => Err(ForwardToLeader::empty().into()),
     }
 }
 
