@@ -245,6 +245,15 @@ impl Disk {
         self.lock().stats.sync_count
     }
 
+    /// Returns an unobserved disk with the synced content of this one, like the image of a virtual machine.
+    #[cfg(test)]
+    pub(super) fn image(&self) -> Self {
+        let image = Self::new(Box::new(|_| {}));
+        image.lock().durable = self.lock().durable.clone();
+        image.crash(0);
+        image
+    }
+
     /// Returns the number of writes that a crash could lose now.
     pub fn unsynced_count(&self) -> u64 {
         self.lock().unsynced.len() as u64

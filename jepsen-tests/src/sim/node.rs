@@ -242,6 +242,7 @@ impl Node {
             }
             reason = replica.removed() => Phase::Gone(reason),
             never = self.watch_members(&replica) => match never {},
+            never = self.watch_divergence(&replica) => match never {},
             never = self.hold_leases(&replica) => match never {},
             () = Rc::clone(&self).obey(orders, replica.clone()) => Phase::Ended,
         };
@@ -266,6 +267,17 @@ impl Node {
         let number = self.number;
         let text =
             format!("node {number} reports a member that has gone back in time or runs twice");
+        self.world.record.problem(text);
+        std::future::pending().await
+    }
+
+    /// Records it as a problem if the replica counts as diverged. No fault of the simulation makes a majority forget, so
+    /// every node is sound, whatever a deposed leader sends it.
+    async fn watch_divergence(&self, replica: &Replica) -> Infallible {
+        while replica.divergence().is_none() {
+            tokio::time::sleep(ALARM_INTERVAL).await;
+        }
+        let text = format!("node {} is sound, and counts as diverged", self.number);
         self.world.record.problem(text);
         std::future::pending().await
     }

@@ -1,6 +1,7 @@
 //! When a leader is replaced, and when it stays, in virtual time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,8 @@ use tokio::time::{Instant, advance, sleep, timeout};
 use super::disk::Disk;
 use super::wires::{Host, Wires};
 
+#[path = "divergence_test.rs"]
+mod divergence;
 #[path = "lab_test.rs"]
 mod lab;
 #[path = "pipeline_test.rs"]
@@ -66,6 +69,40 @@ fn with_timeout(min: u64, max: u64) -> Tuning {
     tuning
 }
 
+/// Starts node `id`, which is one of the `founders`, on `disk`.
+fn start_founder(
+    id: u64,
+    founders: RangeInclusive<u64>,
+    mut tuning: Tuning,
+    disk: &Disk,
+    wires: &Arc<Mutex<Wires>>,
+) -> impl Future<Output = Replica> + use<> {
+    tuning.memory_may_vote = true;
+    let founders: BTreeMap<_, _> = founders.map(|id| (id, addr(id))).collect();
+    let config = ReplicaConfig {
+        node_id: Some(id),
+        cluster_name: "hearth".to_owned(),
+        storage: StorageLocation::Memory,
+        cluster: Some(ClusterConfig {
+            peer_addr: addr(id),
+            ns_addr: addr(id),
+            bootstrap: Bootstrap::Found { founders },
+            keys: ClusterKeys::default(),
+        }),
+    };
+    tokio::spawn(disk.clone().serve(|_, most| most));
+    let host = Arc::new(Host {
+        addr: addr(id),
+        wires: Arc::clone(wires),
+    });
+    let environment = Environment::simulated(Arc::new(disk.open()), host);
+    async move {
+        Replica::start_on(config, tuning, environment)
+            .await
+            .unwrap()
+    }
+}
+
 impl Cluster {
     async fn of(count: usize, round_trip: Duration) -> Self {
         Self::with(vec![Tuning::default(); count], round_trip).await
@@ -76,33 +113,14 @@ impl Cluster {
         let wires = Arc::<Mutex<Wires>>::default();
         wires.lock().round_trip = round_trip;
         let ids = 1..=tunings.len() as u64;
-        let founders: BTreeMap<_, _> = ids.clone().map(|id| (id, addr(id))).collect();
         let (mut starts, mut disks) = (JoinSet::new(), Vec::new());
-        for (id, mut tuning) in ids.zip(tunings) {
-            tuning.memory_may_vote = true;
-            let founders = founders.clone();
-            let config = ReplicaConfig {
-                node_id: Some(id),
-                cluster_name: "hearth".to_owned(),
-                storage: StorageLocation::Memory,
-                cluster: Some(ClusterConfig {
-                    peer_addr: addr(id),
-                    ns_addr: addr(id),
-                    bootstrap: Bootstrap::Found { founders },
-                    keys: ClusterKeys::default(),
-                }),
-            };
+        for (id, tuning) in ids.clone().zip(tunings) {
             let disk = Disk::new(Box::new(|_| {}));
-            tokio::spawn(disk.clone().serve(|_, most| most));
-            let (addr, wires) = (addr(id), Arc::clone(&wires));
-            let host = Arc::new(Host { addr, wires });
-            let environment = Environment::simulated(Arc::new(disk.open()), host);
-            starts.spawn(Replica::start_on(config, tuning, environment));
+            starts.spawn(start_founder(id, ids.clone(), tuning, &disk, &wires));
             disks.push(disk);
         }
         let started = timeout(2 * PATIENCE, starts.join_all()).await;
-        let nodes = started.expect("a cluster forms").into_iter();
-        let nodes = nodes.map(Result::unwrap).collect();
+        let nodes = started.expect("a cluster forms");
         let cluster = Self {
             nodes,
             disks,

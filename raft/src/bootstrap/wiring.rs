@@ -129,6 +129,7 @@ pub(super) fn start_services(
         lead,
         leases: leases.clone(),
         network: core.network.clone(),
+        inquiry: tokio::sync::Mutex::default(),
         questions: questions.clone(),
         leadership: leadership.clone(),
         log_store: core.log_store.clone(),

@@ -4,6 +4,7 @@
 //! A request that cannot be answered yet, or no longer, gets `Unavailable`, which means that nothing was
 //! changed.
 
+mod comparison;
 pub(crate) mod leader;
 pub(crate) mod leases;
 pub(crate) mod questions;
@@ -21,8 +22,8 @@ use serde_bytes::ByteBuf;
 
 use crate::codec::{self, LogIdRecord, VoteRecord};
 use crate::disk_space::Disk;
-use crate::divergence::conflict;
 use crate::environment::spawn_blocking;
+use crate::handlers::comparison::Excerpt;
 use crate::handlers::leader::{Acknowledgement, Lead};
 use crate::handlers::leases::LeaseKeeper;
 use crate::handlers::questions::Questions;
@@ -69,6 +70,8 @@ pub(crate) struct Services {
     pub(crate) leadership: Leadership,
     pub(crate) log_store: LogStore,
     pub(crate) network: Network,
+    /// Locked while a doubtful leader is asked for its read index.
+    pub(crate) inquiry: tokio::sync::Mutex<()>,
 }
 
 impl std::fmt::Debug for Incoming {
@@ -153,7 +156,13 @@ impl Services {
             vote, last_log_id, ..
         }) = request
         {
-            self.compare_logs(vote, &[last_log_id], &[]).await?;
+            let excerpt = Excerpt {
+                vote,
+                committed: last_log_id,
+                previous: None,
+                entries: &[],
+            };
+            self.compare_logs(excerpt).await?;
         }
         if let Request::Vote(_) | Request::PreVote(_) | Request::TransferLeader(_) = request {
             self.network.divergence.check()?;
@@ -254,47 +263,16 @@ impl Services {
         has_it.await.unwrap_or(false)
     }
 
-    /// Fails if this node has diverged. `ids` and `entries` are from the log of the leader with this `vote`.
-    async fn compare_logs(
-        &self,
-        vote: VoteRecord,
-        ids: &[Option<LogIdRecord>],
-        entries: &[LogEntry],
-    ) -> Result<(), String> {
-        let (vote, divergence) = (Vote::from(vote), &self.network.divergence);
-        let Some(applied) = self.raft.metrics().borrow_watched().last_applied else {
-            return Ok(());
-        };
-        let ids = ids.iter().flatten().map(|id| LogId::from(*id));
-        let mut ids = ids.chain(entries.iter().map(|entry| entry.log_id));
-        let differs = if entries
-            .first()
-            .is_some_and(|it| it.log_id.index <= applied.index)
-        {
-            // A restored node may lead in the same term a second time. Only the earlier entries then differ in their ids.
-            let own = self.raft.with_raft_state(|raft| raft.log_ids.clone());
-            let own = own.await.map_err(text)?;
-            ids.any(|id| {
-                conflict(
-                    &id,
-                    &own.get(id.index.min(applied.index)).unwrap_or(applied),
-                )
-            })
-        } else {
-            ids.any(|id| conflict(&id, &applied))
-        };
-        // A deposed leader may lack what was committed after its time.
-        if differs && Some(vote) >= self.log_store.promised_vote() {
-            divergence.record(applied.index, vote.leader_id.node_id);
-        }
-        divergence.check()
-    }
-
     async fn append(&self, ask: AppendAsk) -> Result<AppendAnswer, String> {
         let len = ask.entries.iter().map(|entry| entry.len() as u64).sum();
         let entries = decode_entries(ask.prev_log_id, &ask.entries).map_err(text)?;
-        let ids = [ask.prev_log_id, ask.leader_commit];
-        self.compare_logs(ask.vote, &ids, &entries).await?;
+        let excerpt = Excerpt {
+            vote: ask.vote,
+            committed: ask.leader_commit,
+            previous: ask.prev_log_id,
+            entries: &entries,
+        };
+        self.compare_logs(excerpt).await?;
         // Heartbeats pass: they write nothing, and both leader and follower depend on them.
         if !entries.is_empty() && !self.pass_a_full_disk(&entries).await {
             self.disk.takes_entries(len)?;

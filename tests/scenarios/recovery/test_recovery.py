@@ -118,13 +118,13 @@ def test_all_machines_were_restored(lab, way):
     lab.nsctl("cluster transfer-leader 3")
     for host in "alpha", "beta":
         lab.run(host, f"systemctl stop hearthd && cp -a {NAMES} image && systemctl start hearthd")
+    # These elections leave gamma with a later term than the restored nodes reach.
+    for node in 1, 2, 3, 1, 2, 3:
+        lab.retry("", f"nsctl --config lab/admin/nsctl.toml cluster transfer-leader {node}")
     lab.run("", "nsctl -n gamma register newest PYRO:object@gamma:1")
     crash(lab, "gamma")
     crash(lab, "alpha", "beta", then=f"rm -r {NAMES} && mv image {NAMES}")
     lab.start_services(["alpha", "beta"])
-    # Elections before the crash must not leave gamma with the highest term.
-    for node in 1, 2, 1, 2:
-        lab.retry("", f"nsctl --config lab/admin/nsctl.toml cluster transfer-leader {node}")
     lab.run("gamma", "systemctl start --no-block hearthd")
     lab.retry("", "nsctl -n gamma lookup newest 2>&1 | grep diverged")
     lab.run("", "! nsctl -n alpha lookup newest")
