@@ -9,10 +9,9 @@ pub use self::linux::*;
 mod linux {
     use std::fs::File;
     use std::io;
-    use std::ops::Range;
     use std::path::Path;
 
-    use rustix::fs::{Advice, FallocateFlags, FsWord, fadvise, fallocate, statfs};
+    use rustix::fs::{FsWord, statfs};
     use rustix::process::{Resource, getrlimit};
 
     const EXT4: FsWord = 0xef53;
@@ -21,8 +20,8 @@ mod linux {
 
     /// Opens a file for reading and for [`extend`]. Returns `None` if that is not known to be safe on its file system.
     ///
-    /// ext4, XFS and tmpfs allocate under the lock that writes take. A file system that imitates the call by setting the
-    /// length could cut off a concurrent write.
+    /// On ext4, XFS and tmpfs, an append finds the end of the file and writes there under the lock that all writes take.
+    /// Elsewhere, as on NFS, it might overwrite what another descriptor has just written.
     ///
     /// # Errors
     /// The system's own.
@@ -30,25 +29,26 @@ mod linux {
         if ![EXT4, XFS, TMPFS].contains(&statfs(path)?.f_type) {
             return Ok(None);
         }
-        let file = File::options().read(true).write(true).open(path)?;
-        // Reading ahead would only fill the cache with the zeros of the extension.
-        fadvise(&file, 0, None, Advice::Random)?;
-        Ok(Some(file))
+        File::options().read(true).append(true).open(path).map(Some)
     }
 
-    /// Allocates these bytes of a file from [`open_to_extend`]. No byte changes, new ones read as zeros, and the file never
+    /// Appends zeros to a file from [`open_to_extend`], to make it about `len` bytes long. No byte changes, and the file never
     /// becomes shorter.
     ///
+    /// `fallocate` would not do: the first write to each block that it has reserved changes the journal all the same.
+    ///
     /// # Errors
-    /// The system's own. The file may have become longer all the same.
-    pub fn extend(file: &File, bytes: Range<u64>) -> io::Result<()> {
+    /// The system's own. On a full disk the file may also stay shorter without an error.
+    pub fn extend(file: &File, len: u64) -> io::Result<()> {
         // The system would answer with a signal that ends the process.
         let len_max = getrlimit(Resource::Fsize).current;
-        if len_max.is_some_and(|len_max| bytes.end > len_max) {
+        if len_max.is_some_and(|len_max| len > len_max) {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
-        let len = bytes.end - bytes.start;
-        Ok(fallocate(file, FallocateFlags::empty(), bytes.start, len)?)
+        let missing_len = len.saturating_sub(file.metadata()?.len());
+        let zeros = vec![0; usize::try_from(missing_len).map_err(io::Error::other)?];
+        rustix::io::write(file, &zeros)?;
+        Ok(())
     }
 }
 
@@ -56,7 +56,6 @@ mod linux {
 mod elsewhere {
     use std::fs::File;
     use std::io;
-    use std::ops::Range;
     use std::path::Path;
 
     /// Returns `None`, because no file can be extended here.
@@ -71,7 +70,7 @@ mod elsewhere {
     ///
     /// # Errors
     /// [`io::ErrorKind::Unsupported`].
-    pub fn extend(_file: &File, _bytes: Range<u64>) -> io::Result<()> {
+    pub fn extend(_file: &File, _len: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 }

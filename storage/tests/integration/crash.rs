@@ -653,11 +653,3 @@ fn a_full_disk_stops_the_store_and_loses_nothing() {
         "full disk",
     );
 }
-
-#[test]
-fn a_limit_on_files_below_an_extension_does_not_end_the_process() {
-    // The limit is 400 to 800 kB, by the shell. The writer's own files stay below it.
-    let folder = tempfile::tempdir().unwrap();
-    let writer = Writer::start(folder.path(), 7, "ulimit -f 800;");
-    assert!(last(&writer.kill_after(20), "acknowledged").is_some());
-}

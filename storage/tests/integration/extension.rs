@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::process::Command;
 use std::sync::{Arc, mpsc};
 
 use crate::leftovers::{copy, files, log_end, memory_folder, open};
@@ -29,7 +30,7 @@ fn the_length_of_the_file_seldom_changes() {
         let wal = files(folder.path(), "log").pop().unwrap();
         lens.insert(fs::metadata(wal).unwrap().len());
     }
-    assert!((4..10).contains(&lens.len()), "{lens:?}");
+    assert!((8..16).contains(&lens.len()), "{lens:?}");
 }
 
 #[test]
@@ -100,5 +101,30 @@ fn an_extension_beside_a_running_writer_loses_nothing() {
     for index in 1..=COUNT {
         let found = registry.meta(&index.to_be_bytes()).unwrap();
         assert!(found == Some(value(index)), "record {index}");
+    }
+}
+
+/// A write beyond `ulimit -f` ends the process with a signal. The test runs itself again under such a limit.
+#[test]
+fn an_extension_stays_within_the_limit_on_the_size_of_files() {
+    const IS_LIMITED: &str = "HEARTH_TEST_IS_LIMITED";
+    if std::env::var_os(IS_LIMITED).is_none() {
+        let name = "extension::an_extension_stays_within_the_limit_on_the_size_of_files";
+        // The shell counts blocks of 512 bytes.
+        let output = Command::new("sh")
+            .args(["-c", "ulimit -f 800; exec \"$0\" --exact \"$1\""])
+            .arg(std::env::current_exe().unwrap())
+            .arg(name)
+            .env(IS_LIMITED, "1")
+            .output()
+            .unwrap();
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert!(printed.contains("1 passed"), "{output:?}");
+        return;
+    }
+    let folder = memory_folder();
+    let store = open(folder.path()).unwrap();
+    for index in 1..=38 {
+        append(&store.log(), index, vec![7; 10_000]);
     }
 }

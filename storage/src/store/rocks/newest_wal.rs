@@ -1,7 +1,7 @@
 //! Follows the newest write-ahead log: finds its end before each sync, and keeps its file longer than that.
 //!
 //! A sync of a file that has grown must commit the file system's journal, which flushes the disk a second time. So where it
-//! is safe, the file is extended in steps, and RocksDB writes over the zeros. This has two consequences:
+//! is safe, zeros are appended to the file in steps, and RocksDB writes over them. This has two consequences:
 //!
 //! - The length of the file is not the end of the log. The end is found by reading the batches, up to the sequence number
 //!   of the last write that RocksDB has completed. A batch that can be read may not have reached the part of the cache that
@@ -25,7 +25,10 @@ use crate::crash::crash_point;
 use crate::error::StoreError;
 
 /// Bytes by which the file is ahead of the log's end after an extension. The next one follows when half of them are used.
-const AHEAD_LEN: u64 = 1 << 20;
+const AHEAD_LEN: u64 = 512 << 10;
+
+/// A sync of more bytes than this extends nothing: writing them twice would cost more than the second flush.
+const SYNC_LEN_MAX: u64 = 64 << 10;
 
 /// Bytes that are read at once.
 const READ_LEN: usize = 4096;
@@ -84,9 +87,10 @@ impl NewestWal {
     fn find_end(&mut self, completed: u64) -> io::Result<Option<Synced>> {
         let mut may_have_successor = true;
         if let Some(wal) = &mut self.wal {
+            let start = wal.end;
             wal.read_batches(completed)?;
+            let has_extended = wal.end - start <= SYNC_LEN_MAX && wal.extend_if_due();
             // RocksDB may have closed the log just before the extension, and then nobody else would shorten it.
-            let has_extended = wal.extend_if_due();
             may_have_successor = has_extended || wal.sequence < completed;
         }
         if may_have_successor {
@@ -176,7 +180,7 @@ impl Wal {
         }
         let len = self.end + AHEAD_LEN;
         self.extended_len = Some(len);
-        if let Err(error) = extend(&self.file, self.end..len) {
+        if let Err(error) = extend(&self.file, len) {
             // The file then grows with each write, until the next attempt.
             tracing::debug!(%error, "cannot extend the write-ahead log");
         }
@@ -326,6 +330,17 @@ mod tests {
         logs.append(&batch(5, 1, 100));
         assert_eq!(logs.found(5), (5, 131));
         assert_eq!(logs.file_len(4), 400);
+    }
+
+    #[test]
+    fn large_syncs_extend_nothing() {
+        let mut logs = Logs::new();
+        for sequence in 1..=30 {
+            logs.append(&batch(sequence, 1, wal::BLOCK_LEN));
+            if sequence % 3 == 0 {
+                assert_eq!(logs.found(sequence), (4, logs.file_len(4)));
+            }
+        }
     }
 
     #[test]
