@@ -123,7 +123,12 @@ fn an_extension_stays_within_the_limit_on_the_size_of_files() {
         return;
     }
     let folder = memory_folder();
-    let store = open(folder.path()).unwrap();
+    let options = RocksOptions {
+        // RocksDB reserves this much for a log, which tmpfs counts against the limit.
+        wal_len_max: 390_000,
+        ..RocksOptions::default()
+    };
+    let store = RocksStore::open(&Location::Directory(folder.path().to_owned()), &options).unwrap();
     for index in 1..=38 {
         append(&store.log(), index, vec![7; 10_000]);
     }
