@@ -74,3 +74,23 @@ mod elsewhere {
         Err(io::ErrorKind::Unsupported.into())
     }
 }
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn an_extension_neither_changes_nor_cuts_off_what_another_descriptor_wrote() {
+        let folder = tempfile::tempdir_in("/dev/shm").unwrap();
+        let path = folder.path().join("log");
+        fs::write(&path, b"").unwrap();
+        let file = open_to_extend(&path).unwrap().unwrap();
+        fs::write(&path, b"written").unwrap();
+        extend(&file, 3).unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"written");
+        extend(&file, 9).unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"written\0\0");
+    }
+}
