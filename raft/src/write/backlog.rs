@@ -1,20 +1,18 @@
 //! The packages that have numbers and no final reply, and the rules that keep them in order.
 //!
 //! The state machine executes a session's numbers in any order, so the order is kept here. A leader appends the
-//! packages of one connection as they arrive. That leaves three ways for a package to pass an older one:
+//! packages of one connection as they arrive. Two rules keep a package from passing an older one:
 //!
 //! | the older package | rule |
 //! |---|---|
 //! | has failed, or is in flight to an earlier leader | Nothing is sent until all packages in flight have an answer. Those that have failed then go first, in the order of their numbers. |
 //! | has lost a caller, who may go on to a change that replaces it | Nothing newer is sent until it has its final reply. |
-//! | is refused by a leader that then takes the newer one | It is not proposed again. |
 //!
-//! The third rule fails a write, so it has to be rare. But each new leader refuses proposals until a majority has
-//! answered it. After a failure, the packages therefore go at one moment and meet the leader in one state. Further
-//! ones follow when it has applied one of them.
+//! Each new leader refuses proposals until a majority has answered it. After a failure, the packages therefore go at one
+//! moment, and further ones follow when it has applied one of them.
 //!
-//! Only the second rule holds without an answer. If the refusal in the third is lost, the package is proposed again,
-//! because it looks like one whose reply was lost. Both callers were then still waiting when the newer one was sent.
+//! A leader may still refuse one package and take the next. The first is then proposed again, and applied after the second.
+//! Failing it instead would fail writes at each hand-over. By the second rule, both callers were waiting at the same time.
 
 use std::collections::BTreeMap;
 
@@ -31,21 +29,6 @@ pub(super) struct Reign {
     pub(super) change_count: u64,
 }
 
-/// The way in which a proposal has failed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Failure {
-    /// It has had no effect.
-    Refused,
-    /// It may have been executed.
-    Unanswered,
-}
-
-/// A package whose last proposal has failed.
-pub(super) struct Failed {
-    pub(super) package: Package,
-    failure: Failure,
-}
-
 struct InFlight {
     package: Package,
     sent: Sent,
@@ -55,13 +38,11 @@ struct InFlight {
 pub(super) struct Backlog {
     window: Window,
     in_flight: BTreeMap<Number, InFlight>,
-    failed: BTreeMap<Number, Failed>,
+    failed: BTreeMap<Number, Package>,
     /// The reign in which all packages in flight were sent.
     reign: Option<Reign>,
     /// False from a failure until a package is applied while none waits for another proposal.
     is_flowing: bool,
-    /// The newest package that is known to be applied.
-    newest_applied: Number,
 }
 
 impl Backlog {
@@ -72,7 +53,6 @@ impl Backlog {
             failed: BTreeMap::new(),
             reign: None,
             is_flowing: true,
-            newest_applied: Number::default(),
         }
     }
 
@@ -117,25 +97,18 @@ impl Backlog {
     }
 
     /// Records that the leader has applied a package that was taken out.
-    pub(super) fn note_applied(&mut self, package: &Package) {
-        self.newest_applied = self.newest_applied.max(package.number());
+    pub(super) fn note_applied(&mut self) {
         self.is_flowing = self.failed.is_empty();
     }
 
     /// Puts back a package that was taken out.
-    pub(super) fn add_failed(&mut self, package: Package, failure: Failure) {
+    pub(super) fn add_failed(&mut self, package: Package) {
         self.is_flowing = false;
-        self.failed
-            .insert(package.number(), Failed { package, failure });
+        self.failed.insert(package.number(), package);
     }
 
     /// Takes out the oldest package that has failed.
-    pub(super) fn take_failed(&mut self) -> Option<Failed> {
-        self.failed.pop_first().map(|(_, failed)| failed)
-    }
-
-    /// Returns true if a package was refused, and a newer one is applied.
-    pub(super) fn is_overtaken(&self, failed: &Failed) -> bool {
-        failed.failure == Failure::Refused && failed.package.number() < self.newest_applied
+    pub(super) fn take_failed(&mut self) -> Option<Package> {
+        self.failed.pop_first().map(|(_, package)| package)
     }
 }

@@ -18,7 +18,7 @@ use crate::store::state_machine::Counters;
 use crate::time::Backoff;
 use crate::types::{NumberedCommand, NumberedReply};
 use crate::window::Window;
-use crate::write::backlog::{Backlog, Failure, Reign};
+use crate::write::backlog::{Backlog, Reign};
 use crate::write::crowd::Crowd;
 use crate::write::limits::{ENTRY_COMMANDS_MAX, ENTRY_LEN_MAX};
 use crate::write::outcome::{Group, Package, Replied, Stage};
@@ -484,15 +484,10 @@ impl Batcher {
     fn propose_again(&mut self, reign: Reign) {
         let mut unnumbered = VecDeque::new();
         while !self.backlog.is_held_up()
-            && let Some(failed) = self.backlog.take_failed()
+            && let Some(package) = self.backlog.take_failed()
         {
-            let is_overtaken = self.backlog.is_overtaken(&failed);
-            let package = failed.package;
             let has_session = package.session() == *self.session.borrow();
-            if is_overtaken {
-                self.finish(&package.list);
-                package.fail("the leader refused it, and took a later write of this node");
-            } else if !has_session && package.is_in_doubt() {
+            if !has_session && package.is_in_doubt() {
                 // An earlier proposal of the package may have been executed while the session was open.
                 package.give_up("the session ended while the write was under way");
             } else if !has_session {
@@ -576,7 +571,7 @@ impl Batcher {
                 self.retry.backoff.reset();
                 self.progress.done();
                 self.finish(&package.list);
-                self.backlog.note_applied(&package);
+                self.backlog.note_applied();
                 if let Some(crowd) = &mut self.crowd {
                     crowd.answered(self.queue.len());
                 }
@@ -595,21 +590,19 @@ impl Batcher {
             ProposeAnswer::DiskFull(reason) if !package.is_in_doubt() => {
                 self.after_disk_full(package, asked, reason);
             }
-            ProposeAnswer::NotProposed(reason) => {
-                self.keep_for_later(package, Failure::Refused, asked, reason)
-            }
+            ProposeAnswer::NotProposed(reason) => self.keep_for_later(package, asked, reason),
             answer => {
                 package.advance(Stage::InDoubt);
-                self.keep_for_later(package, Failure::Unanswered, asked, obstacle(answer));
+                self.keep_for_later(package, asked, obstacle(answer));
             }
         }
     }
 
     /// Keeps a package for the next retry. Unless it is in doubt, its callers may withdraw until then.
-    fn keep_for_later(&mut self, package: Package, failure: Failure, asked: u64, reason: String) {
+    fn keep_for_later(&mut self, package: Package, asked: u64, reason: String) {
         package.advance(Stage::Waiting);
         self.progress.set_obstacle(Obstacle::Other(reason));
-        self.backlog.add_failed(package, failure);
+        self.backlog.add_failed(package);
         self.ask_again(asked);
     }
 
@@ -629,7 +622,7 @@ impl Batcher {
         }
         if !list.is_empty() {
             let removals = Package::new(list, callers);
-            self.keep_for_later(removals, Failure::Refused, asked, reason);
+            self.keep_for_later(removals, asked, reason);
         }
     }
 
@@ -642,7 +635,7 @@ impl Batcher {
             self.session.send_replace(None);
         }
         package.advance(Stage::Waiting);
-        self.backlog.add_failed(package, Failure::Refused);
+        self.backlog.add_failed(package);
     }
 }
 

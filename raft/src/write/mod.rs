@@ -14,7 +14,7 @@
 //! deadline passes in between, it is told "unknown", and the batcher continues until there is a reply. Only
 //! then is the number acknowledged, so that no number is ever lost from the window.
 //!
-//! Commands are applied in the order in which the batcher takes them; [`backlog`] has the rules.
+//! [`backlog`] has the rules that keep commands in the order in which the batcher takes them.
 //!
 //! A change of leader ends every wait. Without one, the batcher retries after a pause that grows.
 

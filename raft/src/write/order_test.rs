@@ -252,31 +252,14 @@ async fn nothing_follows_a_write_whose_caller_has_given_up_until_it_is_settled()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_write_is_not_applied_after_a_later_one() {
-    for is_in_doubt in [false, true] {
-        let mut scene = Scene::led_by(2).await;
-        let (a, mut first) = scene.begin("a").await;
-        let (b, mut second) = scene.begin("b").await;
-        if is_in_doubt {
-            first.lose();
-            second.lose();
-            first = scene.expect(&["a"]).await;
-            second = scene.expect(&["b"]).await;
-        }
-        first.refuse();
-        second.apply();
-        scene.expect_nothing().await;
-        match a.await.unwrap() {
-            Err(WriteError::Unknown(_)) if is_in_doubt => {}
-            Err(WriteError::NotProposed(_)) if !is_in_doubt => {}
-            outcome => panic!("{outcome:?}"),
-        }
-        // Its number is final, so the state machine ignores a copy that comes late.
-        let (c, third) = scene.begin("c").await;
-        assert_eq!(third.list()[0].acked_upto, 2);
-        third.apply();
-        check_done([b, c]).await;
-    }
+async fn a_refused_write_does_not_fail_because_the_leader_took_a_later_one() {
+    let mut scene = Scene::led_by(2).await;
+    let (a, first) = scene.begin("a").await;
+    let (b, second) = scene.begin("b").await;
+    first.refuse();
+    second.apply();
+    scene.expect(&["a"]).await.apply();
+    check_done([a, b]).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -138,16 +138,6 @@ impl Package {
         }
     }
 
-    /// Tells all callers that the package is not proposed again. One that is in doubt may have been executed before.
-    pub(super) fn fail(self, reason: &str) {
-        if self.is_in_doubt() {
-            return self.give_up(reason);
-        }
-        for (caller, _) in self.callers {
-            caller.answer(Err(WriteError::NotProposed(reason.to_owned())));
-        }
-    }
-
     /// Returns the number of the first command, by which packages are ordered.
     pub(super) fn number(&self) -> Number {
         let first = self.list.first();
