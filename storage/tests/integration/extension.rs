@@ -11,6 +11,7 @@ use std::sync::{Arc, mpsc};
 
 use crate::leftovers::{copy, files, log_end, memory_folder, open};
 use hearth_storage::{Location, LogHome, Registry, RocksOptions, RocksStore};
+use hearth_test_support::SmallDisk;
 
 /// Appends an entry, and waits until it is durable.
 fn append(log: &LogHome, index: u64, payload: Vec<u8>) {
@@ -31,6 +32,20 @@ fn the_length_of_the_file_seldom_changes() {
         lens.insert(fs::metadata(wal).unwrap().len());
     }
     assert!((8..16).contains(&lens.len()), "{lens:?}");
+}
+
+#[test]
+fn an_extension_takes_nothing_of_a_nearly_full_disk() {
+    let disk = match SmallDisk::tmpfs(4) {
+        Ok(disk) => disk,
+        Err(reason) => return hearth_test_support::skipped(reason),
+    };
+    let store = open(&disk.path()).unwrap();
+    for index in 1..=3 {
+        append(&store.log(), index, vec![7; 100]);
+    }
+    let wal = files(&disk.path(), "log").pop().unwrap();
+    assert_eq!(fs::metadata(&wal).unwrap().len(), log_end(&wal));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use std::io::{self, BufReader, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use hearth_platform::{extend, open_to_extend};
+use hearth_platform::{disk_space, extend, open_to_extend};
 
 use super::data_dir::{at, wal_number, wals};
 use super::synced::Synced;
@@ -29,6 +29,9 @@ const AHEAD_LEN: u64 = 512 << 10;
 
 /// A sync of more bytes than this extends nothing: writing them twice would cost more than the second flush.
 const SYNC_LEN_MAX: u64 = 64 << 10;
+
+/// On a disk with fewer free bytes than this, nothing is extended. The rest is needed for removals and elections.
+const FREE_LEN_MIN: u64 = 8 << 20;
 
 /// Bytes that are read at once.
 const READ_LEN: usize = 4096;
@@ -89,7 +92,7 @@ impl NewestWal {
         if let Some(wal) = &mut self.wal {
             let start = wal.end;
             wal.read_batches(completed)?;
-            let has_extended = wal.end - start <= SYNC_LEN_MAX && wal.extend_if_due();
+            let has_extended = wal.end - start <= SYNC_LEN_MAX && wal.extend_if_due(&self.database);
             // RocksDB may have closed the log just before the extension, and then nobody else would shorten it.
             may_have_successor = has_extended || wal.sequence < completed;
         }
@@ -173,9 +176,12 @@ impl Wal {
     }
 
     /// Extends the file if little of it is left. Returns true if it may have become longer.
-    fn extend_if_due(&mut self) -> bool {
+    fn extend_if_due(&mut self, database: &Path) -> bool {
         let left_len = self.extended_len.unwrap_or(0).saturating_sub(self.end);
         if !self.can_extend || self.end == 0 || left_len > AHEAD_LEN / 2 {
+            return false;
+        }
+        if !disk_space(database).is_ok_and(|(free, _)| free >= FREE_LEN_MIN) {
             return false;
         }
         let len = self.end + AHEAD_LEN;
