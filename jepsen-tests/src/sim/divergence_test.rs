@@ -200,7 +200,7 @@ async fn the_late_entries_of_a_leader_that_was_elected_again_make_no_node_diverg
     cluster.check_nobody_diverges().await;
 }
 
-/// The follower refuses the deposed leader's requests, and does not tell it of the later term.
+/// Only the follower's response can tell the deposed leader of the later term.
 #[tokio::test(start_paused = true)]
 async fn a_deposed_leader_that_reaches_only_a_follower_helps_to_replace_its_successor() {
     let mut cluster = Cluster::led_by(3, Tuning::default()).await;
@@ -214,7 +214,9 @@ async fn a_deposed_leader_that_reaches_only_a_follower_helps_to_replace_its_succ
         let follower = cluster.followers()[0].clone();
         let messages = async {
             cluster.mend(follower.node_id(), 3);
-            sleep(MILLIS(10_000)).await;
+            sleep(MILLIS(4000)).await;
+            assert_eq!(deposed.status().term, follower.status().term);
+            sleep(MILLIS(6000)).await;
         };
         cluster.check_leader_stays("deposed", messages).await;
         cluster.silence(cluster.leader(), FOR_GOOD);

@@ -7,6 +7,7 @@ use crate::conditions::Condition;
 use crate::config::{ClusterConfig, ReplicaConfig, Tuning};
 use crate::disk_space;
 use crate::handlers;
+use crate::handlers::comparison::Inquiries;
 use crate::handlers::leader::Lead;
 use crate::handlers::leases::LeaseKeeper;
 use crate::handlers::questions::Questions;
@@ -129,7 +130,7 @@ pub(super) fn start_services(
         lead,
         leases: leases.clone(),
         network: core.network.clone(),
-        inquiry: tokio::sync::Mutex::default(),
+        inquiries: Inquiries::default(),
         questions: questions.clone(),
         leadership: leadership.clone(),
         log_store: core.log_store.clone(),

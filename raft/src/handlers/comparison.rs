@@ -5,10 +5,15 @@
 //! nodes may still run. The history that counts is the one in which a majority works. So a doubtful request is kept from
 //! Raft, which would follow its sender or depose it, and the sender is asked for a read index. Only a leader whom a
 //! majority still confirms can give one.
+//!
+//! A deposed leader that others cannot call learns of the later term only from Raft's response. So a request with an
+//! earlier vote is not held back by a node whose own leader works, and by no node for long.
 
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::{Services, text};
 use crate::codec::{LogIdRecord, VoteRecord};
@@ -18,6 +23,28 @@ use crate::types::{LogEntry, LogId, Vote};
 
 /// Limit on the wait for a doubtful leader's read index. Its next request is the next occasion to ask.
 const INQUIRY_DURATION_MAX: Duration = Duration::from_secs(2);
+
+/// The longest time for which the requests of one earlier vote are held back. A node that starts needs some of it to connect.
+const DOUBT_DURATION_MAX: Duration = Duration::from_secs(5);
+
+/// The state of the questions to doubtful leaders.
+#[derive(Default)]
+pub(crate) struct Inquiries {
+    /// Locked while a leader is asked for its read index.
+    turn: tokio::sync::Mutex<()>,
+    /// The last earlier vote whose sender gave no index, and the first time that it did not.
+    unanswered: Mutex<Option<(Vote, Instant)>>,
+}
+
+impl Inquiries {
+    /// Records that the leader with this vote gave no index. Returns the time since the first such occasion.
+    fn note_unanswered(&self, vote: Vote) -> Duration {
+        let mut unanswered = self.unanswered.lock();
+        unanswered.take_if(|(known, _)| *known != vote);
+        let (_, since) = unanswered.get_or_insert_with(|| (vote, Instant::now()));
+        since.elapsed()
+    }
+}
 
 /// What a request shows of its leader's log.
 pub(super) struct Excerpt<'a> {
@@ -50,7 +77,7 @@ impl Services {
         // A deposed leader may lack what was committed after its time, but all that it has committed is in each later log.
         let committed = excerpt.committed.map(LogId::from);
         let contradicts = is_current || committed.is_some_and(|id| conflict(&id, &applied));
-        if !is_superseded && !contradicts {
+        if !contradicts && (!is_superseded || self.leadership.has_working_leader()) {
             return divergence.check();
         }
 
@@ -67,6 +94,10 @@ impl Services {
             divergence.record(applied.index, leader);
         }
         divergence.check()?;
+        if !is_current && self.inquiries.note_unanswered(vote) > DOUBT_DURATION_MAX {
+            // Raft takes nothing from an earlier vote, and only answers with its own.
+            return Ok(());
+        }
         Err(format!(
             "it has applied log entry {}, and takes node {leader} for a deposed leader",
             applied.index
@@ -94,12 +125,28 @@ impl Services {
     /// Returns the read index of `leader`, if a majority confirms that it leads. Requests that come while one is being
     /// asked for get `None`, so that a window of appends costs one question.
     async fn read_index_of(&self, leader: u64) -> Option<u64> {
-        let _inquiry = self.inquiry.try_lock().ok()?;
+        let _inquiry = self.inquiries.turn.try_lock().ok()?;
         let peers = &self.reporter.node.peers;
         let call = peers.call(leader, ReadIndexAsk(None), INQUIRY_DURATION_MAX);
         match call.await.ok()? {
             ReadIndexAnswer::Index(index) => Some(index),
             ReadIndexAnswer::NotLeader { .. } | ReadIndexAnswer::NoQuorum(_) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_time_without_an_index_is_counted_for_each_vote_anew() {
+        let inquiries = Inquiries::default();
+        for term in [1, 2] {
+            let vote = Vote::new_committed(term, 3);
+            assert_eq!(inquiries.note_unanswered(vote), Duration::ZERO);
+            tokio::time::sleep(DOUBT_DURATION_MAX).await;
+            assert_eq!(inquiries.note_unanswered(vote), DOUBT_DURATION_MAX);
         }
     }
 }

@@ -4,7 +4,7 @@
 //! A request that cannot be answered yet, or no longer, gets `Unavailable`, which means that nothing was
 //! changed.
 
-mod comparison;
+pub(crate) mod comparison;
 pub(crate) mod leader;
 pub(crate) mod leases;
 pub(crate) mod questions;
@@ -23,7 +23,7 @@ use serde_bytes::ByteBuf;
 use crate::codec::{self, LogIdRecord, VoteRecord};
 use crate::disk_space::Disk;
 use crate::environment::spawn_blocking;
-use crate::handlers::comparison::Excerpt;
+use crate::handlers::comparison::{Excerpt, Inquiries};
 use crate::handlers::leader::{Acknowledgement, Lead};
 use crate::handlers::leases::LeaseKeeper;
 use crate::handlers::questions::Questions;
@@ -70,8 +70,7 @@ pub(crate) struct Services {
     pub(crate) leadership: Leadership,
     pub(crate) log_store: LogStore,
     pub(crate) network: Network,
-    /// Locked while a doubtful leader is asked for its read index.
-    pub(crate) inquiry: tokio::sync::Mutex<()>,
+    pub(crate) inquiries: Inquiries,
 }
 
 impl std::fmt::Debug for Incoming {

@@ -36,6 +36,8 @@ struct Shared {
     timeout: Mutex<Duration>,
     /// The last message from a leader.
     contact: Moment,
+    /// The last append or heartbeat from a leader.
+    append: Moment,
     /// The last time at which this node has given up the lease of a leader.
     suspicion: Moment,
     rivals: Rivals,
@@ -83,6 +85,7 @@ impl Leadership {
                 silence_max,
                 timeout: Mutex::default(),
                 contact: Moment::default(),
+                append: Moment::default(),
                 suspicion: Moment::default(),
                 rivals: Rivals::default(),
                 progress: Mutex::new(Progress::new(silence_max)),
@@ -211,6 +214,7 @@ impl Leadership {
     /// the one up to which this node has applied.
     pub(crate) fn heard_append(&self, committed: u64, applied: u64) {
         self.shared.progress.lock().heard(committed, applied);
+        self.shared.append.set();
         self.heard();
         if self.was_away() {
             self.shared.returned.notify_one();
@@ -245,6 +249,13 @@ impl Leadership {
     fn was_away(&self) -> bool {
         let age_max = self.shared.silence_max + self.presence_interval();
         self.shared.presence.age().is_some_and(|age| age > age_max) && !self.leads_a_majority()
+    }
+
+    /// Returns true if this node leads a majority, or gets appends. A leader that it only remembers from before its start
+    /// does not count.
+    pub(crate) fn has_working_leader(&self) -> bool {
+        let is_recent = |age| age <= self.shared.silence_max;
+        self.shared.append.age().is_some_and(is_recent) || self.leads_a_majority()
     }
 
     fn leads_a_majority(&self) -> bool {
