@@ -29,9 +29,10 @@ const RAFT: &Arrows = &[
     ("rpc", "codec conditions config status time types"),
     ("environment", "rpc"),
     ("store", "codec time types"),
-    ("node", "codec conditions rpc store types"),
+    ("roles", "store types"),
+    ("node", "codec conditions roles rpc store types"),
     ("offline", "cluster_id codec store types"),
-    ("leader", "codec divergence node rpc store time types"),
+    ("leader", "codec divergence node roles rpc store time types"),
     ("write", "codec error leader rpc store time types window"),
     ("read", "error leader store time"),
     (
@@ -57,7 +58,7 @@ const RAFT: &Arrows = &[
     (
         "bootstrap",
         "cluster_id codec conditions config disk_space divergence environment error leader membership node offline read replication report \
-         rpc handlers store time types write",
+         roles rpc handlers store time types write",
     ),
     ("replica", ALL),
     ("lib", ALL),

@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    #[cfg(target_os = "linux")]
+    #[cfg(all(test, target_os = "linux"))]
     fn the_length_of_an_extended_log_is_synced_if_it_may_have_a_successor() {
         let mut logs = Logs::extended();
         assert_eq!(logs.file_len(4), 200 + AHEAD_LEN);
