@@ -40,10 +40,7 @@ CLAIMS = {
         up to {HOLD_MAX} late
         after waiting {CONFIRMATION_DURATION_MAX@DOUBT_DURATION}
     """,
-    "docs/internals/replication.md": """
-        may have {WINDOW@HEAD} numbers
-        append for up to {HOLD_MAX}
-    """,
+    "docs/internals/replication.md": "may have {WINDOW@HEAD} numbers",
     "docs/reference/alerts.md": "expires within {EXPIRY_NOTICE}",
     "docs/reference/cluster.md": """
         after {TIMEOUT_MIN@MARGIN}, or {BASE@MARGIN} plus
@@ -157,6 +154,7 @@ CLAIMS = {
         waits up to {_EXIT_DELAY_MAX} for it
         After {_LOSS_MAX@_LOST_COUNT_MIN} without a packet
     """,
+    "raft/README.md": "append for up to {HOLD_MAX}",
 }
 
 UNITS = {"ms": 0.001, "s": 1, "second": 1, "minute": 60, "day": 86_400, "KiB": 1 << 10, "MiB": 1 << 20, "%": 0.01}

@@ -21,7 +21,7 @@ fn the_tests_that_the_table_of_threats_names_exist() {
 
 #[test]
 fn the_tests_that_guard_the_alterations_of_openraft_exist() {
-    let page = read("docs/internals/replication.md");
+    let page = read("raft/README.md");
     let (_, rest) = page.split_once("## Where Hearth alters openraft").unwrap();
     check_named_tests(rest, 15);
 }

@@ -1,4 +1,4 @@
-//! Tests of what Hearth assumes about openraft. `docs/internals/replication.md` says what rests on each.
+//! Tests of what Hearth assumes about openraft. `raft/README.md` says what rests on each.
 //!
 //! Node 1 is a bare Raft over Hearth's storage and settings. The test plays the other members.
 
