@@ -66,7 +66,6 @@ CLAIMS = {
         Every {SILENCE_DURATION_MAX}, an idle
     """,
     "docs/reference/limits.md": """
-        slow calls | {LINE_COUNT_MAX@CAUSE_COUNT}
         in a setting | {DURATION_MAX@AUTOCLEAN_PERIOD_MIN}
         name servers | {REGISTRY_COUNT_MAX}
         one registration | {max-registration-size}
@@ -91,31 +90,22 @@ CLAIMS = {
         size of the entries in one removal…| {SINGLE_LEN_MAX}; {LEASED_LEN_MAX}
         `--reads linearizable` (the default) | {MAJORITY_WAIT_MAX}
         decompression | {max-message-size};…up to {MESSAGE_LEN_MAX@VALUE_COUNT_MAX}
-        values in a request…| {VALUE_COUNT_MAX}
         results of a batch | {BATCH_RESULT_LEN_MAX}
-        works on at once…to {LONG_TURN_COUNT_MAX}
-        matches at once…to {LONG_TURN_COUNT_MAX}
-        decompress to more than {EXPANDED_FREE_LEN},…more than {FREE_VALUE_COUNT} values
         serve connections…to {WORKER_COUNT_MAX}
         open connections | {max-connections}
         quarter of `--max-connections`, but at least {SHARE_COUNT_MIN}
-        1 s for each {SLOWEST_CLIENT_RATE}
-        of one address | {ASKER_RATE} per second
         to a broadcast | {BROADCAST_REPLY_LEN_MAX}
         | event streams of all remote clients together | {STREAM_COUNT_MAX}
         | event streams from one remote address | {STREAM_SHARE_MAX}
         size of the headers | {HEADERS_LEN_MAX}
         may be idle | {HEAD_DURATION_MAX}
         send the body | {BODY_DURATION_MAX}
-        DELETE requests | {CHANGE_COUNT_MAX@LARGE_BODY_COUNT_MAX}
         of a page | about {LEN_MAX@COUNT_DEFAULT}
         examines for one page | {SCAN_COUNT_MAX}
-        tags in one condition…| {TAG_COUNT_MAX@COUNT_DEFAULT}
         voters in the cluster | {VOTER_COUNT_MAX}
         heartbeat intervals to {ELECTION_TIMEOUT_MAX}
         `--heartbeat-interval` | at least {HEARTBEAT_INTERVAL_MIN}
         cluster name | {CLUSTER_NAME_LEN_MAX} bytes
-        a new leader | {EXPIRY_FREE_MIN}
         `--snapshot-every`, at least {SNAPSHOT_INTERVAL_MIN}
         checks | {health-interval};…, {HEALTH_INTERVAL_MIN} to {HEALTH_INTERVAL_MAX}
         daemons that are checked | {DAEMON_COUNT_MAX@OBJECT_COUNT_MAX}
@@ -153,6 +143,18 @@ CLAIMS = {
         After {_HEAD_START} the proxy…last for {_SILENCE_AGE_MAX}…at least {_ANSWER_TIME_MIN}
         waits up to {_EXIT_DELAY_MAX} for it
         After {_LOSS_MAX@_LOST_COUNT_MIN} without a packet
+    """,
+    "node/README.md": """
+        slow calls | {LINE_COUNT_MAX@CAUSE_COUNT}
+        values in a request…| {VALUE_COUNT_MAX}
+        works on at once…to {LONG_TURN_COUNT_MAX}
+        matches at once…to {LONG_TURN_COUNT_MAX}
+        decompress to more than {EXPANDED_FREE_LEN},…more than {FREE_VALUE_COUNT} values
+        1 s for each {SLOWEST_CLIENT_RATE}
+        of one address | {ASKER_RATE} per second
+        DELETE requests | {CHANGE_COUNT_MAX@LARGE_BODY_COUNT_MAX}
+        tags in one condition…| {TAG_COUNT_MAX@COUNT_DEFAULT}
+        a new leader | {EXPIRY_FREE_MIN}
     """,
     "raft/README.md": "append for up to {HOLD_MAX}",
 }
