@@ -1,4 +1,4 @@
-"""Measures what unchanged programs see when their node fails, for docs/reference/failover.md. Needs root.
+"""Measures what unchanged programs see when their node fails, for docs/internals/performance.md. Needs root.
 
 usage: PYTHONPATH=tests python -m lab.measure_failover DIRECTORY_OF_HEARTHD [ROUNDS [FAULT...]]
 
