@@ -16,6 +16,9 @@ In shown output, `…` stands for any text, and on a line of its own for any lin
 runs a command that no reader needs, with the page itself in `$PAGE`: `stop` ends all servers, as Ctrl-C does, and
 `serve COMMAND` starts one, which is ready when it has printed a URI or `ready`.
 
+A page should show real output, also where that has times, ids or hashes. `<!-- test: varies 8155 3f2a -->` names such
+values in the output of the next block. Each then stands for any text, and the widths of columns may differ too.
+
 All hosts are one machine, until `<!-- test: hosts alpha beta -->` makes these separate machines (see `hosts.py`). From
 then on, a command after `alpha$ ` runs on that host, also in a comment; files are saved on all hosts; `stop alpha` ends
 only the servers there, and `crash alpha` kills them. `start alpha beta` runs each host's directory from `cluster init`,
@@ -91,11 +94,22 @@ def commands(body):
     return found
 
 
+def blur(lines, values):
+    """Returns a block with `…` in place of each value that varies, and a tab for each gap between columns."""
+    for value in values:
+        marked = [re.sub(rf"(?<!\w){re.escape(value)}(?!\w)", "…", line) for line in lines]
+        if marked == lines:
+            raise Wrong(f"the block does not have {value}, which is said to vary")
+        lines = [re.sub(" {2,}", "\t", line) for line in marked]
+    return lines
+
+
 def pattern(lines):
     """Returns the regular expression of shown output."""
     parts = []
     for line in lines:
         any_text = ".*".join(re.escape(part) for part in line.rstrip().split("…"))
+        any_text = any_text.replace(re.escape("\t"), " +")
         parts.append(r"(?:.*\n)*?" if line.strip() == "…" else any_text + r" *\n")
     return re.compile("".join(parts))
 
@@ -160,9 +174,13 @@ class Page:
         self.terminals = {"": Terminal()}
         self.servers = {}
         self.server_count = 0
+        self.varying = []
 
     def run(self, info, body):
         """Runs one block."""
+        if info != "test":
+            body = blur(body, self.varying)
+            self.varying = []
         if info == "test":
             self.control(body[0])
         elif info == "console":
@@ -190,6 +208,8 @@ class Page:
         word, _, rest = text.partition(" ")
         if word == "stop":
             self.stop(rest)
+        elif word == "varies":
+            self.varying = rest.split()
         elif word == "crash":
             self.stop(rest, signal.SIGKILL)
         elif word == "start":
