@@ -57,6 +57,7 @@ nav:
       - guides/learners.md
   - Secure:
       - guides/tls.md
+      - guides/certificates-and-keys.md
       - guides/access-control.md
       - guides/one-machine-one-prefix.md
   - Operate:
@@ -67,6 +68,7 @@ nav:
       - guides/undo-a-removal.md
       - guides/backup-and-restore.md
       - guides/lost-nodes.md
+      - guides/uninstall.md
   - Reference:
       - reference/python.md
       - reference/hearthd.md

@@ -25,26 +25,34 @@ CLAIMS = {
         waits for up to {call-timeout}
     """,
     "docs/guides/backup-and-restore.md": "and keeps {snapshot-keep}",
+    "docs/guides/certificates-and-keys.md": """
+        last {LIFETIME@AUTHORITY_LIFETIME}…In the last {EXPIRY_NOTICE},
+        an alarm {EXPIRY_NOTICE} before
+    """,
     "docs/guides/change-a-cluster.md": """
-        certificates last {LIFETIME@AUTHORITY_LIFETIME}…In the last {EXPIRY_NOTICE},
         at most {VOTER_COUNT_MAX}
         see the node serve within {TIMEOUT@PROBE_INTERVAL}
+        did not serve within {TIMEOUT@PROBE_INTERVAL}
     """,
     "docs/guides/dead-programs.md": """
         each daemon every {health-interval}
         at least {AUTOCLEAN_PERIOD_MIN}
         removed after {AUTOCLEAN_GRACE} without
     """,
-    "docs/guides/tls.md": "last {LIFETIME@AUTHORITY_LIFETIME}…an alarm {EXPIRY_NOTICE} before",
+    "docs/guides/tls.md": "last {LIFETIME@AUTHORITY_LIFETIME}",
     "docs/internals/guarantees.md": """
         up to {HOLD_MAX} late
         after waiting {CONFIRMATION_DURATION_MAX@DOUBT_DURATION}
     """,
-    "docs/internals/replication.md": "may have {WINDOW@HEAD} numbers",
+    "docs/internals/replication.md": """
+        may have {WINDOW@HEAD} numbers
+        is {BASE@MARGIN} plus…at least {TIMEOUT_MIN@MARGIN}
+        leader that is {FAR@STREAK_MIN} or more away in {STREAK_MIN} measurements
+    """,
     "docs/reference/alerts.md": "expires within {EXPIRY_NOTICE}",
     "docs/reference/cluster.md": """
-        after {TIMEOUT_MIN@MARGIN}, or {BASE@MARGIN} plus
-        leader that is {FAR@STREAK_MIN} or more away in {STREAK_MIN} measurements
+        after {TIMEOUT_MIN@MARGIN}, or later
+        leader that is {FAR@STREAK_MIN} or more away
         renewing…within {LIFETIME@AUTHORITY_LIFETIME}
     """,
     "docs/reference/compatibility.md": """

@@ -1,4 +1,4 @@
-//! Tests of the certificates that `cluster update` and `cluster init --add` accept and sign. `docs/guides/change-a-cluster.md` replaces the CA of
+//! Tests of the certificates that `cluster update` and `cluster init --add` accept and sign. `docs/guides/certificates-and-keys.md` replaces the CA of
 //! running nodes.
 
 #![allow(clippy::unwrap_used)]

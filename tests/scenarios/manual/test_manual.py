@@ -13,7 +13,9 @@ SLOW = """
 dead-programs worker-pools take-a-worker-out-of-its-pool standbys wait-and-watch cluster-without-ansible power-cuts
 run-as-a-service tls one-machine-one-prefix troubleshooting health-checks-and-leases package_settings
 """
-FULL = "move-from-pyro set-up-a-cluster client-failover change-a-cluster cluster-directory"
+FULL = """
+move-from-pyro set-up-a-cluster client-failover change-a-cluster certificates-and-keys cluster-directory uninstall
+"""
 
 
 def pages():

@@ -91,7 +91,8 @@ def test_every_section_with_commands_is_run_here():
 def test_a_minority_is_lost(lab, way):
     found(lab)
     crash(lab, "gamma", then=f"rm -r {NAMES}")
-    follow(lab, SECTIONS["A minority is lost"], way)
+    _, rejoin = SECTIONS["A node has lost its data"]
+    follow(lab, [rejoin], way)
     healthy(lab)
     all_there(lab, "gamma")
 
@@ -164,7 +165,8 @@ def test_everything_is_lost(lab, way):
     found(lab)
     lab.nsctl("snapshot save names.snap && scp names.snap alpha:")
     crash(lab, *VOTERS, then=f"rm -r {NAMES}" if way == "by_hand" else "rm -r /var/lib/hearth")
-    follow(lab, SECTIONS["Everything is lost"], way)
+    _, _, restore = SECTIONS["Return a cluster to a backup"]
+    follow(lab, [restore], way)
     healthy(lab)
     all_there(lab, *VOTERS)
     assert "name.1" in lab.run("", "nsctl -n beta list")
@@ -174,7 +176,7 @@ def test_everything_is_lost(lab, way):
 def test_a_members_directory_is_damaged(lab, way):
     found(lab)
     damage(lab, "gamma")
-    follow(lab, SECTIONS["A member's directory is damaged"] + SECTIONS["A minority is lost"], way)
+    follow(lab, SECTIONS["A node has lost its data"], way)
     healthy(lab)
     all_there(lab, "gamma")
 

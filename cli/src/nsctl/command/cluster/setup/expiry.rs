@@ -31,7 +31,10 @@ pub(super) fn of_authority(out: &Path, renewed: Option<SystemTime>) -> Option<St
             "(cd {} && openssl x509 -in {CA} -signkey {CA_KEY} -days 3650 -out new.pem && mv new.pem {CA})",
             path_word(&admin)
         ),
-        _ => "see docs/guides/tls.md, and keep the other certificates in the file".to_owned(),
+        _ => {
+            "see docs/guides/certificates-and-keys.md, and keep the other certificates in the file"
+                .to_owned()
+        }
     };
     (is_near(end) || Some(end) == renewed).then(|| {
         format!(

@@ -17,7 +17,7 @@ use super::target::{cluster_command, file_name, path_word};
 use crate::nsctl::command::certs::Made;
 use crate::nsctl::failure::Failure;
 
-const PROCEDURE: &str = "\"Replace the CA\" in docs/guides/change-a-cluster.md";
+const PROCEDURE: &str = "\"Replace the CA\" in docs/guides/certificates-and-keys.md";
 
 /// The nodes that use TLS with each other.
 pub(super) struct Peers<'a> {
