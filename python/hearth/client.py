@@ -334,6 +334,11 @@ def wait_for(name: str, timeout: float | None = None, ns: NameServer = None) -> 
 
     ``ns`` is a :class:`Client`, endpoints as for :func:`connect`, or a Pyro proxy of the name server, whose address,
     serializer and HMAC key are copied. By default, Pyro locates a node. Outages are logged to the logger ``hearth``.
+
+    At a boot, ``wait_for("Pyro.NameServer")`` waits for the name server itself. That needs the right to read. Without
+    that right, pass a client with a longer timeout to :func:`serve` or :func:`publish`, as in
+    ``ns=hearth.connect(timeout=600)``. Use that client for nothing else, because its own writes would wait as long at a
+    node that hangs.
     """
     return Client(nodes_of(ns)).wait(name, timeout)
 

@@ -84,7 +84,7 @@ def start_ns_loop(
 ) -> None:
     """Starts a name server, prints its URI, and returns when ``loopCondition`` is false or Ctrl-C was pressed.
 
-    The parameters are those of :func:`start_ns`.
+    The parameters are those of :func:`start_ns`, with the function ``loopCondition`` between ``storage`` and ``hmac``.
     """
     _loop("Pyro5", _options(**locals()), hmac, loopCondition)
 
@@ -101,7 +101,7 @@ def startNSloop(
     storage: str | None = None,
     hmac: str | bytes | None = None,
 ) -> None:
-    """:func:`start_ns_loop` for programs that were written for ``Pyro4.naming``."""
+    """:func:`start_ns_loop` for programs that were written for ``Pyro4.naming``. It has no ``loopCondition``."""
     _loop("Pyro4", _options(**locals()), hmac, lambda: True)
 
 

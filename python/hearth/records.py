@@ -95,7 +95,7 @@ class ChangePage(TypedDict):
     run: str
     """Identifies the registry; a restore or a recovery changes it."""
     reads: str
-    """The ``--reads`` of the node that has answered. Releases before 0.5.0 leave it out."""
+    """The ``--reads`` of the node that has answered."""
     reset: bool
     """True if changes are missing: list the names again."""
     events: list[Change]

@@ -66,9 +66,10 @@ def serve(
             that the certificate covers, and raises ``DaemonError`` if there is none.
         port: The daemon's port; 0 picks a free one.
         ttl: Seconds after which the names of a dead program expire; 2 or more.
-        ns: As for :func:`hearth.wait_for`. Its HMAC key also becomes the daemon's, unless you pass ``daemon``.
-            Unless it is a standby, the start fails after this client's ``timeout`` without a name server, by default
-            10 seconds. To wait at a boot, first call ``hearth.wait_for("Pyro.NameServer")``.
+        ns: The name server, such as ``"alpha,beta,gamma"``. By default, Pyro locates it. If no node answers within 10
+            seconds, ``serve`` raises ``CommunicationError``; a standby keeps waiting. To wait at a boot, first call
+            ``hearth.wait_for("Pyro.NameServer")``. For another timeout or an HMAC key, pass a client from
+            :func:`hearth.connect`. A daemon that ``serve`` creates then requires that key too.
         daemon: A Pyro daemon of your own, in place of ``host`` and ``port``.
     """
     names, tags = _names(objects, unique, standby), tag_list(metadata)

@@ -29,6 +29,10 @@ SECTIONS = {
 }
 #: The classes whose constructors users call.
 CONSTRUCTED = ("Proxy", "Server", "Cluster")
+#: The functions whose docstrings refer to the parameters of `start_ns`.
+LIKE_START_NS = ("start_ns_loop", "startNS", "startNSloop")
+#: The classes that imitate Pyro's. Their methods are only listed.
+IMITATIONS = ("NameServerDaemon", "BroadcastServer")
 TEXT_WIDTH, CODE_WIDTH = 125, 88
 
 Item = griffe.Object | griffe.Alias
@@ -85,7 +89,8 @@ class Reference:
         for name, item in self.items.items():
             for member in members(item):
                 path = f"{name}.{member.name}"
-                self.anchors[path] = anchor(path) if member.is_function else self.anchors[name]
+                has_section = member.is_function and name not in IMITATIONS
+                self.anchors[path] = anchor(path) if has_section else self.anchors[name]
 
     def gaps(self) -> Iterator[str]:
         """Yields a message for each public name that the page would leave out or leave unexplained."""
@@ -103,7 +108,8 @@ class Reference:
         def link(role: re.Match[str]) -> str:
             name = role[1].removeprefix("hearth.")
             target = self.anchors.get(f"{owner.name}.{name}") or self.anchors.get(name)
-            return f"[`{role[1]}`](#{target})" if target else f"`{role[1]}`"
+            is_same_section = owner.name in IMITATIONS and target == self.anchors[owner.name]
+            return f"[`{role[1]}`](#{target})" if target and not is_same_section else f"`{role[1]}`"
 
         assert item.docstring
         text = re.sub(r":\w+:`([\w.]+)`", link, item.docstring.value).replace("``", "`")
@@ -117,13 +123,20 @@ class Reference:
         kind = str(getattr(item, "annotation", None) or "Any").replace("'", '"')
         return self.prose(item, owner, f"- `{item.name}`: " if kind == "Any" else f"- `{item.name}` (`{kind}`): ")
 
+    def listed_method(self, method: Item, owner: Item) -> str:
+        """Returns the line of a method in the list of its class, with the names of its parameters."""
+        assert isinstance(method, griffe.Function | griffe.Alias)
+        names = [parameter.name for parameter in method.parameters if not parameter.name.startswith(("self", "_"))]
+        text = self.prose(method, owner, f"- `{method.name}({', '.join(names)})`: ")
+        return wrap(" ".join(text.split()))
+
     def entry(self, name: str) -> Iterator[str]:
         """Yields the paragraphs of one public name."""
         item = self.items[name]
         yield f"### {title(item)}"
         if name in CONSTRUCTED:
             yield signature(f"hearth.{name}", item["__init__"])
-        elif item.is_function and not name.startswith("pytest_plugin."):
+        elif item.is_function and name not in LIKE_START_NS and not name.startswith("pytest_plugin."):
             yield signature(f"hearth.{name}", item)
         yield self.prose(item, item)
         if name.endswith("Error"):
@@ -132,8 +145,12 @@ class Reference:
             is_dict = item.canonical_path.startswith("hearth.records.")
             yield "It is a dict with these keys:" if is_dict else "Attributes:"
             yield "\n".join(attributes)
-        for method in members(item):
-            if method.is_function:
+        methods = [member for member in members(item) if member.is_function]
+        if name in IMITATIONS:
+            yield "Methods:"
+            yield "\n".join(self.listed_method(method, item) for method in methods)
+        else:
+            for method in methods:
                 yield f"#### `{name}.{method.name}`"
                 yield signature(method.name, method)
                 yield self.prose(method, item)
