@@ -42,7 +42,6 @@ nav:
       - guides/dead-programs.md
       - guides/power-cuts.md
       - guides/worker-pools.md
-      - guides/take-a-worker-out-of-its-pool.md
       - guides/standbys.md
       - guides/find-or-start-a-name-server.md
       - guides/pytest.md
@@ -62,6 +61,7 @@ nav:
       - guides/one-machine-one-prefix.md
   - Operate:
       - guides/monitoring.md
+      - guides/web-page.md
       - guides/troubleshooting.md
       - guides/change-a-cluster.md
       - guides/upgrade-a-cluster.md
@@ -83,7 +83,7 @@ nav:
       - reference/snapshots-and-recovery.md
       - reference/access-rules.md
       - reference/metrics.md
-      - reference/readiness.md
+      - reference/cluster-health.md
       - reference/alerts.md
       - reference/limits.md
       - reference/compatibility.md

@@ -173,7 +173,7 @@ def test_nobody_is_served_whom_the_program_wants_to_keep_out(check, pyro, statem
     if pyro == "Pyro5" and "Key" in statement:
         check("assigns", statement, warning="hmac=")
     else:
-        check("assigns", statement, differences={"assignment": ("setting a key or a guard", "None", "ValueError")})
+        check("assigns", statement, differences={"assignment": ("setting a key or a check", "None", "ValueError")})
 
 
 @pytest.mark.parametrize(

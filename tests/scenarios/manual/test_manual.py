@@ -10,7 +10,7 @@ from lab.isolation import ROOT
 from lab.pages import run_page
 
 SLOW = """
-dead-programs worker-pools take-a-worker-out-of-its-pool standbys wait-and-watch cluster-without-ansible power-cuts
+dead-programs worker-pools standbys wait-and-watch cluster-without-ansible power-cuts
 run-as-a-service tls one-machine-one-prefix troubleshooting health-checks-and-leases package_settings
 """
 FULL = """
