@@ -1,20 +1,20 @@
-"""Takes pictures of the page: three nodes with 287 names, of which 15 are dead. 1366-light.png is the manual's.
+"""Takes pictures of the page: 287 names on three nodes, of which one is down. 1366-light.png is the manual's.
 
 usage: PYTHONPATH=python:tests ~/.cache/hearth/venv/bin/python -m scenarios.page.screenshot target/release DIR
 """
 
 import itertools
+import json
 import os
-import socket
 import sys
 from pathlib import Path
 
 from lab.lab import in_a_lab
 from playwright.sync_api import expect, sync_playwright
 
-from . import browser, servers
+from . import browser
 
-# The prefix, number, host and tags of each kind of instrument. The last two hosts are down.
+# The prefix, number, host and tags of each kind of instrument.
 KINDS = [
     ("analysis.worker", 4, "gpu01", "worker gpu"),
     ("camera", 12, "optics-pc", "camera usb"),
@@ -25,26 +25,30 @@ KINDS = [
 ]
 
 
-def main(lab):
-    lab.set_hosts_files("127.0.0.1 localhost " + " ".join(kind[2] for kind in KINDS) + "\n")
-    os.environ["CHROMIUM"] = CHROMIUM
-    with sync_playwright() as playwright:
-        daemons = [socket.create_server(("127.0.0.1", port)) for port in range(4000, 4004)]
-        nodes = servers.start_cluster(".", arguments=["--health-check", "tcp"])
+def register_names(lab):
+    with open("names.jsonl", "w") as file:
         for port, (prefix, count, host, tags) in enumerate(KINDS, 4000):
             for number in range(1, count + 1):
-                nodes[0].register(f"{prefix}.{number}", f"PYRO:unit{number}@{host}:{port}", tags.split())
+                uri = f"PYRO:unit{number}@{host}:{port}"
+                print(json.dumps({"name": f"{prefix}.{number}", "uri": uri, "metadata": tags.split()}), file=file)
+    lab.nsctl("import names.jsonl")
+
+
+def main(lab):
+    os.environ["CHROMIUM"] = CHROMIUM
+    lab.init("")
+    lab.start()
+    register_names(lab)
+    with lab.fault("gamma", "killed"), sync_playwright() as playwright:
+        lab.retry("", "nsctl -n alpha cluster health 2>&1 | grep '2 of 3'")
         chromium = browser.launch(playwright, ["--disable-lcd-text"])
-        for (width, height), scheme in itertools.product([(1366, 660), (390, 800)], ["light", "dark"]):
+        for (width, height), scheme in itertools.product([(1366, 560), (390, 800)], ["light", "dark"]):
             page = chromium.new_page(viewport={"width": width, "height": height}, color_scheme=scheme)
-            page.goto(nodes[0].url)
-            expect(page.locator("#summary")).to_contain_text("15 of 287", timeout=60_000)
+            page.goto("http://alpha:9093/")
+            expect(page.locator("#summary")).to_contain_text("287", timeout=60_000)
             expect(page.locator("#live")).to_have_text("live", timeout=60_000)
-            page.locator("summary", has_text="Nodes").click()
-            page.mouse.move(0, 0)
+            expect(page.locator("#nodes")).to_contain_text("gamma", timeout=60_000)
             page.screenshot(path=Path(FOLDER, f"{width}-{scheme}.png"))
-    for daemon in daemons:
-        daemon.close()
 
 
 if len(sys.argv) != 3:
