@@ -69,7 +69,8 @@ def serve(
         ns: The name server, such as ``"alpha,beta,gamma"``. By default, Pyro locates it. If no node answers within 10
             seconds, ``serve`` raises ``CommunicationError``; a standby keeps waiting. To wait at a boot, first call
             ``hearth.wait_for("Pyro.NameServer")``. For another timeout or an HMAC key, pass a client from
-            :func:`hearth.connect`. A daemon that ``serve`` creates then requires that key too.
+            :func:`hearth.connect`. A daemon that ``serve`` creates then requires that key too. A Pyro proxy of the name
+            server works as for :func:`hearth.wait_for`.
         daemon: A Pyro daemon of your own, in place of ``host`` and ``port``.
     """
     names, tags = _names(objects, unique, standby), tag_list(metadata)

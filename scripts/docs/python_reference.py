@@ -124,10 +124,11 @@ class Reference:
         return self.prose(item, owner, f"- `{item.name}`: " if kind == "Any" else f"- `{item.name}` (`{kind}`): ")
 
     def listed_method(self, method: Item, owner: Item) -> str:
-        """Returns the line of a method in the list of its class, with the names of its parameters."""
+        """Returns the line of a method in the list of its class, with its parameters but without their types."""
         assert isinstance(method, griffe.Function | griffe.Alias)
-        names = [parameter.name for parameter in method.parameters if not parameter.name.startswith(("self", "_"))]
-        text = self.prose(method, owner, f"- `{method.name}({', '.join(names)})`: ")
+        parameters = [it for it in method.parameters if not it.name.startswith(("self", "_"))]
+        listed = ", ".join(it.name if it.default is None else f"{it.name}={it.default}" for it in parameters)
+        text = self.prose(method, owner, f"- `{method.name}({listed})`: ")
         return wrap(" ".join(text.split()))
 
     def entry(self, name: str) -> Iterator[str]:
