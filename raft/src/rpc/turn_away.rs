@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::handshake::HandshakeError;
-use super::refusal::{escaped, escaped_error};
+use super::refusal::{RefusalCode, escaped, escaped_error};
 
 /// Interval between two lines for the same cause. Refused connections in between are counted, and the next line
 /// has their number.
@@ -51,6 +51,17 @@ impl Cause {
         matches!(kind, BrokenPipe | ConnectionReset | UnexpectedEof)
     }
 
+    /// Returns true if the peer wanted another node at this address. Nothing is wrong here then: the peer has an old or
+    /// a wrong address, and warns of that itself. A node that has just replaced a member gets the last calls to that member.
+    fn is_misdirected(&self) -> bool {
+        match self {
+            Self::Handshake(HandshakeError::Refused(refusal)) => {
+                refusal.code == RefusalCode::OtherNode
+            }
+            _ => false,
+        }
+    }
+
     /// Returns further details, on one short line.
     fn detail(&self) -> Option<String> {
         match self {
@@ -89,10 +100,11 @@ impl TurnAwayLog {
             return;
         };
         let detail = cause.detail();
-        tracing::warn!(
-            %from, reason, detail, suppressed_count,
-            "refused a peer connection"
-        );
+        if cause.is_misdirected() {
+            tracing::info!(%from, reason, detail, suppressed_count, "refused a peer connection");
+        } else {
+            tracing::warn!(%from, reason, detail, suppressed_count, "refused a peer connection");
+        }
     }
 
     /// Returns the number of lines that were suppressed since the last one if a line may be written now, and

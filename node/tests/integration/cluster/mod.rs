@@ -178,6 +178,32 @@ fn a_learner_in_memory_returns_without_a_warning() {
 }
 
 #[test]
+fn only_the_caller_warns_of_another_node_at_a_members_address() {
+    let cluster = Cluster::found(1);
+    let join = cluster.addrs[0].clone();
+    let port = reserved_port();
+    let start = |host: &str| {
+        let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0", "--learner"]);
+        command.args(["--join", &join, "--peer-addr", &format!("{host}:{port}")]);
+        command.args(["--log-level", "warn,hearth_raft::rpc::turn_away=info"]);
+        Server::run(command)
+    };
+    start("127.0.0.1").kill();
+    // Under another spelling of the address it does not replace node 2, so the leader keeps calling it in that node's place.
+    let successor = start("localhost");
+    let reason = "expected node 2 at this address, found node 3";
+    let line_of = |node: &Server| {
+        until("it logs the reason", || node.log_so_far().contains(reason));
+        let log = node.log_so_far();
+        let line = log.lines().find(|line| line.contains(reason));
+        line.unwrap().to_owned()
+    };
+    let (caller, called) = (line_of(cluster.node(1)), line_of(&successor));
+    assert!(caller.contains(" WARN "), "{caller}");
+    assert!(called.contains(" INFO "), "{called}");
+}
+
+#[test]
 fn ports_in_use_are_named_before_anything_is_waited_for() {
     let addrs = reserved_addrs(3);
     let founders = support::cluster::founders(&addrs);
