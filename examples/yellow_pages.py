@@ -4,6 +4,7 @@ Serves three lamps, each registered with tags, and switches off those of one roo
 finds, for example `hearthd` on this machine.
 """
 
+import logging
 import secrets
 import subprocess
 import sys
@@ -29,6 +30,7 @@ ROOMS = {"lab.lamp.1": "room.12", "lab.lamp.2": "room.12", "lab.lamp.3": "room.1
 
 
 def serve(name, kind):
+    logging.basicConfig()  # Only warnings: the three servers' "serving" lines would come in any order.
     hearth.serve({Lamp(name): f"{kind}.{name}"}, metadata={kind, ROOMS[name]})
 
 
