@@ -1,7 +1,7 @@
 # Three name servers as one, and a program that serves an object.
 #
 # The nodes are on one machine here; for real safety, run one of them on each of three machines. The key of the cluster is
-# in `.env` beside this file: echo "HEARTH_CLUSTER_KEY=$(openssl rand -hex 32)" > .env
+# in `.env` beside this file: (umask 077; echo "HEARTH_CLUSTER_KEY=$(openssl rand -hex 32)" > .env)
 
 x-node: &node
   image: hearth

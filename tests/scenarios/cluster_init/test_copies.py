@@ -1,6 +1,12 @@
 """Copies of a cluster's directory that have lost their file modes, or have an earlier key."""
 
+import os
+import shlex
+from pathlib import Path
+
 import pytest
+from lab.isolation import ROOT, needs_root
+from lab.pages import blocks, commands
 
 pytestmark = [pytest.mark.slow, pytest.mark.hosts("alpha")]
 
@@ -21,3 +27,32 @@ def test_an_outdated_key_is_reported_once(lab):
     lab.start(["alpha"])
     lab.run("", f"echo {'0123456789abcdef' * 4} | tee lab/*/cluster.key")
     assert lab.run("", "nsctl cluster verify lab", 6).count("does not accept the given cluster key, which") == 1
+
+
+def test_keys_in_an_open_git_repository_are_reported(lab):
+    lab.run("", "umask 022 && nsctl cluster init alpha --out lab && git init -q lab")
+    assert "read the keys in lab/.git: lab has mode 755. Run chmod 700 lab" in lab.run("", "nsctl cluster update lab")
+    assert "chmod" not in lab.run("", "chmod 700 lab && nsctl cluster update lab")
+
+
+def test_the_recipe_for_sharing_admits_a_colleague_and_no_other_account(lab):
+    needs_root("a second account")
+    first, colleague, outsider = 61001, 61002, 61003
+    os.environ.update({f"GIT_{who}_{what}": "test" for who in ("AUTHOR", "COMMITTER") for what in ("NAME", "EMAIL")})
+
+    def run_as(user, command, code=0):
+        groups = "--clear-groups" if user == outsider else "--groups sudo"
+        script = f"umask 022 && export HOME=/mnt/{user} REPO=/mnt/lab.git && mkdir -p ~ && cd /mnt && {command}"
+        return lab.run("", f"setpriv --reuid {user} --regid {user} {groups} bash -c {shlex.quote(script)}", code)
+
+    lab.run("", "umask 022 && nsctl cluster init alpha --out lab")
+    lab.run("", f"mount -n -t tmpfs -o mode=1777 tmpfs /mnt && mv lab /mnt && chown -R {first}:{first} /mnt/lab")
+    page = blocks((ROOT / "docs/guides/cluster-directory.md").read_text())
+    share, clone, *_ = (" && ".join(it[0] for it in commands(body)) for _, info, body in page if info == "console")
+    run_as(first, share)
+    run_as(colleague, clone)
+    run_as(colleague, "cd second && echo '# new' >> admin/access.toml && git commit -qam Edit && git push -q")
+    run_as(first, "git -C lab pull -q && grep '# new' lab/admin/access.toml")
+    assert Path("/mnt/second/admin/ca-key.pem").read_text() == Path("/mnt/lab/admin/ca-key.pem").read_text()
+
+    assert run_as(outsider, "find lab lab.git second -type f -readable 2> /dev/null", None) == ""

@@ -121,8 +121,12 @@ pub(super) fn of_admin(plan: &Plan, founders: &[Node], shared: &Shared, ca: &Mad
     shared.directory(ADMIN, own)
 }
 
-/// Warns of keys that are open to other users, as after `git clone`.
+/// Warns if other users can read the keys: in their files, as after `git clone`, or in git's copies of them.
 pub(super) fn open_secrets(out: &Path, hosts: &Hosts) -> Option<String> {
+    open_key_file(out, hosts).or_else(|| open_repository(out))
+}
+
+fn open_key_file(out: &Path, hosts: &Hosts) -> Option<String> {
     let dirs = [ADMIN].into_iter().chain(hosts.nodes().map(|it| &*it.name));
     let mut keys =
         dirs.flat_map(|dir| [CLUSTER_KEY, CA_KEY, PRIVATE_KEY].map(|it| out.join(dir).join(it)));
@@ -130,6 +134,19 @@ pub(super) fn open_secrets(out: &Path, hosts: &Hosts) -> Option<String> {
     let out = path_word(out);
     Some(format!(
         "other users may be able to read the keys: {key} has mode {mode:o}. Run chmod -R go= {out}"
+    ))
+}
+
+/// git stores the keys in files that follow the umask, so only a closed directory above them keeps them secret.
+fn open_repository(out: &Path) -> Option<String> {
+    let repository = out.join(".git");
+    open_mode(&repository.join("objects"))?;
+    open_mode(&repository)?;
+    let mode = open_mode(out)?;
+    let repository = path_word(&repository);
+    let out = path_word(out);
+    Some(format!(
+        "other users may be able to read the keys in {repository}: {out} has mode {mode:o}. Run chmod 700 {out}"
     ))
 }
 
