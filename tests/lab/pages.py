@@ -16,6 +16,9 @@ In shown output, `…` stands for any text, and on a line of its own for any lin
 runs a command that no reader needs, with the page itself in `$PAGE`: `stop` ends all servers, as Ctrl-C does, and
 `serve COMMAND` starts one, which is ready when it has printed a URI or `ready`.
 
+A shown line that ends with a question and a `y`, as in `(y/n)?y`, is answered at a terminal. A question that the page
+does not show gets no answer. So no page needs `--yes`, which would also agree to questions that its reader must see.
+
 A page should show real output, also where that has times, ids or hashes. `<!-- test: varies 8155 3f2a -->` names such
 values in the output of the next block. Each then stands for any text, and the widths of columns may differ too.
 
@@ -30,11 +33,13 @@ and `restart alpha beta` stops and starts them in turn.
 
 import itertools
 import os
+import pty
 import re
 import shlex
 import shutil
 import signal
 import subprocess
+import termios
 import threading
 import time
 from pathlib import Path
@@ -55,6 +60,7 @@ NOT_RUN = ("text", "sh", "console case", "console case fails")
 FENCE = re.compile(r"^( *)```(.*)$")
 PROMPT = re.compile(r"^([a-z]*)\$ (.*)$")
 FILE = re.compile(r"^# (\S+\.(?:py|sh|toml|yml|service))$")
+QUESTION = r"(\(y/n\)\? ?|\[y/N\] )"
 PRINTS = re.compile(r"^ *print\(.*\)  # (.*)$")
 
 
@@ -115,13 +121,13 @@ def pattern(lines):
 
 
 def cases(path):
-    """Returns the `console case` blocks of each section that has some. A block is a list of (command, host)."""
+    """Returns the `console case` blocks of each section that has some. A block is a list of (command, shown, host)."""
     found = {}
     for section in (ROOT / path).read_text(encoding="utf-8").split("\n## "):
         for _, info, body in blocks(section):
             if info.startswith("console case"):
                 prefix = {"console case": "", "console case fails": "! "}[info]
-                block = [(prefix + text, host) for text, _, host in commands(body)]
+                block = [(prefix + text, shown, host) for text, shown, host in commands(body)]
                 found.setdefault(section.partition("\n")[0], []).append(block)
     return found
 
@@ -135,6 +141,7 @@ class Terminal:
     """One shell for all commands of a page, so that variables last from one block to the next."""
 
     def __init__(self, before=()):
+        self.keyboard, self.device = pty.openpty()
         self.shell = subprocess.Popen(
             [*before, "bash", "--norc"],
             stdin=subprocess.PIPE,
@@ -142,14 +149,21 @@ class Terminal:
             stderr=subprocess.STDOUT,
             text=True,
             start_new_session=True,
+            pass_fds=[self.device],
         )
         self.count, self.patience = 0, PATIENCE
 
-    def run(self, command):
-        """Returns the exit code and the output of a command."""
+    def run(self, command, yes_count=0):
+        """Returns the exit code and the output of a command, whose first `yes_count` questions get a yes."""
+        source = "< /dev/null"
+        if yes_count:
+            termios.tcflush(self.device, termios.TCIFLUSH)
+            # Ctrl-D answers any further question.
+            os.write(self.keyboard, b"y\n" * yes_count + b"\x04" * 10)
+            source = f"<&{self.device}"
         self.count += 1
         end = f"== end {self.count} "
-        self.shell.stdin.write(f"eval {shlex.quote(command)} < /dev/null\nprintf '\\n{end}%s\\n' $?\n")
+        self.shell.stdin.write(f"eval {shlex.quote(command)} {source}\nprintf '\\n{end}%s\\n' $?\n")
         self.shell.stdin.flush()
         limit = threading.Timer(self.patience, os.killpg, (self.shell.pid, signal.SIGKILL))
         limit.start()
@@ -249,10 +263,14 @@ class Page:
         if self.hosts:
             # One command of the administrator may restart every node in turn.
             self.terminals[""].patience = LONG_PATIENCE
-        code, output = self.terminals[host].run(text)
+        yes_count = sum(bool(re.search(QUESTION + "y$", line)) for line in shown)
+        code, output = self.terminals[host].run(text, yes_count)
+        if yes_count:
+            # The reader's terminal shows each answer.
+            output = re.sub(QUESTION, r"\1y\n", output, count=yes_count)
         if shown:
             compare(text, shown, output)
-        elif code != 0:
+        if code != 0 and (yes_count or not shown):
             raise Wrong(f"$ {text}\nexit code {code}\n{output}")
 
     def serve(self, text, shown, host=""):

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from lab.applying import PLAN, WITH_ADDRESS, append, apply, nsctl, start, states
+from lab.isolation import ROOT
 from lab.lab import edit
 from lab.processes import LONG_PATIENCE
 
@@ -38,7 +39,11 @@ def test_an_older_copy_gives_no_right_back_without_a_yes(lab):
         append("# unrelated", "second/admin/access.toml")
     output = lab.run("", "echo n | nsctl cluster apply second", 4)
     assert re.search(r"(?s)alpha: needs a copy of access.toml.*is behind.*@neptune.*\(y/n\)", output), output
-    assert "hearth_yes" in lab.run("", "ansible-playbook -i second/admin/{inventory,apply}.yml", 2)
+    assert "--yes" not in output
+    assert "bring it up to date" in lab.run("", "ansible-playbook -i second/admin/{inventory,apply}.yml", 2)
+    page = (ROOT / "docs/guides/certificates-and-keys.md").read_text()
+    rotation = re.search(r"(?m)^\$ (nsctl cluster rotate-key lab .*)", page)[1]
+    assert "no host was changed" in lab.run("", rotation.replace(" lab ", " second "), 4)
     assert states(lab, ["alpha"]) == before
     lab.run("", WRITE, 6)
     lab.run("", f"echo y | nsctl --timeout 300 cluster apply second && {WRITE}")

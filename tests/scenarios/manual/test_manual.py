@@ -3,6 +3,7 @@
 `lab/pages.py` describes the blocks. Each page that has commands is a test.
 """
 
+import re
 from pathlib import Path
 
 import pytest
@@ -33,3 +34,11 @@ def pages():
 @pytest.mark.parametrize("page", list(pages()))
 def test_page(lab, page):
     run_page(lab, page)
+
+
+def test_no_command_for_a_person_skips_its_questions():
+    """`--yes` also agrees to undo a colleague's change. Only a page's hidden lines, and a script's cleanup, may have it."""
+    command = re.compile(r"(nsctl|hearthd) [^`\n]*(--yes| -y\b)(?! removematching)")
+    for file in [ROOT / "README.md", *ROOT.glob("docs/**/*.md")]:
+        visible = re.sub(r"<!--.*?-->", "", file.read_text(encoding="utf-8"), flags=re.S)
+        assert not (found := command.search(visible)), f"{file}: {found[0]}"

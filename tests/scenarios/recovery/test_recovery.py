@@ -22,9 +22,9 @@ both_ways = pytest.mark.parametrize(
 def follow(lab, blocks, way=None):
     page = Page(lab)
     page.command(PATIENT_NSCTL, [])
-    for command, host in sum(blocks, []):
+    for command, shown, host in sum(blocks, []):
         if way != "by_hand" or not command.startswith("nsctl cluster apply lab --rejoin"):
-            page.command(command, [], host)
+            page.command(command, shown, host)
             continue
         if lab.run("alpha", "systemctl is-active hearthd", None) == "active\n":
             lab.nsctl("--yes cluster remove gamma")

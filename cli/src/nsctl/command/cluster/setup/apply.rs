@@ -152,7 +152,7 @@ impl Apply {
                 // Since 0.6.0, a removal without an answer is an error, and no refusal.
                 let is_removal = key.contains(':');
                 if !answer.or_else(|error| if is_removal { Err(error) } else { Ok(false) })? {
-                    let hint = "bring this directory up to date, and list each member that is to stay in cluster.toml; or agree with --yes";
+                    let hint = "bring this directory up to date, and list each member that is to stay in cluster.toml";
                     return Err(refused("no host was changed", hint));
                 }
                 agreed.push(key);

@@ -44,7 +44,8 @@ impl Work {
         let Some(file) = &choices.questions else {
             let lines = self.lines.join("\n");
             let reason = format!("no host was changed:\n{lines}\n{question}?");
-            let hint = "to agree, set hearth_yes to true. For a removal, the peer address in hearth_may_remove is enough";
+            let hint = "to agree to a removal, put the peer address into hearth_may_remove. If this copy lacks something that the hosts \
+                        have, bring it up to date; hearth_yes would replace that";
             return Err(refused(reason, hint));
         };
         fs::write(file, serde_json::json!(self.questions).to_string())?;
