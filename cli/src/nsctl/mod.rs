@@ -1,6 +1,7 @@
 //! The program `nsctl`. It uses the library as any other program does, through the public items of `hearth_cli`.
 
 mod args;
+mod certificates;
 pub(crate) mod command;
 mod config_file;
 mod confirm;
@@ -13,6 +14,7 @@ mod formats;
 mod health_status;
 mod interrupt;
 pub(crate) mod legacy;
+mod members;
 mod outcome;
 mod output;
 mod patience;

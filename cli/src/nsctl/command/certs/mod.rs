@@ -1,18 +1,14 @@
 //! The `certs` commands: an authority and the certificates that it signs, without a line of `openssl`.
 
-mod authority;
-mod files;
 mod show;
 
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-pub(super) use self::authority::{Authority, Subject, date};
-pub(super) use self::files::{Made, Pair};
+use crate::nsctl::certificates::{self, Authority, Made, Pair, Subject, date};
 use crate::nsctl::failure::{Failure, failed, invalid};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::platform::set_variables;
@@ -161,41 +157,11 @@ fn renew(file: &Path, dir: &Path, now: SystemTime) -> Result<Outcome, Failure> {
         ));
     }
     let authority = Authority::read(&ca, now)?;
-    let (subject, pair) = show::subject(file)?;
+    let (subject, pair) = certificates::subject(file)?;
     let made = authority.issue_again(&subject, &pair.key, now)?;
     pair.replace_certificate(&made)?;
     let lines = vec!["A running hearthd that reads this file uses it within seconds. If it has a copy, replace that too.".to_owned()];
     Ok(told(&made, &pair, lines))
-}
-
-/// Makes the certificate in `file` again, with `address` among its hosts. `None` if it is there already, unless it `renews`.
-///
-/// # Errors
-/// [`Failure::Explained`] unless the CA in `dir` can sign a certificate for its key, and has signed the old one. If it `renews`,
-/// any other CA that Hearth has made may have signed that.
-pub(super) fn reissued(
-    file: &Path,
-    dir: &Path,
-    address: Option<IpAddr>,
-    renews: bool,
-) -> Result<Option<Made>, Failure> {
-    let (ca, now) = (Pair::of_authority(dir), SystemTime::now());
-    let old = show::read(file)?.into_iter().next();
-    let (mut hosts, issuer) = old.map(|it| (it.host_names, it.issuer)).unwrap_or_default();
-    let missing = address.filter(|address| !hosts.iter().any(|it| it.parse() == Ok(*address)));
-    if missing.is_none() && !renews {
-        return Ok(None);
-    }
-    let is_own = Authority::certificate(&ca).is_none_or(|it| it.subject == issuer);
-    if !(is_own || renews && Authority::is_of_hearth(&issuer)) {
-        let reason = format!("it was signed by {issuer}");
-        return Err(failed(reason, "ask that CA for a new one"));
-    }
-    hosts.extend(missing.map(|it| it.to_string()));
-    let (authority, (_, pair)) = (Authority::read(&ca, now)?, show::subject(file)?);
-    authority
-        .issue_again(&Subject::Node(hosts), &pair.key, now)
-        .map(Some)
 }
 
 fn told(made: &Made, pair: &Pair, more: Vec<String>) -> Outcome {

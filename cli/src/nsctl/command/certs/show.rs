@@ -1,21 +1,17 @@
 //! The description of a certificate for people.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::SystemTime;
 
-use hearth_cli::tls::{Certificate, EXPIRY_NOTICE, Identity};
+use hearth_cli::tls::{Certificate, EXPIRY_NOTICE};
 use serde_json::{Value as Json, json};
 
-use super::authority::{Subject, date};
-use super::files::Pair;
-use crate::nsctl::failure::{Failure, failed};
+use crate::nsctl::certificates::{date, find_key, read};
+use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output::counted;
 
 const DAY_SECONDS: u64 = 24 * 3600;
-
-/// Maximum number of files of a directory in which the key is searched.
-const FILE_COUNT_MAX: usize = 1000;
 
 /// Describes the certificates in `file`, and the key of the first.
 pub(super) fn run(file: &Path, now: SystemTime) -> Result<Outcome, Failure> {
@@ -59,63 +55,6 @@ pub(super) fn run(file: &Path, now: SystemTime) -> Result<Outcome, Failure> {
         }),
         exit_code: u8::from(!is_valid),
     })
-}
-
-/// Returns the owner of the certificate in `file`, and its files.
-///
-/// # Errors
-/// [`Failure::Explained`] if the certificate cannot be made again.
-pub(super) fn subject(file: &Path) -> Result<(Subject, Pair), Failure> {
-    let certificates = read(file)?;
-    let key = find_key(file).filter(|key| key != file);
-    let (Some(key), [certificate]) = (key, certificates.as_slice()) else {
-        return Err(failed(
-            format!("{} cannot be renewed", file.display()),
-            "its key must be in another file of the same directory, as `nsctl certs` makes it",
-        ));
-    };
-    let subject = match certificate.names.first() {
-        _ if certificate.is_authority => None,
-        Some(_) if !certificate.host_names.is_empty() => {
-            Some(Subject::Node(certificate.host_names.clone()))
-        }
-        Some(name) => Some(Subject::Client(name.clone())),
-        None => None,
-    };
-    let subject = subject.ok_or_else(|| {
-        failed(
-            format!("{} is the certificate of a CA", file.display()),
-            "make a new CA in another directory, and trust both until all certificates are new",
-        )
-    })?;
-    let certificate = file.to_owned();
-    Ok((subject, Pair { certificate, key }))
-}
-
-pub(super) fn read(file: &Path) -> Result<Vec<Certificate>, Failure> {
-    Certificate::read(file).map_err(|error| {
-        failed(
-            error.to_string(),
-            "expected a file that begins with -----BEGIN CERTIFICATE-----",
-        )
-    })
-}
-
-/// Returns the file in the directory of `file` that has the key of its first certificate. The name that `nsctl certs`
-/// gives a key comes first.
-fn find_key(file: &Path) -> Option<PathBuf> {
-    let dir = file.parent().filter(|dir| *dir != Path::new(""));
-    let stem = file.file_stem()?.to_string_lossy();
-    let usual = file.with_file_name(format!("{stem}-key.pem"));
-    let mut others: Vec<PathBuf> = std::fs::read_dir(dir.unwrap_or(Path::new(".")))
-        .ok()?
-        .filter_map(Result::ok)
-        .map(|entry| file.with_file_name(entry.file_name()))
-        .take(FILE_COUNT_MAX)
-        .collect();
-    others.sort_unstable();
-    let mut candidates = [usual, file.to_owned()].into_iter().chain(others);
-    candidates.find(|key| key.is_file() && Identity::read(file, Some(key), None).is_ok())
 }
 
 fn purpose(certificate: &Certificate) -> &'static str {

@@ -18,11 +18,3 @@ pub(super) fn yes_or_no(is: bool) -> String {
 pub(super) fn leader_text(leader: Option<u64>) -> String {
     leader.map_or_else(|| "no leader".into(), |id| format!("leader node {id}"))
 }
-
-/// Names a member in a message: `node 3 (gamma)`.
-pub(super) fn label(member: &hearth_cli::MemberStatus) -> String {
-    match member.peer_addr.as_deref().map(hearth_net::host_of) {
-        None | Some("") => format!("node {}", member.id),
-        Some(host) => format!("node {} ({host})", member.id),
-    }
-}

@@ -2,7 +2,6 @@
 
 mod add;
 mod cells;
-mod enforced;
 mod health;
 mod members;
 mod promote;

@@ -6,11 +6,11 @@ use clap::Args;
 use hearth_admin::findings::{Finding, Kind};
 use hearth_cli::{Cluster, ClusterStatus, Health, MemberStatus};
 
-use super::cells::{label, leader_text, or_absent, yes_or_no};
-use super::enforced::Enforced;
+use super::cells::{leader_text, or_absent, yes_or_no};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::floating;
 use crate::nsctl::health_status::{findings, headline, line};
+use crate::nsctl::members::{Enforced, label};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::{Effect, Session};
 

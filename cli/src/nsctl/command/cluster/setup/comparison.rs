@@ -15,7 +15,7 @@ use super::document::Document;
 use super::node::Node;
 use super::plan::SETTINGS;
 use super::update::read_rules;
-use crate::nsctl::command::cluster::enforced::Enforced;
+use crate::nsctl::members::Enforced;
 
 /// How a member differs from its directory.
 #[derive(Default)]

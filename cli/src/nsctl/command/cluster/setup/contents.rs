@@ -13,7 +13,7 @@ use super::keepalived::{self, KEEPALIVED};
 use super::node::{ADMIN, Node, failed};
 use super::plan::{NSCTL, PLAN, Plan, SETTINGS};
 use super::target::{Target, path_word};
-use crate::nsctl::command::certs::Made;
+use crate::nsctl::certificates::Made;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::platform::open_mode;
 

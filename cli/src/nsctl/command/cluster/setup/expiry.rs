@@ -8,7 +8,7 @@ use hearth_cli::tls::{Certificate, EXPIRY_NOTICE};
 use super::contents::{CA, CA_KEY, CERTIFICATE};
 use super::node::{ADMIN, Node};
 use super::target::{cluster_command, path_word};
-use crate::nsctl::command::certs::{Authority, Pair, date};
+use crate::nsctl::certificates::{Authority, Pair, date};
 
 /// Names the hosts whose certificates have expired, or will soon.
 pub(super) fn of_hosts<'a>(out: &Path, nodes: impl Iterator<Item = &'a Node>) -> Option<String> {

@@ -14,7 +14,7 @@ use super::peers::Peers;
 use super::plan::{ClientTls, HealthCheck, PLAN, Plan, Reads};
 use super::steps::Steps;
 use super::{directory, keepalived, settings};
-use crate::nsctl::command::certs::{Authority, Pair};
+use crate::nsctl::certificates::{Authority, Pair};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output::error_line;

@@ -7,7 +7,7 @@ use hearth_cli::Address;
 use hearth_cli::tls::rustls::pki_types::DnsName;
 use hearth_settings::cluster::VOTER_COUNT_MAX;
 
-use crate::nsctl::command::certs::Subject;
+use crate::nsctl::certificates::Subject;
 use crate::nsctl::failure::Failure;
 pub(super) use crate::nsctl::failure::{failed, invalid, refused};
 

@@ -14,7 +14,7 @@ use super::document::Document;
 use super::hosts::Hosts;
 use super::node::{ADMIN, Node, failed};
 use super::target::{cluster_command, file_name, path_word};
-use crate::nsctl::command::certs::Made;
+use crate::nsctl::certificates::Made;
 use crate::nsctl::failure::Failure;
 
 const PROCEDURE: &str = "\"Replace the CA\" in docs/guides/certificates-and-keys.md";

@@ -22,9 +22,9 @@ use super::target::{Target, cluster_command};
 use super::update::Lab;
 use super::verify::RELOAD_TIMEOUT;
 use super::views::{AdminClient, View, admin_session};
-use crate::nsctl::command::cluster::cells::label;
-use crate::nsctl::command::cluster::enforced::Enforced;
 use crate::nsctl::failure::Failure;
+use crate::nsctl::members::Enforced;
+use crate::nsctl::members::label;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
 

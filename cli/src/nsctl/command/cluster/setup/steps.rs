@@ -12,7 +12,7 @@ use super::plan::{NSCTL, PACKAGE_DATA_DIR, Plan, Reads, SETTINGS};
 use super::target::{
     Target, WITHOUT_PACKAGE, cluster_command, nsctl, offer_apply, path_word, word,
 };
-use crate::nsctl::command::certs::date;
+use crate::nsctl::certificates::date;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::platform::{check_apply, set_variables};
 

@@ -31,7 +31,7 @@ use super::planner::{Keepalived, Observed, Process};
 use super::rollout::{PAUSE_WARNING, Rollout, Step};
 use super::settings;
 use super::target::Target;
-use crate::nsctl::command::certs::{Authority, Pair};
+use crate::nsctl::certificates::{Authority, Pair};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;

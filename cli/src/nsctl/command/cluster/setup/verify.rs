@@ -18,11 +18,11 @@ use super::rollout::{Changed, Rollout, Step};
 use super::target::{Target, cluster_command};
 use super::update::Lab;
 use super::views::{AdminClient, take};
-use crate::nsctl::command::cluster::cells::label;
 use crate::nsctl::exit_code::EXIT_CONFLICT;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::floating;
 use crate::nsctl::health_status::{self, PROBE_TIMEOUT, findings, is_ready, key, line, poll};
+use crate::nsctl::members::label;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
 

@@ -15,9 +15,9 @@ use super::node::{ADMIN, Node, invalid, refused};
 use super::plan::Plan;
 use super::record::{Record, last_run};
 use super::views::{AdminClient, View, Views};
-use crate::nsctl::command::cluster::cells::label;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::health_status::{PROBE_TIMEOUT, findings, is_pending, is_ready, key, line, poll};
+use crate::nsctl::members::label;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
 

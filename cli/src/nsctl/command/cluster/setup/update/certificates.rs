@@ -5,7 +5,7 @@ use super::super::directory::PUBLIC;
 use super::super::expiry;
 use super::super::node::{ADMIN, Node, failed};
 use super::Work;
-use crate::nsctl::command::certs::{self, Made};
+use crate::nsctl::certificates::{self as certs, Made};
 use crate::nsctl::failure::Failure;
 
 impl Work<'_> {

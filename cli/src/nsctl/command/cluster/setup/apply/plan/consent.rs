@@ -10,8 +10,8 @@ use super::super::super::record::CATCH_UP;
 use super::super::facts::digest;
 use super::super::host::Host;
 use super::{Choices, Work};
-use crate::nsctl::command::cluster::cells::label;
 use crate::nsctl::failure::Failure;
+use crate::nsctl::members::label;
 
 impl Work {
     pub(super) fn ask_to_remove(&mut self, node: &Node, member: &MemberStatus, why: &str) {

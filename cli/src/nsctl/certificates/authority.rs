@@ -75,7 +75,7 @@ impl Subject {
     ///
     /// # Errors
     /// [`Failure::Explained`] for a name that is empty or too long.
-    pub(super) fn client(name: &str) -> Result<Self, Failure> {
+    pub(crate) fn client(name: &str) -> Result<Self, Failure> {
         match name.trim().is_empty() || name.chars().count() > COMMON_NAME_LEN_MAX {
             true => Err(failed(
                 format!("invalid name '{name}'"),
@@ -86,7 +86,7 @@ impl Subject {
     }
 
     /// The name, or the first host.
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         match self {
             Self::Node(hosts) => hosts.first().map_or("", String::as_str),
             Self::Client(name) => name,
@@ -172,7 +172,7 @@ impl Authority {
     }
 
     /// Returns true if [`Self::create`] gives an authority such a subject.
-    pub(super) fn is_of_hearth(subject: &str) -> bool {
+    pub(crate) fn is_of_hearth(subject: &str) -> bool {
         subject.starts_with(&format!("CN={AUTHORITY_NAME} "))
     }
 
@@ -244,7 +244,7 @@ impl Authority {
     }
 
     /// Makes a certificate for the key in `key_file`.
-    pub(super) fn issue_again(
+    pub(crate) fn issue_again(
         &self,
         subject: &Subject,
         key_file: &Path,

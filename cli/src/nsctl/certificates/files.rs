@@ -14,7 +14,7 @@ pub(crate) struct Made {
     pub(crate) certificate: String,
     /// The private key; `None` if the certificate has an existing one.
     pub(crate) key: Option<String>,
-    pub(super) names: Vec<String>,
+    pub(crate) names: Vec<String>,
     pub(crate) not_after: SystemTime,
 }
 
@@ -32,7 +32,7 @@ impl Pair {
     }
 
     /// Returns the files for the owner `name`. Characters that paths or shells treat specially become `_`.
-    pub(super) fn new(dir: &Path, name: &str) -> Self {
+    pub(crate) fn new(dir: &Path, name: &str) -> Self {
         let is_plain = |c: char| c.is_alphanumeric() || "-_.@+".contains(c);
         let name: String = name
             .chars()
@@ -54,7 +54,7 @@ impl Pair {
     }
 
     /// Checks that neither file exists.
-    pub(super) fn check_free(&self) -> Result<(), Failure> {
+    pub(crate) fn check_free(&self) -> Result<(), Failure> {
         let all = [&self.certificate, &self.key];
         match all.into_iter().find(|path| path.symlink_metadata().is_ok()) {
             Some(path) => Err(exists(path)),
@@ -63,7 +63,7 @@ impl Pair {
     }
 
     /// Writes both files, or none.
-    pub(super) fn write(&self, made: &Made) -> Result<(), Failure> {
+    pub(crate) fn write(&self, made: &Made) -> Result<(), Failure> {
         let key = made.key.as_deref().unwrap_or_default();
         let key = draft(&self.key, key, 0o600)?;
         let certificate = draft(&self.certificate, &made.certificate, 0o644)?;
@@ -81,7 +81,7 @@ impl Pair {
     }
 
     /// Writes the certificate in place of the existing one. A link to it stays, and so do its owner and its mode.
-    pub(super) fn replace_certificate(&self, made: &Made) -> Result<(), Failure> {
+    pub(crate) fn replace_certificate(&self, made: &Made) -> Result<(), Failure> {
         let path = &self.certificate;
         let replace = || {
             let mut draft = Draft::create(&Destination::of(path)?, Access::Kept(0o644))?;
