@@ -41,6 +41,16 @@ def commands(installation: Installation, *words: str) -> Iterator[str]:
             yield from commands(installation, *words, word)
 
 
+def documented_options(installation: Installation, facts: set[str]) -> Iterator[str]:
+    """Yields the options in the manual page of each command of nsctl. Its help only points to the shared ones."""
+    with tempfile.TemporaryDirectory() as folder:
+        installation.run("nsctl", "man", folder)
+        for command in (fact.removeprefix("command ") for fact in facts if fact.startswith("command nsctl ")):
+            page = Path(folder, command.replace(" ", "-") + ".1").read_text()
+            for heading in re.findall(r"^\.TP\n(.*)", page.replace("\\-", "-"), re.MULTILINE):
+                yield from (f"option {command} {option}" for option in re.findall(r"\\fB(-[\w-]+)", heading))
+
+
 def accepts(installation: Installation, fact: str) -> bool:
     """Tries a command, an option or a variable that the help does not show."""
     kind, *words, last = fact.split()
@@ -143,6 +153,7 @@ def python(package: ModuleType) -> Iterator[str]:
 def describe(installation: Installation, package: ModuleType | None, words: Iterable[str]) -> set[str]:
     """Returns the facts that can be listed, with those of `words` that are arguments of Pyro methods."""
     facts = {*commands(installation, "hearthd"), *commands(installation, "nsctl")}
+    facts |= set(documented_options(installation, facts))
     with tempfile.TemporaryDirectory() as folder, installation.cluster(Path(folder)) as servers:
         with servers[0].proxy("Hearth.Cluster") as cluster:
             # Some metrics are the leader's alone.

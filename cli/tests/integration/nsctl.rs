@@ -563,6 +563,7 @@ fn help_and_manual_cover_every_command() {
         let page = pages.join(format!("nsctl-{command}.1"));
         let page = std::fs::read_to_string(&page).expect("a manual page");
         assert!(page.contains("Examples:"), "{command}");
+        assert!(page.contains(r"\-\-serializer"), "{command}");
     }
     for command in [
         "status",
@@ -581,17 +582,22 @@ fn help_and_manual_cover_every_command() {
 }
 
 #[test]
-fn a_help_shows_its_own_options_and_examples_before_the_shared_options() {
+fn the_help_of_a_command_only_points_to_the_shared_options() {
     for arguments in [
         &["help", "removematching"][..],
         &["removematching", "-h"],
         &["cluster", "apply", "--help"],
         &["lease", "--help"],
+        &["lease", "grant", "--help"],
     ] {
         let help = alone(arguments, &[]).stdout;
-        let places = ["\nOptions:\n", "\nExamples:\n", "\n\nServer and output:\n"];
-        let places = places.map(|heading| help.find(heading).expect(heading));
-        assert!(places.is_sorted(), "{help}");
+        let end = "\n\nFor the shared options, such as -n HOST and -o json, see `nsctl --help`.\n";
+        assert!(
+            help.contains("\nOptions:\n") && help.ends_with(end),
+            "{help}"
+        );
+        assert!(!help.contains("--serializer"), "{help}");
+        assert!(!help.contains("\n\n\n"), "{help}");
         assert!(!help.contains("Commands for"), "{help}");
     }
     let bare = alone(&[], &[]);

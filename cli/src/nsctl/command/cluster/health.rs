@@ -18,9 +18,9 @@ Examples:
   nsctl -n localhost cluster health || echo this node is unhealthy
   nsctl --endpoints a,b,c cluster health || echo the cluster is unhealthy
 
-The exit code is 0 if the node can serve reads and writes, every voter answers it and is ready, all members have the same access rules, client TLS and keys, no trial \
-fails, and there is no alarm. The voters try their disks, new connections to each other, and the floating address; this command waits up to 15 s for the \
-results, or for --timeout. What a trial cannot decide is only listed, and so are learners that cannot serve. If the cluster is not healthy, or no node is reached, it is 5. With several endpoints, one healthy node is enough.
+The exit code is 0 if the node can serve reads and writes, every voter answers it and is ready, all members have the same access rules, client TLS and keys, no self-check \
+fails, and there is no alarm. The voters check their disks, new connections to each other, and the floating address; this command waits up to 15 s for the \
+results, or for --timeout. What a self-check cannot decide is only listed, and so are learners that cannot serve. If the cluster is not healthy, or no node is reached, it is 5. With several endpoints, one healthy node is enough.
 
 JSON: {\"healthy\": false, \"ready\": false, \"leader\": null, \"alarms\": [], \"reason\": \"...\", \
 \"voters\": 3, \"voters_ready\": 1, \"may_fail\": 0, \"failed_trials\": [], \"not_known\": [], \"findings\": [...], ...}";
