@@ -97,6 +97,26 @@ fn status_shows_every_member() {
 }
 
 #[test]
+fn status_at_a_terminal_has_the_address_after_the_id() {
+    const AT_A_TERMINAL: &str = "import pty, sys; pty.spawn(sys.argv[1:])";
+    let python = Python::find();
+    let double = Double::start(&python, "pyro5", "healthy");
+    let program = nsctl().display().to_string();
+    let endpoint = double.endpoint();
+    let status_at_a_terminal = |format| {
+        let command = ["-c", AT_A_TERMINAL, &program, "--endpoints", &endpoint];
+        let arguments = ["-o", format, "cluster", "status"];
+        let shown = python.run(&[&command[..], &arguments].concat());
+        shown.stdout.replace('\r', "")
+    };
+    insta::assert_snapshot!("status_at_a_terminal", status_at_a_terminal("text"));
+    for format in ["csv", "json"] {
+        let piped = double.done(&["-o", format, "cluster", "status"]);
+        assert_eq!(status_at_a_terminal(format), piped.replace('\r', ""));
+    }
+}
+
+#[test]
 fn members_and_health_are_printed() {
     for double in Double::each() {
         insta::assert_snapshot!("members", double.done(&["cluster", "members"]));

@@ -297,7 +297,13 @@ fn scripts_get_text_or_json() {
     node.nsctl(&["register", "lab.lamp", "PYRO:o@h:1"]).done();
     node.nsctl(&["register", "dome", "PYRO:o@h:2"]).done();
     let text = node.nsctl(&["top", "--once", "lamp"]).done();
-    for part in ["healthy", "as seen by node 1", "1 of 2", "lab.lamp"] {
+    for part in [
+        "healthy",
+        "as seen by node 1",
+        " ok\n",
+        "1 of 2",
+        "lab.lamp",
+    ] {
         assert!(text.contains(part), "no {part} in {text}");
     }
     // The search selects names, not changes.

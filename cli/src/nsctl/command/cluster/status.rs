@@ -1,21 +1,28 @@
 //! The `cluster status` command.
 
 use std::collections::BTreeMap;
+use std::io::{self, IsTerminal};
 
 use clap::Args;
 use hearth_admin::findings::{Finding, Kind};
-use hearth_cli::{Cluster, ClusterStatus, Health, MemberStatus};
+use hearth_cli::{Cluster, ClusterStatus, Health, MemberStatus, NameServer};
 
-use super::cells::{leader_text, or_absent, yes_or_no};
+use super::cells::{or_absent, yes_or_no};
+use crate::nsctl::args::Format;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::floating;
 use crate::nsctl::health_status::{findings, headline, line};
-use crate::nsctl::members::{Enforced, label};
+use crate::nsctl::members::{Enforced, MemberState, address_cell, label};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::{Effect, Session};
 
 /// Number of digits of a state hash that are shown. They suffice to tell states apart at a glance.
 const HASH_LEN_SHOWN: usize = 12;
+
+/// The columns that both layouts have, in the order of [`shared_cells`].
+const SHARED_COLUMNS: [&str; 9] = [
+    "ROLE", "VOTER", "STATE", "APPLIED", "LAG", "NAMES", "HASH", "VERSION", "PEERS",
+];
 
 const EXAMPLES: &str = "\
 Examples:
@@ -24,7 +31,7 @@ Examples:
 
 The node that answers asks all others; this needs no quorum. LAG is the number of log entries that a node is \
 behind the leader. HASH identifies the registry's contents: it is equal on all nodes that have APPLIED the \
-same entry. The last line is the verdict of `cluster health`.
+same entry. The last line is the health status, as in `cluster health`. A pipe gets no column ADDRESS, but CLIENTS at the end.
 
 JSON: {\"leader\": 1, \"term\": 7, \"members\": [{\"id\": 1, \"peer_addr\": \"a:9092\", \
 \"ns_addr\": \"a:9090\", \"role\": \"leader\", \"voter\": true, \"last_applied\": 42, ...}], \"health\": {...}, ...}";
@@ -34,73 +41,105 @@ JSON: {\"leader\": 1, \"term\": 7, \"members\": [{\"id\": 1, \"peer_addr\": \"a:
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Status {}
 
+/// The form of the heading and the table.
+#[derive(Debug, Clone, Copy)]
+enum Layout<'a> {
+    /// For a person: each node's address follows its id. `asked` is the address of the node that has answered.
+    Terminal { asked: &'a str },
+    /// For pipes, files and CSV. Scripts read this form, so it must not change.
+    Script,
+}
+
 impl Status {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
-        let work = async |cluster: &mut Cluster<'_>| {
+        let work = async |server: &mut NameServer| {
+            let mut cluster = Cluster::on(server.connection().await?);
             Ok((cluster.status().await?, cluster.health().await.ok()))
         };
-        let (status, health) = session.on_cluster(Effect::Reads, work).await?;
-        Ok(outcome(&status, health.as_ref()))
+        let (server, (status, health)) = session.on_name_server(Effect::Reads, work).await?;
+        let asked = server.address().to_string();
+        let layout = match io::stdout().is_terminal() && session.format != Format::Csv {
+            true => Layout::Terminal { asked: &asked },
+            false => Layout::Script,
+        };
+        Ok(outcome(&status, health.as_ref(), layout))
     }
 }
 
-fn outcome(status: &ClusterStatus, health: Option<&Health>) -> Outcome {
-    let (mut notes, mut json) = (
-        notes(status),
-        serde_json::to_value(status).unwrap_or_default(),
-    );
+fn outcome(status: &ClusterStatus, health: Option<&Health>, layout: Layout<'_>) -> Outcome {
+    let mut notes = notes(status);
+    let mut json = serde_json::to_value(status).unwrap_or_default();
     if let Some(health) = health {
         notes.extend(health_notes(status, health));
         json["health"] = serde_json::to_value(health).unwrap_or_default();
     }
-    let seen_by = status
-        .answered_by
-        .map_or_else(String::new, |id| format!(", as node {id} sees it"));
+    let rows = status.members.iter().map(|it| row(it, status, layout));
     Outcome::Table {
-        heading: Some(format!(
-            "cluster {}, {}, term {}{seen_by}",
-            status.cluster,
-            leader_text(status.leader),
-            status.term
-        )),
-        columns: vec![
-            "ID", "ROLE", "VOTER", "STATE", "APPLIED", "LAG", "NAMES", "HASH", "VERSION", "PEERS",
-            "CLIENTS",
-        ],
-        rows: status.members.iter().map(row).collect(),
+        heading: Some(heading(status, layout)),
+        columns: columns(layout),
+        rows: rows.collect(),
         notes,
         json,
     }
 }
 
-/// Returns true for a member that receives from the leader, even if its link is too full for an answer. The verdict has its progress.
-fn is_catching_up(member: &MemberStatus) -> bool {
-    member
-        .more
-        .get("received_bytes")
-        .is_some_and(|it| !it.is_null())
+/// Names the cluster, its leader, and the node whose view this is.
+fn heading(status: &ClusterStatus, layout: Layout<'_>) -> String {
+    let node = |id: u64| {
+        let member = status.members.iter().find(|member| member.id == id);
+        match (layout, member) {
+            (Layout::Terminal { .. }, Some(member)) => label(member),
+            _ => format!("node {id}"),
+        }
+    };
+    let leader = match status.leader {
+        Some(id) => format!("leader {}", node(id)),
+        None => "no leader".to_owned(),
+    };
+    let seen_by = match status.answered_by {
+        Some(id) => format!(", as {} sees it", node(id)),
+        None => String::new(),
+    };
+    format!(
+        "cluster {}, {leader}, term {}{seen_by}",
+        status.cluster, status.term
+    )
 }
 
-fn row(member: &MemberStatus) -> Vec<String> {
-    let state = match (member.reachable, member.ready) {
-        _ if is_catching_up(member) => "not ready",
-        (false, _) => "unreachable",
-        (true, Some(false)) => "not ready",
-        (true, _) => "ready",
-    };
+fn columns(layout: Layout<'_>) -> Vec<&'static str> {
+    match layout {
+        Layout::Terminal { .. } => [&["ID", "ADDRESS"][..], &SHARED_COLUMNS].concat(),
+        Layout::Script => [&["ID"][..], &SHARED_COLUMNS, &["CLIENTS"]].concat(),
+    }
+}
+
+fn row(member: &MemberStatus, status: &ClusterStatus, layout: Layout<'_>) -> Vec<String> {
+    let mut cells = vec![member.id.to_string()];
+    match layout {
+        Layout::Terminal { asked } => {
+            cells.push(or_absent(address_cell(member, status, asked)));
+            cells.extend(shared_cells(member));
+        }
+        Layout::Script => {
+            cells.extend(shared_cells(member));
+            cells.push(or_absent(member.ns_addr.as_ref()));
+        }
+    }
+    cells
+}
+
+fn shared_cells(member: &MemberStatus) -> [String; SHARED_COLUMNS.len()] {
     let hash = member.state_hash.as_ref();
-    vec![
-        member.id.to_string(),
+    [
         or_absent(member.role),
         yes_or_no(member.voter),
-        state.into(),
+        MemberState::of(member).to_string(),
         or_absent(member.last_applied),
         or_absent(member.lag),
         or_absent(member.name_count),
         or_absent(hash.map(|hash| hash.chars().take(HASH_LEN_SHOWN).collect::<String>())),
         or_absent(member.version.as_ref()),
         or_absent(member.peer_addr.as_ref()),
-        or_absent(member.ns_addr.as_ref()),
     ]
 }
 
@@ -134,7 +173,7 @@ fn notes(status: &ClusterStatus) -> Vec<String> {
             }),
     );
     for member in &status.members {
-        if !member.reachable && !is_catching_up(member) {
+        if MemberState::of(member) == MemberState::Unreachable {
             let reason = member.error.as_deref().unwrap_or("no reason given");
             notes.push(format!("{} does not answer: {reason}", label(member)));
         }
@@ -162,7 +201,7 @@ fn notes(status: &ClusterStatus) -> Vec<String> {
     notes
 }
 
-/// Returns the verdict, without what the other notes say about single members.
+/// Returns the health status, without what the other notes say about single members.
 fn health_notes(status: &ClusterStatus, health: &Health) -> Vec<String> {
     let members = status.members.iter();
     let told = Vec::from_iter(members.flat_map(|it| it.alarms.iter().chain(&it.error)));

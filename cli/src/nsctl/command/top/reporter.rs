@@ -11,6 +11,7 @@ use hearth_cli::{
 use tokio::sync::{mpsc, watch};
 
 use super::finder::{Finder, Names};
+use crate::nsctl::members;
 use crate::nsctl::session::{Place, Session};
 
 /// Longest time for connecting and for each call. A node that hangs must not hide the others for long.
@@ -103,12 +104,9 @@ impl Survey {
         Some(format!("{} {changed}", self.applied()?))
     }
 
-    /// Returns the address of a node for clients. A node that is no part of a cluster tells none; it is the one that
-    /// answered.
+    /// Returns the address of a node for clients.
     pub(super) fn client_address<'s>(&'s self, node: &'s MemberStatus) -> Option<&'s str> {
-        let told = node.ns_addr.as_deref().filter(|it| !it.is_empty());
-        let has_answered = self.status.answered_by == Some(node.id);
-        told.or(has_answered.then_some(self.address.as_str()))
+        members::client_address(node, &self.status, &self.address)
     }
 }
 

@@ -13,10 +13,10 @@ use super::commands::shell_lines;
 use super::details::DETAIL_LEN_MAX;
 use super::names::draw_names;
 use super::numbers::{bytes, count};
-use super::reporter::Survey;
 use super::state::{Overlay, Pane, State};
 use super::visible::{excerpt, visible, width, wrapped};
 use crate::nsctl::health_status::{findings, is_pending, is_ready, key};
+use crate::nsctl::members::{MemberState, address_cell};
 use crate::nsctl::output::counted;
 
 /// Number of columns below which the layout is the narrow one.
@@ -242,7 +242,7 @@ fn draw_view(state: &State, now: Instant, canvas: &mut Canvas<'_>) {
 
 fn draw_nodes(state: &State, canvas: &mut Canvas<'_>) {
     let row = |member| {
-        let cells = node_cells(&state.survey, member, state.is_raw);
+        let cells = node_cells(state, member);
         (node_tone(state, member), cells)
     };
     let rows = Vec::from_iter(state.survey.status.members.iter().map(row));
@@ -276,21 +276,18 @@ fn draw_nodes(state: &State, canvas: &mut Canvas<'_>) {
 }
 
 /// Returns the cells of a node, in the order of [`NODE_COLUMNS`].
-fn node_cells(survey: &Survey, member: &MemberStatus, is_raw: bool) -> Vec<String> {
+fn node_cells(state: &State, member: &MemberStatus) -> Vec<String> {
+    let is_raw = state.is_raw;
     let more = |key: &str| member.more.get(key).and_then(serde_json::Value::as_u64);
-    let address = survey.client_address(member);
-    // A node that does not answer does not tell its port for clients.
-    let address = address.or_else(|| Some(member.peer_addr.as_deref()?.rsplit_once(':')?.0));
+    let address = address_cell(member, &state.survey.status, &state.survey.address);
     let role = match (member.role, member.voter) {
         (Some(role), _) => role.to_string(),
         (None, true) => "voter".to_owned(),
         (None, false) => "learner".to_owned(),
     };
-    let state = match (member.reachable, member.ready, member.alarms.len()) {
-        (false, ..) => "no answer".to_owned(),
-        (_, Some(false), _) => "not ready".to_owned(),
-        (_, _, 0) => "ok".to_owned(),
-        (_, _, alarm_count) => counted(alarm_count, "alarm"),
+    let state_cell = match state.is_for_script {
+        true => state_text_for_script(member),
+        false => state_text(member),
     };
     vec![
         member.id.to_string(),
@@ -302,12 +299,31 @@ fn node_cells(survey: &Survey, member: &MemberStatus, is_raw: bool) -> Vec<Strin
         or_unknown(member.lag.filter(|_| member.reachable), is_raw),
         more("disk_free").map_or_else(|| "-".to_owned(), |free| bytes(free, is_raw)),
         visible(member.version.as_deref().unwrap_or("-"), 20),
-        state,
+        state_cell,
     ]
 }
 
+/// Returns a node's state, and the number of its alarms if it has any.
+fn state_text(member: &MemberStatus) -> String {
+    let state = MemberState::of(member);
+    match member.alarms.len() {
+        0 => state.to_string(),
+        alarm_count => format!("{state}, {}", counted(alarm_count, "alarm")),
+    }
+}
+
+/// Returns a node's state in the words that scripts read, which must not change.
+fn state_text_for_script(member: &MemberStatus) -> String {
+    match (member.reachable, member.ready, member.alarms.len()) {
+        (false, ..) => "no answer".to_owned(),
+        (_, Some(false), _) => "not ready".to_owned(),
+        (_, _, 0) => "ok".to_owned(),
+        (_, _, alarm_count) => counted(alarm_count, "alarm"),
+    }
+}
+
 fn node_tone(state: &State, member: &MemberStatus) -> Tone {
-    let is_well = is_ready(member) && member.alarms.is_empty();
+    let is_well = MemberState::of(member) == MemberState::Ready && member.alarms.is_empty();
     tone_of(state, if is_well { Tone::Plain } else { Tone::Bad })
 }
 

@@ -158,7 +158,7 @@ fn each_size_shows_what_matters() {
             "VERSION",
             "81,552",
             "12 GB",
-            "no answer",
+            "unreachable",
             "12,431 names",
             "lab.lamp     h:1 ",
             "taglab.lamp",
@@ -333,6 +333,31 @@ fn a_dead_node_has_no_lag_and_no_port() {
     let lines = shown(&state(&[]), 80, 24);
     let cells: Vec<&str> = lines[5].split_whitespace().collect();
     assert_eq!((cells[1], cells[6]), ("host3", "-"), "{cells:?}");
+}
+
+#[test]
+fn a_person_gets_the_states_of_cluster_status_and_a_script_keeps_its_own() {
+    let catching_up = json!({"reachable": false, "ready": false, "received_bytes": 4096});
+    for (facts, for_person, for_script) in [
+        (json!({}), "ready", "ok"),
+        (json!({"alarms": ["disk"]}), "ready, 1 alarm", "1 alarm"),
+        (json!({"ready": false}), "not ready", "not ready"),
+        (json!({"reachable": false}), "unreachable", "no answer"),
+        (catching_up, "not ready", "no answer"),
+    ] {
+        let mut node = member(1, Some("follower"));
+        for (key, value) in facts.as_object().expect("an object") {
+            node[key] = value.clone();
+        }
+        let mut state = state(&[]);
+        state.survey.status.members = vec![serde_json::from_value(node).expect("a member")];
+        for (is_for_script, expected) in [(false, for_person), (true, for_script)] {
+            state.is_for_script = is_for_script;
+            let lines = shown(&state, 100, 40);
+            let (_, cell) = lines[3].split_once("0.1.0").expect("a version");
+            assert_eq!(cell.trim(), expected, "{facts}");
+        }
+    }
 }
 
 #[test]

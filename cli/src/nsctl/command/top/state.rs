@@ -103,8 +103,10 @@ pub(super) struct State {
     /// `nsctl` with the options that reach this cluster, for the commands that the view shows.
     pub(super) nsctl: Vec<String>,
     pub(super) has_colours: bool,
-    /// True if nobody can press a key, because the view goes to a file or pipe.
+    /// True if nobody can press a key, because the view is printed once.
     pub(super) is_printed: bool,
+    /// True if a script may read the view, because it goes to a file or pipe, or is CSV.
+    pub(super) is_for_script: bool,
     pub(super) survey: Survey,
     pub(super) rate: Option<Rate>,
     pub(super) names: Names,
@@ -142,6 +144,7 @@ impl State {
             nsctl,
             has_colours,
             is_printed: false,
+            is_for_script: false,
             rate: None,
             names: Names::default(),
             search_fault: None,
