@@ -40,7 +40,7 @@ pub(crate) struct Global {
     )]
     pub(crate) endpoints: Vec<Address>,
 
-    /// Let wait, watch, lock and keep-alive use only the given nodes, as behind a tunnel or NAT
+    /// Let wait, watch, top, lock and keep-alive use only the given nodes, as behind a tunnel or NAT
     #[arg(long, global = true)]
     pub(crate) no_learn: bool,
 

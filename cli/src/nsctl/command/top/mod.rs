@@ -44,7 +44,7 @@ const PRINTED_SIZE: (u16, u16) = (100, 40);
 const EXAMPLES: &str = "\
 Examples:
   nsctl top                              / searches, ? lists the keys, q quits
-  nsctl --endpoints a,b,c top            goes on with another node when one is lost
+  nsctl -n a top                         goes on with another member when a is lost
   nsctl top --once '#camera'             prints one view, with the names that have a tag
   nsctl -o json top --interval 10        one JSON object per line, every 10 seconds
 

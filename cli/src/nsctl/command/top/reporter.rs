@@ -1,12 +1,12 @@
-//! Asks the nodes: their status, the changes of names, and the names that a search finds. Goes to the next endpoint
-//! when a node does not answer, and never gives up.
+//! Asks the nodes: their status, the changes of names, and the names that a search finds. Goes to another endpoint
+//! or member when a node does not answer, and never gives up.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use hearth_cli::{
-    Address, Change, ClientError, Cluster, ClusterStatus, ConnectOptions, Health, MemberStatus,
-    NameServer, Registry,
+    Address, Attempt, Change, ClientError, Cluster, ClusterStatus, Health, MemberStatus,
+    NameServer, Nodes, Registry,
 };
 use tokio::sync::{mpsc, watch};
 
@@ -123,13 +123,15 @@ pub(super) struct News {
     pub(super) is_history: bool,
 }
 
-/// No endpoint answers.
+/// No node answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Loss {
     /// The reason for each endpoint that was tried, with its address.
     pub(super) reasons: Vec<String>,
-    /// The endpoint that is tried next.
+    /// The node that is tried next.
     pub(super) next: String,
+    /// False with `--no-learn`, where only the given endpoints are tried.
+    pub(super) tries_members: bool,
 }
 
 /// A message to the view.
@@ -171,11 +173,10 @@ struct Job {
 /// A client of the cluster that survives the loss of any node.
 #[derive(Debug)]
 pub(super) struct Reporter {
-    options: ConnectOptions,
-    /// The endpoint in use.
-    address: Address,
-    /// The other endpoints, in the order in which they are tried.
-    others: VecDeque<Address>,
+    nodes: Nodes,
+    /// False with `--no-learn`.
+    tries_members: bool,
+    /// The connection to the node in use.
     server: Option<NameServer>,
     trail: Trail,
     has_majority: bool,
@@ -187,19 +188,9 @@ impl Reporter {
     /// Creates a reporter that continues at `found`, the endpoint of the session that answered the `first` survey, with
     /// a connection of its own.
     pub(super) fn new(session: &Session, found: &Address, first: &Survey, trail: Trail) -> Self {
-        let mut others = VecDeque::new();
-        if let Place::Endpoints(endpoints) = &session.place {
-            let at = endpoints.iter().position(|address| address == found);
-            let (before, after) = endpoints.split_at(at.unwrap_or(0));
-            others.extend(after.iter().skip(1).chain(before).cloned());
-        }
-        let mut options = session.options_for(found);
-        let timeout = options.timeout.unwrap_or(CALL_TIMEOUT);
-        options.timeout = Some(timeout.min(CALL_TIMEOUT));
         Self {
-            options,
-            address: found.clone(),
-            others,
+            nodes: nodes_from(session, found),
+            tries_members: session.learns,
             server: None,
             trail,
             has_majority: first.health.ready.unwrap_or(true),
@@ -302,32 +293,44 @@ impl Reporter {
         Some(Ok(finder.found))
     }
 
-    /// Asks the endpoints in turn, beginning with the one that answered last.
+    /// Asks the nodes in turn, beginning with the one that answered last.
     ///
     /// # Errors
     /// [`Loss`] if none answers.
     pub(super) async fn survey(&mut self) -> Result<Survey, Loss> {
         let mut reasons = Vec::new();
-        for _ in 0..=self.others.len() {
-            match self.survey_current().await {
+        loop {
+            let was_connected = self.server.is_some();
+            let error = match self.survey_current().await {
                 Ok(survey) => {
+                    self.nodes.served();
                     self.has_majority = survey.health.ready.unwrap_or(true);
                     self.version = survey.version();
                     return Ok(survey);
                 }
-                Err(error) => {
-                    reasons.push(format!("{}: {error}", self.address));
-                    self.server = None;
-                    if let Some(next) = self.others.pop_front() {
-                        self.others
-                            .push_back(std::mem::replace(&mut self.address, next));
-                    }
-                }
+                Err(error) => error,
+            };
+            self.server = None;
+            if let ClientError::NotLocated { attempts } = error {
+                // No node has accepted a connection.
+                reasons.extend(attempts.iter().map(reason_of));
+                break;
+            }
+            let address = self.nodes.address();
+            self.nodes.leave().await;
+            if was_connected {
+                // Only a new connection takes up the members that were learned since the last one.
+                continue;
+            }
+            reasons.push(format!("{address}: {error}"));
+            if self.nodes.outage().is_some() {
+                break;
             }
         }
         Err(Loss {
             reasons,
-            next: self.address.to_string(),
+            next: self.nodes.address().to_string(),
+            tries_members: self.tries_members,
         })
     }
 
@@ -339,14 +342,15 @@ impl Reporter {
         Ok(survey)
     }
 
-    /// Returns the server in use, with a new connection if the last one cannot be used any more.
+    /// Returns the server in use. If its connection cannot be used any more, connects to the first node that answers.
     async fn server(&mut self) -> Result<&mut NameServer, ClientError> {
-        let new = || NameServer::new(self.address.clone(), self.options.clone());
-        let server = self.server.get_or_insert_with(new);
-        if server.connection().await?.has_ended() {
-            server.reconnect().await?;
+        if let Some(mut server) = self.server.take()
+            && !server.connection().await?.has_ended()
+        {
+            return Ok(self.server.insert(server));
         }
-        Ok(server)
+        let server = self.nodes.connect().await?;
+        Ok(self.server.insert(server))
     }
 
     /// Returns the first names that a search finds, at most `count_max`.
@@ -372,6 +376,32 @@ impl Reporter {
             Ok(done) => done.map_err(|error| error.to_string()),
             Err(_) => Err(format!("no answer within {} s", patience.as_secs())),
         }
+    }
+}
+
+/// Returns the nodes of the name server, beginning with `found`.
+///
+/// It does not locate the name server again, because another one might answer the broadcast. If the user has not named
+/// `found`, neither it nor its members get a proof of the cluster key.
+fn nodes_from(session: &Session, found: &Address) -> Nodes {
+    let mut endpoints = match &session.place {
+        Place::Endpoints(endpoints) => endpoints.clone(),
+        Place::Pyro { .. } => vec![found.clone()],
+    };
+    let found_index = endpoints.iter().position(|address| address == found);
+    endpoints.rotate_left(found_index.unwrap_or(0));
+    let mut config = session.config.clone();
+    config.connect = session.options_for(found);
+    let timeout = config.connect.timeout.unwrap_or(CALL_TIMEOUT);
+    config.connect.timeout = Some(timeout.min(CALL_TIMEOUT));
+    Nodes::new(endpoints, &config).learn(session.learns)
+}
+
+/// Returns an entry of [`Loss::reasons`].
+fn reason_of(attempt: &Attempt) -> String {
+    match attempt {
+        Attempt::Connect { address, error } => format!("{address}: {error}"),
+        other => other.to_string(),
     }
 }
 

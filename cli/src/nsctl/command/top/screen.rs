@@ -157,7 +157,7 @@ fn draw_loss(state: &State, now: Instant, canvas: &mut Canvas<'_>) {
         .filter_map(|member| state.survey.client_address(member))
         .filter(|address| address != current)
         .collect();
-    if loss.reasons.len() == 1 && !others.is_empty() {
+    if !loss.tries_members && loss.reasons.len() == 1 && !others.is_empty() {
         let others = others.join(",");
         canvas.line(&format!("  other nodes: --endpoints {others}"), Tone::Plain);
     }

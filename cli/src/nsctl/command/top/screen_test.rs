@@ -200,7 +200,12 @@ fn hostile_names_are_shown_as_text_everywhere() {
     state.take(Report::Names(Err(HOSTILE.concat())), Instant::now());
     let reasons = vec![HOSTILE.concat()];
     let next = HOSTILE.concat();
-    state.take(Report::Loss(Loss { reasons, next }), Instant::now());
+    let loss = Loss {
+        reasons,
+        next,
+        tries_members: true,
+    };
+    state.take(Report::Loss(loss), Instant::now());
     shown(&state, 80, 24);
 }
 
@@ -210,6 +215,7 @@ fn a_lost_server_leaves_what_was_known() {
     let loss = Loss {
         reasons: vec!["host2:9090: connection refused".to_owned()],
         next: "host1:9090".to_owned(),
+        tries_members: true,
     };
     let before = Instant::now().checked_sub(Duration::from_secs(12));
     state.take(Report::Loss(loss.clone()), before.expect("an earlier time"));
@@ -231,6 +237,22 @@ fn a_lost_server_leaves_what_was_known() {
 }
 
 #[test]
+fn the_other_nodes_are_suggested_only_if_they_are_not_tried() {
+    for tries_members in [false, true] {
+        let mut state = state(&[]);
+        let loss = Loss {
+            reasons: vec!["host2:9090: connection refused".to_owned()],
+            next: "host2:9090".to_owned(),
+            tries_members,
+        };
+        state.take(Report::Loss(loss), Instant::now());
+        let lines = shown(&state, 80, 24);
+        let has_hint = lines[2].contains("other nodes: --endpoints host1:9090");
+        assert_eq!(has_hint, !tries_members, "{lines:?}");
+    }
+}
+
+#[test]
 fn a_node_without_a_cluster_is_at_the_address_that_answered() {
     let mut alone = survey(News::default());
     alone.status.members.retain(|node| node.id == 2);
@@ -248,6 +270,7 @@ fn a_node_without_a_cluster_is_at_the_address_that_answered() {
     let loss = Loss {
         reasons: vec!["host2:9090: connection refused".to_owned()],
         next: "host2:9090".to_owned(),
+        tries_members: false,
     };
     state.take(Report::Loss(loss), Instant::now());
     let lines = shown(&state, 80, 24);
