@@ -324,12 +324,16 @@ def test_a_node_dies_and_comes_back_and_a_lost_majority_comes_first(visit, tmp_p
             expect(page.locator("#node-%d" % number)).to_contain_text("ready")
         expect(page.locator("#margin")).to_have_text("3 of 3 nodes; 1 may fail")
         cluster[2].kill()
-        expect(page.locator("#node-3")).to_contain_text("no answer")
+        expect(page.locator("#node-3")).to_contain_text("✕ unreachable")
         expect(page.locator("#health")).to_contain_text("needs attention")
         expect(page.locator("#margin")).to_have_text("2 of 3 nodes; none may fail")
         cluster[1].kill()
         expect(page.locator("#banner")).to_contain_text("This node has no majority")
         expect(page.locator("#margin")).to_have_text("1 of 3 nodes; no majority")
+        headline = page.locator("h1 + p")
+        expect(headline).to_have_text("✕ name server not ready")
+        expect(headline).to_have_css("font-size", "17px")
+        expect(page.locator("#summary")).to_have_css("font-size", "14px")
         page.reload()
         expect(page.locator("#list.old a.name")).to_have_text(["camera.2", "camera.11"])
         expect(page.locator("#banner")).to_contain_text("Start node 2 (127.0.0.1) and node 3 (127.0.0.1)")
@@ -338,6 +342,30 @@ def test_a_node_dies_and_comes_back_and_a_lost_majority_comes_first(visit, tmp_p
             node.launch()
         expect(page.locator("#node-3")).to_contain_text("✓ ready")
         expect(page.locator("#banner")).to_be_hidden()
+        expect(headline).to_have_text("2 names")
+        expect(headline).to_have_css("font-size", "17px")
     finally:
         for node in cluster:
             node.kill()
+
+
+def test_a_node_has_the_state_that_nsctl_gives_it(visit, node):
+    facts = {}
+
+    def with_facts(route):
+        status = route.fetch().json()
+        status["members"][0].update(facts)
+        route.fulfill(json=status)
+
+    page = visit.open(node.url)
+    page.route("**/api/v1/cluster", with_facts)
+    state = page.locator("#node-1 td").nth(3)
+    facts.update(alarms=["disk nearly full"])
+    expect(state).to_have_text("▲ ready, 1 alarm")
+    facts.update(alarms=[], ready=False, reachable=False)
+    expect(state).to_have_text("✕ unreachable")
+    # It catches up over a link that is too full for an answer.
+    facts.update(received_bytes=4096)
+    expect(state).to_have_text("… not ready")
+    expect(page.locator("#node-1")).not_to_contain_text("Start it again")
+    page.unroute_all(behavior="wait")

@@ -1,7 +1,7 @@
 // The nodes and the headline.
 
 import {nsctl, ownAddress, reach} from "./commands.js";
-import {cluster, clusterError, link} from "./connection.js";
+import {cluster, clusterError, isCutOff, link} from "./connection.js";
 import {commandLine} from "./details.js";
 import {keepInPlace, list} from "./list.js";
 import {paintSoon} from "./paint.js";
@@ -19,10 +19,17 @@ export function labelOf({id, peer_addr: peer}) {
   return peer ? `node ${id} (${peer.replace(/:\d+$/, "")})` : `node ${id}`;
 }
 
+/** A member that catches up is alive, even if its link is too full for an answer. */
+const isCatchingUp = (member) => typeof member.received_bytes === "number";
+const isUnreachable = (member) => !member.reachable && !isCatchingUp(member);
+
+/** Returns a member's state in the words of `nsctl top`, and its color. */
 function stateOf(member) {
-  if (!member.reachable) return ["✕ no answer", "bad"];
-  if (member.alarms.length) return ["▲ alarm", "warn"];
-  return member.ready ? ["✓ ready", "good"] : ["… not ready", "warn"];
+  if (isUnreachable(member)) return ["✕ unreachable", "bad"];
+  const isReady = member.ready && !isCatchingUp(member);
+  const count = member.alarms.length;
+  if (count) return [`▲ ${isReady ? "ready" : "not ready"}, ${count} ${count === 1 ? "alarm" : "alarms"}`, "warn"];
+  return isReady ? ["✓ ready", "good"] : ["… not ready", "warn"];
 }
 
 function roleOf(member) {
@@ -35,7 +42,8 @@ function roleOf(member) {
 function deedFor(member) {
   const id = String(member.id);
   if (cluster.members.length < 2 || !cluster.health.ready) return ["", ""];
-  if (!member.reachable) return ["How to remove", nsctl("cluster remove", id)];
+  if (isUnreachable(member)) return ["How to remove", nsctl("cluster remove", id)];
+  if (!member.reachable) return ["", ""];
   if (!member.voter) return ["How to promote", nsctl("cluster promote", id)];
   if (cluster.health.voters < 2) return ["", ""];
   return member.role === "leader" ? ["How to hand over", nsctl("cluster transfer-leader")] : ["How to make leader", nsctl("cluster transfer-leader", id)];
@@ -84,7 +92,7 @@ function showNode(member) {
   put(cells[7], optional(member.version, String));
   showDeed(member, cells[8].firstChild, deed);
   const notes = [...member.alarms];
-  if (!member.reachable) {
+  if (isUnreachable(member)) {
     const advice = member.voter && cluster.health.ready ? ". Start it again. If it is lost permanently, remove it and add another." : "";
     notes.push((member.error ?? "unknown reason") + advice);
   }
@@ -122,7 +130,7 @@ export function showNodes() {
     bodies.forEach((body) => table.append(body));
   }
   const hidden = members.filter((member) => !isListed(member));
-  const silent = hidden.filter((member) => !member.reachable).length;
+  const silent = hidden.filter(isUnreachable).length;
   set($("more-nodes"), "hidden", hidden.length === 0);
   put($("more-nodes"), `Show ${hidden.length} ${hidden.length === 1 ? "learner" : "learners"}${silent ? `, of which ${silent} ${silent === 1 ? "does" : "do"} not answer` : ""}`);
 }
@@ -143,7 +151,18 @@ function margin() {
   return there > voters / 2 ? `${ready} of ${voters} ${node}s ready, too few` : `${there} of ${voters} ${node}s; no majority`;
 }
 
+/** Makes the state of the name server the headline while it does not serve. Otherwise the names are the headline. */
+function orderHead() {
+  const header = $("health").parentElement;
+  const isOutage = isCutOff();
+  if (header.classList.contains("outage") === isOutage) return;
+  header.classList.toggle("outage", isOutage);
+  if (isOutage) $("margin").after($("summary"));
+  else $("health").before($("summary"));
+}
+
 export function showHead() {
+  orderHead();
   if (cluster) {
     const {healthy, ready} = cluster.health;
     put($("health"), link.lostAt ? "✕ no answer" : healthy ? "✓ name server healthy" : ready ? "▲ name server needs attention" : "✕ name server not ready",
