@@ -6,6 +6,7 @@ What a block is for is in its info string:
                      `> `. The lines that follow are its output. A command without shown output must succeed.
     console server   The same, but the last command keeps running. The page continues when its output has appeared.
     console servers  All commands keep running. All are started before the page waits for their output.
+    console tty      As `console`, but each command prints to a terminal instead of a pipe, in a shell of its own.
     console case     Not run here, nor is `console case fails`: `scenarios/recovery` runs them, each after its failure.
     python, toml,    If the first line is a comment with a file name, the block is saved as that file. Any other
     ini, bash        Python block is run, and the comment after each `print(...)` is the line that it prints.
@@ -200,6 +201,9 @@ class Page:
         elif info == "console":
             for command in commands(body):
                 self.command(*command)
+        elif info == "console tty":
+            for text, shown, host in commands(body):
+                self.command(shlex.join(["python", "-I", str(ROOT / "tests/lab/at_terminal.py"), text]), shown, host)
         elif info == "console server":
             *first, last = commands(body)
             for command in first:
