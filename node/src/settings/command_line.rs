@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use hearth_settings::Options;
-use hearth_settings::table::{Argument, Row, SECTIONS, TABLE};
+use hearth_settings::table::{AUTOCLEAN, AUTOCLEAN_GUARD, Argument, Row, SECTIONS, TABLE};
 
 const ABOUT: &str = "A replicated name server for Pyro4 and Pyro5.";
 
@@ -86,6 +86,29 @@ pub(crate) fn read(words: impl IntoIterator<Item = OsString>) -> Parsed {
             });
         }
     }
+}
+
+/// Returns a hint if `words` abbreviate `--autoclean-guard` so that it reads like the setting `autoclean`, which has no
+/// option. `options` is what [`read`] has made of them.
+pub(crate) fn autoclean_hint(words: &[OsString], options: &Options) -> Option<String> {
+    // Otherwise such a word is the value of another option.
+    let sets_guard = options
+        .given
+        .iter()
+        .any(|(name, _)| *name == AUTOCLEAN_GUARD.row.name);
+    if !sets_guard && options.mistakes.is_empty() {
+        return None;
+    }
+    let setting_as_option = format!("--{}", AUTOCLEAN.row.name);
+    let abbreviation = words
+        .iter()
+        .filter_map(|word| word.to_str()?.split('=').next())
+        // Shorter words are ambiguous, because of --audit-log.
+        .find(|option| option.starts_with("--aut") && setting_as_option.starts_with(option))?;
+    Some(format!(
+        "{abbreviation} is short for --autoclean-guard, and does not turn autoclean on or off. The setting autoclean has \
+         no option: set HEARTH_AUTOCLEAN=SECONDS, or autoclean = SECONDS in the file of --config"
+    ))
 }
 
 /// Returns true for `--help` and its abbreviations.

@@ -50,12 +50,14 @@ pub fn load(
     words: impl IntoIterator<Item = OsString>,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Result<Request, ConfigError> {
-    let options = match command_line::read(words) {
+    let words: Vec<OsString> = words.into_iter().collect();
+    let options = match command_line::read(words.clone()) {
         Parsed::Text(text) => return Ok(Request::Print(text)),
         Parsed::Options(options) => options,
     };
     let only_check = options.only_check;
-    let (config, sources) = read(options, environment)?;
+    let hint = command_line::autoclean_hint(&words, &options);
+    let (config, sources) = read(options, hint, environment)?;
     if only_check {
         return Ok(Request::Print(report::report(&sources)));
     }
@@ -87,7 +89,7 @@ pub(crate) fn load_given(
         given,
         ..Options::default()
     };
-    let (config, sources) = read(options, environment)?;
+    let (config, sources) = read(options, None, environment)?;
     Ok((config, sources.notices))
 }
 
@@ -152,12 +154,15 @@ pub(crate) fn log_filter_in(file: &str) -> Result<FoundFilter, String> {
     })
 }
 
+/// Reads and checks all sources. `hint` is about the command line: it follows the mistakes, or else becomes a notice.
 fn read(
     options: Options,
+    hint: Option<String>,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Result<(Box<NodeConfig>, Sources), ConfigError> {
     let only_check = options.only_check;
     let mut sources = Sources::read(options, environment);
+    sources.hints.extend(hint);
     let config = Box::new(NodeConfig::read(&mut sources));
     if only_check {
         check_tokens(&config, &mut sources);

@@ -57,6 +57,43 @@ fn no_arguments_mean_the_defaults() {
 }
 
 #[test]
+fn an_abbreviation_that_reads_like_autoclean_sets_the_guard_and_names_the_setting() {
+    let is_hint = |text: &String| {
+        text.contains("is short for --autoclean-guard") && text.contains("HEARTH_AUTOCLEAN=SECONDS")
+    };
+    for words in [
+        &["--autoclean", "on"][..],
+        &["--autoclean=on"],
+        &["--auto", "1"],
+        &["--aut=off"],
+    ] {
+        let (config, notices) = run(words, &[]).unwrap();
+        assert!(config.autoclean.is_none(), "{words:?}");
+        assert!(notices.iter().any(is_hint), "{words:?}: {notices:?}");
+    }
+    for words in [&["--autoclean", "30"][..], &["--autoclean"]] {
+        let mistakes = run(words, &[]).unwrap_err();
+        assert!(mistakes.iter().any(is_hint), "{words:?}: {mistakes:?}");
+    }
+    for words in [
+        ["--autoclean-guard", "on"],
+        ["--autoclean-g", "on"],
+        ["--cluster-name", "--autoclean"],
+    ] {
+        assert!(!notices(&words, &[]).iter().any(is_hint), "{words:?}");
+    }
+    let words = ["hearthd", "--autoclean", "off", "--check-config"].map(OsString::from);
+    let Ok(Request::Print(report)) = load(words, []) else {
+        panic!("--check-config prints no report");
+    };
+    assert!(report.contains("autoclean-guard = \"off\""), "{report}");
+    assert!(
+        report.contains("# warning: --autoclean is short for"),
+        "{report}"
+    );
+}
+
+#[test]
 fn the_timing_of_raft_has_its_own_defaults() {
     let (cluster, tuning) = (
         NodeConfig::default().cluster,
