@@ -108,11 +108,31 @@ pub(super) fn tell_ignored(cluster: &ClusterConfig, membership: &Membership, nod
         Bootstrap::Join { .. } => voters == [node_id],
         Bootstrap::Done => false,
     };
-    if differs {
+    if !differs {
+        return;
+    }
+    let ignored = format!(
+        "ignoring {}: the data directory already belongs to a cluster, with the voters {voters:?}",
+        option(&cluster.bootstrap)
+    );
+    let is_sole_founder =
+        matches!(&cluster.bootstrap, Bootstrap::Found { founders } if founders.len() == 1);
+    let other_voter_addrs: Vec<&str> = voters
+        .iter()
+        .filter(|id| **id != node_id)
+        .filter_map(|id| membership.get_node(id))
+        .map(|voter| voter.peer_addr.as_str())
+        .collect();
+    if is_sole_founder && !other_voter_addrs.is_empty() {
+        // One of several founders would ask the others before it founds a cluster. A sole founder has nobody to ask.
         tracing::warn!(
-            "ignoring {}: the data directory already belongs to a cluster, with the voters {voters:?}",
-            option(&cluster.bootstrap)
+            "{ignored}. Replace --initial-cluster by --peer-addr {} --join {}: if its data directory is ever emptied, \
+             this node would found a second cluster, and accept writes and grant locks alone until the others reach it",
+            cluster.peer_addr,
+            other_voter_addrs.join(",")
         );
+    } else {
+        tracing::warn!("{ignored}");
     }
 }
 

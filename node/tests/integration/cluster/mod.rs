@@ -161,6 +161,45 @@ fn a_founder_that_waits_long_warns_once_and_names_the_others() {
 }
 
 #[test]
+fn a_sole_founder_whose_cluster_has_grown_is_told_to_join() {
+    let mut cluster = Cluster::found(1);
+    let folder = tempfile::tempdir().unwrap();
+    let storage = format!("rocksdb:{}", folder.path().display());
+    let founder_addr = cluster.addrs[0].clone();
+    let joiner_addr = reserved_addr();
+    let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
+    command.args(["--join", &founder_addr, "--peer-addr", &joiner_addr]);
+    let _joiner = Server::run(command);
+    until("the second node votes", || {
+        let health = cluster.ask(1, "health", vec![]).unwrap();
+        *item(&health, "voters_ready") == Value::Int(2)
+    });
+    // With two voters, an acknowledged write shows that the founder has stored the new membership.
+    cluster
+        .client(1)
+        .register("a", &entry("PYRO:o@h:1"))
+        .unwrap();
+    cluster.take(1).kill();
+    cluster.start(1, &[]);
+    let (_, _, log) = cluster.take(1).stop();
+    let options = ["--peer-addr", &founder_addr, "--join", &joiner_addr];
+    let advice = format!("Replace --initial-cluster by {}: ", options.join(" "));
+    assert!(log.contains(&advice), "{log}");
+    assert!(log.contains("would found a second cluster"), "{log}");
+
+    let founding = cluster.command(1);
+    let mut command = hearthd(&[]);
+    command.args(
+        founding
+            .get_args()
+            .take_while(|word| *word != "--initial-cluster"),
+    );
+    command.args(options);
+    let (_, _, log) = Server::run(command).stop();
+    assert!(!log.contains("ignoring"), "{log}");
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_learner_in_memory_returns_without_a_warning() {
     let cluster = Cluster::found(1);
