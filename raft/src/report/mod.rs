@@ -25,6 +25,7 @@ use crate::membership::lag;
 use crate::node::Node;
 use crate::replication::reversions::Reversions;
 use crate::report::hashes::{Held, divergences};
+use crate::rpc::CallError;
 use crate::rpc::handshake::PROTOCOL;
 use crate::rpc::message::{Level, Report};
 use crate::status::{ClusterStatus, MemberInfo, MemberStatus, NodeReport, Role};
@@ -263,7 +264,7 @@ impl Reporter {
         }
         let timeout = self.node.peers.reach(id, timeout).await;
         let report = self.node.report_of(id, timeout).await;
-        report.map_err(|error| error.to_string())
+        report.map_err(CallError::into_reason)
     }
 }
 

@@ -343,6 +343,14 @@ impl Pending {
     }
 }
 
+/// Returns an error as a part of a sentence. A system error is in lower case, and without its number.
+fn reason_of(error: &io::Error) -> String {
+    match error.raw_os_error() {
+        Some(_) => hearth_net::system_text(error).to_lowercase(),
+        None => error.to_string(),
+    }
+}
+
 impl Runner {
     async fn run(mut self) {
         loop {
@@ -372,7 +380,10 @@ impl Runner {
         }
         let error = self.serve(stream, seals).await;
         tracing::info!(node, addr, %error, "connection ended");
-        self.down(false, format!("the connection ended: {error}"));
+        self.down(
+            false,
+            format!("the connection ended: {}", reason_of(&error)),
+        );
         let was_closed = is_close(&error);
         self.attempts.was_closed = was_closed;
         self.attempts.closed_attempts = if was_closed { CLOSED_ATTEMPTS } else { 0 };
@@ -435,7 +446,7 @@ impl Runner {
         // A refused connection alone may be a node that was never there.
         self.attempts.was_closed &= refused;
         let has_ended = self.attempts.was_closed;
-        let is_new = self.down(has_ended, error.to_string());
+        let is_new = self.down(has_ended, reason_of(error));
         if is_new && self.attempts.was_there && !self.attempts.is_missed {
             self.attempts.is_missed = true;
             tracing::warn!(node, addr, %error, has_ended, "lost the connection to a member");

@@ -110,6 +110,16 @@ pub(crate) enum CallError {
     TimedOut(Duration),
 }
 
+impl CallError {
+    /// Returns only the cause, for a message that already says that the member does not answer.
+    pub(crate) fn into_reason(self) -> String {
+        match self {
+            Self::Unreachable(reason) | Self::Unavailable(reason) | Self::Lost(reason) => reason,
+            Self::TimedOut(_) => self.to_string(),
+        }
+    }
+}
+
 /// Sends requests to members. Cheap to clone; all clones share the same links. Connections end with the last
 /// clone, or by [`Self::close`].
 #[derive(Debug, Clone)]

@@ -200,6 +200,20 @@ fn a_sole_founder_whose_cluster_has_grown_is_told_to_join() {
 }
 
 #[test]
+fn a_dead_member_has_one_reason() {
+    let mut cluster = Cluster::found(3);
+    cluster.take(3).kill();
+    until("the reason is the refused connection alone", || {
+        let health = cluster.ask(1, "health", vec![]).unwrap();
+        let mut reasons = item(&health, "reason")
+            .as_str()
+            .unwrap_or_default()
+            .split("; ");
+        reasons.any(|reason| reason == "node 3 (127.0.0.1) does not answer: connection refused")
+    });
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_learner_in_memory_returns_without_a_warning() {
     let cluster = Cluster::found(1);
