@@ -111,29 +111,41 @@ async fn catch_up(node: &Node, reads: &Reads) -> Result<(), StartError> {
         match reads.barrier(PATIENCE * factor).await {
             Ok(()) => return Ok(()),
             Err(ReadError::NoQuorum(reason)) => {
-                waits.say(&whom_it_waits_for(node, &reason));
+                waits.say(&[what_it_waits_for(node, &reason)]);
             }
             Err(ReadError::Stopping(reason)) => return Err(StartError::Raft(reason)),
         }
     }
 }
 
-fn whom_it_waits_for(node: &Node, reason: &str) -> Vec<String> {
+/// Says what a start waits for, after a read has failed with `read_error`.
+fn what_it_waits_for(node: &Node, read_error: &str) -> String {
     let metrics = node.metrics();
     let membership = metrics.membership_config.membership();
-    if let Some(leader) = metrics.current_leader {
-        return vec![format!("node {leader}, the leader: {reason}")];
-    }
-    let others = membership.voter_ids().filter(|&id| id != node.id());
-    let mut reasons: Vec<String> = others
+    let unreachable: Vec<String> = membership
+        .voter_ids()
+        .filter(|&id| id != node.id())
         .filter_map(|id| {
             let addr = &membership.get_node(&id)?.peer_addr;
             let state = node.link(id)?;
             (state != LinkState::Up).then(|| format!("voter {id} at {addr}: {state}"))
         })
         .collect();
-    if reasons.is_empty() {
-        reasons.push("a leader to be elected".to_owned());
+    let voter_count = membership.voter_ids().count();
+    let majority = voter_count / 2 + 1;
+    // Raft remembers the leader from before the restart. Without a majority, other voters would do as well as that one.
+    if !unreachable.is_empty() && voter_count - unreachable.len() < majority {
+        let unreachable = unreachable.join("; ");
+        return format!(
+            "a majority, {majority} of {voter_count} voters; it cannot reach {unreachable}"
+        );
     }
-    reasons
+    match metrics.current_leader {
+        Some(leader) => format!("node {leader}, the leader: {read_error}"),
+        None if unreachable.is_empty() => "a leader to be elected".to_owned(),
+        None => format!(
+            "a leader to be elected; it cannot reach {}",
+            unreachable.join("; ")
+        ),
+    }
 }

@@ -214,6 +214,22 @@ fn a_dead_member_has_one_reason() {
 }
 
 #[test]
+fn a_node_that_restarts_alone_says_that_it_waits_for_a_majority() {
+    let mut cluster = Cluster::found(3);
+    for id in cluster.ids() {
+        cluster.take(id).kill();
+    }
+    cluster.spawn(1, &["--log-level", "info"]);
+    let line = format!(
+        "waiting for a majority, 2 of 3 voters; it cannot reach voter 2 at {}: connection refused; voter 3 at",
+        cluster.addrs[1]
+    );
+    until("it says so", || {
+        cluster.node(1).log_so_far().contains(&line)
+    });
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_learner_in_memory_returns_without_a_warning() {
     let cluster = Cluster::found(1);
