@@ -71,6 +71,7 @@ pub(crate) fn run(
             never = context.service.compare_members() => match never {},
             never = context.service.run_probes() => match never {},
             never = context.service.watch_disk() => match never {},
+            never = context.service.watch_majority() => match never {},
             never = members::compare_settings(&context) => match never {},
         }
     }

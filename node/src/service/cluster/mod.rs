@@ -6,6 +6,7 @@ pub(super) mod directions;
 pub(crate) mod enforced;
 pub(crate) mod floating;
 pub(super) mod health_status;
+mod majority_log;
 pub(crate) mod messages;
 pub(crate) mod probes;
 mod readiness;

@@ -231,6 +231,24 @@ fn a_node_that_restarts_alone_says_that_it_waits_for_a_majority() {
 
 #[test]
 #[ignore = "slow"]
+fn the_default_log_says_when_the_majority_is_lost_and_when_it_is_back() {
+    let mut cluster = Cluster::found(3);
+    cluster.take(2).kill();
+    cluster.take(3).kill();
+    let log_after_loss = |cluster: &Cluster| {
+        let log = cluster.node(1).log_so_far();
+        let (_, rest) = log.rsplit_once("this node has lost its majority")?;
+        Some(rest.to_owned())
+    };
+    until("it logs the loss", || log_after_loss(&cluster).is_some());
+    cluster.start(2, &[]);
+    until("it logs the return", || {
+        log_after_loss(&cluster).is_some_and(|rest| rest.contains("the majority is back"))
+    });
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_learner_in_memory_returns_without_a_warning() {
     let cluster = Cluster::found(1);
     let join = cluster.addrs[0].clone();
