@@ -34,9 +34,10 @@ const EXIT_USAGE: u8 = 2;
 /// The steps after a recovery or a restore.
 const NEXT_STEPS: &str = "\
 do this on no other machine: each would become a registry of its own
-with directories from `nsctl cluster init`, `nsctl cluster update DIR --rejoin` writes the settings for all nodes; otherwise:
-start this node without --initial-cluster and --join; give it --peer-addr if other nodes are to join
-start the other nodes with empty data directories and --join, without --initial-cluster and --node-id";
+stop all other nodes and move their data directories aside; then, with the directory of `nsctl cluster init`, run:
+  nsctl cluster apply DIR --rejoin
+by hand instead: start this node with --peer-addr, and without --initial-cluster and --join;
+start the others with empty data directories and --join, without --initial-cluster and --node-id";
 
 /// The exit code of a command, or the error to print. Longer reports are printed already.
 type Outcome = Result<ExitCode, OfflineError>;

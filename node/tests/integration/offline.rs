@@ -112,6 +112,7 @@ fn assert_serves_kept(mut command: Command) {
 fn assert_advises_one_registry(text: &str) {
     for part in [
         "on no other machine",
+        "nsctl cluster apply DIR --rejoin\nby hand instead",
         "without --initial-cluster and --join",
         "empty data directories",
     ] {
