@@ -382,7 +382,11 @@ fn client_hint(error: &ClientError) -> String {
         (Kind::Unreachable, ClientError::Closed { .. }) => {
             "the call may or may not have been executed".into()
         }
-        (Kind::Unreachable, _) => "check that a name server is running and listens on this port".into(),
+        (Kind::Unreachable, _) => {
+            "check the host and the port; a cluster node opens its port only when a majority runs, and `nsctl doctor` \
+             tells whether it waits for one"
+                .into()
+        }
         _ => "`nsctl help` describes commands and options".into(),
     }
 }

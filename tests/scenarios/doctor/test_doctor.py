@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from lab.lab import VOTERS
+from lab.processes import until
 
 pytestmark = pytest.mark.hosts(*VOTERS)
 
@@ -201,3 +202,66 @@ def test_variables_and_registered_addresses_are_judged(lab, doctor, running):
         for name, location in zip("abcd", ["localhost:1", "0.0.0.0:1", "gamma:1", "beta:9090"]):
             lab.run("alpha", f"nsctl register {name} PYRO:{name}@{location}")
         doctor("local_uri wildcard_uri dead_uri")
+
+
+def problems(lab, host, options=""):
+    """Returns the cause of each problem that the doctor finds, with its text and its fix."""
+    report = json.loads(lab.run(host, f"nsctl -o json {options} doctor 2> /dev/null", None))
+    return [(it["cause"], f"{it['text']} {it['fix']}") for it in report["findings"] if it["severity"] == "problem"]
+
+
+def problems_with(lab, host, options, cause):
+    """Returns the problems once `cause` is among them. On a busy machine, a server may answer the doctor too late."""
+    return until(f"doctor finds {cause}", lambda: cause in dict(found := problems(lab, host, options)) and found)
+
+
+def start_alone(lab, host):
+    """Starts one node of three, and waits until it answers at its HTTP port."""
+    lab.nodes[host] = lab.spawn(host, "node", f"hearthd --config {host}/hearthd.toml")
+    lab.retry(host, f"hearthd probe {lab.hosts[host].address}:9093 2>&1 | grep majority")
+
+
+@pytest.mark.parametrize(
+    ("own_name", "init"),
+    [("127.0.1.1", ""), pytest.param("in the network", "--client-tls", marks=pytest.mark.slow)],
+)
+def test_a_node_that_waits_for_a_majority_is_not_taken_for_a_missing_server(lab, own_name, init):
+    if own_name == "in the network":
+        lab.set_hosts_files(Path("hosts").read_text())
+    lab.init(init)
+    lab.start()
+    for node in lab.nodes.values():
+        node.kill()
+        node.wait()
+    start_alone(lab, "gamma")
+    for host, options, causes in [
+        ("gamma", "", ["waiting"]),
+        ("alpha", "-n gamma", ["waiting"]),
+        ("", "--config lab/admin/nsctl.toml", ["not_listening", "not_listening", "waiting"]),
+    ]:
+        found = problems_with(lab, host, options, "waiting")
+        assert [cause for cause, _ in found] == causes, found
+        assert "is running, and waits for a majority" in found[-1][1] and "Start the other nodes" in found[-1][1]
+        assert all("no second server" in text and "`hearthd" not in text for _, text in found), found
+    # The advice brings the cluster back.
+    lab.start(["alpha"])
+    lab.retry("", "nsctl --config lab/admin/nsctl.toml register lamp PYRO:lamp@beta:1")
+
+
+@pytest.mark.slow
+def test_both_possibilities_are_named_where_no_node_says_that_it_waits(lab, running):
+    def names_both(options, cause):
+        [(found, text)] = problems_with(lab, "alpha", options, cause)
+        assert found == cause and "for a majority" in text, text
+        assert text.index("no second server") < text.index("`hearthd"), text
+
+    lab.init("")
+    with running("python -m http.server 9093", ready="Serving"):
+        Path("homes/beta/readyz").write_text("not ready\n")
+        names_both("-n beta", "not_listening")
+    with running("hearthd -p 9190 --http 0.0.0.0:9093"):
+        names_both("-n beta", "not_listening")
+    start_alone(lab, "gamma")
+    names_both("", "not_found")
+    lab.run("gamma", "nft 'table inet f { chain in { type filter hook input priority 0; tcp dport 9093 drop; }; }'")
+    names_both("-n gamma", "not_listening")

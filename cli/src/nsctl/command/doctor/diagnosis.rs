@@ -9,6 +9,7 @@ use hearth_wire::frame::Foreign;
 use super::failover;
 use super::finding::{Finding, excerpt, some_of};
 use super::hosts;
+use super::readiness::Waiting;
 use super::server::{Server, State, Trouble};
 use super::survey::{Broadcast, Place, Source, Survey, address_of};
 use crate::nsctl::failure::tls_hint;
@@ -65,6 +66,7 @@ fn place_finding(survey: &Survey, place: &Place, has_key: bool) -> Vec<Finding> 
         // Another finding says why this environment cannot use TLS.
         State::Fails(Trouble::Foreign(Foreign::Tls)) if survey.tls_mistake.is_some() => Vec::new(),
         State::Fails(Trouble::NotListening) => not_listening(survey, place).into_iter().collect(),
+        State::Fails(Trouble::Waiting(waiting)) => vec![waiting_node(survey, place, *waiting)],
         State::Fails(trouble) => explain("Programs", &label(place), trouble, has_key)
             .into_iter()
             .collect(),
@@ -84,8 +86,7 @@ fn slow_server(place: &Place) -> Finding {
 
 /// Judges a port at which nobody listens. That is no fault on localhost, where programs only try their luck.
 fn not_listening(survey: &Survey, place: &Place) -> Option<Finding> {
-    let is_promised = |source: &Source| !matches!(source, Source::Localhost | Source::OwnHost);
-    if !place.sources.iter().any(is_promised) {
+    if !place.is_named() {
         return None;
     }
     let label = label(place);
@@ -105,16 +106,14 @@ fn not_listening(survey: &Survey, place: &Place) -> Option<Finding> {
     let host = match &place.address {
         Address::Tcp { host, .. } => host.as_str(),
         Address::Unix(path) => {
+            let start = format!("start one with `hearthd -u {}`", path.display());
             return Some(Finding::problem(
                 "not_listening",
                 format!(
                     "No name server listens at the unix socket {}.",
                     path.display()
                 ),
-                format!(
-                    "Start one with `hearthd -u {}`, or correct the path.",
-                    path.display()
-                ),
+                closed_port_fix(survey, &start),
             ));
         }
     };
@@ -136,28 +135,68 @@ fn not_listening(survey: &Survey, place: &Place) -> Option<Finding> {
                 format!("{hosts_fix} the name server with `-n {host}`."),
             )
         }
-        _ if place.is_here() => Finding::problem(
-            "not_listening",
-            format!("No name server runs at {label}, an address of this machine."),
-            format!("Start one with `hearthd -n {host}`, or correct the address."),
-        ),
         _ => Finding::problem(
             "not_listening",
             format!(
-                "The machine of {label} refuses connections: no name server runs there, or it listens on localhost \
-                 only, which is the default of all Pyro name servers."
+                "{label} refuses connections: either no name server listens at this address, or a cluster node there \
+                 waits for a majority, and keeps its port closed until then."
             ),
-            format!(
-                "On that machine, start the name server with `-n {host}`. If it already is, check the port."
+            closed_port_fix(
+                survey,
+                "start one there with `hearthd -n 0.0.0.0`; without `-n`, all Pyro name servers listen on localhost only",
             ),
         ),
     })
 }
 
+/// Returns the advice for a closed port at which no node has answered. `start` says how to start a single server.
+fn closed_port_fix(survey: &Survey, start: &str) -> String {
+    let node_fix = "If that machine has a cluster node, read its log, and start the nodes that are down. Start no second \
+        server: it would take the node's port.";
+    // Beside a cluster, a single server would be a second registry.
+    let has_cluster = survey.has_serving_cluster() || survey.places.iter().any(Place::is_waiting);
+    match has_cluster {
+        true => format!("{node_fix} Otherwise, check the address and the port."),
+        false => format!(
+            "{node_fix} Otherwise, check the address and the port. If you have no name server, {start}."
+        ),
+    }
+}
+
+/// Judges a node that runs and keeps its Pyro port closed.
+fn waiting_node(survey: &Survey, place: &Place, waiting: Waiting) -> Finding {
+    // One node answers at several addresses of this machine. Equal findings are reported once.
+    let node = match place.port() {
+        Some(port) if place.is_here() => format!("The node at port {port} of this machine"),
+        _ => format!("The node at {}", label(place)),
+    };
+    let (text, fix) = match waiting {
+        Waiting::ForMajority => (
+            format!(
+                "{node} is running, and waits for a majority of its cluster. It opens its Pyro port only then."
+            ),
+            "Start the other nodes. Start no second server: it would take this node's port. If the others run, this \
+             node's log says what it waits for.",
+        ),
+        Waiting::StartingOrStopping => (
+            format!("{node} is starting or stopping, so its Pyro port is closed."),
+            "Try again in a moment, and start no second server. If this lasts, read the node's log.",
+        ),
+    };
+    let waits_here = |other: &&Place| other.is_here() && other.is_waiting();
+    let mut local_places = survey.places.iter().filter(waits_here);
+    let is_needed = place.is_named() || local_places.any(Place::is_named);
+    // Programs that do not name this node go on to one that serves.
+    match is_needed || !survey.has_serving_cluster() {
+        true => Finding::problem("waiting", text, fix),
+        false => Finding::warning("waiting", text, fix),
+    }
+}
+
 /// Explains why programs cannot use a server. `who` begins the sentence: `Programs`, `Pyro4 programs`.
 fn explain(who: &str, label: &str, trouble: &Trouble, has_key: bool) -> Option<Finding> {
     let (cause, text, fix) = match trouble {
-        Trouble::NotListening => return None,
+        Trouble::NotListening | Trouble::Waiting(_) => return None,
         Trouble::NoAddress => (
             "no_address",
             format!("{who} cannot find {label}: the host name has no address on this machine."),
@@ -574,7 +613,8 @@ fn nothing_found(survey: &Survey, findings: &[Finding]) -> Option<Finding> {
     Some(Finding::problem(
         "not_found",
         format!(
-            "There is no name server: none at {}, and {}.",
+            "No name server answers: none at {}, and {}. Either none runs, or the nodes of a cluster wait for a majority, \
+             and answer no Pyro program until then.",
             some_of(&here, 2),
             match &survey.broadcast {
                 Broadcast::Off =>
@@ -589,8 +629,10 @@ fn nothing_found(survey: &Survey, findings: &[Finding]) -> Option<Finding> {
                 }
             }
         ),
-        "Start one with `hearthd`, or with `hearthd -n HOST` if other machines need it. If one runs at another port \
-         or host, tell your programs: PYRO_NS_PORT=9100, PYRO_NS_HOST=neptune.",
+        "If you have a cluster, start the nodes that are down, and start no second server; `nsctl -n HOST doctor` asks a \
+         node whether it waits. If a server runs at another port or host, tell your programs: PYRO_NS_PORT=9100, \
+         PYRO_NS_HOST=neptune. If you have no name server, start one with `hearthd`, or with `hearthd -n 0.0.0.0` if \
+         other machines need it.",
     ))
 }
 

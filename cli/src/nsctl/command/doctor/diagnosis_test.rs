@@ -192,7 +192,19 @@ fn each_trouble_of_a_server_is_explained_with_its_fix() {
             fails(Trouble::NotListening),
             false,
             "not_listening",
-            "-n beta",
+            "Start no second server",
+        ),
+        (
+            fails(Trouble::Waiting(Waiting::ForMajority)),
+            false,
+            "waiting",
+            "Start the other nodes",
+        ),
+        (
+            fails(Trouble::Waiting(Waiting::StartingOrStopping)),
+            false,
+            "waiting",
+            "Try again",
         ),
     ] {
         let survey = survey(vec![place(Source::Given, "beta:9090", REMOTE, state)]);

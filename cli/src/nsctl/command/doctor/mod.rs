@@ -10,6 +10,7 @@ mod failover;
 mod finding;
 mod hosts;
 mod objects;
+mod readiness;
 mod reported;
 mod server;
 mod survey;
@@ -29,6 +30,7 @@ use tokio::task::JoinSet;
 use self::environment::Programs;
 use self::finding::Finding;
 use self::objects::{Objects, Registry};
+use self::readiness::Waiting;
 use self::server::{State, Trouble};
 use self::survey::{Broadcast, Plan, Survey};
 use crate::nsctl::exit_code::EXIT_FAILED;
@@ -58,7 +60,8 @@ changes nothing. It usually takes three seconds, and about half a minute at most
 
 It looks for name servers on this machine, by broadcast, at PYRO_NS_HOST and at the hosts given; compares keys, \
 serializers, protocol versions and TLS; and checks the PYRO_ variables, the hosts file and the addresses of the \
-registered objects. Hearth also reports unhealthy names, and loopback addresses that other machines have registered. It warns if programs here would not survive the loss of a node. The exit code is 0 if there is no problem, and 1 if there is one; warnings and notes do not count.
+registered objects. Where a port refuses connections, it asks /readyz at that port + 3 whether a node waits for a \
+majority. Hearth also reports unhealthy names, and loopback addresses that other machines have registered. It warns if programs here would not survive the loss of a node. The exit code is 0 if there is no problem, and 1 if there is one; warnings and notes do not count.
 
 JSON: {\"healthy\": false, \"findings\": [{\"severity\": \"problem\", \"cause\": \"hmac_key\", \"text\": \"...\", \
 \"fix\": \"...\"}], \"places\": [...], \"objects\": [...]}";
@@ -231,6 +234,12 @@ fn places(survey: &Survey) -> Vec<(String, String)> {
     let state = |state: &State| match state {
         State::Serves(server) => server.describe(),
         State::Fails(Trouble::NotListening) => "no server".to_owned(),
+        State::Fails(Trouble::Waiting(Waiting::ForMajority)) => {
+            "Hearth, waits for a majority".to_owned()
+        }
+        State::Fails(Trouble::Waiting(Waiting::StartingOrStopping)) => {
+            "Hearth, starts or stops".to_owned()
+        }
         State::Fails(Trouble::Key(_)) => {
             "name server, refuses the HMAC key or its absence".to_owned()
         }

@@ -18,6 +18,7 @@ use tokio::time::timeout;
 
 use super::finding::excerpt;
 use super::hosts;
+use super::readiness::Waiting;
 use crate::nsctl::output::counted;
 
 /// The longest time for the state of a cluster, whose nodes are asked by the node that answers.
@@ -86,6 +87,8 @@ pub(super) enum Trouble {
     NoAddress,
     /// The machine refuses connections to the port.
     NotListening,
+    /// The machine refuses connections, because the node that has the port has not opened it.
+    Waiting(Waiting),
     /// There is no answer in time.
     Silent,
     /// Connections are accepted and never answered.

@@ -1,6 +1,7 @@
 //! The facts: what answers at each place where a Pyro program may look for its name server.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use hearth_cli::{
     Address, BroadcastAnswer, Config, IpVersion, NS_PORT, broadcast_answers, own_name_address,
@@ -10,7 +11,8 @@ use hearth_wire::{Family, Serializer, Uri};
 use tokio::time::timeout;
 
 use super::hosts::{self, OwnName};
-use super::server::{PLACE_TIMEOUT, Server, State, examine};
+use super::readiness;
+use super::server::{PLACE_TIMEOUT, Server, State, Trouble, examine};
 use crate::nsctl::session::{self, Session};
 
 /// Maximum number of servers that answer a broadcast and are examined.
@@ -202,6 +204,7 @@ impl Plan<'_> {
     async fn examine_all(&self, targets: Vec<(Vec<Source>, Address)>) -> Vec<Place> {
         let mut tasks = Vec::new();
         let user_timeout = self.session.config.connect.timeout;
+        let call_timeout = self.config.connect.timeout.unwrap_or(PLACE_TIMEOUT);
         for (sources, address) in targets {
             let (mut options, pickle) = (self.config.connect.clone(), self.pickle);
             options.cluster_keys = self.session.options_for(&address).cluster_keys;
@@ -211,12 +214,14 @@ impl Plan<'_> {
                     Address::Unix(_) => Vec::new(),
                 };
                 let state = examine(&address, &ips, options, pickle, user_timeout).await;
-                Place {
+                let mut place = Place {
                     address,
                     sources,
                     ips,
                     state,
-                }
+                };
+                place.look_for_waiting_node(call_timeout).await;
+                place
             }));
         }
         let mut places = Vec::new();
@@ -249,6 +254,12 @@ impl Survey {
             State::Serves(server) => Some((place, server.as_ref())),
             State::Fails(_) => None,
         })
+    }
+
+    /// Returns true if a node of a cluster with several members answers.
+    pub(super) fn has_serving_cluster(&self) -> bool {
+        let statuses = self.serving().map(|(_, server)| &server.status);
+        statuses.flatten().any(|status| status.members.len() > 1)
     }
 
     /// Returns true if there are name servers and none of them serves Pyro5 programs.
@@ -293,8 +304,14 @@ impl Survey {
         let is_extra = |place: &Place| place.sources == [Source::OwnHost];
         let others = self.serving().filter(|(place, _)| !is_extra(place));
         let mut known: Vec<String> = others.map(|(_, server)| server.registry.clone()).collect();
+        let mut others = self.places.iter().filter(|place| !is_extra(place));
+        let mut is_waiting_known = others.any(|place| place.is_here() && place.is_waiting());
         self.places.retain(|place| match &place.state {
             _ if !is_extra(place) => true,
+            State::Fails(Trouble::Waiting(_)) if !is_waiting_known => {
+                is_waiting_known = true;
+                true
+            }
             State::Serves(server) if !known.contains(&server.registry) => {
                 known.push(server.registry.clone());
                 true
@@ -314,6 +331,41 @@ impl Survey {
 }
 
 impl Place {
+    /// If the port refuses connections, asks whether a node runs there all the same, and records its answer.
+    async fn look_for_waiting_node(&mut self, limit: Duration) {
+        let (State::Fails(Trouble::NotListening), Some(port)) = (&self.state, self.port()) else {
+            return;
+        };
+        let mut ips = self.ips.clone();
+        if self.is_from(Source::Localhost) {
+            // A node serves Pyro programs on localhost too, but HTTP only at its address in the network.
+            let own_ips = hearth_settings::machine::addresses();
+            ips.extend(own_ips.into_iter().filter(|ip| !self.ips.contains(ip)));
+        }
+        if let Some(waiting) = readiness::ask(&ips, port, limit).await {
+            self.state = State::Fails(Trouble::Waiting(waiting));
+        }
+    }
+
+    /// Returns true if a node runs here and keeps its Pyro port closed.
+    pub(super) fn is_waiting(&self) -> bool {
+        matches!(self.state, State::Fails(Trouble::Waiting(_)))
+    }
+
+    /// The TCP port. `None` for a unix socket.
+    pub(super) fn port(&self) -> Option<u16> {
+        match self.address {
+            Address::Tcp { port, .. } => Some(port),
+            Address::Unix(_) => None,
+        }
+    }
+
+    /// Returns true if a user or a server has named this place. At the others, programs and the doctor only try their luck.
+    pub(super) fn is_named(&self) -> bool {
+        let is_guess = |source: &Source| matches!(source, Source::Localhost | Source::OwnHost);
+        !self.sources.iter().all(is_guess)
+    }
+
     pub(super) fn is_from(&self, source: Source) -> bool {
         self.sources.contains(&source)
     }
