@@ -2,12 +2,13 @@
 
 import contextlib
 import json
+import os
 import shlex
 import signal
 from pathlib import Path
 
 import pytest
-from lab.lab import VOTERS
+from lab.lab import VOTERS, edit
 from lab.processes import until
 
 pytestmark = pytest.mark.hosts(*VOTERS)
@@ -265,3 +266,36 @@ def test_both_possibilities_are_named_where_no_node_says_that_it_waits(lab, runn
     names_both("", "not_found")
     lab.run("gamma", "nft 'table inet f { chain in { type filter hook input priority 0; tcp dport 9093 drop; }; }'")
     names_both("-n gamma", "not_listening")
+
+
+@pytest.mark.slow
+@pytest.mark.hosts(*VOTERS, "bench")
+def test_a_machine_in_a_second_network_is_led_to_a_server_on_all_addresses(lab):
+    def leads_to_all_addresses(host, options, cause):
+        for _, text in problems_with(lab, host, options, cause):
+            assert '`host = "0.0.0.0"` under `[settings]` in cluster.toml' in text, text
+            assert "`nsctl cluster apply`" in text and "`-n 0.0.0.0`" in text and "-n 192.168" not in text, text
+
+    lab.set_hosts_files(Path("hosts").read_text())
+    for number, host in enumerate(VOTERS, 1):
+        lab.run(host, f"ip address add 192.168.5.{number}/24 brd + dev eth0")
+    lab.run("bench", "ip -4 address flush dev eth0 && ip address add 192.168.5.9/24 brd + dev eth0")
+    # Without a default route, a broadcast needs the network's own address.
+    os.environ["PYRO_BROADCAST_ADDRS"] = "192.168.5.255"
+    lab.init("")
+    lab.start()
+    leads_to_all_addresses("bench", "", "unreachable")
+    leads_to_all_addresses("bench", "-n 192.168.5.1", "not_listening")
+    leads_to_all_addresses("alpha", "-n 192.168.5.1", "not_listening")
+    # The advice is the same if no broadcast shows that a server runs there, or if its name is unknown.
+    lab.hosts["bench"].hosts_file.write_text("127.0.0.1 localhost\n")
+    leads_to_all_addresses("bench", "", "no_address")
+    lab.run("bench", "nft 'table inet f { chain in { type filter hook input priority 0; udp sport 9091 drop; }; }'")
+    leads_to_all_addresses("bench", "-n 192.168.5.1", "not_listening")
+    lab.run("bench", "nft delete table inet f")
+    # The setting that the advice names serves this machine.
+    lab.stop(lab.nodes, *VOTERS)
+    for host in VOTERS:
+        edit(f"homes/{host}/{host}/hearthd.toml", f'host = "{host}"', 'host = "0.0.0.0"')
+    lab.start()
+    lab.retry("bench", "nsctl doctor && nsctl -n 192.168.5.1 doctor")

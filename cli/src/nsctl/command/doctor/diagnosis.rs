@@ -1,6 +1,7 @@
 //! The findings about name servers, as pure functions of the facts.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use hearth_cli::Address;
 use hearth_wire::Family;
@@ -14,6 +15,10 @@ use super::server::{Server, State, Trouble};
 use super::survey::{Broadcast, Place, Source, Survey, address_of};
 use crate::nsctl::failure::tls_hint;
 use crate::nsctl::health_status;
+
+/// The way to serve a further network. Binding a server to its address in that network would take it off the first one.
+const ALL_ADDRESSES_FIX: &str = "let it listen on all addresses of its machine. For a cluster, put `host = \"0.0.0.0\"` under \
+    `[settings]` in cluster.toml, and run `nsctl cluster apply`. Restart a single server with `-n 0.0.0.0`.";
 
 /// Judges the facts.
 pub(super) fn findings(survey: &Survey, has_key: bool) -> Vec<Finding> {
@@ -68,8 +73,28 @@ fn place_finding(survey: &Survey, place: &Place, has_key: bool) -> Vec<Finding> 
         State::Fails(Trouble::NotListening) => not_listening(survey, place).into_iter().collect(),
         State::Fails(Trouble::Waiting(waiting)) => vec![waiting_node(survey, place, *waiting)],
         State::Fails(trouble) => explain("Programs", &label(place), trouble, has_key)
+            .map(|finding| with_second_network(finding, place, trouble))
             .into_iter()
             .collect(),
+    }
+}
+
+/// Adds the advice for a second network if a server's answer to the broadcast arrives here from one address, and names
+/// another that this machine cannot reach.
+fn with_second_network(finding: Finding, place: &Place, trouble: &Trouble) -> Finding {
+    let is_out_of_reach = matches!(
+        trouble,
+        Trouble::NoAddress | Trouble::Silent | Trouble::Unreachable(_)
+    );
+    match place.answerer() {
+        Some(from) if is_out_of_reach && !place.ips.contains(&from) => Finding {
+            fix: format!(
+                "If this machine reaches that server only at {from}, {ALL_ADDRESSES_FIX} Otherwise: {}",
+                finding.fix
+            ),
+            ..finding
+        },
+        _ => finding,
     }
 }
 
@@ -96,8 +121,9 @@ fn not_listening(survey: &Survey, place: &Place) -> Option<Finding> {
             format!(
                 "The name server at {from} answers broadcasts, but refuses connections at the address that it gives: {label}."
             ),
-            "Start that server with `-n` and an address at which this machine reaches it, and open its TCP port in the \
-             firewall.",
+            format!(
+                "Open that server's TCP port in its firewall. If it is open, {ALL_ADDRESSES_FIX}"
+            ),
         ));
     }
     let local = survey
@@ -106,14 +132,13 @@ fn not_listening(survey: &Survey, place: &Place) -> Option<Finding> {
     let host = match &place.address {
         Address::Tcp { host, .. } => host.as_str(),
         Address::Unix(path) => {
-            let start = format!("start one with `hearthd -u {}`", path.display());
             return Some(Finding::problem(
                 "not_listening",
                 format!(
                     "No name server listens at the unix socket {}.",
                     path.display()
                 ),
-                closed_port_fix(survey, &start),
+                closed_port_fix(survey, place),
             ));
         }
     };
@@ -135,32 +160,64 @@ fn not_listening(survey: &Survey, place: &Place) -> Option<Finding> {
                 format!("{hosts_fix} the name server with `-n {host}`."),
             )
         }
+        _ if has_server_at_other_address(survey, place) => Finding::problem(
+            "not_listening",
+            format!(
+                "{label} refuses connections. A name server runs on that machine, but listens at another of its \
+                 addresses, or its firewall rejects this one."
+            ),
+            format!(
+                "Start no second server. To use the one that runs at this address too, {ALL_ADDRESSES_FIX}"
+            ),
+        ),
         _ => Finding::problem(
             "not_listening",
             format!(
                 "{label} refuses connections: either no name server listens at this address, or a cluster node there \
                  waits for a majority, and keeps its port closed until then."
             ),
-            closed_port_fix(
-                survey,
-                "start one there with `hearthd -n 0.0.0.0`; without `-n`, all Pyro name servers listen on localhost only",
-            ),
+            closed_port_fix(survey, place),
         ),
     })
 }
 
-/// Returns the advice for a closed port at which no node has answered. `start` says how to start a single server.
-fn closed_port_fix(survey: &Survey, start: &str) -> String {
+/// Returns true if the machine of `place` has a name server with the same port, which was found in another way.
+fn has_server_at_other_address(survey: &Survey, place: &Place) -> bool {
+    let mut same_port = survey.places.iter().filter(|it| it.port() == place.port());
+    same_port.any(|other| {
+        let serves_here = other.is_here() && matches!(other.state, State::Serves(_));
+        let is_answerer = |ip: &IpAddr| other.is_from(Source::Broadcast(*ip));
+        (place.is_here() && serves_here) || place.ips.iter().any(is_answerer)
+    })
+}
+
+/// Returns the advice for a closed port at which no node has answered. Starting a server comes last, because that does harm
+/// if a node waits there.
+fn closed_port_fix(survey: &Survey, place: &Place) -> String {
     let node_fix = "If that machine has a cluster node, read its log, and start the nodes that are down. Start no second \
         server: it would take the node's port.";
-    // Beside a cluster, a single server would be a second registry.
-    let has_cluster = survey.has_serving_cluster() || survey.places.iter().any(Place::is_waiting);
-    match has_cluster {
-        true => format!("{node_fix} Otherwise, check the address and the port."),
-        false => format!(
-            "{node_fix} Otherwise, check the address and the port. If you have no name server, {start}."
-        ),
+    if survey.places.iter().any(Place::is_waiting) {
+        return node_fix.to_owned();
     }
+    let (address_fix, options) = match &place.address {
+        Address::Tcp { .. } => (
+            format!(
+                "Otherwise, check the port. If a server runs there at another address, or on localhost only as by \
+                 default, {ALL_ADDRESSES_FIX}"
+            ),
+            "-n 0.0.0.0".to_owned(),
+        ),
+        Address::Unix(path) => (
+            "Otherwise, check the path.".to_owned(),
+            format!("-u {}", path.display()),
+        ),
+    };
+    if survey.has_serving_cluster() {
+        return format!("{node_fix} {address_fix}");
+    }
+    format!(
+        "{node_fix} {address_fix} If you have no name server, start one there with `hearthd {options}`."
+    )
 }
 
 /// Judges a node that runs and keeps its Pyro port closed.
