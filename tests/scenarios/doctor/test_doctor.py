@@ -299,3 +299,17 @@ def test_a_machine_in_a_second_network_is_led_to_a_server_on_all_addresses(lab):
         edit(f"homes/{host}/{host}/hearthd.toml", f'host = "{host}"', 'host = "0.0.0.0"')
     lab.start()
     lab.retry("bench", "nsctl doctor && nsctl -n 192.168.5.1 doctor")
+
+
+@pytest.mark.slow
+def test_the_names_of_dead_machines_are_listed_once_and_by_host(lab, doctor, running):
+    for options, causes in ("", "dead_uri"), ("--health-check tcp --health-interval 0.5", "dead_uri unhealthy_name"):
+        with running(f"hearthd -n beta {options}"):
+            for port, host in enumerate(["alpha", "gamma"] * 2, 1):
+                lab.run("alpha", f"nsctl register n{port} PYRO:object@{host}:{port}")
+            if options:
+                lab.retry("alpha", "test $(nsctl list --health unhealthy | grep -c object@) = 4")
+            doctor(causes)
+            report = lab.run("alpha", "nsctl doctor", 1)
+            assert "\n  alpha: n1, n3" in report and "\n  gamma: n2, n4" in report, report
+            assert report.count("n1") == 1 and report.endswith("1 problem found.\n"), report

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::Serialize;
+use serde_json::{Value as Json, json};
 
 /// The weight of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -17,15 +18,19 @@ pub(super) enum Severity {
 }
 
 /// One finding.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Finding {
     pub(super) severity: Severity,
     /// A word for programs, such as `hmac_key`. It stays the same from version to version.
     pub(super) cause: &'static str,
     /// The fact, in whole sentences.
     pub(super) text: String,
+    /// The lines of a list that follows the text.
+    pub(super) details: Vec<String>,
     /// What to do, in whole sentences.
     pub(super) fix: String,
+    /// True if another finding tells a reader the same. JSON has both, because a script may look for either cause.
+    pub(super) is_redundant: bool,
 }
 
 impl Finding {
@@ -38,7 +43,9 @@ impl Finding {
             severity: Severity::Problem,
             cause,
             text: text.into(),
+            details: Vec::new(),
             fix: fix.into(),
+            is_redundant: false,
         }
     }
 
@@ -66,6 +73,15 @@ impl Finding {
 
     pub(super) fn is_problem(&self) -> bool {
         self.severity == Severity::Problem
+    }
+
+    /// Returns the finding for `-o json`, where the details are a part of the text.
+    pub(super) fn to_json(&self) -> Json {
+        let text = match self.details.is_empty() {
+            true => self.text.clone(),
+            false => format!("{} {}", self.text, self.details.join("; ")),
+        };
+        json!({"severity": self.severity, "cause": self.cause, "text": text, "fix": self.fix})
     }
 }
 

@@ -3,6 +3,7 @@
 //! `survey` and `objects` collect the facts, `diagnosis`, `failover` and `environment` judge them. The texts of the findings
 //! are the documentation of each cause.
 
+mod by_host;
 mod certificates;
 mod diagnosis;
 mod environment;
@@ -197,17 +198,14 @@ fn outcome(survey: &Survey, objects: &[Objects], findings: &[Finding]) -> Outcom
         .iter()
         .map(|(place, state)| format!("{place:width$}  {state}"))
         .collect();
-    for finding in findings {
-        lines.extend([
-            String::new(),
-            finding.to_string(),
-            format!("  -> {}", finding.fix),
-        ]);
+    let shown = findings.iter().filter(|finding| !finding.is_redundant);
+    for finding in shown.clone() {
+        lines.push(String::new());
+        lines.push(finding.to_string());
+        lines.extend(finding.details.iter().map(|line| format!("  {line}")));
+        lines.push(format!("  -> {}", finding.fix));
     }
-    let problem_count = findings
-        .iter()
-        .filter(|finding| finding.is_problem())
-        .count();
+    let problem_count = shown.filter(|finding| finding.is_problem()).count();
     lines.push(String::new());
     lines.push(match problem_count {
         0 => "No problem found.".to_owned(),
@@ -217,6 +215,7 @@ fn outcome(survey: &Survey, objects: &[Objects], findings: &[Finding]) -> Outcom
         .iter()
         .map(|(place, state)| json!({"place": place, "state": state}))
         .collect();
+    let findings: Vec<Json> = findings.iter().map(Finding::to_json).collect();
     Outcome::Report {
         lines,
         json: json!({

@@ -10,9 +10,11 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::by_host::{self, FailedName};
 use super::finding::{Finding, excerpt, some_of};
 use super::hosts::{self, OwnName};
 use super::reported::{LIST_TIMEOUT, Reported, some};
+use crate::nsctl::output::counted;
 
 /// Maximum number of names that are listed. More would take too long, and much memory.
 const NAME_COUNT_MAX: u64 = 200_000;
@@ -61,7 +63,7 @@ pub(super) struct Objects {
     trapped: Vec<String>,
     /// Names of which nobody answers.
     #[serde(skip)]
-    dead: Vec<String>,
+    dead: Vec<FailedName>,
     /// What the name server itself has noticed.
     #[serde(skip)]
     reported: Reported,
@@ -150,7 +152,7 @@ impl Objects {
             } else if trap.is_some_and(|own| own.name.eq_ignore_ascii_case(host)) {
                 self.trapped.push(entry);
             } else {
-                addresses.entry(address).or_default().push(entry);
+                addresses.entry(address).or_default().push(name.clone());
             }
         }
         addresses
@@ -167,13 +169,17 @@ impl Objects {
             while tasks.len() < DIAL_COUNT_AT_ONCE
                 && let Some((address, names)) = waiting.next()
             {
-                tasks.spawn(async move { (answers(&address).await, names) });
+                tasks.spawn(async move { (answers(&address).await, address, names) });
             }
             match timeout_at(deadline, tasks.join_next()).await {
-                Ok(Some(Ok((is_alive, names)))) => {
+                Ok(Some(Ok((is_alive, address, names)))) => {
                     self.checked_count += 1;
                     if !is_alive {
-                        self.dead.extend(names);
+                        self.dead.extend(names.into_iter().map(|name| FailedName {
+                            name,
+                            host: by_host::host_of(&address),
+                            reason: None,
+                        }));
                     }
                 }
                 Ok(Some(Err(_))) => {}
@@ -235,14 +241,20 @@ impl Objects {
                 format!("{} Then start these servers again.", own.fix()),
             ));
         }
-        if let Some((count, names)) = some(&self.dead) {
-            findings.push(Finding::problem(
+        if !self.dead.is_empty() {
+            let count = counted(self.dead.len() as u64, "name");
+            let problem = Finding::problem(
                 "dead_uri",
-                format!("{count} at {server} cannot be reached from this machine. {names}"),
+                format!("{count} at {server} cannot be reached from this machine:"),
                 "Start these programs again, or open their ports in the firewall of their machine. If they are gone \
                  permanently, remove the names with `nsctl remove NAME`; a name server started with PYRO_NS_AUTOCLEAN=5 \
                  does that automatically.",
-            ));
+            );
+            findings.push(Finding {
+                details: by_host::lines(&self.dead),
+                is_redundant: self.reported.are_all_unhealthy(&self.dead),
+                ..problem
+            });
         }
         findings.extend(self.reported.findings(server));
         if let Some(reason) = &self.incomplete {

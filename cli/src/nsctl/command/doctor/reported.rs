@@ -1,12 +1,15 @@
 //! What only the name server knows about its names: the results of its health checks, and the machines that they were
 //! registered from.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hearth_cli::{Address, ConnectOptions, NameHealth, NameServer, Record, RecordQuery};
 use tokio::time::timeout;
 
+use super::by_host::{self, FailedName};
 use super::finding::{Finding, excerpt, some_of};
+use super::survey::address_of;
 use crate::nsctl::output::counted;
 use crate::nsctl::records::{self, is_unsupported};
 
@@ -19,7 +22,7 @@ const SHOWN_COUNT_MAX: usize = 5;
 /// The names that a name server reports. Pyro's servers report none.
 #[derive(Debug, Default)]
 pub(super) struct Reported {
-    unhealthy: Vec<String>,
+    unhealthy: Vec<FailedName>,
     /// Names that another machine has registered with a loopback address.
     loopback: Vec<String>,
     /// The reason why the server has not answered one of the questions.
@@ -33,11 +36,11 @@ impl Reported {
         loopback.is_loopback = true;
         let server = || NameServer::new(address.clone(), options.clone());
         let (unhealthy, loopback) =
-            tokio::join!(names(server(), &unhealthy), names(server(), &loopback));
+            tokio::join!(find(server(), &unhealthy), find(server(), &loopback));
         Self {
             fault: unhealthy.as_ref().and(loopback.as_ref()).err().cloned(),
-            unhealthy: unhealthy.unwrap_or_default(),
-            loopback: loopback.unwrap_or_default(),
+            unhealthy: unhealthy.iter().flatten().map(failed_name).collect(),
+            loopback: loopback.iter().flatten().map(described).collect(),
         }
     }
 
@@ -50,18 +53,29 @@ impl Reported {
         ))
     }
 
+    /// Returns true if the health checks have found each of these names unhealthy.
+    pub(super) fn are_all_unhealthy(&self, names: &[FailedName]) -> bool {
+        let unhealthy: BTreeSet<&str> = self.unhealthy.iter().map(|it| it.name.as_str()).collect();
+        names.iter().all(|it| unhealthy.contains(it.name.as_str()))
+    }
+
     /// Returns the other findings.
     pub(super) fn findings(&self, server: &str) -> impl Iterator<Item = Finding> {
-        let unhealthy = some(&self.unhealthy).map(|(count, names)| {
-            Finding::problem(
+        let unhealthy = (!self.unhealthy.is_empty()).then(|| {
+            let count = counted(self.unhealthy.len() as u64, "name");
+            let problem = Finding::problem(
                 "unhealthy_name",
                 format!(
                     "The health checks of {server} find {count} unhealthy. PYROMETA and other tag queries leave such \
-                     names out, unless all matches are unhealthy. {names}"
+                     names out, unless all matches are unhealthy:"
                 ),
                 "Start these programs again, or let the name server's machines reach their ports. If they are gone \
                  permanently, remove the names. `nsctl list --health unhealthy` lists them all.",
-            )
+            );
+            Finding {
+                details: by_host::lines(&self.unhealthy),
+                ..problem
+            }
         });
         let fault = self.fault.as_ref().map(|fault| {
             Finding::note(
@@ -80,16 +94,25 @@ pub(super) fn some(names: &[String]) -> Option<(String, String)> {
     (!names.is_empty()).then(|| (count, some_of(names, SHOWN_COUNT_MAX)))
 }
 
-/// Returns the names that `query` selects, each with its URI.
-async fn names(mut server: NameServer, query: &RecordQuery) -> Result<Vec<String>, String> {
+/// Returns the records that `query` selects.
+async fn find(mut server: NameServer, query: &RecordQuery) -> Result<Vec<Record>, String> {
     match timeout(LIST_TIMEOUT, records::find(&mut server, query)).await {
-        Ok(Ok(found)) => Ok(found.values().map(described).collect()),
+        Ok(Ok(found)) => Ok(found.into_values().collect()),
         Ok(Err(error)) if is_unsupported(&error) => Ok(Vec::new()),
         Ok(Err(error)) => Err(error.to_string()),
         Err(_) => Err(format!(
             "no result within {} seconds",
             LIST_TIMEOUT.as_secs()
         )),
+    }
+}
+
+fn failed_name(record: &Record) -> FailedName {
+    let host = address_of(&record.uri, 0).map(|address| by_host::host_of(&address));
+    FailedName {
+        name: record.name.clone(),
+        host: host.unwrap_or_else(|| record.uri.clone()),
+        reason: record.health_reason.clone(),
     }
 }
 
