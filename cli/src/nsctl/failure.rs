@@ -1,5 +1,5 @@
 //! The report of a failed command: its exit code and its two lines on standard error. The first
-//! line is that of the original tools; the second says what can be done.
+//! line is that of the original tools; the second says what can be done, unless the first does.
 
 use std::io;
 use std::path::PathBuf;
@@ -22,6 +22,9 @@ pub(crate) const TAKEN_HINT: &str = "`nsctl register --replace` replaces the exi
 const DENIED_HINT: &str = "one of these may help: the server's HMAC key (-k), the cluster key \
     (--cluster-key-file FILE, or --config FILE), -n localhost on the server's machine, or a rule in the server's --access file; \
     `nsctl access check` shows which rule decides";
+
+/// The words by which a denial of `hearthd` names a remedy. A denial by the access rules has none of them.
+const REMEDY_PHRASES: [&str; 2] = ["--cluster-key-file", "so this request needs"];
 
 const WITHOUT_TLS: &str =
     "omit --tls-ca and --tls-cert, also as variables and in the config file, and unset PYRO_SSL";
@@ -188,6 +191,17 @@ impl Failure {
             Self::Bench(_) => "`nsctl help bench` describes the operations and options".into(),
             Self::Explained { hint, .. } | Self::Hinted { hint, .. } => hint.clone(),
         }
+    }
+
+    /// Returns true for a denial in which the server says what it requires. The server knows its own settings, whereas
+    /// [`DENIED_HINT`] would also offer ways that do not work there.
+    pub(crate) fn names_its_remedy(&self) -> bool {
+        let Self::Call(error) = self else {
+            return false;
+        };
+        let text = error.to_string();
+        let is_denial = error.naming_kind() == Some(NamingErrorKind::Denied);
+        is_denial && REMEDY_PHRASES.iter().any(|phrase| text.contains(phrase))
     }
 
     /// The exit code of `nsctl`.
@@ -522,6 +536,21 @@ mod tests {
         ] {
             assert!(hint.contains(way), "{way}: {hint}");
         }
+    }
+
+    #[test]
+    fn a_denial_that_names_its_remedy_needs_no_hint() {
+        let names_remedy = |text: &str| raised(Exception::naming(text)).names_its_remedy();
+        assert!(names_remedy(
+            "denied: a snapshot requires proof of the cluster key (nsctl --cluster-key-file FILE)"
+        ));
+        assert!(names_remedy(
+            "denied: this server has an HMAC key, so this request needs that key (Pyro4)"
+        ));
+        assert!(!names_remedy(
+            "denied: reading names from 10.0.0.1; the access rules of this name server (--access) do not allow it"
+        ));
+        assert!(!names_remedy("unknown name: --cluster-key-file"));
     }
 
     #[test]

@@ -159,7 +159,9 @@ impl Cli {
             Err(Failure::Io(error)) if error.kind() == ErrorKind::BrokenPipe => ExitCode::SUCCESS,
             Err(failure) => {
                 output::error_line(&failure.line());
-                output::error_line(&format!("hint: {}", failure.hint()));
+                if !failure.names_its_remedy() {
+                    output::error_line(&format!("hint: {}", failure.hint()));
+                }
                 ExitCode::from(failure.exit_code())
             }
         }
