@@ -15,7 +15,7 @@ use super::alarms::Topic;
 use super::{Context, ROLE_INTERVAL};
 use crate::config::{HealthCheck, HealthConfig};
 use crate::probe::{CHECK_COUNT_MAX, Outcome, Plan, patiently};
-pub(super) use crate::service::cluster::messages::Doubts;
+pub(super) use crate::service::cluster::messages::Suspects;
 use crate::service::cluster::messages::{Checker, Request, json};
 use crate::service::health::{Address, Health, object_target};
 
@@ -96,14 +96,14 @@ impl Checker for Context {
         json(Settings::of(self))
     }
 
-    fn check(&self, plan: Plan, doubts: Doubts) -> BoxFuture<'_, Vec<u8>> {
-        check(self, plan, doubts).map(json).boxed()
+    fn check(&self, plan: Plan, suspects: Suspects) -> BoxFuture<'_, Vec<u8>> {
+        check(self, plan, suspects).map(json).boxed()
     }
 }
 
-async fn check(context: &Context, mut plan: Plan, mut doubts: Doubts) -> Vec<Outcome> {
+async fn check(context: &Context, mut plan: Plan, mut suspects: Suspects) -> Vec<Outcome> {
     plan.patience = plan.patience.min(HealthConfig::TIMEOUT_MAX);
-    doubts.truncate(DAEMON_COUNT_MAX);
+    suspects.truncate(DAEMON_COUNT_MAX);
     let check = |(address, objects): (Address, BTreeSet<String>)| async move {
         // One slow check must not keep the others from the leader, which waits for twice the patience.
         let report = patiently(
@@ -121,7 +121,7 @@ async fn check(context: &Context, mut plan: Plan, mut doubts: Doubts) -> Vec<Out
         context.count_check(&outcome);
         outcome
     };
-    join_all(doubts.into_iter().map(check)).await
+    join_all(suspects.into_iter().map(check)).await
 }
 
 /// Returns those of `objects` that are marked as missing: a daemon that has not told in time has not brought them back.
@@ -136,7 +136,7 @@ fn still_missing(
 }
 
 /// Lets the other nodes check daemons.
-pub(super) async fn ask_all(context: &Context, plan: Plan, doubts: Doubts) -> Answers {
+pub(super) async fn ask_all(context: &Context, plan: Plan, suspects: Suspects) -> Answers {
     let Some(others) = others(context) else {
         return Answers {
             has_second_voter: true,
@@ -146,7 +146,7 @@ pub(super) async fn ask_all(context: &Context, plan: Plan, doubts: Doubts) -> An
     let (mut asked, learners): (Vec<_>, Vec<_>) = others.into_iter().partition(|it| it.voter);
     let has_second_voter = !asked.is_empty();
     asked.extend(learners.into_iter().take(LEARNER_COUNT_MAX));
-    let (daemon_count, request) = (doubts.len(), &Request::Check(plan, doubts));
+    let (daemon_count, request) = (suspects.len(), &Request::Check(plan, suspects));
     let ask_one = |member: MemberInfo| async move {
         let (outcomes, is_far) = tokio::join!(
             context.service.ask(member.id, request, plan.patience * 2),

@@ -24,7 +24,7 @@ use super::Context;
 use super::alarms::Topic;
 use super::daemon::{DOUBTED_LEN_MAX, Judgement, Opinions, Record};
 use super::marker::Marker;
-use super::members::{self, Answers, Doubts};
+use super::members::{self, Answers, Suspects};
 use super::targets::{self, Daemons, Update};
 use crate::autoclean::Autoclean;
 use crate::probe::{CHECK_COUNT_MAX, FEW, Failure, Finding, Outcome, Plan, Report, Verdict};
@@ -231,7 +231,7 @@ impl<'a> Monitor<'a> {
             .filter(|(_, it)| it.due.is_some_and(|due| due <= began))
             .collect();
         due.sort_unstable_by_key(|(_, daemon)| daemon.due);
-        let (mut groups, mut doubts, mut objects_len) = (Vec::new(), Doubts::new(), 0);
+        let (mut groups, mut suspects, mut objects_len) = (Vec::new(), Suspects::new(), 0);
         let mut places = HashSet::new();
         for (address, daemon) in due {
             if groups.len() + places.len() == count_max {
@@ -245,11 +245,11 @@ impl<'a> Monitor<'a> {
             daemon.record.delegate(&daemon.objects);
             if let Some(objects) = daemon.record.doubts() {
                 let len = objects_len + objects.iter().map(String::len).sum::<usize>();
-                if doubts.len() == members::DAEMON_COUNT_MAX || len > members::OBJECTS_LEN_MAX {
+                if suspects.len() == members::DAEMON_COUNT_MAX || len > members::OBJECTS_LEN_MAX {
                     continue;
                 }
-                (position, objects_len) = (Some(doubts.len()), len);
-                doubts.push((address.clone(), objects.clone()));
+                (position, objects_len) = (Some(suspects.len()), len);
+                suspects.push((address.clone(), objects.clone()));
             }
             (daemon.due, daemon.began) = (None, began);
             groups.push((
@@ -258,7 +258,7 @@ impl<'a> Monitor<'a> {
             ));
         }
         groups.extend(self.take_at(&places, began).map(|group| (group, None)));
-        let question = members::ask_all(context, plan, doubts)
+        let question = members::ask_all(context, plan, suspects)
             .map(Arc::new)
             .boxed()
             .shared();

@@ -213,7 +213,7 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
     };
     let is_direct = |it: &SocketAddr| config.listen.nat.is_none() && !it.ip().is_loopback();
     let client_port = bound.address.filter(is_direct);
-    front.service().set_probe_places(data_dir, client_port);
+    front.service().set_probe_targets(data_dir, client_port);
     front.service().set_directions(directions);
     front.service().set_sources(&config);
     front.service().set_health_check(config.health.check);

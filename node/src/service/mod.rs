@@ -119,8 +119,8 @@ pub(crate) struct Service {
     peer_addr: OnceLock<String>,
     floating: OnceLock<cluster::floating::Floating>,
     probes: cluster::probes::Probes,
-    /// The fault of this node's disk, while no voter is better off.
-    excused: parking_lot::Mutex<Option<hearth_raft::Condition>>,
+    /// The fault of this node's disk that does not keep clients away, because no voter is in a better state.
+    ignored_fault: parking_lot::Mutex<Option<hearth_raft::Condition>>,
     provenance: OnceLock<Provenance>,
     /// True if this node has no access rules, and a voter had some when it was last asked.
     lacks_rules: AtomicBool,
@@ -164,7 +164,7 @@ impl Service {
             peer_addr: OnceLock::new(),
             floating: OnceLock::new(),
             probes: cluster::probes::Probes::default(),
-            excused: None.into(),
+            ignored_fault: None.into(),
             provenance: OnceLock::new(),
             lacks_rules: AtomicBool::new(false),
             machine: OnceLock::new(),

@@ -45,13 +45,14 @@ impl Service {
         caller: &Caller,
         change: ClusterChange,
     ) -> Result<Option<u64>, ServiceError> {
-        let (_, method, node) = parts(&change);
+        let ChangeSummary { method, node, .. } = ChangeSummary::of(&change);
         let node = node.map(|id| id.to_string());
         let call = format!("{method}({})", node.unwrap_or_default());
         let mut audited = self.audited(caller, || AuditRecord::of_cluster(&change));
         let changing = async {
             let deadline = Instant::now() + CHANGE_DEADLINE;
-            // Otherwise the change would wait for the voters, and pass when they return.
+            // Wait until this node knows whether the cluster has access rules. Otherwise it could permit a change that these
+            // forbid, which would take effect when the other voters return.
             while !self.prepare_to_permit(caller).await {
                 if Instant::now() > deadline {
                     let reason = "this node reaches no other voter; nothing was changed";
@@ -119,7 +120,7 @@ impl Service {
         if !may_administer || caller.identity().has_cluster_key || self.lacks_the_clusters_rules() {
             return true;
         }
-        self.look_for_rules().await || self.has_voter_that_never_tells().await
+        self.refresh_lacks_rules().await || self.has_voter_before_0_4().await
     }
 
     fn check_snapshots(&self, caller: &Caller) -> Result<Who, ServiceError> {
@@ -130,19 +131,48 @@ impl Service {
 impl AuditRecord {
     /// Returns a change of the cluster as the audit log shows it.
     pub(crate) fn of_cluster(change: &ClusterChange) -> Self {
-        match parts(change) {
-            (action, _, Some(id)) => Self::new(action).name(&id.to_string()),
-            (action, _, None) => Self::new(action),
+        let summary = ChangeSummary::of(change);
+        let record = Self::new(summary.audit_action);
+        match summary.node {
+            Some(id) => record.name(&id.to_string()),
+            None => record,
         }
     }
 }
 
-/// Returns the names of a change in the audit log and in the node's log, and the node that it is about.
-const fn parts(change: &ClusterChange) -> (&'static str, &'static str, Option<u64>) {
-    match *change {
-        ClusterChange::Reserve { id } => ("add_node", "add", id),
-        ClusterChange::Promote { id } => ("promote_node", "promote", Some(id)),
-        ClusterChange::Remove { id } => ("remove_node", "remove", Some(id)),
-        ClusterChange::TransferLeader { to } => ("transfer_leader", "transfer_leader", to),
+/// A change of the cluster, as the logs name it.
+struct ChangeSummary {
+    /// Its name in the audit log.
+    audit_action: &'static str,
+    /// Its name in the node's log.
+    method: &'static str,
+    /// The node that it is about.
+    node: Option<u64>,
+}
+
+impl ChangeSummary {
+    const fn of(change: &ClusterChange) -> Self {
+        match *change {
+            ClusterChange::Reserve { id } => Self {
+                audit_action: "add_node",
+                method: "add",
+                node: id,
+            },
+            ClusterChange::Promote { id } => Self {
+                audit_action: "promote_node",
+                method: "promote",
+                node: Some(id),
+            },
+            ClusterChange::Remove { id } => Self {
+                audit_action: "remove_node",
+                method: "remove",
+                node: Some(id),
+            },
+            ClusterChange::TransferLeader { to } => Self {
+                audit_action: "transfer_leader",
+                method: "transfer_leader",
+                node: to,
+            },
+        }
     }
 }

@@ -27,9 +27,13 @@ pub(crate) struct Contact {
 impl Reader<'_> {
     /// Returns the first members, voters first.
     pub(crate) async fn contacts(self) -> Vec<Contact> {
-        let (service, request) = (self.service, &Request::Contacts);
-        if let Some(leader) = service.replica.known_leader().filter(|_| !service.votes())
-            && let Ok(Some(contacts)) = service.ask(leader, request, LEADER_TIMEOUT).await
+        let service = self.service;
+        // A learner asks the leader, because it keeps no connections to the other learners.
+        if !service.votes()
+            && let Some(leader) = service.replica.known_leader()
+            && let Ok(Some(contacts)) = service
+                .ask(leader, &Request::Contacts, LEADER_TIMEOUT)
+                .await
         {
             return contacts;
         }

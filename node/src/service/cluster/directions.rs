@@ -28,11 +28,12 @@ impl Directions {
     pub(crate) fn new(config: &NodeConfig, address: &str) -> Self {
         let peers = config.cluster.peers.as_ref();
         let key_file = peers.and_then(|peers| peers.key_file.as_deref());
+        let hmac_key = config.clients.hmac_key.as_ref();
         let mut directions = Self {
             address: address.to_owned(),
             tls_options: Vec::new(),
             cluster_key_file: key_file.map(|file| absolute(file.as_ref())),
-            has_hmac_key: (config.clients.hmac_key.as_ref()).is_some_and(|key| !key.is_empty()),
+            has_hmac_key: hmac_key.is_some_and(|key| !key.is_empty()),
         };
         if let Some(tls) = &config.clients.tls
             && tls.mode() == Mode::Required

@@ -45,8 +45,8 @@ pub(in crate::service) struct Enforced {
     pub(in crate::service) certificate_expires: Option<String>,
 }
 
-/// The members that have told what they enforce.
-pub(in crate::service) type Enforcers = Vec<(MemberInfo, Enforced)>;
+/// The members that have answered, each with its security settings.
+pub(in crate::service) type EnforcedByMember = Vec<(MemberInfo, Enforced)>;
 
 /// A setting in which the members differ.
 #[derive(Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub(in crate::service) struct Difference {
 
 impl Service {
     pub(super) fn enforced(&self) -> Enforced {
-        let (clients, keys) = (&self.config.clients, &self.config.cluster_keys);
+        let clients = &self.config.clients;
         let mut client_tls = match clients.tls.as_ref().map(|tls| tls.mode()) {
             None => "off",
             Some(Mode::Optional) => "optional",
@@ -75,10 +75,12 @@ impl Service {
             client_tls += " with client certificates";
         }
         let cluster_id = self.replica.cluster_id().unwrap_or_default();
-        // From the fallback on, the keys are other encodings of those before it.
-        let (all, fallback) = (keys.all(), keys.fallback());
+        let all = self.config.cluster_keys.all();
+        let fallback = self.config.cluster_keys.fallback();
+        // Leave out the fallback and the keys after it, which are other encodings of those before it.
         let listed = all.iter().take_while(|key| Some(*key) != fallback.as_ref());
         let mut keys: Vec<String> = listed.map(|key| fingerprint(key, &cluster_id)).collect();
+        // Only the first key has a role. Sort the others, so that their order in the file makes no difference.
         keys.get_mut(1..).unwrap_or_default().sort();
         let hmac_key = clients
             .hmac_key
@@ -95,7 +97,10 @@ impl Service {
     }
 
     /// Asks all members what they enforce.
-    pub(in crate::service) async fn enforcers(&self, timeout: Duration) -> Enforcers {
+    pub(in crate::service) async fn enforced_by_member(
+        &self,
+        timeout: Duration,
+    ) -> EnforcedByMember {
         self.ask_each(|_| true, &Request::Enforced, timeout).await
     }
 
@@ -107,67 +112,87 @@ impl Service {
 
     /// Brings [`Self::lacks_the_clusters_rules`] up to date, and logs when it turns true. A voter that does not answer may still
     /// have its rules. Returns false if there are other voters, and none has answered.
-    pub(super) async fn look_for_rules(&self) -> bool {
+    pub(super) async fn refresh_lacks_rules(&self) -> bool {
         if !self.config.clients.access.with(Access::is_built_in) {
             return true;
         }
-        let (count, none) = (self.voters().len(), Access::default().digest());
-        let asked = self.ask_each(|it| it.voter, &Request::Enforced, RULES_TIMEOUT);
-        let told: Enforcers = asked.await;
-        let ruled: Vec<_> = told
+        let voter_count = self.voters().len();
+        let responses: EnforcedByMember = self
+            .ask_each(|member| member.voter, &Request::Enforced, RULES_TIMEOUT)
+            .await;
+        let have_all_answered = responses.len() >= voter_count;
+        let digest_without_rules = Access::default().digest();
+        let voters_with_rules: Vec<&MemberInfo> = responses
             .iter()
-            .filter(|it| it.1.access != none)
-            .map(|it| &it.0)
+            .filter(|(_, enforced)| enforced.access != digest_without_rules)
+            .map(|(voter, _)| voter)
             .collect();
-        if ruled.is_empty() {
-            self.lacks_rules
-                .fetch_and(told.len() < count, Ordering::Relaxed);
-        } else if !self.lacks_rules.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                "this node has no access rules, unlike {}: its clients may read and change all names, and only the cluster \
-                 key gives administrator rights here. Give it the cluster's access.toml with the setting access, and restart it",
-                labels(&ruled)
-            );
+        if !voters_with_rules.is_empty() {
+            let was_known = self.lacks_rules.swap(true, Ordering::Relaxed);
+            if !was_known {
+                tracing::warn!(
+                    "this node has no access rules, unlike {}: its clients may read and change all names, and only the cluster \
+                     key gives administrator rights here. Give it the cluster's access.toml with the setting access, and restart it",
+                    labels(&voters_with_rules)
+                );
+            }
+        } else if have_all_answered {
+            self.lacks_rules.store(false, Ordering::Relaxed);
         }
-        told.len() == count || told.iter().any(|it| it.0.id != self.replica.node_id())
+        let own_id = self.replica.node_id();
+        let has_another_answered = responses.iter().any(|(voter, _)| voter.id != own_id);
+        responses.len() == voter_count || has_another_answered
     }
 
     /// Returns true if a voter runs a release that does not know [`Request::Enforced`]. Those before 0.4.0 all call themselves 0.1.0.
-    pub(super) async fn has_voter_that_never_tells(&self) -> bool {
-        let voters = self.voters().into_iter();
-        let reports =
-            join_all(voters.map(|it| self.replica.member_report(it.id, RULES_TIMEOUT))).await;
-        reports.iter().flatten().any(|it| it.version == "0.1.0")
+    pub(super) async fn has_voter_before_0_4(&self) -> bool {
+        let requests = self
+            .voters()
+            .into_iter()
+            .map(|voter| self.replica.member_report(voter.id, RULES_TIMEOUT));
+        let reports = join_all(requests).await;
+        reports
+            .iter()
+            .flatten()
+            .any(|report| report.version == "0.1.0")
     }
 
     /// Keeps the metric of differing members up to date while this node votes, and logs each new difference.
     pub(crate) async fn compare_members(&self) -> Infallible {
-        let mut known = Vec::new();
+        let mut previous = Vec::new();
         loop {
-            self.look_for_rules().await;
+            self.refresh_lacks_rules().await;
             tokio::time::sleep(COMPARE_INTERVAL).await;
-            let found = match self.votes() {
-                true => differences(&self.enforcers(COMPARE_INTERVAL).await),
-                false => Vec::new(),
+            let current = if self.votes() {
+                differences(&self.enforced_by_member(COMPARE_INTERVAL).await)
+            } else {
+                Vec::new()
             };
-            for new in found.iter().filter(|it| !known.contains(*it)) {
-                tracing::warn!("{}", new.alarm);
+            for difference in &current {
+                if !previous.contains(difference) {
+                    tracing::warn!("{}", difference.alarm);
+                }
             }
-            let series = found.iter().flat_map(|difference| {
-                let hosts = difference
-                    .members
-                    .iter()
-                    .map(|it| hearth_net::host_of(&it.peer_addr));
-                hosts.map(|host| (difference.setting, host.escape_debug().to_string()))
+            let series = current.iter().flat_map(|difference| {
+                difference.members.iter().map(|member| {
+                    let host = hearth_net::host_of(&member.peer_addr);
+                    (difference.setting, host.escape_debug().to_string())
+                })
             });
             *self.metrics.differing.lock() = series.collect();
-            known = found;
+            previous = current;
         }
     }
 }
 
+/// The members that have the same value of a setting.
+struct Group<'a> {
+    value: String,
+    members: Vec<&'a MemberInfo>,
+}
+
 /// Returns the settings in which members differ.
-pub(in crate::service) fn differences(all: &Enforcers) -> Vec<Difference> {
+pub(in crate::service) fn differences(all: &EnforcedByMember) -> Vec<Difference> {
     const COPY: &str = "Give each host the same file; `nsctl cluster verify DIR` prints the steps";
     const RESTART: &str =
         "Restart each node with the same settings; `nsctl cluster verify DIR` prints the steps";
@@ -182,48 +207,61 @@ pub(in crate::service) fn differences(all: &Enforcers) -> Vec<Difference> {
         ("cluster_keys", "the cluster keys differ", keys, COPY),
         ("hmac_key", "the HMAC key differs", hmac_keys, RESTART),
     ] {
-        let [odd @ .., second, largest] = groups.as_slice() else {
+        let [.., second_largest, largest] = groups.as_slice() else {
             continue;
         };
-        let is_tie = second.1.len() == largest.1.len();
-        let odd = odd.iter().chain([second]).chain(is_tie.then_some(largest));
-        let with = |who: String, value: &str| match setting {
+        // The largest group is taken to be right, and is only counted. In a tie, all members are named.
+        let is_tie = second_largest.members.len() == largest.members.len();
+        let named_count = if is_tie {
+            groups.len()
+        } else {
+            groups.len() - 1
+        };
+        let named_groups = &groups[..named_count];
+        let describe = |who: String, value: &str| match setting {
             "client_tls" => format!("{who} with TLS {value}"),
             "hmac_key" if value.is_empty() => format!("{who} without one"),
             _ => who,
         };
-        let mut sides: Vec<_> = odd
-            .clone()
-            .map(|(value, group)| with(labels(group), value))
+        let mut sides: Vec<String> = named_groups
+            .iter()
+            .map(|group| describe(labels(&group.members), &group.value))
             .collect();
         if !is_tie {
-            sides.push(with(
-                format!("the other {} members", largest.1.len()),
-                &largest.0,
-            ));
+            let who = format!("the other {} members", largest.members.len());
+            sides.push(describe(who, &largest.value));
         }
         found.push(Difference {
             setting,
-            members: odd.flat_map(|(_, group)| group).copied().cloned().collect(),
+            members: named_groups
+                .iter()
+                .flat_map(|group| &group.members)
+                .copied()
+                .cloned()
+                .collect(),
             alarm: format!("{subject} between {}. {advice}", sides.join(" and ")),
         });
     }
     found
 }
 
-/// Groups the members by a value, the largest group last, without those that tell none. The order tells nothing about the values.
-fn groups(
-    all: &Enforcers,
-    value: fn(&Enforced) -> Option<String>,
-) -> Vec<(String, Vec<&MemberInfo>)> {
-    let mut groups = BTreeMap::<_, Vec<_>>::new();
+/// Groups the members by a value, the largest group last, and leaves out those that report none. Groups of one size are
+/// sorted by id and not by value, so that an alarm reveals nothing about the fingerprints of keys.
+fn groups(all: &EnforcedByMember, value_of: fn(&Enforced) -> Option<String>) -> Vec<Group<'_>> {
+    let mut members_by_value = BTreeMap::<_, Vec<_>>::new();
     for (member, enforced) in all {
-        if let Some(value) = value(enforced) {
-            groups.entry(value).or_default().push(member);
+        if let Some(value) = value_of(enforced) {
+            members_by_value.entry(value).or_default().push(member);
         }
     }
-    let mut groups = Vec::from_iter(groups);
-    groups.sort_by_key(|(_, group)| (group.len(), group.first().map(|it| it.id)));
+    let mut groups: Vec<Group<'_>> = members_by_value
+        .into_iter()
+        .map(|(value, members)| Group { value, members })
+        .collect();
+    groups.sort_by_key(|group| {
+        let first_id = group.members.first().map(|member| member.id);
+        (group.members.len(), first_id)
+    });
     groups
 }
 
@@ -275,13 +313,15 @@ mod tests {
         let found = differences(&(1..).zip(settings).map(member).collect());
         found
             .iter()
-            .filter_map(|it| Some(it.alarm.split_once(". ")?.0.to_owned()))
+            .filter_map(|difference| difference.alarm.split_once(". "))
+            .map(|(first_sentence, _)| first_sentence.to_owned())
             .collect()
     }
 
     #[test]
-    fn the_minority_is_named_and_in_a_tie_everyone() {
-        let (usual, strict) = (["a", "off", "old new"], ["b", "off", "old new"]);
+    fn a_difference_names_the_minority_or_in_a_tie_all_members() {
+        let usual = ["a", "off", "old new"];
+        let strict = ["b", "off", "old new"];
         assert!(alarms(&[usual; 4]).is_empty());
         assert_eq!(
             alarms(&[usual, strict, usual, strict]),

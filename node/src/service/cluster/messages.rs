@@ -1,6 +1,6 @@
 //! The requests between nodes that the peer protocol carries without a number, and their dispatcher.
 //!
-//! Responses are in JSON, unless a request says otherwise. Their keys are only ever added. A node that is stopping, or does not
+//! ProbeResultsByVoter are in JSON, unless a request says otherwise. Their keys are only ever added. A node that is stopping, or does not
 //! know a request, gives an empty response.
 
 use std::collections::BTreeSet;
@@ -17,8 +17,8 @@ use crate::config::HealthCheck;
 use crate::service::Service;
 use crate::service::health::{Address, Plan};
 
-/// Daemons, each with the objects in doubt.
-pub(crate) type Doubts = Vec<(Address, BTreeSet<String>)>;
+/// Daemons for a member to check, each with the objects that the leader suspects to be gone.
+pub(crate) type Suspects = Vec<(Address, BTreeSet<String>)>;
 
 /// The response that refuses a [`Request::Reserve`].
 pub(in crate::service) const NO: &[u8] = b"no";
@@ -36,9 +36,10 @@ pub(crate) enum Request {
     /// From a learner to its leader, which has a link to each member.
     Contacts,
     Transfers,
-    /// Makes the probes that are due.
+    /// Runs the probes that are due, and asks for the results of all.
     #[serde(rename = "Trials")]
     Probes,
+    /// Asks for the address at which the member's name service listens.
     #[serde(rename = "ClientPort")]
     ClientPort,
     /// Announces a probe from this source. The response is true if it will be recognised.
@@ -53,8 +54,9 @@ pub(crate) enum Request {
     /// Asks for the settings of health checks. Has the sender's check if it leads.
     #[serde(rename = "Settings")]
     CheckSettings(Option<HealthCheck>),
+    /// Asks for a second opinion on daemons that have failed the leader's check.
     #[serde(rename = "Check")]
-    Check(Plan, Doubts),
+    Check(Plan, Suspects),
     /// Asks how much of the log the member had applied this long ago.
     #[serde(rename = "Cutoff")]
     Cutoff(Duration),
@@ -69,15 +71,20 @@ impl Request {
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
-        let word = value::StrDeserializer::<value::Error>::new(str::from_utf8(bytes).ok()?);
-        (serde_json::from_slice(bytes).ok()).or_else(|| Self::deserialize(word).ok())
+        let text = str::from_utf8(bytes).ok()?;
+        if let Ok(request) = serde_json::from_str(text) {
+            return Some(request);
+        }
+        // It is not JSON, so it may be a name without its quotes.
+        let name = value::StrDeserializer::<value::Error>::new(text);
+        Self::deserialize(name).ok()
     }
 }
 
 /// The checker of daemons, which is built on the service.
 pub(crate) trait Checker: Sync {
-    fn settings(&self, leaders: Option<HealthCheck>) -> Vec<u8>;
-    fn check(&self, plan: Plan, doubts: Doubts) -> BoxFuture<'_, Vec<u8>>;
+    fn settings(&self, leaders_check: Option<HealthCheck>) -> Vec<u8>;
+    fn check(&self, plan: Plan, suspects: Suspects) -> BoxFuture<'_, Vec<u8>>;
 }
 
 pub(crate) fn json(message: impl Serialize) -> Vec<u8> {
@@ -86,31 +93,40 @@ pub(crate) fn json(message: impl Serialize) -> Vec<u8> {
 
 /// Finds a member's response in the result of [`Service::ask_each`].
 pub(super) fn response_of<T>(all: &[(MemberInfo, T)], id: u64) -> Option<&T> {
-    all.iter().find(|it| it.0.id == id).map(|it| &it.1)
+    let (_, response) = all.iter().find(|(member, _)| member.id == id)?;
+    Some(response)
 }
 
 impl Service {
     /// Returns the response to a request; `None` stands for the empty one.
-    pub(crate) async fn respond(&self, to: &[u8], by: Option<&dyn Checker>) -> Option<Vec<u8>> {
-        Some(match Request::decode(to)? {
+    pub(crate) async fn respond(
+        &self,
+        request: &[u8],
+        checker: Option<&dyn Checker>,
+    ) -> Option<Vec<u8>> {
+        Some(match Request::decode(request)? {
             Request::LoopbackNotes => self.loopback_notes().into(),
             Request::Enforced => json(self.enforced()),
             Request::Running => json(self.running().await),
             Request::Floating => json(self.floating_report()),
             Request::Contacts => json(self.own_contacts().await),
             Request::Transfers => json(self.own_transfers()),
-            Request::Probes => json(self.own_facts().await),
+            Request::Probes => json(self.own_probe_results().await),
             Request::ClientPort => json(self.probes.client_port.get()),
             Request::Expect(source) => json(self.expect_probe(source)),
             Request::Reserve(name, lease, length) => {
-                (self.reserve(name, lease, length) == Ok(false)).then_some(NO.into())?
+                match self.reserve(name, lease, length) {
+                    Ok(false) => NO.into(),
+                    // An empty response grants the reservation, as in earlier releases.
+                    Ok(true) | Err(_) => return None,
+                }
             }
             Request::EndGranting(name, lease, length) => {
                 self.end_granting(&name, lease, length);
                 return None;
             }
-            Request::CheckSettings(leaders) => by?.settings(leaders),
-            Request::Check(plan, doubts) => by?.check(plan, doubts).await,
+            Request::CheckSettings(leaders_check) => checker?.settings(leaders_check),
+            Request::Check(plan, suspects) => checker?.check(plan, suspects).await,
             Request::Cutoff(age) => json(self.timeline.cutoff(age)),
         })
     }
@@ -141,9 +157,17 @@ impl Service {
     ) -> Vec<(MemberInfo, T)> {
         let mut members = self.replica.members().unwrap_or_default();
         members.retain(is_asked);
-        let responses = join_all(members.iter().map(|it| self.ask(it.id, request, timeout))).await;
-        let all = members.into_iter().zip(responses);
-        Vec::from_iter(all.filter_map(|(member, response)| Some((member, response.ok()??))))
+        let requests = members
+            .iter()
+            .map(|member| self.ask(member.id, request, timeout));
+        let results = join_all(requests).await;
+        let mut responses = Vec::new();
+        for (member, result) in members.into_iter().zip(results) {
+            if let Ok(Some(response)) = result {
+                responses.push((member, response));
+            }
+        }
+        responses
     }
 }
 

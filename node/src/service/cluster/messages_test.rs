@@ -8,13 +8,14 @@ use crate::service::watch::timeline::Cutoff;
 
 #[test]
 fn each_request_keeps_its_bytes() {
-    let (name, second) = (|| "a".parse().unwrap(), Duration::from_secs(1));
+    let name = || "a".parse().unwrap();
+    let second = Duration::from_secs(1);
     let plan = Plan {
         shakes_hands: true,
         patience: second,
         is_spread: false,
     };
-    let doubts = vec![(Address::Tcp("h".into(), 7), ["o".to_owned()].into())];
+    let suspects = vec![(Address::Tcp("h".into(), 7), ["o".to_owned()].into())];
     for (request, bytes) in [
         (Request::LoopbackNotes, "loopback 1"),
         (Request::Enforced, "enforced"),
@@ -46,7 +47,7 @@ fn each_request_keeps_its_bytes() {
             r#"{"Settings":"Tcp"}"#,
         ),
         (
-            Request::Check(plan, doubts),
+            Request::Check(plan, suspects),
             r#"{"Check":[{"shakes_hands":true,"patience":{"secs":1,"nanos":0},"is_spread":false},[[{"Tcp":["h",7]},["o"]]]]}"#,
         ),
     ] {

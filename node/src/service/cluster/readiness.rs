@@ -1,4 +1,4 @@
-//! What follows from this node's conditions, given its read mode.
+//! Decides from this node's conditions and read mode whether clients should be sent to it, and watches its disk.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -6,6 +6,7 @@ use std::time::Duration;
 use hearth_raft::Condition::{self, DiskFull, DiskHung, DiskNearlyFull};
 use hearth_raft::Conditions;
 
+use super::health_status::serves_linearizable_reads;
 use crate::config::ReadMode;
 use crate::service::Service;
 
@@ -18,29 +19,36 @@ impl Service {
         conditions.serves_clients(self.read_mode() != ReadMode::Linearizable)
     }
 
-    /// Returns the conditions, without a fault of the disk if clients have no better node than this one.
+    /// Returns the conditions, but leaves a fault of the disk out if no voter is in a better state. Clients would otherwise
+    /// be sent to no node at all.
     pub(crate) fn conditions_as_last_resort(&self) -> Conditions {
-        let (mut conditions, excused) = (self.replica.conditions(), *self.excused.lock());
-        conditions.0.retain(|it| Some(*it) != excused);
-        conditions
+        let Conditions(mut conditions) = self.replica.conditions();
+        let ignored_fault = *self.ignored_fault.lock();
+        conditions.retain(|condition| Some(*condition) != ignored_fault);
+        Conditions(conditions)
     }
 
-    /// Finds that fault. A leader needs no sync for a lookup, and a node without space is better for the floating address
-    /// than one that serves nothing.
-    async fn find_excused(&self) -> Option<Condition> {
-        let (replica, fault) = (&self.replica, *self.replica.conditions().0.first()?);
+    /// Asks the voters, and returns the fault that [`Self::conditions_as_last_resort`] is to leave out.
+    async fn find_ignored_fault(&self) -> Option<Condition> {
+        let Conditions(own_conditions) = self.replica.conditions();
+        // The first condition is the cause of the others.
+        let fault = *own_conditions.first()?;
+        let is_leader = self.replica.known_leader() == Some(self.replica.node_id());
+        let has_floating_address = self.floating.get().is_some();
         let is_better: fn(&Conditions) -> bool = match fault {
-            DiskHung if replica.known_leader()? == replica.node_id() => {
-                |it| it.serves_clients(false)
-            }
-            DiskFull | DiskNearlyFull if self.floating.get().is_some() => {
-                Conditions::can_take_writes
-            }
+            // A leader needs no sync for a lookup, so it stays in service unless another voter is ready.
+            DiskHung if is_leader => serves_linearizable_reads,
+            // A node without space still answers lookups, so it attracts the address unless another voter takes writes.
+            DiskFull | DiskNearlyFull if has_floating_address => Conditions::can_take_writes,
             _ => return None,
         };
-        let (_, all) = replica.survey(POLL_INTERVAL).await.ok()?;
-        let mut voters = self.voters().into_iter().filter_map(|it| all.get(&it.id));
-        (!voters.any(is_better)).then_some(fault)
+        let (_, conditions_by_id) = self.replica.survey(POLL_INTERVAL).await.ok()?;
+        let has_better_voter = self
+            .voters()
+            .iter()
+            .filter_map(|voter| conditions_by_id.get(&voter.id))
+            .any(is_better);
+        (!has_better_voter).then_some(fault)
     }
 
     /// Logs when the disk fails and recovers, and keeps [`Self::conditions_as_last_resort`] up to date.
@@ -58,8 +66,8 @@ impl Service {
                 _ => {}
             }
             had_failed = fault.is_some();
-            let excused = self.find_excused().await;
-            *self.excused.lock() = excused;
+            let ignored_fault = self.find_ignored_fault().await;
+            *self.ignored_fault.lock() = ignored_fault;
         }
     }
 }

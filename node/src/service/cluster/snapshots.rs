@@ -24,7 +24,7 @@ const IDLE_DURATION_MAX: Duration = Duration::from_secs(60);
 /// The longest time that a download may take in total.
 const DURATION_MAX: Duration = Duration::from_secs(3600);
 /// Interval at which a download is checked for these two limits.
-const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// All downloads in progress.
 #[derive(Debug, Default)]
@@ -130,7 +130,7 @@ impl Sending {
 
 async fn drop_forgotten(snapshots: Weak<Snapshots>, id: String) {
     loop {
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let is_there = snapshots
             .upgrade()
             .is_some_and(|snapshots| snapshots.keep(&id, Instant::now()));

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use futures::future::OptionFuture;
-use hearth_raft::{Condition::DiskHung, MemberInfo, MemberStatus};
+use hearth_raft::{Condition::DiskHung, Conditions, MemberInfo, MemberStatus};
 use hearth_settings::running::Running;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -21,7 +21,7 @@ use crate::service::{Directions, Reader, ServiceError};
 /// The longest time that each of the other nodes may take to report its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time for which a report is used again. It asks all nodes.
+/// The time for which a survey is cached, because each one asks all nodes.
 const REPORT_DURATION_MAX: Duration = Duration::from_millis(500);
 
 /// The nodes of the cluster
@@ -119,7 +119,10 @@ impl Reader<'_> {
     /// Asks all nodes for their status.
     pub(crate) async fn status(self) -> Result<Status, ServiceError> {
         let shows_keys = self.caller.identity().has_cluster_key;
-        let running = (self.service).ask_each(|_| shows_keys, &Request::Running, STATUS_TIMEOUT);
+        // Only a caller with a cluster key may see the members' settings. For others, nobody is asked.
+        let running = self
+            .service
+            .ask_each(|_| shows_keys, &Request::Running, STATUS_TIMEOUT);
         let (survey, running) = tokio::join!(self.ask_all(false), running);
         let mut status = Status::new(&survey?, self.service.health_summary(), shows_keys);
         for member in &mut status.members {
@@ -128,18 +131,23 @@ impl Reader<'_> {
         Ok(status)
     }
 
-    /// Asks all nodes for their status, and judges it.
+    /// Asks all nodes for their status, and returns the health of the cluster.
     pub(crate) async fn health(self) -> Result<Health, ServiceError> {
-        Ok(self.ask_all(true).await?.health(&self.service.reads))
+        let survey = self.ask_all(true).await?;
+        Ok(survey.health(&self.service.reads))
     }
 
-    /// Returns the health status for the metrics. A learner has none, because there may be a hundred of them to ask all others.
+    /// Returns the health status for the metrics. A learner has none: a hundred learners that each ask all members
+    /// at each scrape would cost too much.
     pub(in crate::service) async fn voters_health(self) -> Option<Health> {
-        let service = Some(self.service).filter(|it| it.votes())?;
-        Some(self.shared_survey().await.ok()?.health(&service.reads))
+        if !self.service.votes() {
+            return None;
+        }
+        let survey = self.shared_survey().await.ok()?;
+        Some(survey.health(&self.service.reads))
     }
 
-    /// Requests that come at about the same time share the answers of the nodes.
+    /// Returns a cached survey if there is a recent one, so that concurrent requests ask the nodes only once.
     async fn shared_survey(self) -> Result<Survey, ServiceError> {
         let mut last = self.service.report.lock().await;
         match &*last {
@@ -154,7 +162,8 @@ impl Reader<'_> {
 
     /// Returns status and health together, for pages that ask again and again.
     pub(crate) async fn report(self) -> Result<ClusterReport, ServiceError> {
-        let (service, replica) = (self.service, &self.service.replica);
+        let service = self.service;
+        let replica = &service.replica;
         let survey = self.shared_survey().await?;
         let status = Status::new(&survey, service.health_summary(), false);
         Ok(ClusterReport {
@@ -173,36 +182,41 @@ impl Reader<'_> {
         })
     }
 
+    /// Asks all members for what the status needs, and if `with_probes` also for the results of their probes.
     async fn ask_all(self, with_probes: bool) -> Result<Survey, ServiceError> {
-        let probes = with_probes.then(|| self.service.probe_facts(STATUS_TIMEOUT));
-        let (status, enforcers, mut floating, probes) = tokio::join!(
-            self.service.replica.survey(STATUS_TIMEOUT),
-            self.service.enforcers(STATUS_TIMEOUT),
+        let replica = &self.service.replica;
+        let probes = with_probes.then(|| self.service.collect_probe_results(STATUS_TIMEOUT));
+        let (reports, enforced_by_member, mut floating, probes) = tokio::join!(
+            replica.survey(STATUS_TIMEOUT),
+            self.service.enforced_by_member(STATUS_TIMEOUT),
             self.service.floating_reports(STATUS_TIMEOUT),
             OptionFuture::from(probes)
         );
+        let (status, mut conditions) = reports?;
         let probes = probes.unwrap_or_default();
-        // These reports are later, and have the attempts that the question has caused.
+        // Prefer the report that came with the results of the probes. It includes the attempts that this request has started.
         for (member, report) in &mut floating {
-            let facts = probes.get(&member.id).and_then(Option::as_ref);
-            if let Some(later) = facts.and_then(|it| it.floating.as_ref()) {
-                report.clone_from(later);
+            if let Some(Some(results)) = probes.get(&member.id)
+                && let Some(newer_report) = &results.floating
+            {
+                report.clone_from(newer_report);
             }
         }
-        let ((status, mut conditions), replica) = (status?, &self.service.replica);
-        // Silent members may have taken seconds.
+        // Read this node's conditions again, because the wait for silent members may have taken seconds.
         conditions.insert(replica.node_id(), replica.conditions());
-        // The report of 0.6.0 does not tell of a hung disk.
-        for (id, conditions) in &mut conditions {
-            if let Some(Some(facts)) = probes.get(id) {
-                conditions.0.extend(facts.disk.error().and(Some(DiskHung)));
+        // A node of 0.6.0 reports no conditions, so take a hung disk from its probe.
+        for (id, Conditions(member_conditions)) in &mut conditions {
+            if let Some(Some(results)) = probes.get(id)
+                && results.disk.error().is_some()
+            {
+                member_conditions.push(DiskHung);
             }
         }
         let mut survey = Survey {
             transfers: [].into(),
             status,
             conditions,
-            enforcers,
+            enforced_by_member,
             floating,
             probes,
         };
@@ -230,17 +244,22 @@ impl Status {
 
 impl Member {
     fn new(status: MemberStatus, survey: &Survey, shows_keys: bool) -> Self {
-        let (id, ready) = (status.member.id, survey.is_ready(&status.member));
-        let mut enforces = response_of(&survey.enforcers, id).cloned();
-        if let Some(enforced) = enforces.as_mut().filter(|_| !shows_keys) {
+        let id = status.member.id;
+        let ready = survey.is_ready(&status.member);
+        let mut enforces = response_of(&survey.enforced_by_member, id).cloned();
+        if !shows_keys && let Some(enforced) = &mut enforces {
             enforced.keys.clear();
             enforced.hmac_key = None;
         }
-        let floating = response_of(&survey.floating, id).map(|it| FloatingAddress {
-            address: it.address.ip().to_string(),
-            held: it.is_held,
-            checked: it.is_checked,
-            file: (it.tried.is_some()).then(|| it.file.clone().unwrap_or_default()),
+        let floating = response_of(&survey.floating, id).map(|report| {
+            // The digest came with the same release as the probes.
+            let knows_digests = report.probes.is_some();
+            FloatingAddress {
+                address: report.address.ip().to_string(),
+                held: report.is_held,
+                checked: report.is_checked,
+                file: knows_digests.then(|| report.file.clone().unwrap_or_default()),
+            }
         });
         let report = status.report.as_ref();
         let ns_addr = report.map(|report| ns_addr(&status.member, report));
@@ -275,13 +294,17 @@ impl Member {
 
 #[cfg(test)]
 mod tests {
-    use hearth_raft::{ClusterStatus, Condition, Conditions, NodeReport};
+    use hearth_raft::{ClusterStatus, Condition, NodeReport};
     use serde_json::{Value, json};
 
     use super::*;
     use crate::service::cluster::health_status::tests::{member_of, report};
-    use crate::service::cluster::probes::{Facts, Outcome};
+    use crate::service::cluster::probes::{Outcome, ProbeResults};
     use crate::service::names::reads::ReadPolicy;
+
+    fn unless_ready(ready: bool, condition: Condition) -> Conditions {
+        Conditions(if ready { Vec::new() } else { vec![condition] })
+    }
 
     /// Returns a survey in which all members enforce the same, and all probes have passed.
     fn survey(status: &ClusterStatus) -> Survey {
@@ -292,30 +315,25 @@ mod tests {
             hmac_key: Some("h".into()),
             certificate_expires: None,
         };
-        let enforcers = status
+        let enforced_by_member = status
             .members
             .iter()
             .map(|it| (it.member.clone(), same.clone()));
         let ids = || status.members.iter().map(|it| it.member.id);
-        let facts = Facts {
+        let results = ProbeResults {
             disk: Outcome::Passed,
             peers: ids().map(|id| (id, Outcome::Passed)).collect(),
-            ..Facts::default()
+            ..ProbeResults::default()
         };
         Survey {
-            probes: ids().map(|id| (id, Some(facts.clone()))).collect(),
-            enforcers: enforcers.collect(),
+            probes: ids().map(|id| (id, Some(results.clone()))).collect(),
+            enforced_by_member: enforced_by_member.collect(),
             floating: Vec::new(),
             conditions: status
                 .members
                 .iter()
                 .filter_map(|it| it.report.as_ref())
-                .map(|it| {
-                    (
-                        it.id,
-                        Conditions(Vec::from_iter((!it.ready).then_some(Condition::Behind))),
-                    )
-                })
+                .map(|report| (report.id, unless_ready(report.ready, Condition::Behind)))
                 .collect(),
             transfers: [].into(),
             status: status.clone(),
@@ -324,10 +342,9 @@ mod tests {
 
     fn health(status: &ClusterStatus, ready: bool, reads: &ReadPolicy) -> Health {
         let mut survey = survey(status);
-        survey.conditions.insert(
-            1,
-            Conditions(Vec::from_iter((!ready).then_some(Condition::CutOff))),
-        );
+        survey
+            .conditions
+            .insert(1, unless_ready(ready, Condition::CutOff));
         survey.health(reads)
     }
 
@@ -352,11 +369,8 @@ mod tests {
         let status = Status::new(&survey, HealthSummary::default(), false);
         let received = status.members.iter().map(|it| it.received_bytes);
         assert_eq!(Vec::from_iter(received), [None, None, Some(180_500)]);
-        let reason = json!(survey.health(&ReadPolicy::new(
-            crate::config::ReadMode::Linearizable,
-            Duration::ZERO
-        )))["reason"]
-            .to_string();
+        let reads = ReadPolicy::new(crate::config::ReadMode::Linearizable, Duration::ZERO);
+        let reason = json!(survey.health(&reads))["reason"].to_string();
         assert!(
             reason.contains("it has received 180 kB") && !reason.contains("does not answer"),
             "{reason}"
@@ -364,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_says_all_and_leaves_out_what_is_not_known() {
+    fn a_status_has_each_members_report_and_nulls_for_a_silent_member() {
         let members = vec![
             MemberStatus {
                 member: member_of(1),
@@ -462,7 +476,7 @@ mod tests {
             Value::Bool(true)
         );
         let mut odd = survey(&status);
-        odd.enforcers.clear();
+        odd.enforced_by_member.clear();
         odd.status.members[0].member.voter = false;
         odd.status.members[0].report = Some(NodeReport {
             ready: false,

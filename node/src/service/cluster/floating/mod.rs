@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 pub(crate) use self::tracker::Tracker;
 use super::messages::Request;
-use super::probes::AddressFacts;
+use super::probes::AddressProbeResults;
 use crate::service::{Peer, Service};
 use crate::settings::floating::{Interfaces, Misplaced};
 
@@ -26,31 +26,33 @@ pub(in crate::service) const GRACE: Duration = Duration::from_secs(10);
 /// Maximum length of the digest of a `keepalived.conf`.
 const DIGEST_LEN_MAX: usize = 64;
 
-/// Interval at which a stopping node looks whether the address has left.
+/// Interval at which a stopping node checks whether the address has left.
 const LEAVE_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What a voter tells about its floating address.
+/// A voter's report on its floating address. Nodes exchange this as JSON, so its keys must stay.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::service) struct Report {
     pub(in crate::service) address: SocketAddr,
+    /// True if the voter's machine has the address now.
     pub(in crate::service) is_held: bool,
-    /// True if keepalived has lately asked the node about this address.
+    /// True if a health check of keepalived has asked the node about this address within [`GRACE`].
     pub(in crate::service) is_checked: bool,
+    /// True if the node is stopping.
     is_leaving: bool,
     /// True if the node has seen no holder for [`GRACE`].
     pub(in crate::service) is_abandoned: bool,
-    /// True if it has seen several for as long.
+    /// True if the node has seen several holders for [`GRACE`].
     #[serde(default)]
     pub(in crate::service) is_disputed: bool,
     /// True if keepalived has not asked yet, and the node has started too recently to tell that it will not.
     #[serde(default)]
     pub(in crate::service) is_starting: bool,
-    /// The digest of the `keepalived.conf` whose checks have lately asked, if they tell it.
+    /// The digest of the `keepalived.conf` in use, if the recent checks of keepalived have sent one.
     #[serde(default)]
     pub(in crate::service) file: Option<String>,
-    /// `None` from a release without probes.
-    #[serde(default)]
-    pub(in crate::service) tried: Option<AddressFacts>,
+    /// The results of the node's probes of the address. `None` from a release without probes.
+    #[serde(default, rename = "tried")]
+    pub(in crate::service) probes: Option<AddressProbeResults>,
 }
 
 /// The holder of the address, as far as it decides this node's probes.
@@ -58,12 +60,12 @@ pub(in crate::service) struct Report {
 pub(super) enum Holder {
     Nobody,
     Another(u64),
-    /// This node, several nodes, or one that is not known.
+    /// This node holds it, several nodes do, or the holder is not known yet.
     #[default]
-    NotToBeTried,
+    NothingToProbe,
 }
 
-/// The voters that have a floating address.
+/// The voters that have a floating address, each with its report.
 pub(in crate::service) type Reports = Vec<(MemberInfo, Report)>;
 
 /// The floating address in this node's settings.
@@ -82,19 +84,26 @@ struct State {
     /// Its subnets on other interfaces than that one's.
     other_subnets: Vec<IpNet>,
     is_held: bool,
-    /// The last question of keepalived.
-    checked: Option<Instant>,
-    /// The last digest of its file that a question has told.
-    file: Option<(Instant, String)>,
+    /// The time of keepalived's last health check.
+    checked_at: Option<Instant>,
+    /// The last digest of `keepalived.conf` that such a check has sent.
+    file: Option<FileDigest>,
     is_abandoned: bool,
     is_disputed: bool,
     holder: Holder,
 }
 
+#[derive(Debug)]
+struct FileDigest {
+    digest: String,
+    received_at: Instant,
+}
+
 impl Floating {
-    /// Looks at this machine's interfaces. Returns the reason if it cannot take the address.
-    fn look(&self) -> Option<Misplaced> {
-        let (interfaces, ip) = (Interfaces::read()?, self.address.ip());
+    /// Reads this machine's interfaces into the state. Returns the reason if the machine cannot take the address.
+    fn read_interfaces(&self) -> Option<Misplaced> {
+        let interfaces = Interfaces::read()?;
+        let ip = self.address.ip();
         let mut state = self.state.lock();
         state.is_held = interfaces.has(ip);
         state.other_subnets = interfaces.subnets_apart_from(ip);
@@ -102,26 +111,29 @@ impl Floating {
         interfaces.subnet_of(ip, self.interface.as_deref()).err()
     }
 
-    /// Returns the report as of the last look.
-    fn report(&self, tried: AddressFacts, is_leaving: bool) -> Report {
+    /// Returns the report as of the last [`Self::read_interfaces`].
+    fn report(&self, probes: AddressProbeResults, is_leaving: bool) -> Report {
         let state = self.state.lock();
-        let file = state.file.as_ref().filter(|(at, _)| at.elapsed() < GRACE);
+        let file = state
+            .file
+            .as_ref()
+            .filter(|file| file.received_at.elapsed() < GRACE);
         Report {
             address: self.address,
             is_held: state.is_held,
-            is_checked: state.checked.is_some_and(|it| it.elapsed() < GRACE),
+            is_checked: state.checked_at.is_some_and(|at| at.elapsed() < GRACE),
             is_leaving,
             is_abandoned: state.is_abandoned,
             is_disputed: state.is_disputed,
-            is_starting: state.checked.is_none() && self.started.elapsed() < GRACE,
-            file: file.map(|(_, digest)| digest.clone()),
-            tried: Some(tried),
+            is_starting: state.checked_at.is_none() && self.started.elapsed() < GRACE,
+            file: file.map(|file| file.digest.clone()),
+            probes: Some(probes),
         }
     }
 }
 
 impl Service {
-    /// Tells the floating address, before any client comes.
+    /// Sets the floating address. Must be called before the first client connects.
     pub(crate) fn set_floating(&self, address: SocketAddr, interface: Option<String>) {
         let new = || Floating {
             address,
@@ -129,7 +141,7 @@ impl Service {
             started: Instant::now(),
             state: Mutex::default(),
         };
-        self.floating.get_or_init(new).look();
+        self.floating.get_or_init(new).read_interfaces();
     }
 
     /// Returns the floating address in this node's settings.
@@ -137,14 +149,21 @@ impl Service {
         self.floating.get().map(|it| it.address)
     }
 
-    /// Returns a client that has connected `to` an address, under an address that stays with its machine. One on the holder
-    /// comes from the floating address, which must not decide its rights, own its names, or end up in a repaired URI. Another
-    /// machine that has the floating address cannot connect to it here.
+    /// Returns the peer of a connection, with a source address that stays with the client's machine.
+    ///
+    /// A client on the holder that connects to the floating address also has it as its source. That address moves, so it must
+    /// not decide the client's rights, own its names, or end up in a repaired URI. This machine's own address replaces it.
+    /// Such a connection is always local: another machine that has the floating address would connect to itself.
     pub(crate) fn without_floating(&self, from: SocketAddr, to: IpAddr) -> Peer {
-        let floating = self.floating_address().map(|it| it.ip());
-        let is_local = [from.ip(), to].map(|ip| Some(ip.to_canonical())) == [floating; 2];
-        let own = is_local.then(|| self.address_beside_floating()).flatten();
-        Peer::Tcp(own.map_or(from, |own| (own, from.port()).into()))
+        let floating_ip = self.floating_address().map(|address| address.ip());
+        let is_floating = |ip: IpAddr| Some(ip.to_canonical()) == floating_ip;
+        if is_floating(from.ip())
+            && is_floating(to)
+            && let Some(own_ip) = self.own_address_in_floating_subnet()
+        {
+            return Peer::Tcp(SocketAddr::new(own_ip, from.port()));
+        }
+        Peer::Tcp(from)
     }
 
     /// Answers keepalived: true if this node takes clients at `address`, and is not about to stop. `file` is the digest
@@ -154,11 +173,15 @@ impl Service {
             return false;
         };
         let mut state = floating.state.lock();
-        state.checked = Some(Instant::now());
+        state.checked_at = Some(Instant::now());
         if let Some(digest) = file
-            .filter(|it| it.len() <= DIGEST_LEN_MAX && it.bytes().all(|it| it.is_ascii_hexdigit()))
+            && digest.len() <= DIGEST_LEN_MAX
+            && digest.bytes().all(|byte| byte.is_ascii_hexdigit())
         {
-            state.file = Some((Instant::now(), digest.to_owned()));
+            state.file = Some(FileDigest {
+                digest: digest.to_owned(),
+                received_at: Instant::now(),
+            });
         }
         !self.is_stopping()
     }
@@ -167,26 +190,32 @@ impl Service {
         self.replica.conditions().has(&[Condition::Stopping])
     }
 
-    /// Looks at the interfaces, and returns this node's report.
+    /// Reads the interfaces, and returns this node's report.
     pub(super) fn floating_report(&self) -> Option<Report> {
         let floating = self.floating.get()?;
-        floating.look();
-        Some(floating.report(self.address_facts(), self.is_stopping()))
+        floating.read_interfaces();
+        Some(floating.report(self.address_probe_results(), self.is_stopping()))
     }
 
     /// Returns this machine's own address in the subnet of the floating one.
-    fn address_beside_floating(&self) -> Option<IpAddr> {
-        Some(self.floating.get()?.state.lock().subnet?.addr())
+    fn own_address_in_floating_subnet(&self) -> Option<IpAddr> {
+        let subnet = self.floating.get()?.state.lock().subnet?;
+        Some(subnet.addr())
     }
 
     /// Returns true for a source whose packets need not pass the network of the floating address: this machine, as when the
     /// address has moved here during a probe, and its other subnets, such as that of its containers.
-    pub(super) fn is_beside_floating(&self, source: IpAddr) -> bool {
-        self.floating.get().is_some_and(|it| {
-            let state = it.state.lock();
-            state.subnet.is_some_and(|it| it.addr() == source)
-                || state.other_subnets.iter().any(|it| it.contains(&source))
-        })
+    pub(super) fn bypasses_floating_network(&self, source: IpAddr) -> bool {
+        let Some(floating) = self.floating.get() else {
+            return false;
+        };
+        let state = floating.state.lock();
+        let is_own_address = state.subnet.is_some_and(|subnet| subnet.addr() == source);
+        is_own_address
+            || state
+                .other_subnets
+                .iter()
+                .any(|subnet| subnet.contains(&source))
     }
 
     pub(super) fn floating_holder(&self) -> Holder {
@@ -207,14 +236,15 @@ impl Service {
         let Some(own) = self.floating_report().filter(|it| it.is_held) else {
             return;
         };
-        let (address, timeout) = (own.address.ip(), self.config.clients.call_timeout);
+        let address = own.address.ip();
+        let timeout = self.config.clients.call_timeout;
         tracing::info!(%address, "serving until the floating address has moved");
         let has_moved = async {
             while self.floating_report().is_some_and(|it| it.is_held) {
                 sleep(LEAVE_INTERVAL).await;
             }
         };
-        // Where no node sees the questions of keepalived, something else may move the address.
+        // If keepalived does not check this node either, another tool may move the address. Then any voter may take it.
         let can_take = |(_, other): &(MemberInfo, Report)| {
             other.address == own.address
                 && !other.is_leaving
@@ -263,7 +293,7 @@ pub(super) mod tests {
                 is_disputed: letter == 'd',
                 is_starting: letter == 's',
                 file: None,
-                tried: None,
+                probes: None,
             };
             (member, report)
         };
@@ -271,9 +301,9 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_report_of_the_first_release_with_one_is_understood() {
+    fn a_report_of_the_first_release_with_a_floating_address_is_parsed() {
         let text = r#"{"address":"10.0.0.9:9090","is_held":true,"is_checked":true,"is_leaving":false,"is_abandoned":false}"#;
-        let report = &reports("h")[0].1;
+        let (_, report) = &reports("h")[0];
         assert_eq!(serde_json::from_str::<Report>(text).unwrap(), *report);
     }
 }

@@ -6,19 +6,19 @@ use super::super::tests::{member, member_of, report};
 use super::super::*;
 use crate::config::ReadMode;
 use crate::service::cluster::floating::tests::reports;
-use crate::service::cluster::probes::{Facts, Fault, Outcome};
+use crate::service::cluster::probes::{Fault, Outcome, ProbeResults};
 
 /// Returns the health status on `count` voters. `faults` has `d1` for a disk, `1>2` for a connection, `c1` for a client port,
-/// `a1` for a client that has arrived, `?1` for a voter that tells no facts, and `o1` for one of an earlier release.
+/// `a1` for a client that has arrived, `?1` for a voter whose results are missing, and `o1` for one of an earlier release.
 /// `n1` is a nearly full disk, `b1` a voter that is behind, `v1` a diverged one, and `x1` a dead one. `=h-u` describes the
 /// floating address, as for [`reports`]. Node 1 leads.
-fn judge(count: u64, faults: &str) -> Health {
+fn health_with(count: u64, faults: &str) -> Health {
     let has = |word: String| faults.split(' ').any(|it| it == word);
     let outcome = |word| match has(word) {
         true => Outcome::Failed(Fault::Error("no".into())),
         false => Outcome::Passed,
     };
-    let facts = |id| Facts {
+    let results = |id| ProbeResults {
         disk: outcome(format!("d{id}")),
         peers: (1..=count)
             .map(|to| (to, outcome(format!("{id}>{to}"))))
@@ -32,7 +32,7 @@ fn judge(count: u64, faults: &str) -> Health {
     };
     let responses = (1..=count).filter(|id| !has(format!("?{id}")));
     let responses = responses
-        .map(|id| (id, (!has(format!("o{id}"))).then(|| facts(id))))
+        .map(|id| (id, (!has(format!("o{id}"))).then(|| results(id))))
         .collect();
     let letters = [
         ('v', Condition::Diverged),
@@ -41,19 +41,17 @@ fn judge(count: u64, faults: &str) -> Health {
         ('n', Condition::DiskNearlyFull),
     ];
     let conditions = |id| {
-        Conditions(
-            letters
-                .iter()
-                .filter(|it| has(format!("{}{id}", it.0)))
-                .map(|it| it.1)
-                .collect(),
-        )
+        let present = letters
+            .iter()
+            .filter(|(letter, _)| has(format!("{letter}{id}")));
+        Conditions(present.map(|(_, condition)| *condition).collect())
     };
     let living = (1..=count).filter(|id| !has(format!("x{id}")));
     let quiet = |id| NodeReport {
         alarms: Vec::new(),
         ..report(id)
     };
+    let (_, address_letters) = faults.split_once('=').unwrap_or_default();
     let survey = Survey {
         status: ClusterStatus {
             cluster_name: String::new(),
@@ -65,10 +63,10 @@ fn judge(count: u64, faults: &str) -> Health {
             alarms: Vec::new(),
         },
         conditions: living.map(|id| (id, conditions(id))).collect(),
-        enforcers: (1..=count)
+        enforced_by_member: (1..=count)
             .map(|id| (member_of(id), Default::default()))
             .collect(),
-        floating: reports(faults.split_once('=').unwrap_or_default().1),
+        floating: reports(address_letters),
         probes: responses,
         transfers: [].into(),
     };
@@ -106,9 +104,9 @@ fn a_voter_may_stop_if_the_cluster_works_as_well_without_it() {
         (5, "=h-uuu", 1, &[1, 2, 3, 4, 5]),
         (5, "d2 =h-uuu", 0, &[2, 3, 4, 5]),
     ] {
-        let found = judge(count, faults);
+        let health = health_with(count, faults);
         assert_eq!(
-            (found.may_fail, &found.may_stop[..]),
+            (health.may_fail, &health.may_stop[..]),
             (may_fail, may_stop),
             "{count}: {faults}"
         );
@@ -116,16 +114,16 @@ fn a_voter_may_stop_if_the_cluster_works_as_well_without_it() {
 }
 
 #[test]
-fn a_node_whose_writes_block_names_only_its_disk() {
-    let found = judge(3, "d1 x2 x3").findings;
+fn a_node_with_a_hung_disk_does_not_blame_the_silent_members() {
+    let health = health_with(3, "d1 x2 x3").findings;
     assert_eq!(
-        Vec::from_iter(found.iter().map(|it| (it.kind, it.node))),
+        Vec::from_iter(health.iter().map(|it| (it.kind, it.node))),
         [(Kind::Disk, Some(1))]
     );
 }
 
 #[test]
-fn only_voters_that_can_sync_and_find_each_other_again_count() {
+fn may_fail_counts_only_voters_whose_disk_and_connection_probes_pass() {
     for (count, faults, ready, may_fail, failed) in [
         (1, "", 1, 0, 0),
         (1, "d1", 0, 0, 1),
@@ -146,12 +144,12 @@ fn only_voters_that_can_sync_and_find_each_other_again_count() {
         (5, "d3 1>2", 4, 0, 2),
         (9, "", 9, 4, 0),
     ] {
-        let found = judge(count, faults);
+        let health = health_with(count, faults);
         assert_eq!(
             (
-                found.voters_ready,
-                found.may_fail,
-                found.failed_trials.len()
+                health.voters_ready,
+                health.may_fail,
+                health.failed_trials.len()
             ),
             (ready, may_fail, failed),
             "{count}: {faults}"
@@ -161,21 +159,21 @@ fn only_voters_that_can_sync_and_find_each_other_again_count() {
 
 #[test]
 fn a_closed_client_port_is_a_warning_unless_a_client_has_arrived() {
-    let found = judge(3, "c2");
+    let health = health_with(3, "c2");
     assert!(
-        found.healthy && found.alarms[0].contains("node 2 (h2) at h2:9090"),
-        "{found:?}"
+        health.healthy && health.alarms[0].contains("node 2 (h2) at h2:9090"),
+        "{health:?}"
     );
-    assert_eq!(found.unreached, ["h2:9090"]);
-    assert_eq!(judge(3, "c2 a2").findings, []);
+    assert_eq!(health.unreached, ["h2:9090"]);
+    assert_eq!(health_with(3, "c2 a2").findings, []);
 }
 
 #[test]
-fn a_voter_that_is_late_with_its_facts_is_not_known() {
-    let found = judge(3, "?2");
+fn missing_probe_results_are_pending_and_no_alarm() {
+    let health = health_with(3, "?2");
     assert_eq!(
-        (found.not_known.len(), found.alarms.len()),
+        (health.not_known.len(), health.alarms.len()),
         (3, 0),
-        "{found:?}"
+        "{health:?}"
     );
 }

@@ -15,10 +15,10 @@ use hearth_raft::{ClusterStatus, Condition, Conditions, MemberInfo, MemberStatus
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::service::cluster::enforced::{Enforcers, differences, label, labels};
+use crate::service::cluster::enforced::{EnforcedByMember, differences, label, labels};
 use crate::service::cluster::floating::Reports;
 use crate::service::cluster::messages::response_of;
-use crate::service::cluster::probes::{Responses, TOO_SLOW};
+use crate::service::cluster::probes::{ProbeResultsByVoter, TOO_SLOW};
 use crate::service::cluster::transfers::Transfers;
 use crate::service::names::reads::ReadPolicy;
 
@@ -50,14 +50,17 @@ pub(crate) struct Health {
     findings: Vec<Finding>,
 }
 
-/// The answers of all members.
+/// The input of the health status: what the members have answered to one round of requests.
 #[derive(Debug, Clone)]
 pub(in crate::service) struct Survey {
     pub(in crate::service) status: ClusterStatus,
+    /// The conditions of the members that have answered, by their ids.
     pub(in crate::service) conditions: BTreeMap<u64, Conditions>,
-    pub(in crate::service) enforcers: Enforcers,
+    pub(in crate::service) enforced_by_member: EnforcedByMember,
+    /// The reports of the voters that have a floating address.
     pub(in crate::service) floating: Reports,
-    pub(in crate::service) probes: Responses,
+    /// Empty if the probes were not asked for.
+    pub(in crate::service) probes: ProbeResultsByVoter,
     pub(in crate::service) transfers: Transfers,
 }
 
@@ -65,7 +68,7 @@ pub(in crate::service) struct Survey {
 #[derive(Debug, Default)]
 struct Findings {
     all: Vec<Finding>,
-    /// The addresses that a client could show to work, as `HOST:PORT`.
+    /// The addresses that no probe has reached, as `HOST:PORT`. `nsctl` connects to them, to show that clients can.
     unreached: Vec<String>,
 }
 
@@ -80,190 +83,265 @@ impl Findings {
         });
     }
 
-    fn texts(&self, test: fn(&Finding) -> bool) -> Vec<String> {
-        let selected = self.all.iter().filter(|it| test(it));
-        selected.map(|it| it.text.clone()).collect()
+    /// Returns the texts of the findings that match `predicate`.
+    fn texts(&self, predicate: fn(&Finding) -> bool) -> Vec<String> {
+        self.all
+            .iter()
+            .filter(|finding| predicate(finding))
+            .map(|finding| finding.text.clone())
+            .collect()
     }
 }
 
 impl Survey {
-    /// Returns true if the member has answered, and its conditions pass the test.
-    pub(super) fn is(&self, member: &MemberInfo, test: fn(&Conditions) -> bool) -> bool {
-        self.conditions.get(&member.id).is_some_and(test)
+    /// Returns true if the member has answered, and its conditions match `predicate`.
+    pub(super) fn conditions_match(
+        &self,
+        member: &MemberInfo,
+        predicate: fn(&Conditions) -> bool,
+    ) -> bool {
+        self.conditions.get(&member.id).is_some_and(predicate)
     }
 
     /// Returns the value of each key `ready`. Programs take it for "has a majority", so the read mode does not count.
     pub(super) fn is_ready(&self, member: &MemberInfo) -> bool {
-        self.is(member, |it| it.serves_clients(false))
+        self.conditions_match(member, serves_linearizable_reads)
     }
 
-    /// Returns the leader, if it and a majority answer. Raft keeps the last leader until there is another.
+    /// Returns the leader, if it and a majority answer. Raft alone would name a dead leader until another is elected.
     pub(super) fn leader(&self) -> Option<u64> {
-        let has_majority = self.answering().count() > self.voters().count() / 2;
-        (self.status.leader).filter(|id| has_majority && self.conditions.contains_key(id))
+        let leader = self.status.leader?;
+        let has_majority = self.reachable_voters().count() >= self.quorum();
+        (has_majority && self.conditions.contains_key(&leader)).then_some(leader)
     }
 
-    /// Reports the problems of the cluster. `reads` is this node's.
+    /// Returns the health status. `reads` is the read policy of this node.
     pub(super) fn health(&self, reads: &ReadPolicy) -> Health {
-        let (mut found, own) = (Findings::default(), self.status.answered_by);
-        let conditions = self.conditions.get(&own).cloned().unwrap_or_default();
-        let ready = conditions.serves_clients(false);
-        // A write that blocks also stops this node's links, so the silence of all others says nothing about them.
-        let is_blocked = conditions.has(&[Condition::DiskHung]) && self.conditions.len() == 1;
-        let members = self.status.members.iter();
-        for member in members.filter(|it| !is_blocked || it.member.id == own) {
-            self.judge_member(member, ready, &mut found);
+        let own_id = self.status.answered_by;
+        let own_conditions = self.conditions.get(&own_id).cloned().unwrap_or_default();
+        let findings = self.findings(&own_conditions, reads);
+        Health {
+            healthy: !findings.all.iter().any(Finding::is_error),
+            ready: serves_linearizable_reads(&own_conditions),
+            leader: self.leader(),
+            alarms: findings.texts(Finding::is_alarm),
+            reason: findings.texts(Finding::is_error).join("; "),
+            voters: self.voters().count(),
+            voters_ready: self.voters().filter(|voter| self.is_ready(voter)).count(),
+            may_fail: self.may_fail(),
+            may_stop: self
+                .voters()
+                .filter(|voter| self.may_stop(voter))
+                .map(|voter| voter.id)
+                .collect(),
+            failed_trials: findings.texts(Finding::is_failed_probe),
+            not_known: findings.texts(Finding::is_pending),
+            address_taken: findings
+                .all
+                .iter()
+                .any(|finding| finding.kind == Kind::AddressTaken),
+            unreached: findings.unreached,
+            findings: findings.all,
+        }
+    }
+
+    /// Runs all checks, and returns their findings, errors first.
+    fn findings(&self, own_conditions: &Conditions, reads: &ReadPolicy) -> Findings {
+        let mut findings = Findings::default();
+        let own_id = self.status.answered_by;
+        let is_ready = serves_linearizable_reads(own_conditions);
+        let needs_repair = own_conditions.needs_repair();
+        // A write that hangs also blocks this node's connections. If nobody else has answered, do not blame the others.
+        let is_blocked_by_disk =
+            own_conditions.has(&[Condition::DiskHung]) && self.conditions.len() == 1;
+        for status in &self.status.members {
+            if !is_blocked_by_disk || status.member.id == own_id {
+                self.check_member(status, is_ready, &mut findings);
+            }
         }
         for text in &self.status.alarms {
-            found.add(Kind::Other, None, Error, text.clone());
+            findings.add(Kind::Other, None, Error, text.clone());
         }
-        for difference in differences(&self.enforcers) {
-            found.add(Kind::Settings, None, Error, difference.alarm);
+        for difference in differences(&self.enforced_by_member) {
+            findings.add(Kind::Settings, None, Error, difference.alarm);
         }
-        if !is_blocked {
-            self.judge_probes(&mut found);
-            self.judge_address(&mut found);
+        if !is_blocked_by_disk {
+            self.check_probes(&mut findings);
+            self.check_floating_address(&mut findings);
         }
-        self.add_alarms(&mut found);
-        // A fault that needs a repair has its own finding, which for a learner may be only a warning.
-        let is_explained = found.all.iter().any(|it| it.is_error() && it.is_alarm());
-        if !(ready || conditions.needs_repair() && is_explained) {
-            self.explain_own(&conditions, &mut found);
+        self.add_member_alarms(&mut findings);
+        // A node that is not ready must report an error. A fault that needs a repair usually has one by now, but on a
+        // learner it may have only a warning.
+        let has_error_alarm = findings
+            .all
+            .iter()
+            .any(|finding| finding.is_error() && finding.is_alarm());
+        let is_explained = needs_repair && has_error_alarm;
+        if !is_ready && !is_explained {
+            self.explain_not_ready(own_conditions, &mut findings);
         }
-        if !ready && !conditions.needs_repair() && reads.is_cut_off() {
-            let (node, count) = (self.label(own), reads.unconfirmed_count());
+        if !is_ready && !needs_repair && reads.is_cut_off() {
+            let node = self.label(own_id);
+            let count = reads.unconfirmed_count();
             let text = format!(
                 "{node} answers from its own copy, because it reaches no majority; {count} answers since its start"
             );
-            found.add(Kind::Other, own, Error, text);
+            findings.add(Kind::Other, own_id, Error, text);
         }
-        // Earlier releases of `nsctl` expect the alarms at the end of the reason.
-        found
-            .all
-            .sort_by_key(|it| (!it.is_error(), it.is_alarm(), it.node != Some(own)));
-        let stoppable = self.voters().filter(|it| self.may_stop(it));
-        Health {
-            healthy: !found.all.iter().any(Finding::is_error),
-            ready,
-            leader: self.leader(),
-            alarms: found.texts(Finding::is_alarm),
-            reason: found.texts(Finding::is_error).join("; "),
-            voters: self.voters().count(),
-            voters_ready: self.voters().filter(|it| self.is_ready(it)).count(),
-            may_fail: self.may_fail(),
-            may_stop: stoppable.map(|it| it.id).collect(),
-            failed_trials: found.texts(Finding::is_failed_probe),
-            not_known: found.texts(Finding::is_pending),
-            address_taken: found.all.iter().any(|it| it.kind == Kind::AddressTaken),
-            unreached: found.unreached,
-            findings: found.all,
-        }
+        // Sort the alarms behind the other errors: earlier releases of `nsctl` expect them at the end of `reason`.
+        findings.all.sort_by_key(|finding| {
+            let is_about_another_node = finding.node != Some(own_id);
+            (
+                !finding.is_error(),
+                finding.is_alarm(),
+                is_about_another_node,
+            )
+        });
+        findings
     }
 
-    /// Says why the node that answers is not ready.
-    fn explain_own(&self, conditions: &Conditions, found: &mut Findings) {
-        let (there, all) = (self.answering().count(), self.voters().count());
-        let (own, needed) = (self.status.answered_by, all / 2 + 1);
-        if there < needed {
+    /// Adds an error that says why this node is not ready.
+    fn explain_not_ready(&self, own_conditions: &Conditions, findings: &mut Findings) {
+        let own_id = self.status.answered_by;
+        let reachable_count = self.reachable_voters().count();
+        let quorum = self.quorum();
+        if reachable_count < quorum {
+            let voter_count = self.voters().count();
             let text = format!(
-                "no majority: {there} of {all} voters can be reached, and {needed} are needed"
+                "no majority: {reachable_count} of {voter_count} voters can be reached, and {quorum} are needed"
             );
-            return found.add(Kind::NoMajority, own, Error, text);
+            findings.add(Kind::NoMajority, own_id, Error, text);
+            return;
         }
-        let node = self.label(own);
-        let text = match self
-            .leader()
-            .filter(|id| *id != own)
-            .map(|id| self.label(id))
-        {
-            _ if conditions.has(&[Condition::Stopping]) => format!("{node} is stopping"),
-            Some(leader) => format!("{node} has not caught up with the leader, {leader}"),
-            None => format!("{node} has no leader yet"),
+        let node = self.label(own_id);
+        let other_leader = self.leader().filter(|id| *id != own_id);
+        let text = if own_conditions.has(&[Condition::Stopping]) {
+            format!("{node} is stopping")
+        } else if let Some(leader) = other_leader {
+            format!(
+                "{node} has not caught up with the leader, {}",
+                self.label(leader)
+            )
+        } else {
+            format!("{node} has no leader yet")
         };
-        found.add(Kind::NotServing, own, Error, text);
+        findings.add(Kind::NotServing, own_id, Error, text);
     }
 
-    /// `has_majority` is true if the node that answers is ready. Otherwise the others' readiness is not worth a finding.
-    fn judge_member(&self, status: &MemberStatus, has_majority: bool, found: &mut Findings) {
-        let (member, id, node) = (&status.member, status.member.id, label(&status.member));
-        // A learner's machine may be off at night, and an upgrade waits for health.
-        let (severity, role) = match member.voter {
-            true => (Error, ""),
-            false => (Warning, ", a learner,"),
-        };
-        let mut add = |kind, text| found.add(kind, id, severity, text);
-        if let Some(len) = self.transfers.get(&id).map(|len| len / 1000) {
+    /// Adds at most one finding about a member. Unless this node is ready, which `has_majority` says, the others cannot be
+    /// expected to be, and get no finding for that.
+    fn check_member(&self, status: &MemberStatus, has_majority: bool, findings: &mut Findings) {
+        let member = &status.member;
+        let id = member.id;
+        let node = label(member);
+        // A learner gets only warnings. Its machine may be off at night, which must not block scripts that wait for health.
+        let severity = if member.voter { Error } else { Warning };
+        let role = if member.voter { "" } else { ", a learner," };
+        if let Some(received_len) = self.transfers.get(&id) {
+            let kilobytes = received_len / 1000;
             let text = format!(
-                "{node} is catching up, and is not ready to serve: it has received {len} kB from the leader"
+                "{node} is catching up, and is not ready to serve: it has received {kilobytes} kB from the leader"
             );
-            return add(Kind::NotReady, text);
+            findings.add(Kind::NotReady, id, severity, text);
+            return;
         }
-        let Some((report, conditions)) = status.report.as_ref().zip(self.conditions.get(&id))
-        else {
-            let why = status.unreachable.as_deref().unwrap_or("unknown reason");
-            let text = format!("{node}{role} does not answer: {why}");
-            return add(Kind::Unreachable, text);
+        let (Some(report), Some(conditions)) = (&status.report, self.conditions.get(&id)) else {
+            let reason = status.unreachable.as_deref().unwrap_or("unknown reason");
+            let text = format!("{node}{role} does not answer: {reason}");
+            findings.add(Kind::Unreachable, id, severity, text);
+            return;
         };
-        // The other faults that need a repair have alarms.
-        let is_unexplained = has_majority && !conditions.needs_repair();
         if conditions.has(&[Condition::DiskHung]) {
-            let reason = self.disk(member).error().unwrap_or(TOO_SLOW);
+            let reason = self.disk_probe(member).error().unwrap_or(TOO_SLOW);
             let text = format!(
                 "the disk of {node} takes no writes: {reason}. Check that disk and the kernel's log, or replace the node"
             );
-            add(Kind::Disk, text);
-        } else if !self.is_ready(member) && is_unexplained {
-            let text = match member.voter {
-                _ if conditions.has(&[Condition::Stopping]) => format!("{node}{role} is stopping"),
-                true => format!(
+            findings.add(Kind::Disk, id, severity, text);
+        } else if self.is_ready(member) {
+            if response_of(&self.enforced_by_member, id).is_none() {
+                let text = format!(
+                    "{node} does not report its access rules, TLS and keys: it is starting, or runs a version before 0.4.0"
+                );
+                findings.add(Kind::Settings, id, Warning, text);
+            }
+        } else if has_majority && !conditions.needs_repair() {
+            // A member that needs a repair is left out, because its own alarm names the fault.
+            let text = if conditions.has(&[Condition::Stopping]) {
+                format!("{node}{role} is stopping")
+            } else if member.voter {
+                format!(
                     "{node} answers, but is not ready to serve: it has applied the log up to entry {}. Wait if \
                      it has just started; otherwise read its log, and if that does not help, replace it: nsctl \
                      cluster remove {id}, empty its data directory, and start it with --join",
                     report.last_applied
-                ),
-                false => format!(
+                )
+            } else {
+                format!(
                     "{node}{role} runs but cannot serve its clients. Wait if it has just started, or else read its log"
-                ),
+                )
             };
-            add(Kind::NotReady, text);
-        } else if self.is_ready(member) && response_of(&self.enforcers, id).is_none() {
-            let text = format!(
-                "{node} does not report its access rules, TLS and keys: it is starting, or runs a version before 0.4.0"
-            );
-            found.add(Kind::Settings, id, Warning, text);
+            findings.add(Kind::NotReady, id, severity, text);
         }
     }
 
-    /// Adds each alarm of the members once, after the members that have it.
-    fn add_alarms(&self, found: &mut Findings) {
-        let mut all = BTreeMap::<_, Vec<_>>::new();
+    /// Adds one finding for each distinct alarm in the members' reports. Its text begins with the members that have it.
+    fn add_member_alarms(&self, findings: &mut Findings) {
+        let mut members_by_alarm = BTreeMap::<_, Vec<_>>::new();
         for MemberStatus { member, report, .. } in &self.status.members {
-            for alarm in report.iter().flat_map(|it| &it.alarms) {
-                all.entry(alarm).or_default().push(member);
+            for alarm in report.iter().flat_map(|report| &report.alarms) {
+                members_by_alarm.entry(alarm).or_default().push(member);
             }
         }
-        // The voters also raise the finding about the floating address themselves, for their logs and metrics.
-        all.retain(|alarm, _| !found.all.iter().any(|it| it.text == **alarm));
-        for (alarm, members) in all {
-            let node = members.first().filter(|_| members.len() == 1);
+        // Drop duplicates: the voters also raise the finding about the floating address as an alarm, for their logs and
+        // metrics.
+        members_by_alarm
+            .retain(|alarm, _| !findings.all.iter().any(|finding| finding.text == **alarm));
+        for (alarm, members) in members_by_alarm {
+            let node = match members[..] {
+                [only] => Some(only.id),
+                _ => None,
+            };
             let text = format!("{}: {alarm}", labels(&members));
-            found.add(Kind::Alarm, node.map(|it| it.id), Error, text);
+            findings.add(Kind::Alarm, node, Error, text);
         }
     }
 
     fn voters(&self) -> impl Iterator<Item = &MemberInfo> {
-        let members = self.status.members.iter().map(|it| &it.member);
-        members.filter(|it| it.voter)
+        self.status
+            .members
+            .iter()
+            .map(|status| &status.member)
+            .filter(|member| member.voter)
     }
 
-    fn answering(&self) -> impl Iterator<Item = &MemberInfo> {
-        self.voters().filter(|it| self.is(it, |_| true))
+    /// Returns the voters that have answered.
+    fn reachable_voters(&self) -> impl Iterator<Item = &MemberInfo> {
+        self.voters()
+            .filter(|voter| self.conditions.contains_key(&voter.id))
     }
 
+    /// Returns the number of voters in the smallest majority.
+    fn quorum(&self) -> usize {
+        self.voters().count() / 2 + 1
+    }
+
+    /// Names the member with this id in a message.
     fn label(&self, id: u64) -> String {
-        let member = self.status.members.iter().find(|it| it.member.id == id);
-        member.map_or_else(|| format!("node {id}"), |it| label(&it.member))
+        match self
+            .status
+            .members
+            .iter()
+            .find(|status| status.member.id == id)
+        {
+            Some(status) => label(&status.member),
+            None => format!("node {id}"),
+        }
     }
+}
+
+/// Returns true if a node with these conditions is ready in the default read mode.
+pub(super) fn serves_linearizable_reads(conditions: &Conditions) -> bool {
+    conditions.serves_clients(false)
 }
 
 #[cfg(test)]

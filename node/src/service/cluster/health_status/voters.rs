@@ -1,4 +1,4 @@
-//! What the voters' probes of their disks and of their connections show.
+//! Turns the voters' probes of their disks, peer connections and client ports into findings.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,50 +9,64 @@ use hearth_raft::MemberInfo;
 
 use super::{Findings, Survey};
 use crate::service::cluster::enforced::{label, labels};
-use crate::service::cluster::probes::{Facts, Outcome, client_address};
+use crate::service::cluster::probes::{Outcome, ProbeResults, client_address};
 
-/// The time for which a client that has arrived shows that others can.
+/// The time for which a client's connection counts as proof that its address is reachable.
 pub(super) const CLIENT_VALIDITY: Duration = Duration::from_secs(20);
 
 impl Survey {
-    /// Returns the outcome of one of a voter's probes. An earlier release makes none, and is trusted as it was then.
-    fn outcome(&self, voter: &MemberInfo, probe: impl Fn(&Facts) -> Option<&Outcome>) -> &Outcome {
+    /// Returns the outcome that `select` picks from the results of a voter.
+    fn probe_outcome(
+        &self,
+        voter: &MemberInfo,
+        select: impl Fn(&ProbeResults) -> Option<&Outcome>,
+    ) -> &Outcome {
         match self.probes.get(&voter.id) {
-            Some(Some(facts)) => probe(facts).unwrap_or(&Outcome::NotKnown),
+            Some(Some(results)) => select(results).unwrap_or(&Outcome::NotKnown),
+            // The voter runs a release without probes. Count it as working, so that an upgrade raises no alarm.
             Some(None) => &Outcome::Skipped,
             None => &Outcome::NotKnown,
         }
     }
 
-    pub(super) fn disk(&self, voter: &MemberInfo) -> &Outcome {
-        self.outcome(voter, |facts| Some(&facts.disk))
+    pub(super) fn disk_probe(&self, voter: &MemberInfo) -> &Outcome {
+        self.probe_outcome(voter, |results| Some(&results.disk))
     }
 
-    pub(super) fn connection(&self, from: &MemberInfo, to: &MemberInfo) -> &Outcome {
-        self.outcome(from, |facts| facts.peers.get(&to.id))
+    /// Returns the outcome of a new connection from one voter to the peer port of another.
+    pub(super) fn connection_probe(&self, from: &MemberInfo, to: &MemberInfo) -> &Outcome {
+        self.probe_outcome(from, |results| results.peers.get(&to.id))
     }
 
-    pub(super) fn judge_probes(&self, found: &mut Findings) {
-        for voter in self.answering() {
-            if *self.disk(voter) == Outcome::NotKnown {
+    /// Adds the findings of the probes that have failed or are pending. A failed disk is left to [`Self::check_member`].
+    pub(super) fn check_probes(&self, findings: &mut Findings) {
+        for voter in self.reachable_voters() {
+            if *self.disk_probe(voter) == Outcome::NotKnown {
                 let text = format!("whether the disk of {} takes writes", label(voter));
-                found.add(Kind::Disk, voter.id, Pending, text);
+                findings.add(Kind::Disk, voter.id, Pending, text);
             }
-            self.judge_connections_to(voter, found);
-            self.judge_client_port(voter, found);
+            self.check_connections_to(voter, findings);
+            self.check_client_port(voter, findings);
         }
     }
 
-    fn judge_connections_to(&self, to: &MemberInfo, found: &mut Findings) {
-        let (mut by_error, node) = (BTreeMap::<_, Vec<_>>::new(), label(to));
-        for from in self.answering().filter(|it| it.id != to.id) {
-            let outcome = self.connection(from, to);
+    /// Adds one finding for each distinct error with which other voters fail to connect to `to`.
+    fn check_connections_to(&self, to: &MemberInfo, findings: &mut Findings) {
+        // The key is `None` for the probes that are pending.
+        let mut voters_by_error = BTreeMap::<_, Vec<_>>::new();
+        for from in self.reachable_voters().filter(|from| from.id != to.id) {
+            let outcome = self.connection_probe(from, to);
             if !outcome.works() {
-                by_error.entry(outcome.error()).or_default().push(from);
+                voters_by_error
+                    .entry(outcome.error())
+                    .or_default()
+                    .push(from);
             }
         }
-        for (error, from) in by_error {
-            let (from, addr) = (labels(&from), &to.peer_addr);
+        let node = label(to);
+        let addr = &to.peer_addr;
+        for (error, voters) in voters_by_error {
+            let from = labels(&voters);
             let text = match error {
                 Some(reason) => format!(
                     "{from} cannot open a new connection to {node}: {reason}. Before you stop a node, check that DNS and the \
@@ -61,25 +75,32 @@ impl Survey {
                 None => format!("whether {from} can open a new connection to {node}"),
             };
             let severity = if error.is_some() { Error } else { Pending };
-            found.add(Kind::Connection, to.id, severity, text);
+            findings.add(Kind::Connection, to.id, severity, text);
         }
     }
 
-    /// A firewall may admit the clients and not the voters, so a closed port is no more than a warning.
-    fn judge_client_port(&self, to: &MemberInfo, found: &mut Findings) {
-        let Some(Some(own)) = self.probes.get(&to.id) else {
+    /// Adds a finding unless a client or a probe has reached the client port of `to`. A firewall may admit the clients and
+    /// not the voters, so a closed port is only a warning.
+    fn check_client_port(&self, to: &MemberInfo, findings: &mut Findings) {
+        let Some(Some(results)) = self.probes.get(&to.id) else {
             return;
         };
-        let others = self.answering().filter(|it| it.id != to.id);
-        let outcomes =
-            Vec::from_iter(others.map(|from| self.outcome(from, |it| it.client_ports.get(&to.id))));
-        let is_shown = own.client_age.is_some_and(|it| it < CLIENT_VALIDITY)
-            || outcomes.contains(&&Outcome::Passed)
-            || outcomes.iter().all(|it| it.works());
-        let Some(bound) = own.client_port.filter(|_| !is_shown) else {
+        let Some(bound) = results.client_port else {
             return;
         };
-        let (node, address) = (label(to), client_address(to, bound));
+        let outcomes: Vec<&Outcome> = self
+            .reachable_voters()
+            .filter(|from| from.id != to.id)
+            .map(|from| self.probe_outcome(from, |results| results.client_ports.get(&to.id)))
+            .collect();
+        let has_recent_client = results.client_age.is_some_and(|age| age < CLIENT_VALIDITY);
+        let has_passed = outcomes.contains(&&Outcome::Passed);
+        let are_all_skipped = outcomes.iter().all(|outcome| **outcome == Outcome::Skipped);
+        if has_recent_client || has_passed || are_all_skipped {
+            return;
+        }
+        let node = label(to);
+        let address = client_address(to, bound);
         let error = outcomes.into_iter().find_map(Outcome::error);
         let text = match error {
             Some(reason) => format!(
@@ -89,7 +110,7 @@ impl Survey {
             None => format!("whether clients can connect to {node}"),
         };
         let severity = if error.is_some() { Warning } else { Pending };
-        found.add(Kind::ClientPort, to.id, severity, text);
-        found.unreached.push(address);
+        findings.add(Kind::ClientPort, to.id, severity, text);
+        findings.unreached.push(address);
     }
 }

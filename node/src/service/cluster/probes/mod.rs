@@ -1,7 +1,8 @@
-//! What each voter tries, so that the health status need not be inferred: its disk, new connections to the other voters, and the name
-//! service at their addresses and at the floating one.
+//! The probes that each voter runs: of its disk, of new connections to the other voters, and of the name service at their
+//! addresses and at the floating one. The manual calls them self-checks. They are about the cluster; the daemons behind the
+//! names are checked in `crate::health`.
 //!
-//! This module only gathers facts, and `health_status` judges them.
+//! This module only collects the results, and `health_status` evaluates them.
 
 mod disk;
 mod scheduler;
@@ -22,7 +23,7 @@ use hearth_raft::{AskMemberError, Condition, MemberInfo};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 pub(in crate::service) use self::disk::TOO_SLOW;
 use self::scheduler::{Attempt, Probe, Scheduler, Task, USUAL_DURATION_MAX};
@@ -38,17 +39,20 @@ use crate::service::Service;
 /// The timeout of each step of an attempt.
 const STEP_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Time between two polls for probes that are due: while all pass, and while one does not.
-const POLL_INTERVALS: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(1));
+/// Time between two polls for probes that are due, while none fails.
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
-/// What a voter has tried.
+/// Time between two such polls while a probe fails.
+const FAILING_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The results of a voter's probes. Nodes exchange this as JSON, so its keys must stay.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(in crate::service) struct Facts {
+pub(in crate::service) struct ProbeResults {
     pub(in crate::service) disk: Outcome,
     /// New connections to the other voters, by their ids.
     pub(in crate::service) peers: BTreeMap<u64, Outcome>,
-    /// Connections to their name services.
+    /// Connections to the client ports of the other voters, by their ids.
     pub(in crate::service) client_ports: BTreeMap<u64, Outcome>,
     /// The address of its own name service, if other machines are meant to connect to that.
     pub(in crate::service) client_port: Option<SocketAddr>,
@@ -57,10 +61,10 @@ pub(in crate::service) struct Facts {
     pub(in crate::service) floating: Option<Report>,
 }
 
-/// What a voter has tried at the floating address.
+/// The results of a voter's probes of the floating address. Nodes exchange this as JSON, so its keys must stay.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(in crate::service) struct AddressFacts {
+pub(in crate::service) struct AddressProbeResults {
     /// The holder that `outcome` is about.
     pub(in crate::service) holder: Option<u64>,
     pub(in crate::service) outcome: Outcome,
@@ -74,53 +78,61 @@ pub(in crate::service) struct AddressFacts {
     pub(in crate::service) is_taken: bool,
     /// The time since a client of another machine last arrived here by the floating address.
     pub(in crate::service) client_age: Option<Duration>,
-    /// The same for the probe of another voter.
+    /// The time since another voter's probe last arrived here by the floating address.
     #[serde(rename = "trial_age")]
     pub(in crate::service) probe_age: Option<Duration>,
 }
 
-/// The voters that have answered, by their ids. One of an earlier release has no facts.
-pub(in crate::service) type Responses = BTreeMap<u64, Option<Facts>>;
+/// The results of the voters that have answered, by their ids. A voter of a release without probes has `None`.
+pub(in crate::service) type ProbeResultsByVoter = BTreeMap<u64, Option<ProbeResults>>;
 
 /// The probes of this node.
 #[derive(Debug, Default)]
 pub(in crate::service) struct Probes {
     scheduler: watch::Sender<Scheduler>,
-    /// Notified when probes may be due before their time.
-    pub(super) hurry: Notify,
+    /// Wakes [`Service::run_probes`] before its next poll, because probes may have become due.
+    pub(super) wake_up: Notify,
     arrivals: Mutex<Arrivals>,
+    /// Not set on a node in memory.
     data_dir: OnceLock<PathBuf>,
+    /// The address of the name service. Not set if other machines cannot connect to it directly.
     pub(super) client_port: OnceLock<SocketAddr>,
 }
 
 impl Service {
-    /// Tells the data directory, and the address at which other machines reach the name service without a NAT.
-    pub(crate) fn set_probe_places(
+    /// Sets the data directory, and the address at which other machines reach the name service without a NAT.
+    pub(crate) fn set_probe_targets(
         &self,
         data_dir: Option<PathBuf>,
         client_port: Option<SocketAddr>,
     ) {
-        let _ = data_dir.map(|it| self.probes.data_dir.set(it));
-        let _ = client_port.map(|it| self.probes.client_port.set(it));
+        if let Some(data_dir) = data_dir {
+            let _ = self.probes.data_dir.set(data_dir);
+        }
+        if let Some(client_port) = client_port {
+            let _ = self.probes.client_port.set(client_port);
+        }
     }
 
-    /// Makes the probes when they are due.
+    /// Runs the probes when they are due.
     pub(crate) async fn run_probes(&self) -> Infallible {
-        let (scheduler, mut attempts) = (&self.probes.scheduler, FuturesUnordered::new());
+        let scheduler = &self.probes.scheduler;
+        let mut attempts = FuturesUnordered::new();
         loop {
-            let (tasks, mut due) = (self.tasks(), Vec::new());
+            let tasks = self.probe_tasks();
+            let mut due = Vec::new();
             scheduler.send_modify(|scheduler| due = scheduler.begin(tasks));
-            attempts.extend(
-                due.into_iter()
-                    .map(async |task| (task, self.attempt(task).await)),
-            );
-            let interval = match scheduler.borrow().is_unsettled() {
-                false => POLL_INTERVALS.0,
-                true => POLL_INTERVALS.1,
+            for task in due {
+                attempts.push(async move { (task, self.attempt(task).await) });
+            }
+            let interval = if scheduler.borrow().has_failing_probe() {
+                FAILING_POLL_INTERVAL
+            } else {
+                POLL_INTERVAL
             };
             tokio::select! {
-                Some((task, Ok(attempt) | Err(attempt))) = attempts.next() => self.end_attempt(task, attempt),
-                () = self.probes.hurry.notified() => {}
+                Some((task, attempt)) = attempts.next() => self.end_attempt(task, attempt),
+                () = self.probes.wake_up.notified() => {}
                 () = sleep(interval) => {}
             }
         }
@@ -128,75 +140,98 @@ impl Service {
 
     pub(super) fn voters(&self) -> Vec<MemberInfo> {
         let mut members = self.replica.members().unwrap_or_default();
-        members.retain(|it| it.voter);
+        members.retain(|member| member.voter);
         members
     }
 
     /// Returns true if this node has a vote.
     pub(in crate::service) fn votes(&self) -> bool {
-        self.voters()
-            .iter()
-            .any(|it| it.id == self.replica.node_id())
+        let own_id = self.replica.node_id();
+        self.voters().iter().any(|voter| voter.id == own_id)
     }
 
-    fn tasks(&self) -> Vec<Task> {
-        let (voters, own) = (self.voters(), self.replica.node_id());
-        if !voters.iter().any(|it| it.id == own) {
+    fn other_voter_ids(&self) -> Vec<u64> {
+        let own_id = self.replica.node_id();
+        self.voters()
+            .iter()
+            .map(|voter| voter.id)
+            .filter(|id| *id != own_id)
+            .collect()
+    }
+
+    /// Returns the probes that this node has at present. A learner has none.
+    fn probe_tasks(&self) -> Vec<Task> {
+        if !self.votes() {
             return Vec::new();
         }
+        let other_ids = self.other_voter_ids();
         let task = |probe, is_periodic| Task {
             probe,
             holder: None,
             is_periodic,
         };
         let scheduler = self.probes.scheduler.borrow();
-        // An idle node that nobody asks does not write to its disk, unless that must show a recovery.
-        let has_failed = matches!(scheduler.outcome(Probe::Disk), Outcome::Failed(_));
-        let mut tasks = vec![task(Probe::Disk, has_failed)];
-        for id in voters.iter().map(|it| it.id).filter(|id| *id != own) {
+        // Probe the disk only on request, so that an idle node does not write. A failed disk is also probed periodically, to
+        // notice its recovery.
+        let has_disk_failed = scheduler.outcome(Probe::Disk).has_failed();
+        let mut tasks = vec![task(Probe::Disk, has_disk_failed)];
+        for id in other_ids {
             tasks.push(task(Probe::Peer(id), true));
-            tasks.push(task(Probe::ClientPort(id), scheduler.doubts_address()));
+            // While the floating address fails, the client ports show whether a firewall blocks this node altogether.
+            tasks.push(task(Probe::ClientPort(id), scheduler.is_address_failing()));
         }
         match self.floating_holder() {
             Holder::Nobody => tasks.push(task(Probe::AddressConflict, true)),
             Holder::Another(id) => tasks.push(Task {
+                probe: Probe::Address,
                 holder: Some(id),
-                ..task(Probe::Address, true)
+                is_periodic: true,
             }),
-            Holder::NotToBeTried => {}
+            Holder::NothingToProbe => {}
         }
         tasks
     }
 
-    /// An error is the result of an attempt that has ended early.
-    async fn attempt(&self, task: Task) -> Result<Attempt, Attempt> {
-        let floating = self.floating_address().ok_or(Attempt::Inconclusive);
-        match (task.probe, task.holder) {
-            (Probe::Disk, _) => self.try_disk().await,
-            (Probe::Peer(id), _) => match self.replica.try_connection(id, STEP_TIMEOUT).await {
+    /// Runs a probe once.
+    async fn attempt(&self, task: Task) -> Attempt {
+        // The probes return an early result as `Err`, so that they can use `?`. `Ok` and `Err` mean the same here.
+        let result = match task.probe {
+            Probe::Disk => self.probe_disk().await,
+            Probe::Peer(id) => match self.replica.try_connection(id, STEP_TIMEOUT).await {
                 Ok(()) => Ok(Attempt::Passed),
                 Err(reason) => Ok(Attempt::Failed(Fault::Error(reason))),
             },
-            (Probe::ClientPort(id), _) => self.try_client_port(id).await,
-            (_, Some(holder)) => self.try_address(floating?, holder).await,
-            (_, None) => self.try_address_conflict(floating?).await,
-        }
+            Probe::ClientPort(id) => self.probe_client_port(id).await,
+            Probe::Address | Probe::AddressConflict => {
+                let Some(address) = self.floating_address() else {
+                    return Attempt::Inconclusive;
+                };
+                match task.holder {
+                    Some(holder) => self.probe_address(address, holder).await,
+                    None => self.probe_address_conflict(address).await,
+                }
+            }
+        };
+        let (Ok(attempt) | Err(attempt)) = result;
+        attempt
     }
 
-    /// Records an attempt, and logs a voter to which only the open connection still works.
+    /// Records the result of an attempt. Warns when new connections to a voter begin to fail while the open one still works,
+    /// because nothing else would log that.
     fn end_attempt(&self, task: Task, attempt: Attempt) {
         let scheduler = &self.probes.scheduler;
-        let had_failed = matches!(scheduler.borrow().outcome(task.probe), Outcome::Failed(_));
+        let had_failed = scheduler.borrow().outcome(task.probe).has_failed();
         scheduler.send_modify(|scheduler| scheduler.end(task, attempt));
         let outcome = scheduler.borrow().outcome(task.probe);
         if task.probe == Probe::Disk {
             let has_failed = outcome.error().is_some();
             self.replica.set_condition(Condition::DiskHung, has_failed);
         }
-        if let (Probe::Peer(id), Outcome::Failed(Fault::Error(reason))) = (task.probe, outcome)
+        if let Probe::Peer(id) = task.probe
+            && let Some(reason) = outcome.error()
             && !had_failed
             && self.replica.is_connected_to(id)
-            && let Some(voter) = self.voters().iter().find(|it| it.id == id)
+            && let Some(voter) = self.voters().iter().find(|voter| voter.id == id)
         {
             tracing::warn!(
                 fix = "run `nsctl cluster health` before you stop a node",
@@ -206,79 +241,82 @@ impl Service {
         }
     }
 
-    /// Makes the probes that are due for a health status, and waits for them as long as they usually take.
-    pub(super) async fn own_facts(&self) -> Facts {
+    /// Starts the probes that a health status needs, waits for them as long as they usually take, and returns the results.
+    pub(super) async fn own_probe_results(&self) -> ProbeResults {
         let probes = &self.probes;
         probes
             .scheduler
-            .send_modify(|scheduler| scheduler.is_asked = true);
-        probes.hurry.notify_one();
-        let mut scheduler = probes.scheduler.subscribe();
-        let known = async { drop(scheduler.wait_for(|it| !it.is_about_to_know()).await) };
-        let _ = timeout(USUAL_DURATION_MAX, known).await;
-        let (voters, own) = (self.voters(), self.replica.node_id());
-        let of_each = |probe: fn(u64) -> Probe| {
-            let (scheduler, others) = (
-                probes.scheduler.borrow(),
-                voters.iter().filter(|it| it.id != own),
-            );
-            others
-                .map(|it| (it.id, scheduler.outcome(probe(it.id))))
+            .send_modify(|scheduler| scheduler.is_requested = true);
+        probes.wake_up.notify_one();
+        let mut updates = probes.scheduler.subscribe();
+        // `wait_for` returns a read lock on the scheduler, which must be dropped at once.
+        let finished = async {
+            drop(
+                updates
+                    .wait_for(|scheduler| !scheduler.expects_results())
+                    .await,
+            )
+        };
+        let _ = timeout(USUAL_DURATION_MAX, finished).await;
+        let other_ids = self.other_voter_ids();
+        let outcomes_by_voter = |probe: fn(u64) -> Probe| {
+            let scheduler = probes.scheduler.borrow();
+            other_ids
+                .iter()
+                .map(|&id| (id, scheduler.outcome(probe(id))))
                 .collect()
         };
-        let client_age = probes.arrivals.lock().at_own.as_ref().map(Instant::elapsed);
-        Facts {
+        let last_client = probes.arrivals.lock().client_at_own_address;
+        ProbeResults {
             disk: self.disk_outcome(),
-            peers: of_each(Probe::Peer),
-            client_ports: of_each(Probe::ClientPort),
+            peers: outcomes_by_voter(Probe::Peer),
+            client_ports: outcomes_by_voter(Probe::ClientPort),
             client_port: probes.client_port.get().copied(),
-            client_age,
+            client_age: last_client.map(|at| at.elapsed()),
             floating: self.floating_report(),
         }
     }
 
-    /// Returns what this node has tried at the floating address.
-    pub(super) fn address_facts(&self) -> AddressFacts {
-        let [client_age, probe_age] = {
-            let arrivals = self.probes.arrivals.lock();
-            [arrivals.at_floating, arrivals.probe_at_floating].map(|it| Some(it?.elapsed()))
-        };
+    /// Returns the latest results of this node's probes of the floating address.
+    pub(super) fn address_probe_results(&self) -> AddressProbeResults {
+        let last_client = self.probes.arrivals.lock().client_at_floating_address;
+        let last_probe = self.probes.arrivals.lock().probe_at_floating_address;
         let scheduler = self.probes.scheduler.borrow();
-        let (holder, unreached_for) = scheduler.address();
-        AddressFacts {
-            holder,
+        AddressProbeResults {
+            holder: scheduler.address_holder(),
             outcome: scheduler.outcome(Probe::Address),
             has_reached: scheduler.has_reached_address,
-            unreached_for,
+            unreached_for: scheduler.address_unreached_for(),
             is_admitted: scheduler.is_admitted(),
-            is_taken: matches!(
-                scheduler.outcome(Probe::AddressConflict),
-                Outcome::Failed(_)
-            ),
-            client_age,
-            probe_age,
+            is_taken: scheduler.outcome(Probe::AddressConflict).has_failed(),
+            client_age: last_client.map(|at| at.elapsed()),
+            probe_age: last_probe.map(|at| at.elapsed()),
         }
     }
 
-    /// Asks all voters for their probes. `timeout` begins when these have had their usual time.
-    pub(super) async fn probe_facts(&self, timeout: Duration) -> Responses {
+    /// Asks all voters for the results of their probes. Each has `timeout`, besides the usual time of the probes.
+    pub(super) async fn collect_probe_results(&self, timeout: Duration) -> ProbeResultsByVoter {
         let timeout = USUAL_DURATION_MAX + timeout;
-        let ask = async |MemberInfo { id, .. }| match self.ask(id, &Request::Probes, timeout).await
-        {
-            Ok(facts) => Some((id, facts)),
-            Err(AskMemberError::Unsupported(_)) => Some((id, None)),
-            Err(_) => None,
+        let ask = async |voter: MemberInfo| {
+            let response = self.ask(voter.id, &Request::Probes, timeout).await;
+            match response {
+                Ok(results) => Some((voter.id, results)),
+                Err(AskMemberError::Unsupported(_)) => Some((voter.id, None)),
+                Err(_) => None,
+            }
         };
-        let answers = join_all(self.voters().into_iter().map(ask)).await;
-        answers.into_iter().flatten().collect()
+        let responses = join_all(self.voters().into_iter().map(ask)).await;
+        responses.into_iter().flatten().collect()
     }
 }
 
-/// Returns true if this process lacks a file or memory, which tells nothing about what it has tried.
+/// Returns true if this process lacks a file or memory, which is no fault of the probed disk or node.
 fn lacks_resources(error: &io::Error) -> bool {
     use crate::platform::{NO_FILE, NO_MEMORY};
-    let mut lacks = NO_FILE.iter().chain(NO_MEMORY);
-    lacks.any(|it| error.raw_os_error() == Some(it.raw_os_error()))
+    NO_FILE
+        .iter()
+        .chain(NO_MEMORY)
+        .any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
 #[cfg(test)]
@@ -286,14 +324,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_messages_of_the_first_release_with_probes_are_understood() {
+    fn probe_results_keep_the_json_of_the_first_release_with_probes() {
         let text = r#"{"disk":"Passed","peers":{"2":{"Failed":{"Error":"refused"}},"3":"NotKnown"},
             "client_ports":{"2":"Skipped"},"client_port":"0.0.0.0:9090","client_age":{"secs":3,"nanos":0},
             "floating":{"address":"10.0.0.9:9090","is_held":false,"is_checked":true,"is_leaving":false,"is_abandoned":false,
                 "is_disputed":false,"is_starting":false,"file":"ab","tried":{"holder":2,"outcome":{"Failed":"Stranger"},
                 "has_reached":true,"unreached_for":{"secs":5,"nanos":0},"is_admitted":true,"is_taken":false,"client_age":null,"trial_age":null}}}"#;
-        let facts: Facts = serde_json::from_str(text).unwrap();
+        let results: ProbeResults = serde_json::from_str(text).unwrap();
         let stored: serde_json::Value = serde_json::from_str(text).unwrap();
-        assert_eq!(serde_json::to_value(facts).unwrap(), stored);
+        assert_eq!(serde_json::to_value(results).unwrap(), stored);
     }
 }

@@ -1,4 +1,4 @@
-//! When each probe is due, and what its attempts amount to.
+//! Decides when each probe is due, and derives its outcome from its attempts.
 //!
 //! One failed attempt proves nothing on a busy machine or during a restart. It makes the outcome unknown, and the probe has
 //! failed once its attempts have kept failing for [`CONFIRMATION`].
@@ -9,10 +9,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-/// Time between two attempts of a probe that passes, while nobody asks.
+/// Time between two attempts of a periodic probe that passes.
 const INTERVAL: Duration = Duration::from_secs(14);
 
-/// The same while somebody asks, and the time between two attempts of a probe that has failed, while nobody does.
+/// Time between two attempts of a periodic probe that has failed, and of a passing one while the health status is requested.
 const SHORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The shortest time between two attempts of any probe.
@@ -27,14 +27,14 @@ pub(in crate::service) const VALIDITY: Duration = Duration::from_secs(20);
 /// The time for which a request for the health status waits for attempts.
 pub(super) const USUAL_DURATION_MAX: Duration = Duration::from_secs(1);
 
-/// The time after which an attempt is overdue, besides twice the time of the last one that passed. It ends within that
-/// wait, so that an attempt which hangs is not covered by the one before it.
+/// An attempt is overdue after this time plus twice the duration of the last one that passed, and the outcome is then not
+/// known. This is below [`USUAL_DURATION_MAX`], so that a request does not get an old success while the new attempt hangs.
 const OVERDUE_MIN: Duration = Duration::from_millis(500);
 
-/// What a voter tries.
+/// A kind of probe, with the id of the voter at which it is aimed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Probe {
-    /// A write and a sync in its data directory.
+    /// A write and a sync in this node's data directory.
     Disk,
     /// A new connection to the peer port of this voter.
     Peer(u64),
@@ -50,9 +50,9 @@ pub(super) enum Probe {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Task {
     pub(super) probe: Probe,
-    /// The holder of the floating address. What was tried with another holder is void.
+    /// For [`Probe::Address`], the holder of the floating address. Results for another holder are discarded.
     pub(super) holder: Option<u64>,
-    /// True if it is also made while nobody asks.
+    /// True if it also runs while nobody requests the health status.
     pub(super) is_periodic: bool,
 }
 
@@ -61,9 +61,9 @@ pub(super) struct Task {
 pub(super) enum Attempt {
     Passed,
     Failed(Fault),
-    /// There is nothing to try, or the other node is too old to take part.
+    /// There is nothing to probe, or the other node is too old to take part.
     Skipped,
-    /// It tells nothing, because the other node has gone or the address has moved meanwhile.
+    /// Neither a success nor a failure: for example, the other node has gone, or the address has moved meanwhile.
     Inconclusive,
 }
 
@@ -72,10 +72,11 @@ pub(super) enum Attempt {
 pub(in crate::service) enum Fault {
     Error(String),
     /// Another machine than the expected one has answered.
-    Stranger,
+    #[serde(rename = "Stranger")]
+    WrongResponder,
 }
 
-/// What the latest attempts amount to.
+/// The result of a probe, derived from its latest attempts. A variant of a later release is read as `NotKnown`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::service) enum Outcome {
     Passed,
@@ -87,10 +88,16 @@ pub(in crate::service) enum Outcome {
 }
 
 impl Outcome {
+    /// Returns true if the probe has passed, or does not apply.
     pub(in crate::service) const fn works(&self) -> bool {
         matches!(self, Self::Passed | Self::Skipped)
     }
 
+    pub(super) const fn has_failed(&self) -> bool {
+        matches!(self, Self::Failed(_))
+    }
+
+    /// Returns the reason if the probe has failed with an error.
     pub(in crate::service) fn error(&self) -> Option<&str> {
         match self {
             Self::Failed(Fault::Error(reason)) => Some(reason),
@@ -104,32 +111,35 @@ impl Outcome {
 pub(super) struct Scheduler {
     entries: BTreeMap<Probe, Entry>,
     /// True from a request for the health status until the probes that are due for it have begun.
-    pub(super) is_asked: bool,
+    pub(super) is_requested: bool,
     /// True once [`Probe::Address`] has passed.
     pub(super) has_reached_address: bool,
 }
 
+/// The state of one probe.
 #[derive(Debug, Default)]
 struct Entry {
+    /// See [`Task::holder`].
     holder: Option<u64>,
     /// The beginning of the attempt that is under way.
-    running: Option<Instant>,
+    running_since: Option<Instant>,
     /// The end of the last attempt.
-    ended: Option<Instant>,
+    ended_at: Option<Instant>,
     state: State,
     /// The beginning of the first failed attempt since the last one that passed, with whichever holder.
-    doubted: Option<Instant>,
+    first_failure_at: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
 enum State {
     #[default]
-    Untried,
+    NoResult,
     Passed {
         at: Instant,
         took: Duration,
     },
     Skipped,
+    /// Its attempts fail, but have not for [`CONFIRMATION`] yet.
     Failing {
         since: Instant,
     },
@@ -137,58 +147,62 @@ enum State {
 }
 
 impl Scheduler {
-    /// Begins those of `tasks` that are due, and returns them. Forgets all other probes.
+    /// Marks those of `tasks` that are due as running, and returns them. Forgets the probes that are not among `tasks`.
     pub(super) fn begin(&mut self, tasks: Vec<Task>) -> Vec<Task> {
-        let is_asked = std::mem::take(&mut self.is_asked);
+        let is_requested = std::mem::take(&mut self.is_requested);
+        let has_task = |probe: Probe| tasks.iter().any(|task| task.probe == probe);
+        // Keep the entry of the floating address while that moves, because its first failure counts across holders.
         self.entries.retain(|probe, entry| {
-            let outlasts_a_holder = *probe == Probe::Address;
-            outlasts_a_holder
-                || entry.running.is_some()
-                || tasks.iter().any(|it| it.probe == *probe)
+            *probe == Probe::Address || entry.running_since.is_some() || has_task(*probe)
         });
         if let Some(entry) = self.entries.get_mut(&Probe::Address)
-            && !tasks.iter().any(|it| it.probe == Probe::Address)
+            && !has_task(Probe::Address)
         {
-            entry.follow(None);
+            entry.set_holder(None);
         }
-        let is_due = |task: &Task| {
+        let mut due = Vec::new();
+        for task in tasks {
             let entry = self.entries.entry(task.probe).or_default();
-            entry.follow(task.holder);
-            let is_due = entry.is_due(task, is_asked);
-            if is_due {
-                entry.running = Some(Instant::now());
+            entry.set_holder(task.holder);
+            if entry.is_due(&task, is_requested) {
+                entry.running_since = Some(Instant::now());
+                due.push(task);
             }
-            is_due
-        };
-        tasks.into_iter().filter(is_due).collect()
+        }
+        due
     }
 
     /// Records the result of a task that has begun.
     pub(super) fn end(&mut self, task: Task, attempt: Attempt) {
-        let (entry, now) = (self.entries.entry(task.probe).or_default(), Instant::now());
-        let began = entry.running.take().unwrap_or(now);
+        let now = Instant::now();
+        let entry = self.entries.entry(task.probe).or_default();
+        let began = entry.running_since.take().unwrap_or(now);
+        // Discard the result if the floating address has moved during the attempt.
         if entry.holder != task.holder {
             return;
         }
-        entry.ended = Some(now);
+        entry.ended_at = Some(now);
         entry.state = match (attempt, &entry.state) {
-            (Attempt::Inconclusive, _) => State::Untried,
+            (Attempt::Inconclusive, _) => State::NoResult,
             (Attempt::Skipped, _) => State::Skipped,
             (Attempt::Passed, _) => {
-                entry.doubted = None;
-                self.has_reached_address |= task.probe == Probe::Address;
+                entry.first_failure_at = None;
+                if task.probe == Probe::Address {
+                    self.has_reached_address = true;
+                }
                 let took = now - began;
                 State::Passed { at: now, took }
             }
             (Attempt::Failed(fault), State::Failed(_)) => State::Failed(fault),
             (Attempt::Failed(fault), &State::Failing { since }) => {
-                match began - since >= CONFIRMATION {
-                    true => State::Failed(fault),
-                    false => State::Failing { since },
+                if began - since >= CONFIRMATION {
+                    State::Failed(fault)
+                } else {
+                    State::Failing { since }
                 }
             }
             (Attempt::Failed(_), _) => {
-                entry.doubted.get_or_insert(began);
+                entry.first_failure_at.get_or_insert(began);
                 State::Failing { since: began }
             }
         };
@@ -199,72 +213,102 @@ impl Scheduler {
             return Outcome::NotKnown;
         };
         match &entry.state {
-            State::Passed { at, took } => match entry.running {
-                Some(began) if began.elapsed() >= OVERDUE_MIN + *took * 2 => Outcome::NotKnown,
-                _ if at.elapsed() < VALIDITY => Outcome::Passed,
-                _ => Outcome::NotKnown,
-            },
+            State::Passed { at, took } => {
+                let overdue_after = OVERDUE_MIN + *took * 2;
+                let is_overdue = entry
+                    .running_since
+                    .is_some_and(|began| began.elapsed() >= overdue_after);
+                if is_overdue || at.elapsed() >= VALIDITY {
+                    Outcome::NotKnown
+                } else {
+                    Outcome::Passed
+                }
+            }
             State::Skipped => Outcome::Skipped,
             State::Failed(fault) => Outcome::Failed(fault.clone()),
-            _ => Outcome::NotKnown,
+            State::NoResult | State::Failing { .. } => Outcome::NotKnown,
         }
     }
 
-    /// Returns the holder that [`Probe::Address`] is about, and the time for which that probe has not passed.
-    pub(super) fn address(&self) -> (Option<u64>, Option<Duration>) {
-        let entry = self.entries.get(&Probe::Address);
-        let doubted = entry.and_then(|it| it.doubted.or(it.running));
-        (
-            entry.and_then(|it| it.holder),
-            doubted.map(|it| it.elapsed()),
-        )
+    /// Returns the holder that [`Probe::Address`] is about.
+    pub(super) fn address_holder(&self) -> Option<u64> {
+        self.entries.get(&Probe::Address)?.holder
     }
 
-    /// Returns true if an attempt at the present holder has failed, and none has passed since.
-    pub(super) fn doubts_address(&self) -> bool {
-        let entry = self.entries.get(&Probe::Address);
-        entry.is_some_and(|it| matches!(it.state, State::Failing { .. } | State::Failed(_)))
+    /// Returns the time since [`Probe::Address`] began to fail, or else since its running attempt began.
+    pub(super) fn address_unreached_for(&self) -> Option<Duration> {
+        let entry = self.entries.get(&Probe::Address)?;
+        let since = entry.first_failure_at.or(entry.running_since)?;
+        Some(since.elapsed())
     }
 
-    /// Returns true if a voter's client port has been reached while the floating address was not.
+    /// Returns true if the last attempt to reach the present holder of the floating address has failed.
+    pub(super) fn is_address_failing(&self) -> bool {
+        self.entries
+            .get(&Probe::Address)
+            .is_some_and(Entry::is_failing)
+    }
+
+    /// Returns true if a voter's client port has been reached since [`Probe::Address`] began to fail. The firewalls then admit
+    /// this node as a client, so the fault is that of the floating address.
     pub(super) fn is_admitted(&self) -> bool {
-        let doubted = self.entries.get(&Probe::Address).and_then(|it| it.doubted);
-        self.entries.iter().any(|(probe, entry)| {
-            matches!((probe, &entry.state, doubted), (Probe::ClientPort(_), State::Passed { at, .. }, Some(since)) if *at >= since)
-        })
+        let address_entry = self.entries.get(&Probe::Address);
+        let Some(first_failure_at) = address_entry.and_then(|entry| entry.first_failure_at) else {
+            return false;
+        };
+        self.entries
+            .iter()
+            .any(|(probe, entry)| match (probe, &entry.state) {
+                (Probe::ClientPort(_), State::Passed { at, .. }) => *at >= first_failure_at,
+                _ => false,
+            })
     }
 
-    /// Returns true if a probe needs a look before the next one is due.
-    pub(super) fn is_unsettled(&self) -> bool {
-        let is_open = |it: &Entry| matches!(it.state, State::Failing { .. } | State::Failed(_));
-        self.entries.values().any(is_open)
+    /// Returns true if the last attempt of any probe has failed.
+    pub(super) fn has_failing_probe(&self) -> bool {
+        self.entries.values().any(Entry::is_failing)
     }
 
-    /// Returns true while a request for the health status has reason to wait.
-    pub(super) fn is_about_to_know(&self) -> bool {
-        let is_young = |began: Instant| began.elapsed() < USUAL_DURATION_MAX;
-        self.is_asked || (self.entries.values()).any(|it| it.running.is_some_and(is_young))
+    /// Returns true while a request for the health status should wait: its attempts have not begun, or may end soon.
+    pub(super) fn expects_results(&self) -> bool {
+        let may_end_soon = |entry: &Entry| {
+            entry
+                .running_since
+                .is_some_and(|began| began.elapsed() < USUAL_DURATION_MAX)
+        };
+        self.is_requested || self.entries.values().any(may_end_soon)
     }
 }
 
 impl Entry {
-    fn follow(&mut self, holder: Option<u64>) {
-        if std::mem::replace(&mut self.holder, holder) != holder {
-            (self.ended, self.state) = (None, State::Untried);
+    /// Sets the holder of the floating address. A new one resets the result.
+    fn set_holder(&mut self, holder: Option<u64>) {
+        if self.holder != holder {
+            self.holder = holder;
+            self.ended_at = None;
+            self.state = State::NoResult;
         }
     }
 
-    fn is_due(&self, task: &Task, is_asked: bool) -> bool {
-        let pause = match (&self.state, is_asked, task.is_periodic) {
-            (State::Failing { .. }, ..) => RETRY_INTERVAL,
-            (_, false, false) => return false,
-            (State::Untried, ..) | (State::Failed(_), true, _) => RETRY_INTERVAL,
-            (State::Failed(_), ..) | (_, true, _) => SHORT_INTERVAL,
-            // Such a probe is periodic only while it must tell whether the floating address is to blame.
+    const fn is_failing(&self) -> bool {
+        matches!(self.state, State::Failing { .. } | State::Failed(_))
+    }
+
+    /// Returns true if the next attempt should begin now. `is_requested` is true if a health status waits for it.
+    fn is_due(&self, task: &Task, is_requested: bool) -> bool {
+        let interval = match self.state {
+            // Confirm or clear a first failure quickly, even if nobody asks any longer.
+            State::Failing { .. } => RETRY_INTERVAL,
+            _ if !is_requested && !task.is_periodic => return false,
+            State::NoResult => RETRY_INTERVAL,
+            State::Failed(_) if is_requested => RETRY_INTERVAL,
+            State::Failed(_) => SHORT_INTERVAL,
+            _ if is_requested => SHORT_INTERVAL,
+            // A client port is probed periodically only while the floating address fails, and that alarm waits for the result.
             _ if matches!(task.probe, Probe::ClientPort(_)) => SHORT_INTERVAL,
             _ => INTERVAL,
         };
-        self.running.is_none() && self.ended.is_none_or(|it| it.elapsed() >= pause)
+        self.running_since.is_none() && self.ended_at.is_none_or(|at| at.elapsed() >= interval)
     }
 }
 
@@ -288,7 +332,7 @@ mod tests {
         Fault::Error("refused".into())
     }
 
-    /// Looks ten times a second, and returns the number of attempts, each of which ends at once with `attempt`.
+    /// Polls ten times a second, and returns the number of attempts, each of which ends at once with `attempt`.
     async fn run(
         scheduler: &mut Scheduler,
         task: Task,
@@ -298,7 +342,7 @@ mod tests {
     ) -> usize {
         let mut count = 0;
         for _ in 0..seconds * 10 {
-            scheduler.is_asked = asks;
+            scheduler.is_requested = asks;
             for due in scheduler.begin(vec![task]) {
                 scheduler.end(due, attempt.clone());
                 count += 1;
@@ -309,8 +353,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn attempts_have_a_bounded_rate_and_the_disk_is_only_tried_on_request() {
-        let (disk, peer) = (task(Probe::Disk, None), task(Probe::Peer(2), None));
+    async fn attempts_have_a_bounded_rate_and_the_disk_is_only_probed_on_request() {
+        let disk = task(Probe::Disk, None);
+        let peer = task(Probe::Peer(2), None);
         let failed = Attempt::Failed(refused());
         for (task, asks, attempt, expected) in [
             (disk, false, &Attempt::Passed, 0),
@@ -327,7 +372,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_failure_counts_once_it_has_lasted_and_ends_with_the_first_success() {
-        let (mut scheduler, peer) = (Scheduler::default(), task(Probe::Peer(2), None));
+        let mut scheduler = Scheduler::default();
+        let peer = task(Probe::Peer(2), None);
         let failed = Attempt::Failed(refused());
         assert_eq!(scheduler.outcome(peer.probe), Outcome::NotKnown);
         for (seconds, attempt, expected) in [
@@ -344,11 +390,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_success_does_not_count_beside_an_overdue_attempt_or_when_it_is_old() {
-        let (mut scheduler, disk) = (Scheduler::default(), task(Probe::Disk, None));
+    async fn a_success_expires_with_age_or_when_the_next_attempt_is_overdue() {
+        let mut scheduler = Scheduler::default();
+        let disk = task(Probe::Disk, None);
         let attempt = async |scheduler: &mut Scheduler, seconds| {
             advance(SHORT_INTERVAL).await;
-            scheduler.is_asked = true;
+            scheduler.is_requested = true;
             assert_eq!(scheduler.begin(vec![disk]).len(), 1);
             advance((SECOND * seconds).saturating_sub(SECOND / 100)).await;
             let meanwhile = scheduler.outcome(disk.probe);
@@ -369,7 +416,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_new_holder_is_tried_anew_and_the_doubt_about_the_address_stays() {
+    async fn a_new_holder_resets_the_outcome_but_not_the_time_of_the_first_failure() {
         let mut scheduler = Scheduler::default();
         let [first, second] = [1, 2].map(|id| task(Probe::Address, Some(id)));
         run(
@@ -389,9 +436,11 @@ mod tests {
         assert!(scheduler.begin(vec![second]).is_empty(), "one at a time");
         scheduler.end(first, Attempt::Passed);
         assert_eq!(scheduler.outcome(Probe::Address), Outcome::NotKnown);
-        assert_eq!(scheduler.address(), (Some(2), Some(SECOND * 15)));
+        assert_eq!(scheduler.address_holder(), Some(2));
+        assert_eq!(scheduler.address_unreached_for(), Some(SECOND * 15));
         assert_eq!(scheduler.begin(vec![second]).len(), 1);
         scheduler.end(second, Attempt::Passed);
-        assert_eq!(scheduler.address(), (Some(2), None));
+        assert_eq!(scheduler.address_holder(), Some(2));
+        assert_eq!(scheduler.address_unreached_for(), None);
     }
 }
