@@ -1,4 +1,4 @@
-//! A name under a lease: winning, keeping and releasing it.
+//! The lock at the name server, which is a name under a lease: acquiring, renewing and releasing it.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use hearth_wire::repr::str_repr;
 use tokio::time::{sleep, timeout};
 
 use super::last_holder::LastHolder;
-use super::link::{Order, Sender};
+use super::link::{Sender, ToGuard};
 use super::notes::note;
 use super::processes::now;
 use crate::nsctl::failover;
@@ -16,19 +16,27 @@ use crate::nsctl::failure::{Failure, refused};
 use crate::nsctl::output::error_line;
 use crate::nsctl::session::Session;
 
-/// Time between two looks at the name, and two renewals.
+/// Time between two polls of the name, and between two renewals.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The longest time for revoking the lease, which otherwise expires.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The result of one attempt to take the name.
-enum Try {
-    Won(Record, Duration),
-    Held(Record),
-    Again,
+/// A lock that this process holds.
+pub(super) struct Acquired {
+    pub(super) record: Record,
+    /// The time at which the last successful renewal was sent.
+    pub(super) renewed_at: Duration,
 }
 
+/// The result of one attempt to acquire the lock.
+enum Attempt {
+    Acquired(Acquired),
+    HeldByAnother(Record),
+    Retry,
+}
+
+/// This process's claim to a lock, before and while it holds it.
 pub(super) struct Claim<'a> {
     name: &'a str,
     ttl: Duration,
@@ -37,7 +45,7 @@ pub(super) struct Claim<'a> {
     lease: Option<String>,
     last_holder: LastHolder,
     has_reached_node: bool,
-    has_told_outage: bool,
+    has_reported_outage: bool,
 }
 
 impl<'a> Claim<'a> {
@@ -55,31 +63,31 @@ impl<'a> Claim<'a> {
             lease: None,
             last_holder: LastHolder::new(ttl),
             has_reached_node: false,
-            has_told_outage: false,
+            has_reported_outage: false,
         })
     }
 
-    /// Takes the name, and if `waits` waits for it and for the name server. Returns its record, and the time at which
-    /// the latest renewal was sent.
-    pub(super) async fn win(&mut self, waits: bool) -> Result<(Record, Duration), Failure> {
-        let mut has_told_holder = false;
+    /// Acquires the lock. If `waits`, waits while another process holds it or the name server is down.
+    pub(super) async fn acquire(&mut self, waits: bool) -> Result<Acquired, Failure> {
+        let mut has_reported_holder = false;
         loop {
-            match self.try_to_win().await {
-                Ok(Try::Won(record, sent)) => return Ok((record, sent)),
-                Ok(Try::Held(record)) => {
-                    let (name, holder) = (str_repr(self.name), holder(&record));
+            match self.try_acquire().await {
+                Ok(Attempt::Acquired(acquired)) => return Ok(acquired),
+                Ok(Attempt::HeldByAnother(record)) => {
+                    let name = str_repr(self.name);
+                    let holder = describe_holder(&record);
                     if !waits {
                         return Err(refused(
                             format!("conflict: {name} is {holder}"),
                             "without --no-wait, nsctl waits for the name",
                         ));
                     }
-                    if !std::mem::replace(&mut has_told_holder, true) {
+                    if !std::mem::replace(&mut has_reported_holder, true) {
                         error_line(&format!("Waiting for {name}: {holder}"));
                     }
                     sleep(INTERVAL).await;
                 }
-                Ok(Try::Again) => sleep(INTERVAL).await,
+                Ok(Attempt::Retry) => sleep(INTERVAL).await,
                 Err(error) => match error.naming_kind() {
                     Some(UnknownLease) => self.lease = None,
                     Some(Conflict) => self.release().await,
@@ -92,59 +100,66 @@ impl<'a> Claim<'a> {
         }
     }
 
-    async fn try_to_win(&mut self) -> Result<Try, ClientError> {
-        let (name, last) = (self.name, &mut self.last_holder);
-        let looking = async |it: &mut Registry<'_>| {
-            last.follow(it.run().await?, name);
-            let record = get(it, name).await?;
-            last.note(it, record.as_ref()).await?;
+    async fn try_acquire(&mut self) -> Result<Attempt, ClientError> {
+        let name = self.name;
+        let last_holder = &mut self.last_holder;
+        let reading = async |registry: &mut Registry<'_>| {
+            last_holder.observe_registry(registry.run().await?, name);
+            let record = get(registry, name).await?;
+            last_holder
+                .observe_record(registry, record.as_ref())
+                .await?;
             Ok(record)
         };
-        let found = self.nodes.call_with_majority(looking).await?;
+        let found = self.nodes.call_with_majority(reading).await?;
         if !std::mem::replace(&mut self.has_reached_node, true) {
             self.session.warn_of_unnamed(&self.nodes.address());
         }
-        // It may be this claim's own registration, whose response was lost.
+        // A record under this claim's lease is its own registration, whose response was lost.
         let record = match found {
             Some(record) if self.lease.is_none() || record.lease != self.lease => {
-                return Ok(Try::Held(record));
+                return Ok(Attempt::HeldByAnother(record));
             }
             _ if self.last_holder.may_still_run() => None,
             Some(record) => Some(record),
             None => self.register().await?,
         };
         let (Some(record), Some(lease)) = (record, &self.lease) else {
-            return Ok(Try::Again);
+            return Ok(Attempt::Retry);
         };
-        let sent = now();
+        let renewed_at = now();
         self.nodes.renew_lease(lease).await?;
-        Ok(match now() < sent + self.ttl / 3 {
-            true => Try::Won(record, sent),
-            false => Try::Again,
-        })
+        // After a slow renewal, too little of the lease is left to start the job. Renew it again first.
+        if now() >= renewed_at + self.ttl / 3 {
+            return Ok(Attempt::Retry);
+        }
+        Ok(Attempt::Acquired(Acquired { record, renewed_at }))
     }
 
-    /// Returns `None` if the registry is no longer the one in which the name was free.
+    /// Registers the name if it is free. Returns `None` if the registry is no longer the one in which the name was free.
     async fn register(&mut self) -> Result<Option<Record>, ClientError> {
         if self.lease.is_none() {
             self.lease = Some(
                 self.nodes
-                    .call_with_majority(async |it| it.grant_lease(self.ttl).await)
+                    .call_with_majority(async |registry| registry.grant_lease(self.ttl).await)
                     .await?,
             );
         }
-        // It has no address, so no health check connects anywhere.
+        // Use a PYRONAME URI. It names this process, but has no address to which a health check could connect.
         let host = dns_lookup::get_hostname()
             .unwrap_or_default()
             .replace([' ', '@'], "-");
         let uri = format!("PYRONAME:nsctl-lock.{host}.{}", std::process::id());
-        let (name, lease, last) = (self.name, self.lease.as_deref(), &mut self.last_holder);
-        let registering = async |it: &mut Registry<'_>| {
-            last.follow(it.run().await?, name);
-            if last.may_still_run() {
+        let name = self.name;
+        let lease = self.lease.as_deref();
+        let last_holder = &mut self.last_holder;
+        let registering = async |registry: &mut Registry<'_>| {
+            last_holder.observe_registry(registry.run().await?, name);
+            if last_holder.may_still_run() {
                 return Ok(None);
             }
-            it.register(name, &uri, &[], lease, Some(ABSENT))
+            registry
+                .register(name, &uri, &[], lease, Some(ABSENT))
                 .await
                 .map(Some)
         };
@@ -152,26 +167,28 @@ impl<'a> Claim<'a> {
     }
 
     /// Renews the lease, and tells `guard` of each renewal. Returns the reason once the name is lost.
-    pub(super) async fn keep(&mut self, record: &Record, guard: &Sender<Order>) -> String {
+    pub(super) async fn keep_alive(&mut self, record: &Record, guard: &Sender<ToGuard>) -> String {
         loop {
             let sent = now();
             let renewal = async {
                 self.nodes
                     .renew_lease(record.lease.as_deref().unwrap_or_default())
                     .await?;
-                guard.send(&Order::Renewed(sent));
-                self.has_told_outage = false;
+                guard.send(&ToGuard::Renewed(sent));
+                self.has_reported_outage = false;
                 let name = self.name;
                 self.nodes
-                    .call_with_majority(async |it| get(it, name).await)
+                    .call_with_majority(async |registry| get(registry, name).await)
                     .await
             };
             match renewal.await {
-                // A restore keeps the lease, but not the revisions.
-                Ok(Some(now)) if now.lease == record.lease && now.created == record.created => {
+                // Compare the revision too, to notice a restore. That keeps the lease, but changes the revisions.
+                Ok(Some(current))
+                    if current.lease == record.lease && current.created == record.created =>
+                {
                     sleep(INTERVAL).await
                 }
-                Ok(Some(now)) if now.lease == record.lease => {
+                Ok(Some(current)) if current.lease == record.lease => {
                     return "the registry was restored or recovered".to_owned();
                 }
                 Ok(Some(_)) => {
@@ -179,8 +196,9 @@ impl<'a> Claim<'a> {
                         .to_owned();
                 }
                 Ok(None) => return "it was removed".to_owned(),
-                // A lease from a learned node belongs to this machine's address, and not to `loopback` at the given one.
-                Err(error) if error.is_denied() => self.move_on(&error).await,
+                // Try another node. The lease belongs to the address from which it was granted, and a node on this machine
+                // may see this process as `loopback` instead.
+                Err(error) if error.is_denied() => self.fail_over(&error).await,
                 Err(error) => {
                     if let Err(error) = self.retry(error).await {
                         return error.to_string();
@@ -198,7 +216,7 @@ impl<'a> Claim<'a> {
         let revoking = async {
             while let Err(error) = self
                 .nodes
-                .call_with_majority(async |it| it.revoke_lease(&lease).await)
+                .call_with_majority(async |registry| registry.revoke_lease(&lease).await)
                 .await
             {
                 if !error.may_pass() {
@@ -213,26 +231,28 @@ impl<'a> Claim<'a> {
         }
     }
 
-    /// Keeps the next holder waiting for as long as the lease lasts.
+    /// Keeps [`Self::release`] from revoking the lease, so that the next holder waits until it expires.
     pub(super) fn leave_to_expire(&mut self) {
         self.lease = None;
     }
 
+    /// Fails over if the error may be temporary, and otherwise returns it.
     async fn retry(&mut self, error: ClientError) -> Result<(), ClientError> {
         if !error.may_pass() {
             return Err(error);
         }
-        self.move_on(&error).await;
+        self.fail_over(&error).await;
         Ok(())
     }
 
-    async fn move_on(&mut self, error: &ClientError) {
+    /// Switches to the next node. Reports an outage once, but not the failed connection to a single node.
+    async fn fail_over(&mut self, error: &ClientError) {
         if self.session.verbose && !self.nodes.has_left() {
             note(format!("Trying again: {error}"));
         }
         self.nodes.leave().await;
-        let is_telling = self.nodes.outage().is_some() || error.exception().is_some();
-        if is_telling && !std::mem::replace(&mut self.has_told_outage, true) {
+        let is_outage = self.nodes.outage().is_some() || error.exception().is_some();
+        if is_outage && !std::mem::replace(&mut self.has_reported_outage, true) {
             note(format!("Waiting for the name server: {error}"));
         }
     }
@@ -245,12 +265,12 @@ async fn get(registry: &mut Registry<'_>, name: &str) -> Result<Option<Record>, 
     }
 }
 
-/// Returns true if a node that serves has said no, as for a full table of leases.
+/// Returns true if a working node has refused the request, as when its table of leases is full.
 fn is_refusal(error: &ClientError) -> bool {
     error.exception().is_some() && !error.is_unserved() && !error.is_outcome_unknown()
 }
 
-fn holder(record: &Record) -> String {
+fn describe_holder(record: &Record) -> String {
     let note = match record.lease {
         Some(_) => "",
         None => " without a lease; remove the name if its program has exited",

@@ -5,111 +5,132 @@ use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
 
+use rustix::process::Signal;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
 use super::guard::GUARD;
-use super::link::{self, End, Order, Receiver, Report, Sender};
+use super::link::{self, FromGuard, JobOutcome, Receiver, Sender, ToGuard};
 use super::processes::{self, Identity, Process, now};
-use super::signals::{PASSED_ON, Signals, Witness, code_of_signal};
+use super::signals::{Canary, FORWARDED, Signals, code_of_signal};
 
-/// The time that a service manager has to signal all other processes after the first.
+/// The wait before a signal is reported to the guard. A service manager signals the processes one by one, and needs this time
+/// to reach all of them.
 const SIGNAL_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) struct Job {
     guard: Child,
-    reports: Receiver<Report>,
-    witness: Witness,
-    /// The processes that were there before, such as those of a shell that has become `nsctl`.
-    others: Vec<Identity>,
-    end: Option<End>,
+    from_guard: Receiver<FromGuard>,
+    canary: Canary,
+    /// The descendants that are not of the job. `nsctl` inherits them from a shell that starts it with `exec`.
+    unrelated: Vec<Identity>,
+    outcome: Option<JobOutcome>,
 }
 
 impl Job {
+    /// Starts the guard, which starts the command. `renewed_at` is the time of the last renewal of the lease.
     pub(super) fn start(
         words: &[OsString],
         token: u64,
         ttl: Duration,
-        renewed: Duration,
-    ) -> io::Result<(Self, Sender<Order>)> {
-        let others = processes::descendants(|_| true);
-        // If the guard is killed, its descendants become those of this process.
+        renewed_at: Duration,
+    ) -> io::Result<(Self, Sender<ToGuard>)> {
+        let unrelated = processes::descendants(|_| true);
+        // Become a subreaper too, so that this process can still find and kill the job if the guard is killed.
         crate::nsctl::platform::adopt_orphans()?;
         let (socket, stdin) = link::open()?;
-        let witness = Witness::start();
+        let canary = Canary::start();
         let guard = Command::new("/proc/self/exe")
             .arg0(GUARD)
-            .args([ttl, renewed].map(|it| it.as_millis().to_string()))
+            .args([ttl, renewed_at].map(|it| it.as_millis().to_string()))
             .env("FENCING_TOKEN", token.to_string())
             .stdin(stdin)
             .spawn()?;
-        let (orders, reports) = link::begin(socket, words)?;
+        let (to_guard, from_guard) = link::send_command(socket, words)?;
         let job = Self {
             guard,
-            reports,
-            witness,
-            others: others.iter().map(Process::identity).collect(),
-            end: None,
+            from_guard,
+            canary,
+            unrelated: unrelated.iter().map(Process::identity).collect(),
+            outcome: None,
         };
-        Ok((job, orders))
+        Ok((job, to_guard))
     }
 
-    /// Passes signals on until the job has ended.
-    pub(super) async fn run(&mut self, signals: &mut Signals, orders: &Sender<Order>) {
+    /// Reports the signals of `nsctl` to the guard, until the job has ended or the guard has died.
+    pub(super) async fn run(&mut self, signals: &mut Signals, to_guard: &Sender<ToGuard>) {
         loop {
-            let first = tokio::select! {
+            tokio::select! {
                 biased;
-                signal = signals.next() => Some(signal),
-                report = self.reports.next() => match report {
-                    Some(Report::Question) => None,
-                    Some(Report::Ended(end)) => return self.end = Some(end),
+                signal = signals.next() => self.report_signals(vec![signal], signals, to_guard).await,
+                message = self.from_guard.next() => match message {
+                    Some(FromGuard::FlushSignals) => {
+                        self.report_signals(Vec::new(), signals, to_guard).await;
+                        to_guard.send(&ToGuard::SignalsFlushed);
+                    }
+                    Some(FromGuard::Ended(outcome)) => {
+                        self.outcome = Some(outcome);
+                        return;
+                    }
                     None => return,
                 },
-            };
-            let (time, mut received) = (now(), Vec::from_iter(first));
-            let collecting = async {
-                loop {
-                    let signal = signals.next().await;
-                    received.retain(|it| *it != signal);
-                    received.push(signal);
-                }
-            };
-            let _: Result<(), _> = timeout(SIGNAL_DELAY, collecting).await;
-            let is_for_group = !received.is_empty() && self.witness.has_got(&received).await;
-            for signal in received {
-                let number = signal.as_raw();
-                orders.send(&Order::Signal {
-                    number,
-                    time,
-                    is_for_group,
-                });
-            }
-            if first.is_none() {
-                orders.send(&Order::Answer);
             }
         }
     }
 
-    /// Stops whatever is left of the job.
-    pub(super) async fn stop(mut self, orders: Sender<Order>) -> io::Result<End> {
-        orders.close();
-        while let Some(report) = self.reports.next().await {
-            if let Report::Ended(end) = report {
-                self.end = Some(end);
+    /// Reports the signals in `received`, and those that follow within [`SIGNAL_DELAY`], each once.
+    async fn report_signals(
+        &mut self,
+        mut received: Vec<Signal>,
+        signals: &mut Signals,
+        to_guard: &Sender<ToGuard>,
+    ) {
+        let time = now();
+        let collecting = async {
+            loop {
+                let signal = signals.next().await;
+                received.retain(|earlier| *earlier != signal);
+                received.push(signal);
+            }
+        };
+        let _: Result<(), _> = timeout(SIGNAL_DELAY, collecting).await;
+        if received.is_empty() {
+            return;
+        }
+        let is_for_group = self.canary.was_killed_by(&received).await;
+        for signal in received {
+            to_guard.send(&ToGuard::Signal {
+                number: signal.as_raw(),
+                time,
+                is_for_group,
+            });
+        }
+    }
+
+    /// Stops whatever is left of the job, and returns its result.
+    pub(super) async fn stop(mut self, to_guard: Sender<ToGuard>) -> io::Result<JobOutcome> {
+        // The guard takes the end of the connection as the loss of the lock, and stops the job.
+        to_guard.close();
+        while let Some(message) = self.from_guard.next().await {
+            if let FromGuard::Ended(outcome) = message {
+                self.outcome = Some(outcome);
             }
         }
-        let signal = self.guard.wait().await?.signal();
-        if let Some(end) = self.end {
-            return Ok(end);
+        let guard_status = self.guard.wait().await?;
+        if let Some(outcome) = self.outcome {
+            return Ok(outcome);
         }
-        let survivors = processes::kill_all(|child| !self.others.contains(&child.identity()));
-        // It handles these signals before it starts the command.
-        let early = signal.filter(|number| PASSED_ON.iter().any(|it| it.as_raw() == *number));
-        Ok(End {
-            code: early
-                .map(code_of_signal)
-                .ok_or_else(|| format!("the process {GUARD} was killed")),
-            survivors: (!survivors.is_empty()).then(|| processes::listed(&survivors)),
+        // The guard has died without a result, so kill the job from here.
+        let survivors = processes::kill_all(|child| !self.unrelated.contains(&child.identity()));
+        let is_forwarded = |number| FORWARDED.iter().any(|signal| signal.as_raw() == number);
+        let code = match guard_status.signal() {
+            // The guard catches these signals before it starts the command. So the command never ran, and counts as killed.
+            Some(number) if is_forwarded(number) => Ok(code_of_signal(number)),
+            _ => Err(format!("the process {GUARD} was killed")),
+        };
+        Ok(JobOutcome {
+            code,
+            survivors: (!survivors.is_empty()).then(|| processes::describe(&survivors)),
         })
     }
 }

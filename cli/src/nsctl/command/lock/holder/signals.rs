@@ -1,4 +1,4 @@
-//! The signals that are passed on, and whether one came to the whole process group.
+//! Receives the signals that are forwarded to the job, and detects whether one was sent to the whole process group.
 
 use std::future::poll_fn;
 use std::io;
@@ -16,7 +16,8 @@ use tokio::signal::unix::{self, SignalKind};
 
 use super::processes::Process;
 
-pub(super) const PASSED_ON: [Signal; 6] = [
+/// The signals that are forwarded to the job.
+pub(super) const FORWARDED: [Signal; 6] = [
     Signal::INT,
     Signal::TERM,
     Signal::HUP,
@@ -25,28 +26,32 @@ pub(super) const PASSED_ON: [Signal; 6] = [
     Signal::USR2,
 ];
 
-/// The longest time for a question to the witness, which may be stopped.
-const WITNESS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest wait for the canary to echo a byte or to die. A stopped one does neither.
+const CANARY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the exit code that shells give a process which a signal has killed.
 pub(super) fn code_of_signal(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
 }
 
-/// Receives the signals of [`PASSED_ON`].
+/// Receives the signals of [`FORWARDED`].
 pub(super) struct Signals {
     streams: Vec<(Signal, unix::Signal)>,
-    /// The handler itself sets this, because the end of the command can be seen before the signal is read.
+    /// True after a SIGINT. The signal handler sets this, because the command's exit may be noticed before the stream is read.
     was_interrupted: Arc<AtomicBool>,
 }
 
 impl Signals {
-    /// Leaves out the signals that are ignored, as under `nohup`, so that the command inherits that.
+    /// Installs the handlers. A signal that is ignored, as under `nohup`, gets none, so that the command ignores it too.
     pub(super) fn new() -> io::Result<Self> {
         let own = Process::own()?;
-        let listen = |it: Signal| Ok((it, unix::signal(SignalKind::from_raw(it.as_raw()))?));
-        let heard = PASSED_ON.into_iter().filter(|it| !own.ignores(*it));
-        let streams = heard.map(listen).collect::<io::Result<_>>()?;
+        let mut streams = Vec::new();
+        for signal in FORWARDED {
+            if !own.ignores(signal) {
+                let stream = unix::signal(SignalKind::from_raw(signal.as_raw()))?;
+                streams.push((signal, stream));
+            }
+        }
         let was_interrupted = Arc::default();
         if !own.ignores(Signal::INT) {
             signal_hook::flag::register(Signal::INT.as_raw(), Arc::clone(&was_interrupted))?;
@@ -66,48 +71,55 @@ impl Signals {
             found.map_or(Poll::Pending, Poll::Ready)
         })
         .await;
-        // The signal may have come before the flag was registered.
-        self.was_interrupted
-            .fetch_or(signal == Signal::INT, Ordering::SeqCst);
+        // Set the flag here too, because the signal may have come before the flag's handler was installed.
+        if signal == Signal::INT {
+            self.was_interrupted.store(true, Ordering::SeqCst);
+        }
         signal
     }
 
-    /// Dies of SIGINT if Ctrl-C has ended the command. After a mere exit code, a shell would go on with its loop.
-    pub(super) fn repeat_interrupt(&self, code: u8) {
+    /// Kills this process with SIGINT if Ctrl-C has ended the command. After a mere exit code, a shell would go on with its loop.
+    pub(super) fn reraise_interrupt(&self, code: u8) {
         let interrupt = Signal::INT.as_raw();
-        let is_at_terminal = || Process::own().is_ok_and(|it| it.foreground == it.group);
+        let is_in_foreground = || Process::own().is_ok_and(|own| own.foreground == own.group);
         let was_interrupted = self.was_interrupted.load(Ordering::SeqCst);
-        if was_interrupted && code == code_of_signal(interrupt) && is_at_terminal() {
+        if was_interrupted && code == code_of_signal(interrupt) && is_in_foreground() {
             let _ = signal_hook::low_level::emulate_default_handler(interrupt);
         }
     }
 }
 
-/// An idle `cat` in this process group, which dies of a signal to the group.
+/// Detects signals to the whole process group: an idle `cat` in that group, which such a signal kills.
 ///
-/// A process cannot tell `kill PID` from `kill %1` or Ctrl-C, which the command has got too. A second `nsctl` would not
-/// do, because `pidof` and `killall` find it. Without `cat`, each signal counts as sent to this process alone.
-pub(super) struct Witness(Option<Child>);
+/// A process cannot tell `kill PID` from `kill %1` or Ctrl-C, which the command has got too. The canary is not a second
+/// `nsctl`, because `pidof nsctl` and `killall nsctl` would find that as well.
+pub(super) struct Canary {
+    /// `None` if `cat` cannot be started. Each signal then counts as sent to this process alone.
+    cat: Option<Child>,
+}
 
-impl Witness {
+impl Canary {
     pub(super) fn start() -> Self {
         let mut command = Command::new("cat");
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        // SIGQUIT cannot leave a core file there.
+        // Run it in /proc, where SIGQUIT cannot leave a core file.
         command.stderr(Stdio::null()).current_dir("/proc");
-        Self(command.kill_on_drop(true).spawn().ok())
+        let cat = command.kill_on_drop(true).spawn().ok();
+        Self { cat }
     }
 
     /// Returns true if one of these signals has killed it. A dead one is replaced.
-    pub(super) async fn has_got(&mut self, signals: &[Signal]) -> bool {
-        let Some(cat) = &mut self.0 else { return false };
+    pub(super) async fn was_killed_by(&mut self, signals: &[Signal]) -> bool {
+        let Some(cat) = &mut self.cat else {
+            return false;
+        };
         let death = async {
-            // With a deadly signal pending, it cannot answer.
+            // Let it echo a byte. With a fatal signal pending it cannot, so an echo proves that it got none.
             let _ = cat.stdin.as_mut()?.write_u8(b'\n').await;
             cat.stdout.as_mut()?.read_u8().await.err()?;
             cat.wait().await.ok()
         };
-        let Ok(Some(status)) = tokio::time::timeout(WITNESS_TIMEOUT, death).await else {
+        let Ok(Some(status)) = tokio::time::timeout(CANARY_TIMEOUT, death).await else {
             return false;
         };
         *self = Self::start();
