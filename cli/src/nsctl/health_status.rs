@@ -1,4 +1,7 @@
-//! Asks a node for the health of the cluster, and puts it into words. `nsctl` judges nothing itself.
+//! Asks a node for the health status of the cluster, and puts it into words.
+//!
+//! The node decides what is healthy, and this module only shows that. But the commands that change a cluster also count
+//! majorities themselves, to decide whether a voter may stop.
 
 use std::time::{Duration, Instant};
 
@@ -11,8 +14,8 @@ use tokio::task::JoinSet;
 /// The longest wait for probes. A node takes up to 12 s to find that a connection fails, or that an address has no holder.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The time that the nodes take to learn from each other of a client that has arrived.
-const NEWS_DURATION: Duration = Duration::from_secs(4);
+/// The time that the nodes take to learn from each other that a client has connected.
+const PROPAGATION_DELAY: Duration = Duration::from_secs(4);
 
 /// The longest wait for a connection to an address that the voters do not reach.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -23,47 +26,58 @@ const CONNECT_COUNT_MAX: usize = 10;
 /// Time between two requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Returns a key of the answer. `None` from a release that does not have it.
+/// Returns the value of a key of the health status. `None` from a release that does not have it.
 pub(crate) fn key<T: DeserializeOwned>(health: &Health, key: &str) -> Option<T> {
     T::deserialize(health.more.get(key)?).ok()
 }
 
 /// Returns the findings, errors first.
 pub(crate) fn findings(health: &Health) -> Vec<Finding> {
-    key(health, "findings").unwrap_or_else(|| of_earlier_release(health))
+    key(health, "findings").unwrap_or_else(|| parse_earlier_release(health))
 }
 
-/// Takes the sentences of a release before 0.7.0 apart. Its reason ends with those alarms that are errors.
-fn of_earlier_release(health: &Health) -> Vec<Finding> {
+/// Derives the findings from the sentences of a release before 0.7.0, which sends no typed ones.
+fn parse_earlier_release(health: &Health) -> Vec<Finding> {
     let texts = |name| key::<Vec<String>>(health, name).unwrap_or_default();
-    let (reason, mut all) = (health.reason.as_deref().unwrap_or_default(), Vec::new());
+    let mut findings = Vec::new();
     let mut add = |kind, severity, text: &str| {
-        let (node, text) = (None, text.to_owned());
-        all.push(Finding {
+        findings.push(Finding {
             kind,
-            node,
+            node: None,
             severity,
-            text,
+            text: text.to_owned(),
         });
     };
-    let end = health.alarms.iter().filter_map(|it| reason.find(it)).min();
-    match reason[..end.unwrap_or(reason.len())].trim_end_matches("; ") {
-        "" => {}
-        text if text.starts_with("no majority") => add(Kind::NoMajority, Error, text),
-        text => add(Kind::NotServing, Error, text),
+    // `reason` first says why the node itself does not serve, and then repeats the alarms that are errors.
+    let reason = health.reason.as_deref().unwrap_or_default();
+    let first_alarm = health
+        .alarms
+        .iter()
+        .filter_map(|alarm| reason.find(alarm))
+        .min();
+    let own_reason = reason[..first_alarm.unwrap_or(reason.len())].trim_end_matches("; ");
+    if own_reason.starts_with("no majority") {
+        add(Kind::NoMajority, Error, own_reason);
+    } else if !own_reason.is_empty() {
+        add(Kind::NotServing, Error, own_reason);
     }
-    for text in &health.alarms {
-        let is_error = !health.healthy && (reason.is_empty() || reason.contains(text));
-        // Any probe may have been that of a connection.
-        match texts("failed_trials").iter().any(|it| text.ends_with(it)) {
-            true => add(Kind::Connection, Error, text),
-            false => add(Kind::Other, if is_error { Error } else { Warning }, text),
+    let failed_probes = texts("failed_trials");
+    for alarm in &health.alarms {
+        let is_failed_probe = failed_probes.iter().any(|probe| alarm.ends_with(probe));
+        let is_error = !health.healthy && (reason.is_empty() || reason.contains(alarm));
+        if is_failed_probe {
+            // The sentence does not say which probe has failed. Assume a connection, which makes it unsafe to stop a voter.
+            add(Kind::Connection, Error, alarm);
+        } else if is_error {
+            add(Kind::Other, Error, alarm);
+        } else {
+            add(Kind::Other, Warning, alarm);
         }
     }
     for text in texts("not_known") {
         add(Kind::Connection, Pending, &text);
     }
-    all
+    findings
 }
 
 /// Returns true if the member has said that it is ready.
@@ -76,7 +90,7 @@ pub(crate) fn is_pending(health: &Health) -> bool {
     findings(health).iter().any(Finding::is_pending)
 }
 
-/// Returns a finding as a line. `prefix` stands before one that is known.
+/// Returns a finding as a line. `prefix` stands before an error or a warning.
 pub(crate) fn line(finding: &Finding, prefix: &str) -> String {
     match finding.severity {
         Pending => format!("not known yet: {}", finding.text),
@@ -84,7 +98,10 @@ pub(crate) fn line(finding: &Finding, prefix: &str) -> String {
     }
 }
 
-/// Waits for a cluster. `request` gets the time since the first one. It returns a result, and the timeout for a better one.
+/// Repeats `request`, and returns its last result.
+///
+/// `request` gets the time since the first call. It returns a result, and the time from the first call until which to retry.
+/// `Duration::ZERO` accepts the result.
 pub(crate) async fn poll<T>(mut request: impl AsyncFnMut(Duration) -> (T, Duration)) -> T {
     let began = Instant::now();
     loop {
@@ -96,51 +113,65 @@ pub(crate) async fn poll<T>(mut request: impl AsyncFnMut(Duration) -> (T, Durati
     }
 }
 
-/// Returns the node's health status, and waits up to `timeout` while a good one is not certain.
+/// Returns the node's health status. While that is healthy but has pending probes, asks again for up to `timeout`.
 ///
-/// A firewall may admit the clients and not the voters. So this connects to the addresses that the voters do not reach, and
-/// asks again if it arrives.
+/// A firewall may admit the clients and not the voters. So this also connects to the addresses that the voters do not reach.
+/// The nodes count that as a client's connection, which outweighs their failed probes.
 pub(crate) async fn ask(
     cluster: &mut Cluster<'_>,
     timeout: Duration,
 ) -> Result<Health, ClientError> {
-    let mut arrived: Option<Instant> = None;
+    let mut first_connected_at: Option<Instant> = None;
     let request = async |waited| {
         let health = match cluster.health().await {
             Ok(health) if waited < timeout => health,
-            last => return (last, Duration::ZERO),
+            last_result => return (last_result, Duration::ZERO),
         };
-        let is_open = probe(key(&health, "unreached").unwrap_or_default()).await;
-        arrived = arrived.or(is_open.then(Instant::now));
-        // A voter's alarm about an address outlasts the trouble by a round.
-        let is_news_due =
-            (is_open || !health.healthy) && arrived.is_some_and(|it| it.elapsed() < NEWS_DURATION);
-        let waits = is_news_due || health.healthy && is_pending(&health);
-        (Ok(health), if waits { timeout } else { Duration::ZERO })
+        let unreached = key(&health, "unreached").unwrap_or_default();
+        let has_connected = connect_to_any(unreached).await;
+        if has_connected && first_connected_at.is_none() {
+            first_connected_at = Some(Instant::now());
+        }
+        // Give the nodes time to learn of the connection. Go on while the cluster is not healthy, even if no address is
+        // unreached any longer: a voter clears its alarm about the floating address only at its next poll.
+        let is_propagating = first_connected_at.is_some_and(|at| at.elapsed() < PROPAGATION_DELAY);
+        let may_improve = is_propagating && (has_connected || !health.healthy);
+        let is_uncertain = health.healthy && is_pending(&health);
+        let retry_until = if may_improve || is_uncertain {
+            timeout
+        } else {
+            Duration::ZERO
+        };
+        (Ok(health), retry_until)
     };
     poll(request).await
 }
 
-/// Connects to each `HOST:PORT`, and sends nothing. Returns true if it has arrived at another machine.
-async fn probe(addresses: Vec<String>) -> bool {
-    let probe = async |address: String| {
-        let (host, port) = hearth_net::split(&address).ok()?;
-        let found = hearth_cli::resolve_host(host, port).await.ok()?;
-        let stream = hearth_net::connect(found, CONNECT_TIMEOUT).await.ok()?;
-        Some(stream.local_addr().ok()?.ip() != stream.peer_addr().ok()?.ip())
-    };
-    let probes = addresses.into_iter().take(CONNECT_COUNT_MAX);
-    let probes = probes.map(|it| tokio::time::timeout(CONNECT_TIMEOUT, probe(it)));
-    JoinSet::from_iter(probes)
-        .join_all()
-        .await
-        .contains(&Ok(Some(true)))
+/// Connects to each `HOST:PORT` at once, and sends nothing. Returns true if any connection has reached another machine.
+async fn connect_to_any(addresses: Vec<String>) -> bool {
+    let mut attempts = JoinSet::new();
+    for address in addresses.into_iter().take(CONNECT_COUNT_MAX) {
+        attempts.spawn(tokio::time::timeout(CONNECT_TIMEOUT, is_remote(address)));
+    }
+    let results = attempts.join_all().await;
+    results.contains(&Ok(Some(true)))
+}
+
+/// Connects to `HOST:PORT`, and returns whether that is another machine. `None` if the connection fails.
+async fn is_remote(address: String) -> Option<bool> {
+    let (host, port) = hearth_net::split(&address).ok()?;
+    let resolved = hearth_cli::resolve_host(host, port).await.ok()?;
+    let stream = hearth_net::connect(resolved, CONNECT_TIMEOUT).await.ok()?;
+    let local_ip = stream.local_addr().ok()?.ip();
+    let peer_ip = stream.peer_addr().ok()?.ip();
+    Some(local_ip != peer_ip)
 }
 
 /// Says how many more voters may fail. `None` if the node is of a version that does not tell.
 pub(crate) fn spares_text(health: &Health) -> Option<String> {
     let count = |name| key::<u64>(health, name);
-    let (voters, ready) = (count("voters")?, count("voters_ready")?);
+    let voters = count("voters")?;
+    let ready = count("voters_ready")?;
     let outlook = match count("may_fail")? {
         _ if ready <= voters / 2 => "that is not a majority".to_owned(),
         0 => "none may fail".to_owned(),
@@ -156,5 +187,8 @@ pub(crate) fn headline(health: &Health) -> String {
     } else {
         "not healthy"
     };
-    spares_text(health).map_or(word.to_owned(), |it| format!("{word}; {it}"))
+    match spares_text(health) {
+        Some(spares) => format!("{word}; {spares}"),
+        None => word.to_owned(),
+    }
 }
