@@ -282,8 +282,11 @@ impl Replica {
         self.shared.services.disk.is_stalled()
     }
 
-    /// Returns true if linearizable reads and writes can be served now: a leader with a majority is known, and
-    /// all state that was ever visible is applied. Uses local knowledge only, without asking other nodes.
+    /// Returns true if this node knows a leader with a majority, and is neither behind nor diverged. Uses local knowledge
+    /// only, without asking other nodes.
+    ///
+    /// That does not mean that it serves clients: it may be stopping, or have a hung disk or a cluster id mismatch.
+    /// [`Self::conditions`] has all of these.
     pub fn is_ready(&self) -> bool {
         use Condition::{Behind, CutOff, Diverged};
         let is_alone = self.shared.services.fast_path.is_open();

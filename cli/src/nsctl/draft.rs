@@ -47,7 +47,7 @@ impl Destination {
         if path == Path::new("-") {
             return Ok(Self::StandardOutput);
         }
-        // Standard output may be discarded without being meant by /dev/null.
+        // Check for a device first. If stdout is redirected to /dev/null, that path must not be taken for stdout.
         if is_device(path) && !matches!(behind_links(path), Ok(None)) {
             return Ok(Self::Stream(path.to_owned()));
         }

@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_for_windows_stay_text() {
+    fn powershell_arguments_are_quoted() {
         for (text, quoted) in [
             (r"C:\t\Küche", r"C:\t\Küche"),
             (r"C:\my lab\a&b", r#""C:\my lab\a&b""#),

@@ -56,7 +56,7 @@ pub(crate) async fn complete(
         if tls.mode() != Mode::Optional {
             return Err(NodeError::PeerAddr(reason));
         }
-        // The settings have reported an address that was given.
+        // If `peer-addr` is set, the validation of the settings has logged this warning already.
         if peers.addr.is_none() {
             tracing::warn!("{reason}");
         }

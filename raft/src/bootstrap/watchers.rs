@@ -38,7 +38,7 @@ pub(super) async fn follow_members(node: Node, own_addr: String, reversions: Rev
             node.peers
                 .follow(&others, voters.chain(now.leader).collect());
         }
-        // Links between learners end with time.
+        // A learner closes its idle links, so it must wake up even if the membership does not change.
         let patience = if node.is_voter() {
             Duration::MAX
         } else {

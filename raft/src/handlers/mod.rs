@@ -254,7 +254,7 @@ impl Services {
         else {
             return true;
         };
-        // A log with this entry has all before it.
+        // By Raft's log matching property, it is enough to check the last entry that needs space.
         let has_it = self.raft.with_raft_state(move |raft| {
             let log = &raft.log_ids;
             log.get(id.index) == Some(id) || log.purged().is_some_and(|last| id.index <= last.index)

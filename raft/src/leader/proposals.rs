@@ -48,7 +48,7 @@ impl Proposals {
                 // If Raft has stopped, it drops the callback, which calls it with `None`.
                 let _ = raft.client_write_ff(proposal, Some(done)).await;
             }));
-            // Raft's queue has room but in an emergency, and a task costs more than the proposal.
+            // Raft's queue is rarely full, so poll the proposal once here. Spawn a task only if it has to wait.
             if (&mut submitting).now_or_never().is_none() {
                 tokio::spawn(submitting);
             }

@@ -355,7 +355,7 @@ impl Peers {
         };
         match link::connect_to_member(sockets, link.addr(), credentials, to, &timing).await {
             Ok((mut stream, _)) => {
-                // The member would log an end of TLS without a farewell.
+                // Send TLS `close_notify`. Otherwise the member logs an unexpected EOF.
                 let _ = tokio::time::timeout(timeout, stream.shutdown()).await;
                 Ok(())
             }

@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reservation_ends_with_its_use_and_there_are_so_many() {
+    fn node_id_reservations_are_single_use_and_bounded() {
         let mut ids = founded();
         for id in 4..20 {
             assert_eq!(ids.take(None, None), Ok(id));
