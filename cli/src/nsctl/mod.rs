@@ -21,4 +21,5 @@ mod patience;
 mod platform;
 mod records;
 mod session;
+mod setup;
 mod transfer;

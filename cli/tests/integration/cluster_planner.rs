@@ -1,6 +1,6 @@
 //! Carries out the planner's actions on a model of random hosts. A failure names its seed.
 
-#[path = "../../src/nsctl/command/cluster/setup/planner.rs"]
+#[path = "../../src/nsctl/setup/plan/actions.rs"]
 mod planner;
 
 use rand::rngs::SmallRng;

@@ -1,14 +1,19 @@
 //! The `cluster` commands, about the nodes behind the name server. Each command has its own file.
 
 mod add;
+mod apply;
 mod cells;
 mod health;
+mod init;
 mod members;
+mod playbook_step;
 mod promote;
 mod remove;
-mod setup;
+mod rotate_key;
 mod status;
 mod transfer_leader;
+mod verify;
+mod wait;
 mod which;
 
 use clap::{Args, Subcommand};
@@ -44,14 +49,14 @@ pub(crate) struct ClusterCommand {
 
 #[derive(Debug, Subcommand)]
 enum Subject {
-    Init(setup::Init),
-    Apply(setup::Apply),
-    Update(setup::Update),
-    RotateKey(setup::RotateKey),
-    Verify(setup::Verify),
-    Wait(setup::Wait),
+    Init(init::Init),
+    Apply(apply::Apply),
+    Update(crate::nsctl::setup::render::update::Update),
+    RotateKey(rotate_key::RotateKey),
+    Verify(verify::Verify),
+    Wait(wait::Wait),
     #[command(hide = true)]
-    PlaybookStep(setup::PlaybookStep),
+    PlaybookStep(playbook_step::PlaybookStep),
     Status(status::Status),
     Health(health::Health),
     Members(members::Members),

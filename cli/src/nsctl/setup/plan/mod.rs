@@ -1,0 +1,5 @@
+//! The stage `plan` of a change.
+
+pub(crate) mod actions;
+pub(crate) mod apply;
+pub(crate) mod host_checks;
