@@ -122,7 +122,7 @@
                 has_program: "{{ hearth_program | default('', true) != '' }}"
                 agreed: "{{ hearth_agreed | default([]) + hearth_may_remove | default([]) }}"
                 "yes": "{{ hearth_yes | default(false) | bool }}"
-                questions: "{{ hearth_ask_through | default(omit) }}"
+                report_file: "{{ hearth_report_file | default(omit) }}"
                 rejoin: "{{ hearth_rejoin | default(false) | bool }}"
                 renew_certificates: "{{ hearth_renew_certificates | default(false) | bool }}"
           register: hearth_planned

@@ -72,7 +72,27 @@ const CLI: &Arrows = &[
     ("nsctl/formats", ""),
     ("nsctl", "nsctl/formats"),
     ("nsctl/transfer", "nsctl nsctl/formats"),
-    ("nsctl/command", "nsctl nsctl/formats nsctl/transfer"),
+    // The five stages of a cluster's set-up. Each uses only the stages before it, and no command.
+    ("nsctl/setup", "nsctl"),
+    ("nsctl/setup/spec", "nsctl nsctl/setup"),
+    ("nsctl/setup/render", "nsctl nsctl/setup nsctl/setup/spec"),
+    (
+        "nsctl/setup/observe",
+        "nsctl nsctl/setup nsctl/setup/spec nsctl/setup/render",
+    ),
+    (
+        "nsctl/setup/plan",
+        "nsctl nsctl/setup nsctl/setup/spec nsctl/setup/render nsctl/setup/observe",
+    ),
+    (
+        "nsctl/setup/execute",
+        "nsctl nsctl/setup nsctl/setup/spec nsctl/setup/render nsctl/setup/observe nsctl/setup/plan",
+    ),
+    (
+        "nsctl/command",
+        "nsctl nsctl/formats nsctl/transfer nsctl/setup nsctl/setup/spec nsctl/setup/render nsctl/setup/observe \
+         nsctl/setup/plan nsctl/setup/execute",
+    ),
     ("nsctl/legacy", "nsctl nsctl/command"),
     ("main", "nsctl/command nsctl/legacy"),
 ];

@@ -9,7 +9,6 @@ mod cluster;
 mod cluster_apply;
 mod cluster_certificates;
 mod cluster_init;
-mod cluster_planner;
 mod cluster_update;
 mod compatibility;
 mod config_file;

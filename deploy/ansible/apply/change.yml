@@ -4,23 +4,21 @@
 # next run knows that this host is not done, and still has the files with which it worked.
 # A new node has no earlier files, and is stopped instead. It has /etc/hearth/.unchecked until it has passed its check once.
 #
-# In hearth_change, `files` are those to copy, and `installs` is "file", "package" or none. `new_addr` is the peer address of a
-# new node. `gate` has the options of `nsctl cluster wait`, unless nobody could tell whether the node is back.
-# `drops_backup` is true if the change of an interrupted run has proved sound, so that no later failure may undo it.
+# `HostChange` in nsctl's setup/execute/contract.rs describes the keys of hearth_change.
 
 - name: Keep the earlier files
   ansible.builtin.shell: |
     {{ hearth_hold }}
     {% if hearth_change.new_addr %}
     touch .unchecked
-    {% elif hearth_change.may_go_back %}
+    {% elif hearth_change.can_roll_back %}
     {{ 'rm -rf .before-apply' if hearth_change.drops_backup else '[ ! -d .before-apply ] || exit 0' }}
     rm -rf .before-apply.new; mkdir -m 700 .before-apply.new
     find . -mindepth 1 -maxdepth 1 ! -type d ! -name '.applied*' -exec cp -a -t .before-apply.new {} +
     {{ 'cp /usr/lib/systemd/system/hearthd.service .before-apply.new/.unit' if hearth_facts.has_earlier_unit else '' }}
     mv -T .before-apply.new .before-apply
     {% endif %}
-  changed_when: hearth_change.may_go_back
+  changed_when: hearth_change.can_roll_back
 
 - name: Change the host
   block:
@@ -143,7 +141,7 @@
         - name: Let the cluster do without the new node
           hearth_local:
             argv: "{{ hearth_step }}"
-            input: "{{ {'withdraw': [hearth_change.new_addr, hearth_failed]} }}"
+            input: "{{ {'withdraw': {'peer_addr': hearth_change.new_addr, 'failed_addrs': hearth_failed}} }}"
           vars:
             hearth_failed: >-
               {{ ansible_play_batch | map('extract', hostvars) | selectattr('hearth_log', 'defined') | map(attribute='inventory_hostname')
@@ -183,7 +181,7 @@
           # Without this, the node reads them only some seconds later.
           systemctl reload hearthd || true
           {% endif %}
-      when: hearth_change.may_go_back
+      when: hearth_change.can_roll_back
       changed_when: true
       vars:
         hearth_says: "{host}: put its earlier files back"
@@ -191,7 +189,7 @@
     - name: Wait until the node is back with its earlier files
       hearth_local:
         argv: "{{ hearth_wait + hearth_change.gate }}"
-      when: hearth_change.may_go_back and hearth_change.gate is not none
+      when: hearth_change.can_roll_back and hearth_change.gate is not none
       vars:
         hearth_says: "{host}: serves in the cluster again"
 
@@ -200,7 +198,7 @@
         msg: >-
           Stopped at {{ inventory_hostname }}. Correct the change or the host, and run the command again.
           {{ 'Its service was left on, so it may serve clients.'
-             if hearth_change.restarts and not (hearth_change.new_addr or hearth_change.may_go_back) else '' }}
+             if hearth_change.restarts and not (hearth_change.new_addr or hearth_change.can_roll_back) else '' }}
           {{ 'No earlier program is put back; to go back to one, name it with --program.' if hearth_change.installs and hearth_facts.installed else '' }}
       no_log: false
 
@@ -227,4 +225,4 @@
   ansible.builtin.shell: |
     {{ hearth_hold }}
     rm -rf .before-apply .unchecked
-  changed_when: hearth_change.may_go_back
+  changed_when: hearth_change.can_roll_back

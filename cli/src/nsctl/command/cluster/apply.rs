@@ -1,31 +1,33 @@
 //! The `cluster apply` command: runs the playbook of `deploy/ansible`, and then `verify`.
 //!
-//! Ansible does all work on the hosts. The playbook gathers facts, and asks `nsctl` for the plan (`plan`) and for the gates
-//! around each restart (`wait`).
+//! Ansible does all work on the hosts. The playbook inspects them, and calls `cluster playbook-step` for the plan, and
+//! `cluster wait` for the gates around each restart.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::json;
 
+use super::verify::verify;
+use super::wait::node_timeout;
 use crate::nsctl::args::Format;
-use crate::nsctl::command::cluster::verify::Verify;
-use crate::nsctl::command::cluster::wait::node_timeout;
 use crate::nsctl::confirm::Confirm;
 use crate::nsctl::exit_code::EXIT_CONFLICT;
-use crate::nsctl::failure::Failure;
+use crate::nsctl::failure::{Failure, invalid, refused};
 use crate::nsctl::outcome::Outcome;
-use crate::nsctl::output;
+use crate::nsctl::platform::check_apply;
 use crate::nsctl::session::Session;
-use crate::nsctl::setup::execute::ansible::{Playbook, text_of};
+use crate::nsctl::setup::execute::ansible::{Playbook, RunOptions, RunResult};
+use crate::nsctl::setup::observe::founder::ask_if_founder_is_outgrown;
 use crate::nsctl::setup::observe::views::admin_session;
-use crate::nsctl::setup::render::contents::EARLIER_NSCTL;
-use crate::nsctl::setup::render::transaction as directory;
-use crate::nsctl::setup::render::update::{Extras, Lab};
-use crate::nsctl::setup::spec::host::{ADMIN, invalid, refused};
+use crate::nsctl::setup::plan::consent::{Question, QuestionKind};
+use crate::nsctl::setup::render::transaction;
+use crate::nsctl::setup::render::update::{Draft, RenderOptions};
+use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
+use crate::nsctl::setup::spec::files::{ADMIN, OLD_NSCTL_TOML};
 
 const EXAMPLES: &str = r#"Examples:
   nsctl cluster apply lab                   after `cluster init`, and after each edit in lab/admin
@@ -44,7 +46,7 @@ Exit codes: 0 verified, 4 refused, stopped or not verified (the reason is printe
 JSON: as for `cluster verify`; the steps go to standard error. If it does not get that far, {"verified": false}."#;
 
 /// Set a cluster up on its hosts, change it, or upgrade it
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Apply {
     /// The directory that `cluster init` wrote
@@ -59,122 +61,118 @@ pub(crate) struct Apply {
     program: Option<PathBuf>,
 
     #[command(flatten)]
-    extras: Extras,
+    options: RenderOptions,
 
     /// Words for ansible-playbook, such as -u USER, -K or --limit HOST
     #[arg(last = true, value_name = "ANSIBLE_OPTION")]
-    words: Vec<OsString>,
+    ansible_arguments: Vec<OsString>,
 }
 
 impl Apply {
-    /// Returns the command without options of its own.
-    pub(crate) fn plain(out: &Path, words: &[OsString]) -> Self {
-        Self {
-            dir: out.to_owned(),
-            words: words.to_vec(),
-            ..Self::default()
-        }
-    }
-
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
-        crate::nsctl::platform::check_apply(std::env::consts::OS)?;
-        let _lock = directory::lock(&self.dir)?;
-        let mut playbook = None;
-        let mut is_done = self.change_hosts(session, &mut playbook)?;
-        // Only now may the other voters have joined a sole founder.
-        if is_done && !self.dry_run && Lab::read(&self.dir)?.follow_growth(&self.dir).await {
-            is_done = Self::plain(&self.dir, &self.words).change_hosts(session, &mut playbook)?;
+        check_apply(std::env::consts::OS)?;
+        let _lock = transaction::lock(&self.dir)?;
+        let mut applier = Applier::new(&self.dir, session, &self.ansible_arguments);
+        let mut result = applier.apply(RunOptions {
+            is_dry: self.dry_run,
+            program: self.program.as_deref(),
+            render: self.options,
+            ..applier.default_options()
+        })?;
+        if !result.is_complete {
+            return Ok(stopped());
         }
-        match is_done {
-            false => Ok(stopped()),
-            true if self.dry_run => Ok(Outcome::done(
-                "Dry run, nothing was changed.",
-                json!({"verified": false, "dry_run": true}),
-            )),
-            true => self.verify().await,
+        if self.dry_run {
+            let json = json!({"verified": false, "dry_run": true});
+            return Ok(Outcome::done("Dry run, nothing was changed.", json));
+        }
+        // If this run has let the first voters join a sole founder, a second run must give the founder settings that join them.
+        if ask_if_founder_is_outgrown(&ClusterDir::read(&self.dir)?).await {
+            result = applier.apply(applier.default_options())?;
+            if !result.is_complete {
+                return Ok(stopped());
+            }
+        }
+        applier.verify().await
+    }
+}
+
+/// Applies a cluster's directory to its hosts, once or several times, and asks the person what the plans need.
+pub(super) struct Applier<'a> {
+    root: &'a Path,
+    session: &'a Session,
+    ansible_arguments: &'a [OsString],
+    /// Kept from the first run on, so that sudo's password is asked for only once.
+    playbook: Option<Playbook>,
+}
+
+impl<'a> Applier<'a> {
+    pub(super) const fn new(
+        root: &'a Path,
+        session: &'a Session,
+        ansible_arguments: &'a [OsString],
+    ) -> Self {
+        Self {
+            root,
+            session,
+            ansible_arguments,
+            playbook: None,
         }
     }
 
-    /// Runs the playbook. Returns false if that has stopped, and said why. `playbook` is kept for further runs.
-    pub(crate) fn change_hosts(
-        &self,
-        session: &Session,
-        playbook: &mut Option<Playbook>,
-    ) -> Result<bool, Failure> {
-        let out = self.dir.as_path();
-        let mut lab = Lab::read(out)?;
-        if let Some(node) = lab.hosts.nodes().find(|it| it.has_neighbours()) {
-            return Err(invalid(
-                format!(
-                    "{} is at a loopback address or shares its host, and a host can run only one node as a service",
-                    node.name
-                ),
-                "start such nodes with hearthd --config, and follow the steps of `nsctl cluster update`",
-            ));
+    /// Returns the options of a plain `cluster apply`, which only the options for all commands of `nsctl` affect.
+    pub(super) fn default_options(&self) -> RunOptions<'static> {
+        RunOptions {
+            is_dry: false,
+            program: None,
+            render: RenderOptions::default(),
+            yes: self.session.confirm() == Confirm::Assumed,
+            agreed: Vec::new(),
+            node_timeout: node_timeout(self.session),
+            prints_to_stderr: self.session.format != Format::Text,
         }
-        lab.fit_to_service(|_| true);
-        let draft = lab.draft(out, self.extras)?;
-        self.program.as_deref().map(check_program).transpose()?;
-        let playbook = match playbook {
+    }
+
+    /// Checks what can be checked on this machine, and runs the playbook.
+    pub(super) fn apply(&mut self, mut options: RunOptions<'_>) -> Result<RunResult, Failure> {
+        let mut cluster = ClusterDir::read(self.root)?;
+        check_one_node_per_machine(&cluster)?;
+        cluster.use_service_paths(|_| true);
+        // This draft is only for the inventory. `cluster playbook-step` renders the one that is written.
+        let draft = Draft::render(&cluster, options.render)?;
+        if let Some(program) = options.program {
+            check_program(program)?;
+        }
+        let playbook = match &mut self.playbook {
             Some(playbook) => playbook,
-            none => none.insert(Playbook::find(self.words.clone())?),
+            empty => empty.insert(Playbook::find(self.ansible_arguments.to_vec())?),
         };
-        let mut agreed = Vec::new();
-        // A plan with questions changes nothing. After the answers, the hosts are inspected anew.
+        // A run with open questions changes nothing. Repeat it with the answers, because the hosts may have changed meanwhile.
         loop {
-            let file = tempfile::NamedTempFile::new()?;
-            let variables = json!({
-                "hearth_agreed": agreed,
-                "hearth_ask_through": text_of(file.path())?,
-                "hearth_yes": session.confirm() == Confirm::Assumed,
-                "hearth_rejoin": self.extras.rejoin,
-                "hearth_renew_certificates": self.extras.renew_certificates,
-                "hearth_timeout": node_timeout(session).as_secs().clamp(1, u32::MAX.into()),
-            });
-            let program = self.program.as_deref();
-            let is_done = playbook.run(out, self.dry_run, program, session, &draft, variables)?;
-            let Ok(questions) = serde_json::from_reader::<_, Vec<(String, String)>>(file) else {
-                return Ok(is_done);
-            };
-            for (key, question) in questions {
-                let answer = session.confirm().is_sure(&format!("{question} (y/n)?"));
-                // Since 0.6.0, a removal without an answer is an error, and no refusal.
-                let is_removal = key.contains(':');
-                if !answer.or_else(|error| if is_removal { Err(error) } else { Ok(false) })? {
-                    let hint = "bring this directory up to date, and list each member that is to stay in cluster.toml";
-                    return Err(refused("no host was changed", hint));
-                }
-                agreed.push(key);
+            let result = playbook.run(&draft, &options)?;
+            if result.report.questions.is_empty() {
+                return Ok(result);
+            }
+            for question in result.report.questions {
+                ask(self.session, &question)?;
+                options.agreed.push(question.key);
             }
         }
     }
 
-    pub(crate) async fn verify(&self) -> Result<Outcome, Failure> {
-        let outcome = Verify::compare(&self.dir, &admin_session(&self.dir)?).await?;
+    /// Ends the command with `cluster verify`.
+    pub(super) async fn verify(&self) -> Result<Outcome, Failure> {
+        let outcome = verify(self.root, &admin_session(self.root)?).await?;
         if outcome.exit_code() == 0 {
-            // No node has the earlier settings any more.
-            let _ = fs::remove_file(self.dir.join(ADMIN).join(EARLIER_NSCTL));
+            // All nodes run the new settings, so `nsctl` no longer needs the old ones to reach them.
+            let _ = fs::remove_file(self.root.join(ADMIN).join(OLD_NSCTL_TOML));
         }
         Ok(outcome)
     }
 }
 
-/// Checks that a file is a program for Linux or a Debian package. The hosts try whether it runs.
-fn check_program(path: &Path) -> Result<(), Failure> {
-    let mut start = Vec::new();
-    let read = File::open(path).and_then(|it| it.take(21).read_to_end(&mut start));
-    let hint = "--program takes the file hearthd of a release for Linux, or the release's .deb; unpack an archive or a wheel first";
-    read.map_err(|error| invalid(format!("{}: {error}", path.display()), hint))?;
-    if !start.starts_with(b"\x7fELF") && !start.starts_with(b"!<arch>\ndebian-binary") {
-        let path = path.display();
-        let reason = format!("{path} is neither a program for Linux nor a Debian package");
-        return Err(invalid(reason, hint));
-    }
-    Ok(())
-}
-
-/// Returns the outcome after the playbook has said why it stops.
-pub(crate) fn stopped() -> Outcome {
+/// Returns the outcome of a command whose playbook has stopped, and has printed why.
+pub(super) fn stopped() -> Outcome {
     Outcome::Message {
         text: None,
         json: json!({"verified": false}),
@@ -182,10 +180,47 @@ pub(crate) fn stopped() -> Outcome {
     }
 }
 
-/// Prints a line where the playbook prints its own.
-pub(crate) fn progress(session: &Session, line: &str) {
-    match session.format {
-        Format::Text => drop(output::line(line, &mut io::stdout())),
-        _ => output::error_line(line),
+/// Asks the person, and fails unless the answer is yes.
+fn ask(session: &Session, question: &Question) -> Result<(), Failure> {
+    let prompt = format!("{} (y/n)?", question.text);
+    match session.confirm().is_sure(&prompt) {
+        Ok(true) => Ok(()),
+        // Without any answer, a removal exits with 1 like `cluster remove`, as released. Any other question counts as a no.
+        Err(failure) if question.kind == QuestionKind::Removal => Err(failure),
+        Ok(false) | Err(_) => Err(refused(
+            "no host was changed",
+            "bring this directory up to date, and list each member that is to stay in cluster.toml",
+        )),
     }
+}
+
+fn check_one_node_per_machine(cluster: &ClusterDir) -> Result<(), Failure> {
+    let mut hosts = cluster.hosts.all.iter();
+    let Some(host) = hosts.find(|host| host.may_share_machine()) else {
+        return Ok(());
+    };
+    Err(invalid(
+        format!(
+            "{} is at a loopback address or shares its host, and a host can run only one node as a service",
+            host.name
+        ),
+        "start such nodes with hearthd --config, and follow the steps of `nsctl cluster update`",
+    ))
+}
+
+/// Checks by its first bytes that a file is a program for Linux or a Debian package. The playbook tries whether it runs.
+fn check_program(path: &Path) -> Result<(), Failure> {
+    const ELF_MAGIC: &[u8] = b"\x7fELF";
+    const DEB_MAGIC: &[u8] = b"!<arch>\ndebian-binary";
+    const HINT: &str = "--program takes the file hearthd of a release for Linux, or the release's .deb; unpack an archive or a wheel first";
+    let name = path.display();
+    let mut start = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(DEB_MAGIC.len() as u64).read_to_end(&mut start))
+        .map_err(|error| invalid(format!("{name}: {error}"), HINT))?;
+    if !start.starts_with(ELF_MAGIC) && !start.starts_with(DEB_MAGIC) {
+        let reason = format!("{name} is neither a program for Linux nor a Debian package");
+        return Err(invalid(reason, HINT));
+    }
+    Ok(())
 }

@@ -2,25 +2,22 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::time::SystemTime;
 
 use clap::Args;
 
-use crate::nsctl::certificates::{Authority, Pair};
-use crate::nsctl::failure::Failure;
+use crate::nsctl::failure::{Failure, invalid};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output::error_line;
-use crate::nsctl::session::Session;
-use crate::nsctl::setup::execute::init_steps::Steps;
-use crate::nsctl::setup::render::contents;
-use crate::nsctl::setup::render::contents::Shared;
-use crate::nsctl::setup::render::peer_tls::Peers;
-use crate::nsctl::setup::render::transaction::{check_free, check_offline};
-use crate::nsctl::setup::render::validation::Checked;
-use crate::nsctl::setup::render::{keepalived, settings, transaction as directory};
-use crate::nsctl::setup::spec::cluster_file::{ClientTls, HealthCheck, PLAN, Plan, Reads};
-use crate::nsctl::setup::spec::host::{ADMIN, Host, Node, invalid};
+use crate::nsctl::session::{Place, Session};
+use crate::nsctl::setup::execute::init_steps::InitSteps;
+use crate::nsctl::setup::render::new_cluster::{NewDirs, check_before_adding};
+use crate::nsctl::setup::spec::choices::{ClientTls, HealthCheck, Reads};
+use crate::nsctl::setup::spec::cluster_file::ClusterSpec;
+use crate::nsctl::setup::spec::files::{ADMIN, CLUSTER_TOML};
+use crate::nsctl::setup::spec::floating::check_floating_address;
+use crate::nsctl::setup::spec::host::{Host, HostAndPort};
 use crate::nsctl::setup::spec::hosts::Hosts;
+use crate::nsctl::setup::spec::new_host;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -57,7 +54,7 @@ pub(crate) struct Init {
         value_delimiter = ',',
         required_unless_present = "add"
     )]
-    hosts: Vec<Host>,
+    hosts: Vec<HostAndPort>,
 
     /// Directory for the new directories
     #[arg(long, value_name = "DIR")]
@@ -79,7 +76,7 @@ pub(crate) struct Init {
     reads: Option<Reads>,
 
     /// Directory for data, snapshots and the audit log on each host [default: the node's own directory]
-    #[arg(long, value_name = "PATH", value_parser = data_dir)]
+    #[arg(long, value_name = "PATH", value_parser = parse_data_dir)]
     data_dir: Option<String>,
 
     /// An unused address of the voters' subnet, which keepalived moves to a node that serves
@@ -95,7 +92,7 @@ pub(crate) struct Init {
 
     /// Write the directory of one more node, which joins the cluster in DIR
     #[arg(long, value_name = "HOST[:PORT]", conflicts_with = "hosts")]
-    add: Option<Host>,
+    add: Option<HostAndPort>,
 
     /// With --add: the node does not vote
     #[arg(long, requires = "add", conflicts_with = "hosts")]
@@ -108,68 +105,38 @@ pub(crate) struct Init {
 
 impl Init {
     pub(crate) fn run(&self, session: &Session) -> Result<Outcome, Failure> {
-        check_offline(session)?;
+        check_no_server_named(session)?;
         match &self.add {
-            Some(host) => self.add(host, SystemTime::now()),
-            None => self.found(SystemTime::now()),
+            Some(given) => self.add_host(given),
+            None => self.create_cluster(),
         }
     }
 
-    fn found(&self, now: SystemTime) -> Result<Outcome, Failure> {
-        let plan = Plan {
+    fn create_cluster(&self) -> Result<Outcome, Failure> {
+        let spec = ClusterSpec {
             client_tls: self.client_tls.then_some(ClientTls::Required),
             data_dir: self.data_dir.clone(),
             floating_address: self.floating_address,
             floating_interface: self.floating_interface.clone(),
-            health_check: self.health_check.or(Some(HealthCheck::Off)),
+            health_check: Some(self.health_check.unwrap_or(HealthCheck::Off)),
             reads: self.reads,
-            ..Plan::default()
+            ..ClusterSpec::default()
         };
-        let nodes = &Node::founders(&self.hosts)?;
-        self.check_floating(&plan, &Vec::from_iter(nodes))?;
-        for name in nodes.iter().map(|node| node.name.as_str()).chain([ADMIN]) {
-            let hint = "no file is overwritten: use another --out for a new cluster, or --add HOST for one more node";
-            check_free(&self.out.join(name), hint)?;
-        }
-        let ca = Authority::create(&dns_lookup::get_hostname().unwrap_or_default(), now)?;
-        let (authority, shared) = (Authority::of(&ca)?, Shared::new(&ca));
-        let mut directories = vec![contents::of_admin(&plan, nodes, &shared, &ca)];
-        let (mut valid_until, mut targets, mut checked) = (now, Vec::new(), Checked::default());
-        for (rank, node) in nodes.iter().enumerate() {
-            let made = authority.issue(&node.subject(plan.floating_address)?, now)?;
-            let founders = nodes.iter().map(Node::peer_addr).collect();
-            let settings = settings::new(&plan, node, "initial-cluster", founders)?;
-            let (directory, target) =
-                contents::of_node(&plan, node, rank, &settings, &shared, &made)?;
-            checked.add_settings(&target, None, &settings);
-            targets.push(target);
-            directories.push(directory);
-            valid_until = made.not_after;
-        }
-        checked.finish()?;
-        directory::write_all(&self.out, &directories)?;
-        Ok(Steps::new(&self.out, &plan, &targets, valid_until).of_new_cluster())
+        let founders = new_host::founders(&self.hosts)?;
+        self.check_floating_options(&spec, &founders)?;
+        let dirs = NewDirs::for_cluster(&self.out, &spec, &founders)?;
+        dirs.write(&self.out)?;
+        Ok(InitSteps::new(&self.out, &spec, &dirs).of_new_cluster())
     }
 
-    fn add(&self, host: &Host, now: SystemTime) -> Result<Outcome, Failure> {
-        let admin = self.out.join(ADMIN);
-        let mut plan = Plan::read(&admin)?;
-        let tls = "--client-tls: this cluster was set up without it".to_owned();
-        let (reads, address) = (plan.reads.unwrap_or_default(), plan.floating_address);
-        let conflict = (self.client_tls && !plan.requires_tls())
-            .then_some(tls)
-            .or(differs("health-check", self.health_check, plan.check()))
-            .or(differs("floating-address", self.floating_address, address))
-            .or(differs("reads", self.reads, reads));
-        if let Some(reason) = conflict {
-            let hint = format!(
-                "leave out the option, or set its key in {} and run `nsctl cluster update`",
-                admin.join(PLAN).display()
-            );
-            return Err(invalid(reason, &hint));
+    fn add_host(&self, given: &HostAndPort) -> Result<Outcome, Failure> {
+        let root = &self.out;
+        let mut spec = ClusterSpec::read(root)?;
+        self.check_options_match(&spec)?;
+        if self.data_dir.is_some() {
+            spec.data_dir.clone_from(&self.data_dir);
         }
-        plan.data_dir = self.data_dir.clone().or(plan.data_dir);
-        let hosts = Hosts::read(&self.out, &plan)?;
+        let hosts = Hosts::read_skipping_unreadable(root, &spec)?;
         for failure in &hosts.unreadable {
             if let Failure::Explained { reason, .. } = failure {
                 error_line(&format!(
@@ -177,73 +144,80 @@ impl Init {
                 ));
             }
         }
-        settings::check_tls(&plan, &hosts)?;
-        plan.edited_vrrp_ids = keepalived::edits::edited_ids(&self.out, &plan, &hosts);
-        if !self.learner {
-            keepalived::check_ids(&plan)?;
-        }
-        let others: Vec<Node> = hosts.nodes().chain(&hosts.removed).cloned().collect();
-        let mut node = Node::added(host, self.learner, &others)?;
-        node.serves_itself_only = self.local;
-        // A host that is listed already keeps the interface of its entry.
-        let listed = hosts.nodes().find(|it| it.is_at(&node));
-        node.interface = self
-            .floating_interface
-            .clone()
-            .or(listed.and_then(|it| it.interface.clone()));
-        self.check_floating(&plan, &Vec::from_iter(hosts.nodes().chain([&node])))?;
-        let hint = "no file is overwritten: to replace that node, move its directory away and run this again";
-        check_free(&self.out.join(&node.name), hint)?;
-        let is_replacement = others.iter().any(|other| other.is_at(&node));
-        let seeds = hosts.seeds(&node);
-        if seeds.is_empty() {
-            return Err(invalid(
-                format!(
-                    "this cluster has no other voter through which {} could join",
-                    node.host
-                ),
-                "docs/guides/backup-and-restore.md describes how to restore a cluster that has lost its only node",
-            ));
-        }
-        let shared = Shared::read(&admin)?;
-        let authority = Authority::read(&Pair::of_authority(&admin), now)?;
-        let made = authority.issue(&node.subject(plan.floating_address)?, now)?;
-        let settings = settings::new(&plan, &node, "join", seeds)?;
-        let (directory, target) =
-            contents::of_node(&plan, &node, hosts.rank(&node), &settings, &shared, &made)?;
-        let mut checked = Checked::default();
-        checked.add_settings(&target, None, &settings);
-        let mut peers = Peers::left_alone(&self.out, &hosts);
-        peers.add(&node, None, &settings, Some(&made));
-        let open = Vec::from_iter(contents::open_secrets(&self.out, &hosts));
-        for warning in [checked.finish()?, peers.finish()?, open].concat() {
+        check_before_adding(root, &spec, &hosts, self.learner)?;
+
+        let known = [hosts.all.as_slice(), hosts.removed.as_slice()].concat();
+        let mut host = new_host::joining(given, self.learner, &known)?;
+        host.is_local_learner = self.local;
+        // If `cluster.toml` lists the host already, the interface of that entry is the default.
+        let listed = hosts.all.iter().find(|other| other.has_same_address(&host));
+        let listed_interface = listed.and_then(|listed| listed.interface.clone());
+        host.interface = self.floating_interface.clone().or(listed_interface);
+
+        let mut all = hosts.all.clone();
+        all.push(host.clone());
+        self.check_floating_options(&spec, &all)?;
+        let dirs = NewDirs::for_added_host(root, &spec, &hosts, &host)?;
+        for warning in &dirs.warnings {
             error_line(&format!("warning: {warning}"));
         }
-        directory::write_all(&self.out, &[directory])?;
-        Ok(Steps::new(&self.out, &plan, &[target], made.not_after).of_added_node(is_replacement))
+        dirs.write(root)?;
+        let is_replacement = known.iter().any(|other| other.has_same_address(&host));
+        Ok(InitSteps::new(root, &spec, &dirs).of_added_host(is_replacement))
     }
 
-    fn check_floating(&self, plan: &Plan, nodes: &[&Node]) -> Result<(), Failure> {
-        if self.floating_interface.is_some() && plan.floating_address.is_none() {
-            let hint = "leave it out, or give the cluster a floating address";
+    /// With `--add`, refuses an option for the whole cluster that contradicts `cluster.toml`.
+    fn check_options_match(&self, spec: &ClusterSpec) -> Result<(), Failure> {
+        let health_check = spec.health_check_or_default();
+        let reads = spec.reads.unwrap_or_default();
+        let reason = if self.client_tls && !spec.requires_tls() {
+            "--client-tls: this cluster was set up without it".to_owned()
+        } else if self.health_check.is_some_and(|given| given != health_check) {
+            format!("--health-check: this cluster has {health_check}")
+        } else if self.floating_address.is_some() && self.floating_address != spec.floating_address
+        {
+            let address = spec.floating_address.map(|address| address.to_string());
+            let address = address.unwrap_or("none".to_owned());
+            format!("--floating-address: this cluster has {address}")
+        } else if self.reads.is_some_and(|given| given != reads) {
+            format!("--reads: this cluster has {reads}")
+        } else {
+            return Ok(());
+        };
+        let hint = format!(
+            "leave out the option, or set its key in {} and run `nsctl cluster update`",
+            self.out.join(ADMIN).join(CLUSTER_TOML).display()
+        );
+        Err(invalid(reason, &hint))
+    }
+
+    fn check_floating_options(&self, spec: &ClusterSpec, hosts: &[Host]) -> Result<(), Failure> {
+        if self.floating_interface.is_some() && spec.floating_address.is_none() {
             return Err(invalid(
                 "--floating-interface has no effect without a floating address",
-                hint,
+                "leave it out, or give the cluster a floating address",
             ));
         }
-        keepalived::check(plan, nodes).map_err(|(reason, hint)| invalid(reason, hint))
+        check_floating_address(spec, hosts).map_err(|mistake| invalid(mistake.reason, mistake.hint))
     }
 }
 
-/// Describes an option that contradicts the plan.
-fn differs<T: ToString>(name: &str, given: Option<T>, has: impl Into<Option<T>>) -> Option<String> {
-    let has = has.into().map_or("none".to_owned(), |it| it.to_string());
-    (given?.to_string() != has).then(|| format!("--{name}: this cluster has {has}"))
+/// Refuses the options that name a server, for a command that works on files.
+pub(super) fn check_no_server_named(session: &Session) -> Result<(), Failure> {
+    if let Place::Pyro { host, port } = &session.place
+        && (host.is_some() || port.is_some())
+    {
+        return Err(invalid(
+            "-n, -p and -u have no effect here, because this command contacts no server",
+            "give each node as HOST:PORT",
+        ));
+    }
+    Ok(())
 }
 
-fn data_dir(text: &str) -> Result<String, &'static str> {
-    let is_odd = text.is_empty() || text.trim() != text || text.contains(char::is_control);
-    if is_odd || text.starts_with('~') {
+fn parse_data_dir(text: &str) -> Result<String, &'static str> {
+    let is_malformed = text.is_empty() || text.trim() != text || text.contains(char::is_control);
+    if is_malformed || text.starts_with('~') {
         return Err(
             "expected an absolute path, or one relative to the node's directory; ~ is not expanded",
         );

@@ -12,6 +12,7 @@ mod remove;
 mod rotate_key;
 mod status;
 mod transfer_leader;
+mod update;
 mod verify;
 mod wait;
 mod which;
@@ -51,7 +52,7 @@ pub(crate) struct ClusterCommand {
 enum Subject {
     Init(init::Init),
     Apply(apply::Apply),
-    Update(crate::nsctl::setup::render::update::Update),
+    Update(update::Update),
     RotateKey(rotate_key::RotateKey),
     Verify(verify::Verify),
     Wait(wait::Wait),

@@ -1,41 +1,33 @@
-//! The hidden command `cluster playbook-step`, by which the playbook gets its plan and changes the members.
+//! The hidden command `cluster playbook-step`, through which the playbook of `cluster apply` gets its plan and changes the members.
 //!
-//! The playbook is written by the `nsctl` that it calls, so what passes between the two is no format.
+//! `setup/execute/contract.rs` describes its input and its output.
 
-use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::{fs, io};
 
 use clap::Args;
-use hearth_cli::{Cluster, MemberStatus};
-use serde::Deserialize;
-use serde_json::{Value as Json, json};
+use serde_json::json;
 
-use crate::nsctl::failure::Failure;
-use crate::nsctl::health_status::{is_ready, poll};
+use crate::nsctl::failure::{Failure, failed, refused};
 use crate::nsctl::outcome::Outcome;
-use crate::nsctl::session::Effect;
-use crate::nsctl::setup::observe::views::{AdminClient, admin_session};
-use crate::nsctl::setup::plan::apply::{Choices, plan};
-use crate::nsctl::setup::spec::host::{failed, refused};
+use crate::nsctl::setup::execute::contract::{PlanReport, PlanRequest, PlanResponse, Request};
+use crate::nsctl::setup::execute::response::plan_response;
+use crate::nsctl::setup::execute::{inventory, members};
+use crate::nsctl::setup::observe::founder::is_founder_outgrown;
+use crate::nsctl::setup::observe::lock::{check_not_locked, lock_holder};
+use crate::nsctl::setup::observe::record::Record;
+use crate::nsctl::setup::observe::survey::Survey;
+use crate::nsctl::setup::observe::views::{AdminClient, Views};
+use crate::nsctl::setup::plan::apply::ApplyPlan;
+use crate::nsctl::setup::plan::consent::Question;
+use crate::nsctl::setup::render::update::{Draft, RenderOptions};
+use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
+use crate::nsctl::setup::spec::host::Host;
 
 /// A step of the playbook of `cluster apply`; standard input tells which
 #[derive(Debug, Args)]
 pub(crate) struct PlaybookStep {
     dir: PathBuf,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Request {
-    Plan(Choices),
-    /// Removes the members at these peer addresses, and waits for new voters to get their votes.
-    Members {
-        remove: Vec<String>,
-        seconds: u64,
-    },
-    /// Prepares the stop of the node at a peer address, which is one of these that have failed.
-    Withdraw(String, Vec<String>),
 }
 
 impl PlaybookStep {
@@ -46,76 +38,101 @@ impl PlaybookStep {
                 "`nsctl cluster apply` writes it anew",
             )
         })?;
-        // The playbook may have got a link.
-        let out = self.dir.canonicalize()?;
-        let json = match request {
-            Request::Plan(choices) => plan(&out, &choices).await?,
-            Request::Withdraw(addr, failed) => withdraw(&out, &addr, &failed).await?,
-            Request::Members { remove, seconds } => {
-                change_members(&out, &remove, Duration::from_secs(seconds)).await?
-            }
+        // The playbook passes a temporary link. Resolve it, so that messages name the real directory.
+        let root = self.dir.canonicalize()?;
+        let response = match request {
+            Request::Plan(request) => json!(make_plan(&root, &request).await?),
+            Request::Members(request) => json!(members::change_members(&root, &request).await?),
+            Request::Withdraw(request) => json!(members::withdraw(&root, &request).await?),
         };
-        Ok(Outcome::done("", json))
+        Ok(Outcome::done("", response))
     }
 }
 
-/// Returns whether a new node that has failed its check may be stopped, and what it is in the cluster.
-async fn withdraw(out: &Path, addr: &str, failed: &[String]) -> Result<Json, Failure> {
-    let views = AdminClient::new(out)?.ask_until_known().await;
-    let Some(view) = views.best() else {
-        return Ok(json!({"stops": false, "text": "may be a member, because no voter answers"}));
+/// Goes through the five stages. It writes the cluster's directory only after all checks have passed and all questions have a yes.
+async fn make_plan(root: &Path, request: &PlanRequest) -> Result<PlanResponse, Failure> {
+    let options = RenderOptions {
+        rejoin: request.rejoin,
+        renew_certificates: request.renew_certificates,
     };
-    let votes = |it: &&MemberStatus| it.voter || it.promotes_itself && is_ready(it);
-    let has_failed = |it: &MemberStatus| it.peer_addr.iter().any(|addr| failed.contains(addr));
-    let staying = view.voters().filter(|it| is_ready(it) && !has_failed(it));
-    let is_spare = staying.count() * 2 > view.status.members.iter().filter(votes).count();
-    let text = match view.at(addr).next() {
-        None => "is not a member",
-        Some(it) if is_spare || !votes(&it) => {
-            "is a member. If it is not to return, take it out of cluster.toml"
+    check_inventory(root, options, request.is_dry)?;
+
+    let views = AdminClient::new(root)?.ask_until_settled().await;
+    let record = Record::read(root)?;
+    let cluster = read_cluster(root, request, &views)?;
+    let mut draft = Draft::render(&cluster, options)?;
+    if views.need_old_config() {
+        draft.keep_old_nsctl_toml();
+    }
+    let survey = Survey::new(
+        &draft,
+        &request.visits,
+        &views,
+        &record,
+        request.has_program,
+    )?;
+    let plan = ApplyPlan::new(&draft, &survey, options.rejoin)?;
+    let mut response = plan_response(&plan);
+    if request.is_dry {
+        return Ok(response);
+    }
+
+    let mut questions = plan.questions();
+    questions.retain(|question| !request.yes && !question.is_agreed(&request.agreed));
+    let report = PlanReport { questions };
+    match &request.report_file {
+        Some(file) => fs::write(file, json!(report).to_string())?,
+        None => refuse_if_any(&report.questions, &response.lines)?,
+    }
+    if report.questions.is_empty() {
+        draft.write()?;
+        if plan.has_work() {
+            response.run = Some(record.append_run()?);
+            response.holder = Some(lock_holder());
         }
-        Some(_) => {
-            if let Err(failure) = change_members(out, &[addr.to_owned()], Duration::ZERO).await {
-                let text = format!(
-                    "is a member that the others need for a majority, and could not be removed: {}",
-                    failure.line()
-                );
-                return Ok(json!({"stops": false, "text": text}));
-            }
-            "is no longer a member, because the others would have had no majority without it. It can join again only with an \
-             empty data directory"
-        }
-    };
-    Ok(json!({"stops": true, "text": text}))
+    }
+    Ok(response)
 }
 
-async fn change_members(out: &Path, remove: &[String], timeout: Duration) -> Result<Json, Failure> {
-    let (client, session) = (AdminClient::new(out)?, admin_session(out)?);
-    let mut removed = Vec::new();
-    // Returns true while a vote is due. If it does not come, the next gate or `verify` says why.
-    let mut round = async || {
-        let views = client.ask_until_known().await;
-        let Some(view) = views.best() else {
-            let errors = views.errors.join("; ");
-            let reason = format!("no voter answers the administrator: {errors}");
-            let hint = "run the command again when the cluster serves";
-            return Err(refused(reason, hint));
-        };
-        // A node that has moved with its data has another address by now, and stays.
-        for id in remove.iter().flat_map(|it| view.at(it)).map(|it| it.id) {
-            if !removed.contains(&id) {
-                let work = async |cluster: &mut Cluster<'_>| Ok(cluster.remove(id).await?);
-                session.on_cluster(Effect::Writes, work).await?;
-                removed.push(id);
-            }
-        }
-        let is_due = |it: &MemberStatus| it.promotes_itself && !it.voter && it.reachable;
-        Ok(view.status.members.iter().any(is_due))
+/// Fails if the hosts were inspected by an inventory that is older than the cluster's directory.
+fn check_inventory(root: &Path, options: RenderOptions, is_dry: bool) -> Result<(), Failure> {
+    // Render as `cluster apply` does for the inventory, which is before anything is known about the hosts.
+    let mut cluster = ClusterDir::read(root)?;
+    cluster.use_service_paths(|_| true);
+    let draft = Draft::render(&cluster, options)?;
+    // A dry run has a temporary inventory of its own.
+    if is_dry {
+        return Ok(());
+    }
+    inventory::check_up_to_date(&draft)
+}
+
+/// Reads the cluster's directory, and adjusts it to what the hosts and the voters have reported. Fails while another run is at work.
+fn read_cluster(root: &Path, request: &PlanRequest, views: &Views) -> Result<ClusterDir, Failure> {
+    let facts_of = |host: &Host| request.visits.get(&host.name)?.facts().ok();
+    let mut cluster = ClusterDir::read(root)?;
+    check_not_locked(cluster.hosts.all.iter().filter_map(facts_of), views)?;
+    // A host that was not inspected keeps its paths, because its node may still run by hand with its data there.
+    cluster.use_service_paths(|host| facts_of(host).is_some());
+    cluster.detect_interface(|host| facts_of(host).unwrap_or_default().subnet_interfaces);
+    if is_founder_outgrown(&cluster, views) {
+        cluster.demote_founders();
+    }
+    Ok(cluster)
+}
+
+/// Fails with the plan and the first open question. That is for a site's own Ansible, where nobody can be asked.
+fn refuse_if_any(questions: &[Question], plan_lines: &[String]) -> Result<(), Failure> {
+    let Some(question) = questions.first() else {
+        return Ok(());
     };
-    let request = async |_| match round().await {
-        Ok(true) => (Ok(true), timeout),
-        last => (last, Duration::ZERO),
-    };
-    poll(request).await?;
-    Ok(json!({"removed": removed}))
+    Err(refused(
+        format!(
+            "no host was changed:\n{}\n{}?",
+            plan_lines.join("\n"),
+            question.text
+        ),
+        "to agree to a removal, put the peer address into hearth_may_remove. If this copy lacks something that the hosts have, \
+         bring it up to date; hearth_yes would replace that",
+    ))
 }

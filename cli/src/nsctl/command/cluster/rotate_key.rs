@@ -1,38 +1,35 @@
 //! The `cluster rotate-key` command: adds a new key, then uses it, then drops the old one.
-//!
-//! [`ROTATION`] holds the fingerprint of the new key, and the place of that key in `cluster.key` tells the next step. A
-//! comment in the key file could not: earlier releases accept it as a key.
 
 use std::ffi::OsString;
+use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use clap::Args;
-use hearth_admin::proof::{KEY_COUNT_MAX, fingerprint};
 use hearth_cli::{Cluster, ClusterStatus, MemberStatus};
-use hearth_text::Secrets;
 
-use crate::nsctl::command::cluster::apply::{Apply, progress, stopped};
-use crate::nsctl::command::cluster::verify::RELOAD_TIMEOUT;
-use crate::nsctl::failure::Failure;
-use crate::nsctl::members::Enforced;
-use crate::nsctl::members::label;
+use super::apply::{Applier, stopped};
+use crate::nsctl::args::Format;
+use crate::nsctl::failure::{Failure, refused};
+use crate::nsctl::members::{Enforced, label};
 use crate::nsctl::outcome::Outcome;
+use crate::nsctl::output;
+use crate::nsctl::platform::check_apply;
 use crate::nsctl::session::Session;
-use crate::nsctl::setup::execute::host_commands::{Target, cluster_command};
-use crate::nsctl::setup::execute::manual_steps::{Rollout, Step};
-use crate::nsctl::setup::observe::views::{AdminClient, View, admin_session};
-use crate::nsctl::setup::plan::actions::Observed;
-use crate::nsctl::setup::render::contents::{
-    CLUSTER_KEY, Shared, new_key, open_secrets, read_bytes,
-};
-use crate::nsctl::setup::render::transaction as directory;
-use crate::nsctl::setup::render::transaction::{Edit, SECRET};
-use crate::nsctl::setup::render::update::Lab;
-use crate::nsctl::setup::spec::host::{ADMIN, failed, refused};
+use crate::nsctl::setup::execute::manual_steps::ManualStep;
+use crate::nsctl::setup::execute::update_report::UpdateReport;
+use crate::nsctl::setup::execute::verify_report::RELOAD_TIMEOUT;
+use crate::nsctl::setup::observe::views::{AdminClient, admin_session};
+use crate::nsctl::setup::render::key_rotation::{KeyRotation, RotationStep};
+use crate::nsctl::setup::render::transaction;
+use crate::nsctl::setup::render::update::Draft;
+use crate::nsctl::setup::shell::cluster_command;
+use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
+use crate::nsctl::setup::spec::files::{ADMIN, CLUSTER_KEY};
+use crate::nsctl::setup::spec::permissions::readable_keys_warning;
 
-/// The file in the administrator's directory that exists during a rotation.
-const ROTATION: &str = "key-rotation";
+/// The time between two requests for the members' keys.
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 const LAST_QUESTION: &str = "Scripts that use the cluster key need the new admin/cluster.key from now on. Drop the old key (y/n)?";
 
@@ -60,194 +57,166 @@ pub(crate) struct RotateKey {
 
     /// With --apply: words for ansible-playbook
     #[arg(last = true, value_name = "ANSIBLE_OPTION", requires = "apply")]
-    words: Vec<OsString>,
+    ansible_arguments: Vec<OsString>,
+}
+
+/// A step that was made in the cluster's directory, and not yet on the hosts.
+struct WrittenStep {
+    step: RotationStep,
+    draft: Draft,
 }
 
 impl RotateKey {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
-        let _lock = directory::lock(&self.dir)?;
-        match self.apply {
-            true => self.rotate(session).await,
-            false => Ok(self.make_step(session).await?.1),
+        let _lock = transaction::lock(&self.dir)?;
+        if self.apply {
+            self.apply_all_steps(session).await
+        } else {
+            self.print_next_step(session).await
         }
     }
 
-    async fn rotate(&self, session: &Session) -> Result<Outcome, Failure> {
-        crate::nsctl::platform::check_apply(std::env::consts::OS)?;
-        let (out, admin) = (self.dir.as_path(), self.dir.join(ADMIN));
-        let apply = Apply::plain(out, &self.words);
-        let (mut step, mut playbook) = (0, None);
-        if is_last_step_unfinished(out).await? {
+    async fn print_next_step(&self, session: &Session) -> Result<Outcome, Failure> {
+        let WrittenStep { step, draft } = write_next_step(&self.dir, session).await?;
+        let afterwards = if step == RotationStep::DropOldKey {
+            let verify = cluster_command("verify", &self.dir);
+            ManualStep::new("Check that no host still accepts the old key:", verify)
+        } else {
+            let rotate_key = cluster_command("rotate-key", &self.dir);
+            ManualStep::new("Make the next step:", rotate_key)
+        };
+        let report = UpdateReport::new(&draft);
+        let mut lines = vec![step.sentence()];
+        lines.extend(report.lines(afterwards));
+        let mut json = report.json();
+        json["step"] = (step as u8).into();
+        Ok(Outcome::report(lines, json))
+    }
+
+    async fn apply_all_steps(&self, session: &Session) -> Result<Outcome, Failure> {
+        check_apply(std::env::consts::OS)?;
+        let root = self.dir.as_path();
+        let mut applier = Applier::new(root, session, &self.ansible_arguments);
+        let mut is_last_step_written = is_last_step_unfinished(root).await?;
+        if is_last_step_written {
             let text = "Some nodes still accept an old key, so this only ends that rotation.";
-            progress(session, text);
-            step = 3;
+            print_progress(session, text);
         }
-        // The first round checks the hosts, and ends a step that was interrupted.
-        while apply.change_hosts(session, &mut playbook)? {
-            if step == 3 {
-                return apply.verify().await;
+        // Apply before the first step too. That checks the hosts, and finishes a step that was interrupted.
+        loop {
+            let result = applier.apply(applier.default_options())?;
+            if !result.is_complete {
+                return Ok(stopped());
             }
-            let mut keys = Shared::read(&admin)?.keys()?;
-            let mut pending = read_bytes(&admin.join(ROTATION)).unwrap_or_default();
-            let (next, text) = advance(&mut keys, &mut pending);
-            if next == 3 && !session.confirm().is_sure(LAST_QUESTION)? {
+            if is_last_step_written {
+                return applier.verify().await;
+            }
+            let is_last = KeyRotation::read(root)?.next_step() == RotationStep::DropOldKey;
+            if is_last && !session.confirm().is_sure(LAST_QUESTION)? {
                 return Err(refused(
                     "the nodes use the new key, and still accept the old one",
                     "run the same command again to drop it",
                 ));
             }
-            (step, _) = self.make_step(&admin_session(out)?).await?;
-            progress(session, &format!("Step {step} of 3: {text}."));
+            // Use a new session for each step, because the previous one has changed the key.
+            let written = write_next_step(root, &admin_session(root)?).await?;
+            print_progress(session, &written.step.sentence());
+            is_last_step_written = written.step == RotationStep::DropOldKey;
         }
-        Ok(stopped())
     }
+}
 
-    /// Makes the next step in the directories, and returns its number.
-    async fn make_step(&self, session: &Session) -> Result<(u8, Outcome), Failure> {
-        let (out, admin) = (self.dir.as_path(), self.dir.join(ADMIN));
-        let Lab { hosts, shared, .. } = Lab::read(out)?;
-        let mut keys = shared.keys()?;
-        let status = self.await_members(session, &keys).await?;
-
-        let mut pending = read_bytes(&admin.join(ROTATION)).unwrap_or_default();
-        let (step, done) = advance(&mut keys, &mut pending);
-        let content = [keys.join(&b'\n'), vec![b'\n']].concat();
-        if !Secrets::parse(&content, KEY_COUNT_MAX).is_ok_and(|it| it.listed == keys) {
-            return Err(failed(
-                format!(
-                    "{ADMIN}/{CLUSTER_KEY} cannot take another key: it is not text, or has {KEY_COUNT_MAX} keys"
-                ),
-                "leave one line of text in it, and run `nsctl cluster update`",
+/// Makes the next step in the cluster's directory, once every member has the keys of the step before.
+async fn write_next_step(root: &Path, session: &Session) -> Result<WrittenStep, Failure> {
+    let cluster = ClusterDir::read(root)?;
+    let rotation = KeyRotation::read(root)?;
+    let status = wait_for_keys(root, session, &rotation.keys).await?;
+    let step = rotation.next_step();
+    let mut draft = rotation.render_next_step(&cluster)?;
+    for member in &status.members {
+        let mut peer_addrs = draft.dirs.iter().map(|dir| dir.host.peer_addr());
+        if !peer_addrs.any(|addr| Some(addr) == member.peer_addr) {
+            draft.warnings.push(format!(
+                "{} has no directory here: give it {ADMIN}/{CLUSTER_KEY} yourself",
+                label(member)
             ));
         }
-        let key_in = |dir: &str| Edit::new(out.join(dir).join(CLUSTER_KEY), SECRET, &*content);
-        let mut edits = vec![
-            Edit::new(admin.join(ROTATION), SECRET, pending),
-            key_in(ADMIN),
-        ];
-        let mut rollout = Rollout::default();
-        for (node, settings) in hosts.written() {
-            edits.push(key_in(&node.name));
-            let mut found = Observed::default();
-            found.uncopied.push(CLUSTER_KEY.to_owned());
-            let target = Target::read(out, node, settings);
-            rollout.add(target, found.uncopied.clone(), found);
-        }
+    }
+    let readable_keys = readable_keys_warning(root, &cluster.hosts);
+    draft.warnings.extend(readable_keys);
+    draft.write()?;
+    if step == RotationStep::DropOldKey {
+        KeyRotation::clean_up(root);
+    }
+    Ok(WrittenStep { step, draft })
+}
+
+/// Returns the status of the cluster once every member has exactly these `keys`.
+async fn wait_for_keys(
+    root: &Path,
+    session: &Session,
+    keys: &[Vec<u8>],
+) -> Result<ClusterStatus, Failure> {
+    let deadline = Instant::now() + RELOAD_TIMEOUT;
+    let wait = async |cluster: &mut Cluster<'_>| loop {
+        let status = cluster.status().await?;
+        let mut awaited = Vec::new();
         for member in &status.members {
-            if !(rollout.nodes()).any(|it| Some(it.peer_addr()) == member.peer_addr) {
-                rollout.warnings.push(format!(
-                    "{} has no directory here: give it {ADMIN}/{CLUSTER_KEY} yourself",
-                    label(member)
-                ));
+            if let Some(reason) = why_keys_are_unconfirmed(member, keys, &status) {
+                awaited.push(format!("{}, which {reason}", label(member)));
             }
         }
-        rollout.warnings.extend(open_secrets(out, &hosts));
-        directory::change(out, &edits, &[])?;
-        let last = if step < 3 {
-            Step::new("Make the next step:", [cluster_command("rotate-key", out)])
-        } else {
-            // Beside a single key, the file means nothing.
-            let _ = hearth_platform::remove_file(admin.join(ROTATION));
-            let verify = cluster_command("verify", out);
-            Step::new("Check that no host still accepts the old key:", [verify])
-        };
-        let mut lines = vec![format!("Step {step} of 3: {done}.")];
-        lines.extend(rollout.lines(out, last));
-        let mut json = rollout.json(out);
-        json["step"] = step.into();
-        Ok((step, Outcome::report(lines, json)))
-    }
-
-    /// Returns the status of the cluster once every member has `keys`.
-    async fn await_members(
-        &self,
-        session: &Session,
-        keys: &[Vec<u8>],
-    ) -> Result<ClusterStatus, Failure> {
-        let deadline = Instant::now() + RELOAD_TIMEOUT;
-        let work = async |cluster: &mut Cluster<'_>| loop {
-            let status = cluster.status().await?;
-            let late = |it| Some(format!("{}, which {}", label(it), lack(it, keys, &status)?));
-            let late: Vec<_> = status.members.iter().filter_map(late).collect();
-            if late.is_empty() {
-                return Ok(status);
-            }
-            if Instant::now() > deadline {
-                return Err(refused(
-                    format!("waiting for {}", late.join("; ")),
-                    &format!(
-                        "nothing was changed. Follow the steps that `{}` prints, and try again. \
-                         A member that is permanently gone needs `nsctl cluster remove`",
-                        cluster_command("verify", &self.dir)
-                    ),
-                ));
-            }
-            tokio::time::sleep(RELOAD_TIMEOUT / 20).await;
-        };
-        session.on_cluster_as_admin(work).await
-    }
+        if awaited.is_empty() {
+            return Ok(status);
+        }
+        if Instant::now() > deadline {
+            return Err(refused(
+                format!("waiting for {}", awaited.join("; ")),
+                &format!(
+                    "nothing was changed. Follow the steps that `{}` prints, and try again. \
+                     A member that is permanently gone needs `nsctl cluster remove`",
+                    cluster_command("verify", root)
+                ),
+            ));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    session.on_cluster_as_admin(wait).await
 }
 
-/// Returns true if the directories have one key, and a node that accepts it also accepts others.
-async fn is_last_step_unfinished(out: &Path) -> Result<bool, Failure> {
-    let keys = Shared::read(&out.join(ADMIN))?.keys()?;
-    let views = AdminClient::new(out)?.ask_until_known().await;
-    Ok(views.best().is_some_and(|View { status, .. }| {
-        let members = status.members.iter().filter(|it| it.reachable);
-        let mut reports = members.filter_map(Enforced::of);
-        keys.len() == 1 && reports.any(|it| !it.has_keys(&keys, status))
-    }))
-}
-
-/// Says why a member is not known to have these keys.
-fn lack(member: &MemberStatus, keys: &[Vec<u8>], status: &ClusterStatus) -> Option<&'static str> {
+fn why_keys_are_unconfirmed(
+    member: &MemberStatus,
+    keys: &[Vec<u8>],
+    status: &ClusterStatus,
+) -> Option<&'static str> {
+    if !member.reachable {
+        return Some("does not answer");
+    }
     match Enforced::of(member) {
-        _ if !member.reachable => Some("does not answer"),
         None => Some("does not report its keys: it is starting, or runs a version before 0.4.0"),
         Some(enforced) if enforced.has_keys(keys, status) => None,
         Some(_) => Some("does not have the keys of admin/cluster.key"),
     }
 }
 
-/// Makes the next step, and returns its number and its description. `pending` is the content of [`ROTATION`].
-fn advance(keys: &mut Vec<Vec<u8>>, pending: &mut Vec<u8>) -> (u8, &'static str) {
-    let is_new = |key: &Vec<u8>| fingerprint(key, "").as_bytes() == pending.trim_ascii();
-    match keys.iter().position(is_new).filter(|_| keys.len() > 1) {
-        None => {
-            let key = new_key().into_bytes();
-            *pending = format!("{}\n", fingerprint(&key, "")).into();
-            keys.push(key);
-            (1, "a new key is added")
-        }
-        Some(0) => {
-            keys.truncate(1);
-            (3, "the old key is dropped")
-        }
-        Some(index) => {
-            keys.swap(0, index);
-            (2, "the new key is used")
-        }
-    }
+/// Returns true if the last step was written but not applied everywhere: the directories have one key, and a node has others too.
+async fn is_last_step_unfinished(root: &Path) -> Result<bool, Failure> {
+    let keys = KeyRotation::read(root)?.keys;
+    let views = AdminClient::new(root)?.ask_until_settled().await;
+    let Some(view) = views.best() else {
+        return Ok(false);
+    };
+    let members = view.status.members.iter();
+    let mut reports = members
+        .filter(|member| member.reachable)
+        .filter_map(Enforced::of);
+    Ok(keys.len() == 1 && reports.any(|enforced| !enforced.has_keys(&keys, &view.status)))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_stored_rotation_continues_and_the_next_one_starts_over() {
-        let (mut keys, mut pending) = (
-            vec![b"old".to_vec(), b"new".to_vec()],
-            b"a10d1342cdd6ab0e\n".to_vec(),
-        );
-        assert_eq!(advance(&mut keys, &mut pending).0, 2);
-        assert_eq!(keys, [b"new", b"old"]);
-        assert_eq!(advance(&mut keys, &mut pending).0, 3);
-        assert_eq!(keys, [b"new"]);
-        assert_eq!(
-            [(); 3].map(|()| advance(&mut keys, &mut pending).0),
-            [1, 2, 3]
-        );
-        assert_eq!(keys.concat().len(), 64);
+/// Prints a line to the stream to which the playbook prints its own.
+fn print_progress(session: &Session, line: &str) {
+    match session.format {
+        Format::Text => drop(output::line(line, &mut io::stdout())),
+        _ => output::error_line(line),
     }
 }

@@ -1,27 +1,23 @@
 //! The `cluster wait` command: the gates before and after the restart of a node, for the printed steps and for the playbook.
-//!
-//! Each asks the other voters. A node's own readiness shows neither that they reach it, nor that they can do without it.
+//! It repeats a gate of `setup/plan/gates.rs` until that opens.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use hearth_admin::findings::{Kind, Severity};
 use serde_json::json;
 
-use crate::nsctl::failure::Failure;
-use crate::nsctl::health_status::{PROBE_TIMEOUT, findings, is_pending, is_ready, key, line, poll};
-use crate::nsctl::members::label;
+use crate::nsctl::failure::{Failure, invalid, refused};
+use crate::nsctl::health_status::{PROBE_TIMEOUT, is_pending, poll};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
-use crate::nsctl::setup::observe::comparison::{
-    Comparison, has_outside_key, hmac_problem, running,
-};
+use crate::nsctl::setup::observe::comparison::{has_external_hmac_key, hmac_key_problem};
 use crate::nsctl::setup::observe::record::{Record, last_run};
 use crate::nsctl::setup::observe::views::{AdminClient, View, Views};
-use crate::nsctl::setup::spec::cluster_file::Plan;
-use crate::nsctl::setup::spec::host::{ADMIN, Node, invalid, refused};
-use crate::nsctl::setup::spec::hosts::{Hosts, Member};
+use crate::nsctl::setup::plan::gates;
+use crate::nsctl::setup::spec::cluster_file::ClusterSpec;
+use crate::nsctl::setup::spec::host::Host;
+use crate::nsctl::setup::spec::hosts::Hosts;
 
 /// The longest wait, unless `--timeout` gives another.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -58,7 +54,7 @@ pub(crate) struct Wait {
     #[arg(long, hide = true)]
     changed: bool,
 
-    /// For the playbook: the node has got another certificate or CA, so trials from before do not count
+    /// For the playbook: the node has got another certificate or CA, so probes from before do not count
     #[arg(long, hide = true)]
     anew: bool,
 
@@ -74,165 +70,166 @@ pub(crate) struct Wait {
     #[arg(long, hide = true)]
     joins: bool,
 
-    /// For the playbook: how far the plan was behind. A later run may be stopping a voter that `--limit` has left out here
+    /// For the playbook: the plan's warning that this copy is behind, or an empty text. The wait fails if a later run of apply
+    /// begins, because that may be stopping a voter that `--limit` has left out here
     #[arg(long, hide = true)]
     behind: Option<String>,
 }
 
+/// The result of one check of the gate.
+enum Check<'a> {
+    /// With the view that has opened it.
+    Open(&'a View),
+    /// With the reason, which may go away.
+    Closed(String),
+    /// With a reason that no wait removes.
+    Failed(String),
+}
+
 impl Wait {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
-        let out = self.dir.as_path();
-        let hosts = Hosts::read(out, &Plan::read(&out.join(ADMIN))?)?.complete()?;
-        let is_meant = |it: &&Member| it.node.name.eq_ignore_ascii_case(&self.name);
-        let Some(member) = hosts.members.iter().find(is_meant) else {
-            let names = Vec::from_iter(hosts.nodes().map(|it| it.name.as_str())).join(", ");
-            let reason = format!("{} has no node {:?}", out.display(), self.name);
-            return Err(invalid(reason, &format!("name one of these: {names}")));
-        };
-        let (client, node, name) = (AdminClient::new(out)?, &member.node, &member.node.name);
-        let needs_key = self.joins && member.settings.iter().all(|it| it.get("key").is_none());
-        let (timeout, mut passed_since) = (node_timeout(session), None);
-        let record = Record::read(out)?;
+        let spec = ClusterSpec::read(&self.dir)?;
+        let hosts = Hosts::read(&self.dir, &spec)?;
+        let host = self.find_host(&hosts)?;
+        let client = AdminClient::new(&self.dir)?;
+        let record = Record::read(&self.dir)?;
+        let timeout = node_timeout(session);
+
+        // The time at which the gate has opened, unless it has closed again.
+        let mut open_since = None;
         let request = async |waited: Duration| {
             let views = client.ask().await;
-            let later = record.unknown(views.members().filter_map(last_run));
-            if self.behind.is_some() && later > self.behind {
-                return (Err("another run of apply has begun".into()), Duration::ZERO);
-            }
-            let mut found = match self.may_stop {
-                true => may_stop(&views, node, hosts.voters().count()),
-                false => self.is_back(&views, node),
-            };
-            if let (Ok(view), true) = (&found, self.changed) {
-                let may_lack_key = hosts.differ_in_key() || views.members().any(has_outside_key);
-                let own = view.member(node).filter(|_| needs_key && may_lack_key);
-                // No wait mends this, and the node serves meanwhile.
-                if let Some(problem) = own.and_then(|it| hmac_problem(&view.status, it)) {
-                    return (Err(format!("it {problem}")), Duration::ZERO);
+            match self.check(&hosts, host, &record, &views) {
+                Check::Open(view) => {
+                    let since = *open_since.get_or_insert(waited);
+                    (Ok(()), self.confirm_until(view, since, waited, timeout))
                 }
-                found = unchanged(&views, view, member, out).map_or(found, Err);
-            }
-            passed_since = passed_since.or(Some(waited)).filter(|_| found.is_ok());
-            let since = passed_since.unwrap_or(waited);
-            let timeout = match &found {
-                Err(_) => timeout,
-                // It may still be open whether the floating address can move to the node that was restarted last.
-                Ok(view) if self.may_stop && is_pending(&view.health) => {
-                    timeout.min(since + PROBE_TIMEOUT)
+                Check::Closed(reason) => {
+                    open_since = None;
+                    (Err(reason), timeout)
                 }
-                Ok(_) if self.anew && waited < since + PROBE_INTERVAL => Duration::MAX,
-                Ok(_) => Duration::ZERO,
-            };
-            (found.map(drop), timeout)
+                Check::Failed(reason) => (Err(reason), Duration::ZERO),
+            }
         };
-        let text = match (poll(request).await, self.may_stop) {
-            (Ok(()), true) => format!("{name} may stop"),
-            (Ok(()), false) => format!("{name} is back in the cluster"),
-            (Err(why), true) => {
-                let reason = format!("{name} must not be stopped: {why}");
-                return Err(refused(reason, MEND_FIRST));
-            }
-            (Err(why), false) => {
-                let suspect = String::from_iter(self.suspect.iter().map(|it| format!("{it}.\n  ")));
-                let reason = format!("{name} is not back in the cluster: {suspect}{why}");
-                let hint = format!("{READ_LOG}. {}", node.network_needs());
-                return Err(refused(reason, &hint));
-            }
+        let result = poll(request).await;
+        result.map_err(|reason| self.failure(host, &reason))?;
+
+        let name = &host.name;
+        let text = if self.may_stop {
+            format!("{name} may stop")
+        } else {
+            format!("{name} is back in the cluster")
         };
         Ok(Outcome::done(text, json!({"host": name})))
     }
 
-    fn is_back<'a>(&self, views: &'a Views, node: &Node) -> Result<&'a View, String> {
-        first_to_agree(views, |view| {
-            let own = view
-                .member(node)
-                .ok_or(Some("it is not a member".to_owned()))?;
-            if view.is_of(own) && view.voters().count() > 1 {
-                return Err(None);
-            }
-            let is_tried =
-                |it: usize| view.probed_surplus() >= it.min(self.could_fail.unwrap_or(it));
-            match (&own.error, own.reachable, is_ready(own)) {
-                (Some(error), false, _) => Err(Some(format!(
-                    "the other voters get no answer from it: {error}"
-                ))),
-                (_, _, false) => Err(Some("it does not serve yet".to_owned())),
-                _ if own.voter && !view.surplus().is_some_and(is_tried) => Err(Some(trouble(view))),
-                _ => Ok(()),
-            }
+    fn find_host<'a>(&self, hosts: &'a Hosts) -> Result<&'a Host, Failure> {
+        let is_meant = |host: &&Host| host.name.eq_ignore_ascii_case(&self.name);
+        hosts.all.iter().find(is_meant).ok_or_else(|| {
+            let names: Vec<&str> = hosts.all.iter().map(|host| host.name.as_str()).collect();
+            invalid(
+                format!("{} has no node {:?}", self.dir.display(), self.name),
+                &format!("name one of these: {}", names.join(", ")),
+            )
         })
     }
-}
 
-/// Says why a node that is back does not count as changed.
-fn unchanged(views: &Views, view: &View, member: &Member, out: &Path) -> Option<String> {
-    let (node, settings) = (&member.node, member.settings.as_ref()?);
-    let (own, errors) = (view.member(node)?, views.errors.join("; "));
-    // Otherwise the last host could shut the administrator out, with nobody left to tell of it.
-    if !node.is_learner && !views.all.iter().any(|it| it.is_of(own)) {
-        return Some(format!("it does not answer the administrator: {errors}"));
+    fn check<'a>(
+        &self,
+        hosts: &Hosts,
+        host: &Host,
+        record: &Record,
+        views: &'a Views,
+    ) -> Check<'a> {
+        // Of two such warnings, the greater one names the later run.
+        let behind_now = record.behind_warning(views.members().filter_map(last_run));
+        if self.behind.is_some() && behind_now > self.behind {
+            return Check::Failed("another run of apply has begun".to_owned());
+        }
+        let gate = if self.may_stop {
+            gates::may_stop(views, host, hosts.voters().count())
+        } else {
+            gates::is_back(views, host, self.could_fail)
+        };
+        let view = match gate {
+            Ok(view) => view,
+            Err(reason) => return Check::Closed(reason),
+        };
+        if !self.changed {
+            return Check::Open(view);
+        }
+        // Fail at once for a wrong HMAC key, because the node admits the wrong clients for as long as it runs.
+        if self.joins
+            && let Some(problem) = new_node_key_problem(hosts, host, views, view)
+        {
+            return Check::Failed(format!("it {problem}"));
+        }
+        if let Some(settings) = hosts.settings_of(host)
+            && let Some(reason) = gates::unapplied_change(&self.dir, host, settings, views, view)
+        {
+            return Check::Closed(reason);
+        }
+        Check::Open(view)
     }
-    let dir = out.join(&node.name);
-    let found = Comparison::with_directory(own, node, &dir, settings, &view.status);
-    let differs = !found.uncopied.is_empty() || !found.pending.is_empty() && running(own).is_some();
-    differs.then(|| format!("it still {}", found.texts().join("; ")))
+
+    /// Returns until when to keep checking a gate that has been open `since` that time. All times count from the first check.
+    fn confirm_until(
+        &self,
+        view: &View,
+        since: Duration,
+        now: Duration,
+        timeout: Duration,
+    ) -> Duration {
+        if self.may_stop && is_pending(&view.health) {
+            // Give the pending probes time. They may yet show that the floating address cannot move to the last restarted node.
+            timeout.min(since + PROBE_TIMEOUT)
+        } else if self.anew && now < since + PROBE_INTERVAL {
+            // Keep checking until the voters have repeated their probes with the new certificates.
+            Duration::MAX
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    fn failure(&self, host: &Host, reason: &str) -> Failure {
+        let name = &host.name;
+        if self.may_stop {
+            return refused(
+                format!("{name} must not be stopped: {reason}"),
+                "first mend what `nsctl cluster health` reports, or replace a voter that is lost. If the cluster has no majority \
+                 and the change would mend that, stop all nodes, and start them together",
+            );
+        }
+        let likely_cause = match &self.suspect {
+            Some(warning) => format!("{warning}.\n  "),
+            None => String::new(),
+        };
+        refused(
+            format!("{name} is not back in the cluster: {likely_cause}{reason}"),
+            &format!(
+                "stop no other node, and read this one's log. If it only needs more time, use --timeout SECONDS. {}",
+                host.firewall_hint()
+            ),
+        )
+    }
 }
 
-const READ_LOG: &str = "stop no other node, and read this one's log. If it only needs more time, use --timeout SECONDS";
-const MEND_FIRST: &str = "first mend what `nsctl cluster health` reports, or replace a voter that is lost. If the cluster has no \
-                          majority and the change would mend that, stop all nodes, and start them together";
+/// Returns a problem if a new node lacks the HMAC key that the others have from outside the directories, or from only some of them.
+fn new_node_key_problem(hosts: &Hosts, host: &Host, views: &Views, view: &View) -> Option<String> {
+    let settings = hosts.settings_of(host);
+    let has_key_in_settings = settings.is_some_and(|settings| settings.get("key").is_some());
+    let keys_may_differ = hosts.differ_in_hmac_key() || views.members().any(has_external_hmac_key);
+    if has_key_in_settings || !keys_may_differ {
+        return None;
+    }
+    hmac_key_problem(&view.status, view.member_on(host)?)
+}
 
 /// Returns the longest wait for a node.
-pub(crate) fn node_timeout(session: &Session) -> Duration {
-    match session.is_timeout_typed {
-        true => session.wait_limit.unwrap_or(Duration::MAX),
-        false => TIMEOUT,
-    }
-}
-
-/// `planned` is the number of voters in the plan, which counts those that have no vote yet.
-fn may_stop<'a>(views: &'a Views, node: &Node, planned: usize) -> Result<&'a View, String> {
-    // During an upgrade, the voters that know of more faults decide.
-    let decides = |it: &View| it.health.more.contains_key("may_stop") && it.surplus().is_some();
-    first_to_agree(views, |view| {
-        let has_majority = view.surplus().is_some();
-        let may = match view.member(node) {
-            _ if !decides(view) && views.all.iter().any(decides) => return Err(None),
-            None if node.is_learner => true,
-            // It may be a voter under its earlier name.
-            None => key(&view.health, "may_fail").or(view.surplus()) > Some(0),
-            Some(own) if !own.voter => true,
-            // No order keeps such a cluster serving.
-            _ if has_majority && planned.max(view.voters().count()) < 3 => true,
-            Some(own) => view.may_stop(own),
-        };
-        may.then_some(()).ok_or_else(|| Some(trouble(view)))
-    })
-}
-
-/// Returns a view that `judge` accepts, or else its objection to the best one. `judge` fails with `None` to skip a view.
-fn first_to_agree(
-    views: &Views,
-    judge: impl Fn(&View) -> Result<(), Option<String>>,
-) -> Result<&View, String> {
-    let agreeing = views.all.iter().find(|it| judge(it).is_ok());
-    agreeing.ok_or_else(|| {
-        let mut all = views.best().into_iter().chain(&views.all);
-        let (objection, errors) = (all.find_map(|it| judge(it).err()?), views.errors.join("; "));
-        objection.unwrap_or(format!("no other voter answers the administrator, by nsctl.toml or as before its last change: {errors}"))
-    })
-}
-
-/// Says why no more voters may fail.
-fn trouble(view: &View) -> String {
-    let mut found = findings(&view.health);
-    found.retain(|it| it.severity != Severity::Warning || it.kind == Kind::FloatingAddress);
-    let mut reasons = Vec::from_iter(found.iter().map(|it| line(it, "")));
-    let members = view.status.members.iter();
-    let late = members.filter(|it| it.promotes_itself && !it.voter);
-    reasons.extend(late.map(|it| format!("{} has no vote yet", label(it))));
-    match reasons.is_empty() {
-        true => format!("the cluster has {} voters", view.voters().count()),
-        false => reasons.join("; "),
+pub(super) fn node_timeout(session: &Session) -> Duration {
+    if session.is_timeout_typed {
+        session.wait_limit.unwrap_or(Duration::MAX)
+    } else {
+        TIMEOUT
     }
 }

@@ -1,226 +1,238 @@
 //! Writes the playbook and its inventory into the administrator's directory, and runs `ansible-playbook`.
 
-use std::collections::BTreeMap;
 use std::env;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{self, Command};
+use std::time::Duration;
 
-use serde_json::{Value as Json, json};
-
-use crate::nsctl::args::Format;
+use super::contract::{PlanReport, RunVariables};
+use super::inventory::{self, INVENTORY_YML};
+use super::site;
+use super::yaml::{self, path_text};
 use crate::nsctl::draft::named;
-use crate::nsctl::failure::Failure;
+use crate::nsctl::failure::{Failure, failed};
 use crate::nsctl::platform::UTF8_LOCALE;
-use crate::nsctl::session::Session;
-use crate::nsctl::setup::execute::manual_steps::Changed;
-use crate::nsctl::setup::execute::site;
-use crate::nsctl::setup::observe::facts::Wanted;
-use crate::nsctl::setup::render::transaction as directory;
-use crate::nsctl::setup::render::transaction::{Edit, PUBLIC};
-use crate::nsctl::setup::render::update::Draft;
-use crate::nsctl::setup::spec::host::{ADMIN, failed};
+use crate::nsctl::setup::render::transaction::{self, Edit};
+use crate::nsctl::setup::render::update::{Draft, RenderOptions};
+use crate::nsctl::setup::spec::files::{ADMIN, PUBLIC_MODE};
 
-pub(crate) const INVENTORY: &str = "inventory.yml";
+const PLAYBOOK_YML: &str = "apply.yml";
 
-macro_rules! part {
-    ($name:literal) => {
-        ($name, deployed!("ansible/", $name))
+/// A file that is compiled into `nsctl`, with its path in the administrator's directory.
+pub(super) struct EmbeddedFile {
+    pub(super) path: &'static str,
+    pub(super) text: &'static str,
+}
+
+macro_rules! ansible_file {
+    ($path:literal) => {
+        EmbeddedFile {
+            path: $path,
+            text: deploy_file!("ansible/", $path),
+        }
     };
 }
 
 /// The playbook, and the files that it uses.
-const FILES: [(&str, &str); 6] = [
-    part!("apply.yml"),
-    part!("apply/change.yml"),
-    part!("apply/host_facts.py"),
-    part!("action_plugins/hearth_local.py"),
-    part!("callback_plugins/hearth_steps.py"),
-    (
-        "apply/hearthd.service",
-        deployed!("systemd/hearthd.service"),
-    ),
+pub(super) const FILES: [EmbeddedFile; 6] = [
+    ansible_file!("apply.yml"),
+    ansible_file!("apply/change.yml"),
+    ansible_file!("apply/host_facts.py"),
+    ansible_file!("action_plugins/hearth_local.py"),
+    ansible_file!("callback_plugins/hearth_steps.py"),
+    EmbeddedFile {
+        path: "apply/hearthd.service",
+        text: deploy_file!("systemd/hearthd.service"),
+    },
 ];
 
-/// The exit codes with which `ansible-playbook` says that a task has failed, or that a host was not reached.
-const STOPPED: [i32; 2] = [2, 4];
+/// The exit code of `ansible-playbook` if a task has failed.
+const EXIT_TASK_FAILED: i32 = 2;
 
-/// `ansible-playbook`, with the person's words for it.
+/// Its exit code if a host was not reached.
+const EXIT_UNREACHABLE: i32 = 4;
+
+/// The installed `ansible-playbook`, and what the person has given for it. One command may run it several times.
 pub(crate) struct Playbook {
-    ansible: PathBuf,
-    words: Vec<OsString>,
-    password: Option<Vec<u8>>,
+    program: PathBuf,
+    arguments: Vec<OsString>,
+    sudo_password: Option<Vec<u8>>,
+}
+
+/// The options of `nsctl cluster apply` for one run of the playbook.
+pub(crate) struct RunOptions<'a> {
+    pub(crate) is_dry: bool,
+    pub(crate) program: Option<&'a Path>,
+    pub(crate) render: RenderOptions,
+    /// True if the answer to all questions is yes.
+    pub(crate) yes: bool,
+    /// The keys of the questions that the person has answered with yes.
+    pub(crate) agreed: Vec<String>,
+    /// The time that a node has to return after a change.
+    pub(crate) node_timeout: Duration,
+    /// True if the playbook's lines go to standard error, because standard output is for JSON.
+    pub(crate) prints_to_stderr: bool,
+}
+
+/// How a run of the playbook has ended.
+pub(crate) struct RunResult {
+    /// False if the playbook has stopped. It has then printed why.
+    pub(crate) is_complete: bool,
+    /// Empty if the playbook has stopped before it had a plan.
+    pub(crate) report: PlanReport,
 }
 
 impl Playbook {
-    pub(crate) fn find(mut words: Vec<OsString>) -> Result<Self, Failure> {
-        let nsctl = env::current_exe()?;
-        // A virtual environment has both, also while it is not activated.
+    /// Finds `ansible-playbook`. If the `arguments` for it have `-K`, this asks for sudo's password.
+    pub(crate) fn find(mut arguments: Vec<OsString>) -> Result<Self, Failure> {
         let path = env::var_os("PATH").unwrap_or_default();
-        let folders = env::split_paths(&path).chain(nsctl.parent().map(Path::to_owned));
-        let mut files = folders.map(|it| it.join("ansible-playbook"));
-        let ansible = files.find(|it| it.is_file()).ok_or_else(|| {
-            failed(
+        let mut dirs: Vec<PathBuf> = env::split_paths(&path).collect();
+        // Also look beside `nsctl`, because a virtual environment may have both without being activated.
+        dirs.extend(env::current_exe()?.parent().map(Path::to_owned));
+        let mut candidates = dirs.iter().map(|dir| dir.join("ansible-playbook"));
+        let Some(program) = candidates.find(|file| file.is_file()) else {
+            return Err(failed(
                 "ansible-playbook is not installed, and nothing was changed",
                 "run `sudo apt install ansible-core`, or `pip install ansible-core` in a virtual environment. \
                  Without Ansible, follow the steps that `nsctl cluster update` prints",
-            )
-        })?;
-        let password = site::take_password(&mut words);
+            ));
+        };
+        let sudo_password = site::ask_sudo_password(&mut arguments);
         Ok(Self {
-            ansible,
-            words,
-            password,
+            program,
+            arguments,
+            sudo_password,
         })
     }
 
-    /// Returns false if the playbook has stopped, and said why.
+    /// Runs the playbook for the hosts of `draft`.
     pub(crate) fn run(
         &self,
-        out: &Path,
-        is_dry: bool,
-        program: Option<&Path>,
-        session: &Session,
         draft: &Draft,
-        mut variables: Json,
-    ) -> Result<bool, Failure> {
-        let scratch = tempfile::Builder::new().prefix("nsctl-apply-").tempdir()?;
-        // Ansible expands variables in paths, and splits them at commas and colons. So it gets links with plain names.
-        let link = |target: &Path, name: &str| {
-            let link = scratch.path().join(name);
-            let linked = target
-                .canonicalize()
-                .and_then(|it| hearth_platform::link(&it, &link));
-            linked.map(|()| link).map_err(|error| named(target, error))
-        };
-        let (dir, admin) = (link(out, "cluster")?, out.join(ADMIN));
-        let mut place = dir.join(ADMIN);
-        if is_dry {
-            let names = ["host_vars", "group_vars"].into_iter();
-            for name in names.filter(|it| admin.join(it).exists()) {
-                link(&admin.join(name), name)?;
+        options: &RunOptions<'_>,
+    ) -> Result<RunResult, Failure> {
+        let temp_dir = tempfile::Builder::new().prefix("nsctl-apply-").tempdir()?;
+        let temp = temp_dir.path();
+        let root_link = link_into(temp, "cluster", &draft.root)?;
+        let admin = draft.root.join(ADMIN);
+        let inventory = inventory::render(draft)?;
+
+        // A dry run must not write into the cluster's directory, so it runs a temporary playbook with the site's variables.
+        let playbook_dir = if options.is_dry {
+            for name in ["host_vars", "group_vars"] {
+                if admin.join(name).exists() {
+                    link_into(temp, name, &admin.join(name))?;
+                }
             }
-            scratch.path().clone_into(&mut place);
+            write_playbook(temp, &inventory)?;
+            temp.to_owned()
+        } else {
+            write_playbook(&admin, &inventory)?;
+            root_link.join(ADMIN)
+        };
+
+        let report_file = temp.join("report.json");
+        let mut variables = RunVariables {
+            hearth_dir: path_text(&root_link)?,
+            hearth_program: None,
+            hearth_agreed: options.agreed.clone(),
+            hearth_report_file: path_text(&report_file)?,
+            hearth_yes: options.yes,
+            hearth_rejoin: options.render.rejoin,
+            hearth_renew_certificates: options.render.renew_certificates,
+            hearth_timeout: options.node_timeout.as_secs().clamp(1, u32::MAX.into()),
+        };
+        if let Some(program) = options.program {
+            variables.hearth_program = Some(path_text(&link_into(temp, "program", program)?)?);
         }
-        let inventory = inventory(out, draft)?;
-        write(if is_dry { &place } else { &admin }, &inventory)?;
-        variables["hearth_dir"] = text_of(&dir)?.into();
-        let program = program.map(|it| text_of(&link(it, "program")?));
-        variables["hearth_program"] = program.transpose()?.into();
-        let (file, pairs) = (scratch.path().join("vars.yml"), variables.as_object());
-        let line = |(name, value)| format!("{name}: {}\n", yaml(value));
-        let text = String::from_iter(pairs.into_iter().flatten().map(line));
-        fs::write(&file, text)?;
-        let mut command = Command::new(&self.ansible);
-        command.args([place.join(FILES[0].0), "-i".into(), place.join(INVENTORY)]);
-        site::fit(&mut command, &self.words);
+        let variables_file = temp.join("vars.yml");
+        fs::write(&variables_file, yaml::mapping(&variables, ""))?;
+
+        let mut command = self.command(&playbook_dir, &variables_file, options)?;
+        let status = command
+            .status()
+            .map_err(|error| named(&self.program, error))?;
+        let is_complete = match status.code() {
+            Some(0) => true,
+            Some(EXIT_TASK_FAILED | EXIT_UNREACHABLE) => false,
+            _ => {
+                return Err(failed(
+                    format!("ansible-playbook has ended with {status}"),
+                    "its message is above. It must be of ansible-core 2.14 or later. You can run this command again at any time",
+                ));
+            }
+        };
+        let report = fs::read(&report_file).unwrap_or_default();
+        Ok(RunResult {
+            is_complete,
+            report: serde_json::from_slice(&report).unwrap_or_default(),
+        })
+    }
+
+    fn command(
+        &self,
+        playbook_dir: &Path,
+        variables_file: &Path,
+        options: &RunOptions<'_>,
+    ) -> Result<Command, Failure> {
+        let mut command = Command::new(&self.program);
+        command.arg(playbook_dir.join(PLAYBOOK_YML));
+        command.arg("-i").arg(playbook_dir.join(INVENTORY_YML));
+        site::add_site_settings(&mut command, &self.arguments);
+        command.arg(format!("--extra-vars=@{}", path_text(variables_file)?));
+        if options.is_dry {
+            command.arg("--check");
+        }
         command
-            .arg(format!("--extra-vars=@{}", text_of(&file)?))
-            .args(is_dry.then_some("--check"))
-            .args(&self.words)
+            .args(&self.arguments)
             .env("ANSIBLE_STDOUT_CALLBACK", "hearth_steps")
+            // Most plays are for a group that the plan leaves empty, and Ansible would warn of each.
             .env("ANSIBLE_HOST_PATTERN_MISMATCH", "ignore")
             .env("NSCTL_APPLY_PID", process::id().to_string())
             .env("PYTHONDONTWRITEBYTECODE", "1")
             .env("PYTHONWARNINGS", "ignore")
-            // Ansible refuses to start with any other.
+            // Ansible refuses to start unless the locale is UTF-8.
             .env("LC_ALL", UTF8_LOCALE);
-        if let Some(password) = &self.password {
+        if let Some(password) = &self.sudo_password {
             let (reader, mut writer) = io::pipe()?;
             writer.write_all(password)?;
             command.stdin(reader);
         }
-        if session.format != Format::Text {
+        if options.prints_to_stderr {
             command.stdout(io::stderr());
         }
-        let status = command.status().map_err(|it| named(&self.ansible, it))?;
-        match status.code() {
-            Some(0) => Ok(true),
-            Some(code) if STOPPED.contains(&code) => Ok(false),
-            _ => Err(failed(
-                format!("ansible-playbook has ended with {status}"),
-                "its message is above. It must be of ansible-core 2.14 or later. You can run this command again at any time",
-            )),
-        }
+        Ok(command)
     }
 }
 
-fn inventory(out: &Path, draft: &Draft) -> Result<String, Failure> {
-    let nsctl = env::current_exe()?;
-    let beside = Some(nsctl.with_file_name("hearthd")).filter(|it| it.is_file());
-    Ok(format!(
-        "# `nsctl cluster apply` writes this file anew. Put your own variables into host_vars or group_vars beside it.\n\
-         hearth_nodes:\n  vars:\n    hearth_nsctl: {}\n    hearth_own_program: {}\n{}",
-        yaml(&json!(text_of(&nsctl)?)),
-        yaml(&json!(beside.as_deref().map(text_of).transpose()?)),
-        hosts(out, draft)?
-    ))
+/// Creates a link `name` to `target` in the directory `temp`, and returns its path.
+///
+/// Ansible gets such links in place of a person's paths, because it expands variables in paths, and splits them at commas and colons.
+fn link_into(temp: &Path, name: &str, target: &Path) -> Result<PathBuf, Failure> {
+    let link = temp.join(name);
+    let failure = |error| named(target, error);
+    let absolute = target.canonicalize().map_err(failure)?;
+    hearth_platform::link(&absolute, &link).map_err(failure)?;
+    Ok(link)
 }
 
-/// Returns the part of the inventory that lists the hosts, each with what the playbook is to look at there.
-pub(crate) fn hosts(out: &Path, draft: &Draft) -> Result<String, Failure> {
-    let (staying, left) = (&draft.rollout.hosts, draft.rollout.removed.iter());
-    let mut all = Vec::from_iter(left.map(|it| (&it.0, json!({"has_left": true}))));
-    for Changed { target, .. } in staying {
-        let (node, wanted) = (&target.node, Wanted::of(out, draft, target)?);
-        let peers = staying.iter().map(|it| &it.target.node);
-        let peers = peers.filter(|it| *it != node && !(it.is_learner && node.is_learner));
-        let questions = json!({
-            "name": node.name,
-            "ports": [node.port, node.peer_port, node.http_port],
-            "endpoint": (!node.is_learner).then_some((&node.host, node.port)),
-            "peers": BTreeMap::from_iter(peers.map(|it| (&it.name, (&it.host, it.peer_port)))),
-            "data_dir": wanted.data_dir(),
-            "floating_address": wanted.floating_address(),
-        });
-        all.push((node, questions));
-    }
-    all.sort_by_key(|(node, _)| &node.name);
-    let mut text = "  hosts:\n".to_owned();
-    for (node, questions) in all {
-        let (name, questions) = (json!(node.name), yaml(&json!(questions.to_string())));
-        text += &format!("    {name}:\n      hearth_questions: {questions}\n");
-        if node.host != node.name {
-            text += &format!("      ansible_host: {}\n", yaml(&json!(node.host)));
-        }
-    }
-    Ok(text)
-}
-
-/// Writes the files that differ.
-fn write(place: &Path, inventory: &str) -> Result<(), Failure> {
-    for folder in ["apply", "action_plugins", "callback_plugins"].map(|it| place.join(it)) {
+/// Writes the playbook's files and the inventory into `dir`. It leaves alone those that have the right content.
+fn write_playbook(dir: &Path, inventory: &str) -> Result<(), Failure> {
+    for name in ["apply", "action_plugins", "callback_plugins"] {
+        let folder = dir.join(name);
         fs::create_dir_all(&folder).map_err(|error| named(&folder, error))?;
     }
-    let edit = |(name, text)| Edit::new(place.join(name), PUBLIC, text);
-    let mut edits = Vec::from_iter(FILES.into_iter().chain([(INVENTORY, inventory)]).map(edit));
-    edits.retain(|it| !fs::read(&it.path).is_ok_and(|old| old == it.content));
-    match edits.is_empty() {
-        true => Ok(()),
-        false => directory::change(place, &edits, &[]),
+    let mut edits = Vec::new();
+    for file in FILES {
+        edits.push(Edit::new(dir.join(file.path), PUBLIC_MODE, file.text));
     }
-}
-
-/// Returns a value as YAML in which Ansible takes no text for a template.
-fn yaml(value: &Json) -> String {
-    let escape = |c: char| match c {
-        ' '..='~' if !"\"\\".contains(c) => c.to_string(),
-        '"' | '\\' => format!("\\{c}"),
-        _ => format!("\\U{:08x}", u32::from(c)),
-    };
-    let escaped = |text: &str| String::from_iter(text.chars().map(escape));
-    match value {
-        Json::String(text) => format!("!unsafe \"{}\"", escaped(text)),
-        Json::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(yaml)).join(", ")),
-        other => other.to_string(),
+    edits.push(Edit::new(dir.join(INVENTORY_YML), PUBLIC_MODE, inventory));
+    edits.retain(|edit| !fs::read(&edit.path).is_ok_and(|old| old == edit.content));
+    if edits.is_empty() {
+        return Ok(());
     }
-}
-
-/// Returns a path as the text that Ansible needs.
-pub(crate) fn text_of(path: &Path) -> Result<String, Failure> {
-    let reason = format!("the path {path:?} is not UTF-8, which Ansible needs");
-    let text = path.to_str().map(str::to_owned);
-    text.ok_or_else(|| failed(reason, "move it to another place"))
+    transaction::commit(dir, &edits, &[])
 }

@@ -1,203 +1,123 @@
-//! A host as the printed steps see it, and the shell commands for it.
+//! The shell commands with which a person changes a host.
 //!
-//! Each command is one line that works as it is on the administrator's machine, unless a comment names another one. A
-//! directory that a node has used may hold its data, so the commands name single files.
+//! Each is one line that can be pasted on the administrator's machine, unless its comment names another machine. The commands
+//! name single files, because a directory in which a node has run may hold its data.
 
-use std::path::{Component, Path};
+use std::path::Path;
 
-use crate::nsctl::platform::check_apply;
-pub(crate) use crate::nsctl::platform::word;
-use crate::nsctl::setup::plan::actions::Role;
-use crate::nsctl::setup::render::keepalived::KEEPALIVED;
-use crate::nsctl::setup::spec::cluster_file::{NSCTL, PACKAGE_DATA_DIR, SETTINGS};
-use crate::nsctl::setup::spec::document::Document;
-use crate::nsctl::setup::spec::host::{ADMIN, Node};
+use crate::nsctl::setup::render::host_dir::HostDir;
+use crate::nsctl::setup::shell::{cluster_command, quote, quote_path};
+use crate::nsctl::setup::spec::files::{ADMIN, HEARTHD_TOML, KEEPALIVED_CONF, NSCTL_TOML};
+use crate::nsctl::setup::spec::host::Host;
 
-/// The remark below commands for the service of the Debian package.
-pub(crate) const WITHOUT_PACKAGE: &str =
+/// The note below the commands for the service of the Debian package.
+pub(super) const WITHOUT_PACKAGE_NOTE: &str =
     "Without the package, run hearthd --config HOST/hearthd.toml on each host instead.";
 
-/// A node, and what its host needs of its directory.
-#[derive(Clone)]
-pub(crate) struct Target {
-    pub(crate) node: Node,
-    /// The files that the node reads.
-    pub(crate) files: Vec<String>,
-    pub(crate) has_keepalived: bool,
-    pub(crate) has_hmac_key: bool,
-    /// True if the node can run as the service of the Debian package.
-    pub(crate) fits_package: bool,
+/// Copies a whole directory into the login's home. That is safe only for a new one, which has no data.
+pub(super) fn copy_new_dir(root: &Path, host: &Host) -> String {
+    let source = quote_path(&root.join(&host.name));
+    format!("scp -rp {source} {}", scp_target(host, ""))
 }
 
-impl Target {
-    /// Creates the target of a node with these settings. `has` tells if its directory has a file.
-    pub(crate) fn new(node: &Node, settings: &Document, has: impl Fn(&str) -> bool) -> Self {
-        let sources = settings.sources();
-        let named = sources.named_files().into_iter();
-        let mut files = vec![SETTINGS.to_owned()];
-        for name in named.filter_map(|it| file_name(it.1)) {
-            if has(name) && !files.iter().any(|it| it == name) {
-                files.push(name.to_owned());
-            }
-        }
-        let data_dir = settings.data_dir();
-        let has_place = data_dir.is_none_or(|it| Path::new(it).starts_with(PACKAGE_DATA_DIR));
-        Self {
-            node: node.clone(),
-            files,
-            has_keepalived: settings.get("floating-address").is_some() && has(KEEPALIVED),
-            has_hmac_key: settings.get("key").is_some(),
-            fits_package: has_place && !node.has_neighbours(),
-        }
+/// Copies the files that the host needs into a directory in the login's home.
+pub(super) fn copy_files(root: &Path, dir: &HostDir) -> String {
+    let Host { hostname, name, .. } = &dir.host;
+    let source = quote_path(&root.join(name));
+    let target = scp_target(&dir.host, &format!("{name}/"));
+    let mut files = quoted_files(dir);
+    if dir.has_keepalived {
+        files += &format!(" {KEEPALIVED_CONF}");
     }
+    format!("ssh -n {hostname} mkdir -p -m 700 {name} && (cd {source} && scp -p {files} {target})")
+}
 
-    /// Creates the target of a node whose directory is in `out`.
-    pub(crate) fn read(out: &Path, node: &Node, settings: &Document) -> Self {
-        Self::new(node, settings, |file| {
-            out.join(&node.name).join(file).is_file()
-        })
-    }
+/// Gives the copied files to the service.
+pub(super) fn install_files(dir: &HostDir) -> String {
+    let name = &dir.host.name;
+    let files = quoted_files(dir);
+    let command = format!("cd {name} && sudo install -m 600 -o hearth {files} /etc/hearth/");
+    on_host(&dir.host, command)
+}
 
-    pub(crate) const fn role(&self) -> Role {
-        match (self.node.is_learner, self.has_keepalived) {
-            (true, _) => Role::Learner,
-            (false, floats) => Role::Voter { floats },
-        }
-    }
+/// Starts the service, now and at every boot. It does not wait, because the node may need others that are started after it.
+pub(super) fn start_service(host: &Host) -> String {
+    let command = "sudo systemctl enable hearthd && sudo systemctl restart --no-block hearthd";
+    on_host(host, command.to_owned())
+}
 
-    /// Returns true if the commands copy the file that the settings name by this path.
-    pub(crate) fn copies(&self, path: &str) -> bool {
-        self.files
-            .iter()
-            .any(|it| Some(it.as_str()) == file_name(path))
-    }
-
-    /// Copies a directory that was just written, and so has no data.
-    pub(crate) fn copy_new(&self, out: &Path) -> String {
-        let dir = path_word(&out.join(&self.node.name));
-        format!("scp -rp {dir} {}", self.scp_target(""))
-    }
-
-    /// Copies the files that the host needs.
-    pub(crate) fn copy(&self, out: &Path) -> String {
-        let Node { host, name, .. } = &self.node;
-        let dir = path_word(&out.join(name));
-        let target = self.scp_target(&format!("{name}/"));
-        let mut files = self.file_words();
-        if self.has_keepalived {
-            files += &format!(" {KEEPALIVED}");
-        }
-        format!("ssh -n {host} mkdir -p -m 700 {name} && (cd {dir} && scp -p {files} {target})")
-    }
-
-    /// Gives the copied files to the service of the Debian package.
-    pub(crate) fn install(&self) -> String {
-        let (name, files) = (&self.node.name, self.file_words());
-        self.on_host(&format!(
-            "cd {name} && sudo install -m 600 -o hearth {files} /etc/hearth/"
-        ))
-    }
-
-    /// Starts the service, now and at every boot. It does not wait: the node may need others that are started after it.
-    pub(crate) fn start_service(&self) -> String {
-        self.on_host("sudo systemctl enable hearthd && sudo systemctl restart --no-block hearthd")
-    }
-
-    /// Runs `hearthd` without the package.
-    pub(crate) fn hearthd(&self, out: &Path) -> String {
-        let Node { host, name, .. } = &self.node;
-        match self.node.is_local() {
-            true => format!(
-                "hearthd --config {}",
-                path_word(&out.join(name).join(SETTINGS))
-            ),
-            false => format!("hearthd --config {name}/{SETTINGS}  # on {host}"),
-        }
-    }
-
-    /// Restarts a node that runs without the package.
-    pub(crate) fn restart_hearthd(&self, out: &Path) -> [String; 3] {
-        let wait = format!("{} {}", cluster_command("wait", out), self.node.name);
-        [format!("{wait} --may-stop"), self.hearthd(out), wait]
-    }
-
-    /// Puts the copied `keepalived.conf` into force.
-    pub(crate) fn start_keepalived(&self) -> String {
-        self.on_host(&format!(
-            "sudo install -b -m 644 {}/{KEEPALIVED} /etc/keepalived/ && sudo systemctl enable keepalived && \
-             sudo systemctl reload-or-restart keepalived",
-            self.node.name
-        ))
-    }
-
-    /// Runs a command on the host, where `sudo` may ask for a password.
-    pub(crate) fn on_host(&self, command: &str) -> String {
-        format!("ssh -t {} {}", self.node.host, word(command.to_owned()))
-    }
-
-    fn file_words(&self) -> String {
-        Vec::from_iter(self.files.iter().map(|it| path_word(Path::new(it)))).join(" ")
-    }
-
-    fn scp_target(&self, path: &str) -> String {
-        word(match self.node.host.contains(':') {
-            true => format!("[{}]:{path}", self.node.host),
-            false => format!("{}:{path}", self.node.host),
-        })
+/// Runs `hearthd` without the service.
+pub(super) fn run_hearthd(root: &Path, host: &Host) -> String {
+    let Host { hostname, name, .. } = host;
+    if host.is_loopback() {
+        let config = quote_path(&root.join(name).join(HEARTHD_TOML));
+        format!("hearthd --config {config}")
+    } else {
+        format!("hearthd --config {name}/{HEARTHD_TOML}  # on {hostname}")
     }
 }
 
-/// Restarts the service on each host. A failure leaves the others running. That systemd has seen a node become ready does
-/// not show that the others reach it.
-pub(crate) fn restart_services(out: &Path, targets: &[&Target]) -> String {
-    let hosts = Vec::from_iter(targets.iter().map(|it| it.node.host.as_str())).join(" ");
-    let wait = cluster_command("wait", out);
+/// Restarts a node that runs without the service, between the two gates.
+pub(super) fn restart_hearthd(root: &Path, host: &Host) -> [String; 3] {
+    let wait = format!("{} {}", cluster_command("wait", root), host.name);
+    [format!("{wait} --may-stop"), run_hearthd(root, host), wait]
+}
+
+/// Restarts the service on each host in turn, and stops at the first failure.
+///
+/// It asks `cluster wait` after each, because systemd's "ready" does not show that the other nodes reach the restarted one.
+pub(super) fn restart_services(root: &Path, dirs: &[&HostDir]) -> String {
+    let hostnames: Vec<&str> = dirs.iter().map(|dir| dir.host.hostname.as_str()).collect();
+    let hostnames = hostnames.join(" ");
+    let wait = cluster_command("wait", root);
     format!(
-        "for host in {hosts}; do {wait} $host --may-stop && ssh -t $host sudo systemctl restart hearthd && {wait} $host || break; done"
+        "for host in {hostnames}; do {wait} $host --may-stop && ssh -t $host sudo systemctl restart hearthd && {wait} $host || break; done"
     )
 }
 
-/// Returns a command for the cluster in `out`.
-pub(crate) fn nsctl(out: &Path, words: &str) -> String {
-    let config = path_word(&out.join(ADMIN).join(NSCTL));
+/// Installs the copied `keepalived.conf`, and starts or reloads keepalived.
+pub(super) fn start_keepalived(host: &Host) -> String {
+    let command = format!(
+        "sudo install -b -m 644 {}/{KEEPALIVED_CONF} /etc/keepalived/ && sudo systemctl enable keepalived && \
+         sudo systemctl reload-or-restart keepalived",
+        host.name
+    );
+    on_host(host, command)
+}
+
+pub(super) fn stop_keepalived(host: &Host) -> String {
+    let hostname = &host.hostname;
+    format!("ssh -t {hostname} sudo systemctl disable --now keepalived")
+}
+
+/// Removes the member with the host's peer address from the cluster.
+pub(super) fn remove_member(root: &Path, host: &Host) -> String {
+    let words = format!("cluster remove {}", quote(host.peer_addr()));
+    nsctl_as_admin(root, &words)
+}
+
+/// Runs `nsctl` with the administrator's settings.
+pub(super) fn nsctl_as_admin(root: &Path, words: &str) -> String {
+    let config = quote_path(&root.join(ADMIN).join(NSCTL_TOML));
     format!("nsctl --config {config} {words}")
 }
 
-/// Returns a command such as `cluster verify`, which takes the cluster's directory.
-pub(crate) fn cluster_command(name: &str, out: &Path) -> String {
-    format!("nsctl cluster {name} {}", path_word(out))
+/// Runs a command on the host, with a terminal, so that `sudo` can ask for a password.
+fn on_host(host: &Host, command: String) -> String {
+    format!("ssh -t {} {}", host.hostname, quote(command))
 }
 
-/// Returns the lines above steps that `cluster apply` can make.
-pub(crate) fn offer_apply(out: &Path) -> [String; 2] {
-    let apply = cluster_command("apply", out);
-    let offer = match check_apply(std::env::consts::OS) {
-        Ok(()) => format!("Run `{apply}`, or follow these steps by hand."),
-        Err(_) => "Copy the directory to Linux or into WSL 2 and run `nsctl cluster apply` there, or follow these steps by hand.".to_owned(),
-    };
-    [String::new(), offer]
+fn quoted_files(dir: &HostDir) -> String {
+    let names = dir.node_files.iter();
+    let quoted: Vec<String> = names.map(|name| quote_path(Path::new(name))).collect();
+    quoted.join(" ")
 }
 
-/// Returns the name of the file if `path` leads to one directly in the directory of the settings.
-pub(crate) fn file_name(path: &str) -> Option<&str> {
-    let mut parts = Path::new(path)
-        .components()
-        .filter(|it| *it != Component::CurDir);
-    match (parts.next(), parts.next()) {
-        (Some(Component::Normal(name)), None) => name.to_str(),
-        _ => None,
-    }
-}
-
-/// Returns a path as a word that no program takes for an option, nor `scp` for a host.
-pub(crate) fn path_word(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    let has_host = text
-        .split('/')
-        .next()
-        .is_some_and(|first| first.contains(':') && !hearth_platform::HAS_DRIVES);
-    match has_host || text.starts_with('-') {
-        true => word(format!("./{text}")),
-        false => word(text.into_owned()),
+fn scp_target(host: &Host, path: &str) -> String {
+    let hostname = &host.hostname;
+    if hostname.contains(':') {
+        quote(format!("[{hostname}]:{path}"))
+    } else {
+        quote(format!("{hostname}:{path}"))
     }
 }

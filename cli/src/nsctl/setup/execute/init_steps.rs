@@ -1,64 +1,67 @@
 //! The output of `cluster init`: what was written, and the commands that remain to be run.
 
 use std::path::Path;
-use std::time::SystemTime;
 
 use hearth_cli::Address;
-use serde_json::{Value as Json, json};
+use serde_json::json;
 
+use super::host_commands::{self as commands, WITHOUT_PACKAGE_NOTE};
+use super::manual_steps::apply_offer;
 use crate::nsctl::certificates::date;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::platform::{check_apply, set_variables};
-use crate::nsctl::setup::execute::host_commands::{
-    Target, WITHOUT_PACKAGE, cluster_command, nsctl, offer_apply, path_word, word,
-};
-use crate::nsctl::setup::render::contents::CA;
-use crate::nsctl::setup::spec::cluster_file::{NSCTL, PACKAGE_DATA_DIR, Plan, Reads, SETTINGS};
-use crate::nsctl::setup::spec::host::{ADMIN, BROADCAST_PORT, CLIENT_PORT, Node};
+use crate::nsctl::setup::render::host_dir::HostDir;
+use crate::nsctl::setup::render::new_cluster::{NewDirs, data_dir_on_host};
+use crate::nsctl::setup::shell::{cluster_command, quote, quote_path};
+use crate::nsctl::setup::spec::choices::Reads;
+use crate::nsctl::setup::spec::cluster_file::ClusterSpec;
+use crate::nsctl::setup::spec::files::{ADMIN, CA_PEM, HEARTHD_TOML, NSCTL_TOML};
+use crate::nsctl::setup::spec::host::{BROADCAST_PORT, DEFAULT_PORT, Host};
+use crate::nsctl::setup::spec::service_paths::SERVICE_DATA_DIR;
 
-/// The output about some new nodes, while it is put together.
-pub(crate) struct Steps<'a> {
-    out: &'a Path,
-    plan: &'a Plan,
-    targets: &'a [Target],
+/// The output about some new hosts, while it is put together.
+pub(crate) struct InitSteps<'a> {
+    root: &'a Path,
+    spec: &'a ClusterSpec,
+    dirs: &'a [HostDir],
+    /// The date on which the certificates expire.
     valid_until: String,
     lines: Vec<String>,
     step_count: usize,
 }
 
-impl<'a> Steps<'a> {
-    pub(crate) fn new(
-        out: &'a Path,
-        plan: &'a Plan,
-        targets: &'a [Target],
-        valid_until: SystemTime,
-    ) -> Self {
+impl<'a> InitSteps<'a> {
+    /// Begins with one line for each host's directory that was `written`.
+    pub(crate) fn new(root: &'a Path, spec: &'a ClusterSpec, written: &'a NewDirs) -> Self {
         let mut steps = Self {
-            out,
-            plan,
-            targets,
-            valid_until: date(valid_until),
+            root,
+            spec,
+            dirs: &written.hosts,
+            valid_until: date(written.valid_until),
             lines: Vec::new(),
             step_count: 0,
         };
-        for node in steps.nodes() {
-            let (dir, page) = (out.join(&node.name), steps.page(node));
-            let (dir, clients, peers) = (dir.display(), node.address(), node.peer_addr());
+        for host in steps.hosts() {
             steps.say(format!(
-                "Wrote {dir}: clients at {clients}, peers at {peers}, web page at {page}"
+                "Wrote {}: clients at {}, peers at {}, web page at {}",
+                root.join(&host.name).display(),
+                host.client_addr(),
+                host.peer_addr(),
+                steps.page_url(host)
             ));
         }
         steps
     }
 
+    /// Returns the output for the founders of a new cluster.
     pub(crate) fn of_new_cluster(mut self) -> Outcome {
-        let admin = self.out.join(ADMIN);
+        let admin = self.root.join(ADMIN);
         self.say(format!(
             "Wrote {}: keep it, and keep it secret. It has the cluster key and the key of the CA.",
             admin.display()
         ));
         self.say(format!("The certificates expire on {}.", self.valid_until));
-        let count = self.targets.len();
+        let count = self.dirs.len();
         let tolerated = count.saturating_sub(1) / 2;
         self.say(match count {
             1 => "A single node tolerates no failure. --add HOST adds nodes later.".to_owned(),
@@ -69,69 +72,69 @@ impl<'a> Steps<'a> {
             ),
             _ => format!("{tolerated} of the {count} nodes may fail."),
         });
-        if count > 1 && self.nodes().any(Node::has_neighbours) {
+        if count > 1 && !self.has_one_node_per_machine() {
             self.say("Nodes on one machine fail together.");
         }
-        self.reads();
-        self.health_checks();
+        self.explain_reads();
+        self.explain_health_checks();
         self.copy_and_start();
         self.start_keepalived();
         self.step("Check the cluster. It forms when all nodes have started:");
-        self.command(cluster_command("verify", self.out));
-        self.clients();
-        self.failover();
-        if !self.nodes().any(Node::has_neighbours) && check_apply(std::env::consts::OS).is_ok() {
-            let apply = cluster_command("apply", self.out);
+        self.command(cluster_command("verify", self.root));
+        self.explain_discovery();
+        self.explain_failover();
+        if self.has_one_node_per_machine() && check_apply(std::env::consts::OS).is_ok() {
+            let apply = cluster_command("apply", self.root);
             self.paragraph(format!("Next, run `{apply}`, which makes all steps."));
         }
         self.outcome(Some(tolerated))
     }
 
-    /// `is_replacement` is true if an earlier node had the address of this one.
-    pub(crate) fn of_added_node(mut self, is_replacement: bool) -> Outcome {
-        let node = &self.targets[0].node;
+    /// Returns the output for one added host. `is_replacement` is true if an earlier host had its address.
+    pub(crate) fn of_added_host(mut self, is_replacement: bool) -> Outcome {
+        let host = &self.dirs[0].host;
         self.say(format!("The certificate expires on {}.", self.valid_until));
         if is_replacement {
             self.step("Remove the earlier node at this address, if it is still a member:");
-            self.nsctl(&format!("cluster remove {}", word(node.peer_addr())));
-            let storage = Path::new(&node.name).join(self.plan.storage(node));
-            let (host, storage) = (&node.host, storage.display());
-            if !node.serves_itself_only {
+            self.command(commands::remove_member(self.root, host));
+            if !host.is_local_learner {
                 self.say(format!(
-                    "   If {host} still has that node's data in {storage}, move it away."
+                    "   If {} still has that node's data in {}, move it away.",
+                    host.hostname,
+                    data_dir_on_host(self.spec, host).display()
                 ));
             }
-        } else if !node.is_learner {
+        } else if !host.is_learner {
             self.step("If a node is dead, remove it. The new node gets no vote while a voter is unreachable:");
-            self.nsctl("cluster remove HOST");
+            self.command(commands::nsctl_as_admin(self.root, "cluster remove HOST"));
         }
         self.copy_and_start();
         self.start_keepalived();
         self.step(&format!(
             "Add \"{}\" to the endpoints and hosts in {}, and follow any steps that this prints:",
-            Address::tcp(&node.host, node.port),
-            self.out.join(ADMIN).display()
+            Address::tcp(&host.hostname, host.port),
+            self.root.join(ADMIN).display()
         ));
-        self.command(cluster_command("update", self.out));
+        self.command(cluster_command("update", self.root));
         self.step("Check that it has joined:");
-        self.command(cluster_command("verify", self.out));
-        if node.serves_itself_only {
+        self.command(cluster_command("verify", self.root));
+        if host.is_local_learner {
             self.paragraph(format!(
                 "Programs on {} use this node as long as PYRO_NS_HOST is not set there.",
-                node.host
+                host.hostname
             ));
-        } else if node.is_learner && self.plan.floating_address.is_none() {
+        } else if host.is_learner && self.spec.floating_address.is_none() {
             self.paragraph(format!(
                 "Programs on other machines may find this learner by broadcast, and then depend on {}. --local prevents that.",
-                node.host
+                host.hostname
             ));
         }
         self.outcome(None)
     }
 
     /// Says what happens to lookups without a majority.
-    fn reads(&mut self) {
-        let reads = self.plan.reads.unwrap_or_default();
+    fn explain_reads(&mut self) {
+        let reads = self.spec.reads.unwrap_or_default();
         let meaning = match reads {
             Reads::Linearizable => {
                 "Lookups are always current, and fail without a majority; with available, they go on from the node's own copy."
@@ -147,8 +150,8 @@ impl<'a> Steps<'a> {
     }
 
     /// Says what health checks do to daemons.
-    fn health_checks(&mut self) {
-        let check = self.plan.check();
+    fn explain_health_checks(&mut self) {
+        let check = self.spec.health_check_or_default();
         self.say(format!(
             "Health checks: {check} (--health-check). They hide the names of dead daemons from tag queries."
         ));
@@ -157,56 +160,65 @@ impl<'a> Steps<'a> {
     }
 
     fn copy_and_start(&mut self) {
-        let (targets, out) = (self.targets, self.out);
-        if self.nodes().all(Node::is_local) {
+        let root = self.root;
+        if self.hosts().all(Host::is_loopback) {
             self.step("Start each node, in a terminal of its own:");
-            return targets.iter().for_each(|it| self.command(it.hearthd(out)));
+            for host in self.hosts() {
+                self.command(commands::run_hearthd(root, host));
+            }
+            return;
         }
-        if !self.nodes().any(Node::has_neighbours) {
-            self.lines.extend(offer_apply(out));
+        if self.has_one_node_per_machine() {
+            self.lines.extend(apply_offer(root));
         }
         self.step("Copy each directory to its host:");
-        targets.iter().for_each(|it| self.command(it.copy_new(out)));
+        for host in self.hosts() {
+            self.command(commands::copy_new_dir(root, host));
+        }
         self.say("   If a copy loses the file modes, as from a zip file, run chmod -R go= on it.");
-        if targets.iter().all(|it| it.fits_package) {
+
+        if self.dirs.iter().all(HostDir::can_run_as_service) {
             self.step("With the Debian package, install the files, and start each node:");
-            for target in targets {
-                self.command(target.install());
-                self.command(target.start_service());
+            for dir in self.dirs {
+                self.command(commands::install_files(dir));
+                self.command(commands::start_service(&dir.host));
             }
-            return self.say(format!("   {WITHOUT_PACKAGE}"));
+            self.say(format!("   {WITHOUT_PACKAGE_NOTE}"));
+            return;
         }
         self.step("Start each node on its host:");
-        targets.iter().for_each(|it| self.command(it.hearthd(out)));
-        if !self.nodes().any(Node::has_neighbours) {
+        for host in self.hosts() {
+            self.command(commands::run_hearthd(root, host));
+        }
+        if self.has_one_node_per_machine() {
             self.say(format!(
-                "   For the service of the Debian package, write the directories with --data-dir {PACKAGE_DATA_DIR}."
+                "   For the service of the Debian package, write the directories with --data-dir {SERVICE_DATA_DIR}."
             ));
         }
     }
 
     fn start_keepalived(&mut self) {
-        let Some((address, interface)) =
-            self.nodes().next().and_then(|it| self.plan.floating_of(it))
-        else {
+        let first = &self.dirs[0].host;
+        let Some(address) = self.spec.floating_address_of(first) else {
             return;
         };
+        let interface = self.spec.interface_of(first);
         self.step(&format!(
             "Install keepalived on each host (sudo apt install keepalived), and let it move {address} on {interface}:"
         ));
-        for command in self.targets.iter().map(Target::start_keepalived) {
-            self.command(command);
+        for host in self.hosts() {
+            self.command(commands::start_keepalived(host));
         }
         self.say("   If a host uses keepalived already, merge the two files. Firewalls must pass VRRP (IP protocol 112).");
     }
 
     /// Says how unchanged programs outlive a node.
-    fn failover(&mut self) {
-        if self.nodes().any(Node::is_local) {
+    fn explain_failover(&mut self) {
+        if self.hosts().any(Host::is_loopback) {
             return;
         }
         self.say("");
-        match self.plan.floating_address {
+        match self.spec.floating_address {
             Some(address) => {
                 self.say(format!(
                     "Programs that find the cluster by broadcast, or that name {address}, outlive any one node."
@@ -220,50 +232,52 @@ impl<'a> Steps<'a> {
                 self.say("In a cloud, across subnets, or where no lookup may fail, run one of these on each client machine:");
             }
         }
-        let endpoints: Vec<String> = self.nodes().map(Node::address).collect();
+        let endpoints: Vec<String> = self.hosts().map(Host::client_addr).collect();
         self.say("  the proxy, which needs no key:");
-        self.command(format!("hearth-ns proxy {}", word(endpoints.join(","))));
+        self.command(format!("hearth-ns proxy {}", quote(endpoints.join(","))));
         self.say("  or a learner, which holds the cluster key, and also hides failures from TLS clients:");
         self.command(format!(
             "nsctl cluster init --add HOST --learner --local --out {}",
-            path_word(self.out)
+            quote_path(self.root)
         ));
     }
 
     /// Says how Pyro clients reach the cluster.
-    fn clients(&mut self) {
-        let Some(first) = self.nodes().next() else {
-            return;
-        };
-        let answers = |node: &Node| !node.is_local() && !node.host.contains(':');
-        let is_default = |node: &Node| node.host == "localhost" && node.port == CLIENT_PORT;
+    fn explain_discovery(&mut self) {
+        let first = &self.dirs[0].host;
+        // IPv6 has no broadcasts.
+        let answers_broadcasts = |host: &Host| !host.is_loopback() && !host.hostname.contains(':');
+        let is_default = |host: &Host| host.hostname == "localhost" && host.port == DEFAULT_PORT;
         self.say("");
-        if self.nodes().any(answers) {
+        if self.hosts().any(answers_broadcasts) {
             self.say(format!(
                 "Pyro clients in the same subnet find the cluster by broadcast (UDP port {BROADCAST_PORT})."
             ));
-        } else if self.nodes().any(is_default) {
+        } else if self.hosts().any(is_default) {
             self.say("Pyro clients on this machine find the cluster at localhost.");
         } else {
             self.say("Pyro clients cannot find these addresses by broadcast. They need:");
-            let floating = self.plan.floating_address.map(|it| it.to_string());
+            let floating = self.spec.floating_address.map(|ip| ip.to_string());
             self.command(set_variables(&[
-                ("PYRO_NS_HOST", floating.as_ref().unwrap_or(&first.host)),
+                ("PYRO_NS_HOST", floating.as_ref().unwrap_or(&first.hostname)),
                 ("PYRO_NS_PORT", &first.port.to_string()),
             ]));
         }
-        if self.plan.requires_tls() {
-            let admin = self.out.join(ADMIN);
+        if self.spec.requires_tls() {
+            let admin = self.root.join(ADMIN);
             self.say(format!(
                 "For TLS they need a copy of {}, and:",
-                admin.join(CA).display()
+                admin.join(CA_PEM).display()
             ));
             self.command(set_variables(&[
                 ("PYRO_SSL", "1"),
-                ("PYRO_SSL_CACERTS", CA),
+                ("PYRO_SSL_CACERTS", CA_PEM),
             ]));
             self.say("A client that serves objects also needs a certificate for its own host:");
-            self.command(format!("nsctl certs node HOST --dir {}", path_word(&admin)));
+            self.command(format!(
+                "nsctl certs node HOST --dir {}",
+                quote_path(&admin)
+            ));
             self.command(set_variables(&[
                 ("PYRO_SSL_SERVERCERT", "HOST.pem"),
                 ("PYRO_SSL_SERVERKEY", "HOST-key.pem"),
@@ -272,36 +286,42 @@ impl<'a> Steps<'a> {
     }
 
     fn outcome(self, tolerated_failures: Option<usize>) -> Outcome {
-        let node = |node: &Node| {
-            let dir = self.out.join(&node.name);
-            json!({
-                "host": node.host,
+        let mut nodes = Vec::new();
+        for host in self.hosts() {
+            let dir = self.root.join(&host.name);
+            nodes.push(json!({
+                "host": host.hostname,
                 "directory": dir.to_string_lossy(),
-                "config": dir.join(SETTINGS).to_string_lossy(),
-                "address": node.address(),
-                "peer_addr": node.peer_addr(),
-                "page": self.page(node),
-                "learner": node.is_learner,
-            })
-        };
+                "config": dir.join(HEARTHD_TOML).to_string_lossy(),
+                "address": host.client_addr(),
+                "peer_addr": host.peer_addr(),
+                "page": self.page_url(host),
+                "learner": host.is_learner,
+            }));
+        }
         let json = json!({
-            "nodes": self.nodes().map(node).collect::<Json>(),
-            "admin_config": self.out.join(ADMIN).join(NSCTL).to_string_lossy(),
-            "client_tls": self.plan.requires_tls(),
+            "nodes": nodes,
+            "admin_config": self.root.join(ADMIN).join(NSCTL_TOML).to_string_lossy(),
+            "client_tls": self.spec.requires_tls(),
             "valid_until": self.valid_until,
-            "floating_address": self.plan.floating_address,
+            "floating_address": self.spec.floating_address,
             "tolerated_failures": tolerated_failures,
         });
         Outcome::report(self.lines, json)
     }
 
-    fn nodes(&self) -> impl Iterator<Item = &'a Node> + use<'a> {
-        self.targets.iter().map(|it| &it.node)
+    fn hosts(&self) -> impl Iterator<Item = &'a Host> + use<'a> {
+        self.dirs.iter().map(|dir| &dir.host)
     }
 
-    fn page(&self, node: &Node) -> String {
-        let secure = if self.plan.requires_tls() { "s" } else { "" };
-        let address = Address::tcp(node.client_host(), node.http_port);
+    /// Returns true if no two nodes share a machine, which `cluster apply` needs.
+    fn has_one_node_per_machine(&self) -> bool {
+        !self.hosts().any(Host::may_share_machine)
+    }
+
+    fn page_url(&self, host: &Host) -> String {
+        let secure = if self.spec.requires_tls() { "s" } else { "" };
+        let address = Address::tcp(host.client_hostname(), host.http_port);
         format!("http{secure}://{address}/")
     }
 
@@ -320,9 +340,5 @@ impl<'a> Steps<'a> {
 
     fn command(&mut self, command: impl AsRef<str>) {
         self.say(format!("     {}", command.as_ref()));
-    }
-
-    fn nsctl(&mut self, words: &str) {
-        self.command(nsctl(self.out, words));
     }
 }

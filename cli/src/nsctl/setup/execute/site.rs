@@ -6,58 +6,126 @@ use std::process::Command;
 
 use crate::nsctl::platform::UTF8_LOCALE;
 
-/// Without these, ssh hangs on a kept connection to a host that has lost power.
-const KEEP_ALIVE: &str = "-o ServerAliveInterval=10";
+/// Without this option, ssh hangs on a kept connection to a host that has lost power.
+const SSH_KEEP_ALIVE: &str = "-o ServerAliveInterval=10";
 
-/// Hearth's defaults, by the name of the setting, and of its variable after `ANSIBLE_`. They count where neither `ansible.cfg`
-/// nor the environment has the setting. Options and inventories are stronger anyway.
-const DEFAULTS: [(&str, &str, &str); 5] = [
-    ("pipelining", "PIPELINING", "true"),
-    // Root cannot read homes on NFS, and the keys do not belong on a file server.
-    ("remote_tmp", "REMOTE_TMP", "/tmp"),
-    ("INTERPRETER_PYTHON", "PYTHON_INTERPRETER", "auto_silent"),
-    ("ssh_common_args", "SSH_COMMON_ARGS", KEEP_ALIVE),
-    ("ssh_extra_args", "SSH_EXTRA_ARGS", KEEP_ALIVE),
+/// A value that Hearth gives a setting of Ansible, unless `ansible.cfg` or the environment sets it.
+///
+/// It is passed in the environment, so the site's options and inventories override it too.
+struct AnsibleDefault {
+    /// The name by which `ansible-config dump` shows the setting.
+    setting: &'static str,
+    variable: &'static str,
+    value: &'static str,
+}
+
+const DEFAULTS: [AnsibleDefault; 5] = [
+    AnsibleDefault {
+        setting: "pipelining",
+        variable: "ANSIBLE_PIPELINING",
+        value: "true",
+    },
+    // Not in the login's home: root cannot read a home on NFS, and the keys do not belong on a file server.
+    AnsibleDefault {
+        setting: "remote_tmp",
+        variable: "ANSIBLE_REMOTE_TMP",
+        value: "/tmp",
+    },
+    AnsibleDefault {
+        setting: "INTERPRETER_PYTHON",
+        variable: "ANSIBLE_PYTHON_INTERPRETER",
+        value: "auto_silent",
+    },
+    // Both, so that the option still applies if the site sets one of them.
+    AnsibleDefault {
+        setting: "ssh_common_args",
+        variable: "ANSIBLE_SSH_COMMON_ARGS",
+        value: SSH_KEEP_ALIVE,
+    },
+    AnsibleDefault {
+        setting: "ssh_extra_args",
+        variable: "ANSIBLE_SSH_EXTRA_ARGS",
+        value: SSH_KEEP_ALIVE,
+    },
 ];
 
-/// Adds the defaults, and the site's inventory, which Hearth's would hide.
-pub(crate) fn fit(command: &mut Command, words: &[OsString]) {
-    let own = Path::new(command.get_program()).canonicalize();
-    let beside = own.unwrap_or_default().with_file_name("ansible-config");
-    let dump = [beside, "ansible-config".into()].iter().find_map(|it| {
-        let mut config = Command::new(it);
-        config.envs([("LC_ALL", UTF8_LOCALE), ("ANSIBLE_FORCE_COLOR", "0")]);
-        let done = config.args(["dump", "--only-changed", "-tall"]).output();
-        done.ok().filter(|it| it.status.success())
-    });
-    let Some(dump) = dump else { return };
-    let dump = String::from_utf8_lossy(&dump.stdout);
-    let value = |name: &str| {
-        let line = dump.lines().find(|it| it.split('(').next() == Some(name))?;
-        Some(line.split_once(") = ")?.1)
-    };
-    for (_, variable, default) in DEFAULTS.iter().filter(|it| value(it.0).is_none()) {
-        command.env(format!("ANSIBLE_{variable}"), default);
+/// The settings that the site has changed, as `ansible-config dump` prints them: one line `NAME(ORIGIN) = VALUE` for each.
+struct SiteSettings {
+    dump: String,
+}
+
+impl SiteSettings {
+    /// Runs the `ansible-config` beside `ansible_playbook`, or else the one on the path.
+    fn read(ansible_playbook: &Path) -> Option<Self> {
+        let real_path = ansible_playbook.canonicalize().unwrap_or_default();
+        let beside = real_path.with_file_name("ansible-config");
+        for program in [beside, "ansible-config".into()] {
+            let output = Command::new(program)
+                .args(["dump", "--only-changed", "-tall"])
+                .env("LC_ALL", UTF8_LOCALE)
+                .env("ANSIBLE_FORCE_COLOR", "0")
+                .output();
+            if let Ok(output) = output
+                && output.status.success()
+            {
+                let dump = String::from_utf8_lossy(&output.stdout).into_owned();
+                return Some(Self { dump });
+            }
+        }
+        None
     }
-    if let Some(list) = value("INVENTORY_ENABLED") {
-        let list = list.replace(['[', ']', '\'', ' '], "");
-        command.env("ANSIBLE_INVENTORY_ENABLED", list + ",yaml");
-    }
-    let mut words = words.iter().map(|it| it.to_string_lossy());
-    if !words.any(|it| it.starts_with("-i") || it.starts_with("--inv")) {
-        let list = value("DEFAULT_HOST_LIST").unwrap_or("['/etc/ansible/hosts']");
-        let files = list.split('\'').filter(|it| Path::new(it).exists());
-        command.args(files.map(|it| format!("--inventory={it}")));
+
+    /// Returns a setting's value in Python's notation, or `None` if the site has not changed it.
+    fn get(&self, name: &str) -> Option<&str> {
+        let mut lines = self.dump.lines();
+        let line = lines.find(|line| line.split('(').next() == Some(name))?;
+        let (_, value) = line.split_once(") = ")?;
+        Some(value)
     }
 }
 
-/// Replaces `-K` in the words, and asks for sudo's password once for all runs. Without a terminal, Ansible asks.
-pub(crate) fn take_password(words: &mut [OsString]) -> Option<Vec<u8>> {
-    const ASK: &str = r#"exec <>/dev/tty 2>&0 && IFS= read -rsp 'BECOME password: ' it && echo >&2 && printf %s "$it""#;
-    let index = (words.iter()).position(|it| it == "-K" || it == "--ask-become-pass")?;
-    let password = Command::new("bash").args(["-c", ASK]).output().ok()?.stdout;
-    (!password.is_empty()).then(|| {
-        words[index] = "--become-password-file=-".into();
-        password
-    })
+/// Adds Hearth's defaults and the site's inventory to a `command` for `ansible-playbook`. `arguments` are the person's own.
+pub(super) fn add_site_settings(command: &mut Command, arguments: &[OsString]) {
+    let Some(site) = SiteSettings::read(Path::new(command.get_program())) else {
+        return;
+    };
+    for default in DEFAULTS {
+        if site.get(default.setting).is_none() {
+            command.env(default.variable, default.value);
+        }
+    }
+    // The site may have turned off the plugin that reads Hearth's inventory.
+    if let Some(plugins) = site.get("INVENTORY_ENABLED") {
+        let plugins = plugins.replace(['[', ']', '\'', ' '], "");
+        command.env("ANSIBLE_INVENTORY_ENABLED", format!("{plugins},yaml"));
+    }
+    // Hearth's `-i` hides the site's default inventory, which may have its logins. Name that too, unless the person has named one.
+    let names_inventory = arguments.iter().any(|argument| {
+        let argument = argument.to_string_lossy();
+        argument.starts_with("-i") || argument.starts_with("--inv")
+    });
+    if !names_inventory {
+        let list = site.get("DEFAULT_HOST_LIST");
+        for path in list.unwrap_or("['/etc/ansible/hosts']").split('\'') {
+            if Path::new(path).exists() {
+                command.arg(format!("--inventory={path}"));
+            }
+        }
+    }
+}
+
+/// If the `arguments` have `-K`, asks for sudo's password, and replaces that option by one that reads it from standard input.
+///
+/// The person is then asked once, however often the playbook runs. Without a terminal, `-K` stays, and Ansible asks.
+pub(super) fn ask_sudo_password(arguments: &mut [OsString]) -> Option<Vec<u8>> {
+    const PROMPT: &str = r#"exec <>/dev/tty 2>&0 && IFS= read -rsp 'BECOME password: ' it && echo >&2 && printf %s "$it""#;
+    let option = arguments
+        .iter_mut()
+        .find(|argument| *argument == "-K" || *argument == "--ask-become-pass")?;
+    let output = Command::new("bash").args(["-c", PROMPT]).output().ok()?;
+    if output.stdout.is_empty() {
+        return None;
+    }
+    *option = "--become-password-file=-".into();
+    Some(output.stdout)
 }

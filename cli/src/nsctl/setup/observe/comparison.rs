@@ -1,9 +1,8 @@
-//! Compares one running member with its directory.
+//! Compares what one running member reports with its directory.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use hearth_admin::access::Access;
 use hearth_admin::proof::KEY_COUNT_MAX;
 use hearth_cli::{ClusterStatus, MemberStatus};
 use hearth_settings::running::{Digests, Running, digest_of_file, is_for_first_start};
@@ -11,191 +10,220 @@ use hearth_text::Secrets;
 use serde::Deserialize;
 
 use crate::nsctl::members::Enforced;
-use crate::nsctl::setup::render::contents::{ACCESS, CLUSTER_KEY, read_bytes};
-use crate::nsctl::setup::render::update::read_rules;
-use crate::nsctl::setup::spec::cluster_file::SETTINGS;
 use crate::nsctl::setup::spec::document::Document;
-use crate::nsctl::setup::spec::host::Node;
+use crate::nsctl::setup::spec::files::{
+    ACCESS_TOML, ADMIN, CLUSTER_KEY, HEARTHD_TOML, read_access_rules, read_bytes,
+};
+use crate::nsctl::setup::spec::host::Host;
 
 /// How a member differs from its directory.
 #[derive(Default)]
 pub(crate) struct Comparison {
-    /// The files of which its host has other contents.
-    pub(crate) uncopied: BTreeSet<String>,
-    /// The settings that it has not put into force.
-    pub(crate) pending: Vec<String>,
-    /// What neither a copy nor a restart mends.
-    pub(crate) problems: Vec<String>,
-    /// What is no difference, but could hide one.
-    pub(crate) warnings: Vec<String>,
+    /// The names of the files that its host needs a copy of.
+    pub(crate) outdated_files: BTreeSet<String>,
+    /// The keys of the settings that it needs a restart for.
+    pub(crate) pending_settings: Vec<String>,
+    /// The differences that neither a copy nor a restart removes.
+    pub(super) problems: Vec<String>,
+    /// What could not be compared, and so may hide a difference.
+    pub(super) warnings: Vec<String>,
 }
 
 impl Comparison {
-    /// Compares a member that has no directory with the rules and keys in `admin`.
-    pub(crate) fn with_admin(member: &MemberStatus, admin: &Path, status: &ClusterStatus) -> Self {
-        let mut found = Self::default();
-        if let Some(enforced) = found.enforced(member) {
-            let (rules, keys) = (admin.join(ACCESS), admin.join(CLUSTER_KEY));
-            let lack = |file: &Path| {
-                format!(
-                    "does not have {}, and has no directory here: give it that file yourself",
-                    file.display()
-                )
-            };
-            let problems = &mut found.problems;
-            problems.extend((!has_rules(&enforced, &rules)).then(|| lack(&rules)));
-            problems.extend((!has_keys(&enforced, &keys, status)).then(|| lack(&keys)));
-        }
-        found
-    }
-
-    /// Compares a member with `dir`, which has these `settings`.
+    /// Compares a member with the directory of `host`, which has these `settings`.
     pub(crate) fn with_directory(
-        member: &MemberStatus,
-        node: &Node,
-        dir: &Path,
+        root: &Path,
+        host: &Host,
         settings: &Document,
+        member: &MemberStatus,
         status: &ClusterStatus,
     ) -> Self {
-        let mut found = Self::default();
-        let Some(enforced) = found.enforced(member) else {
-            return found;
+        let mut comparison = Self::default();
+        let Some(enforced) = comparison.check_reports(member) else {
+            return comparison;
         };
-        found.compare_role(member, node);
+        comparison.compare_role(member, host);
         let sources = settings.sources();
-        let running = running(member);
+        let running = running_settings(member);
         match &running {
-            Some(running) => found.compare_settings(running, &sources.digests()),
-            None => found.problems.push("does not report its settings and certificates: it is starting, or runs a version before 0.5.0".to_owned()),
+            Some(running) => comparison.compare_settings(running, &sources.digests()),
+            None => comparison.add_problem(
+                "does not report its settings and certificates: it is starting, or runs a version before 0.5.0",
+            ),
         }
         for (key, file) in sources.named_files() {
-            let path: PathBuf = dir.join(file);
+            let path = root.join(&host.name).join(file);
             if Path::new(file).is_absolute() || !path.exists() {
-                found.warnings.push(format!(
+                comparison.warnings.push(format!(
                     "{file} ({key}) is not in its directory, and was not compared"
                 ));
                 continue;
             }
-            let in_use = running.as_ref().and_then(|it| it.contents.get(key));
+            // Skip a file whose setting waits for a restart: until then, the node reads the file that its old settings name.
+            if comparison.is_pending(key) {
+                continue;
+            }
+            let reported = running
+                .as_ref()
+                .and_then(|running| running.contents.get(key));
             let is_same = match key {
-                "access" => has_rules(&enforced, &path),
-                "cluster-key-file" => has_keys(&enforced, &path, status),
-                _ => in_use.is_none_or(|it| digest_of_file(key, &path).as_ref() == Some(it)),
+                "access" => enforces_rules(&enforced, &path),
+                "cluster-key-file" => enforces_keys(&enforced, &path, status),
+                _ => reported.is_none() || digest_of_file(key, &path).as_ref() == reported,
             };
-            // Before its restart, a node has the file of its earlier settings.
-            if !is_same && !found.pending.iter().any(|it| it == key) {
-                found.uncopied.insert(file.to_owned());
+            if !is_same {
+                comparison.outdated_files.insert(file.to_owned());
             }
         }
-        found
+        comparison
     }
 
-    pub(crate) fn is_same(&self) -> bool {
-        self.uncopied.is_empty() && self.pending.is_empty() && self.problems.is_empty()
+    /// Compares a member that has no directory with the rules and keys in the administrator's.
+    pub(super) fn with_admin(root: &Path, member: &MemberStatus, status: &ClusterStatus) -> Self {
+        let mut comparison = Self::default();
+        let Some(enforced) = comparison.check_reports(member) else {
+            return comparison;
+        };
+        let lacks = |file: &Path| {
+            format!(
+                "does not have {}, and has no directory here: give it that file yourself",
+                file.display()
+            )
+        };
+        let rules = root.join(ADMIN).join(ACCESS_TOML);
+        if !enforces_rules(&enforced, &rules) {
+            comparison.add_problem(lacks(&rules));
+        }
+        let keys = root.join(ADMIN).join(CLUSTER_KEY);
+        if !enforces_keys(&enforced, &keys, status) {
+            comparison.add_problem(lacks(&keys));
+        }
+        comparison
     }
 
-    /// Describes the differences.
-    pub(crate) fn texts(&self) -> Vec<String> {
-        let uncopied = Vec::from_iter(self.uncopied.iter().map(String::as_str));
-        let needs = [
-            ("a copy of", uncopied.join(", ")),
-            ("a restart for", self.pending.join(", ")),
-        ];
-        let needs = needs.into_iter().filter(|(_, list)| !list.is_empty());
-        needs
-            .map(|(what, list)| format!("needs {what} {list}"))
-            .chain(self.problems.clone())
-            .collect()
+    /// Returns true if the node needs a restart for this key.
+    pub(super) fn is_pending(&self, key: &str) -> bool {
+        self.pending_settings.iter().any(|pending| pending == key)
     }
 
-    fn enforced(&mut self, member: &MemberStatus) -> Option<Enforced> {
-        let enforced = Enforced::of(member).filter(|_| member.reachable);
+    /// Describes each difference. The list is empty if the member runs what its directory has.
+    pub(crate) fn differences(&self) -> Vec<String> {
+        let mut texts = Vec::new();
+        if !self.outdated_files.is_empty() {
+            let files: Vec<&str> = self.outdated_files.iter().map(String::as_str).collect();
+            texts.push(format!("needs a copy of {}", files.join(", ")));
+        }
+        if !self.pending_settings.is_empty() {
+            let keys = self.pending_settings.join(", ");
+            texts.push(format!("needs a restart for {keys}"));
+        }
+        texts.extend_from_slice(&self.problems);
+        texts
+    }
+
+    pub(super) fn add_problem(&mut self, text: impl Into<String>) {
+        self.problems.push(text.into());
+    }
+
+    /// Returns the rules and keys that the member reports. It adds a problem if there is no such report, or the member is not ready.
+    fn check_reports(&mut self, member: &MemberStatus) -> Option<Enforced> {
         if !member.reachable {
             let reason = member.error.as_deref().unwrap_or("no reason given");
-            self.problems.push(format!("does not answer: {reason}"));
-        } else if enforced.is_none() {
-            self.problems.push("does not report its rules and keys: it is starting, or runs a version before 0.4.0".to_owned());
+            self.add_problem(format!("does not answer: {reason}"));
+            return None;
+        }
+        let enforced = Enforced::of(member);
+        if enforced.is_none() {
+            self.add_problem(
+                "does not report its rules and keys: it is starting, or runs a version before 0.4.0",
+            );
         } else if member.ready == Some(false) {
-            self.problems
-                .push("runs, but cannot serve; `nsctl cluster health` says why".to_owned());
+            self.add_problem("runs, but cannot serve; `nsctl cluster health` says why");
         }
         enforced
     }
 
-    fn compare_role(&mut self, member: &MemberStatus, node: &Node) {
-        let problem = match (member.voter, node.is_learner) {
-            (true, true) => {
-                "is listed as a learner, but votes: remove it, and start it with an empty data directory"
+    fn compare_role(&mut self, member: &MemberStatus, host: &Host) {
+        if host.is_learner {
+            if member.voter {
+                self.add_problem(
+                    "is listed as a learner, but votes: remove it, and start it with an empty data directory",
+                );
             }
-            (false, false) if member.promotes_itself => {
-                "has no vote yet: it gets one when it has caught up and every voter answers"
-            }
-            (false, false) => "is listed as a voter, but has no vote: run `nsctl cluster promote`",
-            _ => return,
-        };
-        self.problems.push(problem.to_owned());
+        } else if !member.voter && member.promotes_itself {
+            self.add_problem(
+                "has no vote yet: it gets one when it has caught up and every voter answers",
+            );
+        } else if !member.voter {
+            self.add_problem("is listed as a voter, but has no vote: run `nsctl cluster promote`");
+        }
     }
 
     fn compare_settings(&mut self, running: &Running, wanted: &Digests) {
         if running.started.is_none() {
-            return self.problems.push(format!(
-                "was started without its {SETTINGS}: restart it with --config"
+            self.add_problem(format!(
+                "was started without its {HEARTHD_TOML}: restart it with --config"
             ));
+            return;
         }
         if running.on_disk.as_ref() != Some(wanted) {
-            self.uncopied.insert(SETTINGS.to_owned());
+            self.outdated_files.insert(HEARTHD_TOML.to_owned());
         }
-        self.pending = pending(running, wanted);
+        self.pending_settings = pending_settings(running, wanted);
         for (key, origin) in &running.overridden {
-            match wanted.contains_key(key) {
-                true => self.problems.push(format!(
-                    "{origin} overrides {key} in its {SETTINGS}: restart it without that"
-                )),
-                false => self.warnings.push(format!(
+            if wanted.contains_key(key) {
+                self.add_problem(format!(
+                    "{origin} overrides {key} in its {HEARTHD_TOML}: restart it without that"
+                ));
+            } else {
+                self.warnings.push(format!(
                     "{origin} sets {key}, which its directory does not have"
-                )),
+                ));
             }
         }
     }
 }
 
-/// Returns the `wanted` settings that a node has not put into force.
-pub(crate) fn pending(running: &Running, wanted: &Digests) -> Vec<String> {
-    let none = Digests::default();
-    let started = running.started.as_ref().unwrap_or(&none);
-    let keys = BTreeSet::from_iter(started.keys().chain(wanted.keys()));
-    let is_pending =
-        |key: &&String| started.get(*key) != wanted.get(*key) && !is_for_first_start(key);
-    keys.into_iter().filter(is_pending).cloned().collect()
-}
-
-/// Returns what a member tells of its settings.
-pub(crate) fn running(member: &MemberStatus) -> Option<Running> {
+/// Returns the digests that a member reports of its settings and files. Releases before 0.5.0 report none.
+pub(crate) fn running_settings(member: &MemberStatus) -> Option<Running> {
     Running::deserialize(member.more.get("settings")?).ok()
 }
 
-/// Returns true if a member has an HMAC key that is not that of its settings file.
-pub(crate) fn has_outside_key(member: &MemberStatus) -> bool {
-    running(member).is_some_and(|it| it.overridden.contains_key("key"))
+/// Returns the keys in which `wanted` differs from what a node has started with, apart from those that only a first start reads.
+pub(super) fn pending_settings(running: &Running, wanted: &Digests) -> Vec<String> {
+    let none = Digests::default();
+    let started = running.started.as_ref().unwrap_or(&none);
+    let keys: BTreeSet<&String> = started.keys().chain(wanted.keys()).collect();
+    keys.into_iter()
+        .filter(|key| started.get(*key) != wanted.get(*key) && !is_for_first_start(key))
+        .cloned()
+        .collect()
 }
 
-/// Reports a member that lacks an HMAC key of the others. Such a key may come from outside the directories.
-pub(crate) fn hmac_problem(status: &ClusterStatus, member: &MemberStatus) -> Option<String> {
-    let key = |it: &MemberStatus| Enforced::of(it)?.hmac_key;
-    let own = key(member)?;
-    let all = Vec::from_iter(status.members.iter().filter_map(key));
-    let count = |key: &String| all.iter().filter(|it| *it == key).count();
-    let is_odd = all
-        .iter()
-        .any(|it| *it != own && !it.is_empty() && (own.is_empty() || count(it) >= count(&own)));
-    is_odd.then(|| "does not have the HMAC key of the others: restart it with that key".to_owned())
+/// Returns true if a member has its HMAC key from its environment or command line, where no directory shows it.
+pub(crate) fn has_external_hmac_key(member: &MemberStatus) -> bool {
+    running_settings(member).is_some_and(|running| running.overridden.contains_key("key"))
 }
 
-fn has_rules(enforced: &Enforced, file: &Path) -> bool {
-    read_rules(file).is_ok_and(|it| Access::digest(&it) == enforced.access)
+/// Returns a problem if a member has no HMAC key while another has one, or if another key is at least as common as its own.
+pub(crate) fn hmac_key_problem(status: &ClusterStatus, member: &MemberStatus) -> Option<String> {
+    // The fingerprint is empty for a member without a key.
+    let fingerprint_of = |member: &MemberStatus| Enforced::of(member)?.hmac_key;
+    let own = fingerprint_of(member)?;
+    let all: Vec<String> = status.members.iter().filter_map(fingerprint_of).collect();
+    let count = |key: &String| all.iter().filter(|other| *other == key).count();
+    let mut other_keys = all.iter().filter(|key| !key.is_empty() && **key != own);
+    let is_outlier = other_keys.any(|key| own.is_empty() || count(key) >= count(&own));
+    let text = "does not have the HMAC key of the others: restart it with that key";
+    is_outlier.then(|| text.to_owned())
 }
 
-fn has_keys(enforced: &Enforced, file: &Path, status: &ClusterStatus) -> bool {
-    let secrets = Secrets::parse(&read_bytes(file).unwrap_or_default(), KEY_COUNT_MAX);
-    secrets.is_ok_and(|it| enforced.has_keys(&it.listed, status))
+fn enforces_rules(enforced: &Enforced, file: &Path) -> bool {
+    read_access_rules(file).is_ok_and(|rules| rules.digest() == enforced.access)
+}
+
+fn enforces_keys(enforced: &Enforced, file: &Path, status: &ClusterStatus) -> bool {
+    let content = read_bytes(file).unwrap_or_default();
+    let secrets = Secrets::parse(&content, KEY_COUNT_MAX);
+    secrets.is_ok_and(|secrets| enforced.has_keys(&secrets.listed, status))
 }

@@ -1,244 +1,266 @@
-//! A host that has answered: its state for the planner, and its change for people and for `change.yml`.
+//! Compares the facts of one host that Ansible has inspected with its rendered directory, for `cluster apply`.
 
 use std::path::Path;
 
 use hearth_cli::MemberStatus;
-use serde_json::{Value as Json, json};
 
+use super::comparison::{hmac_key_problem, pending_settings, running_settings};
+use super::facts::{HostFacts, KeepalivedFacts};
+use super::state::{HostState, Keepalived, Membership, Process, RestartReason};
+use super::views::{View, Views};
 use crate::nsctl::floating;
 use crate::nsctl::health_status::is_ready;
-use crate::nsctl::setup::observe::comparison::{hmac_problem, pending, running};
-use crate::nsctl::setup::observe::facts::{Facts, Wanted, digest};
-use crate::nsctl::setup::observe::views::{View, Views};
-use crate::nsctl::setup::plan::actions::{Action, Keepalived, Observed, Process, Standing};
-use crate::nsctl::setup::render::contents::{ACCESS, CLUSTER_KEY, read_bytes};
-use crate::nsctl::setup::render::keepalived::{KEEPALIVED, digest_in};
-use crate::nsctl::setup::spec::cluster_file::SETTINGS;
-use crate::nsctl::setup::spec::host::Node;
+use crate::nsctl::setup::render::expected_files::{ExpectedFiles, digest};
+use crate::nsctl::setup::render::host_dir::HostDir;
+use crate::nsctl::setup::render::keepalived::digest::digest_in;
+use crate::nsctl::setup::spec::files::{HEARTHD_TOML, KEEPALIVED_CONF, NODE_KEY_PEM, read_bytes};
+use crate::nsctl::setup::spec::host::Host;
 
-pub(crate) struct Host<'a> {
-    pub(crate) wanted: Wanted,
-    pub(crate) facts: Facts,
+/// What one host should have, what it has, and what the cluster says about it.
+pub(crate) struct Inspection<'a> {
+    pub(crate) dir: &'a HostDir,
+    pub(crate) expected: ExpectedFiles,
+    pub(crate) facts: HostFacts,
     pub(crate) views: &'a Views,
 }
 
-pub(crate) fn standing(view: &View, member: Option<&MemberStatus>) -> Standing {
-    match member {
-        None => Standing::NoMember,
-        Some(it) if !is_ready(it) => Standing::Unready,
-        Some(it) if it.voter && !view.may_stop(it) => Standing::Needed,
-        Some(_) => Standing::Spare,
-    }
-}
-
-impl Host<'_> {
-    pub(crate) const fn node(&self) -> &Node {
-        &self.wanted.target.node
+impl Inspection<'_> {
+    pub(crate) const fn host(&self) -> &Host {
+        &self.dir.host
     }
 
+    /// Returns its node as the cluster sees it, if that is a member and any voter answers.
     pub(crate) fn member(&self) -> Option<&MemberStatus> {
-        self.views.best()?.member(self.node())
+        self.views.best()?.member_on(self.host())
     }
 
+    /// Returns true if the files in its `/etc/hearth` belong to this cluster.
     pub(crate) fn is_installed(&self) -> bool {
-        self.wanted.is_installed(&self.facts)
+        self.is_of_this_cluster(&self.facts)
     }
 
-    /// Returns true if no node of this cluster has run there, or its data is gone.
-    pub(crate) fn is_empty(&self) -> bool {
-        !self.is_installed() || self.wanted.data_dir().is_some() && !self.facts.has_data
+    /// Returns true if `facts`, which may be another host's, show a cluster key of this cluster or this host's private key.
+    ///
+    /// The CA would prove nothing, because several clusters may share that of their site.
+    pub(super) fn is_of_this_cluster(&self, facts: &HostFacts) -> bool {
+        let own_key = self.expected.digests.get(NODE_KEY_PEM);
+        let has_own_key = own_key.is_some() && own_key == facts.files.get(NODE_KEY_PEM);
+        has_own_key || self.shares_cluster_key(&facts.keys)
     }
 
-    /// Returns true if it joins the cluster, and has never passed its check.
-    pub(crate) fn is_new(&self) -> bool {
-        let is_unchecked = self.facts.is_unchecked && !self.is_sound();
-        self.wanted.settings.get("join").is_some() && (self.is_empty() || is_unchecked)
+    /// Returns true if one of these digests is that of a key of this cluster.
+    pub(crate) fn shares_cluster_key(&self, key_digests: &[String]) -> bool {
+        let mut expected = self.expected.key_digests.iter();
+        expected.any(|key| key_digests.contains(key))
     }
 
-    /// Returns true if its node serves with the settings on its disk, so that an interrupted change has turned out well.
-    fn is_sound(&self) -> bool {
-        let own = |view: &View| {
-            let member = view.member(self.node()).filter(|it| is_ready(it))?;
-            let answers = self.node().is_learner || view.is_of(member);
-            running(member).filter(|_| answers && hmac_problem(&view.status, member).is_none())
+    /// Returns true if a node with the host's present cluster keys and a node with the new ones accept each other.
+    pub(crate) fn has_compatible_keys(&self) -> bool {
+        // A node uses the first key of its file, and accepts all.
+        let accepts = |receiver: &[String], sender: &[String]| {
+            sender.first().is_none_or(|key| receiver.contains(key))
         };
-        let running = self.views.all.iter().find_map(own);
-        running.is_some_and(|it| it.started == it.on_disk)
+        let present = &self.facts.keys;
+        let new = &self.expected.key_digests;
+        accepts(new, present) && accepts(present, new)
     }
 
-    /// Returns true if its node will have an HMAC key.
-    pub(crate) fn has_key(&self) -> bool {
-        self.facts.unit_has_key || self.wanted.target.has_hmac_key
+    /// Returns true if its node is meant to have a data directory, and that is empty.
+    pub(crate) fn lacks_data(&self) -> bool {
+        self.dir.data_dir().is_some() && !self.facts.has_data
     }
 
-    pub(crate) const fn lacks_keepalived(&self) -> bool {
-        let found = &self.facts.keepalived;
-        self.wanted.keepalived.is_some() && !found.service.is_loaded && !found.is_foreign()
+    /// Returns its member if that is down and the host has lost its data. Such a node can only return as a new member.
+    pub(crate) fn member_without_data(&self) -> Option<&MemberStatus> {
+        let member = self.member()?;
+        (self.lacks_data() && !member.reachable).then_some(member)
     }
 
-    /// Says who cannot connect to it, and whether that keeps a new node from working. An existing learner does not.
-    pub(crate) fn unreachable(&self, hosts: &[Self]) -> Option<(String, bool)> {
-        let node = self.node();
-        let mut is_first = self.is_empty() && self.facts.unreached_by_admin.is_some();
-        let needs = |one: &Self, other: &Self| {
-            one.is_empty() && (other.is_empty() || !other.node().is_learner)
-        };
-        let (name, own) = (&node.name, self.facts.unreached_by_admin.iter());
-        let mut all =
-            Vec::from_iter(own.map(|it| format!("this machine at {}: {it}", node.address())));
-        for other in hosts {
-            if let Some(error) = other.facts.unreached.get(name) {
-                let (from, addr) = (&other.node().name, node.peer_addr());
-                all.push(format!("{from} at {addr}: {error}"));
-                is_first |= needs(self, other) || needs(other, self);
+    /// Returns true if it has a name server's process or data, whichever cluster that belongs to.
+    pub(crate) const fn has_any_server(&self) -> bool {
+        self.facts.has_data || self.facts.service.has_process()
+    }
+
+    /// Returns true if its node starts from nothing: no node of this cluster has run there, or its data is gone.
+    pub(crate) fn is_blank(&self) -> bool {
+        !self.is_installed() || self.lacks_data()
+    }
+
+    /// Returns true if its node is to join the cluster, and has never passed its check. If it fails, it is stopped.
+    pub(crate) fn is_joining(&self) -> bool {
+        let is_unchecked = self.facts.is_unchecked && !self.serves_with_its_files();
+        self.dir.joins() && (self.is_blank() || is_unchecked)
+    }
+
+    /// Returns true if its node serves with the settings on its disk. An interrupted change has then turned out well.
+    pub(crate) fn serves_with_its_files(&self) -> bool {
+        for view in &self.views.all {
+            // For a voter, take only its own view, which also shows that it answers the administrator.
+            if let Some(member) = view.member_on(self.host())
+                && (self.host().is_learner || view.is_from(member))
+                && is_ready(member)
+                && hmac_key_problem(&view.status, member).is_none()
+                && let Some(running) = running_settings(member)
+            {
+                return running.started == running.on_disk;
             }
         }
-        let (all, needs) = (all.join("; nor from "), node.network_needs());
-        let text = format!("{name} cannot be reached from {all}. {needs}");
-        (!all.is_empty()).then_some((text, is_first))
+        false
     }
 
-    /// Names the files that would be replaced, and that neither `apply` nor this directory has put there.
-    pub(crate) fn own_files(&self, out: &Path) -> Option<String> {
-        let (facts, dir) = (&self.facts, out.join(&self.node().name));
-        let is_adopted = !self.is_installed() && (facts.has_data || facts.service.pid > 0);
-        let is_unknown = |name: &str, there: Option<&String>, wanted: &String| {
-            let here = read_bytes(&dir.join(name)).map(|it| digest(&it));
-            let mut known = facts.applied_files.iter().chain(&here).chain([wanted]);
-            there.is_some_and(|there| known.all(|it| it != there))
-        };
-        let files = self.wanted.files.iter();
-        let files = files.filter(|(name, it)| is_unknown(name, facts.files.get(*name), it));
-        let mut files = Vec::from_iter(files.map(|it| it.0.as_str()));
-        let found = &facts.keepalived;
-        let there = found.digest.as_ref().filter(|_| !found.is_foreign());
-        let wanted = self.wanted.keepalived.as_deref().map(digest);
-        if wanted.is_some_and(|it| is_unknown(KEEPALIVED, there, &it)) {
-            files.push(KEEPALIVED);
+    /// Returns true if its node will have an HMAC key, from its settings or from its unit.
+    pub(crate) fn will_have_hmac_key(&self) -> bool {
+        self.facts.unit_has_key || self.dir.has_hmac_key()
+    }
+
+    /// Returns true if the package of keepalived must be installed.
+    pub(crate) const fn lacks_keepalived(&self) -> bool {
+        let keepalived = &self.facts.keepalived;
+        self.dir.has_keepalived && !keepalived.service.is_loaded && !keepalived.has_foreign_conf()
+    }
+
+    /// Returns the names of the files that `apply` would replace although a person has put them there.
+    ///
+    /// These are the files whose content is neither in the host's record of applied files, nor in its directory in `root`.
+    pub(crate) fn hand_edited_files(&self, root: &Path) -> Vec<&str> {
+        let facts = &self.facts;
+        // A host that release 0.6.0 has set up has no record, so nothing is known about its files.
+        let is_adopted_server = !self.is_installed() && self.has_any_server();
+        if facts.last_run.is_none() && !is_adopted_server {
+            return Vec::new();
         }
-        let (name, files) = (&self.node().name, files.join(", "));
-        (!files.is_empty() && (is_adopted || facts.last_run.is_some())).then(|| {
-            format!("{name} has its own {files} in /etc. To keep what was written there, put it into this directory first")
-        })
+        let is_hand_edited = |name: &str, on_host: &String, expected: &String| {
+            let in_directory = read_bytes(&root.join(&self.host().name).join(name));
+            on_host != expected
+                && !facts.applied_files.contains(on_host)
+                && !in_directory.is_ok_and(|content| digest(&content) == *on_host)
+        };
+        let mut names = Vec::new();
+        for (name, expected) in &self.expected.digests {
+            if let Some(on_host) = facts.files.get(name)
+                && is_hand_edited(name, on_host, expected)
+            {
+                names.push(name.as_str());
+            }
+        }
+        if !facts.keepalived.has_foreign_conf()
+            && let Some(on_host) = &facts.keepalived.digest
+            && let Some(expected) = self.expected.keepalived_digest()
+            && is_hand_edited(KEEPALIVED_CONF, on_host, &expected)
+        {
+            names.push(KEEPALIVED_CONF);
+        }
+        names
     }
 
-    pub(crate) fn observe(&self, has_program: bool) -> Observed {
-        let (wanted, facts, service) = (&self.wanted, &self.facts, &self.facts.service);
-        let uncopied = wanted.uncopied(facts);
-        let may_differ = facts.is_unfinished || uncopied.iter().any(|it| it == SETTINGS);
-        let mut pending = match self.member().filter(|it| it.reachable).and_then(running) {
-            Some(running) => pending(&running, &wanted.settings.sources().digests()),
-            None => Vec::from_iter(may_differ.then(|| "its settings".to_owned())),
+    /// Returns the state for the planner. `has_program` is true if `--program` was given.
+    pub(super) fn state(&self, has_program: bool) -> HostState {
+        let facts = &self.facts;
+        let outdated_files = self.outdated_files();
+        let membership = match self.views.best() {
+            Some(view) => membership(view, self.member()),
+            None => Membership::NotMember,
         };
-        let is_stale = facts.runs_other_program && (has_program || facts.is_unfinished);
-        pending
-            .extend((is_stale || facts.new_program().is_some()).then(|| "the program".to_owned()));
-        let standing = self.views.best().map(|it| standing(it, self.member()));
-        Observed {
-            process: match service.is_active {
-                true if self.is_installed() => Process::Running,
-                false if service.pid > 0 => Process::Waiting,
-                _ => Process::Absent,
-            },
-            uncopied,
-            pending,
-            is_unfinished: facts.is_unfinished || facts.is_unchecked || !service.is_enabled,
+        HostState {
+            process: self.process(),
+            restart_reasons: self.restart_reasons(&outdated_files, has_program),
+            outdated_files,
+            is_unfinished: facts.is_unfinished || facts.is_unchecked || !facts.service.is_enabled,
             keepalived: self.keepalived(),
-            standing: standing.unwrap_or(Standing::NoMember),
-            has_address: facts.has_address,
+            membership,
+            holds_floating_address: facts.has_address,
+            ..HostState::up_to_date(self.dir)
         }
+    }
+
+    fn process(&self) -> Process {
+        let service = &self.facts.service;
+        // A running server with other files, such as a single server that becomes a founder, is started like a new node.
+        if service.is_active && self.is_installed() {
+            Process::Running
+        } else if !service.is_active && service.has_process() {
+            Process::Starting
+        } else {
+            Process::NotRunning
+        }
+    }
+
+    /// Returns the names of the files that the host lacks, or has with another content, owner or mode.
+    fn outdated_files(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        for (name, expected) in &self.expected.digests {
+            let has_content = self.facts.files.get(name) == Some(expected);
+            if !has_content || self.facts.files_of_others.contains(name) {
+                names.push(name.clone());
+            }
+        }
+        names
+    }
+
+    fn restart_reasons(&self, outdated_files: &[String], has_program: bool) -> Vec<RestartReason> {
+        let facts = &self.facts;
+        let mut reasons = Vec::new();
+        let reachable_member = self.member().filter(|member| member.reachable);
+        if let Some(running) = reachable_member.and_then(running_settings) {
+            let keys = pending_settings(&running, &self.dir.settings.sources().digests());
+            reasons.extend(keys.into_iter().map(RestartReason::Setting));
+        } else if facts.is_unfinished || outdated_files.iter().any(|name| name == HEARTHD_TOML) {
+            reasons.push(RestartReason::UnknownSettings);
+        }
+        // If something else has replaced the program, restart for it only on request. An interrupted run counts as a request.
+        let runs_replaced_program =
+            facts.runs_other_program && (has_program || facts.is_unfinished);
+        if runs_replaced_program || facts.program_to_install().is_some() {
+            reasons.push(RestartReason::Program);
+        }
+        reasons
     }
 
     fn keepalived(&self) -> Keepalived {
         let found = &self.facts.keepalived;
-        let Some(file) = &self.wanted.keepalived else {
-            return found.on_or_off();
+        let Some(conf) = &self.expected.keepalived_conf else {
+            return off_or_misconfigured(found);
         };
-        let text = String::from_utf8_lossy(file);
-        let is_copied = found.digest == Some(digest(file));
-        let has_address = found.address.as_deref() == self.wanted.floating_address();
-        let in_use = self.member().and_then(floating::file_digest);
-        let is_read = in_use.is_none_or(|it| it == digest_in(&text).unwrap_or_default());
-        match found.service.is_active && found.service.is_enabled {
-            _ if found.is_foreign() && !is_copied => Keepalived::Unmanaged,
-            true if is_copied && is_read => Keepalived::Current,
-            true if has_address => Keepalived::Outdated,
-            _ => found.on_or_off(),
+        let has_file = found.digest == self.expected.keepalived_digest();
+        if found.has_foreign_conf() && !has_file {
+            return Keepalived::Unmanaged;
+        }
+        if !found.service.is_active || !found.service.is_enabled {
+            return off_or_misconfigured(found);
+        }
+        // The node reports the digest that keepalived's checks send, which shows whether keepalived has loaded the file.
+        let text = String::from_utf8_lossy(conf);
+        let loaded = self.member().and_then(floating::file_digest);
+        let has_loaded = loaded.is_none_or(|loaded| loaded == digest_in(&text).unwrap_or_default());
+        if has_file && has_loaded {
+            Keepalived::Current
+        } else if found.address.as_deref() == self.dir.floating_address() {
+            Keepalived::Outdated
+        } else {
+            off_or_misconfigured(found)
         }
     }
+}
 
-    pub(crate) fn lines(&self, found: &Observed, needs: impl Fn(Action) -> bool) -> Vec<String> {
-        let (facts, service, new) = (&self.facts, &self.facts.service, self.facts.new_program());
-        let programs = new.into_iter().chain(&facts.installed);
-        let versions = Vec::from_iter(programs.map(|it| &*it.version));
-        let (files, pending) = (found.uncopied.join(", "), found.pending.join(", "));
-        let restarts = needs(Action::Start) || needs(Action::Restart);
-        let floats = needs(Action::StartKeepalived) || needs(Action::ReloadKeepalived);
-        let is_unchecked = needs(Action::Copy) && (facts.is_unfinished || facts.is_unchecked);
-        let all = [
-            (new.is_some(), &*versions.join(" in place of ")),
-            (restarts && facts.has_earlier_unit, "a new hearthd.service"),
-            (!files.is_empty(), &format!("a copy of {files}")),
-            (needs(Action::Restart), &format!("a restart for {pending}")),
-            (needs(Action::Start) && service.pid > 0, "a restart"),
-            (needs(Action::Start) && service.pid == 0, "a start"),
-            (needs(Action::Await), "to find its cluster"),
-            (is_unchecked, "the check after its last change"),
-            (!service.is_enabled && !restarts, "its service enabled"),
-            (self.lacks_keepalived(), "keepalived installed"),
-            (floats, "keepalived to run its file"),
-            (needs(Action::StopKeepalived), "keepalived stopped"),
-        ];
-        let mut all = Vec::from_iter(all.iter().filter(|it| it.0).map(|it| it.1));
-        all.extend(all.is_empty().then_some("no change"));
-        let mut lines = vec![format!("{}: needs {}", self.node().name, all.join("; "))];
-        if new.is_some_and(|it| !it.is_package) && service.is_of_package {
-            lines.push("  warning: this replaces a file of the Debian package, whose next upgrade replaces it again".to_owned());
-        }
-        if found.keepalived == Keepalived::Unmanaged {
-            lines.push("  warning: /etc/keepalived/keepalived.conf has more than Hearth's lines, so keepalived is left as it is".to_owned());
-        }
-        lines
+/// Returns how much the cluster in `view` depends on a node. `member` is `None` if the cluster does not know the node.
+pub(super) fn membership(view: &View, member: Option<&MemberStatus>) -> Membership {
+    let Some(member) = member else {
+        return Membership::NotMember;
+    };
+    if !is_ready(member) {
+        Membership::NotReady
+    } else if member.voter && !view.may_stop(member) {
+        Membership::Essential
+    } else {
+        Membership::Redundant
     }
+}
 
-    /// Returns `hearth_change`, which `change.yml` describes.
-    pub(crate) fn change(
-        &self,
-        found: &Observed,
-        needs: impl Fn(Action) -> bool,
-        hosts: &[Self],
-    ) -> Json {
-        let (facts, service, files) = (&self.facts, &self.facts.service, &found.uncopied);
-        let restarts = needs(Action::Start) || needs(Action::Restart);
-        // A node that is in trouble before the change cannot show that the change is sound, unless it is restarted.
-        let view = self.views.best();
-        let serves = found.standing >= Standing::Spare && view.and_then(View::surplus).is_some();
-        let is_for_tls = |it: &String| ![SETTINGS, ACCESS, CLUSTER_KEY].contains(&it.as_str());
-        let surplus = view.map_or(0, View::probed_surplus);
-        let mut gate = vec![format!("--could-fail={surplus}")];
-        gate.extend((!restarts && files.iter().any(is_for_tls)).then(|| "--anew".to_owned()));
-        gate.extend(self.is_new().then(|| "--joins".to_owned()));
-        let suspect = ([self].into_iter().chain(hosts)).find_map(|it| it.unreachable(hosts));
-        gate.extend(suspect.map(|it| format!("--suspect={}", it.0)));
-        let had_settings =
-            facts.files.contains_key(SETTINGS) && (self.is_installed() || service.pid > 0);
-        let disturbs = !files.is_empty() || restarts && service.is_active;
-        let keepalived = match needs(Action::StartKeepalived) || needs(Action::ReloadKeepalived) {
-            true => self.wanted.keepalived.as_deref().map(digest),
-            false => facts.keepalived.digest.clone(),
-        };
-        json!({
-            "files": files,
-            "digests": Vec::from_iter(self.wanted.files.values().chain(&keepalived)),
-            "installs": facts.new_program().map(|it| if it.is_package { "package" } else { "file" }),
-            "restarts": restarts,
-            "lacks_keepalived": self.lacks_keepalived(),
-            "tests_keepalived": self.wanted.keepalived.is_some() && ![Keepalived::Current, Keepalived::Unmanaged].contains(&found.keepalived),
-            "reloads_keepalived": needs(Action::ReloadKeepalived),
-            "new_addr": self.is_new().then(|| self.node().peer_addr()),
-            "may_go_back": !self.is_new() && (facts.is_unfinished || had_settings && disturbs),
-            "drops_backup": !files.is_empty() && self.is_sound(),
-            "gate": (serves || self.is_new() || !needs(Action::Copy)).then_some(gate),
-        })
+/// Classifies a keepalived that does not do what it should, by whether it runs any file of Hearth now or after a boot.
+pub(super) const fn off_or_misconfigured(found: &KeepalivedFacts) -> Keepalived {
+    if found.address.is_some() && (found.service.is_active || found.service.is_enabled) {
+        Keepalived::Misconfigured
+    } else {
+        Keepalived::Off
     }
 }

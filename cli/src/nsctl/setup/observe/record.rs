@@ -1,62 +1,80 @@
-//! The record of what was applied, by which a copy of the cluster's directory notices that it is behind.
+//! The record of the runs of `apply`, by which a copy of the cluster's directory notices that it is behind the hosts.
 //!
-//! Each run of `apply` that changes a host has a line `TIME USER@MACHINE ID`. `admin/applied.txt` has the lines that this copy
-//! knows, in any order. `/etc/hearth/.applied` has that of the last run, and the node reports it.
+//! Each run that changes a host has a line `TIME USER@MACHINE ID`. `admin/applied.txt` has the lines that this copy knows, in any
+//! order. `/etc/hearth/.applied` on each host has the line of the last run there, and the node reports it.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use hearth_cli::MemberStatus;
 use hearth_text::TextFile;
 
-use crate::nsctl::failure::Failure;
-use crate::nsctl::setup::observe::comparison::running;
-use crate::nsctl::setup::render::transaction as directory;
-use crate::nsctl::setup::render::transaction::{Edit, PUBLIC};
-use crate::nsctl::setup::spec::document::FILE_LEN_MAX;
-use crate::nsctl::setup::spec::host::{ADMIN, failed};
+use super::comparison::running_settings;
+use crate::nsctl::failure::{Failure, failed};
+use crate::nsctl::setup::render::transaction::{self, Edit};
+use crate::nsctl::setup::spec::files::{ADMIN, FILE_LEN_MAX, PUBLIC_MODE};
 
-const APPLIED: &str = "applied.txt";
+const APPLIED_TXT: &str = "applied.txt";
 
-pub(crate) const CATCH_UP: &str =
+/// The hint for a copy that is behind.
+pub(crate) const PULL_HINT: &str =
     "get the current copy of the directory, as by `git pull`, and make your change there";
 
-pub(crate) struct Record(String);
+/// The content of `admin/applied.txt`.
+pub(crate) struct Record {
+    root: PathBuf,
+    text: String,
+}
 
 impl Record {
-    pub(crate) fn read(out: &Path) -> Result<Self, Failure> {
-        let path = out.join(ADMIN).join(APPLIED);
-        let text = (path.exists()).then(|| TextFile::new(&path, FILE_LEN_MAX).read());
-        let hint = "correct the file; only its latest lines matter";
-        let text = text
-            .transpose()
-            .map_err(|it| failed(it.to_string(), hint))?;
-        Ok(Self(text.unwrap_or_default()))
+    /// Reads the record. A directory without one knows no run.
+    pub(crate) fn read(root: &Path) -> Result<Self, Failure> {
+        let path = root.join(ADMIN).join(APPLIED_TXT);
+        let mut text = String::new();
+        if path.exists() {
+            let hint = "correct the file; only its latest lines matter";
+            text = TextFile::new(&path, FILE_LEN_MAX)
+                .read()
+                .map_err(|error| failed(error.to_string(), hint))?;
+        }
+        Ok(Self {
+            root: root.to_owned(),
+            text,
+        })
     }
 
-    /// Describes the latest of these runs that this copy does not know.
-    pub(crate) fn unknown(&self, runs: impl Iterator<Item = String>) -> Option<String> {
-        let is_known = |run: &str| self.0.contains(run.rsplit(' ').next().unwrap_or(run));
-        let run = runs.filter(|it| !is_known(it)).max()?;
+    /// Returns a sentence that names the latest of the hosts' `runs` that this copy does not know, if there is one.
+    ///
+    /// The sentence has the run's line, which begins with its time. So of two such sentences, the greater names the later run.
+    pub(crate) fn behind_warning(&self, runs: impl Iterator<Item = String>) -> Option<String> {
+        // Search the whole text for the id alone, so that line ends and the conflict markers of a merge do not matter.
+        let is_known = |run: &str| self.text.contains(run.rsplit(' ').next().unwrap_or(run));
+        let run = runs.filter(|run| !is_known(run)).max()?;
         Some(format!(
-            "this copy of the directory is behind: {ADMIN}/{APPLIED} lacks the hosts' last change, {run:?}"
+            "this copy of the directory is behind: {ADMIN}/{APPLIED_TXT} lacks the hosts' last change, {run:?}"
         ))
     }
 
-    /// Adds a run, and returns its line.
-    pub(crate) fn add(&self, out: &Path) -> Result<String, Failure> {
+    /// Appends a new run to the file, and returns its line.
+    pub(crate) fn append_run(&self) -> Result<String, Failure> {
         let user = std::env::var("USER").unwrap_or("somebody".to_owned());
-        let mut who = user + "@" + &dns_lookup::get_hostname().unwrap_or_default();
+        let machine = dns_lookup::get_hostname().unwrap_or_default();
+        let mut who = format!("{user}@{machine}");
         who.retain(|c| c.is_ascii_alphanumeric() || "@-_.".contains(c));
         let time = humantime::format_rfc3339_seconds(SystemTime::now());
         let run = format!("{time} {who:.100} {:016x}", rand::random::<u64>());
-        let text = Vec::from_iter(self.0.lines().chain([&run, ""])).join("\n");
-        let edit = Edit::new(out.join(ADMIN).join(APPLIED), PUBLIC, text);
-        directory::change(out, &[edit], &[]).map(|()| run)
+
+        let mut text = String::new();
+        for line in self.text.lines().chain([run.as_str()]) {
+            text += &format!("{line}\n");
+        }
+        let edit = Edit::new(self.root.join(ADMIN).join(APPLIED_TXT), PUBLIC_MODE, text);
+        transaction::commit(&self.root, &[edit], &[])?;
+        Ok(run)
     }
 }
 
-/// Returns the last run on a member's host. Releases before 0.7.0 do not tell it.
+/// Returns the line of the last run on a member's host. Releases before 0.7.0 do not report it.
 pub(crate) fn last_run(member: &MemberStatus) -> Option<String> {
-    running(member)?.contents.remove("applied")
+    running_settings(member)?.contents.remove("applied")
 }

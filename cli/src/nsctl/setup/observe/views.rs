@@ -1,4 +1,4 @@
-//! Asks each voter how it sees the cluster, also while a change has reached only some of them.
+//! Asks each voter how it sees the cluster. Their answers differ while a change has reached only some of them.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,195 +9,271 @@ use hearth_cli::{
 };
 use tokio::task::JoinSet;
 
-use crate::nsctl::failure::Failure;
+use crate::nsctl::failure::{Failure, failed};
 use crate::nsctl::health_status::{PROBE_TIMEOUT, findings, is_pending, is_ready, key, poll};
 use crate::nsctl::session::{ENDPOINT_TIMEOUT, Place, Session};
-use crate::nsctl::setup::render::contents::EARLIER_NSCTL;
-use crate::nsctl::setup::spec::cluster_file::NSCTL;
-use crate::nsctl::setup::spec::host::{ADMIN, Node, failed};
+use crate::nsctl::setup::spec::files::{ADMIN, NSCTL_TOML, OLD_NSCTL_TOML};
+use crate::nsctl::setup::spec::host::Host;
 
 /// The longest wait for one answer. A voter takes some seconds to give up on a member that is silent.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What one voter tells.
+/// The cluster as one voter sees it.
 pub(crate) struct View {
     pub(crate) status: ClusterStatus,
     pub(crate) health: Health,
 }
 
 impl View {
-    pub(crate) fn member(&self, node: &Node) -> Option<&MemberStatus> {
-        take(&mut Vec::from_iter(&self.status.members), node)
+    /// Returns the member that runs on `host`.
+    pub(crate) fn member_on(&self, host: &Host) -> Option<&MemberStatus> {
+        let mut members = self.status.members.iter().collect();
+        take_member_on(&mut members, host)
     }
 
     /// Returns the members with exactly this peer address.
-    pub(crate) fn at(&self, addr: &str) -> impl Iterator<Item = &MemberStatus> {
-        let is_it = move |other: &String| other.eq_ignore_ascii_case(addr);
+    pub(crate) fn members_at(&self, peer_addr: &str) -> impl Iterator<Item = &MemberStatus> {
         let members = self.status.members.iter();
-        members.filter(move |it| it.peer_addr.as_ref().is_some_and(is_it))
+        members.filter(move |member| has_peer_addr(member, peer_addr))
     }
 
     pub(crate) fn voters(&self) -> impl Iterator<Item = &MemberStatus> {
-        self.status.members.iter().filter(|it| it.voter)
+        self.status.members.iter().filter(|member| member.voter)
     }
 
-    /// Returns true if the voter that tells is this member.
-    pub(crate) fn is_of(&self, member: &MemberStatus) -> bool {
+    /// Returns true if `member` is the voter that has given this view.
+    pub(crate) fn is_from(&self, member: &MemberStatus) -> bool {
         self.status.answered_by == Some(member.id)
     }
 
-    /// Returns how many more voters serve than a majority needs, whatever their probes show. `None` without a majority.
-    pub(crate) fn surplus(&self) -> Option<usize> {
-        let serving = self.voters().filter(|it| is_ready(it)).count();
-        let surplus = serving.checked_sub(self.voters().count() / 2 + 1);
-        surplus.filter(|_| self.health.leader.is_some())
+    /// Returns how many more voters are ready than a majority needs, or `None` without a majority. Probes do not count.
+    pub(crate) fn spare_voters(&self) -> Option<usize> {
+        self.health.leader?;
+        let ready_count = self.voters().filter(|voter| is_ready(voter)).count();
+        let majority = self.voters().count() / 2 + 1;
+        ready_count.checked_sub(majority)
     }
 
-    /// Returns the surplus as far as the probes confirm it. Free space and keepalived do not count: no restart changes them.
-    pub(crate) fn probed_surplus(&self) -> usize {
-        let counts =
-            |it: &Finding| it.kind == Kind::Connection || it.kind == Kind::Disk && it.is_pending();
-        let told =
-            key(&self.health, "may_fail").filter(|_| findings(&self.health).iter().any(counts));
-        told.or(self.surplus()).unwrap_or_default()
+    pub(crate) fn has_majority(&self) -> bool {
+        self.spare_voters().is_some()
+    }
+
+    /// Returns the number of spare voters that the nodes' probes of connections and disks confirm.
+    ///
+    /// The cluster's own `may_fail` is used only while such a probe is failing or pending. Otherwise it may be lower because of
+    /// free disk space or keepalived, which a restart does not change.
+    pub(crate) fn confirmed_spare_voters(&self) -> usize {
+        let is_relevant = |finding: &Finding| {
+            finding.kind == Kind::Connection || finding.kind == Kind::Disk && finding.is_pending()
+        };
+        if findings(&self.health).iter().any(is_relevant)
+            && let Some(may_fail) = key(&self.health, "may_fail")
+        {
+            return may_fail;
+        }
+        self.spare_voters().unwrap_or_default()
+    }
+
+    /// Returns the ids of the voters that may stop. Releases before 0.7.0 do not report these.
+    pub(crate) fn reported_may_stop(&self) -> Option<Vec<u64>> {
+        key(&self.health, "may_stop")
     }
 
     /// Returns true if the cluster works as well without this voter.
     pub(crate) fn may_stop(&self, voter: &MemberStatus) -> bool {
-        if let Some(ids) = key::<Vec<u64>>(&self.health, "may_stop") {
+        if let Some(ids) = self.reported_may_stop() {
             return ids.contains(&voter.id);
         }
-        // A release before 0.7.0 leaves this to `nsctl`, and counts voters whose disks are full or nearly full.
-        let is_full = |it: &&MemberStatus| it.alarms.iter().any(|it| it.contains(" full: "));
-        let full = self
-            .voters()
-            .filter(|it| is_ready(it) && is_full(it) && !is_full(&voter));
-        self.probed_surplus() > full.count() || self.surplus().is_some() && !is_ready(voter)
+        // Decide here for an earlier release. It counts a voter with a full disk as ready, but that one cannot replace a sound one.
+        let has_full_disk = |member: &MemberStatus| {
+            let mut alarms = member.alarms.iter();
+            alarms.any(|alarm| alarm.contains(" full: "))
+        };
+        let mut unfit_count = 0;
+        if !has_full_disk(voter) {
+            let ready = self.voters().filter(|other| is_ready(other));
+            unfit_count = ready.filter(|other| has_full_disk(other)).count();
+        }
+        self.confirmed_spare_voters() > unfit_count || self.has_majority() && !is_ready(voter)
     }
 }
 
-/// The answers to one round of requests.
+/// The answers to one round of requests to all voters.
 #[derive(Default)]
 pub(crate) struct Views {
     pub(crate) all: Vec<View>,
-    /// Why the other voters gave none.
-    pub(crate) errors: Vec<String>,
+    /// Why the other voters have not answered.
+    errors: Vec<String>,
     has_timed_out: bool,
-    /// The number of views that the earlier `nsctl.toml` has got.
-    earlier_count: usize,
+    /// The number of voters that only `nsctl.toml.old` has reached.
+    old_config_count: usize,
 }
 
 impl Views {
-    /// Returns true if only the earlier `nsctl.toml` reaches the cluster.
-    pub(crate) const fn are_all_earlier(&self) -> bool {
-        self.earlier_count > 0 && self.earlier_count == self.all.len()
+    /// Returns true if voters answer, but only to the settings in `nsctl.toml.old`.
+    pub(crate) const fn need_old_config(&self) -> bool {
+        self.old_config_count > 0 && self.old_config_count == self.all.len()
     }
 
+    /// Returns the members of all views, so most of them more than once.
     pub(crate) fn members(&self) -> impl Iterator<Item = &MemberStatus> {
-        self.all.iter().flat_map(|it| &it.status.members)
+        self.all.iter().flat_map(|view| &view.status.members)
     }
 
-    /// Returns the view in which the most voters serve.
+    /// Returns the view in which the most voters are ready.
     pub(crate) fn best(&self) -> Option<&View> {
         self.all
             .iter()
-            .max_by_key(|it| (it.surplus(), it.probed_surplus()))
+            .max_by_key(|view| (view.spare_voters(), view.confirmed_spare_voters()))
+    }
+
+    /// Returns the errors of the voters that have not answered, on one line.
+    pub(crate) fn error_text(&self) -> String {
+        self.errors.join("; ")
+    }
+
+    /// Returns true if the voters may only be slow, or if a pending probe keeps the number of spare voters down.
+    fn may_improve(&self) -> bool {
+        let Some(view) = self.best() else {
+            return self.has_timed_out;
+        };
+        let is_unconfirmed = Some(view.confirmed_spare_voters()) < view.spare_voters();
+        is_unconfirmed && is_pending(&view.health)
     }
 }
 
-/// The administrator's ways to the voters: by `nsctl.toml`, and by that file as it was before its last change.
+/// Reaches the voters as the administrator, also those that have not got the latest change of TLS, ports or the HMAC key.
 pub(crate) struct AdminClient {
-    sessions: Vec<Session>,
+    /// From `nsctl.toml`.
+    current: Session,
+    /// From `nsctl.toml.old`, if that exists.
+    old: Option<Session>,
+}
+
+/// One voter's answer.
+struct Answer {
+    endpoint: Address,
+    view: Result<View, ClientError>,
 }
 
 impl AdminClient {
-    pub(crate) fn new(out: &Path) -> Result<Self, Failure> {
-        let earlier = Session::of_file(&out.join(ADMIN).join(EARLIER_NSCTL));
-        let sessions = [admin_session(out)?].into_iter().chain(earlier.ok());
+    pub(crate) fn new(root: &Path) -> Result<Self, Failure> {
         Ok(Self {
-            sessions: sessions.collect(),
+            current: admin_session(root)?,
+            old: Session::of_file(&root.join(ADMIN).join(OLD_NSCTL_TOML)).ok(),
         })
     }
 
-    /// Asks again for a while if the voters may only be slow, or their probes have no result yet.
-    pub(crate) async fn ask_until_known(&self) -> Views {
+    /// Asks each voter, and repeats that for a while as long as the answers may improve by themselves.
+    pub(crate) async fn ask_until_settled(&self) -> Views {
         let request = async |_| {
             let views = self.ask().await;
-            let waits = views.best().map_or(views.has_timed_out, |it| {
-                Some(it.probed_surplus()) < it.surplus() && is_pending(&it.health)
-            });
-            (views, if waits { PROBE_TIMEOUT } else { Duration::ZERO })
+            let timeout = if views.may_improve() {
+                PROBE_TIMEOUT
+            } else {
+                Duration::ZERO
+            };
+            (views, timeout)
         };
         poll(request).await
     }
 
+    /// Asks each voter once.
     pub(crate) async fn ask(&self) -> Views {
-        let (mut views, mut answered) = (Views::default(), Vec::new());
-        for (index, session) in self.sessions.iter().enumerate() {
-            let Place::Endpoints(endpoints) = &session.place else {
-                continue;
-            };
-            let request = |address: &Address| {
-                let (address, options) = (address.clone(), session.options_for(address));
-                async move { (view_of(&address, options).await, address) }
-            };
-            let open = endpoints.iter().filter(|it| !answered.contains(*it));
-            for (answer, address) in JoinSet::from_iter(open.map(request)).join_all().await {
-                match answer {
-                    Ok(view) => {
-                        views.all.push(view);
-                        views.earlier_count += usize::from(index > 0);
-                        answered.push(address);
-                    }
-                    Err(error) if index == 0 => {
-                        views.has_timed_out |= error.is_timeout();
-                        views.errors.push(format!("{address}: {error}"));
-                    }
-                    Err(_) => {}
+        let mut views = Views::default();
+        let mut answered = Vec::new();
+        for Answer { endpoint, view } in ask_endpoints(&self.current, &[]).await {
+            match view {
+                Ok(view) => {
+                    views.all.push(view);
+                    answered.push(endpoint);
+                }
+                Err(error) => {
+                    views.has_timed_out |= error.is_timeout();
+                    views.errors.push(format!("{endpoint}: {error}"));
                 }
             }
         }
         views.errors.sort();
+        if let Some(old) = &self.old {
+            for answer in ask_endpoints(old, &answered).await {
+                if let Ok(view) = answer.view {
+                    views.all.push(view);
+                    views.old_config_count += 1;
+                }
+            }
+        }
         views
     }
 }
 
 /// Returns a session with what `nsctl.toml` and the key in the administrator's directory have now.
-pub(crate) fn admin_session(out: &Path) -> Result<Session, Failure> {
-    Session::of_file(&out.join(ADMIN).join(NSCTL))
+pub(crate) fn admin_session(root: &Path) -> Result<Session, Failure> {
+    Session::of_file(&root.join(ADMIN).join(NSCTL_TOML))
         .map_err(|mistakes| failed(mistakes.join("; "), "correct that, and try again"))
 }
 
-async fn view_of(address: &Address, mut options: ConnectOptions) -> Result<View, ClientError> {
-    options.timeout = Some(ANSWER_TIMEOUT);
-    let connecting = NameServer::connect(address, &options);
-    let timed_out = |_| ClientError::TimedOut {
-        address: address.clone(),
-        waited: ENDPOINT_TIMEOUT,
+/// Asks all endpoints of a session at once, except the `skipped` ones.
+async fn ask_endpoints(session: &Session, skipped: &[Address]) -> Vec<Answer> {
+    let Place::Endpoints(endpoints) = &session.place else {
+        return Vec::new();
     };
-    let in_time = tokio::time::timeout(ENDPOINT_TIMEOUT, connecting).await;
-    let mut server = in_time.map_err(timed_out)??;
+    let mut requests = JoinSet::new();
+    for endpoint in endpoints {
+        if skipped.contains(endpoint) {
+            continue;
+        }
+        let options = session.options_for(endpoint);
+        let endpoint = endpoint.clone();
+        requests.spawn(async move {
+            let view = ask_voter(&endpoint, options).await;
+            Answer { endpoint, view }
+        });
+    }
+    requests.join_all().await
+}
+
+async fn ask_voter(endpoint: &Address, mut options: ConnectOptions) -> Result<View, ClientError> {
+    options.timeout = Some(ANSWER_TIMEOUT);
+    let connecting = NameServer::connect(endpoint, &options);
+    let Ok(connected) = tokio::time::timeout(ENDPOINT_TIMEOUT, connecting).await else {
+        return Err(ClientError::TimedOut {
+            address: endpoint.clone(),
+            waited: ENDPOINT_TIMEOUT,
+        });
+    };
+    let mut server = connected?;
     let mut cluster = Cluster::on(server.connection().await?);
-    // Without the proof, a node of another cluster could answer.
+    // Prove the cluster key, so that a node of another cluster at this address gives an error and not a view.
     cluster.prove(&options.cluster_keys).await?;
     let health = cluster.health().await?;
     let status = cluster.status().await?;
     Ok(View { status, health })
 }
 
-/// Takes the member that runs as `node`. Until its restart, the only node of a host may have another port.
-pub(crate) fn take<'a>(
+/// Removes the member that runs on `host` from `members`, and returns it.
+pub(super) fn take_member_on<'a>(
     members: &mut Vec<&'a MemberStatus>,
-    node: &Node,
+    host: &Host,
 ) -> Option<&'a MemberStatus> {
-    let addr = |it: &MemberStatus| it.peer_addr.clone().unwrap_or_default();
-    let is_here =
-        |it: &&MemberStatus| hearth_net::host_of(&addr(it)).eq_ignore_ascii_case(&node.host);
-    let is_it = |it: &&MemberStatus| addr(it).eq_ignore_ascii_case(&node.peer_addr());
-    // A learner without a disk may have left an earlier id behind.
-    let answering = members.iter().position(|it| is_it(it) && it.reachable);
-    let exact = answering.or(members.iter().position(is_it));
-    let moved = members.iter().position(is_here);
-    let index = exact.or(moved.filter(|_| !node.has_neighbours()))?;
-    Some(members.remove(index))
+    let peer_addr = host.peer_addr();
+    let has_addr = |member: &&MemberStatus| has_peer_addr(member, &peer_addr);
+    // Prefer a member that answers: a learner without a disk joins under a new id at each start, and may leave its old one behind.
+    let mut index = members
+        .iter()
+        .position(|member| has_addr(member) && member.reachable)
+        .or_else(|| members.iter().position(has_addr));
+    // After a change of its ports, the only node of a machine keeps the old peer address until it is restarted.
+    if index.is_none() && !host.may_share_machine() {
+        index = members.iter().position(|member| {
+            let addr = member.peer_addr.as_deref().unwrap_or_default();
+            hearth_net::host_of(addr).eq_ignore_ascii_case(&host.hostname)
+        });
+    }
+    Some(members.remove(index?))
+}
+
+fn has_peer_addr(member: &MemberStatus, peer_addr: &str) -> bool {
+    let own = member.peer_addr.as_deref();
+    own.is_some_and(|own| own.eq_ignore_ascii_case(peer_addr))
 }

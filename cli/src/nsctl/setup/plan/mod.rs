@@ -1,5 +1,13 @@
-//! The stage `plan` of a change.
+//! Stage 4: decides what to do, from the observations alone. Nothing here contacts a host or writes a file.
+//!
+//! `actions` orders the actions for `update`, `verify` and `apply` alike. `apply` adds what only that command has: its refusals
+//! and its questions. `gates` decides, while a plan is carried out, whether the next step is safe.
 
 pub(crate) mod actions;
+#[cfg(test)]
+mod actions_test;
 pub(crate) mod apply;
-pub(crate) mod host_checks;
+mod cluster_checks;
+pub(crate) mod consent;
+pub(crate) mod gates;
+mod host_checks;

@@ -1,4 +1,4 @@
-//! Warnings about the certificates in a cluster's directory that expire.
+//! Warns of the certificates in a cluster's directory that have expired, or will soon.
 
 use std::path::Path;
 use std::time::SystemTime;
@@ -6,55 +6,68 @@ use std::time::SystemTime;
 use hearth_cli::tls::{Certificate, EXPIRY_NOTICE};
 
 use crate::nsctl::certificates::{Authority, Pair, date};
-use crate::nsctl::setup::execute::host_commands::{cluster_command, path_word};
-use crate::nsctl::setup::render::contents::{CA, CA_KEY, CERTIFICATE};
-use crate::nsctl::setup::spec::host::{ADMIN, Node};
+use crate::nsctl::setup::shell::{cluster_command, quote_path};
+use crate::nsctl::setup::spec::files::{ADMIN, CA_KEY_PEM, CA_PEM, NODE_PEM};
+use crate::nsctl::setup::spec::host::Host;
 
-/// Names the hosts whose certificates have expired, or will soon.
-pub(crate) fn of_hosts<'a>(out: &Path, nodes: impl Iterator<Item = &'a Node>) -> Option<String> {
-    let ending = |node: &Node| {
-        let end = end_of(&out.join(&node.name).join(CERTIFICATE))?;
-        is_near(end).then(|| format!("{}/{CERTIFICATE} {}", node.name, expires(end)))
-    };
-    let all = Vec::from_iter(nodes.filter_map(ending)).join(", ");
-    let command = cluster_command("update", out);
-    (!all.is_empty()).then(|| format!("{all}; run {command} --renew-certificates"))
+/// Returns a warning that names those of the `hosts` whose certificates have expired, or will soon.
+pub(super) fn hosts_warning<'a>(
+    root: &Path,
+    hosts: impl Iterator<Item = &'a Host>,
+) -> Option<String> {
+    let mut expiring = Vec::new();
+    for host in hosts {
+        if let Some(expiry) = expiry_of(&root.join(&host.name).join(NODE_PEM))
+            && is_near(expiry)
+        {
+            expiring.push(format!("{}/{NODE_PEM} {}", host.name, describe(expiry)));
+        }
+    }
+    if expiring.is_empty() {
+        return None;
+    }
+    let update = cluster_command("update", root);
+    Some(format!(
+        "{}; run {update} --renew-certificates",
+        expiring.join(", ")
+    ))
 }
 
-/// Warns if the CA expires soon, or has cut short a certificate that is valid until `renewed`.
-pub(crate) fn of_authority(out: &Path, renewed: Option<SystemTime>) -> Option<String> {
-    let admin = out.join(ADMIN);
-    let end = Authority::certificate(&Pair::of_authority(&admin))?.not_after;
-    // The command would keep only the first of several certificates.
-    let how = match Certificate::read(&admin.join(CA)).ok()?.len() {
+/// Returns a warning if the CA expires soon, or if its expiry has shortened a certificate that was renewed until `renewed_until`.
+pub(super) fn ca_warning(root: &Path, renewed_until: Option<SystemTime>) -> Option<String> {
+    let admin = root.join(ADMIN);
+    let expiry = Authority::certificate(&Pair::of_authority(&admin))?.not_after;
+    if !is_near(expiry) && Some(expiry) != renewed_until {
+        return None;
+    }
+    // Offer the openssl command only for a file with one certificate, because it would drop all others.
+    let how = match Certificate::read(&admin.join(CA_PEM)).ok()?.len() {
         1 => format!(
-            "(cd {} && openssl x509 -in {CA} -signkey {CA_KEY} -days 3650 -out new.pem && mv new.pem {CA})",
-            path_word(&admin)
+            "(cd {} && openssl x509 -in {CA_PEM} -signkey {CA_KEY_PEM} -days 3650 -out new.pem && mv new.pem {CA_PEM})",
+            quote_path(&admin)
         ),
         _ => {
             "see docs/guides/certificates-and-keys.md, and keep the other certificates in the file"
                 .to_owned()
         }
     };
-    (is_near(end) || Some(end) == renewed).then(|| {
-        format!(
-            "the CA in {ADMIN}/{CA} {}, and no certificate outlasts it. Extend it, renew the certificates, and give TLS clients the \
-             new {CA}: {how}",
-            expires(end)
-        )
-    })
+    Some(format!(
+        "the CA in {ADMIN}/{CA_PEM} {}, and no certificate outlasts it. Extend it, renew the certificates, and give TLS clients the \
+         new {CA_PEM}: {how}",
+        describe(expiry)
+    ))
 }
 
-fn end_of(file: &Path) -> Option<SystemTime> {
+fn expiry_of(file: &Path) -> Option<SystemTime> {
     Some(Certificate::read(file).ok()?.first()?.not_after)
 }
 
-fn is_near(end: SystemTime) -> bool {
-    end < SystemTime::now() + EXPIRY_NOTICE
+fn is_near(expiry: SystemTime) -> bool {
+    expiry < SystemTime::now() + EXPIRY_NOTICE
 }
 
-fn expires(end: SystemTime) -> String {
-    let is_past = end < SystemTime::now();
+fn describe(expiry: SystemTime) -> String {
+    let is_past = expiry < SystemTime::now();
     let verb = if is_past { "expired" } else { "expires" };
-    format!("{verb} on {}", date(end))
+    format!("{verb} on {}", date(expiry))
 }

@@ -1,265 +1,232 @@
-//! The floating address of a plan: its checks, and each voter's `keepalived.conf`.
+//! Renders each voter's `keepalived.conf` from `deploy/templates/keepalived.conf.in`.
 //!
-//! A voter's priority says only what its node can do, so the address stays until another node can do more. A backup then
-//! takes it before the holder lets go. keepalived's usual `nopreempt` leaves a gap instead, in which a client's new
-//! connection is lost for a second.
+//! A voter's VRRP priority depends only on what its node can do, so the address stays where it is until another node can do
+//! more. That node then preempts the holder, so the address is never missing. keepalived's usual way to keep an address in place,
+//! `nopreempt`, would leave a gap in which a client's new connection is lost for a second.
 //!
-//! That takes a third of a second, in which the machine of a dead node would refuse clients. So a check without a weight
-//! waits for the node's exit, and its failure makes keepalived resign at once. It fails only for a moment: if it went on
-//! failing, nobody would hold the address, and refuse clients, while all nodes are down or no check may connect.
+//! Preemption takes a third of a second, during which the machine of a dead node would refuse clients. So one more check, which
+//! has no weight, waits for the node's exit, and its failure makes keepalived give the address up at once. That check fails only
+//! once. If it kept failing, no machine would hold the address while all nodes are down, and clients would hang instead of being
+//! refused.
 //!
-//! The priorities and the names of the checks are those of release 0.5.0. So hosts can change files one by one, and a
-//! reload keeps the address where it is.
+//! The priorities and the names of the checks must stay those of release 0.5.0. Hosts can then change their files one by one,
+//! and a reload keeps the address where it is.
 
-pub(crate) mod edits;
+pub(crate) mod digest;
+pub(super) mod edits;
 
 use std::net::IpAddr;
-use std::time::Duration;
+use std::path::Path;
 
-use hearth_admin::proof::fingerprint;
 use hearth_net::is_wildcard;
 
-use crate::nsctl::failure::Failure;
-use crate::nsctl::setup::spec::cluster_file::{PLAN, Plan};
+use self::digest::{DIGEST_HEADER, with_digest};
+use self::edits::{EditedId, default_vrrp_id, edited_ids};
+use crate::nsctl::failure::{Failure, failed};
+use crate::nsctl::setup::spec::cluster_file::ClusterSpec;
 use crate::nsctl::setup::spec::document::Document;
-use crate::nsctl::setup::spec::host::{Node, failed};
+use crate::nsctl::setup::spec::files::{CLUSTER_TOML, KEEPALIVED_CONF};
+use crate::nsctl::setup::spec::host::Host;
+use crate::nsctl::setup::spec::hosts::Hosts;
 
-pub(crate) const KEEPALIVED: &str = "keepalived.conf";
+/// The number of lost VRRP advertisements after which the first voter takes the address. Each later voter waits for one more.
+const LOST_ADVERTS_MIN: usize = 6;
 
-/// The beginning of the header line in which the checks tell the node the digest of their file.
-const HEADER: &str = "Hearth-Keepalived: ";
-
-/// Maximum number of digits in that line.
-const DIGEST_LEN_MAX: usize = 64;
-
-/// The longest time that the check of the hosts' addresses waits for the resolver.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Checks that the floating address can move between these nodes.
-///
-/// # Errors
-/// The reason, and the way out.
-pub(crate) fn check(plan: &Plan, nodes: &[&Node]) -> Result<(), (String, &'static str)> {
-    let Some(address) = plan.floating_address else {
-        return Ok(());
-    };
-    let voters: Vec<_> = nodes.iter().copied().filter(|it| !it.is_learner).collect();
-    if let Some(node) = voters.iter().find(|it| it.is_local()) {
-        return Err((
-            format!(
-                "the floating address {address} cannot move to {}, which is a loopback address",
-                node.host
-            ),
-            "name every host as other machines know it",
-        ));
-    }
-    if let Some([one, other]) = voters.windows(2).find(|it| it[0].port != it[1].port) {
-        return Err((
-            format!(
-                "{} and {} cannot share the floating address {address}, because their ports differ",
-                one.address(),
-                other.address()
-            ),
-            "give all voters the same port, each on a machine of its own",
-        ));
-    }
-    check_unicast(plan, address, &voters)?;
-    // keepalived would take the address away from that machine.
-    let hosts: Vec<&str> = nodes.iter().map(|it| it.host.as_str()).collect();
-    let mut resolved = hosts
-        .iter()
-        .zip(hearth_net::resolve_blocking(&hosts, LOOKUP_TIMEOUT));
-    match resolved.find(|(_, found)| found.addresses.contains(&address)) {
-        Some((host, _)) => Err((
-            format!("the floating address {address} is the address of the node {host}"),
-            "choose an address of the voters' subnet that no machine uses, and that DHCP does not assign",
-        )),
-        None => Ok(()),
-    }
+/// Renders `keepalived.conf` for the voters of one cluster.
+pub(super) struct ConfRenderer<'a> {
+    spec: &'a ClusterSpec,
+    /// The VRRP ids that a person has written into existing files. They apply while `cluster.toml` has no `vrrp-id`.
+    pub(super) edited_ids: Vec<EditedId>,
 }
 
-/// Checks that either no voter has a `vrrp-address`, or each has one of its own.
-fn check_unicast(
-    plan: &Plan,
-    floating: IpAddr,
-    voters: &[&Node],
-) -> Result<(), (String, &'static str)> {
-    const HINT: &str = "list each voter in cluster.toml with its own address in the floating address's subnet as \
-                        vrrp-address, or none of them, and run `nsctl cluster update`";
-    let all = plan.vrrp_addresses();
-    for voter in voters.iter().filter(|_| !all.is_empty()) {
-        let name = &voter.name;
-        let reason = match plan.vrrp_address_of(voter) {
-            None => format!("{name} has no vrrp-address, but other voters have one"),
-            Some(own) if own.is_ipv4() != floating.is_ipv4() => format!(
-                "the vrrp-address {own} of {name} and the floating address {floating} differ in their IP version"
-            ),
-            Some(own) if own == floating => {
-                format!("the vrrp-address {own} of {name} is the floating address")
-            }
-            Some(own) if all.iter().filter(|it| **it == own).count() > 1 => {
-                format!("the vrrp-address {own} of {name} is also that of another voter")
-            }
-            Some(_) => continue,
+impl<'a> ConfRenderer<'a> {
+    pub(super) const fn for_new_cluster(spec: &'a ClusterSpec) -> Self {
+        Self {
+            spec,
+            edited_ids: Vec::new(),
+        }
+    }
+
+    /// Creates the renderer for the existing cluster in `root`.
+    pub(super) fn read(root: &Path, spec: &'a ClusterSpec, hosts: &Hosts) -> Self {
+        Self {
+            spec,
+            edited_ids: edited_ids(root, spec, hosts),
+        }
+    }
+
+    /// Fails if the existing files have different edited ids, because it is then unknown which one is meant.
+    pub(super) fn check_edited_ids(&self) -> Result<(), Failure> {
+        let Some(first) = self.edited_ids.first() else {
+            return Ok(());
         };
-        return Err((reason, HINT));
-    }
-    Ok(())
-}
-
-/// Checks that the voters' files do not leave the VRRP id in doubt.
-///
-/// # Errors
-/// [`Failure`] if people gave them different ids, and the plan has none.
-pub(crate) fn check_ids(plan: &Plan) -> Result<(), Failure> {
-    let ids = &plan.edited_vrrp_ids;
-    if ids.windows(2).all(|it| it[0].1 == it[1].1) {
-        return Ok(());
-    }
-    let each = ids
-        .iter()
-        .map(|(name, id)| format!("{id} in {name}/{KEEPALIVED}"));
-    Err(failed(
-        format!(
-            "all voters need the same virtual_router_id, but it is {}",
-            Vec::from_iter(each).join(", ")
-        ),
-        &format!(
-            "put the right one at the top of {PLAN}, as in vrrp-id = {}",
-            ids[0].1
-        ),
-    ))
-}
-
-/// Returns the file for a node with these `settings`, if it takes part. `rank` is its position among the voters.
-///
-/// # Errors
-/// [`Failure`] if keepalived could not check the node.
-pub(crate) fn text(
-    plan: &Plan,
-    node: &Node,
-    settings: &Document,
-    rank: usize,
-) -> Result<Option<String>, Failure> {
-    let Some((address, interface)) = plan.floating_of(node) else {
-        return Ok(None);
-    };
-    // A person may have given the web page a host of its own.
-    let http = settings
-        .string("http")
-        .and_then(|it| hearth_net::split(it).ok());
-    let is_plain = |host: &&str| {
-        host.chars()
-            .all(|c| c.is_ascii_alphanumeric() || "-_.:".contains(c))
-    };
-    let host = http
-        .map(|(host, _)| host)
-        .or(settings.string("host"))
-        .unwrap_or("localhost");
-    let host = Some(host)
-        .filter(is_plain)
-        .map(|it| if is_wildcard(it) { "localhost" } else { it });
-    let (Some(host), Some(port @ 1..)) = (
-        host,
-        crate::nsctl::setup::spec::hosts::port_of(settings, "http"),
-    ) else {
-        return Err(failed(
+        if self.edited_ids.iter().all(|edited| edited.id == first.id) {
+            return Ok(());
+        }
+        let places: Vec<String> = self
+            .edited_ids
+            .iter()
+            .map(|edited| format!("{} in {}/{KEEPALIVED_CONF}", edited.id, edited.host_name))
+            .collect();
+        Err(failed(
             format!(
-                "keepalived checks {} at its HTTP port, and its settings name none",
-                node.name
+                "all voters need the same virtual_router_id, but it is {}",
+                places.join(", ")
             ),
-            "put http = 9093 into that host's hearthd.toml",
-        ));
-    };
-    // Only bash's own commands run while the node does. The time for the answer lets a frozen node go within 6 s.
-    let connect = format!("exec <>/dev/tcp/{host}/{port}");
-    let ask = |route: &str| {
+            &format!(
+                "put the right one at the top of {CLUSTER_TOML}, as in vrrp-id = {}",
+                first.id
+            ),
+        ))
+    }
+
+    /// Returns the file for a host with these `settings`, or `None` if no floating address moves there.
+    ///
+    /// `voter_index` is the host's position among the voters.
+    pub(super) fn render(
+        &self,
+        host: &Host,
+        settings: &Document,
+        voter_index: usize,
+    ) -> Result<Option<String>, Failure> {
+        let Some(address) = self.spec.floating_address_of(host) else {
+            return Ok(None);
+        };
+        let scripts = Scripts::new(host, settings, address)?;
+        let edited_id = self.edited_ids.first().map(|edited| edited.id);
+        let id = self.spec.vrrp_id.or(edited_id);
+        let text = format!(
+            deploy_file!("templates/keepalived.conf.in"),
+            name = host.name,
+            address = address,
+            cidr = scripts.cidr(),
+            interface = self.spec.interface_of(host),
+            id = id.unwrap_or(default_vrrp_id(address)),
+            // The names of the checks stay the same when `vrrp-id` changes.
+            label = default_vrrp_id(address),
+            ready_check = scripts.http_check("readyz"),
+            live_check = scripts.http_check("livez"),
+            exit_check = scripts.exit_check(),
+            on_release = scripts.on_release(),
+            lost_adverts = LOST_ADVERTS_MIN + voter_index,
+            unicast = self.unicast_lines(host),
+        );
+        Ok(Some(with_digest(&text)))
+    }
+
+    /// Returns the lines that make a voter send VRRP to each other voter, or an empty text for multicast.
+    pub(super) fn unicast_lines(&self, host: &Host) -> String {
+        let Some(own) = self.spec.vrrp_address_of(host) else {
+            return String::new();
+        };
+        let mut peer_lines = String::new();
+        for peer in self.spec.vrrp_addresses() {
+            if peer != own {
+                peer_lines += &format!("        {peer}\n");
+            }
+        }
+        if peer_lines.is_empty() {
+            return String::new();
+        }
+        format!("    unicast_src_ip {own}\n    unicast_peer {{\n{peer_lines}    }}\n")
+    }
+}
+
+/// The shell commands in one host's file. While the node runs, they use only bash's builtins, and so start no process.
+struct Scripts<'a> {
+    http_hostname: &'a str,
+    http_port: u16,
+    address: IpAddr,
+}
+
+impl<'a> Scripts<'a> {
+    /// Finds where keepalived reaches the node's HTTP port.
+    fn new(host: &Host, settings: &'a Document, address: IpAddr) -> Result<Self, Failure> {
+        // A person may have given the web page a host name of its own.
+        let http = settings.string("http").map(hearth_net::split);
+        let hostname = match http {
+            Some(Ok((hostname, _))) => hostname,
+            _ => settings.string("host").unwrap_or("localhost"),
+        };
+        // The name goes into a shell command without quotes.
+        let is_safe = |c: char| c.is_ascii_alphanumeric() || "-_.:".contains(c);
+        let http_port = settings.port("http").unwrap_or_default();
+        if !hostname.chars().all(is_safe) || http_port == 0 {
+            return Err(failed(
+                format!(
+                    "keepalived checks {} at its HTTP port, and its settings name none",
+                    host.name
+                ),
+                "put http = 9093 into that host's hearthd.toml",
+            ));
+        }
+        let http_hostname = if is_wildcard(hostname) {
+            "localhost"
+        } else {
+            hostname
+        };
+        Ok(Self {
+            http_hostname,
+            http_port,
+            address,
+        })
+    }
+
+    /// Returns the floating address as a subnet of one address.
+    fn cidr(&self) -> String {
+        let prefix_len = if self.address.is_ipv4() { 32 } else { 128 };
+        format!("{}/{prefix_len}", self.address)
+    }
+
+    /// Opens a connection to the HTTP port as standard input.
+    fn connect(&self) -> String {
+        format!("exec <>/dev/tcp/{}/{}", self.http_hostname, self.http_port)
+    }
+
+    /// Succeeds if the route answers with status 200. With this timeout, the address leaves a frozen node within 6 s.
+    fn http_check(&self, route: &str) -> String {
+        let connect = self.connect();
+        let address = self.address;
         format!(
-            "{connect} >&0 && echo GET /{route}?floating={address} HTTP/1.0 && echo {HEADER} && echo && \
+            "{connect} >&0 && echo GET /{route}?floating={address} HTTP/1.0 && echo {DIGEST_HEADER} && echo && \
              read -t 3.5 _ status _ && [[ $status == 200 ]]"
         )
-    };
-    let alone = format!("{address}/{}", if address.is_ipv4() { 32 } else { 128 });
-    // A socket may always send from an IPv6 address that its machine no longer has.
-    let parking = match address {
-        IpAddr::V4(_) => format!(
-            "(echo address replace {alone} dev lo valid_lft 4 preferred_lft 4; \
-             echo route flush table local {alone} dev lo) | ip -batch -; "
-        ),
-        IpAddr::V6(_) => String::new(),
-    };
-    // After an exit between two runs, nothing listens, and the last run's connection has just begun its 60 s of TIME-WAIT.
-    // The parking comes before the failure, because the node may still be closing sockets: a reset is sent only once, and a
-    // client that missed it would hang.
-    let watch = format!(
-        "if {connect}; then read -t 0.97; [[ $? -ne 1 ]]; else \
-         case $(ss -Hanto sport = :{port} or dport = :{port}) in *LISTEN*) ;; *timewait,5[89]sec*|*timewait,1min*) false;; esac; \
-         fi && exit; {parking}exit 1"
-    );
-    // keepalived 2.3 refuses a program whose path leads through a link, as /bin is on most systems.
-    let parting =
-        format!("/usr/bin/env sh -c '{parking}ss -K src {alone} dst {alone} > /dev/null'");
-    let text = format!(
-        deployed!("templates/keepalived.conf.in"),
-        address = address,
-        alone = alone,
-        interface = interface,
-        id = id_of(plan, address),
-        label = default_id(address),
-        serves = ask("readyz"),
-        runs = ask("livez"),
-        watch = watch,
-        parting = parting,
-        silence = 6 + rank,
-        unicast = unicast_lines(plan, node),
-        name = node.name,
-    );
-    let header = format!("{HEADER}{}", digest(&text));
-    Ok(Some(text.replace(HEADER, &header)))
-}
+    }
 
-/// Returns the lines that make a voter send VRRP to each other voter, or nothing for multicast.
-fn unicast_lines(plan: &Plan, node: &Node) -> String {
-    let (mut peers, own) = (plan.vrrp_addresses(), plan.vrrp_address_of(node));
-    peers.retain(|it| Some(*it) != own);
-    let Some(own) = own.filter(|_| !peers.is_empty()) else {
-        return String::new();
-    };
-    let peers = Vec::from_iter(peers.iter().map(|it| format!("        {it}\n"))).concat();
-    format!("    unicast_src_ip {own}\n    unicast_peer {{\n{peers}    }}\n")
-}
+    /// Waits on a connection until its next run, and fails once if the node exits.
+    ///
+    /// It detects an exit between two runs by the sockets: nothing listens, and the previous run's connection has just begun
+    /// its 60 s of TIME-WAIT. It parks the address before it fails, because the node may still be closing sockets: the kernel
+    /// sends each reset only once, and a client that missed it would hang.
+    fn exit_check(&self) -> String {
+        let connect = self.connect();
+        let port = self.http_port;
+        let park = self.park_address();
+        format!(
+            "if {connect}; then read -t 0.97; [[ $? -ne 1 ]]; else \
+             case $(ss -Hanto sport = :{port} or dport = :{port}) in *LISTEN*) ;; *timewait,5[89]sec*|*timewait,1min*) false;; esac; \
+             fi && exit; {park}exit 1"
+        )
+    }
 
-/// Returns the VRRP id of a cluster with this floating address.
-fn id_of(plan: &Plan, address: IpAddr) -> u8 {
-    let edited = plan.edited_vrrp_ids.first().map(|(_, id)| *id);
-    plan.vrrp_id.or(edited).unwrap_or(default_id(address))
-}
+    /// Runs when the machine gives the address up: parks it, and closes the connections that local clients have to it.
+    fn on_release(&self) -> String {
+        let park = self.park_address();
+        let cidr = self.cidr();
+        // Use /usr/bin/env, because keepalived 2.3 refuses a path through a symbolic link, which /bin is on most systems.
+        format!("/usr/bin/env sh -c '{park}ss -K src {cidr} dst {cidr} > /dev/null'")
+    }
 
-/// Returns a VRRP id from 1 to 255. It differs for any two addresses that are less than 255 apart.
-fn default_id(address: IpAddr) -> u8 {
-    let number = match address {
-        IpAddr::V4(address) => address.to_bits().into(),
-        IpAddr::V6(address) => address.to_bits(),
-    };
-    u8::try_from(number % 255 + 1).unwrap_or(u8::MAX)
-}
-
-fn digest(text: &str) -> String {
-    fingerprint(text.as_bytes(), KEEPALIVED)
-}
-
-/// Returns the digest that a file's checks send: that of the file as `nsctl` wrote it, without the digest itself. Those
-/// of release 0.5.0 send none.
-pub(crate) fn digest_in(text: &str) -> Option<&str> {
-    let (_, rest) = lines_of(text).find_map(|it| it.split_once(HEADER))?;
-    let digits = rest.split(|c: char| !c.is_ascii_hexdigit()).next()?;
-    (1..=DIGEST_LEN_MAX)
-        .contains(&digits.len())
-        .then_some(digits)
-}
-
-/// Returns the lines that are no comments, without their indentation.
-fn lines_of(text: &str) -> impl Iterator<Item = &str> + Clone {
-    let lines = text.lines().map(str::trim);
-    lines.filter(|it| !it.starts_with(['#', '!']))
+    /// Keeps the address on `lo` for 4 s without a route to it, so that the machine can still send resets from it.
+    fn park_address(&self) -> String {
+        // IPv6 needs no parking, because a socket can send from an address that its machine no longer has.
+        if self.address.is_ipv6() {
+            return String::new();
+        }
+        let cidr = self.cidr();
+        format!(
+            "(echo address replace {cidr} dev lo valid_lft 4 preferred_lft 4; \
+             echo route flush table local {cidr} dev lo) | ip -batch -; "
+        )
+    }
 }

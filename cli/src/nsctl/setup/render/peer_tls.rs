@@ -1,5 +1,5 @@
 //! Checks with the code of `hearthd` that the nodes accept each other's certificates: after a change, and while only some hosts
-//! have it. Files that are on a host alone are not checked.
+//! have got it. Files that exist only on a host are not checked.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -10,299 +10,392 @@ use hearth_cli::tls::rustls::{CertificateError, Error};
 use hearth_cli::tls::{Refusal, Roots, read_der};
 
 use crate::nsctl::certificates::Made;
-use crate::nsctl::failure::Failure;
-use crate::nsctl::setup::execute::host_commands::{cluster_command, file_name, path_word};
-use crate::nsctl::setup::render::contents::{CA, CERTIFICATE};
+use crate::nsctl::failure::{Failure, failed};
+use crate::nsctl::setup::shell::{cluster_command, quote_path};
 use crate::nsctl::setup::spec::document::Document;
-use crate::nsctl::setup::spec::host::{ADMIN, Node, failed};
+use crate::nsctl::setup::spec::files::{ADMIN, CA_PEM, NODE_PEM, sibling_name};
+use crate::nsctl::setup::spec::host::Host;
 use crate::nsctl::setup::spec::hosts::Hosts;
 
-const PROCEDURE: &str = "\"Replace the CA\" in docs/guides/certificates-and-keys.md";
+const GUIDE: &str = "\"Replace the CA\" in docs/guides/certificates-and-keys.md";
 
-/// The nodes that use TLS with each other.
-pub(crate) struct Peers<'a> {
-    out: &'a Path,
-    all: Vec<Peer>,
+/// Collects the nodes that use TLS with each other, and then verifies each one's certificate as each other would.
+pub(super) struct PeerTlsCheck<'a> {
+    root: &'a Path,
+    peers: Vec<Peer>,
 }
 
+/// The TLS files of one node before and after the change.
 struct Peer {
-    node: Node,
-    /// `None` if it is new, or had no TLS.
-    old: Option<Files>,
-    new: Files,
+    host: Host,
+    /// `None` if the host is new, or had no TLS.
+    old: Option<TlsFiles>,
+    new: TlsFiles,
     /// True if the command does not write its directory.
-    is_left_alone: bool,
+    is_unchanged: bool,
 }
 
-/// What a node presents and trusts. Each path is relative to the cluster's directory.
-struct Files {
-    chain: Option<(PathBuf, Vec<CertificateDer<'static>>)>,
-    roots: Option<(PathBuf, Roots)>,
+/// What a node presents and trusts. A file is `None` if the cluster's directory does not have it.
+struct TlsFiles {
+    chain: Option<ChainFile>,
+    ca: Option<CaFile>,
+    /// True for `peer-tls = "optional"`.
     is_optional: bool,
 }
 
-/// The refusal of a certificate by a node that trusts `ca`.
-struct Fault<'a> {
+struct ChainFile {
+    /// Relative to the cluster's directory.
+    path: PathBuf,
+    certificates: Vec<CertificateDer<'static>>,
+}
+
+struct CaFile {
+    /// Relative to the cluster's directory.
+    path: PathBuf,
+    roots: Roots,
+}
+
+/// The result of verifying one node's certificate with the CAs that another node trusts.
+enum Verification<'a> {
+    Accepted,
+    Rejected(Rejection<'a>),
+    /// A file is missing here, so nothing is known.
+    Skipped,
+}
+
+/// Why a node that trusts the file `ca` rejects the file `certificate`.
+struct Rejection<'a> {
     certificate: &'a Path,
     ca: &'a Path,
     error: Error,
 }
 
-/// The way out of a fault. One that is listed earlier may mend the later ones too.
+/// What the administrator must do about a rejection. Only the first in this order is printed, because it may fix the later ones too.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Cure<'a> {
-    /// The file `new` lacks a CA of the file `old` that is still needed.
+enum Remedy<'a> {
+    /// Put back a CA of the file `old` that the file `new` lacks, and that is still needed.
     KeepOldCa { old: &'a Path, new: &'a Path },
-    /// The hosts do not trust the administrator's CA yet.
-    SpreadNewCa,
-    /// This file lacks the CA of the certificate.
-    AddCa(&'a Path),
-    /// This host needs another certificate.
-    Replace(&'a str),
+    /// Give the hosts the administrator's CA first.
+    DistributeNewCa,
+    /// Add the certificate's CA to this file.
+    AddCa { file: &'a Path },
+    /// Give this host another certificate.
+    ReplaceCertificate { hostname: &'a str },
 }
 
-/// A fault in words. Without a cure, it is a warning.
-struct Finding<'a> {
+/// A rejection in words. It is an error if it has a remedy, and otherwise a warning.
+struct Problem<'a> {
     text: String,
-    cure: Option<Cure<'a>>,
+    remedy: Option<Remedy<'a>>,
 }
 
-impl<'a> Peers<'a> {
-    pub(crate) fn new(out: &'a Path) -> Self {
-        let all = Vec::new();
-        Self { out, all }
+impl<'a> PeerTlsCheck<'a> {
+    pub(super) const fn new(root: &'a Path) -> Self {
+        Self {
+            root,
+            peers: Vec::new(),
+        }
     }
 
-    /// Creates the peers of a node that is added while the directories of `hosts` stay as they are.
-    pub(crate) fn left_alone(out: &'a Path, hosts: &Hosts) -> Self {
-        let all = hosts.written().filter_map(|(node, settings)| {
-            let read = || Files::read(out, node, settings, &node.name, None);
-            Some(Peer {
-                node: node.clone(),
+    /// Begins with the existing `hosts`, for `init --add`, which leaves their directories as they are.
+    pub(super) fn with_unchanged_hosts(root: &'a Path, hosts: &Hosts) -> Self {
+        let mut check = Self::new(root);
+        for (host, settings) in hosts.with_settings() {
+            let read = || TlsFiles::read(root, host, settings, &host.name, None);
+            let Some(new) = read() else { continue };
+            check.peers.push(Peer {
+                host: host.clone(),
                 old: read(),
-                new: read()?,
-                is_left_alone: true,
-            })
-        });
-        let all = all.collect();
-        Self { out, all }
+                new,
+                is_unchanged: true,
+            });
+        }
+        check
     }
 
-    /// Adds a node that gets the `new` settings, the administrator's CA and, if one was `made`, a certificate.
-    pub(crate) fn add(
+    /// Adds a host that gets the `new` settings, the administrator's CA, and the certificate that was just `issued`, if any.
+    pub(super) fn add(
         &mut self,
-        node: &Node,
+        host: &Host,
         old: Option<&Document>,
         new: &Document,
-        made: Option<&Made>,
+        issued: Option<&Made>,
     ) {
-        let out = self.out;
-        let peer = Files::read(out, node, new, ADMIN, made).map(|new| Peer {
-            node: node.clone(),
-            old: old.and_then(|old| Files::read(out, node, old, &node.name, None)),
+        let Some(new) = TlsFiles::read(self.root, host, new, ADMIN, issued) else {
+            return;
+        };
+        self.peers.push(Peer {
+            host: host.clone(),
+            old: old.and_then(|old| TlsFiles::read(self.root, host, old, &host.name, None)),
             new,
-            is_left_alone: false,
+            is_unchanged: false,
         });
-        self.all.extend(peer);
     }
 
-    /// Returns the warnings.
-    ///
-    /// # Errors
-    /// [`Failure::Explained`] with each certificate that would keep two nodes apart.
-    pub(crate) fn finish(&self) -> Result<Vec<String>, Failure> {
-        let findings = self.all.iter().filter_map(|it| self.worst_finding(it));
-        let (mistakes, warnings): (Vec<_>, Vec<_>) = findings.partition(|it| it.cure.is_some());
-        let Some(cure) = mistakes.iter().filter_map(|it| it.cure.as_ref()).min() else {
-            return Ok(warnings.into_iter().map(|it| it.text).collect());
+    /// Returns the warnings, or fails with each certificate that would keep two nodes from connecting.
+    pub(super) fn finish(&self) -> Result<Vec<String>, Failure> {
+        let mut warnings = Vec::new();
+        let mut errors = Vec::new();
+        let mut remedies = Vec::new();
+        for peer in &self.peers {
+            let Some(problem) = self.worst_problem(peer) else {
+                continue;
+            };
+            match problem.remedy {
+                Some(remedy) => {
+                    errors.push(problem.text);
+                    remedies.push(remedy);
+                }
+                None => warnings.push(problem.text),
+            }
+        }
+        let Some(remedy) = remedies.iter().min() else {
+            return Ok(warnings);
         };
-        let lines = Vec::from_iter(mistakes.iter().map(|it| it.text.as_str())).join("\n  ");
         Err(failed(
-            format!("the nodes could not connect to each other:\n  {lines}"),
-            &format!("nothing was written. {}", cure.text(self.out)),
+            format!(
+                "the nodes could not connect to each other:\n  {}",
+                errors.join("\n  ")
+            ),
+            &format!("nothing was written. {}", remedy.text(self.root)),
         ))
     }
 
-    fn worst_finding<'b>(&'b self, owner: &'b Peer) -> Option<Finding<'b>> {
-        if let [_] = self.all.as_slice() {
-            // No node depends on it yet, but clients and later nodes do.
-            return owner.finding(owner).map(Finding::into_warning);
+    /// Returns the first error that any other node has with the certificate of `peer`, or else the first warning.
+    fn worst_problem<'b>(&'b self, peer: &'b Peer) -> Option<Problem<'b>> {
+        if self.peers.len() == 1 {
+            // Verify a single node against its own CA, and only warn: no node depends on it yet, but clients and later nodes do.
+            let mut problem = peer.problem_at(peer)?;
+            problem.remedy = None;
+            return Some(problem);
         }
-        let others = self.all.iter().filter(|other| {
-            other.node.name != owner.node.name
-                && !(other.node.is_learner && owner.node.is_learner)
-                && !(other.is_left_alone && owner.is_left_alone)
-        });
-        let findings = others.filter_map(|other| {
-            // Such nodes go on without TLS, and a CA file on the host may complete a chain.
-            let may_work =
-                owner.new.is_optional && other.new.is_optional || owner.new.roots.is_none();
-            let found = owner.finding(other)?;
-            Some(if may_work {
-                found.into_warning()
-            } else {
-                found
-            })
-        });
-        findings.min_by_key(|it| it.cure.is_none())
+        let mut problems = Vec::new();
+        for verifier in &self.peers {
+            let is_itself = verifier.host.name == peer.host.name;
+            let never_connect = verifier.host.is_learner && peer.host.is_learner;
+            let is_unaffected = verifier.is_unchanged && peer.is_unchanged;
+            if is_itself || never_connect || is_unaffected {
+                continue;
+            }
+            let Some(mut problem) = peer.problem_at(verifier) else {
+                continue;
+            };
+            // Only warn if the two can fall back to plain TCP, or if a CA file that is only on the host may complete the chain.
+            if peer.new.is_optional && verifier.new.is_optional || peer.new.ca.is_none() {
+                problem.remedy = None;
+            }
+            problems.push(problem);
+        }
+        problems
+            .into_iter()
+            .min_by_key(|problem| problem.remedy.is_none())
     }
 }
 
 impl Peer {
-    /// Returns what keeps `other` from accepting this node.
-    fn finding<'a>(&'a self, other: &'a Self) -> Option<Finding<'a>> {
-        let host = self.node.host.as_str();
-        let judge = |own: Option<&'a Files>, others: Option<&'a Files>| own?.judged(host, others?);
-        let fault = |own, others| judge(own, others)?.err();
-        let (old, new) = (self.old.as_ref(), Some(&self.new));
-        let (others_old, others_new) = (other.old.as_ref(), Some(&other.new));
-        // A new node should accept what this node's own CAs accept.
-        let trusted = others_old.or(old);
-        let has_worked = matches!(judge(old, trusted), Some(Ok(())));
-        if has_worked
-            && let Some(fault) = fault(old, others_new)
-            && let Some((old, _)) = &trusted?.roots
+    /// Returns why `verifier` would reject this node, whichever of the two has got its new files.
+    fn problem_at<'a>(&'a self, verifier: &'a Self) -> Option<Problem<'a>> {
+        let hostname = self.host.hostname.as_str();
+        let own_old = self.old.as_ref();
+        let own_new = Some(&self.new);
+        let verifier_old = verifier.old.as_ref();
+        let verifier_new = Some(&verifier.new);
+
+        // A new verifier has no old files. It should accept whatever this node's own CAs have accepted.
+        let trusted_before = verifier_old.or(own_old);
+        let before = verify(hostname, own_old, trusted_before);
+        let worked_before = matches!(before, Verification::Accepted);
+
+        // The verifier has its new files, and this node not yet.
+        if worked_before
+            && let Verification::Rejected(rejection) = verify(hostname, own_old, verifier_new)
+            && let Some(old_ca) = &trusted_before?.ca
         {
-            let (when, new) = (", which its host uses now,", fault.ca);
-            return Some(fault.finding(when, Some(Cure::KeepOldCa { old, new })));
-        }
-        if let Some(fault) = fault(new, others_new) {
-            let cure = match &fault.error {
-                // Time has done that, and it must not hold up other changes.
-                _ if fault.is_lapse() && !has_worked => None,
-                Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-                    match other.is_left_alone && fault.ca.ends_with(CA) {
-                        true => Some(Cure::SpreadNewCa),
-                        false => Some(Cure::AddCa(fault.ca)),
-                    }
-                }
-                _ => Some(Cure::Replace(host)),
+            let remedy = Remedy::KeepOldCa {
+                old: &old_ca.path,
+                new: rejection.ca,
             };
-            return (cure.is_some() || !fault.is_told_as_expiry()).then(|| fault.finding("", cure));
+            return Some(rejection.problem(", which its host uses now,", Some(remedy)));
         }
-        let fault = fault(new, others_old).filter(|it| has_worked || !it.is_lapse())?;
-        // Otherwise a person has replaced the certificate, or mends the CA: the directories do not show what the hosts run.
-        let cure = has_worked.then_some(Cure::SpreadNewCa);
-        let mut found = fault.finding(", until every host has the new files,", cure);
-        if !has_worked {
-            found.text += &format!(". For a cluster that runs, see {PROCEDURE}");
+
+        // Both have their new files.
+        if let Verification::Rejected(rejection) = verify(hostname, own_new, verifier_new) {
+            if rejection.is_outside_validity() && !worked_before {
+                // The certificate is outside its validity period, and failed before this change too. Do not block other changes
+                // for it, and do not repeat the warning of `expiry.rs`.
+                return (!rejection.is_expired_node_pem()).then(|| rejection.problem("", None));
+            }
+            let remedy = if !rejection.is_unknown_issuer() {
+                Remedy::ReplaceCertificate { hostname }
+            } else if verifier.is_unchanged && rejection.ca.ends_with(CA_PEM) {
+                Remedy::DistributeNewCa
+            } else {
+                Remedy::AddCa { file: rejection.ca }
+            };
+            return Some(rejection.problem("", Some(remedy)));
         }
-        Some(found)
+
+        // This node has its new files, and the verifier not yet.
+        let Verification::Rejected(rejection) = verify(hostname, own_new, verifier_old) else {
+            return None;
+        };
+        let when = ", until every host has the new files,";
+        if worked_before {
+            return Some(rejection.problem(when, Some(Remedy::DistributeNewCa)));
+        }
+        if rejection.is_outside_validity() {
+            return None;
+        }
+        // The old files did not fit together either, so a person has edited them, and they do not show what the hosts run. Only warn.
+        let mut problem = rejection.problem(when, None);
+        problem.text += &format!(". For a cluster that runs, see {GUIDE}");
+        Some(problem)
     }
 }
 
-impl Files {
-    /// Reads the files that `settings` name, with `ca.pem` from the directory `ca_dir`. `None` without TLS between nodes.
+/// Verifies the certificate that a node at `hostname` has in `presenter`, as a node with the files `verifier` would.
+fn verify<'a>(
+    hostname: &str,
+    presenter: Option<&'a TlsFiles>,
+    verifier: Option<&'a TlsFiles>,
+) -> Verification<'a> {
+    let Some(chain) = presenter.and_then(|files| files.chain.as_ref()) else {
+        return Verification::Skipped;
+    };
+    let Some(ca) = verifier.and_then(|files| files.ca.as_ref()) else {
+        return Verification::Skipped;
+    };
+    // A node completes the chain that it presents from its own CA file.
+    let own_ca = presenter.and_then(|files| files.ca.as_ref()).unwrap_or(ca);
+    let now = SystemTime::now();
+    let result = ca
+        .roots
+        .verify_peer(&chain.certificates, &own_ca.roots, hostname, now);
+    match result {
+        Ok(()) => Verification::Accepted,
+        Err(error) => Verification::Rejected(Rejection {
+            certificate: &chain.path,
+            ca: &ca.path,
+            error,
+        }),
+    }
+}
+
+impl TlsFiles {
+    /// Reads the files that `settings` name, or returns `None` if they have no TLS between nodes.
+    ///
+    /// It reads `ca.pem` from the directory `ca_dir`, and takes a certificate that was just `issued` in place of `node.pem`.
     fn read(
-        out: &Path,
-        node: &Node,
+        root: &Path,
+        host: &Host,
         settings: &Document,
         ca_dir: &str,
-        made: Option<&Made>,
+        issued: Option<&Made>,
     ) -> Option<Self> {
         let mode = settings.string("peer-tls");
         if mode == Some("off") || settings.get("peer-tls-cert").is_none() {
             return None;
         }
-        let path = |key: &str| {
-            let name = file_name(settings.string(key)?)?;
-            Some(Path::new(if name == CA { ca_dir } else { &node.name }).join(name))
+        let path_of = |key: &str| {
+            let name = sibling_name(settings.string(key)?)?;
+            let dir = if name == CA_PEM { ca_dir } else { &host.name };
+            Some(Path::new(dir).join(name))
         };
-        let chain = |file: PathBuf| {
-            let chain = match made.filter(|_| file.ends_with(CERTIFICATE)) {
-                Some(made) => {
+        let read_chain = |path: PathBuf| {
+            let certificates = match issued {
+                Some(made) if path.ends_with(NODE_PEM) => {
                     vec![CertificateDer::from_pem_slice(made.certificate.as_bytes()).ok()?]
                 }
-                None => read_der(&out.join(&file)).ok()?,
+                _ => read_der(&root.join(&path)).ok()?,
             };
-            Some((file, chain))
+            Some(ChainFile { path, certificates })
         };
-        let roots = |file: PathBuf| Roots::read(&out.join(&file)).ok().map(|it| (file, it));
+        let read_ca = |path: PathBuf| {
+            let roots = Roots::read(&root.join(&path)).ok()?;
+            Some(CaFile { path, roots })
+        };
         Some(Self {
-            chain: path("peer-tls-cert").and_then(chain),
-            roots: path("peer-tls-ca").and_then(roots),
+            chain: path_of("peer-tls-cert").and_then(read_chain),
+            ca: path_of("peer-tls-ca").and_then(read_ca),
             is_optional: mode == Some("optional"),
         })
     }
-
-    /// Returns the verdict of a node with the `others` files about these, at `host`. `None` if a file is not here.
-    fn judged<'a>(&'a self, host: &str, others: &'a Self) -> Option<Result<(), Fault<'a>>> {
-        let ((certificate, chain), (ca, roots)) = (self.chain.as_ref()?, others.roots.as_ref()?);
-        let own = self.roots.as_ref().map_or(roots, |(_, own)| own);
-        let verdict = roots.verify_peer(chain, own, host, SystemTime::now());
-        Some(verdict.map_err(|error| Fault {
-            certificate,
-            ca,
-            error,
-        }))
-    }
 }
 
-impl<'a> Fault<'a> {
-    /// Returns true if a certificate of the chain is not valid at this time.
-    fn is_lapse(&self) -> bool {
+impl<'a> Rejection<'a> {
+    /// Returns true if a certificate of the chain has expired, or is not valid yet.
+    fn is_outside_validity(&self) -> bool {
         use CertificateError::{ExpiredContext, NotValidYetContext};
         const REASONS: [&str; 2] = ["certificate has expired", "certificate is not yet valid"];
         match &self.error {
             Error::InvalidCertificate(ExpiredContext { .. } | NotValidYetContext { .. }) => true,
-            other => Refusal::of(other).is_some_and(|it| REASONS.contains(&it.reason)),
+            other => Refusal::of(other).is_some_and(|refusal| REASONS.contains(&refusal.reason)),
         }
     }
 
-    /// Returns true if the warning about certificates that expire covers it.
-    fn is_told_as_expiry(&self) -> bool {
+    fn is_expired_node_pem(&self) -> bool {
         use CertificateError::ExpiredContext;
         matches!(self.error, Error::InvalidCertificate(ExpiredContext { .. }))
-            && self.certificate.ends_with(CERTIFICATE)
+            && self.certificate.ends_with(NODE_PEM)
     }
 
-    fn finding(&self, when: &str, cure: Option<Cure<'a>>) -> Finding<'a> {
-        let reason = match (&self.error, Refusal::of(&self.error)) {
-            (_, Some(refusal)) => refusal.to_string(),
-            (Error::InvalidCertificate(error), _) => match error {
-                CertificateError::UnknownIssuer => "no CA in that file has signed it".to_owned(),
-                CertificateError::ExpiredContext { .. } => "it has expired".to_owned(),
-                CertificateError::NotValidYetContext { .. } => "it is not valid yet".to_owned(),
-                other => other.to_string(),
-            },
-            (other, _) => other.to_string(),
+    const fn is_unknown_issuer(&self) -> bool {
+        use CertificateError::UnknownIssuer;
+        matches!(self.error, Error::InvalidCertificate(UnknownIssuer))
+    }
+
+    /// Puts the rejection into words. `when` is a clause that follows the certificate's name.
+    fn problem(&self, when: &str, remedy: Option<Remedy<'a>>) -> Problem<'a> {
+        let text = format!(
+            "{}{when} is refused by nodes that trust {}: {}",
+            self.certificate.display(),
+            self.ca.display(),
+            self.reason()
+        );
+        Problem { text, remedy }
+    }
+
+    fn reason(&self) -> String {
+        if let Some(refusal) = Refusal::of(&self.error) {
+            return refusal.to_string();
+        }
+        let Error::InvalidCertificate(error) = &self.error else {
+            return self.error.to_string();
         };
-        let (certificate, ca) = (self.certificate.display(), self.ca.display());
-        let text = format!("{certificate}{when} is refused by nodes that trust {ca}: {reason}");
-        Finding { text, cure }
+        match error {
+            CertificateError::UnknownIssuer => "no CA in that file has signed it".to_owned(),
+            CertificateError::ExpiredContext { .. } => "it has expired".to_owned(),
+            CertificateError::NotValidYetContext { .. } => "it is not valid yet".to_owned(),
+            other => other.to_string(),
+        }
     }
 }
 
-impl Finding<'_> {
-    fn into_warning(self) -> Self {
-        Self { cure: None, ..self }
-    }
-}
-
-impl Cure<'_> {
-    fn text(&self, out: &Path) -> String {
-        let (update, word) = (cluster_command("update", out), |file: &Path| {
-            path_word(&out.join(file))
-        });
-        let spread = format!(
-            "run `{update}` without other options, follow its steps, and go on as in {PROCEDURE}"
+impl Remedy<'_> {
+    fn text(&self, root: &Path) -> String {
+        let update = cluster_command("update", root);
+        let quoted = |file: &Path| quote_path(&root.join(file));
+        let distribute = format!(
+            "run `{update}` without other options, follow its steps, and go on as in {GUIDE}"
         );
         match self {
             Self::KeepOldCa { old, new } => format!(
-                "The nodes must trust the old CA too, until each has a certificate of the new one. Put it back with `cat {} >> {}`, {spread}",
-                word(old),
-                word(new)
+                "The nodes must trust the old CA too, until each has a certificate of the new one. Put it back with `cat {} >> {}`, {distribute}",
+                quoted(old),
+                quoted(new)
             ),
-            Self::SpreadNewCa => format!("Every host must first trust the new CA: {spread}"),
-            Self::AddCa(file) => format!(
+            Self::DistributeNewCa => {
+                format!("Every host must first trust the new CA: {distribute}")
+            }
+            Self::AddCa { file } => format!(
                 "Add the certificate's CA to {}. If that was an earlier CA of Hearth, `{update} --renew-certificates` signs the \
-                 certificates with the present one; see {PROCEDURE}",
-                word(file)
+                 certificates with the present one; see {GUIDE}",
+                quoted(file)
             ),
-            Self::Replace(host) => format!(
-                "Replace the certificate by one that names its host, and is for servers and clients: `nsctl certs node {host} --dir {}` \
+            Self::ReplaceCertificate { hostname } => format!(
+                "Replace the certificate by one that names its host, and is for servers and clients: `nsctl certs node {hostname} --dir {}` \
                  makes one, and its key",
-                word(Path::new(ADMIN))
+                quoted(Path::new(ADMIN))
             ),
         }
     }

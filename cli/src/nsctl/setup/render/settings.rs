@@ -1,224 +1,270 @@
-//! The lines of a node's `hearthd.toml` that follow from the plan.
+//! Renders a host's `hearthd.toml`: creates a new one, or brings an existing one in line with `cluster.toml`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use toml::Value;
 
-use crate::nsctl::failure::Failure;
-use crate::nsctl::setup::render::contents::{CERTIFICATE, PRIVATE_KEY};
-use crate::nsctl::setup::spec::cluster_file::{
-    ClientTls, PACKAGE_DATA_DIR, PLAN, Plan, Reads, SETTINGS,
-};
+use crate::nsctl::failure::{Failure, failed};
+use crate::nsctl::setup::spec::choices::{ClientTls, Reads};
+use crate::nsctl::setup::spec::cluster_file::ClusterSpec;
 use crate::nsctl::setup::spec::document::Document;
-use crate::nsctl::setup::spec::host::{Node, failed};
-use crate::nsctl::setup::spec::hosts::{Hosts, LISTED, Member, port_of};
+use crate::nsctl::setup::spec::files::{CLUSTER_TOML, HEARTHD_TOML, NODE_KEY_PEM, NODE_PEM};
+use crate::nsctl::setup::spec::host::{DEFAULT_PORT, Host};
+use crate::nsctl::setup::spec::hosts::{Hosts, LISTED_MARK};
+use crate::nsctl::setup::spec::service_paths::SERVICE_DATA_DIR;
 
-/// The comment after a line that goes when it leaves `[settings]`.
-const SHARED: &str = "# from [settings] in cluster.toml";
+/// Marks a line that comes from `[settings]`, so that it is removed when that table no longer has the key.
+pub(super) const SHARED_MARK: &str = "# from [settings] in cluster.toml";
 
-/// The comment after a `reads` that no person has added.
-const CHOSEN: &str = "# as in cluster.toml";
+/// Marks a `reads` that comes from `cluster.toml`, and not from a person's edit.
+const READS_MARK: &str = "# as in cluster.toml";
 
-/// The comment after the lines about the floating address, which go when the plan no longer has one.
-const FLOATING: &str = "# as in keepalived.conf";
+/// Marks the lines about the floating address, so that they are removed when `cluster.toml` no longer has one.
+const FLOATING_MARK: &str = "# as in keepalived.conf";
 
-/// Returns the settings of a new node. `membership` is `initial-cluster` or `join`, and `peers` its value.
-pub(crate) fn new(
-    plan: &Plan,
-    node: &Node,
-    membership: &str,
-    peers: Vec<String>,
+/// How a node without data finds its cluster. Each variant has peer addresses.
+pub(super) enum Bootstrap {
+    /// It forms a cluster with these founders, of which it is one.
+    InitialCluster(Vec<String>),
+    /// It joins through one of these voters.
+    Join(Vec<String>),
+}
+
+/// Returns the settings of a new host.
+pub(super) fn create(
+    spec: &ClusterSpec,
+    host: &Host,
+    bootstrap: Bootstrap,
 ) -> Result<Document, Failure> {
-    let path = |kind: &str, path: PathBuf| Value::from(format!("{kind}{}", path.display()));
-    let only = |is_wanted: bool, line| if is_wanted { line } else { "" };
-    let data = format!(
-        "\n# Data, a daily snapshot, and the record of who changed what.\nstorage = {}\nsnapshot-dir = {}\naudit-log = {}\n{}",
-        path("rocksdb:", plan.storage(node)),
-        path("", plan.snapshot_dir()),
-        path("", plan.audit_log(node)),
-        only(plan.data_dir.is_some(), "create-parents = true\n"),
-    );
-    // A node with a host name listens at localhost anyway.
-    let is_by_ip = node.ip().is_some() && !node.is_local() && !node.serves_itself_only;
+    let line_if = |is_wanted: bool, line| if is_wanted { line } else { "" };
+    // A node that is bound to a host name also listens at localhost. One that is bound to an IP address needs a setting for that.
+    let needs_localhost = host.ip().is_some() && !host.is_loopback() && !host.is_local_learner;
+    let storage_lines = storage_lines(spec, host);
+    let membership = match bootstrap {
+        Bootstrap::InitialCluster(addrs) => format!("initial-cluster = {}", Value::from(addrs)),
+        Bootstrap::Join(addrs) => format!("join = {}", Value::from(addrs)),
+    };
     let text = format!(
-        deployed!("templates/hearthd.toml.in"),
-        host = node.client_host(),
-        port = node.port,
-        localhost = only(is_by_ip, "listen-localhost = true\n"),
-        http = node.http_port,
-        check = plan.check(),
-        data = only(!node.serves_itself_only, &data),
-        peer_addr = node.peer_addr(),
-        membership = format_args!("{membership} = {}", Value::from(peers)),
-        learner = only(node.is_learner, "learner = true\n"),
+        deploy_file!("templates/hearthd.toml.in"),
+        host = host.client_hostname(),
+        port = host.port,
+        localhost = line_if(needs_localhost, "listen-localhost = true\n"),
+        http = host.http_port,
+        check = spec.health_check_or_default(),
+        data = line_if(!host.is_local_learner, &storage_lines),
+        peer_addr = host.peer_addr(),
+        membership = membership,
+        learner = line_if(host.is_learner, "learner = true\n"),
     );
     let mut settings = Document::parse(&text)?;
-    apply_choices(&mut settings, plan, plan.reads);
-    apply_floating(&mut settings, plan, node);
+    set_choices(&mut settings, spec, spec.reads);
+    set_floating_address(&mut settings, spec, host);
     Ok(settings)
 }
 
-/// Names the places of the Debian package's service where the settings have those of a plan without `data-dir`.
-pub(crate) fn fit_to_service(settings: &mut Document) {
-    if settings.string("storage") == Some("rocksdb:names") {
-        settings.set("storage", format!("rocksdb:{PACKAGE_DATA_DIR}/names"));
-        settings.set("create-parents", true);
-    }
-    if settings.string("snapshot-dir") == Some("snapshots") {
-        settings.set("snapshot-dir", format!("{PACKAGE_DATA_DIR}/snapshots"));
-    }
-    if settings.string("audit-log") == Some("audit.jsonl") {
-        settings.set("audit-log", format!("{PACKAGE_DATA_DIR}/audit.jsonl"));
-    }
-}
-
-/// Returns the reason why the Debian package's service could not open a log that the settings name. `writable` are the
-/// further places that its unit allows.
-pub(crate) fn unwritable_log(settings: &Document, writable: &[String]) -> Option<String> {
-    let usual = [PACKAGE_DATA_DIR, "/var/log/hearth", "/run/hearth", "/dev"];
-    let places = writable.iter().map(String::as_str).chain(usual);
-    ["audit-log", "log-file"].into_iter().find_map(|key| {
-        let file = settings.string(key).filter(|it| !it.is_empty())?;
-        let path = Path::new("/etc/hearth").join(file);
-        (!places.clone().any(|it| path.starts_with(it))).then(|| {
-            format!(
-                "hearthd.service would not start with {key} = {file:?}, because it may not write {}. Name a file in \
-                 {PACKAGE_DATA_DIR} or /var/log/hearth, or allow that place with ReadWritePaths in a drop-in",
-                path.display()
-            )
-        })
-    })
-}
-
-/// Brings a member's settings in line with the plan. With `rejoins`, a founder joins instead.
-pub(crate) fn apply(
+/// Brings a host's settings in line with `cluster.toml`. With `rejoin`, a founder gets settings that join the other voters.
+pub(super) fn update(
     settings: &mut Document,
-    plan: &Plan,
+    spec: &ClusterSpec,
     hosts: &Hosts,
-    member: &Member,
-    rejoins: bool,
+    host: &Host,
+    rejoin: bool,
 ) {
-    let node = &member.node;
-    apply_choices(settings, plan, member.reads);
-    apply_floating(settings, plan, node);
-    if port_of(settings, "port").unwrap_or(crate::nsctl::setup::spec::host::CLIENT_PORT)
-        != node.port
-    {
-        settings.set("port", i64::from(node.port));
+    set_choices(settings, spec, host.reads);
+    set_floating_address(settings, spec, host);
+    set_ports(settings, host);
+    if host.is_learner {
+        settings.set("learner", true);
+    } else {
+        settings.remove("learner");
     }
-    if port_of(settings, "http").is_some_and(|port| port != node.http_port) {
-        match settings.string("http").and_then(|it| it.rsplit_once(':')) {
-            Some((host, _)) => settings.set("http", format!("{host}:{}", node.http_port)),
-            None => settings.set("http", i64::from(node.http_port)),
-        }
+    set_bootstrap(settings, hosts, host, rejoin);
+}
+
+/// Returns the mode of client TLS that a host's settings give.
+pub(super) fn client_tls(settings: &Document) -> ClientTls {
+    if settings.get("tls-cert").is_none() {
+        return ClientTls::Off;
     }
-    settings.set("peer-addr", node.peer_addr());
-    match node.is_learner {
-        true => settings.set("learner", true),
-        false => settings.remove("learner"),
-    }
-    if rejoins {
-        settings.remove("node-id");
-    }
-    // Another list of founders could found a second cluster. A node with data needs neither list.
-    let founders = hosts.members.iter().filter(|it| it.is_founder);
-    let founders: BTreeSet<_> = founders.map(|it| it.node.peer_addr()).collect();
-    if rejoins || founders.is_empty() || settings.founders() != founders {
-        settings.remove("initial-cluster");
-        settings.mark("peer-addr", LISTED);
-        match hosts.seeds(node) {
-            seeds if seeds.is_empty() => settings.remove("join"),
-            seeds => settings.set("join", seeds),
-        }
+    match settings.string("tls") {
+        Some("off") => ClientTls::Off,
+        Some("optional") => ClientTls::Optional,
+        _ => ClientTls::Required,
     }
 }
 
-fn apply_floating(settings: &mut Document, plan: &Plan, node: &Node) {
-    let Some((address, interface)) = plan.floating_of(node) else {
-        return settings.remove_marked(FLOATING);
-    };
-    for (key, value) in [
-        ("floating-address", &*address.to_string()),
-        ("floating-interface", interface),
-    ] {
-        settings.set(key, value);
-        settings.mark(key, FLOATING);
+/// Fails if a person has turned on client TLS for a host, while `cluster.toml` does not say what is to become of it.
+pub(super) fn check_client_tls(spec: &ClusterSpec, hosts: &Hosts) -> Result<(), Failure> {
+    if !matches!(spec.client_tls, None | Some(ClientTls::NotChosen)) {
+        return Ok(());
+    }
+    for (host, settings) in hosts.with_settings() {
+        if client_tls(settings) != ClientTls::Off {
+            return Err(failed(
+                format!(
+                    "{}/{HEARTHD_TOML} has TLS for clients, but {CLUSTER_TOML} does not",
+                    host.name
+                ),
+                r#"in admin/cluster.toml, set client-tls to "required" or "optional" to keep it, or to "off" to turn it off"#,
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the data directory of a new host.
+pub(super) fn storage_path(spec: &ClusterSpec, host: &Host) -> PathBuf {
+    data_path(spec, host, "names", "")
+}
+
+fn storage_lines(spec: &ClusterSpec, host: &Host) -> String {
+    let storage = format!("rocksdb:{}", storage_path(spec, host).display());
+    // The nodes of one cluster can share a directory of snapshots, so its name is the same for all.
+    let snapshot_dir = base_dir(spec).join("snapshots");
+    // The audit log is beside the data directory, where the node can write however it is run.
+    let audit_log = data_path(spec, host, "audit", ".jsonl");
+    let mut lines = format!(
+        "\n# Data, a daily snapshot, and the record of who changed what.\nstorage = {}\nsnapshot-dir = {}\naudit-log = {}\n",
+        Value::from(storage),
+        Value::from(snapshot_dir.display().to_string()),
+        Value::from(audit_log.display().to_string()),
+    );
+    if spec.data_dir.is_some() {
+        lines += "create-parents = true\n";
+    }
+    lines
+}
+
+/// Returns a path under `data-dir`. It includes the host's name if other nodes may see that directory too, as in a shared home.
+fn data_path(spec: &ClusterSpec, host: &Host, stem: &str, extension: &str) -> PathBuf {
+    let base = base_dir(spec);
+    let is_service_dir = host.is_local_learner || base == Path::new(SERVICE_DATA_DIR);
+    let is_private = spec.data_dir.is_none() || is_service_dir && !host.may_share_machine();
+    if is_private {
+        base.join(format!("{stem}{extension}"))
+    } else {
+        base.join(format!("{stem}-{}{extension}", host.name))
     }
 }
 
-fn apply_choices(settings: &mut Document, plan: &Plan, reads: Option<Reads>) {
-    let mut gone = settings.marked(SHARED);
-    gone.retain(|it| !plan.settings.contains_key(it));
-    gone.iter().for_each(|key| settings.remove(key));
-    for (key, value) in &plan.settings {
-        settings.set(key, value.clone());
-        settings.mark(key, SHARED);
-    }
-    if let Some(check) = plan.health_check {
+fn base_dir(spec: &ClusterSpec) -> &Path {
+    Path::new(spec.data_dir.as_deref().unwrap_or_default())
+}
+
+/// Sets what `cluster.toml` chooses for all hosts, apart from the floating address.
+fn set_choices(settings: &mut Document, spec: &ClusterSpec, reads: Option<Reads>) {
+    set_shared_settings(settings, spec);
+    if let Some(check) = spec.health_check {
         settings.set("health-check", check.to_string());
     }
-    // Without the default's line, a person can add their own.
-    match reads {
-        Some(Reads::Linearizable) if !settings.marked(CHOSEN).is_empty() => {
-            settings.remove("reads")
-        }
-        Some(Reads::Linearizable) | None => {}
-        Some(reads) => {
-            settings.set("reads", reads.to_string());
-            settings.mark("reads", CHOSEN);
+    if let Some(reads) = reads {
+        set_reads(settings, reads);
+    }
+    if let Some(mode) = spec.client_tls
+        && mode != client_tls(settings)
+    {
+        set_client_tls(settings, mode);
+    }
+}
+
+/// Copies the lines of `[settings]`, and removes those that the table no longer has.
+fn set_shared_settings(settings: &mut Document, spec: &ClusterSpec) {
+    for key in settings.marked(SHARED_MARK) {
+        if !spec.settings.contains_key(&key) {
+            settings.remove(&key);
         }
     }
-    match plan.client_tls.filter(|it| *it != client_tls(settings)) {
-        None | Some(ClientTls::NeverOn) => {}
-        Some(ClientTls::Off)
-            if settings.string("tls-cert") == Some(CERTIFICATE)
-                && settings.get("tls-client-ca").is_none() =>
-        {
-            ["tls", "tls-cert", "tls-key"]
-                .into_iter()
-                .for_each(|key| settings.remove(key));
+    for (key, value) in &spec.settings {
+        settings.set(key, value.clone());
+        settings.mark(key, SHARED_MARK);
+    }
+}
+
+fn set_reads(settings: &mut Document, reads: Reads) {
+    if reads != Reads::Linearizable {
+        settings.set("reads", reads.to_string());
+        settings.mark("reads", READS_MARK);
+    } else if !settings.marked(READS_MARK).is_empty() {
+        // The default gets no line, so that a person can add their own for this host.
+        settings.remove("reads");
+    }
+}
+
+fn set_client_tls(settings: &mut Document, mode: ClientTls) {
+    match mode {
+        ClientTls::NotChosen => {}
+        ClientTls::Off => {
+            // Remove the lines only if they are those that `nsctl` writes. A person's own stay for later use.
+            let are_generated = settings.string("tls-cert") == Some(NODE_PEM)
+                && settings.get("tls-client-ca").is_none();
+            if are_generated {
+                settings.remove("tls");
+                settings.remove("tls-cert");
+                settings.remove("tls-key");
+            } else {
+                settings.set("tls", "off");
+            }
         }
-        Some(ClientTls::Off) => settings.set("tls", "off"),
-        Some(mode) => {
+        ClientTls::Optional | ClientTls::Required => {
             if settings.get("tls-cert").is_none() {
-                settings.set("tls-cert", CERTIFICATE);
-                settings.set("tls-key", PRIVATE_KEY);
+                settings.set("tls-cert", NODE_PEM);
+                settings.set("tls-key", NODE_KEY_PEM);
             }
             settings.set("tls", mode.to_string());
         }
     }
 }
 
-/// Gives the administrator's `nsctl.toml` the HMAC key of `[settings]`, without which the nodes refuse `nsctl`.
-pub(crate) fn apply_hmac_key(config: &mut Document, plan: &Plan) {
-    match plan.settings.get("key") {
-        Some(key) => {
-            let text = key.as_str().map_or_else(|| key.to_string(), str::to_owned);
-            config.set("key", text);
-            config.mark("key", SHARED);
+fn set_floating_address(settings: &mut Document, spec: &ClusterSpec, host: &Host) {
+    let Some(address) = spec.floating_address_of(host) else {
+        settings.remove_marked(FLOATING_MARK);
+        return;
+    };
+    settings.set("floating-address", address.to_string());
+    settings.mark("floating-address", FLOATING_MARK);
+    settings.set("floating-interface", spec.interface_of(host));
+    settings.mark("floating-interface", FLOATING_MARK);
+}
+
+fn set_ports(settings: &mut Document, host: &Host) {
+    if settings.port("port").unwrap_or(DEFAULT_PORT) != host.port {
+        settings.set("port", i64::from(host.port));
+    }
+    if let Some(port) = settings.port("http")
+        && port != host.http_port
+    {
+        // Keep the host name, if a person has given the web page one of its own.
+        let http = settings.string("http").unwrap_or_default();
+        match http.rsplit_once(':') {
+            Some((hostname, _)) => settings.set("http", format!("{hostname}:{}", host.http_port)),
+            None => settings.set("http", i64::from(host.http_port)),
         }
-        None => config.remove_marked(SHARED),
     }
+    settings.set("peer-addr", host.peer_addr());
 }
 
-/// Returns the mode that a node's settings give.
-pub(crate) fn client_tls(settings: &Document) -> ClientTls {
-    match (settings.get("tls-cert"), settings.string("tls")) {
-        (None, _) | (_, Some("off")) => ClientTls::Off,
-        (_, Some("optional")) => ClientTls::Optional,
-        _ => ClientTls::Required,
+/// Lets the node join the other voters, unless it is one of the original founders and these are all still listed.
+///
+/// It never writes a new `initial-cluster`, because another list of founders could form a second cluster. A node with data ignores
+/// both `initial-cluster` and `join`.
+fn set_bootstrap(settings: &mut Document, hosts: &Hosts, host: &Host, rejoin: bool) {
+    if rejoin {
+        settings.remove("node-id");
     }
-}
-
-/// Fails if a host has client TLS that the plan does not know of.
-pub(crate) fn check_tls(plan: &Plan, hosts: &Hosts) -> Result<(), Failure> {
-    let has_tls = |it: &(&Node, &Document)| client_tls(it.1) != ClientTls::Off;
-    match (plan.client_tls, hosts.written().find(has_tls)) {
-        (None | Some(ClientTls::NeverOn), Some((Node { name, .. }, _))) => Err(failed(
-            format!("{name}/{SETTINGS} has TLS for clients, but {PLAN} does not"),
-            r#"in admin/cluster.toml, set client-tls to "required" or "optional" to keep it, or to "off" to turn it off"#,
-        )),
-        _ => Ok(()),
+    let founders = hosts.all.iter().filter(|other| other.is_founder);
+    let founder_addrs: BTreeSet<String> = founders.map(Host::peer_addr).collect();
+    let stays_founder =
+        !rejoin && !founder_addrs.is_empty() && settings.founders() == founder_addrs;
+    if stays_founder {
+        return;
+    }
+    settings.remove("initial-cluster");
+    settings.mark("peer-addr", LISTED_MARK);
+    let join_addrs = hosts.join_addrs(host);
+    if join_addrs.is_empty() {
+        settings.remove("join");
+    } else {
+        settings.set("join", join_addrs);
     }
 }

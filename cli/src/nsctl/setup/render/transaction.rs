@@ -11,200 +11,223 @@ use hearth_platform::{
 use tempfile::{Builder, TempPath};
 
 use crate::nsctl::draft::{named, persist, temporary};
-use crate::nsctl::failure::{Failure, invalid, refused};
-use crate::nsctl::session::{Place, Session};
-use crate::nsctl::setup::spec::host::{ADMIN, failed};
+use crate::nsctl::failure::{Failure, failed, refused};
+use crate::nsctl::platform::warn_if_open;
+use crate::nsctl::setup::spec::files::{ADMIN, SECRET_MODE};
 
-/// The mode of a file that only its owner may read.
-pub(crate) const SECRET: u32 = 0o600;
-
-/// The mode of other files.
-pub(crate) const PUBLIC: u32 = 0o644;
-
-/// A directory that is to be written. Only its owner may enter it.
-pub(crate) struct Directory {
-    pub(crate) name: String,
-    /// Name, mode and content of each file.
-    pub(crate) files: Vec<(&'static str, u32, Vec<u8>)>,
+/// A directory that is to be created. Only its owner may enter it.
+pub(crate) struct NewDir {
+    pub(super) name: String,
+    pub(super) files: Vec<NewFile>,
 }
 
-/// The new content of a file. A file that exists keeps its mode, unless it is a secret.
+/// A file in a [`NewDir`].
+pub(super) struct NewFile {
+    pub(super) name: &'static str,
+    pub(super) mode: u32,
+    pub(super) content: Vec<u8>,
+}
+
+impl NewFile {
+    pub(super) fn new(name: &'static str, mode: u32, content: impl Into<Vec<u8>>) -> Self {
+        Self {
+            name,
+            mode,
+            content: content.into(),
+        }
+    }
+}
+
+/// The new content of a file in a directory that exists. An existing file keeps its mode, unless `mode` is that of a secret.
 pub(crate) struct Edit {
     pub(crate) path: PathBuf,
-    pub(crate) mode: u32,
+    mode: u32,
     pub(crate) content: Vec<u8>,
 }
 
 impl Edit {
     pub(crate) fn new(path: PathBuf, mode: u32, content: impl Into<Vec<u8>>) -> Self {
-        let content = content.into();
         Self {
             path,
             mode,
-            content,
+            content: content.into(),
         }
     }
 }
 
+/// A temporary copy of a file's earlier content. `copy` is `None` if the file did not exist.
+struct Backup {
+    path: PathBuf,
+    copy: Option<TempPath>,
+}
+
+/// An edit whose new and old contents are in temporary files, so that neither it nor its rollback needs more disk space.
+struct StagedEdit {
+    new: TempPath,
+    backup: Backup,
+}
+
 /// Keeps other commands from changing the cluster's directory until the result is dropped.
-pub(crate) fn lock(out: &Path) -> Result<Option<File>, Failure> {
-    // Reading the plan reports a missing directory, and some file systems have no locks.
-    let admin = open_folder_lock(&out.join(ADMIN)).ok();
+pub(crate) fn lock(root: &Path) -> Result<Option<File>, Failure> {
+    // Go on without a lock after any other error: some file systems have none, and the next step reports a missing directory.
+    let admin = open_folder_lock(&root.join(ADMIN)).ok();
     match admin.as_ref().map(File::try_lock) {
         Some(Err(TryLockError::WouldBlock)) => Err(failed(
-            format!("another nsctl is changing {}", out.display()),
+            format!("another nsctl is changing {}", root.display()),
             "wait until it has exited",
         )),
         _ => Ok(admin),
     }
 }
 
-/// Replaces files and adds directories. After a failure, everything is as it was.
-pub(crate) fn change(out: &Path, edits: &[Edit], directories: &[Directory]) -> Result<(), Failure> {
-    let mut staged = Vec::new();
-    for edit in edits {
-        let (path, mode) = (&edit.path, edit.mode);
-        let target = canonicalize(path).unwrap_or_else(|_| path.clone());
-        let stage =
-            |content: &[u8]| stage(&target, mode, content).map_err(|error| named(path, error));
-        // The way back needs no room on the disk.
-        let old = match fs::read(&target) {
-            Ok(old) => Some(stage(&old)?),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => return Err(named(path, error)),
-        };
-        staged.push((stage(&edit.content)?, old, target));
+/// Refuses a path at which anything exists.
+pub(super) fn check_free(path: &Path, hint: &str) -> Result<(), Failure> {
+    // Ignore an error here. If it is more than a missing file, writing reports it.
+    if path.symlink_metadata().is_ok() {
+        return Err(refused(format!("{} exists", path.display()), hint));
     }
-    let mut done = Vec::new();
-    let replaced = staged.into_iter().try_for_each(|(new, old, target)| {
-        persist(new, &target).map_err(|it| named(&target, it))?;
-        done.push((old, target));
-        Ok(())
-    });
-    replaced
-        .and_then(|()| write_into(out, directories))
-        .inspect_err(|_| {
-            for (old, target) in done {
-                match old {
-                    Some(old) => drop(persist(old, &target)),
-                    None => drop(remove_file(target)),
-                }
-            }
-        })
+    Ok(())
 }
 
-/// Writes a file beside `target`, with its mode and its owner.
-fn stage(target: &Path, mode: u32, content: &[u8]) -> io::Result<TempPath> {
-    let dir = target.parent().unwrap_or(Path::new("."));
-    let mut draft = temporary(&Builder::new(), dir, SECRET)?;
-    draft.write_all(content)?;
-    let (file, path) = (draft.as_file(), draft.path());
-    match target.metadata().inspect(|old| pass_owner(old, file)) {
-        Ok(_) if mode != SECRET => pass_mode(target, file, path)?,
-        _ => set_mode(file, path, mode)?,
+/// Replaces files, and creates directories in `root`. After a failure, everything is as it was.
+pub(crate) fn commit(root: &Path, edits: &[Edit], new_dirs: &[NewDir]) -> Result<(), Failure> {
+    let staged = edits.iter().map(stage).collect::<Result<Vec<_>, _>>()?;
+    let mut backups = Vec::new();
+    let result = replace_files(staged, &mut backups).and_then(|()| create_dirs(root, new_dirs));
+    if result.is_err() {
+        backups.into_iter().for_each(roll_back);
     }
-    file.sync_all()?;
-    Ok(draft.into_temp_path())
+    result
 }
 
-/// Writes `directories` into `out`, which is created if it is missing. After a failure, nothing new is left.
-pub(crate) fn write_all(out: &Path, directories: &[Directory]) -> Result<(), Failure> {
+/// Creates directories in `root`, and `root` itself if it is missing. After a failure, nothing new is left.
+pub(super) fn create_with_root(root: &Path, new_dirs: &[NewDir]) -> Result<(), Failure> {
     let is_missing = |dir: &&Path| dir.symlink_metadata().is_err();
-    let missing: Vec<&Path> = out.ancestors().take_while(is_missing).collect();
-    let written = fs::create_dir_all(out)
-        .map_err(|error| named(out, error))
-        .and_then(|()| write_into(out, directories));
-    if written.is_err() {
+    let missing: Vec<&Path> = root.ancestors().take_while(is_missing).collect();
+    let result = fs::create_dir_all(root)
+        .map_err(|error| named(root, error))
+        .and_then(|()| create_dirs(root, new_dirs));
+    if result.is_err() {
         for dir in missing {
-            // This fails, as it should, if another program has put something there.
+            // This removes only an empty directory, so it spares what another program has put there.
             let _ = fs::remove_dir(dir);
         }
     }
-    written
+    result
 }
 
-fn write_into(out: &Path, directories: &[Directory]) -> Result<(), Failure> {
-    let drafts = Builder::new().prefix(".init-").tempdir_in(out);
-    let drafts = drafts.map_err(|error| named(out, error))?;
-    let paths = |it: &Directory| (drafts.path().join(&it.name), out.join(&it.name));
-    for directory in directories {
-        let (draft, path) = paths(directory);
-        write(&draft, directory).map_err(|error| named(&path, error))?;
+fn stage(edit: &Edit) -> Result<StagedEdit, Failure> {
+    // Follow a symbolic link, so that the link stays.
+    let path = canonicalize(&edit.path).unwrap_or_else(|_| edit.path.clone());
+    let failure = |error| named(&edit.path, error);
+    let copy = match fs::read(&path) {
+        Ok(old) => Some(write_beside(&path, edit.mode, &old).map_err(failure)?),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => return Err(failure(error)),
+    };
+    let new = write_beside(&path, edit.mode, &edit.content).map_err(failure)?;
+    let backup = Backup { path, copy };
+    Ok(StagedEdit { new, backup })
+}
+
+/// Writes a temporary file beside `target`, with the mode and the owner that `target` is to have.
+fn write_beside(target: &Path, mode: u32, content: &[u8]) -> io::Result<TempPath> {
+    let dir = target.parent().unwrap_or(Path::new("."));
+    let mut temp = temporary(&Builder::new(), dir, SECRET_MODE)?;
+    temp.write_all(content)?;
+    let existing = target.metadata().ok();
+    if let Some(metadata) = &existing {
+        pass_owner(metadata, temp.as_file());
     }
-    for (done_count, (draft, path)) in directories.iter().map(paths).enumerate() {
-        // The system renames a directory neither onto a file nor onto a directory that has files.
-        let moved = rename(draft, &path);
-        if let Err(error) = moved {
-            for (draft, path) in directories.iter().take(done_count).map(paths) {
-                let _ = rename(path, draft);
+    if existing.is_some() && mode != SECRET_MODE {
+        pass_mode(target, temp.as_file(), temp.path())?;
+    } else {
+        set_mode(temp.as_file(), temp.path(), mode)?;
+    }
+    temp.as_file().sync_all()?;
+    Ok(temp.into_temp_path())
+}
+
+/// Renames the staged files into place, and collects the `backups` of those that it has replaced.
+fn replace_files(staged: Vec<StagedEdit>, backups: &mut Vec<Backup>) -> Result<(), Failure> {
+    for StagedEdit { new, backup } in staged {
+        persist(new, &backup.path).map_err(|error| named(&backup.path, error))?;
+        backups.push(backup);
+    }
+    Ok(())
+}
+
+/// Undoes one edit. It ignores errors, because the caller reports the one that has caused the rollback.
+fn roll_back(backup: Backup) {
+    let _ = match backup.copy {
+        Some(copy) => persist(copy, &backup.path),
+        None => remove_file(&backup.path),
+    };
+}
+
+/// Writes the directories into a temporary one, and then renames each into `root`.
+fn create_dirs(root: &Path, new_dirs: &[NewDir]) -> Result<(), Failure> {
+    let temp = Builder::new()
+        .prefix(".init-")
+        .tempdir_in(root)
+        .map_err(|error| named(root, error))?;
+    let staged_path = |dir: &NewDir| temp.path().join(&dir.name);
+    let final_path = |dir: &NewDir| root.join(&dir.name);
+    for dir in new_dirs {
+        write_dir(&staged_path(dir), dir).map_err(|error| named(&final_path(dir), error))?;
+    }
+    for (index, dir) in new_dirs.iter().enumerate() {
+        // This overwrites nothing: a rename fails if its target is a file, or a directory with files.
+        if let Err(error) = rename(staged_path(dir), final_path(dir)) {
+            for renamed in &new_dirs[..index] {
+                let _ = rename(final_path(renamed), staged_path(renamed));
             }
-            return Err(named(&path, error));
+            return Err(named(&final_path(dir), error));
         }
     }
-    for directory in directories {
-        for (name, ..) in directory.files.iter().filter(|it| it.1 == SECRET) {
-            crate::nsctl::platform::warn_if_open(&out.join(&directory.name).join(name));
+    for dir in new_dirs {
+        for file in dir.files.iter().filter(|file| file.mode == SECRET_MODE) {
+            warn_if_open(&final_path(dir).join(file.name));
         }
     }
     Ok(())
 }
 
-fn write(path: &Path, directory: &Directory) -> io::Result<()> {
+fn write_dir(path: &Path, dir: &NewDir) -> io::Result<()> {
     create_private_dir(&mut DirBuilder::new(), path)?;
-    for (name, mode, content) in &directory.files {
+    for new in &dir.files {
         let mut options = File::options();
         options.write(true).create_new(true);
-        let mut file = open_with_mode(&mut options, &path.join(name), *mode)?;
-        file.write_all(content)?;
+        let mut file = open_with_mode(&mut options, &path.join(new.name), new.mode)?;
+        file.write_all(&new.content)?;
         file.sync_all()?;
     }
     Ok(())
-}
-
-/// Refuses the options that name a server.
-pub(crate) fn check_offline(session: &Session) -> Result<(), Failure> {
-    if let Place::Pyro { host, port } = &session.place
-        && (host.is_some() || port.is_some())
-    {
-        return Err(invalid(
-            "-n, -p and -u have no effect here, because this command contacts no server",
-            "give each node as HOST:PORT",
-        ));
-    }
-    Ok(())
-}
-
-pub(crate) fn check_free(path: &Path, hint: &str) -> Result<(), Failure> {
-    match path.symlink_metadata() {
-        Ok(_) => Err(refused(format!("{} exists", path.display()), hint)),
-        // Writing reports other errors.
-        Err(_) => Ok(()),
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn directories(names: [&str; 2]) -> [Directory; 2] {
-        names.map(|name| Directory {
+    fn new_dirs(names: [&str; 2]) -> [NewDir; 2] {
+        names.map(|name| NewDir {
             name: name.to_owned(),
-            files: vec![("key", SECRET, b"new".to_vec())],
+            files: vec![NewFile::new("key", SECRET_MODE, "new")],
         })
     }
 
     #[test]
     fn a_failure_leaves_nothing_new_and_replaces_nothing() {
-        let out = tempfile::tempdir().unwrap();
-        let out = out.path();
-        let too_long = directories(["first", &"x".repeat(300)]);
-        assert!(write_all(&out.join("new/deeper"), &too_long).is_err());
-        assert_eq!(fs::read_dir(out).unwrap().count(), 0);
+        let root = tempfile::tempdir().unwrap();
+        let root = root.path();
+        let too_long = new_dirs(["first", &"x".repeat(300)]);
+        assert!(create_with_root(&root.join("new/deeper"), &too_long).is_err());
+        assert_eq!(fs::read_dir(root).unwrap().count(), 0);
 
-        fs::create_dir(out.join("second")).unwrap();
-        fs::write(out.join("second/key"), "old").unwrap();
-        assert!(write_all(out, &directories(["first", "second"])).is_err());
-        assert_eq!(fs::read_dir(out).unwrap().count(), 1);
-        assert_eq!(fs::read(out.join("second/key")).unwrap(), b"old");
+        fs::create_dir(root.join("second")).unwrap();
+        fs::write(root.join("second/key"), "old").unwrap();
+        assert!(create_with_root(root, &new_dirs(["first", "second"])).is_err());
+        assert_eq!(fs::read_dir(root).unwrap().count(), 1);
+        assert_eq!(fs::read(root.join("second/key")).unwrap(), b"old");
     }
 }

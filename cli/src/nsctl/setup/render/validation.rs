@@ -1,116 +1,165 @@
-//! Checks what a host is to get with the code of `hearthd`, as far as that needs no host.
+//! Validates rendered settings with the code of `hearthd`, as far as that is possible away from the host.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use hearth_cli::tls::{Identity, Roots, TlsError};
 use hearth_settings::Sources;
 
-use crate::nsctl::failure::Failure;
-use crate::nsctl::setup::execute::host_commands::{Target, file_name};
-use crate::nsctl::setup::render::contents::{ACCESS, CA, CLUSTER_KEY};
-use crate::nsctl::setup::render::settings::unwritable_log;
-use crate::nsctl::setup::spec::cluster_file::PLAN;
+use super::host_dir::HostDir;
+use crate::nsctl::failure::{Failure, failed};
 use crate::nsctl::setup::spec::document::Document;
-use crate::nsctl::setup::spec::host::{ADMIN, Node, failed};
+use crate::nsctl::setup::spec::files::{
+    ACCESS_TOML, ADMIN, CA_PEM, CLUSTER_KEY, CLUSTER_TOML, sibling_name,
+};
+use crate::nsctl::setup::spec::host::Host;
+use crate::nsctl::setup::spec::service_paths::unwritable_log;
 
-/// What was found in the settings of some hosts.
-#[derive(Default)]
-pub(crate) struct Checked {
-    mistakes: ByText,
-    warnings: ByText,
+/// The keys of `hearthd.toml` that configure TLS on one port.
+struct TlsKeys {
+    mode: &'static str,
+    certificate: &'static str,
+    private_key: &'static str,
+    ca: &'static str,
 }
 
-/// Texts, each with the hosts that it is about.
+const TLS_KEYS: [TlsKeys; 2] = [
+    TlsKeys {
+        mode: "tls",
+        certificate: "tls-cert",
+        private_key: "tls-key",
+        ca: "tls-client-ca",
+    },
+    TlsKeys {
+        mode: "peer-tls",
+        certificate: "peer-tls-cert",
+        private_key: "peer-tls-key",
+        ca: "peer-tls-ca",
+    },
+];
+
+/// Collects the errors and warnings about the settings of all hosts, so that one run reports them all.
 #[derive(Default)]
-struct ByText(Vec<(String, Vec<String>)>);
-
-impl ByText {
-    fn add(&mut self, node: &Node, text: String) {
-        match self.0.iter_mut().find(|(known, _)| *known == text) {
-            Some((_, hosts)) if hosts.contains(&node.name) => {}
-            Some((_, hosts)) => hosts.push(node.name.clone()),
-            None => self.0.push((text, vec![node.name.clone()])),
-        }
-    }
-
-    fn lines(self) -> Vec<String> {
-        let line = |(text, hosts): (String, Vec<String>)| format!("{}: {text}", hosts.join(", "));
-        self.0.into_iter().map(line).collect()
-    }
+pub(super) struct Validation {
+    errors: Messages,
+    warnings: Messages,
 }
 
-impl Checked {
-    /// Checks a node's `new` settings. It keeps the warnings of `hearthd` that the `old` ones do not cause.
-    pub(crate) fn add_settings(&mut self, target: &Target, old: Option<&Document>, new: &Document) {
-        if let Some(text) = unwritable_log(new, &[]).filter(|_| target.fits_package) {
-            self.warnings.add(&target.node, text);
+impl Validation {
+    /// Checks a host's settings. Of the warnings of `hearthd`, it keeps those that the host's `old` settings did not cause.
+    pub(super) fn check_settings(&mut self, dir: &HostDir, old: Option<&Document>) {
+        let host = &dir.host;
+        if dir.can_run_as_service()
+            && let Some(text) = unwritable_log(&dir.settings, &[])
+        {
+            self.warnings.add(host, text);
         }
-        let (node, old, new) = (&target.node, old.map(checked), checked(new));
+        let new = check_as_hearthd(&dir.settings);
         for (key, file) in new.named_files() {
-            if Path::new(file).is_relative() && !target.copies(file) {
+            let is_copied = |name| dir.node_files.iter().any(|copied| copied == name);
+            if Path::new(file).is_relative() && !sibling_name(file).is_some_and(is_copied) {
                 let text = format!(
                     "the steps do not copy {file} ({key}), which is not a file directly in the directory; the node needs it on its host"
                 );
-                self.warnings.add(node, text);
+                self.warnings.add(host, text);
             }
         }
-        new.mistakes
-            .into_iter()
-            .for_each(|it| self.mistakes.add(node, it));
-        let is_new = |it: &String| old.as_ref().is_some_and(|old| !old.notices.contains(it));
-        for notice in new.notices.into_iter().filter(is_new) {
-            self.warnings.add(node, notice);
+        for mistake in new.mistakes {
+            self.errors.add(host, mistake);
         }
-    }
-
-    /// Checks the files that a node's settings name in its directory. Others may be on its host alone.
-    pub(crate) fn add_files(&mut self, out: &Path, node: &Node, settings: &Document) {
-        let path = |key: &str| {
-            let name = file_name(settings.string(key)?)?;
-            // The directory is about to get these from the administrator's.
-            let is_shared = [ACCESS, CA, CLUSTER_KEY].contains(&name);
-            let dir = if is_shared { ADMIN } else { &node.name };
-            Some(out.join(dir).join(name)).filter(|it| it.is_file())
+        let Some(old) = old.map(check_as_hearthd) else {
+            return;
         };
-        for (mode, certificate, key, authorities) in [
-            ("tls", "tls-cert", "tls-key", "tls-client-ca"),
-            ("peer-tls", "peer-tls-cert", "peer-tls-key", "peer-tls-ca"),
-        ] {
-            if settings.string(mode) == Some("off") {
-                continue;
-            }
-            if let Some(Err(error)) = path(authorities).map(|it| Roots::read(&it)) {
-                self.mistakes.add(node, format!("{authorities}: {error}"));
-            }
-            let (Some(file), Some(key)) = (path(certificate), path(key)) else {
-                continue;
-            };
-            match Identity::read(&file, Some(&key), None) {
-                Ok(_) | Err(TlsError::NoPassword { .. }) => {}
-                Err(error) => self.mistakes.add(node, format!("{certificate}: {error}")),
+        for notice in new.notices {
+            if !old.notices.contains(&notice) {
+                self.warnings.add(host, notice);
             }
         }
     }
 
-    /// Returns the warnings.
-    ///
-    /// # Errors
-    /// [`Failure::Explained`] with every mistake.
-    pub(crate) fn finish(self) -> Result<Vec<String>, Failure> {
-        match self.mistakes.lines().join("\n  ") {
-            mistakes if mistakes.is_empty() => Ok(self.warnings.lines()),
-            mistakes => Err(failed(
-                format!("hearthd would not start with these settings:\n  {mistakes}"),
-                &format!(
-                    "correct them in {ADMIN}/{PLAN}, or in the host's own directory; nothing was written"
-                ),
-            )),
+    /// Checks the certificates and keys that a host's settings name in its directory. Others may exist only on the host.
+    pub(super) fn check_tls_files(&mut self, root: &Path, dir: &HostDir) {
+        for keys in TLS_KEYS {
+            if dir.settings.string(keys.mode) == Some("off") {
+                continue;
+            }
+            if let Some(ca) = local_file(root, dir, keys.ca)
+                && let Err(error) = Roots::read(&ca)
+            {
+                self.errors.add(&dir.host, format!("{}: {error}", keys.ca));
+            }
+            if let Some(certificate) = local_file(root, dir, keys.certificate)
+                && let Some(private_key) = local_file(root, dir, keys.private_key)
+                && let Err(error) = Identity::read(&certificate, Some(&private_key), None)
+                // The password of an encrypted key may exist only on the host.
+                && !matches!(error, TlsError::NoPassword { .. })
+            {
+                let text = format!("{}: {error}", keys.certificate);
+                self.errors.add(&dir.host, text);
+            }
         }
+    }
+
+    /// Returns the warnings, or fails with all errors.
+    pub(super) fn finish(&self) -> Result<Vec<String>, Failure> {
+        let errors = self.errors.lines();
+        if errors.is_empty() {
+            return Ok(self.warnings.lines());
+        }
+        Err(failed(
+            format!(
+                "hearthd would not start with these settings:\n  {}",
+                errors.join("\n  ")
+            ),
+            &format!(
+                "correct them in {ADMIN}/{CLUSTER_TOML}, or in the host's own directory; nothing was written"
+            ),
+        ))
     }
 }
 
-fn checked(settings: &Document) -> Sources {
+fn check_as_hearthd(settings: &Document) -> Sources {
     let mut sources = settings.sources();
     sources.check_without_host();
     sources
+}
+
+/// Returns the path of the file that a setting names, if the cluster's directory has it.
+fn local_file(root: &Path, dir: &HostDir, key: &str) -> Option<PathBuf> {
+    let name = sibling_name(dir.settings.string(key)?)?;
+    // Read a shared file from the administrator's directory, because the host's copy is about to be replaced by that.
+    let is_shared = [ACCESS_TOML, CA_PEM, CLUSTER_KEY].contains(&name);
+    let owner = if is_shared { ADMIN } else { &dir.host.name };
+    let path = root.join(owner).join(name);
+    path.is_file().then_some(path)
+}
+
+/// Messages about hosts. A text that is the same for several hosts is printed once, after all their names.
+#[derive(Default)]
+struct Messages {
+    all: Vec<Message>,
+}
+
+struct Message {
+    text: String,
+    host_names: Vec<String>,
+}
+
+impl Messages {
+    fn add(&mut self, host: &Host, text: String) {
+        let Some(known) = self.all.iter_mut().find(|known| known.text == text) else {
+            let host_names = vec![host.name.clone()];
+            self.all.push(Message { text, host_names });
+            return;
+        };
+        if !known.host_names.contains(&host.name) {
+            known.host_names.push(host.name.clone());
+        }
+    }
+
+    fn lines(&self) -> Vec<String> {
+        self.all
+            .iter()
+            .map(|message| format!("{}: {}", message.host_names.join(", "), message.text))
+            .collect()
+    }
 }

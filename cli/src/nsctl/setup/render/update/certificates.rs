@@ -1,56 +1,56 @@
-//! The part of `cluster update` that concerns the hosts' certificates.
+//! The changes of the hosts' certificates.
 
-use crate::nsctl::certificates::{self as certs, Made};
-use crate::nsctl::failure::Failure;
-use crate::nsctl::setup::render::contents::CERTIFICATE;
+use super::Renderer;
+use crate::nsctl::certificates::{Made, reissued};
+use crate::nsctl::failure::{Failure, failed};
 use crate::nsctl::setup::render::expiry;
-use crate::nsctl::setup::render::transaction::PUBLIC;
-use crate::nsctl::setup::render::update::Work;
-use crate::nsctl::setup::spec::host::{ADMIN, Node, failed};
+use crate::nsctl::setup::render::host_dir::Change;
+use crate::nsctl::setup::spec::files::{ADMIN, NODE_PEM, PUBLIC_MODE};
+use crate::nsctl::setup::spec::host::Host;
 
-impl Work<'_> {
-    /// Makes a host's certificate again if it `renews`, or if that lacks the floating address. Returns the new one.
-    pub(crate) fn update_certificate(
-        &mut self,
-        node: &Node,
-        renews: bool,
-    ) -> Result<Option<Made>, Failure> {
-        let (name, file) = (&node.name, self.out.join(&node.name).join(CERTIFICATE));
-        let address = self.plan.floating_of(node).map(|(address, _)| address);
-        if address.is_none() && !renews {
+impl Renderer<'_> {
+    /// Signs a host's certificate again if that was asked for, or if it does not cover the floating address. Returns the new one.
+    pub(super) fn update_certificate(&mut self, host: &Host) -> Result<Option<Made>, Failure> {
+        let renew = self.options.renew_certificates;
+        let address = self.spec.floating_address_of(host);
+        if address.is_none() && !renew {
             return Ok(None);
         }
-        match (certs::reissued(&file, &self.out.join(ADMIN), address, renews), address) {
-            (Ok(None), _) => Ok(None),
-            (Ok(Some(made)), _) => {
+        let name = &host.name;
+        let path = self.root.join(name).join(NODE_PEM);
+        match reissued(&path, &self.root.join(ADMIN), address, renew) {
+            Ok(None) => Ok(None),
+            Ok(Some(made)) => {
                 self.renewed_until = Some(made.not_after);
-                self.write(file, PUBLIC, made.certificate.clone());
+                self.draft.edit(path, PUBLIC_MODE, made.certificate.clone());
                 Ok(Some(made))
             }
-            (Err(Failure::Explained { reason, hint, .. }), _) if renews => Err(failed(
-                format!("{name}/{CERTIFICATE} cannot be renewed: {reason}"),
-                &expiry::of_authority(self.out, None).unwrap_or(format!(
+            Err(Failure::Explained { reason, hint, .. }) if renew => {
+                let hint = expiry::ca_warning(self.root, None).unwrap_or(format!(
                     "{hint}. Nothing was written; `nsctl certs renew FILE --dir DIR/{ADMIN}` renews a single certificate"
-                )),
-            )),
-            (Err(Failure::Explained { reason, .. }), Some(address)) => {
-                self.warn(format!("{name}/{CERTIFICATE} cannot be made to cover {address}, which TLS clients need: {reason}"));
+                ));
+                let reason = format!("{name}/{NODE_PEM} cannot be renewed: {reason}");
+                Err(failed(reason, &hint))
+            }
+            // Only warn, because the floating address works for clients without TLS. A site's own CA may have signed the certificate.
+            Err(Failure::Explained { reason, .. }) => {
+                if let Some(address) = address {
+                    self.warn(format!(
+                        "{name}/{NODE_PEM} cannot be made to cover {address}, which TLS clients need: {reason}"
+                    ));
+                }
                 Ok(None)
             }
-            (Err(other), _) => Err(other),
+            Err(other) => Err(other),
         }
     }
 
-    /// Refuses certificates that keep nodes apart, and warns of those that expire.
-    pub(crate) fn check_certificates(&mut self) -> Result<(), Failure> {
-        let hosts = self.rollout.hosts.iter();
-        let unrenewed = hosts.filter(|it| !it.changes.iter().any(|it| it == CERTIFICATE));
-        let ending = [
-            expiry::of_hosts(self.out, unrenewed.map(|it| &it.target.node)),
-            expiry::of_authority(self.out, self.renewed_until),
-        ];
-        self.rollout.warnings.extend(self.peers.finish()?);
-        self.rollout.warnings.extend(ending.into_iter().flatten());
-        Ok(())
+    /// Returns the warnings about certificates that expire soon, and that this run has not renewed.
+    pub(super) fn expiry_warnings(&self) -> Vec<String> {
+        let dirs = self.draft.dirs.iter();
+        let not_renewed = dirs.filter(|dir| !dir.changes.contains(&Change::File(NODE_PEM)));
+        let of_hosts = expiry::hosts_warning(self.root, not_renewed.map(|dir| &dir.host));
+        let of_ca = expiry::ca_warning(self.root, self.renewed_until);
+        of_hosts.into_iter().chain(of_ca).collect()
     }
 }

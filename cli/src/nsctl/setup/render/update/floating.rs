@@ -1,100 +1,115 @@
-//! The part of `cluster update` that concerns the floating address.
+//! The changes that concern the floating address: `keepalived.conf`, and the VRRP id in `cluster.toml`.
 
+use super::Renderer;
 use crate::nsctl::failure::Failure;
-use crate::nsctl::setup::plan::actions::Keepalived;
-use crate::nsctl::setup::render::keepalived;
-use crate::nsctl::setup::render::keepalived::KEEPALIVED;
-use crate::nsctl::setup::render::keepalived::edits::Written;
-use crate::nsctl::setup::render::transaction::PUBLIC;
-use crate::nsctl::setup::render::update::Work;
-use crate::nsctl::setup::spec::cluster_file::PLAN;
+use crate::nsctl::setup::render::keepalived::edits::ExistingConf;
+use crate::nsctl::setup::spec::cluster_dir::AddedKey;
 use crate::nsctl::setup::spec::document::Document;
-use crate::nsctl::setup::spec::host::Node;
+use crate::nsctl::setup::spec::files::{CLUSTER_TOML, KEEPALIVED_CONF, PUBLIC_MODE};
+use crate::nsctl::setup::spec::host::Host;
 
-/// The keys of `hearthd.toml` that `update` may change, and on which `keepalived.conf` depends.
-const KEYS: [&str; 4] = ["floating-address", "floating-interface", "host", "http"];
+/// The keys of `hearthd.toml` on which `keepalived.conf` depends.
+const CONF_KEYS: [&str; 4] = ["floating-address", "floating-interface", "host", "http"];
 
-impl Work<'_> {
-    /// Puts a VRRP id that a person gave the voters' files into the plan, and warns of keys for VRRP that have no effect.
-    pub(crate) fn update_vrrp(&mut self) -> Result<(), Failure> {
-        let plan = self.plan;
-        let has_keys = plan.vrrp_id.is_some() || !plan.vrrp_addresses().is_empty();
-        if has_keys && plan.floating_address.is_none() {
+impl Renderer<'_> {
+    /// Moves a VRRP id that a person has written into the voters' files to `cluster.toml`, and warns of unused keys for VRRP.
+    pub(super) fn adopt_edited_vrrp_id(&mut self) -> Result<(), Failure> {
+        let has_vrrp_keys = self.spec.vrrp_id.is_some() || !self.spec.vrrp_addresses().is_empty();
+        if has_vrrp_keys && self.spec.floating_address.is_none() {
             self.warn(format!(
-                "{PLAN}: vrrp-id and vrrp-address have no effect without floating-address"
+                "{CLUSTER_TOML}: vrrp-id and vrrp-address have no effect without floating-address"
             ));
         }
-        let Some((name, id)) = plan.edited_vrrp_ids.first() else {
+        let Some(edited) = self.keepalived.edited_ids.first() else {
             return Ok(());
         };
+        let file = format!("{}/{KEEPALIVED_CONF}", edited.host_name);
         if self.is_for_verify {
-            self.warn(format!("{name}/{KEEPALIVED} has an edited virtual_router_id, which `nsctl cluster update` moves to {PLAN}"));
+            self.warn(format!(
+                "{file} has an edited virtual_router_id, which `nsctl cluster update` moves to {CLUSTER_TOML}"
+            ));
             return Ok(());
         }
-        keepalived::check_ids(plan)?;
-        let why = format!("from {name}/{KEEPALIVED}");
-        self.add_to_plan("vrrp-id", i64::from(*id).into(), &why)
+        self.keepalived.check_edited_ids()?;
+        self.add_to_cluster_toml(&AddedKey {
+            key: "vrrp-id",
+            value: i64::from(edited.id).into(),
+            reason: format!("from {file}"),
+        })
     }
 
-    /// Brings a host's `keepalived.conf` in line with its new settings. Returns its name if it changes.
-    pub(crate) fn update_floating(
+    /// Brings a host's `keepalived.conf` in line with its `new` settings. Returns true if the file changes.
+    pub(super) fn update_keepalived_conf(
         &mut self,
-        node: &Node,
+        host: &Host,
         old: &Document,
         new: &Document,
-        found: &mut Keepalived,
-    ) -> Result<Option<&'static str>, Failure> {
-        if let Some(before) = old.string("floating-address")
-            && new.string("floating-address") != Some(before)
-            && !node.is_learner
+    ) -> Result<bool, Failure> {
+        if let Some(old_address) = old.string("floating-address")
+            && new.string("floating-address") != Some(old_address)
+            && !host.is_learner
         {
-            self.warn(format!("programs that use the floating address {before} fail until they look for the name server again"));
+            self.warn(format!(
+                "programs that use the floating address {old_address} fail until they look for the name server again"
+            ));
         }
-        let text = keepalived::text(self.plan, node, new, self.hosts.rank(node))?;
-        let Some(text) = text else {
-            if new.changed().contains(&"floating-address") {
-                *found = Keepalived::Astray;
-            }
-            return Ok(None);
+        let voter_index = self.hosts.voter_index(host);
+        let Some(text) = self.keepalived.render(host, new, voter_index)? else {
+            return Ok(false);
         };
-        let has_new_settings = new.changed().iter().any(|it| KEYS.contains(it));
-        let is_new = self.gives_way(node, &text, has_new_settings);
-        if is_new {
-            self.write(self.out.join(&node.name).join(KEEPALIVED), PUBLIC, text);
+        let has_new_settings = CONF_KEYS.iter().any(|key| new.has_changed(key));
+        if let Some(existing) = ExistingConf::read(self.root, host)
+            && self.keeps_conf(host, existing, &text, has_new_settings)
+        {
+            return Ok(false);
         }
-        if is_new || old.get("floating-address").is_none() {
-            *found = Keepalived::Off;
-        }
-        Ok(is_new.then_some(KEEPALIVED))
+        let path = self.root.join(&host.name).join(KEEPALIVED_CONF);
+        self.draft.edit(path, PUBLIC_MODE, text);
+        Ok(true)
     }
 
-    /// Returns true if a host's file is to be replaced by `text`. One with edits stays for as long as it fits the settings.
-    fn gives_way(&mut self, node: &Node, text: &str, has_new_settings: bool) -> bool {
-        let Some(before) = Written::read(self.out, node) else {
+    /// Decides whether a host keeps its `existing` file in place of `text`, and backs up edits that would otherwise be lost.
+    ///
+    /// An edited file stays for as long as it works with the host's settings and with the other voters.
+    fn keeps_conf(
+        &mut self,
+        host: &Host,
+        existing: ExistingConf,
+        text: &str,
+        has_new_settings: bool,
+    ) -> bool {
+        if existing.bytes == text.as_bytes() {
             return true;
-        };
-        if before.bytes == text.as_bytes() {
-            return false;
         }
-        let file = format!("{}/{KEEPALIVED}", node.name);
-        // Whoever moved the file away on `verify`'s advice would lose the id.
-        if self.is_for_verify && !self.plan.edited_vrrp_ids.is_empty() {
-            return has_new_settings;
+        // Let `verify` give no advice while the VRRP id is only in these files. Moving one away would lose the id.
+        if self.is_for_verify && !self.keepalived.edited_ids.is_empty() {
+            return !has_new_settings;
         }
-        let fits = !has_new_settings && before.follows(self.plan, node, text);
-        if !before.has_edits_beyond(text) {
-            let may_stay = fits && self.is_for_verify && before.is_earlier();
-            if may_stay {
-                self.warn(format!("{KEEPALIVED} is that of an earlier release. It works, but `nsctl cluster update` writes a better one"));
+        let unicast_lines = self.keepalived.unicast_lines(host);
+        let still_works = !has_new_settings && existing.has_same_vrrp(text, &unicast_lines);
+
+        if !existing.has_edits_missing_from(text) {
+            let is_accepted = still_works && self.is_for_verify && existing.is_of_release_0_5();
+            if is_accepted {
+                self.warn(format!(
+                    "{KEEPALIVED_CONF} is that of an earlier release. It works, but `nsctl cluster update` writes a better one"
+                ));
             }
-            return !may_stay;
+            return is_accepted;
         }
-        if fits {
-            self.warn(format!("{file} was edited, and stays as it is. To get the file that this release writes, move it away and run `nsctl cluster update`"));
+
+        let file = format!("{}/{KEEPALIVED_CONF}", host.name);
+        if still_works {
+            self.warn(format!(
+                "{file} was edited, and stays as it is. To get the file that this release writes, move it away and run `nsctl cluster update`"
+            ));
         } else {
-            self.warn(format!("{file} was edited, and is kept as {file}.old; repeat your edits, but set the id with vrrp-id in {PLAN}"));
-            self.write(self.out.join(format!("{file}.old")), PUBLIC, before.bytes);
+            self.warn(format!(
+                "{file} was edited, and is kept as {file}.old; repeat your edits, but set the id with vrrp-id in {CLUSTER_TOML}"
+            ));
+            let backup = self.root.join(format!("{file}.old"));
+            self.draft.edit(backup, PUBLIC_MODE, existing.bytes);
         }
-        !fits
+        still_works
     }
 }

@@ -1,0 +1,277 @@
+//! The output of `cluster verify`: how each host differs, the cluster's health status, and the steps that remain.
+
+use std::time::Duration;
+
+use hearth_admin::findings::{Finding, Kind};
+use hearth_cli::{ClusterStatus, Health};
+use serde_json::{Value as Json, json};
+
+use super::manual_steps::{ManualStep, ManualSteps};
+use super::update_report::UpdateReport;
+use crate::nsctl::exit_code::EXIT_CONFLICT;
+use crate::nsctl::failure::Failure;
+use crate::nsctl::health_status::{self, PROBE_TIMEOUT, findings, is_ready, key, line};
+use crate::nsctl::outcome::Outcome;
+use crate::nsctl::setup::observe::founder::has_outgrown_founder;
+use crate::nsctl::setup::observe::members::{MemberComparison, Problems};
+use crate::nsctl::setup::observe::record::PULL_HINT;
+use crate::nsctl::setup::plan::actions::Plan;
+use crate::nsctl::setup::render::update::Draft;
+use crate::nsctl::setup::shell::cluster_command;
+use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
+use crate::nsctl::setup::spec::files::ADMIN;
+
+/// The time within which a node notices a file that was just copied.
+pub(crate) const RELOAD_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// The longest wait for probes, and for members that are not ready.
+pub(crate) const VERIFY_TIMEOUT: Duration = PROBE_TIMEOUT.saturating_mul(2);
+
+/// The result of one comparison of all hosts.
+#[derive(Default)]
+pub(crate) struct VerifyReport {
+    hosts: Vec<Problems>,
+    pub(crate) warnings: Vec<String>,
+    /// The sentence that says that this copy of the directory is behind the hosts. Its steps would then undo somebody's change.
+    pub(crate) behind: Option<String>,
+    steps: ManualSteps,
+    /// The health status of the node that was asked.
+    health: Option<Health>,
+    findings: Vec<Finding>,
+    /// True if a problem may go away by itself: a node may not have noticed a copied file yet, or may be starting.
+    may_be_transient: bool,
+    /// True if a member is not ready, as during an election or after a stall of its host.
+    is_unsettled: bool,
+    /// The exit code of the error, if no node could be asked.
+    failure_code: Option<u8>,
+}
+
+impl VerifyReport {
+    /// Returns a report if the directories are not what `cluster update` would write. `draft` has what it would change.
+    pub(crate) fn of_outdated_directories(draft: &Draft) -> Option<Self> {
+        let mut report = Self::default();
+        for dir in &draft.dirs {
+            if dir.is_new {
+                report.add_problem(&dir.host.name, "has no directory yet".to_owned());
+            } else if !dir.changes.is_empty() {
+                report.add_problem(&dir.host.name, out_of_date(&dir.changes));
+            }
+        }
+        if !draft.admin_changes.is_empty() {
+            report.add_problem(ADMIN, out_of_date(&draft.admin_changes));
+        }
+        if report.hosts.is_empty() {
+            return None;
+        }
+        let update = ManualStep::new(
+            "Write the directories, and follow the steps that this prints:",
+            cluster_command("update", &draft.root),
+        );
+        report.steps = ManualSteps {
+            offer: UpdateReport::new(draft).steps().offer,
+            steps: vec![update],
+        };
+        Some(report)
+    }
+
+    /// Returns the report if no node has told the status of the cluster.
+    pub(crate) fn of_failure(cluster: &ClusterDir, failure: &Failure) -> Self {
+        let mut report = Self {
+            may_be_transient: true,
+            failure_code: Some(failure.exit_code()),
+            ..Self::default()
+        };
+        for host in &cluster.hosts.all {
+            report.add_problem(&host.name, "could not be asked".to_owned());
+        }
+        let line = failure.line();
+        let reason = line.strip_prefix("Error: ").unwrap_or(&line);
+        let hint = failure.hint();
+        report.warnings = vec![
+            format!("no voter answers the administrator: {reason}; {hint}"),
+            "after a change of client TLS or of the HMAC key, a node answers only once it has its files and was restarted"
+                .to_owned(),
+        ];
+        report
+    }
+
+    /// Returns the report about the running members in `status`.
+    pub(crate) fn of_members(cluster: &ClusterDir, status: &ClusterStatus, health: Health) -> Self {
+        let root = &cluster.root;
+        // Starting keepalived while another machine has the floating address would take it from a server that programs use.
+        let is_address_taken = key(&health, "address_taken") == Some(true);
+        let comparison = MemberComparison::new(cluster, status, is_address_taken);
+        let plan = Plan::new(comparison.states, is_address_taken);
+
+        let mut warnings = Vec::new();
+        if has_outgrown_founder(cluster, status) {
+            let update = cluster_command("update", root);
+            warnings.push(format!(
+                "the founder would form a second cluster if it lost its data; run `{update}`"
+            ));
+        }
+        warnings.extend(comparison.warnings);
+        let mut members = status.members.iter();
+        if plan.restarts_a_voter() && members.any(|member| member.voter && !member.reachable) {
+            let warning = "first start the voters that do not answer: until then, each restart may leave the cluster without a majority";
+            warnings.push(warning.to_owned());
+        }
+
+        let mut steps = ManualSteps::new(root, &comparison.dirs, &plan);
+        steps.steps.push(ManualStep::verify(root));
+        let findings = findings(&health);
+        Self {
+            hosts: comparison.problems,
+            warnings,
+            steps,
+            may_be_transient: comparison.may_be_transient,
+            is_unsettled: is_unsettled(status, &findings),
+            health: Some(health),
+            findings,
+            ..Self::default()
+        }
+    }
+
+    /// Returns for how long after its start `verify` should compare again, because this report may still improve.
+    pub(crate) fn retry_timeout(&self) -> Duration {
+        if self.is_verified() {
+            return if self.is_unsettled {
+                VERIFY_TIMEOUT
+            } else {
+                Duration::ZERO
+            };
+        }
+        if self.findings.iter().any(Finding::is_failed_probe) {
+            // The fault may just have been repaired, and not probed again yet.
+            RELOAD_TIMEOUT
+        } else if self.findings.iter().any(Finding::is_pending) {
+            VERIFY_TIMEOUT
+        } else if self.may_be_transient {
+            RELOAD_TIMEOUT
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    pub(crate) fn outcome(mut self) -> Outcome {
+        if let Some(behind) = &self.behind {
+            self.warnings.push(format!("{behind}; {PULL_HINT}"));
+        }
+        let exit_code = if self.is_verified() {
+            0
+        } else {
+            self.failure_code.unwrap_or(EXIT_CONFLICT)
+        };
+        Outcome::Report {
+            lines: self.lines(),
+            json: self.json(),
+            exit_code,
+        }
+    }
+
+    fn add_problem(&mut self, name: &str, text: String) {
+        self.hosts.push(Problems {
+            name: name.to_owned(),
+            texts: vec![text],
+        });
+    }
+
+    /// Returns true if no host differs, and all probes have passed. Other alarms do not count, such as a certificate that expires soon.
+    fn is_verified(&self) -> bool {
+        let has_not_passed = |finding: &Finding| finding.is_failed_probe() || finding.is_pending();
+        let hosts_match = self.hosts.iter().all(|host| host.texts.is_empty());
+        hosts_match && !self.findings.iter().any(has_not_passed)
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for Problems { name, texts } in &self.hosts {
+            if texts.is_empty() {
+                lines.push(format!("{name}: up to date"));
+            } else {
+                lines.push(format!("{name}: {}", texts.join("; ")));
+            }
+        }
+        for warning in &self.warnings {
+            lines.push(format!("warning: {warning}"));
+        }
+        lines.extend(self.health_lines());
+        if !self.is_verified() && self.behind.is_none() {
+            lines.extend(self.steps.lines());
+        }
+        lines
+    }
+
+    fn health_lines(&self) -> Vec<String> {
+        let Some(health) = &self.health else {
+            return Vec::new();
+        };
+        let mut lines = vec![String::new(), health_status::headline(health)];
+        for finding in findings(health) {
+            let prefix = if finding.is_alarm() {
+                "alarm: "
+            } else {
+                "reason: "
+            };
+            lines.push(line(&finding, prefix));
+        }
+        lines
+    }
+
+    fn json(&self) -> Json {
+        let mut nodes = Vec::new();
+        for Problems { name, texts } in &self.hosts {
+            nodes.push(json!({"host": name, "verified": texts.is_empty(), "problems": texts}));
+        }
+        json!({
+            "verified": self.is_verified(),
+            "nodes": nodes,
+            "warnings": self.warnings,
+            "health": self.health,
+        })
+    }
+}
+
+fn out_of_date(changes: &[impl ToString]) -> String {
+    let changes: Vec<String> = changes.iter().map(ToString::to_string).collect();
+    format!("its directory is out of date: {}", changes.join(", "))
+}
+
+/// Returns true if a member is not ready, or was not when the health status was computed.
+fn is_unsettled(status: &ClusterStatus, findings: &[Finding]) -> bool {
+    // Do not wait for a learner that does not answer, because it may be switched off.
+    let members = status.members.iter();
+    let mut awaited = members.filter(|member| member.reachable || member.voter);
+    let means_not_ready = |finding: &Finding| {
+        finding.kind == Kind::NotReady || finding.is_error() && !finding.is_alarm()
+    };
+    !awaited.all(is_ready) || findings.iter().any(means_not_ready)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bad_health_status_lists_each_reason_once() {
+        let cases: [(&str, &[&str], &[&str]); 4] = [
+            ("no leader", &[], &["reason: no leader"]),
+            ("full; act", &["full; act"], &["alarm: full; act"]),
+            ("late", &["a note"], &["reason: late", "alarm: a note"]),
+            (
+                "late; gone; full; old",
+                &["full", "old"],
+                &["reason: late; gone", "alarm: full", "alarm: old"],
+            ),
+        ];
+        for (reason, alarms, lines) in cases {
+            let health = json!({"healthy": false, "reason": reason, "alarms": alarms});
+            let report = VerifyReport {
+                health: serde_json::from_value(health).ok(),
+                ..VerifyReport::default()
+            };
+            let expected = [&["", "not healthy"], lines].concat();
+            assert_eq!(report.health_lines(), expected);
+        }
+    }
+}
