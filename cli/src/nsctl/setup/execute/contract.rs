@@ -6,7 +6,7 @@
 //! 3. The playbook carries the plan out, and sends the other kinds of [`Request`] on the way.
 //!
 //! Each `nsctl` writes the playbook that calls it, so these are no stored formats, and may change in any release. A key that
-//! `nsctl` does not know is an error.
+//! `nsctl` does not know is an error. `contract_test.rs` compares the keys here with those in the playbook.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -8,6 +8,8 @@
 
 pub(crate) mod ansible;
 pub(crate) mod contract;
+#[cfg(test)]
+mod contract_test;
 mod host_commands;
 pub(crate) mod init_steps;
 pub(crate) mod inventory;
