@@ -685,3 +685,48 @@ fn init_ends_with_the_next_command() {
         "{told}"
     );
 }
+
+#[test]
+fn all_nodes_but_local_learners_can_listen_at_all_addresses_and_go_back() {
+    let out = Out::lab();
+    out.json(&["--add", "pc", "--learner", "--local"]);
+    out.update(&[]).done();
+    let before = out.read("a/hearthd.toml");
+    let table = "[settings]\nhost = '0.0.0.0'\n";
+    fs::write(out.path(PLAN), out.read(PLAN) + table).unwrap();
+    assert_eq!(out.applied(), "restart restart restart nothing");
+    out.json(&["--add", "d"]);
+    out.json(&["--add", "laptop", "--learner", "--local"]);
+    out.update(&[]).done();
+    let hosts = ["a", "d", "pc", "laptop"];
+    let listens_at = || hosts.map(|host| out.toml(&format!("{host}/hearthd.toml"))["host"].clone());
+    assert_eq!(
+        listens_at(),
+        ["0.0.0.0", "0.0.0.0", "localhost", "localhost"]
+    );
+
+    out.edit(PLAN, table, "");
+    out.update(&[]).done();
+    assert_eq!(listens_at(), ["a", "d", "localhost", "localhost"]);
+    assert_eq!(out.read("a/hearthd.toml"), before);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_key_that_all_hosts_cannot_share_is_refused_with_a_place_that_takes_it() {
+    let out = Out::lab();
+    let plan = out.read(PLAN);
+    for (line, way_out) in [
+        ("host = 'a'", "write \"0.0.0.0\" or \"::\""),
+        ("host = 7", "write \"0.0.0.0\" or \"::\""),
+        ("reads = 'stale'", "it belongs at the top of this file\n"),
+        ("tls = 'off'", "set client-tls at the top"),
+        ("port = 9190", "in the entry of each host"),
+        ("http = 9193", "set http-port in the entry"),
+        ("storage = 'memory'", "set data-dir at the top"),
+        ("join = ['a']", "follows from the entries"),
+    ] {
+        fs::write(out.path(PLAN), format!("{plan}[settings]\n{line}\n")).unwrap();
+        out.refuses(way_out);
+    }
+}

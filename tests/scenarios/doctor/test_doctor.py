@@ -295,10 +295,12 @@ def test_a_machine_in_a_second_network_is_led_to_a_server_on_all_addresses(lab):
     lab.run("bench", "nft delete table inet f")
     # The setting that the advice names serves this machine.
     lab.stop(lab.nodes, *VOTERS)
-    for host in VOTERS:
-        edit(f"homes/{host}/{host}/hearthd.toml", f'host = "{host}"', 'host = "0.0.0.0"')
+    edit("lab/admin/cluster.toml", "[settings]", '[settings]\nhost = "0.0.0.0"')
+    lab.update()
     lab.start()
     lab.retry("bench", "nsctl doctor && nsctl -n 192.168.5.1 doctor")
+    assert lab.python("bench", "import Pyro5.api; print(Pyro5.api.locate_ns()._pyroUri.host)").startswith("192.168.5.")
+    lab.retry("", "nsctl cluster verify lab")
 
 
 @pytest.mark.slow

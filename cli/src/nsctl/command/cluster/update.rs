@@ -35,7 +35,8 @@ DIR/admin/cluster.toml:
                              in the entry of one host, the key is interface
   vrrp-id = 7                keepalived's virtual_router_id, 1 to 255;
                              by default it follows from the address
-  [settings]                 any other lines for each hearthd.toml, such as autoclean = 30
+  [settings]                 any other lines for each hearthd.toml, such as autoclean = 30;
+                             with host = "0.0.0.0", nodes serve all networks of their machines
   [[voter]]                  or [[learner]]; [[founder]] is a voter that `cluster init` has listed
   host = "delta"             optionally with port, peer-port and http-port
   vrrp-address = "10.1.0.7"  for each voter, where the network drops multicast:

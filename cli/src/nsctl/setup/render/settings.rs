@@ -58,7 +58,7 @@ pub(super) fn create(
         learner = line_if(host.is_learner, "learner = true\n"),
     );
     let mut settings = Document::parse(&text)?;
-    set_choices(&mut settings, spec, spec.reads);
+    set_choices(&mut settings, spec, host, spec.reads);
     set_floating_address(&mut settings, spec, host);
     Ok(settings)
 }
@@ -71,7 +71,7 @@ pub(super) fn update(
     host: &Host,
     rejoin: bool,
 ) {
-    set_choices(settings, spec, host.reads);
+    set_choices(settings, spec, host, host.reads);
     set_floating_address(settings, spec, host);
     set_ports(settings, host);
     if host.is_learner {
@@ -153,8 +153,8 @@ fn base_dir(spec: &ClusterSpec) -> &Path {
 }
 
 /// Sets what `cluster.toml` chooses for all hosts, apart from the floating address.
-fn set_choices(settings: &mut Document, spec: &ClusterSpec, reads: Option<Reads>) {
-    set_shared_settings(settings, spec);
+fn set_choices(settings: &mut Document, spec: &ClusterSpec, host: &Host, reads: Option<Reads>) {
+    set_shared_settings(settings, spec, host);
     if let Some(check) = spec.health_check {
         settings.set("health-check", check.to_string());
     }
@@ -169,15 +169,27 @@ fn set_choices(settings: &mut Document, spec: &ClusterSpec, reads: Option<Reads>
 }
 
 /// Copies the lines of `[settings]`, and removes those that the table no longer has.
-fn set_shared_settings(settings: &mut Document, spec: &ClusterSpec) {
+fn set_shared_settings(settings: &mut Document, spec: &ClusterSpec, host: &Host) {
+    let mut shared = spec.settings.clone();
+    // A local learner keeps listening only at localhost, so that no other machine comes to depend on it.
+    if host.is_local_learner {
+        shared.remove("host");
+    }
     for key in settings.marked(SHARED_MARK) {
-        if !spec.settings.contains_key(&key) {
+        if shared.contains_key(&key) {
+            continue;
+        }
+        if key == "host" {
+            // Go back to the host's own name. Without the line, the node would listen only at localhost.
+            settings.set("host", host.client_hostname());
+            settings.unmark("host", SHARED_MARK);
+        } else {
             settings.remove(&key);
         }
     }
-    for (key, value) in &spec.settings {
-        settings.set(key, value.clone());
-        settings.mark(key, SHARED_MARK);
+    for (key, value) in shared {
+        settings.set(&key, value);
+        settings.mark(&key, SHARED_MARK);
     }
 }
 

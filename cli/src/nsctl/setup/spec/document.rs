@@ -150,6 +150,14 @@ impl Document {
         }
     }
 
+    /// Takes `mark` off a key's line, and keeps any other comment there.
+    pub(crate) fn unmark(&mut self, key: &str, mark: &str) {
+        if let Some(value) = self.lines.get_mut(key).and_then(Item::as_value_mut) {
+            let rest = comment_after(value).replace(mark, "");
+            value.decor_mut().set_suffix(rest.trim_end());
+        }
+    }
+
     /// Returns the keys whose lines have `mark`.
     pub(crate) fn marked(&self, mark: &str) -> Vec<String> {
         let mut keys = Vec::new();
