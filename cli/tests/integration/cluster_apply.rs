@@ -309,3 +309,20 @@ fn a_stored_record_is_understood_also_after_a_merge() {
         "2020-01-01T00:00:00Z root@neptune 0000000000000000"
     ));
 }
+
+#[test]
+fn founders_that_join_a_restored_node_get_no_warning_about_a_cluster_that_never_ran() {
+    let out = lab();
+    let spec = out
+        .read("admin/cluster.toml")
+        .replace("[[founder]]", "[[voter]]");
+    fs::write(out.path("admin/cluster.toml"), spec).unwrap();
+    assert!(
+        out.update(&["--dry-run"])
+            .done()
+            .contains("never been started")
+    );
+    let key = hearth_text::hex(&Sha256::digest(out.read("admin/cluster.key").trim()));
+    let told = plan(&out, &json!({"has_data": true, "keys": [key]})).done();
+    assert!(!told.contains("never been started"), "{told}");
+}

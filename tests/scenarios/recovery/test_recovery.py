@@ -23,8 +23,11 @@ def follow(lab, blocks, way=None):
     page = Page(lab)
     page.command(PATIENT_NSCTL, [])
     for command, shown, host in sum(blocks, []):
-        if way != "by_hand" or not command.startswith("nsctl cluster apply lab --rejoin"):
-            page.command(command, shown, host)
+        if way != "by_hand" or not command.startswith("nsctl cluster apply lab"):
+            # Root's shell is not in the directory of the login to which the files were copied.
+            page.command(f"(cd / && {command})" if command.startswith("hearthd restore") else command, shown, host)
+            continue
+        if command.endswith("--dry-run"):
             continue
         if lab.run("alpha", "systemctl is-active hearthd", None) == "active\n":
             lab.nsctl("--yes cluster remove gamma")
@@ -72,10 +75,14 @@ def exports(lab, hosts=VOTERS):
     return [lab.run("", f"nsctl -n {host} export 2> /dev/null") for host in hosts]
 
 
+def give_to_alpha(lab, snapshot):
+    lab.run("", f"scp {snapshot} alpha: && ssh alpha sudo cp {snapshot} /root/names.snap")
+
+
 def change_after_a_backup(lab):
     """Saves a backup of a new cluster, and then changes its names in each way. Returns the exports of both states."""
     found(lab)
-    lab.nsctl("snapshot save names.snap && scp names.snap alpha:")
+    lab.nsctl("snapshot save names.snap")
     backup = exports(lab, ["alpha"])
     for change in "register newer PYRO:o@beta:6", "setmeta name.1 c", "register --replace name.2 PYRO:o@beta:7":
         lab.run("", f"nsctl -n beta {change}")
@@ -85,6 +92,11 @@ def change_after_a_backup(lab):
 
 def test_every_section_with_commands_is_run_here():
     assert set(re.findall(r'SECTIONS\["(.*?)"\]', Path(__file__).read_text())) == set(SECTIONS)
+
+
+def test_a_restore_looks_at_the_hosts_before_it_stops_them():
+    commands = [command for command, _, _ in sum(SECTIONS["Return a cluster to a backup"], [])]
+    assert commands.index("nsctl cluster apply lab --dry-run") < commands.index("systemctl stop hearthd")
 
 
 @both_ways
@@ -154,7 +166,7 @@ def test_a_return_to_the_wrong_backup_is_taken_back(lab, way):
     blocks = SECTIONS["Return a cluster to a backup"]
     follow(lab, blocks, way)
     healthy(lab)
-    lab.run("", "scp before.snap alpha:names.snap")
+    give_to_alpha(lab, "before.snap")
     follow(lab, blocks[1:], way)
     healthy(lab)
     assert exports(lab) == [changed] * 3
@@ -163,7 +175,8 @@ def test_a_return_to_the_wrong_backup_is_taken_back(lab, way):
 @both_ways
 def test_everything_is_lost(lab, way):
     found(lab)
-    lab.nsctl("snapshot save names.snap && scp names.snap alpha:")
+    lab.nsctl("snapshot save names.snap")
+    give_to_alpha(lab, "names.snap")
     crash(lab, *VOTERS, then=f"rm -r {NAMES}" if way == "by_hand" else "rm -r /var/lib/hearth")
     _, _, restore = SECTIONS["Return a cluster to a backup"]
     follow(lab, [restore], way)
@@ -188,7 +201,7 @@ def test_a_single_nodes_directory_is_damaged(lab):
     Path("homes/alpha/hearthd.toml").write_text(f'host = "0.0.0.0"\nstorage = "rocksdb:{NAMES}"\n')
     lab.run("alpha", "install -m 644 hearthd.toml /etc/hearth && systemctl start hearthd")
     register(lab, [1, 2, 3])
-    lab.run("alpha", "nsctl -n localhost snapshot save names.snap")
+    lab.run("alpha", "nsctl -n localhost snapshot save /root/names.snap")
     register(lab, [4, 5])
     damage(lab, "alpha")
     follow(lab, SECTIONS["A single node's directory is damaged"])

@@ -16,7 +16,7 @@ use crate::nsctl::setup::execute::{inventory, members};
 use crate::nsctl::setup::observe::founder::is_founder_outgrown;
 use crate::nsctl::setup::observe::lock::{check_not_locked, lock_holder};
 use crate::nsctl::setup::observe::record::Record;
-use crate::nsctl::setup::observe::survey::Survey;
+use crate::nsctl::setup::observe::survey::{Survey, cluster_exists};
 use crate::nsctl::setup::observe::views::{AdminClient, Views};
 use crate::nsctl::setup::plan::apply::ApplyPlan;
 use crate::nsctl::setup::plan::consent::Question;
@@ -111,7 +111,9 @@ fn check_inventory(root: &Path, options: RenderOptions, is_dry: bool) -> Result<
 fn read_cluster(root: &Path, request: &PlanRequest, views: &Views) -> Result<ClusterDir, Failure> {
     let facts_of = |host: &Host| request.visits.get(&host.name)?.facts().ok();
     let mut cluster = ClusterDir::read(root)?;
-    check_not_locked(cluster.hosts.all.iter().filter_map(facts_of), views)?;
+    let all_facts: Vec<_> = cluster.hosts.all.iter().filter_map(facts_of).collect();
+    check_not_locked(&all_facts, views)?;
+    cluster.is_known_to_exist = cluster_exists(views, all_facts.iter());
     // A host that was not inspected keeps its paths, because its node may still run by hand with its data there.
     cluster.use_service_paths(|host| facts_of(host).is_some());
     cluster.detect_interface(|host| facts_of(host).unwrap_or_default().subnet_interfaces);

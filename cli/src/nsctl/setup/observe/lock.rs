@@ -36,10 +36,7 @@ pub(crate) fn lock_holder() -> String {
 }
 
 /// Fails while another run holds the lock of any host. For the hosts that `--limit` leaves out, it relies on their nodes' reports.
-pub(crate) fn check_not_locked(
-    hosts: impl Iterator<Item = HostFacts>,
-    views: &Views,
-) -> Result<(), Failure> {
+pub(crate) fn check_not_locked(hosts: &[HostFacts], views: &Views) -> Result<(), Failure> {
     let mut locks = Vec::new();
     for facts in hosts {
         let lock = ForeignLock::parse(facts.lock.as_ref(), facts.last_run.as_ref());

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use hearth_cli::MemberStatus;
 
+use super::facts::HostFacts;
 use super::inspection::{Inspection, membership, off_or_misconfigured};
 use super::record::{Record, last_run};
 use super::state::{HostState, Process};
@@ -135,12 +136,6 @@ impl<'a> Survey<'a> {
         matches!(self.address_use, AddressUse::Taken { .. })
     }
 
-    /// Returns true if the cluster has been formed: a voter answers, or a host has data.
-    pub(crate) fn cluster_exists(&self) -> bool {
-        let has_data = |inspection: &Inspection<'_>| inspection.facts.has_data;
-        !self.views.all.is_empty() || self.inspections.iter().any(has_data)
-    }
-
     /// Returns the inspections of the voters.
     pub(crate) fn voters(&self) -> impl Iterator<Item = &Inspection<'a>> {
         let inspections = self.inspections.iter();
@@ -249,4 +244,12 @@ impl<'a> Survey<'a> {
             .filter_map(|inspection| inspection.facts.last_run.clone());
         on_hosts.chain(self.views.members().filter_map(last_run))
     }
+}
+
+/// Returns true if the cluster has been formed: a voter answers, or a host has data.
+pub(crate) fn cluster_exists<'a>(
+    views: &Views,
+    mut hosts: impl Iterator<Item = &'a HostFacts>,
+) -> bool {
+    !views.all.is_empty() || hosts.any(|facts| facts.has_data)
 }

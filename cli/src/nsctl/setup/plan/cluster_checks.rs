@@ -4,7 +4,9 @@ use super::actions::{Action, Plan};
 use super::host_checks;
 use crate::nsctl::setup::observe::comparison::has_external_hmac_key;
 use crate::nsctl::setup::observe::inspection::Inspection;
-use crate::nsctl::setup::observe::survey::{AddressUse, SkipReason, Skipped, Survey};
+use crate::nsctl::setup::observe::survey::{
+    AddressUse, SkipReason, Skipped, Survey, cluster_exists,
+};
 use crate::nsctl::setup::render::host_dir::HostDir;
 use crate::nsctl::setup::render::update::Draft;
 use crate::nsctl::setup::shell::cluster_command;
@@ -197,7 +199,8 @@ fn would_form_second_cluster(
     };
     let founders = inspection.dir.settings.founders();
     let would_form = !founders.is_empty() && founders.iter().all(has_no_data);
-    (would_form && survey.cluster_exists()).then(|| {
+    let exists = cluster_exists(survey.views, all().map(|other| &other.facts));
+    (would_form && exists).then(|| {
         format!(
             "it has no data, and would form a second cluster beside that of the other nodes. If its disk is only not mounted, mount \
              it. If the data is lost, start the other voters, and run `{apply} --rejoin`. If the cluster has never served, empty the \

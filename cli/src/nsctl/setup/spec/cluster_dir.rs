@@ -17,6 +17,8 @@ pub(crate) struct ClusterDir {
     pub(crate) shared: SharedFiles,
     /// The keys that such adjustments have set in `spec`, and that `cluster.toml` must get too.
     pub(crate) added_keys: Vec<AddedKey>,
+    /// True if a node or a host has shown that the cluster has been formed. The files alone cannot tell.
+    pub(crate) is_known_to_exist: bool,
 }
 
 /// A key that `nsctl` adds at the top of `cluster.toml`.
@@ -38,6 +40,7 @@ impl ClusterDir {
             hosts,
             shared,
             added_keys: Vec::new(),
+            is_known_to_exist: false,
         })
     }
 
@@ -89,8 +92,9 @@ impl ClusterDir {
         founds_alone && self.hosts.voters().count() > 1
     }
 
-    /// Treats the founders as ordinary voters, so that they get settings that join the cluster instead of forming one.
+    /// Treats the founders of a running cluster as ordinary voters, so that they get settings that join it instead of forming one.
     pub(crate) fn demote_founders(&mut self) {
+        self.is_known_to_exist = true;
         for host in &mut self.hosts.all {
             host.is_founder = false;
         }

@@ -187,7 +187,7 @@ impl Renderer<'_> {
     /// Warns of changes of a node's place in the cluster that its settings alone do not bring about.
     fn warn_of_membership(&mut self, host: &Host, new: &Document) {
         let name = &host.name;
-        if new.has_changed("initial-cluster") {
+        if new.has_changed("initial-cluster") && !self.is_known_to_exist {
             self.warn(
                 "the founders now join a running cluster, and cannot form one. If it has never been started, run \
                  `nsctl cluster init` again, into a new directory",
