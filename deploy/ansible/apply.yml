@@ -123,6 +123,7 @@
                 agreed: "{{ hearth_agreed | default([]) + hearth_may_remove | default([]) }}"
                 "yes": "{{ hearth_yes | default(false) | bool }}"
                 report_file: "{{ hearth_report_file | default(omit) }}"
+                shown: "{{ hearth_shown | default(omit, true) }}"
                 rejoin: "{{ hearth_rejoin | default(false) | bool }}"
                 renew_certificates: "{{ hearth_renew_certificates | default(false) | bool }}"
           register: hearth_planned
@@ -134,6 +135,7 @@
         - name: Show the plan
           ansible.builtin.debug:
             msg: "{{ hearth_plan.lines }}"
+          when: hearth_plan.lines | length > 0
 
         - name: Give each host its turn
           ansible.builtin.add_host:

@@ -46,7 +46,8 @@ def test_an_older_copy_gives_no_right_back_without_a_yes(lab):
     assert "no host was changed" in lab.run("", rotation.replace(" lab ", " second "), 4)
     assert states(lab, ["alpha"]) == before
     lab.run("", WRITE, 6)
-    lab.run("", f"echo y | nsctl --timeout 300 cluster apply second && {WRITE}")
+    output = lab.run("", f"echo y | nsctl --timeout 300 cluster apply second && {WRITE}")
+    assert output.count("alpha: needs a copy of access.toml") == 1, output
     assert lab.run("alpha", "cat /etc/hearth/access.toml.*~") == Path("lab/admin/access.toml").read_text()
 
 
@@ -212,10 +213,10 @@ def test_a_founder_that_fails_its_check_is_said_to_stay_on(lab):
 @pytest.mark.full
 def test_an_edit_for_keepalived_is_asked_about_and_the_record_of_an_emptied_host_is_not(lab):
     nsctl(f"cluster init alpha --out lab {WITH_ADDRESS}")
-    assert "only keepalived can try VRRP" in apply()
+    assert "warning" not in apply()
     edit(PLAN, "client-tls", "vrrp-id = 7\nclient-tls")
     nsctl("cluster update lab")
-    assert "VRRP (IP" not in apply()
+    apply()
     lab.run("alpha", "echo '# urgent' >> /etc/keepalived/keepalived.conf")
     assert "alpha has its own keepalived.conf" in apply(code=4)
 

@@ -55,7 +55,9 @@ def test_a_machine_that_answers_only_arp_keeps_its_address(lab):
     lab.run("pc", f"ip address add {FLOATING}/24 dev eth0")
     lab.run("pc", "nft 'table inet shut { chain input { type filter hook input priority 0; policy drop; }; }'")
     nsctl(f"cluster init alpha --out lab {WITH_ADDRESS}")
-    assert "so keepalived is not started" in apply(code=4)
+    output = apply(code=4)
+    assert "First take the address from that machine" in output.splitlines()[-1]
+    assert "Start keepalived" not in output and "ssh " not in output and "alpha: up to date" in output
     assert lab.holders(["alpha"]) == []
     lab.run("pc", f"ip address delete {FLOATING}/24 dev eth0")
     assert "keepalived has its file" in apply()

@@ -26,7 +26,9 @@ def test_an_outdated_key_is_reported_once(lab):
     lab.init("", voters=["alpha"])
     lab.start(["alpha"])
     lab.run("", f"echo {'0123456789abcdef' * 4} | tee lab/*/cluster.key")
-    assert lab.run("", "nsctl cluster verify lab", 6).count("does not accept the given cluster key, which") == 1
+    output = lab.run("", "nsctl cluster verify lab", 6)
+    assert output.count("does not accept the given cluster key, which") == 1
+    assert "get the current copy" in output and "HMAC" not in output and "TLS" not in output
 
 
 def test_keys_in_an_open_git_repository_are_reported(lab):

@@ -93,7 +93,7 @@ impl Apply {
                 return Ok(stopped());
             }
         }
-        applier.verify().await
+        applier.verify(&result).await
     }
 }
 
@@ -128,6 +128,7 @@ impl<'a> Applier<'a> {
             render: RenderOptions::default(),
             yes: self.session.confirm() == Confirm::Assumed,
             agreed: Vec::new(),
+            shown: None,
             node_timeout: node_timeout(self.session),
             prints_to_stderr: self.session.format != Format::Text,
         }
@@ -153,6 +154,7 @@ impl<'a> Applier<'a> {
             if result.report.questions.is_empty() {
                 return Ok(result);
             }
+            options.shown = Some(result.report.lines_digest);
             for question in result.report.questions {
                 ask(self.session, &question)?;
                 options.agreed.push(question.key);
@@ -160,9 +162,10 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// Ends the command with `cluster verify`.
-    pub(super) async fn verify(&self) -> Result<Outcome, Failure> {
-        let outcome = verify(self.root, &admin_session(self.root)?).await?;
+    /// Ends the command with `cluster verify`, after the `last` run of the playbook.
+    pub(super) async fn verify(&self, last: &RunResult) -> Result<Outcome, Failure> {
+        let session = admin_session(self.root)?;
+        let outcome = verify(self.root, &session, &last.report.unfinished).await?;
         if outcome.exit_code() == 0 {
             // All nodes run the new settings, so `nsctl` no longer needs the old ones to reach them.
             let _ = fs::remove_file(self.root.join(ADMIN).join(OLD_NSCTL_TOML));

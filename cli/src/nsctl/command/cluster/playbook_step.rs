@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::nsctl::failure::{Failure, failed, refused};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::setup::execute::contract::{PlanReport, PlanRequest, PlanResponse, Request};
-use crate::nsctl::setup::execute::response::plan_response;
+use crate::nsctl::setup::execute::response::{plan_response, unfinished};
 use crate::nsctl::setup::execute::{inventory, members};
 use crate::nsctl::setup::observe::founder::is_founder_outgrown;
 use crate::nsctl::setup::observe::lock::{check_not_locked, lock_holder};
@@ -20,6 +20,7 @@ use crate::nsctl::setup::observe::survey::{Survey, cluster_exists};
 use crate::nsctl::setup::observe::views::{AdminClient, Views};
 use crate::nsctl::setup::plan::apply::ApplyPlan;
 use crate::nsctl::setup::plan::consent::Question;
+use crate::nsctl::setup::render::expected_files::digest;
 use crate::nsctl::setup::render::update::{Draft, RenderOptions};
 use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
 use crate::nsctl::setup::spec::host::Host;
@@ -79,7 +80,14 @@ async fn make_plan(root: &Path, request: &PlanRequest) -> Result<PlanResponse, F
 
     let mut questions = plan.questions();
     questions.retain(|question| !request.yes && !question.is_agreed(&request.agreed));
-    let report = PlanReport { questions };
+    let report = PlanReport {
+        questions,
+        lines_digest: digest(response.lines.join("\n").as_bytes()),
+        unfinished: unfinished(&survey),
+    };
+    if request.shown.as_ref() == Some(&report.lines_digest) {
+        response.lines.clear();
+    }
     match &request.report_file {
         Some(file) => fs::write(file, json!(report).to_string())?,
         None => refuse_if_any(&report.questions, &response.lines)?,

@@ -109,7 +109,7 @@ impl RotateKey {
                 return Ok(stopped());
             }
             if is_last_step_written {
-                return applier.verify().await;
+                return applier.verify(&result).await;
             }
             let is_last = KeyRotation::read(root)?.next_step() == RotationStep::DropOldKey;
             if is_last && !session.confirm().is_sure(LAST_QUESTION)? {

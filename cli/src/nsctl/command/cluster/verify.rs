@@ -10,6 +10,7 @@ use crate::nsctl::failure::Failure;
 use crate::nsctl::health_status::{self, poll};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
+use crate::nsctl::setup::execute::contract::Unfinished;
 use crate::nsctl::setup::execute::update_report::UpdateReport;
 use crate::nsctl::setup::execute::verify_report::{VERIFY_TIMEOUT, VerifyReport};
 use crate::nsctl::setup::observe::record::{Record, last_run};
@@ -21,9 +22,9 @@ use crate::nsctl::setup::spec::permissions::readable_keys_warning;
 const EXAMPLES: &str = r#"Examples:
   nsctl cluster verify lab    the last step of every change
 
-Compares the settings, access rules, keys and certificates that each member runs with its directory in DIR, and the directories with DIR/admin. Names each host that needs a copy or a restart, or does not answer, and prints the steps that remain. Changes nothing. It reaches the cluster through DIR/admin/nsctl.toml, and gives the nodes a few seconds to notice their files. It ends with the verdict of `cluster health`, and waits up to 30 s for its trials, and for members that are not ready.
+Compares the settings, access rules, keys and certificates that each member runs with its directory in DIR, and the directories with DIR/admin. Names each host that needs a copy or a restart, or does not answer, and prints the steps that remain. Changes nothing. It reaches the cluster through DIR/admin/nsctl.toml, and gives the nodes a few seconds to notice their files. It ends with the health status of `cluster health`, and waits up to 30 s for its self-checks, and for members that are not ready.
 
-Exit codes: 0 every member runs what DIR has, 4 a host differs or does not answer, or a trial has not passed, 5 no node was reached, 6 denied.
+Exit codes: 0 every member runs what DIR has, 4 a host differs or does not answer, or a self-check has not passed, 5 no node was reached, 6 denied.
 
 JSON: {"verified": false, "nodes": [{"host": "alpha", "verified": false, "problems": ["needs a copy of access.toml"]}, ..], "warnings": [], "health": {..}}"#;
 
@@ -37,12 +38,18 @@ pub(crate) struct Verify {
 
 impl Verify {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
-        verify(&self.dir, session).await
+        verify(&self.dir, session, &Unfinished::default()).await
     }
 }
 
 /// Compares the hosts' directories in `root` with the administrator's, and then the running members with those.
-pub(super) async fn verify(root: &Path, session: &Session) -> Result<Outcome, Failure> {
+///
+/// `unfinished` is what a run of `apply` has just left undone.
+pub(super) async fn verify(
+    root: &Path,
+    session: &Session,
+    unfinished: &Unfinished,
+) -> Result<Outcome, Failure> {
     let cluster_dir = ClusterDir::read(root)?;
     let draft = Draft::render_for_verify(&cluster_dir)?;
     let record = Record::read(root)?;
@@ -56,15 +63,21 @@ pub(super) async fn verify(root: &Path, session: &Session) -> Result<Outcome, Fa
     }
 
     let request = async |waited: Duration| {
+        let mut is_key_accepted = false;
         let compare = async |cluster: &mut Cluster<'_>| {
+            is_key_accepted = true;
             let health = health_status::ask(cluster, VERIFY_TIMEOUT.saturating_sub(waited)).await?;
             let status = cluster.status().await?;
-            let mut report = VerifyReport::of_members(&cluster_dir, &status, health);
+            let mut report = VerifyReport::of_members(&cluster_dir, &status, health, unfinished);
             report.behind = record.behind_warning(status.members.iter().filter_map(last_run));
             Ok(report)
         };
         let report = match session.on_cluster_as_admin(compare).await {
             Ok(report) => report,
+            // The node has accepted the connection, and has denied the very first call, which proves the cluster key.
+            Err(Failure::Call(error)) if error.is_denied() && !is_key_accepted => {
+                VerifyReport::of_refused_key(&cluster_dir)
+            }
             Err(failure) => VerifyReport::of_failure(&cluster_dir, &failure),
         };
         let timeout = report.retry_timeout();
@@ -72,5 +85,6 @@ pub(super) async fn verify(root: &Path, session: &Session) -> Result<Outcome, Fa
     };
     let mut report = poll(request).await;
     report.warnings.extend(UpdateReport::new(&draft).warnings());
+    report.explain_unfinished(root, unfinished);
     Ok(report.outcome())
 }

@@ -71,6 +71,8 @@ pub(crate) struct RunOptions<'a> {
     pub(crate) yes: bool,
     /// The keys of the questions that the person has answered with yes.
     pub(crate) agreed: Vec<String>,
+    /// The `lines_digest` of the plan to which those answers were given.
+    pub(crate) shown: Option<String>,
     /// The time that a node has to return after a change.
     pub(crate) node_timeout: Duration,
     /// True if the playbook's lines go to standard error, because standard output is for JSON.
@@ -140,6 +142,7 @@ impl Playbook {
             hearth_program: None,
             hearth_agreed: options.agreed.clone(),
             hearth_report_file: path_text(&report_file)?,
+            hearth_shown: options.shown.clone(),
             hearth_yes: options.yes,
             hearth_rejoin: options.render.rejoin,
             hearth_renew_certificates: options.render.renew_certificates,

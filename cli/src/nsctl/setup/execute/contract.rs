@@ -36,6 +36,8 @@ pub(super) struct RunVariables {
     pub(super) hearth_agreed: Vec<String>,
     /// The path of the file for the [`PlanReport`].
     pub(super) hearth_report_file: String,
+    /// The `lines_digest` of the plan that the person has seen before answering.
+    pub(super) hearth_shown: Option<String>,
     pub(super) hearth_yes: bool,
     pub(super) hearth_rejoin: bool,
     pub(super) hearth_renew_certificates: bool,
@@ -67,6 +69,8 @@ pub(crate) struct PlanRequest {
     pub(crate) yes: bool,
     /// The file for the [`PlanReport`]. It is `None` if a site's own Ansible runs the playbook, and nobody can be asked.
     pub(crate) report_file: Option<PathBuf>,
+    /// The `lines_digest` of the plan that the person has seen before answering.
+    pub(crate) shown: Option<String>,
     pub(crate) rejoin: bool,
     pub(crate) renew_certificates: bool,
 }
@@ -152,6 +156,21 @@ pub(super) enum ProgramKind {
 pub(crate) struct PlanReport {
     /// The questions that are still open. If there are any, the playbook has changed nothing.
     pub(crate) questions: Vec<Question>,
+    /// The digest of the plan's lines, by which the run after the answers avoids printing the same lines again.
+    pub(crate) lines_digest: String,
+    /// What the final check needs to know, and cannot learn from the nodes.
+    pub(crate) unfinished: Unfinished,
+}
+
+/// What a plan has knowingly left undone.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Unfinished {
+    /// The floating address, if keepalived stays off because another machine has it. The hosts see such a machine by ARP. The
+    /// nodes only try TCP, and so miss one whose firewall drops connections.
+    pub(super) taken_address: Option<String>,
+    /// The names of the hosts that were left out, by `--limit` or because they are switched off.
+    pub(super) left_out: Vec<String>,
 }
 
 /// Asks to remove members, and to wait until the new voters have their votes.

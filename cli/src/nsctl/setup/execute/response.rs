@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::contract::{Groups, HostChange, PlanResponse, ProgramKind};
+use super::contract::{Groups, HostChange, PlanResponse, ProgramKind, Unfinished};
 use super::summary;
 use crate::nsctl::setup::observe::inspection::Inspection;
 use crate::nsctl::setup::observe::state::{HostState, Keepalived, Membership};
+use crate::nsctl::setup::observe::survey::Survey;
 use crate::nsctl::setup::observe::views::View;
 use crate::nsctl::setup::plan::actions::Action;
 use crate::nsctl::setup::plan::apply::ApplyPlan;
@@ -50,6 +51,16 @@ pub(crate) fn plan_response(plan: &ApplyPlan<'_>) -> PlanResponse {
         run: None,
         holder: None,
         lines: summary::lines(plan),
+    }
+}
+
+/// Returns what the plan leaves undone.
+pub(crate) fn unfinished(survey: &Survey<'_>) -> Unfinished {
+    let address = survey.floating_address().map(str::to_owned);
+    let skipped = survey.skipped.iter();
+    Unfinished {
+        taken_address: address.filter(|_| survey.is_address_taken()),
+        left_out: skipped.map(|skipped| skipped.host.name.clone()).collect(),
     }
 }
 

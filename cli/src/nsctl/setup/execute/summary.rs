@@ -24,7 +24,7 @@ pub(super) fn lines(plan: &ApplyPlan<'_>) -> Vec<String> {
     }
     for LostMember { host, member } in &plan.lost_members {
         lines.push(format!(
-            "{}: has lost its data, and joins anew after its removal, as node {}",
+            "{}: has lost its data; node {} will be removed, and the host will join anew",
             host.name, member.id
         ));
     }
@@ -141,13 +141,15 @@ fn leaving_lines(plan: &ApplyPlan<'_>, leaving: &Leaving<'_>) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(member) = leaving.member {
         let id = member.id;
-        lines.push(format!("{name}: is removed from the cluster, as node {id}"));
+        lines.push(format!(
+            "{name}: will be removed from the cluster, as node {id}"
+        ));
     }
     lines.push(if leaving.can_stop_services {
-        format!("{name}: has left; its services end, and its files stay. Then delete {dir}")
+        format!("{name}: is not in cluster.toml; its services will end, and its files stay. When this command has succeeded, delete {dir}")
     } else {
         format!(
-            "{name}: has left. If it returns, disable hearthd and keepalived there. Delete {dir}"
+            "{name}: is not in cluster.toml. If it returns, disable hearthd and keepalived there. When this command has succeeded, delete {dir}"
         )
     });
     lines

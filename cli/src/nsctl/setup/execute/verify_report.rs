@@ -1,14 +1,16 @@
 //! The output of `cluster verify`: how each host differs, the cluster's health status, and the steps that remain.
 
+use std::path::Path;
 use std::time::Duration;
 
-use hearth_admin::findings::{Finding, Kind};
+use hearth_admin::findings::{Finding, Kind, Severity};
 use hearth_cli::{ClusterStatus, Health};
 use serde_json::{Value as Json, json};
 
+use super::contract::Unfinished;
 use super::manual_steps::{ManualStep, ManualSteps};
 use super::update_report::UpdateReport;
-use crate::nsctl::exit_code::EXIT_CONFLICT;
+use crate::nsctl::exit_code::{EXIT_CONFLICT, EXIT_DENIED};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::health_status::{self, PROBE_TIMEOUT, findings, is_ready, key, line};
 use crate::nsctl::outcome::Outcome;
@@ -19,7 +21,7 @@ use crate::nsctl::setup::plan::actions::Plan;
 use crate::nsctl::setup::render::update::Draft;
 use crate::nsctl::setup::shell::cluster_command;
 use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
-use crate::nsctl::setup::spec::files::ADMIN;
+use crate::nsctl::setup::spec::files::{ADMIN, CLUSTER_KEY};
 
 /// The time within which a node notices a file that was just copied.
 pub(crate) const RELOAD_TIMEOUT: Duration = Duration::from_secs(6);
@@ -35,8 +37,11 @@ pub(crate) struct VerifyReport {
     /// The sentence that says that this copy of the directory is behind the hosts. Its steps would then undo somebody's change.
     pub(crate) behind: Option<String>,
     steps: ManualSteps,
+    /// A sentence that takes the place of the steps.
+    last_line: Option<String>,
     /// The health status of the node that was asked.
     health: Option<Health>,
+    /// The findings of that status, as they are printed.
     findings: Vec<Finding>,
     /// True if a problem may go away by itself: a node may not have noticed a copied file yet, or may be starting.
     may_be_transient: bool,
@@ -76,14 +81,7 @@ impl VerifyReport {
 
     /// Returns the report if no node has told the status of the cluster.
     pub(crate) fn of_failure(cluster: &ClusterDir, failure: &Failure) -> Self {
-        let mut report = Self {
-            may_be_transient: true,
-            failure_code: Some(failure.exit_code()),
-            ..Self::default()
-        };
-        for host in &cluster.hosts.all {
-            report.add_problem(&host.name, "could not be asked".to_owned());
-        }
+        let mut report = Self::without_answer(cluster, failure.exit_code());
         let line = failure.line();
         let reason = line.strip_prefix("Error: ").unwrap_or(&line);
         let hint = failure.hint();
@@ -95,11 +93,39 @@ impl VerifyReport {
         report
     }
 
-    /// Returns the report about the running members in `status`.
-    pub(crate) fn of_members(cluster: &ClusterDir, status: &ClusterStatus, health: Health) -> Self {
+    /// Returns the report if a node does not accept the key in the administrator's directory.
+    pub(crate) fn of_refused_key(cluster: &ClusterDir) -> Self {
+        let mut report = Self::without_answer(cluster, EXIT_DENIED);
+        report.warnings.push(format!(
+            "the nodes have another key than {ADMIN}/{CLUSTER_KEY}. If it was rotated from another copy, get the current copy of \
+             the directory, as by `git pull`. If you have replaced it here, put the earlier one back, and use `nsctl cluster rotate-key`"
+        ));
+        report
+    }
+
+    fn without_answer(cluster: &ClusterDir, exit_code: u8) -> Self {
+        let mut report = Self {
+            may_be_transient: true,
+            failure_code: Some(exit_code),
+            ..Self::default()
+        };
+        for host in &cluster.hosts.all {
+            report.add_problem(&host.name, "could not be asked".to_owned());
+        }
+        report
+    }
+
+    /// Returns the report about the running members in `status`. `unfinished` is what a run of `apply` has just left undone.
+    pub(crate) fn of_members(
+        cluster: &ClusterDir,
+        status: &ClusterStatus,
+        health: Health,
+        unfinished: &Unfinished,
+    ) -> Self {
         let root = &cluster.root;
         // Starting keepalived while another machine has the floating address would take it from a server that programs use.
-        let is_address_taken = key(&health, "address_taken") == Some(true);
+        let is_address_taken =
+            unfinished.taken_address.is_some() || key(&health, "address_taken") == Some(true);
         let comparison = MemberComparison::new(cluster, status, is_address_taken);
         let plan = Plan::new(comparison.states, is_address_taken);
 
@@ -153,6 +179,48 @@ impl VerifyReport {
         }
     }
 
+    /// Replaces the advice that would be wrong after a run of `apply` that has knowingly left something `unfinished`.
+    pub(crate) fn explain_unfinished(&mut self, root: &Path, unfinished: &Unfinished) {
+        let apply = cluster_command("apply", root);
+        if let Some(address) = &unfinished.taken_address {
+            self.explain_taken_address(address, &apply);
+            return;
+        }
+        // If no step has anything to do for a host that was left out, and it is not up to date, then it does not answer.
+        let mut silent = Vec::new();
+        for host in &self.hosts {
+            if unfinished.left_out.contains(&host.name) && !host.texts.is_empty() {
+                silent.push(host.name.as_str());
+            }
+        }
+        if !silent.is_empty() && self.steps.offer.is_empty() {
+            self.steps = ManualSteps::default();
+            self.last_line = Some(format!(
+                "This run has left out {}. When that is on again, run `{apply}`.",
+                silent.join(", ")
+            ));
+        }
+    }
+
+    /// Says nothing that leads to starting keepalived, because two machines would then have the floating `address`.
+    fn explain_taken_address(&mut self, address: &str, apply: &str) {
+        self.steps = ManualSteps::default();
+        let is_about_address =
+            |finding: &Finding| matches!(finding.kind, Kind::FloatingAddress | Kind::AddressTaken);
+        self.findings.retain(|finding| !is_about_address(finding));
+        let text = format!(
+            "another machine answers at the floating address {address}, so keepalived is not started. First take the address from \
+             that machine, or choose another, and then run `{apply}` again; docs/guides/move-from-pyro.md says how to take over from \
+             a name server"
+        );
+        self.findings.push(Finding {
+            kind: Kind::AddressTaken,
+            node: None,
+            severity: Severity::Error,
+            text,
+        });
+    }
+
     pub(crate) fn outcome(mut self) -> Outcome {
         if let Some(behind) = &self.behind {
             self.warnings.push(format!("{behind}; {PULL_HINT}"));
@@ -198,6 +266,10 @@ impl VerifyReport {
         lines.extend(self.health_lines());
         if !self.is_verified() && self.behind.is_none() {
             lines.extend(self.steps.lines());
+            if let Some(line) = &self.last_line {
+                lines.push(String::new());
+                lines.push(line.clone());
+            }
         }
         lines
     }
@@ -207,13 +279,13 @@ impl VerifyReport {
             return Vec::new();
         };
         let mut lines = vec![String::new(), health_status::headline(health)];
-        for finding in findings(health) {
+        for finding in &self.findings {
             let prefix = if finding.is_alarm() {
                 "alarm: "
             } else {
                 "reason: "
             };
-            lines.push(line(&finding, prefix));
+            lines.push(line(finding, prefix));
         }
         lines
     }
@@ -266,8 +338,10 @@ mod tests {
         ];
         for (reason, alarms, lines) in cases {
             let health = json!({"healthy": false, "reason": reason, "alarms": alarms});
+            let health: Health = serde_json::from_value(health).unwrap();
             let report = VerifyReport {
-                health: serde_json::from_value(health).ok(),
+                findings: findings(&health),
+                health: Some(health),
                 ..VerifyReport::default()
             };
             let expected = [&["", "not healthy"], lines].concat();

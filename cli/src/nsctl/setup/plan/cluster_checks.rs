@@ -32,7 +32,6 @@ pub(super) fn check(draft: &Draft, survey: &Survey<'_>, plan: &Plan, rejoin: boo
         }
         findings.check_connections(survey, inspection);
     }
-    findings.warn_of_vrrp(survey, plan);
     if survey.views.all.is_empty() && findings.refusals.is_empty() {
         findings.check_without_voters(survey, plan);
     }
@@ -85,16 +84,6 @@ impl Findings {
             self.refusals.push(unreachable.text);
         } else {
             self.warnings.push(unreachable.text);
-        }
-    }
-
-    fn warn_of_vrrp(&mut self, survey: &Survey<'_>, plan: &Plan) {
-        let is_off = |inspection: &Inspection<'_>| {
-            inspection.dir.has_keepalived && !inspection.facts.keepalived.service.is_active
-        };
-        if plan.has(Action::StartKeepalived) && survey.inspections.iter().any(is_off) {
-            let text = "only keepalived can try VRRP (IP protocol 112). Unless the firewalls pass it, each voter takes the floating address";
-            self.warnings.push(text.to_owned());
         }
     }
 
