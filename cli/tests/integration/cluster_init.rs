@@ -278,8 +278,13 @@ fn an_added_node_takes_the_choices_and_the_current_files_of_the_cluster() {
 fn health_checks_are_off_unless_asked_for_and_an_added_node_has_those_of_its_cluster() {
     let out = Out::new();
     let printed = out.init(&["a"]).done();
-    for part in ["Health checks: off", "own event loop", "clientDisconnect"] {
-        assert!(printed.contains(part), "{printed}");
+    assert!(
+        !printed.contains("Health checks") && !printed.contains("Reads"),
+        "{printed}"
+    );
+    for (check, effect) in [("tcp", "own event loop"), ("pyro", "clientDisconnect")] {
+        let printed = Out::new().init(&["a", "--health-check", check]).done();
+        assert!(printed.contains(effect), "{printed}");
     }
     assert_eq!(out.toml("a/hearthd.toml")["health-check"], "off");
     out.assert_refused(&["--add", "b", "--health-check", "tcp"], 2, "has off");

@@ -13,7 +13,7 @@ use crate::nsctl::platform::{check_apply, set_variables};
 use crate::nsctl::setup::render::host_dir::HostDir;
 use crate::nsctl::setup::render::new_cluster::{NewDirs, data_dir_on_host};
 use crate::nsctl::setup::shell::{cluster_command, quote, quote_path};
-use crate::nsctl::setup::spec::choices::Reads;
+use crate::nsctl::setup::spec::choices::{HealthCheck, Reads};
 use crate::nsctl::setup::spec::cluster_file::ClusterSpec;
 use crate::nsctl::setup::spec::files::{ADMIN, CA_PEM, HEARTHD_TOML, NSCTL_TOML};
 use crate::nsctl::setup::spec::host::{BROADCAST_PORT, DEFAULT_PORT, Host};
@@ -132,13 +132,11 @@ impl<'a> InitSteps<'a> {
         self.outcome(None)
     }
 
-    /// Says what happens to lookups without a majority.
+    /// Says what a read mode other than the default gives up.
     fn explain_reads(&mut self) {
         let reads = self.spec.reads.unwrap_or_default();
         let meaning = match reads {
-            Reads::Linearizable => {
-                "Lookups are always current, and fail without a majority; with available, they go on from the node's own copy."
-            }
+            Reads::Linearizable => return,
             Reads::Available => {
                 "Without a majority, lookups go on from the node's own copy, which may be old."
             }
@@ -149,14 +147,19 @@ impl<'a> InitSteps<'a> {
         self.say(format!("Reads: {reads} (--reads). {meaning}"));
     }
 
-    /// Says what health checks do to daemons.
+    /// Says what the chosen health check does to daemons, because it can harm some.
     fn explain_health_checks(&mut self) {
         let check = self.spec.health_check_or_default();
-        self.say(format!(
-            "Health checks: {check} (--health-check). They hide the names of dead daemons from tag queries."
-        ));
-        self.say("  tcp connects to each daemon. That ends a daemon with TLS that runs its own event loop.");
-        self.say("  pyro runs each daemon's validateHandshake and clientDisconnect, and also hides a busy one.");
+        let effect = match check {
+            HealthCheck::Off => return,
+            HealthCheck::Tcp => {
+                "They connect to each daemon, which ends a daemon with TLS that runs its own event loop."
+            }
+            HealthCheck::Pyro => {
+                "They run each daemon's validateHandshake and clientDisconnect, and also hide a daemon that is busy."
+            }
+        };
+        self.say(format!("Health checks: {check} (--health-check). {effect}"));
     }
 
     fn copy_and_start(&mut self) {
