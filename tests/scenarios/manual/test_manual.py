@@ -37,7 +37,7 @@ def test_page(lab, page):
 
 
 def test_no_command_for_a_person_skips_its_questions():
-    """`--yes` also agrees to undo a colleague's change. Only a page's hidden lines, and a script's cleanup, may have it."""
+    """`--yes` also agrees to undo a colleague's change. Only hidden lines and a script's cleanup may have it."""
     command = re.compile(r"(nsctl|hearthd) [^`\n]*(--yes| -y\b)(?! removematching)")
     for file in [ROOT / "README.md", *ROOT.glob("docs/**/*.md")]:
         visible = re.sub(r"<!--.*?-->", "", file.read_text(encoding="utf-8"), flags=re.S)
