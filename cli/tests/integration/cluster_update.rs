@@ -717,8 +717,9 @@ fn a_key_that_all_hosts_cannot_share_is_refused_with_a_place_that_takes_it() {
     let out = Out::lab();
     let plan = out.read(PLAN);
     for (line, way_out) in [
-        ("host = 'a'", "write \"0.0.0.0\" or \"::\""),
-        ("host = 7", "write \"0.0.0.0\" or \"::\""),
+        ("host = 'a'", "write \"0.0.0.0\""),
+        ("host = '::'", "write \"0.0.0.0\""),
+        ("host = 7", "write \"0.0.0.0\""),
         ("reads = 'stale'", "it belongs at the top of this file\n"),
         ("tls = 'off'", "set client-tls at the top"),
         ("port = 9190", "in the entry of each host"),
@@ -729,4 +730,21 @@ fn a_key_that_all_hosts_cannot_share_is_refused_with_a_place_that_takes_it() {
         fs::write(out.path(PLAN), format!("{plan}[settings]\n{line}\n")).unwrap();
         out.refuses(way_out);
     }
+}
+
+#[test]
+fn listening_at_all_addresses_leaves_keepalived_alone_and_warns_of_optional_tls() {
+    let table = "[settings]\nhost = '0.0.0.0'\n";
+    let out = Out::new();
+    out.json(&["a", "b", "c", "--floating-address", "192.0.2.9"]);
+    let before = out.read("a/keepalived.conf");
+    fs::write(out.path(PLAN), out.read(PLAN) + table).unwrap();
+    assert!(!out.update(&[]).done().contains("Give keepalived"));
+    assert_eq!(out.read("a/keepalived.conf"), before);
+
+    let out = Out::lab();
+    fs::write(out.path(PLAN), out.read(PLAN) + table).unwrap();
+    assert!(!out.update(&[]).done().contains("warning"));
+    out.edit(PLAN, "client-tls = false", "client-tls = 'optional'");
+    assert!(out.update(&[]).done().contains("need PYRO_NS_HOST"));
 }

@@ -11,9 +11,10 @@ use crate::network::peer_sockets::TlsSockets;
 use crate::network::whereabouts::Whereabouts;
 use crate::pyro::FrontConfig;
 use hearth_raft::{Bootstrap, Environment, Replica, ReplicaConfig, Tuning};
+use hearth_tls::Mode;
 use hearth_wire::Uri;
 use hearth_wire::uri::{Location, Target};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -94,7 +95,7 @@ pub(super) async fn discovery(
         return Ok((Discovery::Off, None));
     };
     let host = if bound.is_everywhere() && bound.name().is_none() {
-        None
+        only_verifiable_name(config)
     } else {
         Some(host.as_str())
     };
@@ -110,6 +111,22 @@ pub(super) async fn discovery(
         Discovery::Running(responder.location().to_owned()),
         Some(responder),
     ))
+}
+
+/// Returns the host name of a cluster node's peer address if its clients need TLS, and could verify none of its own IP addresses.
+///
+/// A node on all addresses otherwise answers a broadcast with the address that faces the client, which such a client refuses.
+fn only_verifiable_name(config: &NodeConfig) -> Option<&str> {
+    let tls = config.clients.tls.as_ref()?;
+    let peer_addr = config.cluster.peers.as_ref()?.addr.as_deref()?;
+    let name = hearth_net::host_of(peer_addr);
+    let identity = tls.identity();
+    let covers_own_ip = identity.hosts().iter().any(|host| {
+        let ip = host.parse::<IpAddr>();
+        ip.is_ok_and(|ip| Some(ip) != config.listen.floating_address)
+    });
+    let is_only_way = tls.mode() == Mode::Required && identity.covers(name) && !covers_own_ip;
+    is_only_way.then_some(name)
 }
 
 pub(super) fn nat_text(nat: &Nat, address: Option<SocketAddr>) -> String {

@@ -129,7 +129,8 @@ fn dependence(place: &Place, server: &Server) -> Option<Finding> {
         Some(floating) => (
             format!("a program that has found {address} fails for as long as that node is away"),
             format!(
-                "Set PYRO_NS_HOST={floating}, the floating address. If a node answers broadcasts with another one, `nsctl cluster health` says why."
+                "Set PYRO_NS_HOST={floating}, the floating address, if this machine is in its network. If a node there answers \
+                 broadcasts with another one, `nsctl cluster health` says why. In another network, run `hearth-ns proxy`. {MANUAL}"
             ),
         ),
         None => (

@@ -22,6 +22,7 @@ use hearth_net::is_wildcard;
 
 use self::digest::{DIGEST_HEADER, with_digest};
 use self::edits::{EditedId, default_vrrp_id, edited_ids};
+use super::settings::SHARED_MARK;
 use crate::nsctl::failure::{Failure, failed};
 use crate::nsctl::setup::spec::cluster_file::ClusterSpec;
 use crate::nsctl::setup::spec::document::Document;
@@ -141,11 +142,14 @@ struct Scripts<'a> {
 
 impl<'a> Scripts<'a> {
     /// Finds where keepalived reaches the node's HTTP port.
-    fn new(host: &Host, settings: &'a Document, address: IpAddr) -> Result<Self, Failure> {
+    fn new(host: &'a Host, settings: &'a Document, address: IpAddr) -> Result<Self, Failure> {
         // A person may have given the web page a host name of its own.
         let http = settings.string("http").map(hearth_net::split);
+        let is_host_shared = settings.marked(SHARED_MARK).iter().any(|key| key == "host");
         let hostname = match http {
             Some(Ok((hostname, _))) => hostname,
+            // With `host = "0.0.0.0"` from `[settings]`, keep the host's name. The checks then pass before and after the restart.
+            _ if is_host_shared => &host.hostname,
             _ => settings.string("host").unwrap_or("localhost"),
         };
         // The name goes into a shell command without quotes.

@@ -1,15 +1,15 @@
 //! Checks the table `[settings]` of `cluster.toml`, whose lines go into the `hearthd.toml` of every host.
 
-use hearth_net::is_wildcard;
 use toml::{Table, Value};
 
 /// Refuses the first key that does not belong in the table. `render` checks the other keys with the code of `hearthd`.
 pub(super) fn check(settings: &Table) -> Result<(), String> {
     for (key, value) in settings {
-        if key == "host" && !value.as_str().is_some_and(is_wildcard) {
+        // Refuse "::" too. A node at "0.0.0.0" also listens on IPv6, and one at "::" answers no broadcasts.
+        if key == "host" && value.as_str() != Some("0.0.0.0") {
             return Err(format!(
-                "[settings] cannot have host = {value}, because all hosts would get it: write \"0.0.0.0\" or \"::\" for all \
-                 addresses of each machine, or put one address into that host's hearthd.toml"
+                "[settings] cannot have host = {value}: write \"0.0.0.0\" for all addresses of each machine, IPv6 too, or put one \
+                 address into that host's hearthd.toml"
             ));
         }
         if let Some(instead) = alternative(key, value) {

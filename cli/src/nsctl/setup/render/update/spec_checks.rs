@@ -8,6 +8,7 @@ use hearth_settings::cluster::VOTER_COUNT_MAX;
 use super::Renderer;
 use crate::nsctl::failure::{Failure, failed};
 use crate::nsctl::setup::render::settings;
+use crate::nsctl::setup::spec::choices::ClientTls;
 use crate::nsctl::setup::spec::files::{ACCESS_TOML, ADMIN, CLUSTER_TOML, read_access_rules};
 use crate::nsctl::setup::spec::floating::check_floating_address;
 use crate::nsctl::setup::spec::permissions::readable_keys_warning;
@@ -33,6 +34,7 @@ impl Renderer<'_> {
         warnings.extend_from_slice(&self.hosts.warnings);
         self.check_access_rules()?;
         self.warn_of_unused_data_dir();
+        self.warn_of_broadcasts_with_optional_tls();
         Ok(())
     }
 
@@ -87,6 +89,20 @@ impl Renderer<'_> {
             ));
         }
         Ok(())
+    }
+
+    /// A node on all addresses answers a broadcast with an IP address, for the sake of the plain clients in its other networks.
+    fn warn_of_broadcasts_with_optional_tls(&mut self) {
+        let is_affected = self.spec.settings.contains_key("host")
+            && self.spec.client_tls == Some(ClientTls::Optional)
+            && self.spec.floating_address.is_none()
+            && self.hosts.all.iter().any(|host| host.ip().is_none());
+        if is_affected {
+            self.warn(
+                "with host = \"0.0.0.0\" and optional TLS, nodes answer broadcasts with addresses that their certificates do not \
+                 cover. Programs that use TLS need PYRO_NS_HOST, until client-tls is \"required\"",
+            );
+        }
     }
 
     fn warn_of_unused_data_dir(&mut self) {
