@@ -1,5 +1,6 @@
 """`nsctl cluster apply` with the firewalls, logins and Ansible settings of an institute."""
 
+import json
 import os
 import pty
 import re
@@ -57,7 +58,10 @@ def test_a_machine_that_answers_only_arp_keeps_its_address(lab):
     nsctl(f"cluster init alpha --out lab {WITH_ADDRESS}")
     output = apply(code=4)
     assert "First take the address from that machine" in output.splitlines()[-1]
-    assert "Start keepalived" not in output and "ssh " not in output and "alpha: up to date" in output
+    assert "start keepalived" not in output.lower() and "ssh " not in output and "alpha: up to date" in output
+    assert "make sure that no other machine has it" in nsctl("cluster verify lab", code=4)
+    report = json.loads(lab.run("", "nsctl -o json cluster apply lab 2> /dev/null", 4))
+    assert "First take the address" in report["warnings"][-1]
     assert lab.holders(["alpha"]) == []
     lab.run("pc", f"ip address delete {FLOATING}/24 dev eth0")
     assert "keepalived has its file" in apply()

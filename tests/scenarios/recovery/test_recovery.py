@@ -96,7 +96,7 @@ def test_every_section_with_commands_is_run_here():
 
 def test_a_restore_looks_at_the_hosts_before_it_stops_them():
     commands = [command for command, _, _ in sum(SECTIONS["Return a cluster to a backup"], [])]
-    assert commands.index("nsctl cluster apply lab --dry-run") < commands.index("systemctl stop hearthd")
+    assert commands.index("nsctl cluster apply lab --rejoin --dry-run") < commands.index("systemctl stop hearthd")
 
 
 @both_ways

@@ -39,7 +39,7 @@ const EXAMPLES: &str = r#"Examples:
 
 Does what `cluster update` does, lets Ansible make the steps on the hosts, and ends with `cluster verify`. This machine needs ansible-core 2.14 or later. The hosts need Linux with systemd, ssh, Python 3, and root or sudo. A host without hearthd gets the one beside nsctl, as a service that starts at every boot.
 
-Checks all hosts before it changes one. Restarts only what needs it, one voter at a time, and only while the cluster can do without that voter. If a node is not back within 60 s, or --timeout, its earlier files are put back and the command stops. You can interrupt it and run it again. It never touches data. It asks before it removes a member, or replaces something that this copy of DIR has never known; --yes agrees. A second run against the same hosts is refused.
+Checks all hosts before it changes one. Restarts only what needs it, one voter at a time, and only while the cluster can do without that voter. If a node is not back within 60 s, or --timeout, its earlier files are put back and the command stops. You can interrupt it and run it again. It never touches data. It asks before it removes a member, or replaces something that this copy of DIR has never known; --yes agrees. While it runs, another run against the same hosts is refused.
 
 Exit codes: 0 verified, 4 refused, stopped or not verified (the reason is printed), 1 a mistake in DIR, or Ansible did not run. If the last check reaches no node, those of `cluster verify`.
 

@@ -85,6 +85,6 @@ pub(super) async fn verify(
     };
     let mut report = poll(request).await;
     report.warnings.extend(UpdateReport::new(&draft).warnings());
-    report.explain_unfinished(root, unfinished);
+    report.explain_left_undone(unfinished);
     Ok(report.outcome())
 }

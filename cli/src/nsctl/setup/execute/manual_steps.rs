@@ -46,6 +46,8 @@ impl ManualStep {
 pub(crate) struct ManualSteps {
     /// The lines above the steps that offer `cluster apply` instead. There are none if it could not make the steps.
     pub(crate) offer: Vec<String>,
+    /// True if the plan needs any command. The steps that a caller appends do not count.
+    pub(super) have_host_commands: bool,
     pub(crate) steps: Vec<ManualStep>,
 }
 
@@ -53,13 +55,17 @@ impl ManualSteps {
     /// Returns the steps for `plan`. `dirs` are the directories of the hosts that stay.
     pub(crate) fn new(root: &Path, dirs: &[HostDir], plan: &Plan) -> Self {
         let steps = StepWriter { root, dirs, plan }.steps();
-        let has_commands = steps.iter().any(|step| !step.commands.is_empty());
+        let have_host_commands = steps.iter().any(|step| !step.commands.is_empty());
         let can_apply = !dirs.iter().any(|dir| dir.host.may_share_machine());
         let mut offer = Vec::new();
-        if has_commands && can_apply {
+        if have_host_commands && can_apply {
             offer.extend(apply_offer(root));
         }
-        Self { offer, steps }
+        Self {
+            offer,
+            have_host_commands,
+            steps,
+        }
     }
 
     pub(crate) fn lines(&self) -> Vec<String> {
@@ -230,7 +236,8 @@ impl StepWriter<'_> {
     fn dirs_to_copy(&self) -> impl Iterator<Item = &HostDir> {
         self.dirs.iter().filter(|dir| {
             let needs_files = !self.plan.outdated_files(&dir.host).is_empty()
-                || self.plan.needs(&dir.host, Action::Start);
+                || self.plan.needs(&dir.host, Action::Start)
+                || self.plan.needs(&dir.host, Action::StartKeepalived);
             needs_files && !dir.host.is_loopback()
         })
     }

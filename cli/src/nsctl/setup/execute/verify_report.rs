@@ -1,6 +1,5 @@
 //! The output of `cluster verify`: how each host differs, the cluster's health status, and the steps that remain.
 
-use std::path::Path;
 use std::time::Duration;
 
 use hearth_admin::findings::{Finding, Kind, Severity};
@@ -12,12 +11,13 @@ use super::manual_steps::{ManualStep, ManualSteps};
 use super::update_report::UpdateReport;
 use crate::nsctl::exit_code::{EXIT_CONFLICT, EXIT_DENIED};
 use crate::nsctl::failure::Failure;
+use crate::nsctl::floating;
 use crate::nsctl::health_status::{self, PROBE_TIMEOUT, findings, is_ready, key, line};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::setup::observe::founder::has_outgrown_founder;
 use crate::nsctl::setup::observe::members::{MemberComparison, Problems};
 use crate::nsctl::setup::observe::record::PULL_HINT;
-use crate::nsctl::setup::plan::actions::Plan;
+use crate::nsctl::setup::plan::actions::{Action, Plan};
 use crate::nsctl::setup::render::update::Draft;
 use crate::nsctl::setup::shell::cluster_command;
 use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
@@ -37,6 +37,8 @@ pub(crate) struct VerifyReport {
     /// The sentence that says that this copy of the directory is behind the hosts. Its steps would then undo somebody's change.
     pub(crate) behind: Option<String>,
     steps: ManualSteps,
+    /// The alarm about a floating address that only `apply` has found taken. JSON has it as a warning, because `health` lacks it.
+    taken_address_alarm: Option<String>,
     /// A sentence that takes the place of the steps.
     last_line: Option<String>,
     /// The health status of the node that was asked.
@@ -73,8 +75,8 @@ impl VerifyReport {
             cluster_command("update", &draft.root),
         );
         report.steps = ManualSteps {
-            offer: UpdateReport::new(draft).steps().offer,
             steps: vec![update],
+            ..UpdateReport::new(draft).steps()
         };
         Some(report)
     }
@@ -143,6 +145,14 @@ impl VerifyReport {
             warnings.push(warning.to_owned());
         }
 
+        // The nodes miss a machine that has the address and drops their connections. Only `apply` finds that one, by ARP.
+        let has_holder = floating::members(status).any(|(_, floating)| floating.held);
+        if plan.has(Action::StartKeepalived) && !has_holder {
+            let warning = "no member has the floating address. Before you start keepalived by hand, make sure that no other machine \
+                           has it; `nsctl cluster apply` checks that";
+            warnings.push(warning.to_owned());
+        }
+
         let mut steps = ManualSteps::new(root, &comparison.dirs, &plan);
         steps.steps.push(ManualStep::verify(root));
         let findings = findings(&health);
@@ -180,39 +190,41 @@ impl VerifyReport {
     }
 
     /// Replaces the advice that would be wrong after a run of `apply` that has knowingly left something `unfinished`.
-    pub(crate) fn explain_unfinished(&mut self, root: &Path, unfinished: &Unfinished) {
-        let apply = cluster_command("apply", root);
-        if let Some(address) = &unfinished.taken_address {
-            self.explain_taken_address(address, &apply);
+    ///
+    /// It says "this command", and names none, because the person must repeat the options too, such as `--program`.
+    pub(crate) fn explain_left_undone(&mut self, left_undone: &LeftUndone) {
+        if let Some(address) = &left_undone.taken_address {
+            self.explain_taken_address(address);
             return;
         }
-        // If no step has anything to do for a host that was left out, and it is not up to date, then it does not answer.
-        let mut silent = Vec::new();
+        // These are the left-out hosts that still have a problem. If no step has a command for them, their nodes are down.
+        let mut names = Vec::new();
         for host in &self.hosts {
-            if unfinished.left_out.contains(&host.name) && !host.texts.is_empty() {
-                silent.push(host.name.as_str());
+            if left_undone.left_out.contains(&host.name) && !host.texts.is_empty() {
+                names.push(host.name.as_str());
             }
         }
-        if !silent.is_empty() && self.steps.offer.is_empty() {
+        if !names.is_empty() && !self.steps.have_host_commands {
             self.steps = ManualSteps::default();
             self.last_line = Some(format!(
-                "This run has left out {}. When that is on again, run `{apply}`.",
-                silent.join(", ")
+                "This run has left out {}. When that can be reached, run this command again, without any --limit.",
+                names.join(", ")
             ));
         }
     }
 
     /// Says nothing that leads to starting keepalived, because two machines would then have the floating `address`.
-    fn explain_taken_address(&mut self, address: &str, apply: &str) {
+    fn explain_taken_address(&mut self, address: &str) {
         self.steps = ManualSteps::default();
         let is_about_address =
             |finding: &Finding| matches!(finding.kind, Kind::FloatingAddress | Kind::AddressTaken);
         self.findings.retain(|finding| !is_about_address(finding));
         let text = format!(
             "another machine answers at the floating address {address}, so keepalived is not started. First take the address from \
-             that machine, or choose another, and then run `{apply}` again; docs/guides/move-from-pyro.md says how to take over from \
+             that machine, or choose another, and then run this command again; docs/guides/move-from-pyro.md says how to take over from \
              a name server"
         );
+        self.taken_address_alarm = Some(text.clone());
         self.findings.push(Finding {
             kind: Kind::AddressTaken,
             node: None,
@@ -295,10 +307,11 @@ impl VerifyReport {
         for Problems { name, texts } in &self.hosts {
             nodes.push(json!({"host": name, "verified": texts.is_empty(), "problems": texts}));
         }
+        let warnings = self.warnings.iter().chain(&self.taken_address_alarm);
         json!({
             "verified": self.is_verified(),
             "nodes": nodes,
-            "warnings": self.warnings,
+            "warnings": warnings.collect::<Vec<_>>(),
             "health": self.health,
         })
     }

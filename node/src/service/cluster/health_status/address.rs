@@ -128,7 +128,8 @@ impl State {
                 match reports.iter().any(|(_, report)| report.is_checked) {
                     true =>
                         "Read the log of keepalived on the voters, and check the interface in its keepalived.conf",
-                    false => "Start keepalived on the voters, each with its keepalived.conf",
+                    false =>
+                        "If no other machine has that address, start keepalived on the voters, each with its keepalived.conf",
                 }
             ),
             Self::Disputed(holders) => format!(
