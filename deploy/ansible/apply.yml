@@ -20,22 +20,24 @@
   vars: &variables
     # An inventory's variable would override the keyword, and all steps need root.
     ansible_become: "{{ 'uid=0;' not in hearth_login.stdout | default('') }}"
-    hearth_place: "{{ hearth_dir | default(playbook_dir | dirname) }}"
+    hearth_root: "{{ hearth_dir | default(playbook_dir | dirname) }}"
     hearth_seconds: "{{ hearth_timeout | default(60) }}"
-    hearth_step: ["{{ hearth_nsctl }}", cluster, playbook-step, "{{ hearth_place }}", --output, json]
-    hearth_wait: ["{{ hearth_nsctl }}", cluster, wait, "{{ hearth_place }}", "{{ inventory_hostname }}", "--timeout={{ hearth_seconds }}"]
+    hearth_step: ["{{ hearth_nsctl }}", cluster, playbook-step, "{{ hearth_root }}", --output, json]
+    hearth_wait: ["{{ hearth_nsctl }}", cluster, wait, "{{ hearth_root }}", "{{ inventory_hostname }}", "--timeout={{ hearth_seconds }}"]
     hearth_offer: "{{ hearth_program | default('', true) or hearth_own_program }}"
     hearth_change: "{{ hearth_plan.changes[inventory_hostname] }}"
     hearth_inspection: "{{ hearth_first_try if hearth_second_try is skipped else hearth_second_try }}"
     hearth_facts: "{{ hearth_inspection.stdout | from_json }}"
     # The Python with which Ansible works there, unless that is Python 2.
     hearth_python: [sh, -c, 'it=$(readlink /proc/$PPID/exe); case $it in *python2*) it=python3; esac; exec "$it" -I - "$@"', sh]
-    hearth_renew: touch -d '{{ [hearth_seconds | int, 540] | min + 60 }} seconds' /run/hearth-apply
-    hearth_is_last: grep -qxF {{ hearth_plan.run | quote }} /etc/hearth/.applied
-    hearth_hold: |
+    # Shell commands for the lock. The first moves its end, and the second fails if another run has taken it. Each task that
+    # changes a host begins with the third, which does both, or uses the second to validate a copy.
+    hearth_extend_lock: touch -d '{{ [hearth_seconds | int, 540] | min + 60 }} seconds' /run/hearth-apply
+    hearth_check_lock: grep -qxF {{ hearth_plan.run | quote }} /etc/hearth/.applied
+    hearth_renew_lock: |
       set -e; trap '' HUP; cd /etc/hearth
-      {{ hearth_is_last }} || { echo "Error: another run of apply has taken over, so this one stops" >&2; exit 1; }
-      {{ hearth_renew }}
+      {{ hearth_check_lock }} || { echo "Error: another run of apply has taken over, so this one stops" >&2; exit 1; }
+      {{ hearth_extend_lock }}
   tasks:
     # nsctl judges each result, also the failures.
     - name: Look at the host
@@ -123,7 +125,7 @@
                 agreed: "{{ hearth_agreed | default([]) + hearth_may_remove | default([]) }}"
                 "yes": "{{ hearth_yes | default(false) | bool }}"
                 report_file: "{{ hearth_report_file | default(omit) }}"
-                shown: "{{ hearth_shown | default(omit, true) }}"
+                shown_digest: "{{ hearth_shown_digest | default(omit, true) }}"
                 rejoin: "{{ hearth_rejoin | default(false) | bool }}"
                 renew_certificates: "{{ hearth_renew_certificates | default(false) | bool }}"
           register: hearth_planned
@@ -162,12 +164,12 @@
         if [ "$(cat .applied 2> /dev/null)" != {{ hearth_facts.last_run | default('', true) | quote }} ]; then
           echo "Error: no host was changed, because another run of apply has just begun: $(cat .applied)" >&2; exit 1
         fi
-        echo {{ hearth_plan.holder | quote }} > /run/hearth-apply; chmod 644 /run/hearth-apply; {{ hearth_renew }}
+        echo {{ hearth_plan.holder | quote }} > /run/hearth-apply; chmod 644 /run/hearth-apply; {{ hearth_extend_lock }}
         echo {{ (hearth_change.digests + hearth_facts.files.values() | list + [hearth_facts.keepalived.digest]) | join(' ') | quote }} >&9
         echo {{ hearth_plan.run | quote }} > .applied.new; chmod 644 .applied.new; sync .applied.new; mv .applied.new .applied
       changed_when: true
       vars:
-        hearth_cure: no node was changed. Mend that, or leave the host out with -- --limit '!HOST'
+        hearth_hint: no node was changed. Mend that, or leave the host out with -- --limit '!HOST'
 
 - name: Prepare keepalived, before clients notice anything
   hosts: hearth_locked
@@ -185,9 +187,9 @@
           failed_when: false
           changed_when: false
 
-        - &hold
+        - &renew_lock
           name: Keep the lock # noqa: command-instead-of-shell
-          ansible.builtin.shell: "{{ hearth_hold }}"
+          ansible.builtin.shell: "{{ hearth_renew_lock }}"
           changed_when: false
 
         - name: Install keepalived
@@ -196,7 +198,7 @@
             state: present
           vars:
             hearth_says: "{host}: installed keepalived"
-            hearth_cure: no node was changed. Install keepalived there yourself, and run the command again
+            hearth_hint: no node was changed. Install keepalived there yourself, and run the command again
 
         # A later run would take it for somebody's own.
         - name: Move the package's example aside
@@ -208,14 +210,14 @@
     - name: Test keepalived.conf
       ansible.builtin.shell:
         cmd: |
-          {{ hearth_hold }}
+          {{ hearth_renew_lock }}
           cat > /run/hearth-keepalived.conf; trap 'rm /run/hearth-keepalived.conf' EXIT
           /usr/sbin/keepalived --config-test --use-file /run/hearth-keepalived.conf
-        stdin: "{{ lookup('ansible.builtin.file', hearth_place ~ '/' ~ inventory_hostname ~ '/keepalived.conf') }}"
+        stdin: "{{ lookup('ansible.builtin.file', hearth_root ~ '/' ~ inventory_hostname ~ '/keepalived.conf') }}"
       when: hearth_change.tests_keepalived
       changed_when: false
       vars:
-        hearth_cure: no node was changed. The file needs keepalived 2.2.3 or later
+        hearth_hint: no node was changed. The file needs keepalived 2.2.3 or later
 
 - name: Copy the files that need no restart, one host at a time
   hosts: hearth_copy
@@ -257,7 +259,7 @@
   serial: 1
   vars: *variables
   tasks: &restart
-    - *hold
+    - *renew_lock
 
     - name: Wait until the cluster can do without the node
       hearth_local:
@@ -274,7 +276,7 @@
   vars: *variables
   tasks:
     - name: Keep the lock before a removal # noqa: command-instead-of-shell
-      ansible.builtin.shell: "{{ hearth_hold }}"
+      ansible.builtin.shell: "{{ hearth_renew_lock }}"
       when: hearth_plan.left | length > 0 and inventory_hostname in groups.hearth_locked | default([])
       any_errors_fatal: true
       changed_when: false
@@ -310,16 +312,16 @@
   strategy: ansible.builtin.linear
   vars: *variables
   tasks:
-    - *hold
+    - *renew_lock
 
     - name: Copy keepalived.conf
       ansible.builtin.copy:
-        src: "{{ hearth_place }}/{{ inventory_hostname }}/keepalived.conf"
+        src: "{{ hearth_root }}/{{ inventory_hostname }}/keepalived.conf"
         dest: /etc/keepalived/keepalived.conf
         mode: "0644"
         owner: root
         backup: true
-        validate: "{{ hearth_is_last }} %s"
+        validate: "{{ hearth_check_lock }} %s"
 
     - name: Start keepalived, or let it read the file
       ansible.builtin.systemd:
@@ -358,7 +360,7 @@
   tasks:
     - name: Record the files, and unlock the host
       ansible.builtin.shell: |
-        {{ hearth_hold }}
+        {{ hearth_renew_lock }}
         echo {{ hearth_change.digests | join(' ') | quote }} > .applied-files; rm /run/hearth-apply
       ignore_unreachable: true
       changed_when: false

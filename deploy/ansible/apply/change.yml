@@ -8,17 +8,17 @@
 
 - name: Keep the earlier files
   ansible.builtin.shell: |
-    {{ hearth_hold }}
+    {{ hearth_renew_lock }}
     {% if hearth_change.new_addr %}
     touch .unchecked
-    {% elif hearth_change.can_roll_back %}
+    {% elif hearth_change.may_go_back %}
     {{ 'rm -rf .before-apply' if hearth_change.drops_backup else '[ ! -d .before-apply ] || exit 0' }}
     rm -rf .before-apply.new; mkdir -m 700 .before-apply.new
     find . -mindepth 1 -maxdepth 1 ! -type d ! -name '.applied*' -exec cp -a -t .before-apply.new {} +
     {{ 'cp /usr/lib/systemd/system/hearthd.service .before-apply.new/.unit' if hearth_facts.has_earlier_unit else '' }}
     mv -T .before-apply.new .before-apply
     {% endif %}
-  changed_when: hearth_change.can_roll_back
+  changed_when: hearth_change.may_go_back
 
 - name: Change the host
   block:
@@ -33,12 +33,12 @@
 
     - name: Copy the files
       ansible.builtin.copy:
-        src: "{{ hearth_place }}/{{ inventory_hostname }}/{{ item }}"
+        src: "{{ hearth_root }}/{{ inventory_hostname }}/{{ item }}"
         dest: /etc/hearth/{{ item }}
         mode: "0600"
         owner: hearth
         backup: "{{ hearth_plan.keeps_replaced or hearth_facts.last_run is none }}"
-        validate: "{{ hearth_is_last }} %s"
+        validate: "{{ hearth_check_lock }} %s"
       loop: "{{ hearth_change.files }}"
       # They hold keys.
       diff: false
@@ -99,7 +99,7 @@
     # the new one may never become ready. The package has restarted the node already, unless a policy forbids that.
     - name: Start the node # noqa: command-instead-of-module
       ansible.builtin.shell: |
-        {{ hearth_hold }}
+        {{ hearth_renew_lock }}
         pid=$(systemctl show --value -p MainPID hearthd)
         {% if hearth_change.installs == 'package' %}[ "$pid" = 0 ] || [ "$pid" = {{ hearth_facts.service.pid | int }} ] || exit 0{% endif %}
 
@@ -120,7 +120,7 @@
 
   rescue:
     - name: Keep the lock # noqa: command-instead-of-shell
-      ansible.builtin.shell: "{{ hearth_hold }}"
+      ansible.builtin.shell: "{{ hearth_renew_lock }}"
       changed_when: false
 
     - name: Read the node's log
@@ -166,7 +166,7 @@
     - name: Put the earlier files back
       ansible.builtin.shell:
         cmd: |
-          {{ hearth_hold }}
+          {{ hearth_renew_lock }}
           [ -e .before-apply/hearthd.toml ] || { echo "/etc/hearth/.before-apply is gone, so all files stay" >&2; exit 1; }
           for file in {{ hearth_change.files | map('quote') | join(' ') }}; do
             [ -e ".before-apply/$file" ] || rm -f "./$file"
@@ -181,7 +181,7 @@
           # Without this, the node reads them only some seconds later.
           systemctl reload hearthd || true
           {% endif %}
-      when: hearth_change.can_roll_back
+      when: hearth_change.may_go_back
       changed_when: true
       vars:
         hearth_says: "{host}: put its earlier files back"
@@ -189,7 +189,7 @@
     - name: Wait until the node is back with its earlier files
       hearth_local:
         argv: "{{ hearth_wait + hearth_change.gate }}"
-      when: hearth_change.can_roll_back and hearth_change.gate is not none
+      when: hearth_change.may_go_back and hearth_change.gate is not none
       vars:
         hearth_says: "{host}: serves in the cluster again"
 
@@ -198,19 +198,19 @@
         msg: >-
           Stopped at {{ inventory_hostname }}. Correct the change or the host, and run the command again.
           {{ 'Its service was left on, so it may serve clients.'
-             if hearth_change.restarts and not (hearth_change.new_addr or hearth_change.can_roll_back) else '' }}
+             if hearth_change.restarts and not (hearth_change.new_addr or hearth_change.may_go_back) else '' }}
           {{ 'No earlier program is put back; to go back to one, name it with --program.' if hearth_change.installs and hearth_facts.installed else '' }}
       no_log: false
 
 # Not before the node is back, because the file's checks follow the node's ports.
 - name: Copy keepalived.conf
   ansible.builtin.copy:
-    src: "{{ hearth_place }}/{{ inventory_hostname }}/keepalived.conf"
+    src: "{{ hearth_root }}/{{ inventory_hostname }}/keepalived.conf"
     dest: /etc/keepalived/keepalived.conf
     mode: "0644"
     owner: root
     backup: true
-    validate: "{{ hearth_is_last }} %s"
+    validate: "{{ hearth_check_lock }} %s"
   when: hearth_change.reloads_keepalived
 
 - name: Let keepalived read the file
@@ -223,6 +223,6 @@
 
 - name: Delete the earlier files
   ansible.builtin.shell: |
-    {{ hearth_hold }}
+    {{ hearth_renew_lock }}
     rm -rf .before-apply .unchecked
-  changed_when: hearth_change.can_roll_back
+  changed_when: hearth_change.may_go_back

@@ -1,6 +1,6 @@
 """The output of Ansible for `nsctl cluster apply`: one line for each host and step, and the cause of a failure.
 
-A task has such a line in its variable `hearth_says`, and may have the next step after its failure in `hearth_cure`.
+A task has such a line in its variable `hearth_says`, and may have the next step after its failure in `hearth_hint`.
 With `hearth_is_quiet`, its failure is not shown.
 """
 
@@ -68,7 +68,7 @@ class CallbackModule(CallbackBase):  # type: ignore[misc]
         text = "\n".join(str(told[key]).strip() for key in keys if told.get(key))
         # nsctl and the playbook's own messages name the host and the next step themselves.
         if not task.action.endswith("fail") and not text.startswith("Error: "):
-            cure = task.vars.get("hearth_cure", "mend that, and run the command again")
+            cure = task.vars.get("hearth_hint", "mend that, and run the command again")
             text = f"Error: {part(result, 'host').name}: {task.name[0].lower()}{task.name[1:]}: {text}\nhint: {cure}"
         if text:
             say(text, is_error=True)

@@ -154,6 +154,7 @@ def test_with_one_voter_down_no_other_is_restarted(lab):
     append("[settings]\nautoclean = 600")
     output = apply(code=4)
     assert "bench: left out, because it is switched off" in output and "gamma: up to date" in output
+    assert "run this command again" in output.splitlines()[-1] and "1. Check" not in output
     assert stops(lab) == [1, 1, 1]
 
     lab.hosts["gamma"].power_off()
@@ -325,6 +326,20 @@ def test_hosts_that_an_earlier_release_has_set_up_are_upgraded(lab, earlier, rec
         assert Path("lab/admin/apply/hearthd.service").read_text() in lab.run(host, "systemctl cat hearthd")
         assert lab.run(host, "systemctl show --value -p StateDirectory hearthd") == "\n"
     assert "PYRO:lamp" in lab.run("pc", f"nsctl -n {FLOATING} lookup lab.lamp")
+
+
+@debian
+@pytest.mark.full
+@pytest.mark.release("48f8b88a")
+@pytest.mark.machines("alpha")
+def test_a_site_can_still_run_the_playbook_that_the_last_release_has_written(lab, earlier):
+    path = f'PATH={shlex.quote(earlier)}:"$PATH"'
+    nsctl("cluster init alpha --out lab", variables=path)
+    apply(variables=path)
+    append("[settings]\nautoclean = 700")
+    variables = "-e hearth_nsctl=$(command -v nsctl) -e hearth_timeout=300"
+    lab.run("", f"LC_ALL=C.UTF-8 ansible-playbook -i lab/admin/{{inventory,apply}}.yml {variables}")
+    assert "alpha: up to date" in nsctl("cluster verify lab")
 
 
 @debian

@@ -25,7 +25,7 @@ use crate::nsctl::setup::observe::founder::ask_if_founder_is_outgrown;
 use crate::nsctl::setup::observe::views::admin_session;
 use crate::nsctl::setup::plan::consent::{Question, QuestionKind};
 use crate::nsctl::setup::render::transaction;
-use crate::nsctl::setup::render::update::{Draft, RenderOptions};
+use crate::nsctl::setup::render::update::{RenderOptions, RenderedCluster};
 use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
 use crate::nsctl::setup::spec::files::{ADMIN, OLD_NSCTL_TOML};
 
@@ -127,8 +127,8 @@ impl<'a> Applier<'a> {
             program: None,
             render: RenderOptions::default(),
             yes: self.session.confirm() == Confirm::Assumed,
-            agreed: Vec::new(),
-            shown: None,
+            agreed_keys: Vec::new(),
+            shown_digest: None,
             node_timeout: node_timeout(self.session),
             prints_to_stderr: self.session.format != Format::Text,
         }
@@ -138,9 +138,9 @@ impl<'a> Applier<'a> {
     pub(super) fn apply(&mut self, mut options: RunOptions<'_>) -> Result<RunResult, Failure> {
         let mut cluster = ClusterDir::read(self.root)?;
         check_one_node_per_machine(&cluster)?;
-        cluster.use_service_paths(|_| true);
-        // This draft is only for the inventory. `cluster playbook-step` renders the one that is written.
-        let draft = Draft::render(&cluster, options.render)?;
+        cluster.use_service_paths();
+        // This rendered cluster is only for the inventory. `cluster playbook-step` renders the one that is written.
+        let rendered = RenderedCluster::render(&cluster, options.render)?;
         if let Some(program) = options.program {
             check_program(program)?;
         }
@@ -150,14 +150,14 @@ impl<'a> Applier<'a> {
         };
         // A run with open questions changes nothing. Repeat it with the answers, because the hosts may have changed meanwhile.
         loop {
-            let result = playbook.run(&draft, &options)?;
+            let result = playbook.run(&rendered, &options)?;
             if result.report.questions.is_empty() {
                 return Ok(result);
             }
-            options.shown = Some(result.report.lines_digest);
+            options.shown_digest = Some(result.report.lines_digest);
             for question in result.report.questions {
                 ask(self.session, &question)?;
-                options.agreed.push(question.key);
+                options.agreed_keys.push(question.key);
             }
         }
     }
@@ -165,7 +165,7 @@ impl<'a> Applier<'a> {
     /// Ends the command with `cluster verify`, after the `last` run of the playbook.
     pub(super) async fn verify(&self, last: &RunResult) -> Result<Outcome, Failure> {
         let session = admin_session(self.root)?;
-        let outcome = verify(self.root, &session, &last.report.unfinished).await?;
+        let outcome = verify(self.root, &session, &last.report.left_undone).await?;
         if outcome.exit_code() == 0 {
             // All nodes run the new settings, so `nsctl` no longer needs the old ones to reach them.
             let _ = fs::remove_file(self.root.join(ADMIN).join(OLD_NSCTL_TOML));

@@ -11,9 +11,9 @@ use serde_json::json;
 use crate::nsctl::failure::{Failure, failed, refused};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::setup::execute::contract::{PlanReport, PlanRequest, PlanResponse, Request};
-use crate::nsctl::setup::execute::response::{plan_response, unfinished};
+use crate::nsctl::setup::execute::response::{left_undone, plan_response};
 use crate::nsctl::setup::execute::{inventory, members};
-use crate::nsctl::setup::observe::founder::is_founder_outgrown;
+use crate::nsctl::setup::observe::founder::has_outgrown_founder;
 use crate::nsctl::setup::observe::lock::{check_not_locked, lock_holder};
 use crate::nsctl::setup::observe::record::Record;
 use crate::nsctl::setup::observe::survey::{Survey, cluster_exists};
@@ -21,7 +21,7 @@ use crate::nsctl::setup::observe::views::{AdminClient, Views};
 use crate::nsctl::setup::plan::apply::ApplyPlan;
 use crate::nsctl::setup::plan::consent::Question;
 use crate::nsctl::setup::render::expected_files::digest;
-use crate::nsctl::setup::render::update::{Draft, RenderOptions};
+use crate::nsctl::setup::render::update::{RenderOptions, RenderedCluster};
 use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
 use crate::nsctl::setup::spec::host::Host;
 
@@ -61,31 +61,31 @@ async fn make_plan(root: &Path, request: &PlanRequest) -> Result<PlanResponse, F
     let views = AdminClient::new(root)?.ask_until_settled().await;
     let record = Record::read(root)?;
     let cluster = read_cluster(root, request, &views)?;
-    let mut draft = Draft::render(&cluster, options)?;
+    let mut rendered = RenderedCluster::render(&cluster, options)?;
     if views.need_old_config() {
-        draft.keep_old_nsctl_toml();
+        rendered.keep_old_nsctl_toml();
     }
     let survey = Survey::new(
-        &draft,
-        &request.visits,
+        &rendered,
+        &request.results,
         &views,
         &record,
         request.has_program,
     )?;
-    let plan = ApplyPlan::new(&draft, &survey, options.rejoin)?;
+    let plan = ApplyPlan::new(&rendered, &survey, options.rejoin)?;
     let mut response = plan_response(&plan);
     if request.is_dry {
         return Ok(response);
     }
 
     let mut questions = plan.questions();
-    questions.retain(|question| !request.yes && !question.is_agreed(&request.agreed));
+    questions.retain(|question| !request.yes && !question.is_agreed(&request.agreed_keys));
     let report = PlanReport {
         questions,
         lines_digest: digest(response.lines.join("\n").as_bytes()),
-        unfinished: unfinished(&survey),
+        left_undone: left_undone(&survey),
     };
-    if request.shown.as_ref() == Some(&report.lines_digest) {
+    if request.shown_digest.as_ref() == Some(&report.lines_digest) {
         response.lines.clear();
     }
     match &request.report_file {
@@ -93,7 +93,7 @@ async fn make_plan(root: &Path, request: &PlanRequest) -> Result<PlanResponse, F
         None => refuse_if_any(&report.questions, &response.lines)?,
     }
     if report.questions.is_empty() {
-        draft.write()?;
+        rendered.write()?;
         if plan.has_work() {
             response.run = Some(record.append_run()?);
             response.holder = Some(lock_holder());
@@ -106,26 +106,26 @@ async fn make_plan(root: &Path, request: &PlanRequest) -> Result<PlanResponse, F
 fn check_inventory(root: &Path, options: RenderOptions, is_dry: bool) -> Result<(), Failure> {
     // Render as `cluster apply` does for the inventory, which is before anything is known about the hosts.
     let mut cluster = ClusterDir::read(root)?;
-    cluster.use_service_paths(|_| true);
-    let draft = Draft::render(&cluster, options)?;
+    cluster.use_service_paths();
+    let rendered = RenderedCluster::render(&cluster, options)?;
     // A dry run has a temporary inventory of its own.
     if is_dry {
         return Ok(());
     }
-    inventory::check_up_to_date(&draft)
+    inventory::check_up_to_date(&rendered)
 }
 
 /// Reads the cluster's directory, and adjusts it to what the hosts and the voters have reported. Fails while another run is at work.
 fn read_cluster(root: &Path, request: &PlanRequest, views: &Views) -> Result<ClusterDir, Failure> {
-    let facts_of = |host: &Host| request.visits.get(&host.name)?.facts().ok();
+    let facts_of = |host: &Host| request.results.get(&host.name)?.facts().ok();
     let mut cluster = ClusterDir::read(root)?;
     let all_facts: Vec<_> = cluster.hosts.all.iter().filter_map(facts_of).collect();
     check_not_locked(&all_facts, views)?;
     cluster.is_known_to_exist = cluster_exists(views, all_facts.iter());
     // A host that was not inspected keeps its paths, because its node may still run by hand with its data there.
-    cluster.use_service_paths(|host| facts_of(host).is_some());
+    cluster.use_service_paths_where(|host| facts_of(host).is_some());
     cluster.detect_interface(|host| facts_of(host).unwrap_or_default().subnet_interfaces);
-    if is_founder_outgrown(&cluster, views) {
+    if has_outgrown_founder(&cluster, views.statuses()) {
         cluster.demote_founders();
     }
     Ok(cluster)

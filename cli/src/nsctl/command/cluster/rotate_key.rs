@@ -22,7 +22,7 @@ use crate::nsctl::setup::execute::verify_report::RELOAD_TIMEOUT;
 use crate::nsctl::setup::observe::views::{AdminClient, admin_session};
 use crate::nsctl::setup::render::key_rotation::{KeyRotation, RotationStep};
 use crate::nsctl::setup::render::transaction;
-use crate::nsctl::setup::render::update::Draft;
+use crate::nsctl::setup::render::update::RenderedCluster;
 use crate::nsctl::setup::shell::cluster_command;
 use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
 use crate::nsctl::setup::spec::files::{ADMIN, CLUSTER_KEY};
@@ -63,7 +63,7 @@ pub(crate) struct RotateKey {
 /// A step that was made in the cluster's directory, and not yet on the hosts.
 struct WrittenStep {
     step: RotationStep,
-    draft: Draft,
+    rendered: RenderedCluster,
 }
 
 impl RotateKey {
@@ -77,15 +77,15 @@ impl RotateKey {
     }
 
     async fn print_next_step(&self, session: &Session) -> Result<Outcome, Failure> {
-        let WrittenStep { step, draft } = write_next_step(&self.dir, session).await?;
-        let afterwards = if step == RotationStep::DropOldKey {
+        let WrittenStep { step, rendered } = write_next_step(&self.dir, session).await?;
+        let afterwards = if step == RotationStep::DropOld {
             let verify = cluster_command("verify", &self.dir);
             ManualStep::new("Check that no host still accepts the old key:", verify)
         } else {
             let rotate_key = cluster_command("rotate-key", &self.dir);
             ManualStep::new("Make the next step:", rotate_key)
         };
-        let report = UpdateReport::new(&draft);
+        let report = UpdateReport::new(&rendered);
         let mut lines = vec![step.sentence()];
         lines.extend(report.lines(afterwards));
         let mut json = report.json();
@@ -111,7 +111,7 @@ impl RotateKey {
             if is_last_step_written {
                 return applier.verify(&result).await;
             }
-            let is_last = KeyRotation::read(root)?.next_step() == RotationStep::DropOldKey;
+            let is_last = KeyRotation::read(root)?.next_step() == RotationStep::DropOld;
             if is_last && !session.confirm().is_sure(LAST_QUESTION)? {
                 return Err(refused(
                     "the nodes use the new key, and still accept the old one",
@@ -121,7 +121,7 @@ impl RotateKey {
             // Use a new session for each step, because the previous one has changed the key.
             let written = write_next_step(root, &admin_session(root)?).await?;
             print_progress(session, &written.step.sentence());
-            is_last_step_written = written.step == RotationStep::DropOldKey;
+            is_last_step_written = written.step == RotationStep::DropOld;
         }
     }
 }
@@ -132,23 +132,23 @@ async fn write_next_step(root: &Path, session: &Session) -> Result<WrittenStep, 
     let rotation = KeyRotation::read(root)?;
     let status = wait_for_keys(root, session, &rotation.keys).await?;
     let step = rotation.next_step();
-    let mut draft = rotation.render_next_step(&cluster)?;
+    let mut rendered = rotation.render_next_step(&cluster)?;
     for member in &status.members {
-        let mut peer_addrs = draft.dirs.iter().map(|dir| dir.host.peer_addr());
+        let mut peer_addrs = rendered.dirs.iter().map(|dir| dir.host.peer_addr());
         if !peer_addrs.any(|addr| Some(addr) == member.peer_addr) {
-            draft.warnings.push(format!(
+            rendered.warnings.push(format!(
                 "{} has no directory here: give it {ADMIN}/{CLUSTER_KEY} yourself",
                 label(member)
             ));
         }
     }
     let readable_keys = readable_keys_warning(root, &cluster.hosts);
-    draft.warnings.extend(readable_keys);
-    draft.write()?;
-    if step == RotationStep::DropOldKey {
+    rendered.warnings.extend(readable_keys);
+    rendered.write()?;
+    if step == RotationStep::DropOld {
         KeyRotation::clean_up(root);
     }
-    Ok(WrittenStep { step, draft })
+    Ok(WrittenStep { step, rendered })
 }
 
 /// Returns the status of the cluster once every member has exactly these `keys`.

@@ -12,7 +12,7 @@ use crate::nsctl::setup::execute::manual_steps::ManualStep;
 use crate::nsctl::setup::execute::update_report::UpdateReport;
 use crate::nsctl::setup::observe::founder::ask_if_founder_is_outgrown;
 use crate::nsctl::setup::render::transaction;
-use crate::nsctl::setup::render::update::{Draft, RenderOptions};
+use crate::nsctl::setup::render::update::{RenderOptions, RenderedCluster};
 use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
 
 const EXAMPLES: &str = r#"Examples:
@@ -68,15 +68,15 @@ impl Update {
         if ask_if_founder_is_outgrown(&cluster).await {
             cluster.demote_founders();
         }
-        let draft = Draft::render(&cluster, self.options)?;
+        let rendered = RenderedCluster::render(&cluster, self.options)?;
 
         let mut lines = Vec::new();
         if self.dry_run {
             lines.push("Dry run, nothing was written.".to_owned());
         } else {
-            draft.write()?;
+            rendered.write()?;
         }
-        let report = UpdateReport::new(&draft);
+        let report = UpdateReport::new(&rendered);
         lines.extend(report.lines(ManualStep::verify(&self.dir)));
         let mut json = report.json();
         json["dry_run"] = self.dry_run.into();

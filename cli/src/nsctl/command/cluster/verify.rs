@@ -10,12 +10,12 @@ use crate::nsctl::failure::Failure;
 use crate::nsctl::health_status::{self, poll};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::session::Session;
-use crate::nsctl::setup::execute::contract::Unfinished;
+use crate::nsctl::setup::execute::contract::LeftUndone;
 use crate::nsctl::setup::execute::update_report::UpdateReport;
 use crate::nsctl::setup::execute::verify_report::{VERIFY_TIMEOUT, VerifyReport};
 use crate::nsctl::setup::observe::record::{Record, last_run};
 use crate::nsctl::setup::observe::views::AdminClient;
-use crate::nsctl::setup::render::update::Draft;
+use crate::nsctl::setup::render::update::RenderedCluster;
 use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
 use crate::nsctl::setup::spec::permissions::readable_keys_warning;
 
@@ -38,25 +38,25 @@ pub(crate) struct Verify {
 
 impl Verify {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
-        verify(&self.dir, session, &Unfinished::default()).await
+        verify(&self.dir, session, &LeftUndone::default()).await
     }
 }
 
 /// Compares the hosts' directories in `root` with the administrator's, and then the running members with those.
 ///
-/// `unfinished` is what a run of `apply` has just left undone.
+/// `left_undone` is what a run of `apply` has just left undone.
 pub(super) async fn verify(
     root: &Path,
     session: &Session,
-    unfinished: &Unfinished,
+    left_undone: &LeftUndone,
 ) -> Result<Outcome, Failure> {
     let cluster_dir = ClusterDir::read(root)?;
-    let draft = Draft::render_for_verify(&cluster_dir)?;
+    let rendered = RenderedCluster::render_for_verify(&cluster_dir)?;
     let record = Record::read(root)?;
-    if let Some(mut report) = VerifyReport::of_outdated_directories(&draft) {
+    if let Some(mut report) = VerifyReport::of_outdated_directories(&rendered) {
         // Ask the nodes only for their last run, because a copy that is behind must not be told to run `update`.
         let views = AdminClient::new(root)?.ask().await;
-        report.behind = record.behind_warning(views.members().filter_map(last_run));
+        report.behind_warning = record.behind_warning(views.members().filter_map(last_run));
         let readable_keys = readable_keys_warning(root, &cluster_dir.hosts);
         report.warnings.extend(readable_keys);
         return Ok(report.outcome());
@@ -68,8 +68,9 @@ pub(super) async fn verify(
             is_key_accepted = true;
             let health = health_status::ask(cluster, VERIFY_TIMEOUT.saturating_sub(waited)).await?;
             let status = cluster.status().await?;
-            let mut report = VerifyReport::of_members(&cluster_dir, &status, health, unfinished);
-            report.behind = record.behind_warning(status.members.iter().filter_map(last_run));
+            let mut report = VerifyReport::of_members(&cluster_dir, &status, health, left_undone);
+            report.behind_warning =
+                record.behind_warning(status.members.iter().filter_map(last_run));
             Ok(report)
         };
         let report = match session.on_cluster_as_admin(compare).await {
@@ -84,7 +85,9 @@ pub(super) async fn verify(
         (report, timeout)
     };
     let mut report = poll(request).await;
-    report.warnings.extend(UpdateReport::new(&draft).warnings());
-    report.explain_left_undone(unfinished);
+    report
+        .warnings
+        .extend(UpdateReport::new(&rendered).warnings());
+    report.explain_left_undone(left_undone);
     Ok(report.outcome())
 }

@@ -55,8 +55,8 @@ pub(crate) struct Wait {
     changed: bool,
 
     /// For the playbook: the node has got another certificate or CA, so probes from before do not count
-    #[arg(long, hide = true)]
-    anew: bool,
+    #[arg(long, alias = "anew", hide = true)]
+    reprobe: bool,
 
     /// For the playbook: no more voters than this could fail before the change, so no more need to afterwards
     #[arg(long, hide = true)]
@@ -183,7 +183,7 @@ impl Wait {
         if self.may_stop && is_pending(&view.health) {
             // Give the pending probes time. They may yet show that the floating address cannot move to the last restarted node.
             timeout.min(since + PROBE_TIMEOUT)
-        } else if self.anew && now < since + PROBE_INTERVAL {
+        } else if self.reprobe && now < since + PROBE_INTERVAL {
             // Keep checking until the voters have repeated their probes with the new certificates.
             Duration::MAX
         } else {

@@ -16,7 +16,7 @@ use crate::nsctl::draft::named;
 use crate::nsctl::failure::{Failure, failed};
 use crate::nsctl::platform::UTF8_LOCALE;
 use crate::nsctl::setup::render::transaction::{self, Edit};
-use crate::nsctl::setup::render::update::{Draft, RenderOptions};
+use crate::nsctl::setup::render::update::{RenderOptions, RenderedCluster};
 use crate::nsctl::setup::spec::files::{ADMIN, PUBLIC_MODE};
 
 const PLAYBOOK_YML: &str = "apply.yml";
@@ -70,9 +70,9 @@ pub(crate) struct RunOptions<'a> {
     /// True if the answer to all questions is yes.
     pub(crate) yes: bool,
     /// The keys of the questions that the person has answered with yes.
-    pub(crate) agreed: Vec<String>,
+    pub(crate) agreed_keys: Vec<String>,
     /// The `lines_digest` of the plan to which those answers were given.
-    pub(crate) shown: Option<String>,
+    pub(crate) shown_digest: Option<String>,
     /// The time that a node has to return after a change.
     pub(crate) node_timeout: Duration,
     /// True if the playbook's lines go to standard error, because standard output is for JSON.
@@ -83,7 +83,7 @@ pub(crate) struct RunOptions<'a> {
 pub(crate) struct RunResult {
     /// False if the playbook has stopped. It has then printed why.
     pub(crate) is_complete: bool,
-    /// Empty if the playbook has stopped before it had a plan.
+    /// Empty after a dry run, and if the playbook has stopped before it had a plan.
     pub(crate) report: PlanReport,
 }
 
@@ -110,17 +110,17 @@ impl Playbook {
         })
     }
 
-    /// Runs the playbook for the hosts of `draft`.
+    /// Runs the playbook for the hosts of `rendered`.
     pub(crate) fn run(
         &self,
-        draft: &Draft,
+        rendered: &RenderedCluster,
         options: &RunOptions<'_>,
     ) -> Result<RunResult, Failure> {
         let temp_dir = tempfile::Builder::new().prefix("nsctl-apply-").tempdir()?;
         let temp = temp_dir.path();
-        let root_link = link_into(temp, "cluster", &draft.root)?;
-        let admin = draft.root.join(ADMIN);
-        let inventory = inventory::render(draft)?;
+        let root_link = link_into(temp, "cluster", &rendered.root)?;
+        let admin = rendered.root.join(ADMIN);
+        let inventory = inventory::render(rendered)?;
 
         // A dry run must not write into the cluster's directory, so it runs a temporary playbook with the site's variables.
         let playbook_dir = if options.is_dry {
@@ -140,9 +140,9 @@ impl Playbook {
         let mut variables = RunVariables {
             hearth_dir: path_text(&root_link)?,
             hearth_program: None,
-            hearth_agreed: options.agreed.clone(),
+            hearth_agreed: options.agreed_keys.clone(),
             hearth_report_file: path_text(&report_file)?,
-            hearth_shown: options.shown.clone(),
+            hearth_shown_digest: options.shown_digest.clone(),
             hearth_yes: options.yes,
             hearth_rejoin: options.render.rejoin,
             hearth_renew_certificates: options.render.renew_certificates,
@@ -168,10 +168,14 @@ impl Playbook {
                 ));
             }
         };
-        let report = fs::read(&report_file).unwrap_or_default();
+        let report = match fs::read(&report_file) {
+            Ok(content) => serde_json::from_slice(&content).map_err(io::Error::other)?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => PlanReport::default(),
+            Err(error) => return Err(named(&report_file, error)),
+        };
         Ok(RunResult {
             is_complete,
-            report: serde_json::from_slice(&report).unwrap_or_default(),
+            report,
         })
     }
 

@@ -5,8 +5,10 @@
 //!    [`PlanResponse`]. That process leaves a [`PlanReport`] for `nsctl cluster apply`.
 //! 3. The playbook carries the plan out, and sends the other kinds of [`Request`] on the way.
 //!
-//! Each `nsctl` writes the playbook that calls it, so these are no stored formats, and may change in any release. A key that
-//! `nsctl` does not know is an error. `contract_test.rs` compares the keys here with those in the playbook.
+//! A key that `nsctl` does not know is an error, and `contract_test.rs` compares the keys here with those in the playbook.
+//!
+//! `nsctl cluster apply` writes the playbook anew for each run. But a site's own Ansible may still run the one that the last
+//! release has written, so keep the keys that it uses. Where such a key is hard to understand, the field has a better name.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -37,7 +39,7 @@ pub(super) struct RunVariables {
     /// The path of the file for the [`PlanReport`].
     pub(super) hearth_report_file: String,
     /// The `lines_digest` of the plan that the person has seen before answering.
-    pub(super) hearth_shown: Option<String>,
+    pub(super) hearth_shown_digest: Option<String>,
     pub(super) hearth_yes: bool,
     pub(super) hearth_rejoin: bool,
     pub(super) hearth_renew_certificates: bool,
@@ -59,18 +61,20 @@ pub(crate) enum Request {
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct PlanRequest {
     /// The results of inspecting each host, by its name. A host that `--limit` leaves out is missing.
-    pub(crate) visits: BTreeMap<String, TaskResults>,
+    #[serde(rename = "visits")]
+    pub(crate) results: BTreeMap<String, TaskResults>,
     pub(crate) is_dry: bool,
     /// True if `--program` was given.
     pub(crate) has_program: bool,
     /// The keys of the questions whose answer is yes.
-    pub(crate) agreed: Vec<String>,
+    #[serde(rename = "agreed")]
+    pub(crate) agreed_keys: Vec<String>,
     /// True if the answer to all questions is yes.
     pub(crate) yes: bool,
     /// The file for the [`PlanReport`]. It is `None` if a site's own Ansible runs the playbook, and nobody can be asked.
     pub(crate) report_file: Option<PathBuf>,
     /// The `lines_digest` of the plan that the person has seen before answering.
-    pub(crate) shown: Option<String>,
+    pub(crate) shown_digest: Option<String>,
     pub(crate) rejoin: bool,
     pub(crate) renew_certificates: bool,
 }
@@ -82,11 +86,14 @@ pub(crate) struct PlanResponse {
     /// The change of each host in `hearth_locked`, by its name.
     pub(super) changes: BTreeMap<String, HostChange>,
     /// The peer addresses of the members that have lost their data. They are removed before their hosts start.
-    pub(super) lost: Vec<String>,
-    /// The peer addresses of the members that have left `cluster.toml`. They are removed after the new hosts have started.
-    pub(super) left: Vec<String>,
+    #[serde(rename = "lost")]
+    pub(super) members_without_data: Vec<String>,
+    /// The peer addresses of the members that were taken out of `cluster.toml`. They are removed after the new hosts have started.
+    #[serde(rename = "left")]
+    pub(super) removed_members: Vec<String>,
     /// The sentence that says that this copy is behind, if it is. `cluster wait --behind` gets it.
-    pub(super) behind: Option<String>,
+    #[serde(rename = "behind")]
+    pub(super) behind_warning: Option<String>,
     /// True if the hosts keep a backup of each replaced file, because it may have something that this copy has never known.
     pub(super) keeps_replaced: bool,
     /// The line of this run for the hosts' records. Without it, the playbook changes nothing.
@@ -99,21 +106,28 @@ pub(crate) struct PlanResponse {
     pub(crate) lines: Vec<String>,
 }
 
-/// The inventory groups, each with the names of its hosts in their order. Each play of `apply.yml` works on one group.
+/// The inventory groups, each with the names of its hosts in their order, and each but the first named after its `Action`.
+///
+/// A play of `apply.yml` works on one of these, or on the inventory's group of all hosts, `hearth_nodes`.
 #[derive(Default, Serialize)]
 pub(super) struct Groups {
     /// The hosts that the run locks, and on which it records itself.
-    pub(super) hearth_locked: Vec<String>,
-    pub(super) hearth_copy: Vec<String>,
-    pub(super) hearth_start: Vec<String>,
-    pub(super) hearth_repair: Vec<String>,
-    /// For `Action::DisableService`.
-    pub(super) hearth_retire: Vec<String>,
-    /// For `Action::StartKeepalived`.
-    pub(super) hearth_floating: Vec<String>,
-    pub(super) hearth_restart: Vec<String>,
-    /// For `Action::StopKeepalived`.
-    pub(super) hearth_no_longer_floating: Vec<String>,
+    #[serde(rename = "hearth_locked")]
+    pub(super) locked: Vec<String>,
+    #[serde(rename = "hearth_copy")]
+    pub(super) copy: Vec<String>,
+    #[serde(rename = "hearth_start")]
+    pub(super) start: Vec<String>,
+    #[serde(rename = "hearth_repair")]
+    pub(super) repair: Vec<String>,
+    #[serde(rename = "hearth_retire")]
+    pub(super) disable_service: Vec<String>,
+    #[serde(rename = "hearth_floating")]
+    pub(super) start_keepalived: Vec<String>,
+    #[serde(rename = "hearth_restart")]
+    pub(super) restart: Vec<String>,
+    #[serde(rename = "hearth_no_longer_floating")]
+    pub(super) stop_keepalived: Vec<String>,
 }
 
 /// What the playbook does on one host. It has this as the variable `hearth_change`.
@@ -125,7 +139,8 @@ pub(super) struct HostChange {
     pub(super) digests: Vec<String>,
     pub(super) installs: Option<ProgramKind>,
     /// True if the node is started or restarted.
-    pub(super) restarts: bool,
+    #[serde(rename = "restarts")]
+    pub(super) starts_or_restarts: bool,
     /// True if the package of keepalived must be installed.
     pub(super) lacks_keepalived: bool,
     /// True if keepalived must accept the new `keepalived.conf` before any node is changed.
@@ -135,6 +150,7 @@ pub(super) struct HostChange {
     /// The peer address of a node that joins the cluster. If that fails, the node is stopped, because it has no earlier files.
     pub(super) new_addr: Option<String>,
     /// True if the host's files are backed up before the change, and put back if the node does not return.
+    #[serde(rename = "may_go_back")]
     pub(super) can_roll_back: bool,
     /// True if the backup of an interrupted run is replaced. That run's change has turned out well, so no failure may undo it.
     pub(super) drops_backup: bool,
@@ -150,7 +166,7 @@ pub(super) enum ProgramKind {
     Package,
 }
 
-/// What `cluster playbook-step` tells `cluster apply`, whose child's child it is, through a file.
+/// What `cluster playbook-step` tells `cluster apply`, through a file, because Ansible runs between the two.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PlanReport {
@@ -159,13 +175,13 @@ pub(crate) struct PlanReport {
     /// The digest of the plan's lines, by which the run after the answers avoids printing the same lines again.
     pub(crate) lines_digest: String,
     /// What the final check needs to know, and cannot learn from the nodes.
-    pub(crate) unfinished: Unfinished,
+    pub(crate) left_undone: LeftUndone,
 }
 
 /// What a plan has knowingly left undone.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Unfinished {
+pub(crate) struct LeftUndone {
     /// The floating address, if keepalived stays off because another machine has it. The hosts see such a machine by ARP. The
     /// nodes only try TCP, and so miss one whose firewall drops connections.
     pub(super) taken_address: Option<String>,

@@ -95,6 +95,7 @@ fn the_playbook_reads_the_keys_of_each_response() {
         captured(r"hearth_withdrawal\.stdout \| from_json\)\.(\w+)", &text),
         keys_of(WithdrawResponse::default())
     );
+    // The playbook reads nothing of a `MembersResponse`, only the exit code.
     let mut groups = keys_of(Groups::default());
     groups.insert("hearth_nodes".to_owned());
     assert_eq!(captured(r"hosts: (\w+)|groups\.(\w+)", &text), groups);

@@ -10,14 +10,14 @@ use super::yaml::{self, path_text};
 use crate::nsctl::failure::{Failure, refused};
 use crate::nsctl::setup::observe::facts::{FactsQuery, RemovedHostQuery};
 use crate::nsctl::setup::render::host_dir::HostDir;
-use crate::nsctl::setup::render::update::Draft;
+use crate::nsctl::setup::render::update::RenderedCluster;
 use crate::nsctl::setup::shell::cluster_command;
 use crate::nsctl::setup::spec::files::{ADMIN, CLUSTER_TOML, read_bytes};
 use crate::nsctl::setup::spec::host::Host;
 
 pub(super) const INVENTORY_YML: &str = "inventory.yml";
 
-pub(super) fn render(draft: &Draft) -> Result<String, Failure> {
+pub(super) fn render(rendered: &RenderedCluster) -> Result<String, Failure> {
     let nsctl = env::current_exe()?;
     let mut variables = InventoryVariables {
         hearth_nsctl: path_text(&nsctl)?,
@@ -31,19 +31,19 @@ pub(super) fn render(draft: &Draft) -> Result<String, Failure> {
         "# `nsctl cluster apply` writes this file anew. Put your own variables into host_vars or group_vars beside it.\n\
          hearth_nodes:\n  vars:\n{}{}",
         yaml::mapping(&variables, "    "),
-        hosts_section(draft)
+        hosts_section(rendered)
     ))
 }
 
-/// Fails if the inventory on disk has other hosts or queries than the draft.
+/// Fails if the inventory on disk has other hosts or queries than the rendered cluster.
 ///
 /// That happens when a site runs the playbook from its own Ansible after an edit of `cluster.toml`.
-pub(crate) fn check_up_to_date(draft: &Draft) -> Result<(), Failure> {
-    let on_disk = read_bytes(&draft.root.join(ADMIN).join(INVENTORY_YML)).unwrap_or_default();
-    if on_disk.ends_with(hosts_section(draft).as_bytes()) {
+pub(crate) fn check_up_to_date(rendered: &RenderedCluster) -> Result<(), Failure> {
+    let on_disk = read_bytes(&rendered.root.join(ADMIN).join(INVENTORY_YML)).unwrap_or_default();
+    if on_disk.ends_with(hosts_section(rendered).as_bytes()) {
         return Ok(());
     }
-    let apply = cluster_command("apply", &draft.root);
+    let apply = cluster_command("apply", &rendered.root);
     Err(refused(
         format!("{INVENTORY_YML} is older than {CLUSTER_TOML}"),
         &format!("`{apply} -- --list-hosts` writes it anew"),
@@ -51,14 +51,14 @@ pub(crate) fn check_up_to_date(draft: &Draft) -> Result<(), Failure> {
 }
 
 /// Returns the last part of the file, which lists the hosts by name.
-fn hosts_section(draft: &Draft) -> String {
+fn hosts_section(rendered: &RenderedCluster) -> String {
     let mut entries = BTreeMap::new();
-    for host in &draft.removed {
+    for host in &rendered.removed {
         let query = RemovedHostQuery { has_left: true };
         entries.insert(&host.name, host_entry(host, &json!(query)));
     }
-    for dir in &draft.dirs {
-        let query = facts_query(draft, dir);
+    for dir in &rendered.dirs {
+        let query = facts_query(rendered, dir);
         entries.insert(&dir.host.name, host_entry(&dir.host, &json!(query)));
     }
     let entries: String = entries.into_values().collect();
@@ -76,10 +76,10 @@ fn host_entry(host: &Host, query: &Json) -> String {
     text
 }
 
-fn facts_query<'a>(draft: &'a Draft, dir: &'a HostDir) -> FactsQuery<'a> {
+fn facts_query<'a>(rendered: &'a RenderedCluster, dir: &'a HostDir) -> FactsQuery<'a> {
     let host = &dir.host;
     let mut peers = BTreeMap::new();
-    for other in draft.dirs.iter().map(|other| &other.host) {
+    for other in rendered.dirs.iter().map(|other| &other.host) {
         let never_connect = host.is_learner && other.is_learner;
         if other.name != host.name && !never_connect {
             let peer = (other.hostname.as_str(), other.peer_port);

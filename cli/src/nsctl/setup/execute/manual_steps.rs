@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::host_commands::{self as commands, WITHOUT_PACKAGE_NOTE};
 use crate::nsctl::platform::check_apply;
-use crate::nsctl::setup::plan::actions::{Action, Plan};
+use crate::nsctl::setup::plan::actions::{Action, Actions};
 use crate::nsctl::setup::render::host_dir::HostDir;
 use crate::nsctl::setup::shell::cluster_command;
 
@@ -52,9 +52,14 @@ pub(crate) struct ManualSteps {
 }
 
 impl ManualSteps {
-    /// Returns the steps for `plan`. `dirs` are the directories of the hosts that stay.
-    pub(crate) fn new(root: &Path, dirs: &[HostDir], plan: &Plan) -> Self {
-        let steps = StepWriter { root, dirs, plan }.steps();
+    /// Returns the steps for `actions`. `dirs` are the directories of the hosts that stay.
+    pub(crate) fn new(root: &Path, dirs: &[HostDir], actions: &Actions) -> Self {
+        let steps = StepWriter {
+            root,
+            dirs,
+            actions,
+        }
+        .steps();
         let have_host_commands = steps.iter().any(|step| !step.commands.is_empty());
         let can_apply = !dirs.iter().any(|dir| dir.host.may_share_machine());
         let mut offer = Vec::new();
@@ -101,7 +106,7 @@ pub(super) fn apply_offer(root: &Path) -> [String; 2] {
 struct StepWriter<'a> {
     root: &'a Path,
     dirs: &'a [HostDir],
-    plan: &'a Plan,
+    actions: &'a Actions,
 }
 
 impl StepWriter<'_> {
@@ -126,9 +131,9 @@ impl StepWriter<'_> {
     }
 
     fn replaces_all_voters(&self) -> bool {
-        let has_removed = self.plan.states().iter().any(|state| state.is_removed);
+        let has_removed = self.actions.states().iter().any(|state| state.is_removed);
         let mut voters = self.dirs.iter().filter(|dir| !dir.host.is_learner);
-        has_removed && voters.all(|dir| self.plan.needs(&dir.host, Action::Start))
+        has_removed && voters.all(|dir| self.actions.needs(&dir.host, Action::Start))
     }
 
     fn copy(&self) -> ManualStep {
@@ -170,9 +175,9 @@ impl StepWriter<'_> {
     }
 
     fn remove(&self) -> ManualStep {
-        let hosts = self.plan.hosts_with(Action::Remove);
+        let hosts = self.actions.hosts_with(Action::Remove);
         // Disabling the services gets a note and no command, because such a host is often dead, and ssh would hang.
-        let disables_service = self.plan.has(Action::DisableService);
+        let disables_service = self.actions.has(Action::DisableService);
         ManualStep {
             heading: "Remove each node that has left, if it is still a member, and then delete its directory:",
             commands: hosts
@@ -183,7 +188,7 @@ impl StepWriter<'_> {
     }
 
     fn start_keepalived(&self) -> ManualStep {
-        let hosts = self.plan.hosts_with(Action::StartKeepalived);
+        let hosts = self.actions.hosts_with(Action::StartKeepalived);
         ManualStep {
             heading: "Give keepalived its new file, after `sudo apt install keepalived`. Firewalls must pass VRRP (IP protocol 112):",
             commands: hosts.map(commands::start_keepalived).collect(),
@@ -218,7 +223,7 @@ impl StepWriter<'_> {
     }
 
     fn stop_keepalived(&self) -> ManualStep {
-        let hosts = self.plan.hosts_with(Action::StopKeepalived);
+        let hosts = self.actions.hosts_with(Action::StopKeepalived);
         ManualStep {
             heading: "Stop keepalived where the floating address no longer belongs:",
             commands: hosts.map(commands::stop_keepalived).collect(),
@@ -228,16 +233,16 @@ impl StepWriter<'_> {
 
     /// Returns the directories of the hosts that need `action`, in the plan's order.
     fn dirs_with(&self, action: Action) -> impl Iterator<Item = &HostDir> {
-        let hosts = self.plan.hosts_with(action);
+        let hosts = self.actions.hosts_with(action);
         hosts.filter_map(|host| self.dirs.iter().find(|dir| dir.host.name == host.name))
     }
 
     /// Returns the directories whose hosts need files. A node at a loopback address reads its directory where it is.
     fn dirs_to_copy(&self) -> impl Iterator<Item = &HostDir> {
         self.dirs.iter().filter(|dir| {
-            let needs_files = !self.plan.outdated_files(&dir.host).is_empty()
-                || self.plan.needs(&dir.host, Action::Start)
-                || self.plan.needs(&dir.host, Action::StartKeepalived);
+            let needs_files = !self.actions.outdated_files(&dir.host).is_empty()
+                || self.actions.needs(&dir.host, Action::Start)
+                || self.actions.needs(&dir.host, Action::StartKeepalived);
             needs_files && !dir.host.is_loopback()
         })
     }

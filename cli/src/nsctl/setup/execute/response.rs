@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::contract::{Groups, HostChange, PlanResponse, ProgramKind, Unfinished};
+use super::contract::{Groups, HostChange, LeftUndone, PlanResponse, ProgramKind};
 use super::summary;
 use crate::nsctl::setup::observe::inspection::Inspection;
 use crate::nsctl::setup::observe::state::{HostState, Keepalived, Membership};
@@ -28,25 +28,25 @@ pub(crate) fn plan_response(plan: &ApplyPlan<'_>) -> PlanResponse {
         hosts.map(|host| host.name.clone()).collect()
     };
     let groups = Groups {
-        hearth_locked: changes.keys().cloned().collect(),
-        hearth_copy: names_with(Action::Copy),
-        hearth_start: [names_with(Action::Start), names_with(Action::AwaitStart)].concat(),
-        hearth_repair: names_with(Action::Repair),
-        hearth_retire: names_with(Action::DisableService),
-        hearth_floating: names_with(Action::StartKeepalived),
-        hearth_restart: names_with(Action::Restart),
-        hearth_no_longer_floating: names_with(Action::StopKeepalived),
+        locked: changes.keys().cloned().collect(),
+        copy: names_with(Action::Copy),
+        start: [names_with(Action::Start), names_with(Action::AwaitStart)].concat(),
+        repair: names_with(Action::Repair),
+        disable_service: names_with(Action::DisableService),
+        start_keepalived: names_with(Action::StartKeepalived),
+        restart: names_with(Action::Restart),
+        stop_keepalived: names_with(Action::StopKeepalived),
     };
     let lost = plan.lost_members.iter();
     let left = plan.actions.hosts_with(Action::Remove);
     PlanResponse {
         groups,
         changes,
-        lost: lost
+        members_without_data: lost
             .filter_map(|lost| lost.member.peer_addr.clone())
             .collect(),
-        left: left.map(Host::peer_addr).collect(),
-        behind: plan.survey.behind.clone(),
+        removed_members: left.map(Host::peer_addr).collect(),
+        behind_warning: plan.survey.behind_warning.clone(),
         keeps_replaced: plan.replaces_unknown(),
         run: None,
         holder: None,
@@ -55,10 +55,10 @@ pub(crate) fn plan_response(plan: &ApplyPlan<'_>) -> PlanResponse {
 }
 
 /// Returns what the plan leaves undone.
-pub(crate) fn unfinished(survey: &Survey<'_>) -> Unfinished {
+pub(crate) fn left_undone(survey: &Survey<'_>) -> LeftUndone {
     let address = survey.floating_address().map(str::to_owned);
     let skipped = survey.skipped.iter();
-    Unfinished {
+    LeftUndone {
         taken_address: address.filter(|_| survey.is_address_taken()),
         left_out: skipped.map(|skipped| skipped.host.name.clone()).collect(),
     }
@@ -83,7 +83,7 @@ fn host_change(plan: &ApplyPlan<'_>, inspection: &Inspection<'_>, state: &HostSt
         files: state.outdated_files.clone(),
         digests: final_digests(plan, inspection),
         installs,
-        restarts,
+        starts_or_restarts: restarts,
         lacks_keepalived: inspection.lacks_keepalived(),
         tests_keepalived: inspection.dir.has_keepalived && !is_keepalived_settled,
         reloads_keepalived: plan.actions.needs(host, Action::ReloadKeepalived),
@@ -112,7 +112,7 @@ fn can_roll_back(inspection: &Inspection<'_>, state: &HostState, restarts: bool)
         return false;
     }
     // An interrupted run has left its backup on the host.
-    if facts.is_unfinished {
+    if facts.was_interrupted {
         return true;
     }
     // The package's example `hearthd.toml` is nothing to return to, unless a server runs with it.
@@ -142,7 +142,7 @@ fn gate_options(
     let is_for_tls =
         |name: &String| ![HEARTHD_TOML, ACCESS_TOML, CLUSTER_KEY].contains(&name.as_str());
     if !plan.actions.starts_or_restarts(host) && state.outdated_files.iter().any(is_for_tls) {
-        options.push("--anew".to_owned());
+        options.push("--reprobe".to_owned());
     }
     if inspection.is_joining() {
         options.push("--joins".to_owned());

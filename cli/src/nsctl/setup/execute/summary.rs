@@ -4,7 +4,7 @@ use crate::nsctl::setup::observe::inspection::Inspection;
 use crate::nsctl::setup::observe::record::last_run;
 use crate::nsctl::setup::observe::state::{HostState, Keepalived};
 use crate::nsctl::setup::observe::survey::{Leaving, SkipReason, Skipped, Survey};
-use crate::nsctl::setup::plan::actions::{Action, Plan};
+use crate::nsctl::setup::plan::actions::{Action, Actions};
 use crate::nsctl::setup::plan::apply::{ApplyPlan, LostMember};
 use crate::nsctl::setup::spec::files::ADMIN;
 
@@ -13,7 +13,7 @@ pub(super) fn lines(plan: &ApplyPlan<'_>) -> Vec<String> {
     for (inspection, state) in plan.hosts() {
         lines.extend(host_lines(plan, inspection, state));
     }
-    for change in &plan.draft.admin_changes {
+    for change in &plan.rendered.admin_changes {
         lines.push(format!("{ADMIN}: {change}"));
     }
     for skipped in &plan.survey.skipped {
@@ -35,10 +35,10 @@ pub(super) fn lines(plan: &ApplyPlan<'_>) -> Vec<String> {
 }
 
 fn warnings(plan: &ApplyPlan<'_>) -> Vec<String> {
-    let mut warnings = plan.draft.warnings.clone();
-    warnings.extend_from_slice(&plan.draft.result_warnings);
+    let mut warnings = plan.rendered.warnings.clone();
+    warnings.extend_from_slice(&plan.rendered.result_warnings);
     warnings.extend_from_slice(&plan.warnings);
-    warnings.extend(plan.actions.pause_warning(plan.draft.voter_count()));
+    warnings.extend(plan.actions.pause_warning(plan.rendered.voter_count()));
     // These come last, because the question that follows refers to them.
     warnings.extend_from_slice(&plan.unknown_changes);
     warnings
@@ -61,8 +61,8 @@ fn host_lines(plan: &ApplyPlan<'_>, inspection: &Inspection<'_>, state: &HostSta
         let text = "  warning: /etc/keepalived/keepalived.conf has more than Hearth's lines, so keepalived is left as it is";
         lines.push(text.to_owned());
     }
-    // The draft's changes are relative to the host's directory. Show them only if the host has had what that directory had.
-    if inspection.is_installed() && plan.survey.behind.is_none() {
+    // The rendered cluster's changes are relative to the host's directory. Show them only if the host has had what that directory had.
+    if inspection.is_installed() && plan.survey.behind_warning.is_none() {
         let changes = inspection.dir.setting_changes();
         lines.extend(changes.map(|change| format!("  {change}")));
     }
@@ -70,7 +70,7 @@ fn host_lines(plan: &ApplyPlan<'_>, inspection: &Inspection<'_>, state: &HostSta
 }
 
 /// Returns the phrases that follow "needs" in a host's line.
-fn needs(actions: &Plan, inspection: &Inspection<'_>, state: &HostState) -> Vec<String> {
+fn needs(actions: &Actions, inspection: &Inspection<'_>, state: &HostState) -> Vec<String> {
     let host = &state.host;
     let facts = &inspection.facts;
     let mut needs: Vec<String> = Vec::new();
@@ -98,7 +98,7 @@ fn needs(actions: &Plan, inspection: &Inspection<'_>, state: &HostState) -> Vec<
         needs.push("a start".into());
     } else if actions.needs(host, Action::AwaitStart) {
         needs.push("to find its cluster".into());
-    } else if actions.needs(host, Action::Copy) && (facts.is_unfinished || facts.is_unchecked) {
+    } else if actions.needs(host, Action::Copy) && (facts.was_interrupted || facts.is_unchecked) {
         needs.push("the check after its last change".into());
     }
     if !facts.service.is_enabled && !actions.starts_or_restarts(host) {
@@ -136,7 +136,7 @@ fn skipped_line(survey: &Survey<'_>, skipped: &Skipped<'_>) -> Option<String> {
 
 fn leaving_lines(plan: &ApplyPlan<'_>, leaving: &Leaving<'_>) -> Vec<String> {
     let name = &leaving.host.name;
-    let dir = plan.draft.root.join(name);
+    let dir = plan.rendered.root.join(name);
     let dir = dir.display();
     let mut lines = Vec::new();
     if let Some(member) = leaving.member {

@@ -4,15 +4,15 @@ use serde_json::{Value as Json, json};
 
 use super::manual_steps::{ManualStep, ManualSteps};
 use crate::nsctl::setup::observe::state::HostState;
-use crate::nsctl::setup::plan::actions::{Action, Plan};
-use crate::nsctl::setup::render::update::Draft;
+use crate::nsctl::setup::plan::actions::{Action, Actions};
+use crate::nsctl::setup::render::update::RenderedCluster;
 use crate::nsctl::setup::spec::files::{ADMIN, HEARTHD_TOML, KEEPALIVED_CONF};
 use crate::nsctl::setup::spec::host::Host;
 
-/// A draft, with the plan that follows if each host runs what its directory had before.
+/// A rendered cluster, with the plan that follows if each host runs what its directory had before.
 pub(crate) struct UpdateReport<'a> {
-    draft: &'a Draft,
-    plan: Plan,
+    rendered: &'a RenderedCluster,
+    actions: Actions,
 }
 
 /// What puts the change of one host's directory into force.
@@ -51,42 +51,42 @@ impl AppliedBy {
 }
 
 impl<'a> UpdateReport<'a> {
-    pub(crate) fn new(draft: &'a Draft) -> Self {
+    pub(crate) fn new(rendered: &'a RenderedCluster) -> Self {
         // Without a look at the network, the floating address counts as free.
         let is_address_taken = false;
-        let plan = Plan::new(HostState::assumed(draft), is_address_taken);
-        Self { draft, plan }
+        let actions = Actions::new(HostState::assumed(rendered), is_address_taken);
+        Self { rendered, actions }
     }
 
     pub(crate) fn steps(&self) -> ManualSteps {
-        ManualSteps::new(&self.draft.root, &self.draft.dirs, &self.plan)
+        ManualSteps::new(&self.rendered.root, &self.rendered.dirs, &self.actions)
     }
 
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let mut warnings = self.draft.warnings.clone();
-        warnings.extend(self.plan.pause_warning(self.draft.voter_count()));
-        warnings.extend_from_slice(&self.draft.result_warnings);
+        let mut warnings = self.rendered.warnings.clone();
+        warnings.extend(self.actions.pause_warning(self.rendered.voter_count()));
+        warnings.extend_from_slice(&self.rendered.result_warnings);
         warnings
     }
 
     /// Returns the text for a person. Its steps end with `last_step`.
     pub(crate) fn lines(&self, last_step: ManualStep) -> Vec<String> {
         let mut lines = Vec::new();
-        for dir in &self.draft.dirs {
+        for dir in &self.rendered.dirs {
             let description = self.applied_by(&dir.host).description();
             lines.push(format!("{}: {description}", dir.host.name));
             lines.extend(dir.changes.iter().map(|change| format!("  {change}")));
         }
-        for host in &self.draft.removed {
+        for host in &self.rendered.removed {
             lines.push(format!(
                 "{}: not in cluster.toml; its directory is left as it is",
                 host.name
             ));
         }
-        if !self.draft.admin_changes.is_empty() {
+        if !self.rendered.admin_changes.is_empty() {
             lines.push(format!("{ADMIN}: changed"));
         }
-        for change in &self.draft.admin_changes {
+        for change in &self.rendered.admin_changes {
             lines.push(format!("  {change}"));
         }
         for warning in self.warnings() {
@@ -100,17 +100,17 @@ impl<'a> UpdateReport<'a> {
 
     pub(crate) fn json(&self) -> Json {
         let mut nodes = Vec::new();
-        for dir in &self.draft.dirs {
+        for dir in &self.rendered.dirs {
             let changes: Vec<String> = dir.changes.iter().map(ToString::to_string).collect();
             nodes.push(json!({
                 "host": dir.host.hostname,
-                "directory": self.draft.root.join(&dir.host.name).to_string_lossy(),
+                "directory": self.rendered.root.join(&dir.host.name).to_string_lossy(),
                 "changes": changes,
                 "applied_by": self.applied_by(&dir.host).json_name(),
             }));
         }
-        let admin_changes = self.draft.admin_changes.iter().map(ToString::to_string);
-        let removed = self.plan.hosts_with(Action::Remove).map(Host::peer_addr);
+        let admin_changes = self.rendered.admin_changes.iter().map(ToString::to_string);
+        let removed = self.actions.hosts_with(Action::Remove).map(Host::peer_addr);
         json!({
             "nodes": nodes,
             "admin": admin_changes.collect::<Json>(),
@@ -120,12 +120,12 @@ impl<'a> UpdateReport<'a> {
     }
 
     fn applied_by(&self, host: &Host) -> AppliedBy {
-        let files = self.plan.outdated_files(host);
-        if self.plan.needs(host, Action::Start) {
+        let files = self.actions.outdated_files(host);
+        if self.actions.needs(host, Action::Start) {
             AppliedBy::Start
-        } else if self.plan.restarts(host) {
+        } else if self.actions.restarts(host) {
             AppliedBy::Restart
-        } else if !self.plan.needs(host, Action::Copy) {
+        } else if !self.actions.needs(host, Action::Copy) {
             AppliedBy::Nothing
         } else if files == [HEARTHD_TOML] {
             AppliedBy::NextStart

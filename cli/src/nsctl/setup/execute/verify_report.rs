@@ -6,7 +6,7 @@ use hearth_admin::findings::{Finding, Kind, Severity};
 use hearth_cli::{ClusterStatus, Health};
 use serde_json::{Value as Json, json};
 
-use super::contract::Unfinished;
+use super::contract::LeftUndone;
 use super::manual_steps::{ManualStep, ManualSteps};
 use super::update_report::UpdateReport;
 use crate::nsctl::exit_code::{EXIT_CONFLICT, EXIT_DENIED};
@@ -17,8 +17,8 @@ use crate::nsctl::outcome::Outcome;
 use crate::nsctl::setup::observe::founder::has_outgrown_founder;
 use crate::nsctl::setup::observe::members::{MemberComparison, Problems};
 use crate::nsctl::setup::observe::record::PULL_HINT;
-use crate::nsctl::setup::plan::actions::{Action, Plan};
-use crate::nsctl::setup::render::update::Draft;
+use crate::nsctl::setup::plan::actions::{Action, Actions};
+use crate::nsctl::setup::render::update::RenderedCluster;
 use crate::nsctl::setup::shell::cluster_command;
 use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
 use crate::nsctl::setup::spec::files::{ADMIN, CLUSTER_KEY};
@@ -35,7 +35,7 @@ pub(crate) struct VerifyReport {
     hosts: Vec<Problems>,
     pub(crate) warnings: Vec<String>,
     /// The sentence that says that this copy of the directory is behind the hosts. Its steps would then undo somebody's change.
-    pub(crate) behind: Option<String>,
+    pub(crate) behind_warning: Option<String>,
     steps: ManualSteps,
     /// The alarm about a floating address that only `apply` has found taken. JSON has it as a warning, because `health` lacks it.
     taken_address_alarm: Option<String>,
@@ -54,29 +54,29 @@ pub(crate) struct VerifyReport {
 }
 
 impl VerifyReport {
-    /// Returns a report if the directories are not what `cluster update` would write. `draft` has what it would change.
-    pub(crate) fn of_outdated_directories(draft: &Draft) -> Option<Self> {
+    /// Returns a report if the directories are not what `cluster update` would write. `rendered` has what it would change.
+    pub(crate) fn of_outdated_directories(rendered: &RenderedCluster) -> Option<Self> {
         let mut report = Self::default();
-        for dir in &draft.dirs {
+        for dir in &rendered.dirs {
             if dir.is_new {
                 report.add_problem(&dir.host.name, "has no directory yet".to_owned());
             } else if !dir.changes.is_empty() {
                 report.add_problem(&dir.host.name, out_of_date(&dir.changes));
             }
         }
-        if !draft.admin_changes.is_empty() {
-            report.add_problem(ADMIN, out_of_date(&draft.admin_changes));
+        if !rendered.admin_changes.is_empty() {
+            report.add_problem(ADMIN, out_of_date(&rendered.admin_changes));
         }
         if report.hosts.is_empty() {
             return None;
         }
         let update = ManualStep::new(
             "Write the directories, and follow the steps that this prints:",
-            cluster_command("update", &draft.root),
+            cluster_command("update", &rendered.root),
         );
         report.steps = ManualSteps {
             steps: vec![update],
-            ..UpdateReport::new(draft).steps()
+            ..UpdateReport::new(rendered).steps()
         };
         Some(report)
     }
@@ -117,22 +117,22 @@ impl VerifyReport {
         report
     }
 
-    /// Returns the report about the running members in `status`. `unfinished` is what a run of `apply` has just left undone.
+    /// Returns the report about the running members in `status`. `left_undone` is what a run of `apply` has just left undone.
     pub(crate) fn of_members(
         cluster: &ClusterDir,
         status: &ClusterStatus,
         health: Health,
-        unfinished: &Unfinished,
+        left_undone: &LeftUndone,
     ) -> Self {
         let root = &cluster.root;
         // Starting keepalived while another machine has the floating address would take it from a server that programs use.
         let is_address_taken =
-            unfinished.taken_address.is_some() || key(&health, "address_taken") == Some(true);
+            left_undone.taken_address.is_some() || key(&health, "address_taken") == Some(true);
         let comparison = MemberComparison::new(cluster, status, is_address_taken);
-        let plan = Plan::new(comparison.states, is_address_taken);
+        let actions = Actions::new(comparison.states, is_address_taken);
 
         let mut warnings = Vec::new();
-        if has_outgrown_founder(cluster, status) {
+        if has_outgrown_founder(cluster, [status]) {
             let update = cluster_command("update", root);
             warnings.push(format!(
                 "the founder would form a second cluster if it lost its data; run `{update}`"
@@ -140,20 +140,20 @@ impl VerifyReport {
         }
         warnings.extend(comparison.warnings);
         let mut members = status.members.iter();
-        if plan.restarts_a_voter() && members.any(|member| member.voter && !member.reachable) {
+        if actions.restarts_a_voter() && members.any(|member| member.voter && !member.reachable) {
             let warning = "first start the voters that do not answer: until then, each restart may leave the cluster without a majority";
             warnings.push(warning.to_owned());
         }
 
         // The nodes miss a machine that has the address and drops their connections. Only `apply` finds that one, by ARP.
         let has_holder = floating::members(status).any(|(_, floating)| floating.held);
-        if plan.has(Action::StartKeepalived) && !has_holder {
+        if actions.has(Action::StartKeepalived) && !has_holder {
             let warning = "no member has the floating address. Before you start keepalived by hand, make sure that no other machine \
                            has it; `nsctl cluster apply` checks that";
             warnings.push(warning.to_owned());
         }
 
-        let mut steps = ManualSteps::new(root, &comparison.dirs, &plan);
+        let mut steps = ManualSteps::new(root, &comparison.dirs, &actions);
         steps.steps.push(ManualStep::verify(root));
         let findings = findings(&health);
         Self {
@@ -189,7 +189,7 @@ impl VerifyReport {
         }
     }
 
-    /// Replaces the advice that would be wrong after a run of `apply` that has knowingly left something `unfinished`.
+    /// Replaces the advice that would be wrong after a run of `apply` that has knowingly left something `left_undone`.
     ///
     /// It says "this command", and names none, because the person must repeat the options too, such as `--program`.
     pub(crate) fn explain_left_undone(&mut self, left_undone: &LeftUndone) {
@@ -234,7 +234,7 @@ impl VerifyReport {
     }
 
     pub(crate) fn outcome(mut self) -> Outcome {
-        if let Some(behind) = &self.behind {
+        if let Some(behind) = &self.behind_warning {
             self.warnings.push(format!("{behind}; {PULL_HINT}"));
         }
         let exit_code = if self.is_verified() {
@@ -276,7 +276,7 @@ impl VerifyReport {
             lines.push(format!("warning: {warning}"));
         }
         lines.extend(self.health_lines());
-        if !self.is_verified() && self.behind.is_none() {
+        if !self.is_verified() && self.behind_warning.is_none() {
             lines.extend(self.steps.lines());
             if let Some(line) = &self.last_line {
                 lines.push(String::new());

@@ -61,14 +61,16 @@ pub(crate) struct HostFacts {
     /// The lock of a run, as `SECONDS HOLDER`; see `lock.rs`.
     pub(crate) lock: Option<String>,
     /// True if a run has changed the host, and was interrupted before it had seen the node return.
-    pub(crate) is_unfinished: bool,
+    #[serde(rename = "is_unfinished")]
+    pub(crate) was_interrupted: bool,
     /// True if the node is new, and has never passed its check.
     pub(crate) is_unchecked: bool,
 
     /// The digest of each file in `/etc/hearth`, by its name.
     pub(crate) files: BTreeMap<String, String>,
     /// The names of those files whose owner is not the user `hearth`, or whose mode is not 600.
-    pub(crate) files_of_others: Vec<String>,
+    #[serde(rename = "files_of_others")]
+    pub(crate) files_with_wrong_access: Vec<String>,
     /// The digests of the single keys in `/etc/hearth/cluster.key`.
     pub(crate) keys: Vec<String>,
     /// The `peer-addr` in `/etc/hearth/hearthd.toml`.
@@ -76,7 +78,8 @@ pub(crate) struct HostFacts {
     /// True if the node's data directory has any file.
     pub(crate) has_data: bool,
     /// The data directories of nodes that were started by hand, each with the digests of the cluster keys beside it.
-    pub(crate) data_by_hand: BTreeMap<String, Vec<String>>,
+    #[serde(rename = "data_by_hand")]
+    pub(crate) manual_data_dirs: BTreeMap<String, Vec<String>>,
     /// The processes other than the service that listen at one of the node's ports.
     pub(crate) listeners: Vec<Listener>,
 
@@ -93,10 +96,11 @@ pub(crate) struct HostFacts {
     pub(crate) router_answers: bool,
 
     /// The errors of this host's connections to the others' peer ports, by the other host's name.
-    pub(crate) unreached: BTreeMap<String, String>,
+    #[serde(rename = "unreached")]
+    pub(crate) connect_errors: BTreeMap<String, String>,
     /// The error of a connection from the administrator's machine to this host's port for clients. `TaskResults` fills it in.
     #[serde(skip)]
-    pub(crate) unreached_by_admin: Option<String>,
+    pub(crate) connect_error_of_admin: Option<String>,
 }
 
 impl HostFacts {

@@ -6,22 +6,22 @@
 
 use hearth_cli::ClusterStatus;
 
-use super::views::{AdminClient, Views};
+use super::views::AdminClient;
 use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
 
-/// Returns true if the directory has a sole founder, and the running cluster has further voters.
-pub(crate) fn has_outgrown_founder(cluster: &ClusterDir, status: &ClusterStatus) -> bool {
-    let voter_count = status.members.iter().filter(|member| member.voter).count();
-    cluster.has_sole_founder() && voter_count > 1
+/// Returns true if the directory has a sole founder, and one of the `statuses` of the running cluster has further voters.
+pub(crate) fn has_outgrown_founder<'a>(
+    cluster: &ClusterDir,
+    statuses: impl IntoIterator<Item = &'a ClusterStatus>,
+) -> bool {
+    let voter_count = |status: &ClusterStatus| {
+        let members = status.members.iter();
+        members.filter(|member| member.voter).count()
+    };
+    cluster.has_sole_founder() && statuses.into_iter().any(|status| voter_count(status) > 1)
 }
 
-/// Returns true if any voter reports that.
-pub(crate) fn is_founder_outgrown(cluster: &ClusterDir, views: &Views) -> bool {
-    let mut statuses = views.all.iter().map(|view| &view.status);
-    statuses.any(|status| has_outgrown_founder(cluster, status))
-}
-
-/// Asks the voters whether that is so. It contacts none unless the directory has a sole founder.
+/// Asks the voters for their statuses, and calls [`has_outgrown_founder`]. It contacts none unless the directory has a sole founder.
 pub(crate) async fn ask_if_founder_is_outgrown(cluster: &ClusterDir) -> bool {
     if !cluster.has_sole_founder() {
         return false;
@@ -29,5 +29,5 @@ pub(crate) async fn ask_if_founder_is_outgrown(cluster: &ClusterDir) -> bool {
     let Ok(client) = AdminClient::new(&cluster.root) else {
         return false;
     };
-    is_founder_outgrown(cluster, &client.ask().await)
+    has_outgrown_founder(cluster, client.ask().await.statuses())
 }

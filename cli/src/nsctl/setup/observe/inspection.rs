@@ -165,7 +165,7 @@ impl Inspection<'_> {
             process: self.process(),
             restart_reasons: self.restart_reasons(&outdated_files, has_program),
             outdated_files,
-            is_unfinished: facts.is_unfinished || facts.is_unchecked || !facts.service.is_enabled,
+            needs_recheck: facts.was_interrupted || facts.is_unchecked || !facts.service.is_enabled,
             keepalived: self.keepalived(),
             membership,
             holds_floating_address: facts.has_address,
@@ -190,7 +190,7 @@ impl Inspection<'_> {
         let mut names = Vec::new();
         for (name, expected) in &self.expected.digests {
             let has_content = self.facts.files.get(name) == Some(expected);
-            if !has_content || self.facts.files_of_others.contains(name) {
+            if !has_content || self.facts.files_with_wrong_access.contains(name) {
                 names.push(name.clone());
             }
         }
@@ -204,12 +204,12 @@ impl Inspection<'_> {
         if let Some(running) = reachable_member.and_then(running_settings) {
             let keys = pending_settings(&running, &self.dir.settings.sources().digests());
             reasons.extend(keys.into_iter().map(RestartReason::Setting));
-        } else if facts.is_unfinished || outdated_files.iter().any(|name| name == HEARTHD_TOML) {
+        } else if facts.was_interrupted || outdated_files.iter().any(|name| name == HEARTHD_TOML) {
             reasons.push(RestartReason::UnknownSettings);
         }
         // If something else has replaced the program, restart for it only on request. An interrupted run counts as a request.
         let runs_replaced_program =
-            facts.runs_other_program && (has_program || facts.is_unfinished);
+            facts.runs_other_program && (has_program || facts.was_interrupted);
         if runs_replaced_program || facts.program_to_install().is_some() {
             reasons.push(RestartReason::Program);
         }

@@ -6,7 +6,7 @@
 //! | `verify` | what the running nodes report | `members.rs`, `comparison.rs` |
 //! | `apply` | that, and what Ansible has found on the hosts | `survey.rs`, `inspection.rs` |
 //!
-//! Nothing here changes a host.
+//! Nothing here changes a host. `record.rs` also appends to its file, so that one place knows that format.
 
 pub(crate) mod comparison;
 pub(crate) mod facts;

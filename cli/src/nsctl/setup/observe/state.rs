@@ -5,7 +5,7 @@ use std::fmt;
 use hearth_settings::running::is_for_first_start;
 
 use crate::nsctl::setup::render::host_dir::{Change, HostDir};
-use crate::nsctl::setup::render::update::Draft;
+use crate::nsctl::setup::render::update::RenderedCluster;
 use crate::nsctl::setup::spec::files::{HEARTHD_TOML, KEEPALIVED_CONF};
 use crate::nsctl::setup::spec::host::Host;
 
@@ -23,7 +23,7 @@ pub(crate) struct HostState {
     /// What its running process cannot take on without a restart.
     pub(crate) restart_reasons: Vec<RestartReason>,
     /// True if an interrupted run has not checked its last change, or if its service is not enabled.
-    pub(crate) is_unfinished: bool,
+    pub(crate) needs_recheck: bool,
     pub(crate) keepalived: Keepalived,
     pub(crate) membership: Membership,
     pub(crate) holds_floating_address: bool,
@@ -45,7 +45,8 @@ pub(crate) enum Keepalived {
     /// Its state is not known, or its file has more than Hearth's lines. It is left alone.
     #[default]
     Unmanaged,
-    /// It runs no file of Hearth.
+    /// It runs no file of Hearth. `update` and `verify` also say this of an outdated file, because a person starts keepalived and
+    /// reloads it with the same printed command.
     Off,
     /// It has a file of Hearth, but for another address; or it is enabled but not started, or started but not enabled.
     Misconfigured,
@@ -106,10 +107,10 @@ impl HostState {
         }
     }
 
-    /// Returns the states that the hosts are in if each runs what its directory had before the draft.
-    pub(crate) fn assumed(draft: &Draft) -> Vec<Self> {
-        let staying = draft.dirs.iter().map(Self::before_changes);
-        let removed = draft.removed.iter().map(Self::removed);
+    /// Returns the states that the hosts are in if each runs what its directory had before it was rendered.
+    pub(crate) fn assumed(rendered: &RenderedCluster) -> Vec<Self> {
+        let staying = rendered.dirs.iter().map(Self::before_changes);
+        let removed = rendered.removed.iter().map(Self::removed);
         staying.chain(removed).collect()
     }
 
@@ -145,7 +146,6 @@ fn keepalived_before_changes(dir: &HostDir) -> Keepalived {
     if address.is_some_and(|change| change.new.is_none()) {
         return Keepalived::Misconfigured;
     }
-    // Say `Off` for any new file, because a person starts keepalived and reloads it with the same printed command.
     let is_address_new = address.is_some_and(|change| change.old.is_none());
     if is_address_new || dir.changes.contains(&Change::File(KEEPALIVED_CONF)) {
         return Keepalived::Off;

@@ -13,7 +13,7 @@ use super::views::{View, Views};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::floating;
 use crate::nsctl::setup::render::expected_files::ExpectedFiles;
-use crate::nsctl::setup::render::update::Draft;
+use crate::nsctl::setup::render::update::RenderedCluster;
 use crate::nsctl::setup::spec::host::Host;
 
 /// All observations of one run.
@@ -29,7 +29,7 @@ pub(crate) struct Survey<'a> {
     pub(crate) states: Vec<HostState>,
     pub(crate) address_use: AddressUse,
     /// The sentence that says that this copy of the cluster's directory is behind the hosts, if it is.
-    pub(crate) behind: Option<String>,
+    pub(crate) behind_warning: Option<String>,
 }
 
 /// Why a host was not inspected.
@@ -76,7 +76,7 @@ pub(crate) struct Unreachable {
 impl<'a> Survey<'a> {
     /// `results` has no entry for a host that `--limit` leaves out. `has_program` is true if `--program` was given.
     pub(crate) fn new(
-        draft: &'a Draft,
+        rendered: &'a RenderedCluster,
         results: &BTreeMap<String, TaskResults>,
         views: &'a Views,
         record: &Record,
@@ -89,9 +89,9 @@ impl<'a> Survey<'a> {
             leaving: Vec::new(),
             states: Vec::new(),
             address_use: AddressUse::Available,
-            behind: None,
+            behind_warning: None,
         };
-        for dir in &draft.dirs {
+        for dir in &rendered.dirs {
             let host = &dir.host;
             let Some(results) = results.get(&host.name) else {
                 survey.skip(host, SkipReason::Limit);
@@ -101,7 +101,7 @@ impl<'a> Survey<'a> {
                 Ok(facts) => {
                     let inspection = Inspection {
                         dir,
-                        expected: ExpectedFiles::of(draft, dir)?,
+                        expected: ExpectedFiles::of(rendered, dir)?,
                         facts,
                         views,
                     };
@@ -114,7 +114,7 @@ impl<'a> Survey<'a> {
                 Err(error) => survey.skip(host, SkipReason::Failed(error)),
             }
         }
-        for host in &draft.removed {
+        for host in &rendered.removed {
             if let Some(view) = views.best()
                 && let Some(results) = results.get(&host.name)
             {
@@ -122,7 +122,7 @@ impl<'a> Survey<'a> {
             }
         }
         survey.address_use = survey.find_address_use();
-        survey.behind = record.behind_warning(survey.last_runs());
+        survey.behind_warning = record.behind_warning(survey.last_runs());
         Ok(survey)
     }
 
@@ -151,12 +151,12 @@ impl<'a> Survey<'a> {
         let host = target.host();
         let mut failures = Vec::new();
         let mut blocks_new_node = false;
-        if let Some(error) = &target.facts.unreached_by_admin {
+        if let Some(error) = &target.facts.connect_error_of_admin {
             failures.push(format!("this machine at {}: {error}", host.client_addr()));
             blocks_new_node |= target.is_blank();
         }
         for source in &self.inspections {
-            if let Some(error) = source.facts.unreached.get(&host.name) {
+            if let Some(error) = source.facts.connect_errors.get(&host.name) {
                 let name = &source.host().name;
                 failures.push(format!("{name} at {}: {error}", host.peer_addr()));
                 blocks_new_node |= depends_on(target, source) || depends_on(source, target);

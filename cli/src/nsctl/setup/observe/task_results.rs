@@ -108,7 +108,7 @@ impl TaskResults {
             facts.offered = parse_output(&self.trial, "Ansible cannot copy the program there")?;
         }
         if !self.probe.is_empty() {
-            facts.unreached_by_admin = Some(self.probe.clone());
+            facts.connect_error_of_admin = Some(self.probe.clone());
         }
         Ok(facts)
     }

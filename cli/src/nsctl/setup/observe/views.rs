@@ -115,6 +115,10 @@ impl Views {
         self.old_config_count > 0 && self.old_config_count == self.all.len()
     }
 
+    pub(crate) fn statuses(&self) -> impl Iterator<Item = &ClusterStatus> {
+        self.all.iter().map(|view| &view.status)
+    }
+
     /// Returns the members of all views, so most of them more than once.
     pub(crate) fn members(&self) -> impl Iterator<Item = &MemberStatus> {
         self.all.iter().flat_map(|view| &view.status.members)

@@ -33,17 +33,17 @@ pub(crate) enum Action {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Step {
     pub(super) action: Action,
-    /// The index of the host in [`Plan::states`].
+    /// The index of the host in [`Actions::states`].
     pub(super) host_index: usize,
 }
 
 /// The actions that bring all hosts in line with their directories.
-pub(crate) struct Plan {
+pub(crate) struct Actions {
     states: Vec<HostState>,
     pub(super) steps: Vec<Step>,
 }
 
-impl Plan {
+impl Actions {
     /// Makes the plan. While `is_address_taken` by a machine outside the cluster, it starts no keepalived.
     pub(crate) fn new(states: Vec<HostState>, is_address_taken: bool) -> Self {
         let removes_member = states.iter().any(needs_removal);
@@ -178,7 +178,7 @@ fn node_action(state: &HostState, removes_member: bool) -> Option<Action> {
         Process::Starting => Some(Action::AwaitStart),
         Process::Running if needs_restart && is_broken && removes_member => Some(Action::Repair),
         Process::Running if needs_restart => Some(Action::Restart),
-        Process::Running if needs_copy || state.is_unfinished => Some(Action::Copy),
+        Process::Running if needs_copy || state.needs_recheck => Some(Action::Copy),
         Process::Running => None,
     }
 }

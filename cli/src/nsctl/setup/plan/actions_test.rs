@@ -3,7 +3,7 @@
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use super::actions::{Action, Plan, Step};
+use super::actions::{Action, Actions, Step};
 use crate::nsctl::setup::observe::state::{
     HostState, Keepalived, Membership, Process, RestartReason,
 };
@@ -35,7 +35,7 @@ impl Model {
             _ => [Membership::NotMember, Membership::NotReady][pick(2)],
         };
         state.outdated_files = vec!["access.toml".to_owned(); pick(2)];
-        state.is_unfinished = pick(5) == 0;
+        state.needs_recheck = pick(5) == 0;
         state.keepalived = [Unmanaged, Off, Misconfigured, Outdated, Current][pick(5)];
         state.holds_floating_address = pick(4) == 0;
         let votes = !state.host.is_learner && state.membership != Membership::NotMember;
@@ -51,7 +51,7 @@ impl Model {
         match action {
             Action::Copy => {
                 state.outdated_files.clear();
-                state.is_unfinished = false;
+                state.needs_recheck = false;
             }
             Action::Start | Action::Repair | Action::Restart => {
                 state.restart_reasons.clear();
@@ -61,7 +61,7 @@ impl Model {
             Action::AwaitStart => {
                 state.process = Process::Running;
                 state.membership = Membership::Redundant;
-                state.is_unfinished = false;
+                state.needs_recheck = false;
                 self.votes = !state.host.is_learner;
             }
             Action::Remove => {
@@ -94,7 +94,7 @@ impl Model {
 
 fn steps(hosts: &[Model], is_address_taken: bool) -> Vec<Step> {
     let states = hosts.iter().map(|host| host.state.clone()).collect();
-    Plan::new(states, is_address_taken).steps
+    Actions::new(states, is_address_taken).steps
 }
 
 fn has_majority(hosts: &[Model]) -> bool {

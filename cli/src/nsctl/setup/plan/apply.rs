@@ -2,7 +2,7 @@
 
 use hearth_cli::MemberStatus;
 
-use super::actions::Plan;
+use super::actions::Actions;
 use super::cluster_checks::{self, Findings};
 use super::consent::{Question, unknown_changes};
 use crate::nsctl::failure::{Failure, refused};
@@ -10,17 +10,17 @@ use crate::nsctl::setup::observe::inspection::Inspection;
 use crate::nsctl::setup::observe::record::PULL_HINT;
 use crate::nsctl::setup::observe::state::HostState;
 use crate::nsctl::setup::observe::survey::Survey;
-use crate::nsctl::setup::render::update::Draft;
+use crate::nsctl::setup::render::update::RenderedCluster;
 use crate::nsctl::setup::spec::host::Host;
 
 /// Everything that a run of `apply` has decided.
 pub(crate) struct ApplyPlan<'a> {
-    pub(crate) draft: &'a Draft,
+    pub(crate) rendered: &'a RenderedCluster,
     pub(crate) survey: &'a Survey<'a>,
-    pub(crate) actions: Plan,
+    pub(crate) actions: Actions,
     /// The members that have lost their data. They are removed first, and their hosts then join anew.
     pub(crate) lost_members: Vec<LostMember<'a>>,
-    /// Warnings about the hosts and their network. The draft has those about the files.
+    /// Warnings about the hosts and their network. The rendered cluster has those about the files.
     pub(crate) warnings: Vec<String>,
     /// Sentences about what the hosts have, and this copy of the cluster's directory has never known.
     pub(crate) unknown_changes: Vec<String>,
@@ -35,15 +35,15 @@ pub(crate) struct LostMember<'a> {
 impl<'a> ApplyPlan<'a> {
     /// Makes the plan, or fails with every reason for changing no host. `rejoin` is true if `--rejoin` was given.
     pub(crate) fn new(
-        draft: &'a Draft,
+        rendered: &'a RenderedCluster,
         survey: &'a Survey<'a>,
         rejoin: bool,
     ) -> Result<Self, Failure> {
-        let actions = Plan::new(survey.states.clone(), survey.is_address_taken());
+        let actions = Actions::new(survey.states.clone(), survey.is_address_taken());
         let Findings { refusals, warnings } =
-            cluster_checks::check(draft, survey, &actions, rejoin);
+            cluster_checks::check(rendered, survey, &actions, rejoin);
         if !refusals.is_empty() {
-            return Err(refusal(refusals, survey.behind.as_deref()));
+            return Err(refusal(refusals, survey.behind_warning.as_deref()));
         }
         // Without `rejoin`, such a member has caused a refusal.
         let mut lost_members = Vec::new();
@@ -54,12 +54,12 @@ impl<'a> ApplyPlan<'a> {
             }
         }
         Ok(Self {
-            draft,
+            rendered,
             survey,
             actions,
             lost_members,
             warnings,
-            unknown_changes: unknown_changes(&draft.root, survey),
+            unknown_changes: unknown_changes(&rendered.root, survey),
         })
     }
 
@@ -91,7 +91,8 @@ impl<'a> ApplyPlan<'a> {
         // A copy that is behind does neither, because nothing asks the person before that.
         let is_unprepared =
             |voter: &Inspection<'_>| voter.facts.last_run.is_none() || voter.lacks_keepalived();
-        let prepares = self.survey.behind.is_none() && self.survey.voters().any(is_unprepared);
+        let prepares =
+            self.survey.behind_warning.is_none() && self.survey.voters().any(is_unprepared);
         prepares || !self.actions.is_empty()
     }
 }

@@ -1,6 +1,6 @@
 //! The checks before any change that need to know the whole cluster. `host_checks.rs` has those that need only one host.
 
-use super::actions::{Action, Plan};
+use super::actions::{Action, Actions};
 use super::host_checks;
 use crate::nsctl::setup::observe::comparison::has_external_hmac_key;
 use crate::nsctl::setup::observe::inspection::Inspection;
@@ -8,7 +8,7 @@ use crate::nsctl::setup::observe::survey::{
     AddressUse, SkipReason, Skipped, Survey, cluster_exists,
 };
 use crate::nsctl::setup::render::host_dir::HostDir;
-use crate::nsctl::setup::render::update::Draft;
+use crate::nsctl::setup::render::update::RenderedCluster;
 use crate::nsctl::setup::shell::cluster_command;
 use crate::nsctl::setup::spec::files::CLUSTER_TOML;
 
@@ -21,19 +21,24 @@ pub(super) struct Findings {
 }
 
 /// Runs all checks. `rejoin` is true if `--rejoin` was given.
-pub(super) fn check(draft: &Draft, survey: &Survey<'_>, plan: &Plan, rejoin: bool) -> Findings {
+pub(super) fn check(
+    rendered: &RenderedCluster,
+    survey: &Survey<'_>,
+    actions: &Actions,
+    rejoin: bool,
+) -> Findings {
     let mut findings = Findings::default();
     findings.check_skipped_hosts(survey);
     findings.check_floating_address(survey);
     for inspection in &survey.inspections {
-        if let Some(text) = first_obstacle(draft, survey, inspection, rejoin) {
+        if let Some(text) = first_obstacle(rendered, survey, inspection, rejoin) {
             let name = &inspection.host().name;
             findings.refusals.push(format!("{name}: {text}"));
         }
         findings.check_connections(survey, inspection);
     }
     if survey.views.all.is_empty() && findings.refusals.is_empty() {
-        findings.check_without_voters(survey, plan);
+        findings.check_without_voters(survey, actions);
     }
     findings
 }
@@ -88,7 +93,7 @@ impl Findings {
     }
 
     /// Refuses what cannot succeed while no voter answers the administrator.
-    fn check_without_voters(&mut self, survey: &Survey<'_>, plan: &Plan) {
+    fn check_without_voters(&mut self, survey: &Survey<'_>, actions: &Actions) {
         let errors = survey.views.error_text();
         let has_voters = survey.voters().next().is_some();
         let all_would_join = survey
@@ -100,7 +105,7 @@ impl Findings {
             !is_running && !voter.is_joining()
         });
         let needs_gates =
-            plan.has(Action::Restart) || survey.inspections.iter().any(Inspection::is_joining);
+            actions.has(Action::Restart) || survey.inspections.iter().any(Inspection::is_joining);
 
         if has_voters && all_would_join {
             self.refusals.push(format!(
@@ -113,7 +118,7 @@ impl Findings {
                  this machine reach the voters' ports for clients, with their HMAC key if they have one; or stop all nodes first"
             ));
         }
-        if plan.has(Action::Copy) {
+        if actions.has(Action::Copy) {
             let text =
                 "no voter answers the administrator, so nothing checks the nodes after a copy";
             self.warnings.push(text.to_owned());
@@ -123,18 +128,18 @@ impl Findings {
 
 /// Returns the first reason why a host must not be changed. The later ones may only follow from it.
 fn first_obstacle(
-    draft: &Draft,
+    rendered: &RenderedCluster,
     survey: &Survey<'_>,
     inspection: &Inspection<'_>,
     rejoin: bool,
 ) -> Option<String> {
-    let apply = cluster_command("apply", &draft.root);
+    let apply = cluster_command("apply", &rendered.root);
     listed_twice(survey, inspection)
-        .or_else(|| host_checks::first_obstacle(&draft.root, inspection))
-        .or_else(|| runs_another_node(draft, inspection))
+        .or_else(|| host_checks::first_obstacle(&rendered.root, inspection))
+        .or_else(|| runs_another_node(rendered, inspection))
         .or_else(|| lost_data(inspection, rejoin, &apply))
         .or_else(|| would_form_second_cluster(survey, inspection, &apply))
-        .or_else(|| lacks_hmac_key(draft, survey, inspection))
+        .or_else(|| lacks_hmac_key(rendered, survey, inspection))
 }
 
 /// Finds an earlier host in `cluster.toml` whose name leads to the same machine.
@@ -147,14 +152,14 @@ fn listed_twice(survey: &Survey<'_>, inspection: &Inspection<'_>) -> Option<Stri
 }
 
 /// Finds a host that runs the node of another host of this cluster, as after a mistake in DNS or a renaming in `cluster.toml`.
-fn runs_another_node(draft: &Draft, inspection: &Inspection<'_>) -> Option<String> {
+fn runs_another_node(rendered: &RenderedCluster, inspection: &Inspection<'_>) -> Option<String> {
     if !inspection.facts.service.has_process() || !inspection.is_installed() {
         return None;
     }
     let peer_addr = inspection.facts.peer_addr.as_ref()?;
     let hostname = hearth_net::host_of(peer_addr);
-    let staying = draft.dirs.iter().map(|dir| &dir.host);
-    let mut hosts = staying.chain(&draft.removed);
+    let staying = rendered.dirs.iter().map(|dir| &dir.host);
+    let mut hosts = staying.chain(&rendered.removed);
     let owner = hosts.find(|host| host.hostname.eq_ignore_ascii_case(hostname))?;
     if owner.name == inspection.host().name {
         return None;
@@ -200,7 +205,7 @@ fn would_form_second_cluster(
 
 /// Finds a node that is about to serve for the first time, and would admit the clients that the others' HMAC key keeps out.
 fn lacks_hmac_key(
-    draft: &Draft,
+    rendered: &RenderedCluster,
     survey: &Survey<'_>,
     inspection: &Inspection<'_>,
 ) -> Option<String> {
@@ -212,7 +217,7 @@ fn lacks_hmac_key(
     let mut inspections = survey.inspections.iter();
     let others_have_key = inspections.any(Inspection::will_have_hmac_key)
         || survey.views.members().any(has_external_hmac_key)
-        || draft.dirs.iter().any(HostDir::has_hmac_key);
+        || rendered.dirs.iter().any(HostDir::has_hmac_key);
     let text = "other nodes have an HMAC key, and this one would serve clients without it. Put key = \"THE-KEY\" under \
                 [settings] in cluster.toml, or first give this host the others' drop-in for hearthd.service";
     others_have_key.then(|| text.to_owned())

@@ -55,7 +55,7 @@ impl Question {
 /// Describes what the hosts have that the directory in `root` has never known: a run from another copy, or edits on a host.
 pub(super) fn unknown_changes(root: &Path, survey: &Survey<'_>) -> Vec<String> {
     let mut sentences = Vec::new();
-    if let Some(behind) = &survey.behind {
+    if let Some(behind) = &survey.behind_warning {
         sentences.push(format!("{behind}. To keep that change, {PULL_HINT}"));
     }
     for inspection in &survey.inspections {

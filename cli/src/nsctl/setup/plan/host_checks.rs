@@ -91,7 +91,7 @@ fn data_outside_service(root: &Path, inspection: &Inspection<'_>) -> Option<Stri
     if !inspection.lacks_data() {
         return None;
     }
-    for (path, key_digests) in &inspection.facts.data_by_hand {
+    for (path, key_digests) in &inspection.facts.manual_data_dirs {
         if inspection.shares_cluster_key(key_digests) {
             return Some(path.clone());
         }

@@ -1,4 +1,4 @@
-//! Stage 4: decides what to do, from the observations alone. Nothing here contacts a host or writes a file.
+//! Stage 4: decides what to do. It may read the cluster's directory, but contacts no host, and writes nothing.
 //!
 //! `actions` orders the actions for `update`, `verify` and `apply` alike. `apply` adds what only that command has: its refusals
 //! and its questions. `gates` decides, while a plan is carried out, whether the next step is safe.

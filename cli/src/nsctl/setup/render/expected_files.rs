@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use sha2::{Digest, Sha256};
 
 use super::host_dir::HostDir;
-use super::update::Draft;
+use super::update::RenderedCluster;
 use crate::nsctl::failure::Failure;
 use crate::nsctl::setup::spec::files::{CLUSTER_KEY, KEEPALIVED_CONF};
 
-/// What a host has once a draft is applied.
+/// What a host has once its rendered directory is applied.
 pub(crate) struct ExpectedFiles {
     /// The digest of each file in `/etc/hearth`, by its name.
     pub(crate) digests: BTreeMap<String, String>,
@@ -20,14 +20,14 @@ pub(crate) struct ExpectedFiles {
 }
 
 impl ExpectedFiles {
-    pub(crate) fn of(draft: &Draft, dir: &HostDir) -> Result<Self, Failure> {
+    pub(crate) fn of(rendered: &RenderedCluster, dir: &HostDir) -> Result<Self, Failure> {
         let mut digests = BTreeMap::new();
         for name in &dir.node_files {
-            let content = draft.content(&dir.host, name)?;
+            let content = rendered.content(&dir.host, name)?;
             digests.insert(name.clone(), digest(&content));
         }
         // Split the file exactly as `key_digests` in `host_facts.py` does.
-        let key_digests = draft
+        let key_digests = rendered
             .content(&dir.host, CLUSTER_KEY)?
             .split(|byte| *byte == b'\n')
             .map(<[u8]>::trim_ascii)
@@ -36,7 +36,7 @@ impl ExpectedFiles {
             .collect();
         let mut keepalived_conf = None;
         if dir.has_keepalived {
-            keepalived_conf = Some(draft.content(&dir.host, KEEPALIVED_CONF)?);
+            keepalived_conf = Some(rendered.content(&dir.host, KEEPALIVED_CONF)?);
         }
         Ok(Self {
             digests,

@@ -10,7 +10,7 @@ use hearth_text::Secrets;
 
 use super::host_dir::{Change, HostDir};
 use super::new_cluster::new_cluster_key;
-use super::update::Draft;
+use super::update::RenderedCluster;
 use crate::nsctl::failure::{Failure, failed};
 use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
 use crate::nsctl::setup::spec::files::{ADMIN, CLUSTER_KEY, SECRET_MODE, SharedFiles, read_bytes};
@@ -20,18 +20,18 @@ const STATE_FILE: &str = "key-rotation";
 /// The three steps, with their numbers. Nodes that are at most one step apart accept each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RotationStep {
-    AddKey = 1,
-    UseKey = 2,
-    DropOldKey = 3,
+    Add = 1,
+    Use = 2,
+    DropOld = 3,
 }
 
 impl RotationStep {
     /// Returns the line that reports this step.
     pub(crate) fn sentence(self) -> String {
         let done = match self {
-            Self::AddKey => "a new key is added",
-            Self::UseKey => "the new key is used",
-            Self::DropOldKey => "the old key is dropped",
+            Self::Add => "a new key is added",
+            Self::Use => "the new key is used",
+            Self::DropOld => "the old key is dropped",
         };
         format!("Step {} of 3: {done}.", self as u8)
     }
@@ -55,14 +55,17 @@ impl KeyRotation {
 
     pub(crate) fn next_step(&self) -> RotationStep {
         match self.new_key_index() {
-            None => RotationStep::AddKey,
-            Some(0) => RotationStep::DropOldKey,
-            Some(_) => RotationStep::UseKey,
+            None => RotationStep::Add,
+            Some(0) => RotationStep::DropOld,
+            Some(_) => RotationStep::Use,
         }
     }
 
-    /// Returns the draft that makes the next step in all directories.
-    pub(crate) fn render_next_step(mut self, cluster: &ClusterDir) -> Result<Draft, Failure> {
+    /// Renders the next step for all directories.
+    pub(crate) fn render_next_step(
+        mut self,
+        cluster: &ClusterDir,
+    ) -> Result<RenderedCluster, Failure> {
         self.advance();
         let mut content = self.keys.join(&b'\n');
         content.push(b'\n');
@@ -77,16 +80,16 @@ impl KeyRotation {
         }
         let root = &cluster.root;
         let key_path = |dir: &str| root.join(dir).join(CLUSTER_KEY);
-        let mut draft = Draft::empty(root);
-        draft.edit(state_path(root), SECRET_MODE, self.state);
-        draft.edit(key_path(ADMIN), SECRET_MODE, content.clone());
+        let mut rendered = RenderedCluster::empty(root);
+        rendered.edit(state_path(root), SECRET_MODE, self.state);
+        rendered.edit(key_path(ADMIN), SECRET_MODE, content.clone());
         for (host, settings) in cluster.hosts.with_settings() {
-            draft.edit(key_path(&host.name), SECRET_MODE, content.clone());
+            rendered.edit(key_path(&host.name), SECRET_MODE, content.clone());
             let mut dir = HostDir::existing(root, host, settings, Vec::new());
             dir.changes.push(Change::File(CLUSTER_KEY));
-            draft.dirs.push(dir);
+            rendered.dirs.push(dir);
         }
-        Ok(draft)
+        Ok(rendered)
     }
 
     /// Deletes the state file after the last step. An error does not matter, because the file means nothing beside a single key.
@@ -122,7 +125,7 @@ fn state_path(root: &Path) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
-    use super::RotationStep::{AddKey, DropOldKey, UseKey};
+    use super::RotationStep::{Add, DropOld, Use};
     use super::*;
 
     fn make_step(rotation: &mut KeyRotation) -> RotationStep {
@@ -137,11 +140,11 @@ mod tests {
             keys: vec![b"old".to_vec(), b"new".to_vec()],
             state: b"a10d1342cdd6ab0e\n".to_vec(),
         };
-        assert_eq!(make_step(&mut rotation), UseKey);
+        assert_eq!(make_step(&mut rotation), Use);
         assert_eq!(rotation.keys, [b"new", b"old"]);
-        assert_eq!(make_step(&mut rotation), DropOldKey);
+        assert_eq!(make_step(&mut rotation), DropOld);
         assert_eq!(rotation.keys, [b"new"]);
-        for step in [AddKey, UseKey, DropOldKey] {
+        for step in [Add, Use, DropOld] {
             assert_eq!(make_step(&mut rotation), step);
         }
         assert_eq!(rotation.keys.concat().len(), 64);

@@ -63,13 +63,13 @@ pub(super) fn create(
     Ok(settings)
 }
 
-/// Brings a host's settings in line with `cluster.toml`. With `rejoin`, a founder gets settings that join the other voters.
+/// Brings a host's settings in line with `cluster.toml`. With `force_join`, a founder gets settings that join the other voters.
 pub(super) fn update(
     settings: &mut Document,
     spec: &ClusterSpec,
     hosts: &Hosts,
     host: &Host,
-    rejoin: bool,
+    force_join: bool,
 ) {
     set_choices(settings, spec, host, host.reads);
     set_floating_address(settings, spec, host);
@@ -79,7 +79,7 @@ pub(super) fn update(
     } else {
         settings.remove("learner");
     }
-    set_bootstrap(settings, hosts, host, rejoin);
+    set_bootstrap(settings, hosts, host, force_join);
 }
 
 /// Returns the mode of client TLS that a host's settings give.
@@ -260,14 +260,14 @@ fn set_ports(settings: &mut Document, host: &Host) {
 ///
 /// It never writes a new `initial-cluster`, because another list of founders could form a second cluster. A node with data ignores
 /// both `initial-cluster` and `join`.
-fn set_bootstrap(settings: &mut Document, hosts: &Hosts, host: &Host, rejoin: bool) {
-    if rejoin {
+fn set_bootstrap(settings: &mut Document, hosts: &Hosts, host: &Host, force_join: bool) {
+    if force_join {
         settings.remove("node-id");
     }
     let founders = hosts.all.iter().filter(|other| other.is_founder);
     let founder_addrs: BTreeSet<String> = founders.map(Host::peer_addr).collect();
     let stays_founder =
-        !rejoin && !founder_addrs.is_empty() && settings.founders() == founder_addrs;
+        !force_join && !founder_addrs.is_empty() && settings.founders() == founder_addrs;
     if stays_founder {
         return;
     }

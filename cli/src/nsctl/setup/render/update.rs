@@ -1,6 +1,6 @@
 //! Renders the changes that bring the existing directories of a cluster in line with the administrator's directory.
 //!
-//! `Renderer` collects them into a [`Draft`]. Its methods are in the files of this folder, by subject.
+//! `Renderer` collects them into a [`RenderedCluster`]. Its methods are in the files of this folder, by subject.
 
 mod admin;
 mod certificates;
@@ -40,7 +40,7 @@ pub(crate) struct RenderOptions {
 
 /// The changes of a cluster's directory, validated but not yet written.
 #[derive(Default)]
-pub(crate) struct Draft {
+pub(crate) struct RenderedCluster {
     pub(crate) root: PathBuf,
     /// The directories of the hosts that are to be in the cluster, whether or not they change.
     pub(crate) dirs: Vec<HostDir>,
@@ -67,7 +67,7 @@ impl fmt::Display for AdminChange {
     }
 }
 
-impl Draft {
+impl RenderedCluster {
     /// Renders what `update` and `apply` write.
     pub(crate) fn render(cluster: &ClusterDir, options: RenderOptions) -> Result<Self, Failure> {
         Renderer::new(cluster, options).render(cluster)
@@ -80,7 +80,7 @@ impl Draft {
         renderer.render(cluster)
     }
 
-    /// Creates a draft without changes, to which a command adds its own.
+    /// Creates a rendered cluster without changes, to which a command adds its own.
     pub(crate) fn empty(root: &Path) -> Self {
         Self {
             root: root.to_owned(),
@@ -108,7 +108,7 @@ impl Draft {
         self.dirs.iter().filter(|dir| !dir.host.is_learner).count()
     }
 
-    /// Returns what a file in a host's directory will have once the draft is written.
+    /// Returns what a file in a host's directory will have once the rendered cluster is written.
     pub(super) fn content(&self, host: &Host, name: &str) -> Result<Vec<u8>, Failure> {
         let path = self.root.join(&host.name).join(name);
         if let Some(edit) = self.edits.iter().find(|edit| edit.path == path) {
@@ -123,7 +123,7 @@ impl Draft {
     }
 }
 
-/// The inputs of a [`Draft`], and the draft while it is collected.
+/// The inputs of a [`RenderedCluster`], and that result while it is collected.
 struct Renderer<'a> {
     root: &'a Path,
     spec: &'a ClusterSpec,
@@ -137,7 +137,7 @@ struct Renderer<'a> {
     peer_tls: PeerTlsCheck<'a>,
     /// The expiry of the certificates that this run has signed again.
     renewed_until: Option<SystemTime>,
-    draft: Draft,
+    rendered: RenderedCluster,
 }
 
 impl<'a> Renderer<'a> {
@@ -155,11 +155,11 @@ impl<'a> Renderer<'a> {
             validation: Validation::default(),
             peer_tls: PeerTlsCheck::new(root),
             renewed_until: None,
-            draft: Draft::empty(root),
+            rendered: RenderedCluster::empty(root),
         }
     }
 
-    fn render(mut self, cluster: &ClusterDir) -> Result<Draft, Failure> {
+    fn render(mut self, cluster: &ClusterDir) -> Result<RenderedCluster, Failure> {
         self.check_spec()?;
 
         // Files are written in this order. `cluster.toml` comes first: a host that a crash had left marked as listed, but not
@@ -176,21 +176,21 @@ impl<'a> Renderer<'a> {
                 None => self.create_host(host)?,
             }
         }
-        self.draft.removed.clone_from(&cluster.hosts.removed);
+        self.rendered.removed.clone_from(&cluster.hosts.removed);
 
         let mut warnings = Vec::from_iter(self.majority_warning());
         warnings.extend(self.validation.finish()?);
         warnings.extend(self.peer_tls.finish()?);
         warnings.extend(self.expiry_warnings());
-        self.draft.result_warnings = warnings;
-        Ok(self.draft)
+        self.rendered.result_warnings = warnings;
+        Ok(self.rendered)
     }
 
     /// Adds a warning, unless another host has caused the same one.
     fn warn(&mut self, text: impl Into<String>) {
         let text = text.into();
-        if !self.draft.warnings.contains(&text) {
-            self.draft.warnings.push(text);
+        if !self.rendered.warnings.contains(&text) {
+            self.rendered.warnings.push(text);
         }
     }
 }

@@ -44,8 +44,13 @@ impl ClusterDir {
         })
     }
 
-    /// Lets nodes keep their data where `hearthd.service` may write: new hosts, and the others for which `is_affected` is true.
-    pub(crate) fn use_service_paths(&mut self, is_affected: impl Fn(&Host) -> bool) {
+    /// Lets all nodes keep their data where `hearthd.service` may write.
+    pub(crate) fn use_service_paths(&mut self) {
+        self.use_service_paths_where(|_| true);
+    }
+
+    /// Does that for new hosts, and for those others for which `is_affected` is true.
+    pub(crate) fn use_service_paths_where(&mut self, is_affected: impl Fn(&Host) -> bool) {
         if self.spec.data_dir.is_none() {
             self.spec.data_dir = Some(SERVICE_DATA_DIR.to_owned());
             self.added_keys.push(AddedKey {

@@ -259,23 +259,24 @@ fn listings(spec: &ClusterSpec) -> Result<Vec<Listing<'_>>, Failure> {
     for table in &spec.founder {
         listings.push(Listing {
             is_founder: true,
-            ..Listing::voter(table)?
+            ..Listing::parse(table)?
         });
     }
     for table in &spec.voter {
-        listings.push(Listing::voter(table)?);
+        listings.push(Listing::parse(table)?);
     }
     for table in &spec.learner {
         listings.push(Listing {
             is_learner: true,
-            ..Listing::voter(table)?
+            ..Listing::parse(table)?
         });
     }
     Ok(listings)
 }
 
 impl<'a> Listing<'a> {
-    fn voter(table: &'a HostTable) -> Result<Self, Failure> {
+    /// Parses a table as that of an ordinary voter.
+    fn parse(table: &'a HostTable) -> Result<Self, Failure> {
         let invalid = |hint| {
             let reason = format!("{CLUSTER_TOML}: invalid host {:?}", table.host);
             failed(reason, hint)

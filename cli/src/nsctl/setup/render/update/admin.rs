@@ -32,14 +32,14 @@ impl Renderer<'_> {
                 "write each host as a table: [[voter]] or [[learner]]",
             )
         })?;
-        self.draft.edit(path, document.mode(), document.text());
+        self.rendered.edit(path, document.mode(), document.text());
         Ok(())
     }
 
-    /// Adds a key at the top of `cluster.toml`, after any other change that the draft has for that file.
+    /// Adds a key at the top of `cluster.toml`, after any other change that the rendered cluster has for that file.
     pub(super) fn add_to_cluster_toml(&mut self, added: &AddedKey) -> Result<(), Failure> {
         let path = self.root.join(ADMIN).join(CLUSTER_TOML);
-        let edits = &mut self.draft.edits;
+        let edits = &mut self.rendered.edits;
         let mut document = match edits.iter().position(|edit| edit.path == path) {
             Some(index) => {
                 let earlier = edits.remove(index);
@@ -50,7 +50,7 @@ impl Renderer<'_> {
         let AddedKey { key, value, reason } = added;
         document.set(key, value.clone());
         self.report(CLUSTER_TOML, format!("{key} = {value} added, {reason}"));
-        self.draft.edit(path, document.mode(), document.text());
+        self.rendered.edit(path, document.mode(), document.text());
         Ok(())
     }
 
@@ -67,14 +67,14 @@ impl Renderer<'_> {
         for change in changes {
             self.report(NSCTL_TOML, change.to_string());
         }
-        let draft = &mut self.draft;
-        draft.edit(admin.join(OLD_NSCTL_TOML), SECRET_MODE, old_text);
-        draft.edit(admin.join(NSCTL_TOML), config.mode(), config.text());
+        let rendered = &mut self.rendered;
+        rendered.edit(admin.join(OLD_NSCTL_TOML), SECRET_MODE, old_text);
+        rendered.edit(admin.join(NSCTL_TOML), config.mode(), config.text());
         Ok(())
     }
 
     fn report(&mut self, file: &'static str, description: String) {
         let change = AdminChange { file, description };
-        self.draft.admin_changes.push(change);
+        self.rendered.admin_changes.push(change);
     }
 }

@@ -22,7 +22,8 @@ impl Renderer<'_> {
             Ok(None) => Ok(None),
             Ok(Some(made)) => {
                 self.renewed_until = Some(made.not_after);
-                self.draft.edit(path, PUBLIC_MODE, made.certificate.clone());
+                self.rendered
+                    .edit(path, PUBLIC_MODE, made.certificate.clone());
                 Ok(Some(made))
             }
             Err(Failure::Explained { reason, hint, .. }) if renew => {
@@ -47,7 +48,7 @@ impl Renderer<'_> {
 
     /// Returns the warnings about certificates that expire soon, and that this run has not renewed.
     pub(super) fn expiry_warnings(&self) -> Vec<String> {
-        let dirs = self.draft.dirs.iter();
+        let dirs = self.rendered.dirs.iter();
         let not_renewed = dirs.filter(|dir| !dir.changes.contains(&Change::File(NODE_PEM)));
         let of_hosts = expiry::hosts_warning(self.root, not_renewed.map(|dir| &dir.host));
         let of_ca = expiry::ca_warning(self.root, self.renewed_until);

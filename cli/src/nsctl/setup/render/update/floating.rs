@@ -64,7 +64,7 @@ impl Renderer<'_> {
             return Ok(false);
         }
         let path = self.root.join(&host.name).join(KEEPALIVED_CONF);
-        self.draft.edit(path, PUBLIC_MODE, text);
+        self.rendered.edit(path, PUBLIC_MODE, text);
         Ok(true)
     }
 
@@ -108,7 +108,7 @@ impl Renderer<'_> {
                 "{file} was edited, and is kept as {file}.old; repeat your edits, but set the id with vrrp-id in {CLUSTER_TOML}"
             ));
             let backup = self.root.join(format!("{file}.old"));
-            self.draft.edit(backup, PUBLIC_MODE, existing.bytes);
+            self.rendered.edit(backup, PUBLIC_MODE, existing.bytes);
         }
         still_works
     }

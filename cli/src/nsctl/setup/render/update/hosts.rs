@@ -33,16 +33,16 @@ impl Renderer<'_> {
             now,
         };
         // The host always joins, even if it has taken the place of a `[[founder]]`.
-        let rejoin = true;
+        let force_join = true;
         let mut settings = settings::create(self.spec, host, Bootstrap::Join(Vec::new()))?;
-        settings::update(&mut settings, self.spec, self.hosts, host, rejoin);
+        settings::update(&mut settings, self.spec, self.hosts, host, force_join);
         let new = template.render(host, self.hosts.voter_index(host), &settings)?;
 
         self.validation.check_settings(&new.dir, None);
         self.peer_tls
             .add(host, None, &settings, Some(&new.certificate));
-        self.draft.new_dirs.push(new.files);
-        self.draft.dirs.push(new.dir);
+        self.rendered.new_dirs.push(new.files);
+        self.rendered.dirs.push(new.dir);
         Ok(())
     }
 
@@ -68,7 +68,7 @@ impl Renderer<'_> {
         // Compare the texts, because a new mark changes no value. `old` itself differs from the file after `use_service_paths`.
         if new.text() != old.text() || !old.changes().is_empty() {
             let path = self.root.join(&host.name).join(HEARTHD_TOML);
-            self.draft.edit(path, new.mode(), new.text());
+            self.rendered.edit(path, new.mode(), new.text());
         }
 
         let dir = HostDir::existing(self.root, host, &new, changes);
@@ -76,7 +76,7 @@ impl Renderer<'_> {
         self.validation.check_tls_files(self.root, &dir);
         self.peer_tls
             .add(host, Some(old), &new, certificate.as_ref());
-        self.draft.dirs.push(dir);
+        self.rendered.dirs.push(dir);
         Ok(())
     }
 
@@ -94,7 +94,7 @@ impl Renderer<'_> {
                 ACCESS_TOML => self.back_up_newer_rules(host, old_content),
                 _ => {}
             }
-            self.draft.edit(path, file.mode, file.content);
+            self.rendered.edit(path, file.mode, file.content);
             changes.push(Change::File(file.name));
         }
         Ok(changes)
@@ -118,7 +118,7 @@ impl Renderer<'_> {
         );
         self.warn(format!("the previous key is kept as {ADMIN}/{backup}"));
         let path = self.root.join(ADMIN).join(backup);
-        self.draft.edit(path, SECRET_MODE, old_content);
+        self.rendered.edit(path, SECRET_MODE, old_content);
         Ok(())
     }
 
@@ -137,7 +137,7 @@ impl Renderer<'_> {
             "{name}/{ACCESS_TOML} was newer than {ADMIN}/{ACCESS_TOML}, and is kept as {name}/{backup}"
         ));
         let path = self.root.join(name).join(backup);
-        self.draft.edit(path, PUBLIC_MODE, old_content);
+        self.rendered.edit(path, PUBLIC_MODE, old_content);
     }
 
     /// Warns where the new settings do something else than the administrator may expect from `cluster.toml`.

@@ -29,7 +29,7 @@ impl Renderer<'_> {
         })?;
 
         self.warn_of_unused_interfaces();
-        let warnings = &mut self.draft.warnings;
+        let warnings = &mut self.rendered.warnings;
         warnings.extend(readable_keys_warning(self.root, self.hosts));
         warnings.extend_from_slice(&self.hosts.warnings);
         self.check_access_rules()?;
