@@ -143,8 +143,8 @@ CLAIMS = {
         an alarm for {ALARM_DURATION}
     """,
     "docs/reference/wrappers.md": """
-        SIGTERM at {TERM_SHARE} of `--ttl` and SIGKILL at {KILL_SHARE}
-        or {GRACE_MAX@TERM_SHARE} if that is less
+        SIGTERM at {TERM_FRACTION} of `--ttl` and SIGKILL at {KILL_FRACTION}
+        or {GRACE_MAX@TERM_FRACTION} if that is less
         a data directory | {NOTICE_TIMEOUT@PORT_TIMEOUT}; up to {STOP_TIMEOUT@PORT_TIMEOUT}
         the HTTP port | {DRAIN_TIMEOUT@PORT_TIMEOUT}
         a Unix socket | {PORT_TIMEOUT}
