@@ -121,9 +121,10 @@ fn only_verifiable_name(config: &NodeConfig) -> Option<&str> {
     let peer_addr = config.cluster.peers.as_ref()?.addr.as_deref()?;
     let name = hearth_net::host_of(peer_addr);
     let identity = tls.identity();
+    // Loopback addresses, which every certificate of `nsctl` covers, are of no use to a client on another machine.
     let covers_own_ip = identity.hosts().iter().any(|host| {
         let ip = host.parse::<IpAddr>();
-        ip.is_ok_and(|ip| Some(ip) != config.listen.floating_address)
+        ip.is_ok_and(|ip| !ip.is_loopback() && Some(ip) != config.listen.floating_address)
     });
     let is_only_way = tls.mode() == Mode::Required && identity.covers(name) && !covers_own_ip;
     is_only_way.then_some(name)
