@@ -189,7 +189,7 @@ impl VerifyReport {
         }
     }
 
-    /// Replaces the advice that would be wrong after a run of `apply` that has knowingly left something `left_undone`.
+    /// Replaces the advice that would be wrong after a run of `apply` that has knowingly left something undone.
     ///
     /// It says "this command", and names none, because the person must repeat the options too, such as `--program`.
     pub(crate) fn explain_left_undone(&mut self, left_undone: &LeftUndone) {
