@@ -304,6 +304,20 @@ def test_a_machine_in_a_second_network_is_led_to_a_server_on_all_addresses(lab):
 
 
 @pytest.mark.slow
+def test_a_machine_without_a_default_route_gets_advice_that_helps_pyro(lab, running):
+    locate = "python -c 'import Pyro4, Pyro5.api; Pyro4.locateNS(); Pyro5.api.locate_ns()' 2>&1"
+    lab.set_hosts_files(Path("hosts").read_text())
+    lab.run("alpha", "ip route flush default")
+    with running("hearthd -n beta"):
+        for variables, cause in ("", "not_found"), ("PYRO_NS_HOST=beta", "broadcast"):
+            assert "Network is unreachable" in lab.run("alpha", f"{variables} {locate}", 1)
+            report = json.loads(lab.run("alpha", f"{variables} nsctl -o json doctor", 1))
+            [problem] = [it for it in report["findings"] if it["severity"] == "problem"]
+            assert problem["cause"] == cause and "set PYRO_BROADCAST_ADDRS" in problem["fix"], problem
+        lab.run("alpha", f"export PYRO_BROADCAST_ADDRS=10.9.0.255; {locate} && nsctl doctor")
+
+
+@pytest.mark.slow
 def test_the_names_of_dead_machines_are_listed_once_and_by_host(lab, doctor, running):
     for options, causes in ("", "dead_uri"), ("--health-check tcp --health-interval 0.5", "dead_uri unhealthy_name"):
         with running(f"hearthd -n beta {options}"):

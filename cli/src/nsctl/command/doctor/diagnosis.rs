@@ -20,6 +20,10 @@ use crate::nsctl::health_status;
 const ALL_ADDRESSES_FIX: &str = "let it listen on all addresses of its machine. For a cluster, put `host = \"0.0.0.0\"` under \
     `[settings]` in cluster.toml, and run `nsctl cluster apply`. Restart a single server with `-n 0.0.0.0`.";
 
+/// The way out for a machine that cannot send Pyro's broadcast, as happens without a default route.
+const UNSENT_BROADCAST_FIX: &str = "If this machine has no default route, set PYRO_BROADCAST_ADDRS to the broadcast address of \
+    its network, which `ip address` shows as `brd`. PYRO_NS_HOST alone does not help, because Pyro gives up before it tries that host.";
+
 /// Judges the facts.
 pub(super) fn findings(survey: &Survey, has_key: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -596,6 +600,10 @@ fn broadcast(survey: &Survey) -> Vec<Finding> {
         (None, Address::Tcp { host, .. }) if !hosts::is_local(host) => host.as_str(),
         _ => "HOST",
     };
+    let label = label(place);
+    if let Broadcast::Failed(_) = survey.broadcast {
+        return vec![unsent_broadcast(survey, &reason, &label, host)];
+    }
     let is_one_of_several = floating.is_none()
         && server
             .status
@@ -610,7 +618,6 @@ fn broadcast(survey: &Survey) -> Vec<Finding> {
         ),
         false => ("Set".to_owned(), ""),
     };
-    let label = label(place);
     let fix = format!(
         "{start} PYRO_NS_HOST={host} for programs on other machines than the server's, or call locate_ns(\"{host}\"){proviso}. For the \
          broadcast to work, the server must run without -x, in the same network, and UDP port {port} must be open in \
@@ -635,6 +642,25 @@ fn broadcast(survey: &Survey) -> Vec<Finding> {
             fix,
         )
     }]
+}
+
+/// Judges a broadcast that this machine cannot send, although the server at `label` serves other machines as `host`.
+fn unsent_broadcast(survey: &Survey, reason: &str, label: &str, host: &str) -> Finding {
+    let fix = format!("{UNSENT_BROADCAST_FIX} Programs can also call locate_ns(\"{host}\").");
+    match first_found(survey) {
+        Some(_) => Finding::note(
+            "broadcast",
+            format!("{reason}. Programs need none as long as a name server runs on this machine."),
+            fix,
+        ),
+        None => Finding::problem(
+            "broadcast",
+            format!(
+                "{reason}, although a name server runs at {label}. Programs that do not name its host fail with that error."
+            ),
+            fix,
+        ),
+    }
 }
 
 /// Mentions a hosts file that will be a trap for servers on this machine.
@@ -667,6 +693,14 @@ fn nothing_found(survey: &Survey, findings: &[Finding]) -> Option<Finding> {
         .iter()
         .filter(|place| place.is_from(Source::Localhost));
     let here: Vec<&Address> = here.map(|place| &place.address).collect();
+    let fix = "If you have a cluster, start the nodes that are down, and start no second server; `nsctl -n HOST doctor` asks a \
+         node whether it waits. If a server runs at another port or host, tell your programs: PYRO_NS_PORT=9100, \
+         PYRO_NS_HOST=neptune. If you have no name server, start one with `hearthd`, or with `hearthd -n 0.0.0.0` if \
+         other machines need it.";
+    let fix = match survey.broadcast {
+        Broadcast::Failed(_) => format!("{fix} {UNSENT_BROADCAST_FIX}"),
+        _ => fix.to_owned(),
+    };
     Some(Finding::problem(
         "not_found",
         format!(
@@ -686,10 +720,7 @@ fn nothing_found(survey: &Survey, findings: &[Finding]) -> Option<Finding> {
                 }
             }
         ),
-        "If you have a cluster, start the nodes that are down, and start no second server; `nsctl -n HOST doctor` asks a \
-         node whether it waits. If a server runs at another port or host, tell your programs: PYRO_NS_PORT=9100, \
-         PYRO_NS_HOST=neptune. If you have no name server, start one with `hearthd`, or with `hearthd -n 0.0.0.0` if \
-         other machines need it.",
+        fix,
     ))
 }
 

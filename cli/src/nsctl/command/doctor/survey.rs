@@ -324,7 +324,11 @@ impl Survey {
     pub(super) fn is_searched(&self, place: &Place) -> bool {
         place.sources.iter().any(|source| match source {
             Source::Localhost => hosts::is_local(&self.ns_host),
-            Source::NsHost | Source::Broadcast(_) => true,
+            // Pyro tries another machine only after the broadcast, and gives up if it cannot send that.
+            Source::NsHost => {
+                hosts::is_local(&self.ns_host) || !matches!(self.broadcast, Broadcast::Failed(_))
+            }
+            Source::Broadcast(_) => true,
             Source::Given | Source::OwnHost => false,
         })
     }
