@@ -6,7 +6,7 @@
 //! | the older package | rule |
 //! |---|---|
 //! | has failed, or is in flight to an earlier leader | Nothing is sent until all packages in flight have an answer. Those that have failed then go first, in the order of their numbers. |
-//! | has lost a caller, who may go on to a change that replaces it | Nothing newer is sent until it has its final reply. |
+//! | has lost a caller, who may go on to a change that replaces it | No further package is made until it has its final reply. |
 //!
 //! Each new leader refuses proposals until a majority has answered it. After a failure, the packages therefore go at one
 //! moment, and further ones follow when it has applied one of them.
@@ -74,7 +74,7 @@ impl Backlog {
         self.in_flight.is_empty() || self.is_flowing && self.reign == Some(reign)
     }
 
-    /// Returns true if a package in flight has lost a caller, so that no other may follow it.
+    /// Returns true if a package in flight has lost a caller, so that no new one may follow it.
     pub(super) fn is_held_up(&self) -> bool {
         let mut in_flight = self.in_flight.values();
         in_flight.any(|it| it.package.has_lost_a_caller())

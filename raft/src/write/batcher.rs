@@ -483,9 +483,7 @@ impl Batcher {
     /// groups of a session that has ended are gathered again, before all others.
     fn propose_again(&mut self, reign: Reign) {
         let mut unnumbered = VecDeque::new();
-        while !self.backlog.is_held_up()
-            && let Some(package) = self.backlog.take_failed()
-        {
+        while let Some(package) = self.backlog.take_failed() {
             let has_session = package.session() == *self.session.borrow();
             if !has_session && package.is_in_doubt() {
                 // An earlier proposal of the package may have been executed while the session was open.

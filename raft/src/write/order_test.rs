@@ -251,6 +251,29 @@ async fn nothing_follows_a_write_whose_caller_has_given_up_until_it_is_settled()
     }
 }
 
+/// One commit for each of them would keep the node from taking changes long after the outage.
+#[tokio::test(start_paused = true)]
+async fn writes_that_were_given_up_in_one_outage_go_again_together() {
+    let mut scene = Scene::led_by(2).await;
+    let a = scene.write("a", 100);
+    let first = scene.expect(&["a"]).await;
+    let b = scene.write("b", 100);
+    let second = scene.expect(&["b"]).await;
+    for write in [a, b] {
+        assert!(matches!(write.await.unwrap(), Err(WriteError::Unknown(_))));
+    }
+    let c = scene.write("c", 600_000);
+    first.lose();
+    second.lose();
+    let first = scene.expect(&["a"]).await;
+    let second = scene.expect(&["b"]).await;
+    first.apply();
+    scene.expect_nothing().await;
+    second.apply();
+    scene.expect(&["c"]).await.apply();
+    check_done([c]).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_refused_write_does_not_fail_because_the_leader_took_a_later_one() {
     let mut scene = Scene::led_by(2).await;
