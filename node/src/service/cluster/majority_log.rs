@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use hearth_raft::Condition;
+use hearth_raft::{Condition, Conditions};
 use tokio::time::{Instant, sleep};
 
 use crate::service::Service;
@@ -17,6 +17,14 @@ const CUT_OFF_POLL_COUNT_MIN: u32 = 5;
 
 /// The shortest time between two lines about a loss. It bounds the log while the network flaps.
 const LOSS_INTERVAL_MIN: Duration = Duration::from_secs(60);
+
+/// Faults of the node itself that also cut it off. They have their own messages, and neither the other voters nor the
+/// network are to blame.
+const OWN_FAULTS: [Condition; 3] = [
+    Condition::Diverged,
+    Condition::ClusterIdMismatch,
+    Condition::DiskHung,
+];
 
 /// A change that gets a line in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,8 +45,12 @@ struct MajorityLog {
 
 impl MajorityLog {
     /// Records a poll, and returns the change to log now.
-    fn record(&mut self, is_cut_off: bool) -> Option<Change> {
-        if !is_cut_off {
+    fn record(&mut self, conditions: &Conditions) -> Option<Change> {
+        if conditions.has(&OWN_FAULTS) {
+            self.cut_off_poll_count = 0;
+            return None;
+        }
+        if !conditions.has(&[Condition::CutOff]) {
             self.cut_off_poll_count = 0;
             let was_loss_logged = std::mem::take(&mut self.is_loss_logged);
             return was_loss_logged.then_some(Change::Back);
@@ -63,8 +75,7 @@ impl Service {
         let mut log = MajorityLog::default();
         loop {
             sleep(POLL_INTERVAL).await;
-            let is_cut_off = self.replica.conditions().has(&[Condition::CutOff]);
-            match log.record(is_cut_off) {
+            match log.record(&self.replica.conditions()) {
                 Some(Change::Lost) => tracing::warn!(
                     fix = "start the voters that are down, or repair the network; `nsctl cluster status` names them",
                     "this node has lost its majority, and takes no writes"
@@ -81,12 +92,18 @@ mod tests {
     use super::Change::{Back, Lost};
     use super::*;
 
-    /// Polls once for each letter, of which `x` means cut off. Returns the changes with the numbers of their polls.
+    /// Polls once for each letter, of which `x` means cut off, and `d` that the node has also diverged. Returns
+    /// the changes with the numbers of their polls.
     async fn changes(polls: &str) -> Vec<(usize, Change)> {
         let mut log = MajorityLog::default();
         let mut changes = Vec::new();
         for (number, letter) in polls.chars().enumerate() {
-            if let Some(change) = log.record(letter == 'x') {
+            let conditions = match letter {
+                'x' => vec![Condition::CutOff],
+                'd' => vec![Condition::Diverged, Condition::CutOff],
+                _ => Vec::new(),
+            };
+            if let Some(change) = log.record(&Conditions(conditions)) {
                 changes.push((number, change));
             }
             tokio::time::advance(POLL_INTERVAL).await;
@@ -103,6 +120,12 @@ mod tests {
     async fn a_long_loss_of_the_majority_gets_one_line_and_so_does_its_end() {
         let polls = "x".repeat(200) + "---";
         assert_eq!(changes(&polls).await, [(4, Lost), (200, Back)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fault_of_the_node_itself_is_logged_neither_as_a_loss_nor_as_its_end() {
+        assert_eq!(changes("xxdddddddddx-").await, []);
+        assert_eq!(changes("xxxxxddd").await, [(4, Lost)]);
     }
 
     #[tokio::test(start_paused = true)]
