@@ -115,14 +115,17 @@ class Publication(_Holder):
 
     def _take(self, claim: _Claim) -> Record:
         deadline = time.monotonic() + claim.nodes.timeout
+        # A start that is still under way is not among these, so that two starts cannot end each other.
+        earlier = [other for other in _claims.copy() if other.is_published and other.name == claim.name]
         while (record := claim.register(None, claim.nodes.timeout)) is None:
             if time.monotonic() > deadline or claim.is_closed.wait(_PAUSE):
                 unknown = f"{OUTCOME_UNKNOWN}no node has confirmed the registration of {claim.name}"
                 raise claim.errors.NamingError(claim.refusal or unknown)
+        claim.is_published = True
         claim.start(lambda: _keep_published(claim))
         # After a block, the name is meant to return to the handle that had it before.
         if not self._has_block:
-            self._replaced = list(_replace_earlier(claim))
+            self._replaced = list(_replace_earlier(earlier, claim))
         return record
 
 
@@ -219,6 +222,8 @@ class _Claim:
         """True from the time at which it registers its name again for a new address."""
         self.is_standby = False
         """True if others may have been woken with it, so that its next request for a lease gives way to theirs."""
+        self.is_published = False
+        """True once its handle, a :class:`Publication`, has registered the name."""
         self.is_replaced = False
         """True from the time at which a later handle of this process has taken the name, until it has it back."""
         self.starter = threading.current_thread()
@@ -399,11 +404,12 @@ class _Claim:
                 thread.join(PATIENCE)
 
 
-def _replace_earlier(later: _Claim) -> Iterator[_Claim]:
+def _replace_earlier(earlier: list[_Claim], later: _Claim) -> Iterator[_Claim]:
     """Lets the earlier publications of a name end when the program drops their handles, and yields their claims."""
-    for claim, reference in _claims.copy().items():
-        handle = reference()
-        if claim is later or claim.name != later.name or claim.lease is None or not isinstance(handle, Publication):
+    for claim in earlier:
+        reference = _claims.get(claim)
+        handle = None if reference is None else reference()
+        if handle is None or claim.lease is None:
             continue
         try:
             # The same name may be published at another name server, which does not know this lease.

@@ -156,6 +156,29 @@ def test_a_cell_that_runs_again_leaves_no_handle_behind(hearth_ns, patient, monk
     assert ns.list("lamp") == {}
 
 
+def test_starts_that_overlap_do_not_end_each_other(hearth_ns, patient, monkeypatch):
+    monkeypatch.setattr("hearth.leases._RENEWAL_INTERVAL_MAX", 0.5)
+    both_have_registered = threading.Barrier(2, timeout=PATIENCE)
+    register = hearth.leases._Claim.register
+
+    def register_and_wait(claim, if_revision, timeout):
+        record = register(claim, if_revision, timeout)
+        if if_revision is None:
+            both_have_registered.wait()
+        return record
+
+    def publish():
+        return hearth.publish("lamp", URI, ttl=600).start()._claim
+
+    monkeypatch.setattr("hearth.leases._Claim.register", register_and_wait)
+    ns = hearth.connect()
+    with contextlib.ExitStack() as stack:
+        for start in [Background(publish), Background(publish)]:
+            stack.callback(start.result().close)
+        ns.remove("lamp")
+        assert ns.wait("lamp", PATIENCE)["uri"] == URI
+
+
 @pytest.mark.parametrize(
     "earlier", ["block", "kept", "dropped before a block", "dropped before a started block", "at another server"]
 )
