@@ -74,7 +74,10 @@ class Transport:
     def has_ended(self) -> bool:
         """Returns true if it can take no call. Between calls, there is nothing to read on a sound connection."""
         # Not with `_poll`, in which the proxy's owner may be waiting.
-        return self.is_lost or is_readable(self.sock)
+        if self.is_lost or is_readable(self.sock):
+            return True
+        # After oneway calls nobody waits for a reply, so nothing else notices the loss.
+        return self._unanswered_len > 0 and _has_vanished(self.sock)
 
     def send(self, data: bytes) -> None:
         self._unanswered_len += len(data)

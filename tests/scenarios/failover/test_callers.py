@@ -40,6 +40,8 @@ def test_calls_end_when_a_machine_vanishes_and_last_while_a_daemon_is_busy(lab, 
     desk, pc = (proxy_for(pyro, f"PYRONAME:{host}").pid() for host in ("desk", "pc"))
     idle, connected, begin = proxy_for(pyro, "PYRONAME:bench"), [], Path("begin")
     idle._pyroBind()
+    oneway = proxy_for(pyro, "PYRONAME:bench")
+    oneway._pyroBind()
 
     def call(host, method, *args):
         proxy = proxy_for(pyro, f"PYRONAME:{host}")
@@ -62,13 +64,15 @@ def test_calls_end_when_a_machine_vanishes_and_last_while_a_daemon_is_busy(lab, 
         until("both long calls run", lambda: all(Path(f"{file}.begun").exists() for file in done.values()))
         sh("ip link set bench down")
         begin.touch()
+        oneway.set_later(2)
 
         assert {proxy_for(pyro, POOL).pid() for _ in range(30)} == {desk}
         closed = importlib.import_module(f"{pyro}.errors").ConnectionClosedError
         assert [type(raised(it.result, PATIENCE)) for it in lost] == [closed] * 3
         until("the idle proxy has noticed", idle._pyroConnection.has_ended)
+        until("the proxy that awaits no reply has noticed", oneway._pyroConnection.has_ended)
         hearth.connect("alpha").register("bench", hearth.connect("alpha").lookup("desk"))
-        assert idle.pid() == desk
+        assert idle.pid() == oneway.pid() == desk
 
         # By now the busy daemon has not read for longer than it took to give up the other machine.
         time.sleep(5)
