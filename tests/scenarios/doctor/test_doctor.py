@@ -327,5 +327,6 @@ def test_the_names_of_dead_machines_are_listed_once_and_by_host(lab, doctor, run
                 lab.retry("alpha", "test $(nsctl list --health unhealthy | grep -c object@) = 4")
             doctor(causes)
             report = lab.run("alpha", "nsctl doctor", 1)
-            assert "\n  alpha: n1, n3" in report and "\n  gamma: n2, n4" in report, report
+            assert "\n  alpha: n1 at port 1, n3 at port 3" in report, report
+            assert "\n  gamma: n2 at port 2, n4 at port 4" in report, report
             assert report.count("n1") == 1 and report.endswith("1 problem found.\n"), report

@@ -19,6 +19,8 @@ pub(super) struct FailedName {
     pub(super) name: String,
     /// The host in its URI.
     pub(super) host: String,
+    /// The TCP port in its URI, which a firewall may block.
+    pub(super) port: Option<u16>,
     /// The reason that the name server's health checks give.
     pub(super) reason: Option<String>,
 }
@@ -31,7 +33,15 @@ pub(super) fn host_of(address: &Address) -> String {
     }
 }
 
-/// Returns one line for each host, such as `bench: lab.fan, lab.lamp (REASON)`.
+/// Returns the port of an address. `None` for a unix socket.
+pub(super) fn port_of(address: &Address) -> Option<u16> {
+    match address {
+        Address::Tcp { port, .. } => Some(*port),
+        Address::Unix(_) => None,
+    }
+}
+
+/// Returns one line for each host, such as `bench: lab.fan at port 4003, lab.lamp at port 4002 (REASON)`.
 pub(super) fn lines(failed: &[FailedName]) -> Vec<String> {
     let mut hosts: BTreeMap<&str, Vec<&FailedName>> = BTreeMap::new();
     for name in failed {
@@ -47,7 +57,7 @@ pub(super) fn lines(failed: &[FailedName]) -> Vec<String> {
 }
 
 fn line(host: &str, failed: &[&FailedName]) -> String {
-    let names: Vec<String> = failed.iter().map(|it| excerpt(&it.name)).collect();
+    let names: Vec<String> = failed.iter().map(|it| with_port(it)).collect();
     let line = format!("{}: {}", excerpt(host), some_of(&names, NAME_COUNT_MAX));
     let reasons = failed.iter().filter_map(|it| it.reason.as_deref());
     let mut reasons: Vec<String> = reasons.map(excerpt).collect();
@@ -56,6 +66,14 @@ fn line(host: &str, failed: &[&FailedName]) -> String {
     match reasons.is_empty() {
         true => line,
         false => format!("{line} ({})", some_of(&reasons, 2)),
+    }
+}
+
+fn with_port(failed: &FailedName) -> String {
+    let name = excerpt(&failed.name);
+    match failed.port {
+        Some(port) => format!("{name} at port {port}"),
+        None => name,
     }
 }
 
@@ -68,12 +86,16 @@ mod tests {
         let failed = |number: usize, host: String| FailedName {
             name: format!("n{number}"),
             host,
+            port: (number == 0).then_some(4002),
             reason: (number < 6).then(|| "no answer".to_owned()),
         };
         let at_bench = (0..6).map(|number| failed(number, "bench".to_owned()));
         let elsewhere = (10..21).map(|number| failed(number, format!("pc{number}")));
         let lines = lines(&Vec::from_iter(at_bench.chain(elsewhere)));
-        assert_eq!(lines[0], "bench: n0, n1, n2, n3 and 2 more (no answer)");
+        assert_eq!(
+            lines[0],
+            "bench: n0 at port 4002, n1, n2, n3 and 2 more (no answer)"
+        );
         assert_eq!(lines[1], "pc10: n10");
         assert_eq!(lines[HOST_COUNT_MAX..], ["and 2 more hosts"]);
     }

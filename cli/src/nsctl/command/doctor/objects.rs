@@ -178,6 +178,7 @@ impl Objects {
                         self.dead.extend(names.into_iter().map(|name| FailedName {
                             name,
                             host: by_host::host_of(&address),
+                            port: by_host::port_of(&address),
                             reason: None,
                         }));
                     }

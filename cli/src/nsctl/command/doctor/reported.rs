@@ -108,10 +108,12 @@ async fn find(mut server: NameServer, query: &RecordQuery) -> Result<Vec<Record>
 }
 
 fn failed_name(record: &Record) -> FailedName {
-    let host = address_of(&record.uri, 0).map(|address| by_host::host_of(&address));
+    let address = address_of(&record.uri, 0);
+    let host = address.as_ref().map(by_host::host_of);
     FailedName {
         name: record.name.clone(),
         host: host.unwrap_or_else(|| record.uri.clone()),
+        port: address.as_ref().and_then(by_host::port_of),
         reason: record.health_reason.clone(),
     }
 }

@@ -10,6 +10,7 @@ use hearth_net::system_text;
 use hearth_wire::{Family, Serializer, Uri};
 use tokio::time::timeout;
 
+use super::by_host::port_of;
 use super::hosts::{self, OwnName};
 use super::readiness;
 use super::server::{PLACE_TIMEOUT, Server, State, Trouble, examine};
@@ -358,10 +359,7 @@ impl Place {
 
     /// The TCP port. `None` for a unix socket.
     pub(super) fn port(&self) -> Option<u16> {
-        match self.address {
-            Address::Tcp { port, .. } => Some(port),
-            Address::Unix(_) => None,
-        }
+        port_of(&self.address)
     }
 
     /// Returns true if a user or a server has named this place. At the others, programs and the doctor only try their luck.
