@@ -163,7 +163,8 @@ def test_starts_that_overlap_do_not_end_each_other(hearth_ns, patient, monkeypat
 
     def register_and_wait(claim, if_revision, timeout):
         record = register(claim, if_revision, timeout)
-        if if_revision is None:
+        # A registration that the other one overwrites at once has an unknown outcome, and is tried again.
+        if if_revision is None and record is not None:
             both_have_registered.wait()
         return record
 
