@@ -17,6 +17,8 @@ pytestmark = pytest.mark.slow
 PRELUDE = """
 ready() { until grep -qs 'URI = ' "${1:-log}"; do kill -0 $! || return; sleep 0.02; done; }
 start() { rm -f log; $NS "$@" > log & ready; }
+# A server's other threads go on answering until the one that gets the signal has run.
+freeze() { kill -STOP $!; until grep -q '^State:.T' /proc/$!/status; do sleep 0.02; done; }
 finds() { [ "$("$@")" = $! ] && echo found || echo missed; }
 stopped() { wait $!; $NSC -n 127.0.0.1 ping | grep -c ok; }
 restart() {
@@ -33,7 +35,7 @@ SCRIPTS = {
     "command line": ('start -p 4001; finds pgrep -f "$NS -p 4001"', "found"),
     "path": ('NS=$(command -v $NS); start; finds pgrep -f "$NS"', "found"),
     "client": (
-        "start; kill -STOP $!; $NSC ping & until ss -Htn | grep -q .; do sleep 0.1; done; finds pgrep $NSC",
+        "start; freeze; $NSC ping & until ss -Htn | grep -q .; do sleep 0.1; done; finds pgrep $NSC",
         "found",
     ),
     "pkill": ("start; pkill $NS && stopped", "0"),
