@@ -13,7 +13,7 @@ use hearth_cli::Address;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 
 use crate::client::{Client, Recorder, plain};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hearth_cli::{Address, BatchCall, ConnectOptions, NAME_SERVER, NameServer};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::task::JoinSet;
 

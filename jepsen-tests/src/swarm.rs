@@ -5,7 +5,7 @@ use std::fs;
 use std::process::Command;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::error::{Result, RigError};
 use crate::node::Settings;

@@ -2,7 +2,7 @@
 
 use hearth_wire::{Frame, Limits, Uri, Value};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::connection::{Endpoint, RawConnection, encode_call};
 use super::error::BenchError;

@@ -1,6 +1,6 @@
 //! Random choices that nemeses have in common: the nodes that a fault hits, and values that take turns.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 

@@ -1,7 +1,7 @@
 //! Wrong clocks of some nodes. Hearth must not depend on clocks for its guarantees, so the checkers judge the
 //! effect.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::choice::{Rotation, Victims};

@@ -1,6 +1,6 @@
 //! A member that is down, while a process without the key answers at its address.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

@@ -1,6 +1,6 @@
 //! Nodes whose processes end: killed, without power, or restarted one after the other.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::choice::{Victims, running};

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, RngCore};
+use rand::{Rng, RngExt};
 
 use super::{Attempt, Nemesis, Outcome, Target, skip};
 use crate::cluster::{Cluster, RECOVERY_TIMEOUT};

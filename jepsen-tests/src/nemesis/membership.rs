@@ -1,6 +1,6 @@
 //! Changes of the membership and of the leadership.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

@@ -1,6 +1,6 @@
 //! Impaired links between nodes: packets are delayed, lost, duplicated or reordered.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hearth_raft::{Replica, WriteError};
 use hearth_storage::{self as storage, Command, Filter, IfTaken, Pattern, Query, Refusal, Reply};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::Instant;
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use hearth_raft::offline::{self, OfflineError, Recovery, RestoreAs};
 use hearth_raft::{Bootstrap, ClusterChange};
 use hearth_storage::{Answer, ChunkCursor, Query, Store};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 

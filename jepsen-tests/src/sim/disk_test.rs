@@ -3,7 +3,7 @@ use std::sync::mpsc;
 use hearth_storage::conformance::Opened;
 use hearth_storage::{Location, RocksOptions, RocksStore, conformance_suite};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 

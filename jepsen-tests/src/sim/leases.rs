@@ -13,7 +13,7 @@ use hearth_raft::Replica;
 use hearth_storage::{
     Action, Command, Edit, Event, EventKind, LeaseCommand, LeaseId, Reply, Tags, Term,
 };
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 use tokio::time::{Instant, sleep};

@@ -11,7 +11,7 @@ use hearth_raft::{
     Bootstrap, ClusterChange, ClusterReply, Environment, Replica, ReplicaConfig, StartError, Tuning,
 };
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use hearth_raft::{Bootstrap, ClusterConfig, ClusterKeys, ReplicaConfig, StorageLocation, Tuning};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
 use super::clients::{Manner, Names};

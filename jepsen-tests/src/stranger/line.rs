@@ -9,7 +9,7 @@ use hearth_cli::wire::frame::{Annotations, EncodeOptions, FrameDecoder};
 use hearth_cli::wire::{
     Call, Dialect, Family, Flags, Frame, Limits, MessageType, Serializer, Value,
 };
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hearth_cli::{ClientError, Registry};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::{FINAL_READ_TIMEOUT, Stage, Work, Workload, at_once, judged, list_of, observers};

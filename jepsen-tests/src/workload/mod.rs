@@ -35,7 +35,7 @@ use std::time::Duration;
 
 use hearth_cli::Address;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::watch::Receiver;
 use tokio::task::JoinSet;
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::names::{self, BLOCK};
 use super::program::{FAMILIES, Finds, Program};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::slots::Slots;
 use super::{Stage, Work, Workload, at_once, by_family, judged, list_of};

@@ -5,7 +5,7 @@
 //! each for a bounded number of operations and a smaller number of unknown outcomes, and then the next number.
 
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 /// The numbers in use, shared by the clients of a workload.

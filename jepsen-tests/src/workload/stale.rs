@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Stage, Work, Workload, at_once, judged};
 use crate::artifacts::CheckerVerdict;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use hearth_cli::{Change, ClientError, Registry};
 use hearth_storage::EventId;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::observers::PAUSE;

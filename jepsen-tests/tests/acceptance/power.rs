@@ -12,7 +12,7 @@ use hearth_jepsen_tests::load::{Load, Pattern};
 use hearth_jepsen_tests::node::Settings;
 use hearth_jepsen_tests::run::Run;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::support::{alone, amount, figure, insist, is_ok};
 

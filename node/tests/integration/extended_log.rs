@@ -11,7 +11,7 @@ use crate::support::load::{Load, assert_all_there, entry};
 use crate::support::{Server, hearthd};
 use hearth_storage::store::rocks::lost_writes;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 fn server_on(folder: &Path) -> Command {
     let storage = format!("rocksdb:{}", folder.join("data").display());

@@ -18,7 +18,7 @@ use hearth_wire::frame::{Annotations, EncodeOptions, FrameDecoder};
 use hearth_wire::{Call, Dialect, Family, Flags, Frame, Limits, MessageType, Serializer, Value};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Minimum number of registrations that a well-behaved client completes during the test.

@@ -22,7 +22,7 @@ use crate::support::client::{Client, Entry};
 use crate::support::{Server, hearthd};
 use hearth_storage::store::rocks::lost_writes;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const ROUNDS: u32 = 4;
 const CONNECTIONS: u32 = 8;

@@ -22,7 +22,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::raft::TransferLeaderRequest;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use crate::leader::probe::Probe;

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use hearth_cli::{Listing, Registration};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::file::NamesFile;
 use super::sheet;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use hearth_raft::{Bootstrap, ClusterChange};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 
@@ -66,7 +66,7 @@ impl Faults {
     /// Draws a few kinds of faults: combinations that are rare among many kinds are frequent among few.
     pub(super) fn draw(random: &mut SmallRng, latency: (Duration, Duration)) -> Self {
         let count = random.random_range(1..=6);
-        let kinds = ALL.choose_multiple(random, count).copied().collect();
+        let kinds = ALL.sample(random, count).copied().collect();
         let pause = random.random_range(100..1500);
         let length = random.random_range(100..3000);
         Self {

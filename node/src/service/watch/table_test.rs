@@ -1,6 +1,6 @@
 use hearth_storage::{EventKind, Revision, Tags};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 

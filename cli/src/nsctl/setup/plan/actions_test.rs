@@ -1,7 +1,7 @@
 //! Carries out the planner's actions on a model of random hosts. A failure names its seed.
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::actions::{Action, Actions, Step};
 use crate::nsctl::setup::observe::state::{
