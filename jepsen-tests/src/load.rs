@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use hearth_cli::Address;
 use parking_lot::Mutex;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
-use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 
 use crate::client::{Client, Recorder, plain};
@@ -112,7 +112,7 @@ impl Board {
 const READER_REST_US: std::ops::Range<u64> = 200..4_000;
 
 async fn read(mut client: Client, pattern: Pattern, board: Arc<Board>, stop: Arc<AtomicBool>) {
-    let mut random = SmallRng::from_os_rng();
+    let mut random: SmallRng = rand::make_rng();
     while !stop.load(Ordering::Relaxed) {
         if let Some(name) = board.elsewhere(client.node(), &mut random) {
             client.perform(Action::Lookup { name }).await;
