@@ -90,8 +90,7 @@ fn from_hex(text: &str) -> Option<[u8; PROOF_LEN]> {
     }
     let digit = |digit: u8| char::from(digit).to_digit(16).map(|digit| digit as u8);
     let mut bytes = [0; PROOF_LEN];
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-        let [high, low] = pair else { return None };
+    for (byte, [high, low]) in bytes.iter_mut().zip(digits.as_chunks().0) {
         *byte = digit(*high)? << 4 | digit(*low)?;
     }
     Some(bytes)

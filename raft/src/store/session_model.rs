@@ -389,9 +389,9 @@ impl Model for Cluster {
                 }
             }
         }
-        for position in 0..state.requests.len() {
+        for (position, request) in state.requests.iter().enumerate() {
             actions.push(Action::Apply(position));
-            if matches!(state.requests[position].what, What::Command { .. }) {
+            if matches!(request.what, What::Command { .. }) {
                 actions.push(Action::Refuse(position));
             }
         }
