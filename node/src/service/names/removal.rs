@@ -209,7 +209,7 @@ impl Service {
                 // A node of an earlier version cannot read `RemoveListed`. Each node matches the pattern itself
                 // then, which is known to be cheap at this point, and removes all names that match by then.
                 self.permit(caller, Ask::WriteAll(&prefix))?;
-                let pattern = without_small_z(pattern.source());
+                let pattern = for_earlier_releases(pattern.source())?;
                 Command::RemoveRegex { pattern }
             };
             match self.write(command, deadline, audited).await? {
@@ -270,10 +270,17 @@ impl Service {
     }
 }
 
-/// Writes `\z` as `\Z`. A node of an earlier release would refuse the pattern, and keep the names that the others remove.
-fn without_small_z(pattern: &str) -> String {
-    let parts = pattern.split(r"\\").map(|part| part.replace(r"\z", r"\Z"));
-    Vec::from_iter(parts).join(r"\\")
+/// Returns a pattern that the nodes of all releases read alike. One that refused it would keep the names that the others remove.
+fn for_earlier_releases(pattern: &str) -> Result<String, ServiceError> {
+    let parts = pattern.split(r"\\");
+    // They know neither `\z` nor all names of characters, such as `\N{LINE FEED}`.
+    if parts.clone().any(|part| part.contains(r"\N{")) {
+        return Err(ServiceError::NothingChanged(
+            r"a removal by a pattern with \N{…} needs a later release than 0.1.0 on every node; write the character itself".into(),
+        ));
+    }
+    let parts = parts.map(|part| part.replace(r"\z", r"\Z"));
+    Ok(Vec::from_iter(parts).join(r"\\"))
 }
 
 /// Turns the error of a list into that of the removal which needs it.
@@ -311,6 +318,14 @@ mod tests {
 
     #[test]
     fn only_the_anchor_is_rewritten_for_earlier_releases() {
-        assert_eq!(without_small_z(r"z\z|\\z|\\\z|\.z"), r"z\Z|\\z|\\\Z|\.z");
+        let rewritten = for_earlier_releases(r"z\z|\\z|\\\z|\.z|\\N{2}").unwrap();
+        assert_eq!(rewritten, r"z\Z|\\z|\\\Z|\.z|\\N{2}");
+    }
+
+    #[test]
+    fn earlier_releases_get_no_name_of_a_character() {
+        let pattern = Pattern::parse(r".\N{LINE FEED}").unwrap();
+        let refusal = for_earlier_releases(pattern.source()).unwrap_err();
+        assert!(refusal.to_string().contains("write the character itself"));
     }
 }
