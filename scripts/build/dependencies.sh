@@ -11,11 +11,9 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth/dependencies
 archive=$cache/compiled.tar
 build=$(scripts/build/target_dir.sh build)
 
-# In cargo's newer layout everything lies in `build`, and the other patterns match nothing.
 pack() (
     cd "$build"
-    tar --create --format=posix --exclude='*hearth[-_]*' --exclude='*nsctl-*' --exclude='*hearthd-*' \
-        CACHEDIR.* {release,loadgen/*}/{.fingerprint/*,build/*,deps/lib*,deps/*.d}
+    tar --create --format=posix --exclude='*hearth[-_]*' CACHEDIR.* {release,loadgen/*}/build/*
 )
 
 case ${1:-} in

@@ -158,27 +158,24 @@ fn asking_for_one_release_builds_no_other() {
 
 #[test]
 fn the_cache_returns_the_dependencies_and_none_of_hearths_crates() {
-    let older_layout = ["deps/libtokio-1.rlib", "deps/libhearth_raft-1.rlib"];
-    let newer_layout = [
-        "build/tokio/1/out/libtokio-1.rlib",
-        "build/hearth-raft/1/out/libhearth_raft-1.rlib",
+    let folder = tempfile::tempdir().unwrap();
+    let target = folder.path().join("target");
+    let paths = [
+        "release/build/tokio/1/out/libtokio-1.rlib",
+        "release/build/hearth-raft/1/out/libhearth_raft-1.rlib",
+        "release/build/hearth-cli/1/out/nsctl",
     ];
-    for layout in [older_layout, newer_layout] {
-        let folder = tempfile::tempdir().unwrap();
-        let target = folder.path().join("target");
-        fs::create_dir_all(target.join("release/build")).unwrap();
-        let files = layout.map(|path| target.join("release").join(path));
-        for file in &files {
-            fs::create_dir_all(file.parent().unwrap()).unwrap();
-            fs::write(file, "").unwrap();
-        }
-        let run = |action| {
-            let mut command = over_a_cargo(folder.path(), "", "build/dependencies.sh");
-            assert!(command.arg(action).status().unwrap().success());
-        };
-        run("save");
-        fs::remove_dir_all(&target).unwrap();
-        run("restore");
-        assert_eq!(files.map(|file| file.exists()), [true, false], "{layout:?}");
+    let files = paths.map(|path| target.join(path));
+    for file in &files {
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, "").unwrap();
     }
+    let run = |action| {
+        let mut command = over_a_cargo(folder.path(), "", "build/dependencies.sh");
+        assert!(command.arg(action).status().unwrap().success());
+    };
+    run("save");
+    fs::remove_dir_all(&target).unwrap();
+    run("restore");
+    assert_eq!(files.map(|file| file.exists()), [true, false, false]);
 }

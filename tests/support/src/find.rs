@@ -88,8 +88,7 @@ pub fn try_programs() -> Result<PathBuf, String> {
     ask(&["programs", profile]).map(PathBuf::from)
 }
 
-/// Returns true if cargo has built `program` with `--release`. Its depth below the directory of its profile depends on
-/// the version of cargo.
+/// Returns true if cargo has built `program` with `--release`. A test lies deeper below the directory of its profile than a program.
 fn is_release_build(program: &Path) -> bool {
     let mut names = program.iter().rev();
     let profile = names.find(|&name| name == "release" || name == "debug");
@@ -125,11 +124,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_profile_is_found_in_both_layouts_of_cargo() {
+    fn the_profile_of_a_test_and_of_a_program_is_found() {
         for (program, expected) in [
-            ("/hearth/target/release/deps/faults-1", true),
+            ("/hearth/target/release/hearth-jepsen-tests", true),
             ("/hearth/target/release/build/hearth-node/1/out/it-1", true),
-            ("/release/target/debug/deps/faults-1", false),
+            ("/release/target/debug/hearth-jepsen-tests", false),
             ("/release/target/debug/build/hearth-node/1/out/it-1", false),
         ] {
             assert_eq!(is_release_build(Path::new(program)), expected, "{program}");
