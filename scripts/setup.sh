@@ -147,7 +147,6 @@ has_ansible() { [ -x /usr/bin/ansible-playbook ] && ssh -V && sudo --version; }
 # For the earlier releases, which are built from the history.
 has_git() { git --version; }
 has_shellcheck() { shellcheck --version; }
-has_npm() { npm --version; }
 # For the comparison with other servers, and its gRPC client.
 has_java() { java --version; }
 has_zookeeper() { [ -e /usr/share/java/zookeeper.jar ]; }
@@ -211,10 +210,7 @@ look() {
         look_for has_keepalived keepalived keepalived
         look_for has_mkfs e2fsprogs mkfs.ext4
     fi
-    if is_for lint ci full; then
-        look_for has_shellcheck shellcheck shellcheck
-        look_for has_npm npm npm
-    fi
+    ! is_for lint ci full || look_for has_shellcheck shellcheck shellcheck
     if is_for ci full; then
         look_for has_pgrep procps pgrep
         look_for has_patch patch patch
@@ -329,8 +325,16 @@ from_conda() { # a program, its version
         ln -sf "../$1-$2/bin/$1" "$cache/tools/bin/"
 }
 
-# Fetches a subcommand of cargo, or else builds it. These settings halve the compile time of cargo-deny, which then takes
-# 0.48 s instead of 0.44 s.
+node_version=$(sed -n 's/.*"node": ">=\([0-9]*\)".*/\1/p' scripts/test/package.json)
+has_node() { [ "$(node --print 'parseInt(process.versions.node)')" -ge "$node_version" ] && npm --version; } > /dev/null 2>&1
+
+fetch_node() {
+    echo "setup: fetching Node.js $node_version"
+    scripts/build/conda.sh "$cache/tools/nodejs-$node_version" "nodejs=$node_version" > /dev/null 2>&1 &&
+        mkdir -p "$cache/tools/bin" && ln -sf "../nodejs-$node_version/bin/"{node,npm} "$cache/tools/bin/" && hash -r && has_node
+}
+
+# Fetches a subcommand of cargo, or else builds it. These settings halve the compile time, and hardly slow the program.
 cargo_tool() { # a program, its version
     ! has_version "$1" "$2" || return 0
     echo "setup: installing $1 $2 into $cache/tools"
@@ -391,7 +395,7 @@ if [ "$what" = compare ] && ! { is_recent_etcd "$cache/etcd/etcd" || is_recent_e
     echo "setup: cannot get etcd 3.5 or newer from this system's packages; name one with ARGS=\"--etcd PATH\""
 fi
 if is_for repeat ci full && ! cargo nextest show-config version > /dev/null 2>&1; then
-    cargo_tool cargo-nextest 0.9.132
+    cargo_tool cargo-nextest 0.9.155
 fi
 if is_for dist full deploy && [ "$arch" != windows ]; then
     cargo_tool cargo-deb 3.8.0
@@ -424,6 +428,11 @@ if is_for platforms; then
     fi
 fi
 if is_for lint ci full; then
+    # Debian's Node.js is too old.
+    if ! has_node && ! fetch_node; then
+        echo "setup: missing: Node.js $node_version or newer with npm, for ESLint; install it from https://nodejs.org" >&2
+        exit 1
+    fi
     if ! cmp -s scripts/test/package.json "$cache/eslint/installed.json"; then
         echo "setup: installing ESLint into $cache/eslint"
         install -D -m 644 scripts/test/package.json "$cache/eslint/package.json"
@@ -438,7 +447,7 @@ if is_for lint && ! has_version actionlint 1.7.12; then
     from_conda actionlint 1.7.12 || GOBIN=$cache/tools/bin go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12 > /dev/null 2>&1 ||
         echo "setup: cannot fetch actionlint with conda or go, so the check of the workflows is skipped"
 fi
-! is_for full || cargo_tool cargo-deny 0.19.0
+! is_for full || cargo_tool cargo-deny 0.22.3
 if is_for ci full; then
     # promtool checks the alerts. It is taken out of Debian's package, because installing that starts a Prometheus at port
     # 9090, which is Pyro's.

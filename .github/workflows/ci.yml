@@ -17,18 +17,21 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests make network namespaces and mount file systems.
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           # The earlier releases are built from the history.
           fetch-depth: 0
-      - uses: actions/setup-go@v6 # For actionlint.
+      - uses: actions/setup-go@v7 # For actionlint.
         with:
           go-version: stable
           cache: false
+      - uses: actions/setup-node@v7 # For ESLint.
+        with:
+          node-version: 26
       - run: rustup component add clippy rustfmt
       - uses: ./.github/actions/check
         with:
@@ -46,7 +49,7 @@ jobs:
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make rustup
       - run: rustup default stable
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/check
         with:
           name: newest
@@ -57,14 +60,14 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Wine needs a heap at a fixed address, and Docker's default filter of system calls refuses `setarch`.
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - run: git config --global --add safe.directory "$PWD"
       - run: make wheel ARCH=windows
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: windows-wheel
           path: target/wheels/*-win_amd64.whl
@@ -79,11 +82,11 @@ jobs:
       run:
         shell: bash
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.11"
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           name: windows-wheel
       - name: The sources give the client without a compiler

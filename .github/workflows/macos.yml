@@ -14,11 +14,11 @@ jobs:
     runs-on: macos-15
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.13"
-      - run: rustup default 1.95
+      - run: rustup default 1.100
       - run: cargo build --release --locked
       - name: make, with the bash and the tools of macOS
         run: PATH=$HOME/.cargo/bin:/usr/bin:/bin make run ARGS=--version

@@ -14,6 +14,7 @@ fail() {
     exit 1
 }
 
+# The C++ library is that of the GCC which has compiled this RocksDB.
 packages=(rocksdb=11.8.1=h5280e37_1_default libstdcxx-devel_linux-64=14.4.0=ha5b54cb_107 zstd-static=1.5.7=hc11d045_6
     zlib=1.3.2=h25fd6f3_3)
 checksums="8fede0587dfe3c34d9de2c511440970501919d27f2f97b1f19a3e169078fa39b  lib/librocksdb.a

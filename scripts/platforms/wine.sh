@@ -14,7 +14,7 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth/wine
 # From 3.12 on, the module `platform` calls a function that Wine 8 lacks.
 python_version=3.11
 # pip chooses dependencies for the system on which it runs, and so misses those that only Windows needs.
-windows_only=(cffi==2.1.1 colorama==0.4.6 pip==25.2)
+windows_only=(cffi==2.1.1 colorama==0.4.6 pip==26.3.1)
 seconds_max=3600
 
 # Wine's drive Z is the root directory.

@@ -62,9 +62,10 @@ cargo fmt --all --check || status=1
 cargo fmt "${loadgen[@]}" --check || status=1
 # The rest takes minutes.
 [ $status = 0 ] || exit $status
+export CARGO_BUILD_WARNINGS=deny
 echo "clippy: the workspace, the load generator"
-scripts/test/cargo.sh clippy --quiet --locked --workspace --all-targets -- -D warnings || status=1
-cargo clippy "${loadgen[@]}" --target-dir "$(scripts/build/target_dir.sh)/loadgen" --quiet --locked --all-targets -- -D warnings || status=1
+scripts/test/cargo.sh clippy --quiet --locked --workspace --all-targets || status=1
+cargo clippy "${loadgen[@]}" --target-dir "$(scripts/build/target_dir.sh)/loadgen" --quiet --locked --all-targets || status=1
 echo "rustdoc: the workspace"
-RUSTDOCFLAGS="-D warnings" scripts/test/cargo.sh doc --quiet --locked --workspace --no-deps || status=1
+scripts/test/cargo.sh doc --quiet --locked --workspace --no-deps || status=1
 exit $status

@@ -141,7 +141,7 @@ fn a_mac_is_told_what_it_lacks() {
 
     mac.has("xcode-select", "echo no developer directory; exit 2");
     mac.has("c++", "echo > \"$HOME/window\"");
-    mac.has("cargo", "echo cargo 1.94.9");
+    mac.has("cargo", "echo cargo 1.99.9");
     let output = mac.make(&["build"]);
     let refusal = errors(&output);
     assert!(!output.status.success());

@@ -13,7 +13,7 @@ runs:
     - run: git config --global --add safe.directory "$PWD"
       shell: bash
     - id: cache
-      uses: actions/cache/restore@v5
+      uses: actions/cache/restore@v6
       with:
         path: |
           ~/.cache/hearth/dependencies
@@ -27,7 +27,7 @@ runs:
       shell: bash
     # A key is written only once, so an incomplete cache gets one of its own.
     - if: always() && steps.cache.outputs.cache-hit != 'true'
-      uses: actions/cache/save@v5
+      uses: actions/cache/save@v6
       with:
         path: |
           ~/.cache/hearth/dependencies
@@ -36,7 +36,7 @@ runs:
           ~/.cache/hearth/tools
         key: ${{ steps.cache.outputs.cache-primary-key }}${{ steps.command.outcome != 'success' && format('-{0}', github.run_id) || '' }}
     - if: always()
-      uses: actions/upload-artifact@v6
+      uses: actions/upload-artifact@v7
       with:
         name: test-times-${{ inputs.name }}
         path: target/test-times
