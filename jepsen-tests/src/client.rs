@@ -462,7 +462,7 @@ fn expanded(uri: &str) -> String {
         return uri.to_owned();
     };
     // The filler differs between URIs, so that misplaced parts are detected.
-    let part = format!("{:016x}", crate::workload::seed_of(0, &object));
+    let part = format!("{:016x}", crate::seed::for_purpose(0, object));
     let fill = len.saturating_sub(object.len() + 3);
     let mut host = part.repeat(fill / part.len() + 1);
     host.truncate(fill);
@@ -486,7 +486,7 @@ fn contracted(uri: String) -> String {
 fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
-        if !c.is_alphanumeric() && c != '_' {
+        if c.is_ascii() && !c.is_ascii_alphanumeric() && c != '_' {
             escaped.push('\\');
         }
         escaped.push(c);

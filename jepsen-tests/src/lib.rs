@@ -28,6 +28,7 @@ pub mod programs;
 pub mod report;
 pub mod run;
 mod script;
+mod seed;
 pub mod shaper;
 pub mod shim;
 pub mod sim;

@@ -11,7 +11,6 @@ use crate::error::{Result, RigError};
 use crate::node::Settings;
 use crate::programs;
 use crate::run::Run;
-use crate::workload::seed_of;
 
 /// Rules under which no client may change all names, so that leases belong to their holders.
 const RULES: &str = r#"
@@ -50,7 +49,7 @@ pub struct Swarm {
 impl Swarm {
     /// Draws the settings of a seed.
     pub fn draw(seed: u64) -> Self {
-        let mut random = SmallRng::seed_from_u64(seed_of(seed, &"swarm"));
+        let mut random = SmallRng::seed_from_u64(crate::seed::for_purpose(seed, "swarm"));
         Self {
             autoclean: random.random(),
             health_check: [None, Some("tcp"), Some("pyro")][random.random_range(0..3)],

@@ -311,10 +311,10 @@ fn dependencies(member: &str) -> BTreeSet<String> {
 #[test]
 fn the_arrows_between_the_rooms_hold() {
     let arrows = [
-        ("libs/admin", &[] as &[&str]),
+        ("libs/admin", &["hearth-text"] as &[&str]),
         ("libs/search", &[]),
-        ("libs/platform", &[]),
-        ("libs/wire", &["hearth-admin"]),
+        ("libs/platform", &["hearth-text"]),
+        ("libs/wire", &["hearth-admin", "hearth-text"]),
         ("libs/originals", &["hearth-wire"]),
         ("libs/text", &["hearth-search"]),
         ("libs/tls", &["hearth-text"]),
@@ -333,10 +333,18 @@ fn the_arrows_between_the_rooms_hold() {
         ),
         (
             "storage",
-            &["hearth-platform", "hearth-wire", "hearth-records"],
+            &["hearth-platform", "hearth-records", "hearth-text"],
         ),
         ("libs/net", &[]),
-        ("raft", &["hearth-net", "hearth-platform", "hearth-storage"]),
+        (
+            "raft",
+            &[
+                "hearth-net",
+                "hearth-platform",
+                "hearth-storage",
+                "hearth-text",
+            ],
+        ),
         (
             "node",
             &[

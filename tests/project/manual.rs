@@ -28,7 +28,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
             let title = heading.trim_start_matches('#').trim().to_lowercase();
             let kept = title
                 .chars()
-                .filter(|c| c.is_alphanumeric() || " -_".contains(*c));
+                .filter(|c| hearth_text::is_alphanumeric(*c) || " -_".contains(*c));
             kept.map(|c| if c == ' ' { '-' } else { c }).collect()
         })
         .collect()

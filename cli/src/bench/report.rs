@@ -76,7 +76,7 @@ impl Report {
         Self {
             server: servers.join(","),
             operation: plan.operation.name().to_owned(),
-            protocol: format!("{:?}", plan.family).to_lowercase(),
+            protocol: plan.family.name().to_ascii_lowercase(),
             serializer: plan.serializer.name().to_owned(),
             connections: plan.connection_count,
             seconds: plan.duration.as_secs_f64(),

@@ -191,7 +191,7 @@ impl fmt::Display for Attempt {
                 } if TlsFault::of(source).is_some() => write!(f, "{address}: {}", reason(source)),
                 ClientError::Closed { .. } => write!(f, "{address}: closed the connection"),
                 ClientError::WrongFamily { spoken, .. } => {
-                    write!(f, "{address}: speaks {spoken:?} only")
+                    write!(f, "{address}: speaks {spoken} only")
                 }
                 ClientError::Rejected { reason, .. } => write!(f, "{address}: {reason}"),
                 other => write!(f, "{address}: {other}"),

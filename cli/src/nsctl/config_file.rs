@@ -117,7 +117,7 @@ impl ConfigFile {
     /// Returns `FILE: KEY`, for messages.
     pub(crate) fn origin(&self, key: &str) -> String {
         let path = self.path.as_deref().unwrap_or(Path::new(""));
-        format!("{}: {}", path.display(), key.escape_debug())
+        format!("{}: {}", path.display(), hearth_text::escaped(key))
     }
 }
 

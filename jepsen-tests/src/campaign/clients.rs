@@ -13,7 +13,7 @@ use crate::client::Recorder;
 use crate::cluster::Cluster;
 use crate::error::Result;
 use crate::node::Node;
-use crate::workload::{Stage, Workload, seed_of};
+use crate::workload::{Stage, Workload};
 
 /// The number of client ids that each workload may use.
 const PROCESSES_PER_WORKLOAD: u32 = 1_000;
@@ -54,7 +54,7 @@ impl Clients {
             let name = workload.name();
             let recorder = Recorder::of_workload(begin, name, Arc::clone(history));
             let stage = Arc::new(Stage {
-                seed: seed_of(options.seed, &name),
+                seed: crate::seed::for_purpose(options.seed, name),
                 clients: options.clients,
                 first_process: number * PROCESSES_PER_WORKLOAD,
                 endpoints: fresh.clone(),

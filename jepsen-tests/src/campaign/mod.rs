@@ -43,7 +43,6 @@ use crate::node::{self, Node, Settings};
 use crate::preload;
 use crate::process::Process;
 use crate::run::Run;
-use crate::workload::seed_of;
 use clients::Clients;
 use sampler::Sampler;
 
@@ -352,7 +351,7 @@ fn restarted_twice(restarts: &restarts::Restarts, count: usize) -> bool {
 
 /// Returns the random numbers for one purpose.
 fn random(options: &Options, purpose: &str) -> SmallRng {
-    SmallRng::seed_from_u64(seed_of(options.seed, &purpose))
+    SmallRng::seed_from_u64(crate::seed::for_purpose(options.seed, purpose))
 }
 
 fn run_info(options: &Options, settings: &Settings, network: Network) -> RunInfo {

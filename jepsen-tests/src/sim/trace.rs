@@ -5,16 +5,18 @@
 
 use std::fmt;
 use std::fs::File;
-use std::hash::{DefaultHasher, Hasher};
+use std::hash::Hasher;
 use std::io::{BufWriter, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+
+use siphasher::sip::SipHasher13;
 
 /// The environment variable that names a file for the trace, which gets one line per event.
 pub const FILE: &str = "HEARTH_SIM_TRACE";
 
 struct Inner {
-    hasher: DefaultHasher,
+    hasher: SipHasher13,
     count: u64,
     file: Option<BufWriter<File>>,
 }
@@ -27,7 +29,7 @@ impl Trace {
     pub(super) fn new() -> Self {
         let file = std::env::var_os(FILE).and_then(|path| File::create(path).ok());
         Self(Arc::new(Mutex::new(Inner {
-            hasher: DefaultHasher::new(),
+            hasher: SipHasher13::new(),
             count: 0,
             file: file.map(BufWriter::new),
         })))
@@ -47,7 +49,7 @@ impl Trace {
             let text = match std::str::from_utf8(bytes) {
                 Ok(text) if kind != "sent" && kind != "came" => text.to_owned(),
                 _ => {
-                    let mut own = DefaultHasher::new();
+                    let mut own = SipHasher13::new();
                     own.write(bytes);
                     format!("{} bytes {:016x}", bytes.len(), own.finish())
                 }

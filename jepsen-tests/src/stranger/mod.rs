@@ -33,7 +33,6 @@ use tokio::task::JoinSet;
 
 use crate::error::{Result, RigError};
 use crate::net::Net;
-use crate::workload::seed_of;
 
 pub use impostor::Impostor;
 
@@ -248,7 +247,7 @@ impl Strangers {
         let thread = in_namespace(net, place, "strangers", move || async move {
             let mut tasks = JoinSet::new();
             for number in 0..STRANGER_COUNT {
-                let random = SmallRng::seed_from_u64(seed_of(seed, &number));
+                let random = SmallRng::seed_from_u64(crate::seed::for_stranger(seed, number));
                 let (shared, targets) = (Arc::clone(&at_work), targets.clone());
                 tasks.spawn(work(targets, shared, random, seen.clone()));
             }

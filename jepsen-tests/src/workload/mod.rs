@@ -28,7 +28,6 @@ pub mod stranger;
 pub mod watch;
 
 use std::future::Future;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +46,7 @@ use crate::history::{Action, Operation, Outcome};
 use crate::net::Net;
 use crate::node::Settings;
 use crate::run::Run;
+use crate::seed;
 use crate::shim::Surroundings;
 use crate::swarm::Swarm;
 
@@ -222,7 +222,7 @@ impl Stage {
 
     /// Returns the random numbers of client `number`, which are equal for equal seeds.
     pub fn random(&self, number: u32) -> SmallRng {
-        SmallRng::seed_from_u64(seed_of(self.seed, &("client", number)))
+        SmallRng::seed_from_u64(seed::for_client(self.seed, number))
     }
 
     /// Returns client `number` of this workload. Clients with successive numbers begin with different nodes.
@@ -332,14 +332,6 @@ where
         first = first.and(ended);
     }
     first
-}
-
-/// Derives a seed from another one and its purpose. It is the same on every machine and with every build of one
-/// toolchain.
-pub(crate) fn seed_of(seed: u64, purpose: &impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    (seed, purpose).hash(&mut hasher);
-    hasher.finish()
 }
 
 /// Converts the verdict of a checker to its recorded form. `text` describes the checked operations; it is used

@@ -2,7 +2,7 @@
 
 /// Returns a text as one word for PowerShell, and also for `cmd` unless one of them would expand it between double quotes.
 pub fn word(text: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || r"\/:._-".contains(c);
+    let is_plain = |c: char| hearth_text::is_alphanumeric(c) || r"\/:._-".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {
         text.to_owned()
     } else if text.contains(['"', '$', '`', '%', '\u{201c}', '\u{201d}', '\u{201e}']) {

@@ -9,6 +9,8 @@
 //! | `/regex/` | left to the caller, who has Python's regular expressions |
 //! | `health:unhealthy` | left to the caller, who knows the health of entries; also `healthy` and `unknown` |
 
+use icu_casemap::CaseMapper;
+
 /// Maximum length of a search in bytes.
 const LEN_MAX: usize = 16 << 10;
 
@@ -275,12 +277,12 @@ fn fold(text: &str, folded: &mut String) {
         folded.make_ascii_lowercase();
         return;
     }
-    let upper = text.chars().flat_map(char::to_lowercase);
-    let upper = upper.flat_map(char::to_uppercase);
-    for character in upper.flat_map(char::to_lowercase) {
-        // The dot of the Turkish İ.
-        if character != '\u{307}' || !folded.ends_with('i') {
-            folded.push(character);
+    for character in CaseMapper::new().fold_string(text).chars() {
+        // The Turkish ı and İ count as i. The latter is folded to an i and a dot.
+        match character {
+            'ı' => folded.push('i'),
+            '\u{307}' if folded.ends_with('i') => {}
+            _ => folded.push(character),
         }
     }
 }

@@ -9,6 +9,7 @@
 //! - [`Lines`] reads an input of any length, line by line, and [`Utf8Stream`] one whose lines have any length.
 //! - [`Secrets`] are the keys or tokens of a file, which may also be binary.
 //! - [`counted`] and [`hex`] write numbers.
+//! - [`escaped`] and [`python_repr`] quote a text, and [`is_printable`] and its neighbours classify characters.
 //!
 //! ```
 //! let text = hearth_text::decode(b"\xef\xbb\xbf# the lab\r\nsecret\r\n")?;
@@ -22,15 +23,19 @@ mod file;
 mod invisible;
 mod lines;
 mod numbers;
+mod quote;
 mod secrets;
 mod stream;
+mod unicode;
 
 pub use encoding::{DecodeError, decode};
 pub use file::{FileError, FileProblem, TextFile};
 pub use invisible::is_invisible;
 pub use lines::{Line, Lines, content_lines};
 pub use numbers::{counted, hex};
+pub use quote::{escaped, python_repr, write_python_repr};
 // A release had these items here.
 pub use hearth_search::{Search, SearchError, split_uri};
 pub use secrets::{Secrets, SecretsError};
 pub use stream::Utf8Stream;
+pub use unicode::{is_alphabetic, is_alphanumeric, is_numeric, is_printable};

@@ -35,7 +35,7 @@ pub(crate) fn verify(
 fn mac(key: &[u8], payload: &[u8], chunks: &mut [([u8; 4], &[u8])]) -> Hmac<Sha1> {
     let mut mac = Hmac::<Sha1>::new_from_slice(key).expect("hmac takes keys of any length");
     mac.update(payload);
-    chunks.sort_unstable_by_key(|(key, _)| *key);
+    chunks.sort_by_key(|(key, _)| *key);
     for (_, data) in chunks {
         mac.update(data);
     }

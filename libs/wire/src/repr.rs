@@ -2,6 +2,7 @@
 
 use std::io::Write as _;
 
+use hearth_text::write_python_repr;
 use num_bigint::BigInt;
 
 use crate::scan::all_bytes;
@@ -54,8 +55,7 @@ pub(crate) fn lossy_text(value: &Value) -> String {
     }
 }
 
-/// Appends Python's `repr()` of a `str`. The quotes are single, unless the text has single quotes and no double
-/// quotes. Characters that Python does not call printable are escaped.
+/// Appends Python's `repr()` of a `str`.
 pub(crate) fn write_str_repr(out: &mut Vec<u8>, text: &str) {
     // Most strings need neither escapes nor another quote.
     let plain = |byte| matches!(byte, b' '..=b'~') & (byte != b'\'') & (byte != b'\\');
@@ -66,40 +66,25 @@ pub(crate) fn write_str_repr(out: &mut Vec<u8>, text: &str) {
         out.push(b'\'');
         return;
     }
-    let quote = quote_for(text.contains('\''), text.contains('"'));
-    out.push(quote as u8);
-    for character in text.chars() {
-        write_char_repr(out, character, quote);
-    }
-    out.push(quote as u8);
+    write_python_repr(out, text.chars().map(u32::from));
 }
 
 /// Appends Python's `repr()` of a `str` given as code points.
 pub(crate) fn write_points_repr(out: &mut Vec<u8>, points: &[u32]) {
-    let has = |quote: char| points.contains(&u32::from(quote));
-    let quote = quote_for(has('\''), has('"'));
-    out.push(quote as u8);
-    for point in points {
-        match char::from_u32(*point) {
-            Some(character) => write_char_repr(out, character, quote),
-            None => write_infallible(out, format_args!("\\u{point:04x}")),
-        }
-    }
-    out.push(quote as u8);
+    write_python_repr(out, points.iter().copied());
 }
 
-/// Appends Python's `repr()` of `bytes`.
+/// Appends Python's `repr()` of `bytes`. It is that of a `str` with the same code points, except that only ASCII is printable.
 fn write_bytes_repr(out: &mut Vec<u8>, bytes: &[u8]) {
-    let quote = quote_for(bytes.contains(&b'\''), bytes.contains(&b'"'));
+    let mut quoted = Vec::with_capacity(bytes.len() + 2);
+    write_python_repr(&mut quoted, bytes.iter().copied().map(u32::from));
     out.push(b'b');
-    out.push(quote as u8);
-    for byte in bytes {
-        match byte {
-            0x20..0x7f | b'\n' | b'\r' | b'\t' => write_char_repr(out, char::from(*byte), quote),
-            _ => write_infallible(out, format_args!("\\x{byte:02x}")),
+    for character in into_text(quoted).chars() {
+        match character as u8 {
+            byte @ ..0x80 => out.push(byte),
+            byte => write_infallible(out, format_args!("\\x{byte:02x}")),
         }
     }
-    out.push(quote as u8);
 }
 
 /// Appends Python's `repr()` of a float: the shortest digits that parse to the same float, with an exponent
@@ -210,53 +195,8 @@ fn write_complex_repr(out: &mut Vec<u8>, real: f64, imaginary: f64) {
     push_str(out, if imaginary_only { "j" } else { "j)" });
 }
 
-fn quote_for(has_single: bool, has_double: bool) -> char {
-    if has_single && !has_double { '"' } else { '\'' }
-}
-
-fn write_char_repr(out: &mut Vec<u8>, character: char, quote: char) {
-    match character {
-        '\n' => push_str(out, "\\n"),
-        '\r' => push_str(out, "\\r"),
-        '\t' => push_str(out, "\\t"),
-        '\\' => push_str(out, "\\\\"),
-        _ if character == quote => {
-            out.push(b'\\');
-            push_char(out, character);
-        }
-        _ if is_printable(character) => push_char(out, character),
-        _ => match u32::from(character) {
-            point @ ..=0xff => write_infallible(out, format_args!("\\x{point:02x}")),
-            point @ ..=0xffff => write_infallible(out, format_args!("\\u{point:04x}")),
-            point => write_infallible(out, format_args!("\\U{point:08x}")),
-        },
-    }
-}
-
-/// Python's `str.isprintable` for one character. The standard library's `escape_debug` leaves the characters of
-/// the same Unicode categories unescaped. The character is tested after a letter, because there `escape_debug`
-/// makes no exception for combining marks.
-pub(crate) fn is_printable(character: char) -> bool {
-    if character.is_ascii() {
-        return !character.is_ascii_control();
-    }
-    let mut buffer = [b'a'; 5];
-    let Some(tail) = buffer.get_mut(1..) else {
-        return false;
-    };
-    let len = 1 + character.encode_utf8(tail).len();
-    buffer
-        .get(..len)
-        .and_then(|bytes| std::str::from_utf8(bytes).ok())
-        .is_some_and(|text| text.escape_debug().nth(1) == Some(character))
-}
-
 fn push_str(out: &mut Vec<u8>, text: &str) {
     out.extend_from_slice(text.as_bytes());
-}
-
-fn push_char(out: &mut Vec<u8>, character: char) {
-    push_str(out, character.encode_utf8(&mut [0; 4]));
 }
 
 /// Converts bytes that this module has written to text.

@@ -129,7 +129,7 @@ pub(crate) fn escaped_error(error: &std::io::Error) -> String {
 fn escaped_within(said: &str, len_max: usize) -> String {
     let start = &said[..said.floor_char_boundary(len_max)];
     let more = if start.len() < said.len() { "…" } else { "" };
-    format!("{}{more}", start.escape_debug())
+    format!("{}{more}", hearth_text::escaped(start))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The backtracking engine, for patterns that look around or back. Like CPython's own engine, it tries one
 //! alternative after the other. Each step is counted, and nothing is kept on the stack of the thread.
 
+use icu_casemap::CaseMapper;
 use std::collections::HashMap;
 
 use super::PatternError;
@@ -383,7 +384,7 @@ impl Run<'_> {
         let len = match case {
             Case::Counts => rest.starts_with(captured).then_some(captured.len()),
             Case::Ascii => same_len(captured, rest, |c| c.to_ascii_lowercase()),
-            Case::Unicode => same_len(captured, rest, |c| c.to_lowercase().next().unwrap_or(c)),
+            Case::Unicode => same_len(captured, rest, |c| CaseMapper::new().simple_lowercase(c)),
         };
         Ok(match len {
             Some(len) => {

@@ -9,6 +9,7 @@
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
+use hearth_text::{is_alphabetic, python_repr};
 use regex::Regex;
 
 use super::PatternError;
@@ -216,31 +217,6 @@ fn python_int(text: &str) -> Option<u64> {
         return None;
     }
     Some(digits.replace('_', "").parse().unwrap_or(u64::MAX))
-}
-
-/// Returns a text as Python shows it in an error message.
-fn python_repr(text: &str) -> String {
-    let quote = if text.contains('\'') && !text.contains('"') {
-        '"'
-    } else {
-        '\''
-    };
-    let mut shown = String::from(quote);
-    for c in text.chars() {
-        match c {
-            '\\' => shown.push_str("\\\\"),
-            '\n' => shown.push_str("\\n"),
-            '\r' => shown.push_str("\\r"),
-            '\t' => shown.push_str("\\t"),
-            c if c == quote => shown.extend(['\\', c]),
-            c if c.is_control() && u32::from(c) <= 0xff => {
-                shown.push_str(&format!("\\x{:02x}", u32::from(c)))
-            }
-            c => shown.push(c),
-        }
-    }
-    shown.push(quote);
-    shown
 }
 
 struct Parser {
@@ -898,7 +874,7 @@ impl Parser {
             Some(Token::Char(c)) if ends.contains(c) => Ok(FlagToken::End(c)),
             Some(Token::Char(c)) if is_flag(c) => Ok(FlagToken::Flag(c)),
             Some(token) => {
-                let is_letter = matches!(token, Token::Char(c) if c.is_alphabetic());
+                let is_letter = matches!(token, Token::Char(c) if is_alphabetic(c));
                 let text = if is_letter { "unknown flag" } else { missing };
                 Err(self.error(text, token.len()))
             }

@@ -33,7 +33,7 @@ impl Pair {
 
     /// Returns the files for the owner `name`. Characters that paths or shells treat specially become `_`.
     pub(crate) fn new(dir: &Path, name: &str) -> Self {
-        let is_plain = |c: char| c.is_alphanumeric() || "-_.@+".contains(c);
+        let is_plain = |c: char| hearth_text::is_alphanumeric(c) || "-_.@+".contains(c);
         let name: String = name
             .chars()
             .map(|c| if is_plain(c) { c } else { '_' })

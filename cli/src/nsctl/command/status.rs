@@ -43,7 +43,7 @@ async fn of_pyro(name_server: &mut NameServer) -> Result<Outcome, Failure> {
     // Pyro counts the name server's own entry.
     let names = name_server.count().await?.saturating_sub(1);
     let connection = name_server.connection().await?;
-    let family = format!("{:?}", connection.family());
+    let family = connection.family().name();
     let serializer = connection.serializer().name();
     let address = connection.address().to_string();
     let text = format!(

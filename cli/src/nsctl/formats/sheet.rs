@@ -104,7 +104,7 @@ pub(crate) fn tags(tags: &BTreeSet<String>) -> String {
         !tag.is_empty()
             && tag
                 .chars()
-                .all(|c| c.is_alphanumeric() || "._-:/=+".contains(c))
+                .all(|c| hearth_text::is_alphanumeric(c) || "._-:/=+".contains(c))
     };
     let joined = tags.join(", ");
     let is_placeholder = PLACEHOLDERS.contains(&joined.to_ascii_lowercase().as_str());
@@ -124,7 +124,7 @@ fn is_plain(value: &str) -> bool {
     let word = lower.trim_end_matches(|c: char| c.is_ascii_digit() || " .,-/:".contains(c));
     let is_date =
         word.len() >= 3 && word != lower && MONTHS.split(' ').any(|month| month.starts_with(word));
-    value.starts_with(|c: char| c.is_alphabetic() || c == '_')
+    value.starts_with(|c: char| hearth_text::is_alphabetic(c) || c == '_')
         && !value.ends_with(' ')
         && !value.contains(needs_escape)
         && !TRUTH_VALUES.split(' ').any(|it| it == lower)

@@ -15,10 +15,11 @@ mod state_machine_safety;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::hash::{DefaultHasher, Hasher};
+use std::hash::Hasher;
 
 use hearth_raft::inspect::{self, LeaderId, LogId, Voters};
 use hearth_storage::StoreError;
+use siphasher::sip::SipHasher13;
 
 use self::election_safety::ElectionSafety;
 use self::leader_completeness::LeaderCompleteness;
@@ -307,7 +308,7 @@ impl Invariants {
 
 fn log_entry(index: u64, bytes: &[u8]) -> Result<LogEntry, StoreError> {
     let (id, voters) = inspect::log_entry(index, bytes)?;
-    let mut hasher = DefaultHasher::new();
+    let mut hasher = SipHasher13::new();
     hasher.write(bytes);
     Ok(LogEntry {
         id,

@@ -412,7 +412,7 @@ impl fmt::Display for Grant {
         match self {
             Self::Read => f.write_str("read"),
             Self::Write(prefix) if prefix.is_empty() => f.write_str("write"),
-            Self::Write(prefix) => write!(f, "write:{}", prefix.escape_debug()),
+            Self::Write(prefix) => write!(f, "write:{}", hearth_text::escaped(prefix)),
             Self::WriteOwn => f.write_str("write:own"),
             Self::Admin => f.write_str("admin"),
         }

@@ -266,7 +266,7 @@ impl Rule {
         let mut reasons: Vec<String> = groups
             .filter_map(|who| {
                 let (lack, who) = (entrances.lack(who)?, who.to_string());
-                let who = who.escape_debug();
+                let who = hearth_text::escaped(&who);
                 Some(format!("'{who}' matches no client: this server {lack}"))
             })
             .collect();
@@ -362,8 +362,11 @@ pub(super) fn doubt_about(text: &str) -> Option<String> {
     } else {
         return None;
     };
+    let literal = toml::Value::from(text);
     Some(format!(
-        "{text:?} is for {meaning} {rest:?}: {advice}; if it is meant as it stands, write {{ literal = {text:?} }}"
+        "\"{}\" is for {meaning} \"{}\": {advice}; if it is meant as it stands, write {{ literal = {literal} }}",
+        hearth_text::escaped(text),
+        hearth_text::escaped(rest)
     ))
 }
 

@@ -67,6 +67,18 @@ fn a_text_that_is_unlikely_to_be_meant_has_a_warning_unless_it_is_literal() {
 }
 
 #[test]
+fn the_literal_that_a_warning_advises_can_be_pasted() {
+    for prefix in ["cafe\u{301}*", "lab\u{200b}.", "a\\b"] {
+        let rule = format!("who = 'anyone'; may = 'write:{prefix}'");
+        let warning = warnings(&[&rule], None);
+        let (_, literal) = warning.split_once("as it stands, write ").unwrap();
+        let pasted = format!("who = 'anyone'; may = {literal}");
+        assert_eq!(warnings(&[&pasted], None), "");
+        assert_eq!(access(&[&pasted]).digest(), access(&[&rule]).digest());
+    }
+}
+
+#[test]
 fn a_rule_that_others_undo_has_a_warning() {
     let ban = "who = '10.1.0.0/16'; may_not = 'write:dome.'";
     let open = "who = 'anyone'; may = ['read', 'write']";

@@ -176,7 +176,7 @@ impl Service {
             let series = current.iter().flat_map(|difference| {
                 difference.members.iter().map(|member| {
                     let host = hearth_net::host_of(&member.peer_addr);
-                    (difference.setting, host.escape_debug().to_string())
+                    (difference.setting, hearth_text::escaped(host))
                 })
             });
             *self.metrics.differing.lock() = series.collect();

@@ -5,7 +5,7 @@
 
 mod address;
 
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::Hasher;
 use std::str::FromStr;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -13,6 +13,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use hearth_storage::{Entries, Entry, HealthMark, HealthMarks};
 use parking_lot::{Mutex, RwLock};
 use serde::Serialize;
+use siphasher::sip::SipHasher13;
 use tokio::sync::watch;
 use utoipa::ToSchema;
 
@@ -120,9 +121,13 @@ struct Totals {
 
 impl Totals {
     fn of(marks: &HealthMarks) -> Self {
-        let (mut totals, mut hasher) = (Self::default(), DefaultHasher::new());
+        let mut totals = Self::default();
+        let mut hasher = SipHasher13::new();
         for (target, mark) in marks {
-            (target, mark.is_healthy, mark.since_ms).hash(&mut hasher);
+            hasher.write(target.as_bytes());
+            // No text has the byte 0xff.
+            hasher.write(&[0xff, u8::from(mark.is_healthy)]);
+            hasher.write(&mark.since_ms.to_le_bytes());
             if !mark.is_healthy {
                 totals.has_unhealthy = true;
                 totals.unhealthy_daemon_count += usize::from(split_target(target).1.is_none());

@@ -64,7 +64,7 @@ fn place_finding(survey: &Survey, place: &Place, has_key: bool) -> Vec<Finding> 
                 .troubles
                 .iter()
                 .filter_map(|(family, trouble)| {
-                    let programs = format!("{family:?} programs");
+                    let programs = format!("{family} programs");
                     explain(&programs, &label(place), trouble, has_key)
                 })
                 .collect();
@@ -362,7 +362,7 @@ pub(super) fn sentence(hint: &str) -> String {
 }
 
 fn other_family(label: &str, spoken: Family, has_key: bool) -> (&'static str, String, String) {
-    let text = format!("The server at {label} is for {spoken:?} programs only.");
+    let text = format!("The server at {label} is for {spoken} programs only.");
     let fix = match has_key {
         true => {
             "This environment has an HMAC key, which only Pyro4 can use: unset it, or use a server for Pyro4."

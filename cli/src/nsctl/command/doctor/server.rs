@@ -488,7 +488,7 @@ impl Server {
 
     /// The program and what it serves, for people.
     pub(super) fn describe(&self) -> String {
-        let families: Vec<String> = self.families.iter().map(|f| format!("{f:?}")).collect();
+        let families: Vec<String> = self.families.iter().map(ToString::to_string).collect();
         let mut text = match &self.status {
             Some(status) => {
                 let version = self.member().and_then(|member| member.version.as_deref());

@@ -389,9 +389,9 @@ impl<'a> Reader<'a> {
     /// The identifier at `pos`, or an empty text.
     pub(super) fn peek_word(&self) -> &'a str {
         let rest = self.rest();
-        let is_part = |c: char| c == '_' || c.is_alphanumeric();
+        let is_part = |c: char| c == '_' || hearth_text::is_alphanumeric(c);
         let len = rest.find(|c| !is_part(c)).unwrap_or(rest.len());
-        if rest.starts_with(|c: char| c.is_numeric()) {
+        if rest.starts_with(hearth_text::is_numeric) {
             return "";
         }
         rest.get(..len).unwrap_or_default()

@@ -48,12 +48,12 @@ impl<'a> Reader<'a> {
             }
             Some(other)
                 if other.is_ascii() && !other.is_ascii_control()
-                    || other.is_alphabetic()
+                    || hearth_text::is_alphabetic(other)
                     || matches!(other, '\n' | '\r') =>
             {
                 self.invalid_syntax()
             }
-            Some(other) if crate::repr::is_printable(other) => self.syntax_error_here(&format!(
+            Some(other) if hearth_text::is_printable(other) => self.syntax_error_here(&format!(
                 "invalid character '{other}' (U+{:04X})",
                 u32::from(other)
             )),
