@@ -43,7 +43,7 @@ impl ConfigFile {
     /// All mistakes, one per line.
     pub(crate) fn find(named: Option<&OsStr>) -> Result<Self, Vec<String>> {
         let path = match named {
-            Some(name) => Some(PathBuf::from(name)).filter(|_| !name.is_empty()),
+            Some(name) => (!name.is_empty()).then(|| PathBuf::from(name)),
             None => users_file().filter(|path| path.symlink_metadata().is_ok()),
         };
         path.map_or_else(|| Ok(Self::default()), |path| Self::read(&path))

@@ -94,7 +94,7 @@ impl Scene {
     fn load(&mut self) -> Load {
         let mut client = self.client(1);
         Load(tokio::spawn(async move {
-            for number in 0.. {
+            for number in 0..u64::MAX {
                 let action = Action::Register {
                     name: format!("load.{number}"),
                     entry: plain("PYRO:a@h:1"),
