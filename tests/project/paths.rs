@@ -135,3 +135,25 @@ fn manifests_and_pages_have_the_version_of_the_workspace() {
     assert!(read("docs/guides/kubernetes.md").contains(image));
     assert!(read("CHANGELOG.md").contains(concat!("## ", env!("CARGO_PKG_VERSION"))));
 }
+
+#[test]
+fn every_file_asks_for_the_same_rust() {
+    let version = env!("CARGO_PKG_RUST_VERSION");
+    for (file, before) in [
+        ("README.md", "(https://rustup.rs) "),
+        ("CONTRIBUTING.md", "(https://rustup.rs) "),
+        ("docs/install.md", "(https://rustup.rs) "),
+        ("scripts/measure/loadgen/Cargo.toml", "rust-version = \""),
+        ("deploy/Containerfile", "/rust:"),
+        (".github/workflows/ci.yml", "image: rust:"),
+        (".github/workflows/nightly.yml", "image: rust:"),
+        (".github/workflows/release.yml", "image: rust:"),
+        (".github/workflows/macos.yml", "rustup default "),
+    ] {
+        let text = read(file);
+        assert!(text.contains(before), "{file}");
+        for rest in text.split(before).skip(1) {
+            assert!(rest.starts_with(version), "{file}: {rest:.20}");
+        }
+    }
+}
