@@ -60,10 +60,7 @@ impl TextFile {
         // A registration is acknowledged when it is written, so it must be on the disk by then.
         file.sync_all()?;
         fs::rename(&next, &self.path)?;
-        let folder = self
-            .path
-            .parent()
-            .filter(|folder| !folder.as_os_str().is_empty());
+        let folder = self.path.parent().filter(|folder| !folder.is_empty());
         File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
     }
 }

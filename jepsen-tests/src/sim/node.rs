@@ -1,7 +1,6 @@
 //! A host of the simulation: a disk, a replica while it runs, and clients beside it.
 
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -241,9 +240,9 @@ impl Node {
                 Phase::Gone(reason)
             }
             reason = replica.removed() => Phase::Gone(reason),
-            never = self.watch_members(&replica) => match never {},
-            never = self.watch_divergence(&replica) => match never {},
-            never = self.hold_leases(&replica) => match never {},
+            never = self.watch_members(&replica) => never,
+            never = self.watch_divergence(&replica) => never,
+            never = self.hold_leases(&replica) => never,
             () = Rc::clone(&self).obey(orders, replica.clone()) => Phase::Ended,
         };
         for client in clients {
@@ -259,7 +258,7 @@ impl Node {
 
     /// Records it as a problem if the replica reports a member that has lost confirmed entries or runs twice. No fault
     /// of the simulation may cause either, and the leader would mend the first one unseen.
-    async fn watch_members(&self, replica: &Replica) -> Infallible {
+    async fn watch_members(&self, replica: &Replica) -> ! {
         let has_alarm = |&(source, count): &(&str, u64)| source == "members" && count > 0;
         while !replica.metrics().alarm_counts.iter().any(has_alarm) {
             tokio::time::sleep(ALARM_INTERVAL).await;
@@ -273,7 +272,7 @@ impl Node {
 
     /// Records it as a problem if the replica counts as diverged. No fault of the simulation makes a majority forget, so
     /// every node is sound, whatever a deposed leader sends it.
-    async fn watch_divergence(&self, replica: &Replica) -> Infallible {
+    async fn watch_divergence(&self, replica: &Replica) -> ! {
         while replica.divergence().is_none() {
             tokio::time::sleep(ALARM_INTERVAL).await;
         }
@@ -282,7 +281,7 @@ impl Node {
         std::future::pending().await
     }
 
-    async fn hold_leases(&self, replica: &Replica) -> Infallible {
+    async fn hold_leases(&self, replica: &Replica) -> ! {
         let world = &self.world;
         if world.has_leases {
             let (leases, random) = (&world.record.leases, self.random(2000));

@@ -60,11 +60,7 @@ pub fn keys_of_file(content: &[u8]) -> Vec<&[u8]> {
     }
     content
         .split(|&byte| byte == b'\n')
-        .map(|line| {
-            line.strip_prefix(b"\xef\xbb\xbf")
-                .unwrap_or(line)
-                .trim_ascii()
-        })
+        .map(|line| line.trim_prefix(b"\xef\xbb\xbf").trim_ascii())
         .filter(|key| !key.is_empty() && !key.starts_with(b"#"))
         .collect()
 }

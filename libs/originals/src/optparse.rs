@@ -131,7 +131,7 @@ fn python_int_in(text: &str, radix: u32, prefix: char) -> Option<i64> {
     let digits = match digits.strip_prefix('0') {
         Some(rest) if rest.to_ascii_lowercase().starts_with(prefix) => {
             let rest = rest.get(1..)?;
-            rest.strip_prefix('_').unwrap_or(rest)
+            rest.trim_prefix('_')
         }
         _ => digits,
     };

@@ -176,7 +176,7 @@ pub fn share_key(share: &str) -> Vec<u8> {
 /// Returns the share of the quotas for which a client counts. A client may be marked with a leading `* `, which makes no
 /// difference here. An IPv6 address counts for its /64, because one host can take any number of addresses there.
 pub fn share(client: &str) -> String {
-    let client = client.strip_prefix("* ").unwrap_or(client);
+    let client = client.trim_prefix("* ");
     match client.parse::<Ipv6Addr>() {
         Ok(address) => format!("{:016x}/64", address.to_bits() >> 64),
         Err(_) => client.to_owned(),

@@ -70,7 +70,7 @@ impl Sources {
     /// Returns the address that clients connect to.
     pub fn bind(&self) -> Bind {
         match self.given(&UNIXSOCKET) {
-            Some(path) if !path.as_os_str().is_empty() => Bind::Unix(path.display().to_string()),
+            Some(path) if !path.is_empty() => Bind::Unix(path.display().to_string()),
             _ => Bind::tcp(self.get(&HOST), self.get(&PORT)),
         }
     }

@@ -386,7 +386,7 @@ fn split_peer_addr(text: &str) -> Result<(&str, u16), &'static str> {
 
 fn millis(text: &str) -> Result<Duration, String> {
     let number = text.trim();
-    let number = number.strip_suffix("ms").unwrap_or(number).trim_end();
+    let number = number.trim_suffix("ms").trim_end();
     number
         .parse()
         .map(Duration::from_millis)

@@ -60,7 +60,7 @@ impl Sources {
 
     /// Sets a setting to an absolute path, because clients in other directories get that of a unix socket.
     fn make_absolute(&mut self, setting: &dyn AnySetting, prefix: &str, path: &Path) {
-        match std::path::absolute(path).map(|path| path.into_os_string().into_string()) {
+        match std::path::absolute(path).map(PathBuf::into_string) {
             Ok(Ok(path)) => self.replace(setting, format!("{prefix}{path}")),
             Ok(Err(path)) => {
                 let reason = format!("the path {} is not valid UTF-8", path.display());

@@ -374,7 +374,7 @@ fn setting_of_file(key: &str) -> Option<&'static dyn AnySetting> {
 fn usual_spelling(key: &str) -> String {
     let key = key.to_lowercase().replace(['_', ' '], "-");
     let key = key.trim_start_matches('-');
-    key.strip_prefix("hearth-").unwrap_or(key).to_owned()
+    key.trim_prefix("hearth-").to_owned()
 }
 
 /// Returns a value of the file as the text that the environment would have.

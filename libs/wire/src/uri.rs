@@ -287,7 +287,7 @@ impl fmt::Display for Location {
 /// object ends at the first `@` after its first character, if text follows that `@`. One newline at the very
 /// end is ignored.
 fn split_object(rest: &str) -> Option<(&str, Option<&str>)> {
-    let line = rest.strip_suffix('\n').unwrap_or(rest);
+    let line = rest.trim_suffix('\n');
     // Nearly all URIs have no white space of any kind.
     let is_plain = all_bytes(line, |byte| byte.is_ascii_graphic());
     if !is_plain && line.contains('\n') {
@@ -342,7 +342,7 @@ pub fn python_int(text: &str) -> Option<i64> {
     let trimmed = text.trim_matches(char::is_whitespace);
     let (negative, digits) = match trimmed.strip_prefix('-') {
         Some(digits) => (true, digits),
-        None => (false, trimmed.strip_prefix('+').unwrap_or(trimmed)),
+        None => (false, trimmed.trim_prefix('+')),
     };
     let mut value = 0_i64;
     let mut count = 0;

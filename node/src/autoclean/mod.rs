@@ -17,7 +17,6 @@ mod guard;
 mod rounds;
 
 use std::collections::{HashMap, HashSet};
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use hearth_raft::Replica;
@@ -153,7 +152,7 @@ impl<'a> Autoclean<'a> {
     }
 
     /// Runs a round in each period.
-    pub(crate) async fn run(&self) -> Infallible {
+    pub(crate) async fn run(&self) -> ! {
         let period = self.config.period;
         let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + period, period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

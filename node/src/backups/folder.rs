@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
+use std::mem::DropGuard;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
@@ -159,11 +160,14 @@ impl Folder {
         let last_len = last.and_then(|last| Some(fs::metadata(last.path).ok()?.len()));
         self.check_room(last_len.unwrap_or_default())?;
         let name = name_of(taken, self.node_id);
-        let draft = Draft(self.dir.join(format!(".{name}")));
-        self.write(&draft.0, bytes, pace)?;
-        verify(&draft.0, pace)?;
+        // An incomplete snapshot is removed. After the rename there is nothing to remove.
+        let draft = DropGuard::new(self.dir.join(format!(".{name}")), |draft| {
+            let _ = remove_file(&draft);
+        });
+        self.write(&draft, bytes, pace)?;
+        verify(&draft, pace)?;
         let path = self.dir.join(name);
-        rename(&draft.0, &path)
+        rename(draft.as_path(), &path)
             .and_then(|()| sync_dir(&self.dir))
             .map_err(|source| self.failure(source))?;
         Ok(path)
@@ -279,7 +283,7 @@ fn name_of(time: SystemTime, node_id: u64) -> String {
 
 /// Returns the time and the node id in a name. `None` if it is not the name of a scheduled snapshot.
 fn parse_name(name: &str) -> Option<(SystemTime, u64)> {
-    let middle = name.strip_prefix(PREFIX)?.strip_suffix(".snapshot")?;
+    let middle = name.strip_circumfix(PREFIX, ".snapshot")?;
     let (time, node_id) = middle.split_once("-node")?;
     let part = |from: usize, to: usize| time.get(from..to);
     let text = format!(
@@ -301,15 +305,6 @@ fn sync_dir(dir: &Path) -> io::Result<()> {
     match sync_folder(dir) {
         Err(error) if matches!(error.kind(), InvalidInput | Unsupported) => Ok(()),
         synced => synced,
-    }
-}
-
-/// The path of an incomplete snapshot, which is removed when this is dropped. After a rename there is nothing to remove.
-struct Draft(PathBuf);
-
-impl Drop for Draft {
-    fn drop(&mut self) {
-        let _ = remove_file(&self.0);
     }
 }
 

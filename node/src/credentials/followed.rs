@@ -6,7 +6,6 @@
 //! Files are read on a thread that may block, because clients are served meanwhile, and a network file system may never
 //! answer. A pipe is good for one start only, so it is refused here.
 
-use std::convert::Infallible;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -122,7 +121,7 @@ impl<T: Replaceable> Followed<T> {
     }
 
     /// Reads the file whenever it has changed, and logs another value or a mistake.
-    pub(crate) async fn follow(&self) -> Infallible {
+    pub(crate) async fn follow(&self) -> ! {
         let mut before = None;
         loop {
             sleep(LOOK_INTERVAL).await;

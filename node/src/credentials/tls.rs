@@ -1,6 +1,5 @@
 //! TLS of a running node: the certificate and the authorities in use, and the files that they are read from.
 
-use std::convert::Infallible;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -288,7 +287,7 @@ impl Tls {
     }
 
     /// Reads the files again once a change has stayed from one look to the next.
-    async fn follow(&self) -> Infallible {
+    async fn follow(&self) -> ! {
         let (mut before, mut read, mut last_read) = (None, None, Instant::now());
         // The last error, so that it is logged once.
         let mut failure = None;
@@ -373,7 +372,7 @@ impl Tls {
 }
 
 /// Reads the files of each of `all` again when they have changed.
-pub(crate) async fn follow(all: &[Tls]) -> Infallible {
+pub(crate) async fn follow(all: &[Tls]) -> ! {
     let mut each: FuturesUnordered<_> = all.iter().map(Tls::follow).collect();
     match each.next().await {
         Some(never) => never,
@@ -404,7 +403,7 @@ pub(crate) async fn keep(all: Vec<Tls>, replica: Replica, mut stopped: watch::Re
         let mut changes: FuturesUnordered<_> = changes.collect();
         tokio::select! {
             _ = stopped.wait_for(|&stops| stops) => return,
-            never = &mut following => match never {},
+            never = &mut following => never,
             Some(()) = changes.next() => {}
             () = tokio::time::sleep(RELOAD_INTERVAL) => {}
         }

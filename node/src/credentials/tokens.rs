@@ -1,6 +1,5 @@
 //! The bearer tokens of an HTTP server, which follow their file.
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
@@ -20,7 +19,7 @@ static FILES: Mutex<Vec<Weak<Followed<InUse>>>> = Mutex::new(Vec::new());
 pub(crate) struct Tokens {
     valid: ClusterKeys,
     /// Follows the file until this is dropped.
-    follower: JoinSet<Infallible>,
+    follower: JoinSet<!>,
 }
 
 impl Tokens {

@@ -1,7 +1,6 @@
 //! Writes the marks that differ from the replicated ones, and logs the transitions.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use hearth_raft::WriteError;
@@ -63,7 +62,7 @@ impl<'a> Marker<'a> {
     }
 
     /// Writes the marks that are wanted. Without health checks, drops those of earlier ones.
-    pub(super) async fn run(&self) -> Infallible {
+    pub(super) async fn run(&self) -> ! {
         let mut marks = self.context.replica().health_marks();
         while self.context.config.check.is_none() {
             if marks.wait_for(|it| !it.is_empty()).await.is_ok() {

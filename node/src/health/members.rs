@@ -1,7 +1,6 @@
 //! Asks the other nodes for their settings and for their opinion of daemons, and gives them this node's.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -167,9 +166,9 @@ pub(super) async fn ask_all(context: &Context, plan: Plan, suspects: Suspects) -
 
 /// Tells the other nodes of this node's checks while it leads, and raises an alarm while settings differ. A node without
 /// checks asks nobody, so the leader reports it, and any other node reports itself.
-pub(super) async fn compare_settings(context: &Context) -> Infallible {
+pub(super) async fn compare_settings(context: &Context) -> ! {
     if context.config.check.is_none() {
-        return std::future::pending().await;
+        std::future::pending().await
     }
     let mut last = None;
     loop {

@@ -15,7 +15,6 @@ mod members;
 mod monitor;
 mod targets;
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,13 +65,13 @@ pub(crate) fn run(
     async move {
         tokio::select! {
             _ = shutdown.wait_for(|stop| *stop) => {}
-            never = context.take_turns() => match never {},
-            never = context.count_unhealthy() => match never {},
-            never = context.service.compare_members() => match never {},
-            never = context.service.run_probes() => match never {},
-            never = context.service.watch_disk() => match never {},
-            never = context.service.watch_majority() => match never {},
-            never = members::compare_settings(&context) => match never {},
+            never = context.take_turns() => never,
+            never = context.count_unhealthy() => never,
+            never = context.service.compare_members() => never,
+            never = context.service.run_probes() => never,
+            never = context.service.watch_disk() => never,
+            never = context.service.watch_majority() => never,
+            never = members::compare_settings(&context) => never,
         }
     }
 }
@@ -127,11 +126,11 @@ impl Context {
     }
 
     /// Does the leader's work in each term in which this node leads.
-    async fn take_turns(&self) -> Infallible {
+    async fn take_turns(&self) -> ! {
         let mut marks = self.replica().health_marks();
         loop {
             if !self.has_checks() && marks.wait_for(|it| !it.is_empty()).await.is_err() {
-                return pending().await;
+                pending().await
             }
             if let Some(term) = self.led_term() {
                 let deposed = async {
@@ -172,14 +171,14 @@ impl Context {
             }
         };
         tokio::select! {
-            never = marker.run() => match never {},
-            never = cleaning => match never {},
-            never = monitor::run(self, &marker, autoclean.as_ref()) => match never {},
+            never = marker.run() => never,
+            never = cleaning => never,
+            never = monitor::run(self, &marker, autoclean.as_ref()) => never,
         }
     }
 
     /// Keeps the metric of unhealthy daemons up to date.
-    async fn count_unhealthy(&self) -> Infallible {
+    async fn count_unhealthy(&self) -> ! {
         let mut marks = self.replica().health_marks();
         loop {
             let is_empty = marks.borrow_and_update().is_empty();
@@ -188,7 +187,7 @@ impl Context {
             gauge.set(count.try_into().unwrap_or(i64::MAX));
             // While there are marks, the count also depends on whether this node uses them.
             if is_empty && marks.changed().await.is_err() {
-                return pending().await;
+                pending().await
             }
             sleep(ROLE_INTERVAL).await;
         }

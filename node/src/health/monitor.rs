@@ -8,7 +8,6 @@
 //! any number of daemons may exit at once.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -58,7 +57,7 @@ pub(super) async fn run(
     context: &Context,
     marker: &Marker<'_>,
     autoclean: Option<&Autoclean<'_>>,
-) -> Infallible {
+) -> ! {
     let look = || {
         context
             .prober
@@ -132,11 +131,7 @@ struct Monitor<'a> {
 }
 
 impl<'a> Monitor<'a> {
-    async fn run(
-        mut self,
-        mut updates: mpsc::Receiver<Update>,
-        is_spread: &AtomicBool,
-    ) -> Infallible {
+    async fn run(mut self, mut updates: mpsc::Receiver<Update>, is_spread: &AtomicBool) -> ! {
         let mut ticks =
             tokio::time::interval((self.context.interval() / 20).clamp(TICK_MIN, TICK_MAX));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

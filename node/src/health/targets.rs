@@ -4,7 +4,6 @@
 //! the metrics. A scan runs only after names or marks have changed, and scans take at most a fiftieth of the time.
 
 use std::collections::{BTreeSet, HashMap};
-use std::convert::Infallible;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use hearth_storage::EventId;
@@ -94,7 +93,7 @@ pub(super) async fn follow(
     context: &Context,
     autoclean: Option<&Autoclean<'_>>,
     updates: mpsc::Sender<Update>,
-) -> Infallible {
+) -> ! {
     loop {
         if let Err(reason) = scan_and_follow(context, autoclean, &updates).await {
             tracing::warn!(%reason, "health checks cannot read the names");

@@ -1,6 +1,5 @@
 //! Changes as they happen: `/api/v1/events`, a stream of server-sent events.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -49,7 +48,7 @@ pub(super) async fn get_events(
     let reader = server.service.reader(&caller)?;
     if method == Method::HEAD {
         reader.check_follow(since.as_deref(), recent_count).await?;
-        let nothing = stream::empty::<Result<String, Infallible>>();
+        let nothing = stream::empty::<Result<String, !>>();
         return Ok(response(Body::from_stream(nothing)));
     }
     let feed = reader
@@ -67,7 +66,7 @@ pub(super) async fn get_events(
     // The token may be withdrawn while the stream is open.
     let pages =
         pages.take_while(move |_| future::ready(client.port.guard.token(&headers) != Token::Wrong));
-    let body = Body::from_stream(hello.chain(pages).map(Ok::<_, Infallible>));
+    let body = Body::from_stream(hello.chain(pages).map(Ok::<_, !>));
     Ok(response(body))
 }
 

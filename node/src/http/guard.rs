@@ -169,7 +169,7 @@ fn host_of(authority: &str) -> Option<&str> {
             .strip_prefix(':')
             .is_some_and(|port| port.bytes().all(|byte| byte.is_ascii_digit()));
     // A name may end in a dot, which says that it is complete.
-    is_port.then(|| host.strip_suffix('.').unwrap_or(host))
+    is_port.then(|| host.trim_suffix('.'))
 }
 
 /// Returns the beginning of a text from a client, for the client itself.

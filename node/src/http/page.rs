@@ -69,7 +69,7 @@ fn joined(modules: &[&str]) -> String {
     let lines = modules.iter().flat_map(|it| it.split_inclusive('\n'));
     let lines = lines.filter(|line| !line.starts_with("import "));
     let mut script = String::from("\"use strict\";\n");
-    script.extend(lines.map(|line| line.strip_prefix("export ").unwrap_or(line)));
+    script.extend(lines.map(|line| line.trim_prefix("export ")));
     script
 }
 

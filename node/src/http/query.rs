@@ -83,8 +83,8 @@ impl Parameters {
 
 /// Returns the id in a path below `/api/v1/leases/`. No id needs percent-encoding.
 pub(super) fn lease(path: &str) -> &str {
-    let rest = path.strip_prefix("/api/v1/leases/").unwrap_or(path);
-    rest.strip_suffix("/renew").unwrap_or(rest)
+    let rest = path.trim_prefix("/api/v1/leases/");
+    rest.trim_suffix("/renew")
 }
 
 /// Decodes the name in the path of a request, which is everything behind `/api/v1/names/`.
@@ -92,7 +92,7 @@ pub(super) fn lease(path: &str) -> &str {
 /// # Errors
 /// [`Problem`] if it is not UTF-8.
 pub(super) fn name(path: &str) -> Result<String, Problem> {
-    let encoded = path.strip_prefix("/api/v1/names/").unwrap_or(path);
+    let encoded = path.trim_prefix("/api/v1/names/");
     decoded(encoded, false)
         .ok_or_else(|| Problem::invalid("invalid name in the path: expected percent-encoded UTF-8"))
 }

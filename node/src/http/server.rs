@@ -1,6 +1,5 @@
 //! What the handlers share: the node that serves, and the limits on what answers cost.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
@@ -119,7 +118,7 @@ pub(super) fn reply(status: StatusCode, json: Vec<u8>, memory: Place) -> Respons
             return None;
         }
         let piece = rest.split_to(rest.len().min(PIECE_LEN));
-        Some((Ok::<_, Infallible>(piece), (rest, memory)))
+        Some((Ok::<_, !>(piece), (rest, memory)))
     }));
     let mut response = text(status, "application/json", body);
     let headers = response.headers_mut();

@@ -106,7 +106,7 @@ fn os_error(error: &io::Error) -> String {
         Some(number) => {
             let text = error.to_string();
             let end = format!(" (os error {number})");
-            let text = text.strip_suffix(&end).unwrap_or(&text);
+            let text = text.trim_suffix(&end);
             format!("{class}: [Errno {number}] {text}")
         }
         None => format!("{class}: {error}"),

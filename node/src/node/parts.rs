@@ -70,7 +70,7 @@ pub(super) async fn start_replica(
     let certificates = config.certificates();
     let replica = tokio::select! {
         // An expired certificate may be what it waits for.
-        never = tls::follow(&certificates) => match never {},
+        never = tls::follow(&certificates) => never,
         started = Replica::start_on(replica_config, tuning, environment) => started?,
         moved = whereabouts.moved() => return Err(moved),
     };

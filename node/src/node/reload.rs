@@ -1,7 +1,6 @@
 //! Reloading: the cluster keys and the access rules of a running node follow their files. On SIGHUP it reads them at once,
 //! and also its tokens, its certificates and its log level, and opens its log files anew.
 
-use std::convert::Infallible;
 use std::io;
 
 use crate::config::{LogConfig, NodeConfig};
@@ -69,9 +68,9 @@ impl Reload {
     }
 
     /// Reads the files when they change, and at each SIGHUP. The values of a file that cannot be read stay in use.
-    pub(crate) async fn run(&mut self) -> Infallible {
+    pub(crate) async fn run(&mut self) -> ! {
         let Some(hangup) = &mut self.hangup else {
-            return std::future::pending().await;
+            std::future::pending().await
         };
         let (files, manager) = (&self.files, &self.manager);
         let signals = async {
@@ -90,7 +89,7 @@ impl Reload {
     }
 }
 
-async fn follow(file: Option<&Followed<impl Replaceable>>) -> Infallible {
+async fn follow(file: Option<&Followed<impl Replaceable>>) -> ! {
     match file {
         Some(file) => file.follow().await,
         None => std::future::pending().await,

@@ -4,7 +4,6 @@
 //! Without `NOTIFY_SOCKET` in the environment there is none, and nothing here has an effect. Messages go through a
 //! `LineQueue`, so that a manager that is busy delays nothing.
 
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -129,9 +128,9 @@ impl ServiceManager {
 
     /// Feeds the watchdog, twice in its time, as long as the threads that serve clients do their work and the replica has
     /// not failed. Also tells the role of the node and the number of names when they change.
-    pub(crate) async fn attend(&self, replica: Replica) -> Infallible {
+    pub(crate) async fn attend(&self, replica: Replica) -> ! {
         if !self.is_there() {
-            return std::future::pending().await;
+            std::future::pending().await
         }
         let watchdog = platform::watchdog_enabled().filter(|limit| !limit.is_zero());
         let interval = watchdog.map_or(STATUS_INTERVAL, |limit| (limit / 2).min(STATUS_INTERVAL));

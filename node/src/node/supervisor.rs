@@ -80,7 +80,7 @@ async fn serve(
                 tracing::info!(signal, "stopped during the start");
                 return Ok(());
             }
-            never = &mut reload => match never {},
+            never = &mut reload => never,
         };
         // A new start prints its lines only if they end with another URI.
         if printed.last() != ns.announcement.last() {
@@ -97,8 +97,8 @@ async fn serve(
                 None
             }
             failure = ns.failed() => Some(failure),
-            never = &mut reload => match never {},
-            never = &mut attendance => match never {},
+            never = &mut reload => never,
+            never = &mut attendance => never,
         };
         let may_rejoin = ns.replica.may_rejoin();
         let mut shutdown = std::pin::pin!(ns.shutdown());
@@ -109,7 +109,7 @@ async fn serve(
             tokio::select! {
                 () = &mut shutdown => continue,
                 signal = signals.next() => tracing::info!(signal, "stopping"),
-                never = &mut attendance => match never {},
+                never = &mut attendance => never,
             }
         }
         manager.stopping();
@@ -117,7 +117,7 @@ async fn serve(
         tokio::select! {
             () = shutdown => break failure,
             () = signals.second_signal() => return Err(NodeError::Impatient),
-            never = &mut attendance => match never {},
+            never = &mut attendance => never,
         }
     };
     if let Some(failure) = failure {

@@ -106,9 +106,9 @@ async fn announce(
         match responder {
             Some(responder) => tokio::select! {
                 () = responder.serve(can_serve, until) => {}
-                never = tracker.run() => match never {},
+                never = tracker.run() => never,
             },
-            None => match tracker.run().await {},
+            None => tracker.run().await,
         }
     };
     tokio::select! {

@@ -98,6 +98,6 @@ fn ask(mut stream: TcpStream) -> io::Result<String> {
             Err(io::ErrorKind::TimedOut.into())
         }
         Err(error) if answer.is_empty() => Err(error),
-        _ => Ok(String::from_utf8_lossy(&answer).into_owned()),
+        _ => Ok(String::from_utf8_lossy_owned(answer)),
     }
 }

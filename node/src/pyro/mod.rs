@@ -118,7 +118,7 @@ impl Front {
         let service = self.service();
         tokio::select! {
             () = listener::serve(self, listener, shutdown) => {}
-            never = service.keep_timeline() => match never {},
+            never = service.keep_timeline() => never,
         }
     }
 

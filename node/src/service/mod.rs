@@ -28,7 +28,6 @@ mod limits;
 mod names;
 mod side_file;
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
@@ -176,7 +175,7 @@ impl Service {
     }
 
     /// Records the times of changes. Pages have them only while this runs.
-    pub(crate) async fn keep_timeline(&self) -> Infallible {
+    pub(crate) async fn keep_timeline(&self) -> ! {
         self.timeline.keep(self.replica.applied_index()).await
     }
 

@@ -155,7 +155,7 @@ pub(super) fn log_file(sources: &Sources) -> Option<PathBuf> {
         None if sources.text(&LOG_LEVEL).is_some_and(Given::is_from_pyro) => PYRO_LOG_FILE.into(),
         None => return None,
     };
-    (!file.as_os_str().is_empty()).then_some(file)
+    (!file.is_empty()).then_some(file)
 }
 
 /// Returns true if Pyro's own variables name the log file. It may be one that cannot be written, as in Pyro4.

@@ -241,7 +241,7 @@ fn take_out(words: &mut Vec<OsString>, unknown: &str) -> bool {
 fn first_line(error: &clap::Error) -> String {
     let text = error.render().to_string();
     let line = text.lines().next().unwrap_or_default();
-    line.strip_prefix("error: ").unwrap_or(line).to_owned()
+    line.trim_prefix("error: ").to_owned()
 }
 
 #[cfg(test)]

@@ -290,7 +290,7 @@ groups! { sources:
         pub log_len_max: u64 = sources.given(&LOG_SIZE_MAX).unwrap_or(Tuning::default().log_len_max),
         /// For tests of power failures: the file that records after each sync of the disk what is durable. See
         /// [`hearth_storage::store::rocks::lost_writes`].
-        pub sync_record: Option<PathBuf> = sources.given(&SYNC_RECORD).filter(|path| !path.as_os_str().is_empty()),
+        pub sync_record: Option<PathBuf> = sources.given(&SYNC_RECORD).filter(|path| !path.is_empty()),
     }
 
     /// The identity of the node, and its part in a cluster.

@@ -225,7 +225,7 @@ fn every_metric_of_the_dashboard_and_the_alerts_exists() {
         let text = read(file);
         for word in words(&text, &["hearth_", "process_"]) {
             // The series of a histogram have endings that its name lacks.
-            let name = word.strip_suffix("_bucket").unwrap_or(word);
+            let name = word.trim_suffix("_bucket");
             assert!(
                 reference.contains(&format!("| `{name}` |")),
                 "{file}: docs/reference/metrics.md has no {name}"

@@ -9,7 +9,6 @@ use crate::store::sole_voter::FastPath;
 use hearth_storage::Home;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
@@ -63,7 +62,7 @@ pub(super) async fn watch_link(node: Node, reads: Arc<Reads>) {
 }
 
 /// Reports a failure when openraft's core or the state machine ends for any reason but a shutdown.
-pub(super) async fn watch_core(node: Node, end: oneshot::Receiver<Infallible>, failure: Failure) {
+pub(super) async fn watch_core(node: Node, end: oneshot::Receiver<!>, failure: Failure) {
     let mut roles = node.roles.clone();
     let core_ended = async { while roles.changed().await.is_ok() {} };
     tokio::pin!(core_ended);

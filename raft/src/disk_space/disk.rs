@@ -111,9 +111,7 @@ impl Disk {
             StorageLocation::Memory | StorageLocation::Custom(_) => None,
             StorageLocation::Rocks(data_dir) => Some(data_dir.clone()),
             StorageLocation::Sql(file) | StorageLocation::Dbm(file) => {
-                let folder = file
-                    .parent()
-                    .filter(|folder| !folder.as_os_str().is_empty());
+                let folder = file.parent().filter(|folder| !folder.is_empty());
                 Some(folder.unwrap_or(Path::new(".")).to_owned())
             }
         };

@@ -10,6 +10,7 @@
 //! again when the leader changes.
 
 use std::future::Future;
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -190,7 +191,13 @@ impl Reads {
         self: Arc<Self>,
         read_index: impl Fn() -> F,
     ) {
-        let _release = ReleaseWaiting(&self);
+        // Releases all waiting readers, with an error, when this task ends.
+        let _release = DropGuard::new(&self.waiting, |waiting| {
+            *waiting.lock() = Waiting {
+                ended: true,
+                ..Waiting::default()
+            };
+        });
         let mut rounds = FuturesUnordered::new();
         let mut applying = FuturesUnordered::new();
         loop {
@@ -259,18 +266,6 @@ fn answer(readers: Vec<Reader>, result: &Result<u64, String>) {
     for reader in readers {
         // A reader that gave up has dropped its receiver.
         let _ = reader.send(result.clone());
-    }
-}
-
-/// Releases all waiting readers, with an error, when the task that runs the rounds ends.
-struct ReleaseWaiting<'a>(&'a Reads);
-
-impl Drop for ReleaseWaiting<'_> {
-    fn drop(&mut self) {
-        *self.0.waiting.lock() = Waiting {
-            ended: true,
-            ..Waiting::default()
-        };
     }
 }
 

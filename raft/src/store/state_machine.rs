@@ -5,7 +5,6 @@
 //! proposers answered. A crash may lose whole batches, never a part of one, and the log, which is synced before
 //! it is committed, still has their entries.
 
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -156,7 +155,7 @@ pub(crate) struct StateMachine {
     /// True after a batch failed: memory and disk may differ, so nothing more is applied.
     broken: bool,
     /// Dropped with the state machine, which resolves the receiver from [`Self::end`].
-    alive: Option<oneshot::Sender<Infallible>>,
+    alive: Option<oneshot::Sender<!>>,
 }
 
 /// Entries that are being added to one batch.
@@ -198,7 +197,7 @@ impl StateMachine {
 
     /// Returns a receiver that fails when the state machine is dropped. Needed because openraft does not notice
     /// that the state machine's task has panicked, and would wait forever.
-    pub(crate) fn end(&mut self) -> oneshot::Receiver<Infallible> {
+    pub(crate) fn end(&mut self) -> oneshot::Receiver<!> {
         let (alive, end) = oneshot::channel();
         self.alive = Some(alive);
         end

@@ -25,6 +25,7 @@ pub(crate) mod limits;
 mod outcome;
 
 use std::iter::Peekable;
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -115,14 +116,8 @@ impl Progress {
     /// Wakes the batcher after the other tasks of this thread have queued their groups. Woken at once, its thread would
     /// often take this one's processor, and make a log entry of each command.
     async fn wake_batcher(&self) {
-        /// Also wakes it if the caller gives up meanwhile.
-        struct Wake<'a>(&'a Notify);
-        impl Drop for Wake<'_> {
-            fn drop(&mut self) {
-                self.0.notify_one();
-            }
-        }
-        let _wake = Wake(&self.queued);
+        // The guard also wakes it if the caller gives up meanwhile.
+        let _wake = DropGuard::new(&self.queued, Notify::notify_one);
         tokio::task::yield_now().await;
     }
 

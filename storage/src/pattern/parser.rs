@@ -211,7 +211,7 @@ fn repeat_count(digits: &str) -> Result<Option<u32>, PatternError> {
 /// and single underscores between digits are allowed. Saturates.
 fn python_int(text: &str) -> Option<u64> {
     let text = text.trim();
-    let digits = text.strip_prefix('+').unwrap_or(text);
+    let digits = text.trim_prefix('+');
     let all_digits = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
     if !digits.split('_').all(all_digits) {
         return None;

@@ -125,7 +125,7 @@ impl Reader<'_, '_> {
         });
         self.flush()?;
         let name = match &self.indent {
-            Some(indent) => name.strip_prefix(indent).unwrap_or(name),
+            Some(indent) => name.trim_prefix(indent),
             None => {
                 let warning = "there are entries without START LIST; check that no line is missing or cut off";
                 self.sink.warn_once(number, warning);

@@ -106,7 +106,7 @@ pub(super) fn from_python(text: &str) -> Result<BTreeSet<String>, String> {
             shown(text)
         )
     };
-    let call = text.strip_prefix("frozen").unwrap_or(text);
+    let call = text.trim_prefix("frozen");
     let literal = match call
         .strip_prefix("set(")
         .and_then(|rest| rest.strip_suffix(')'))

@@ -219,7 +219,7 @@ impl Link {
     /// Decodes OpenSSL's `TRUSTED CERTIFICATE`: a certificate, and the purposes that it is trusted and rejected for.
     pub(crate) fn with_trust(der: &[u8]) -> Result<Self, String> {
         let (trust, _) = Any::from_der(der).map_err(|error| error.to_string())?;
-        let mut link = Self::new(der.strip_suffix(trust).unwrap_or(der))?;
+        let mut link = Self::new(der.trim_suffix(trust))?;
         if !trust.is_empty() {
             let read = link.read_trust(trust);
             read.ok_or("its trust settings are malformed")?;

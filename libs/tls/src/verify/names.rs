@@ -46,12 +46,7 @@ pub(crate) fn text(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let bytes = attribute.as_slice();
     match attribute.attr_value().tag() {
         Tag::T61String => Some(bytes.iter().copied().map(char::from).collect()),
-        Tag::BmpString => {
-            let (pairs, odd) = bytes.as_chunks();
-            let units = pairs.iter().copied().map(u16::from_be_bytes);
-            let text: Result<String, _> = char::decode_utf16(units).collect();
-            text.ok().filter(|_| odd.is_empty())
-        }
+        Tag::BmpString => String::from_utf16be(bytes).ok(),
         _ => attribute.as_str().ok().map(str::to_owned),
     }
 }
@@ -211,7 +206,7 @@ pub(super) fn names_host(pattern: &str, host: &str, is_as_python: bool) -> bool 
 
 /// Returns true if a common name is one that constraints on DNS names apply to: it has several labels.
 pub(super) fn is_dns_name(text: &str) -> bool {
-    let text = text.strip_suffix('.').unwrap_or(text);
+    let text = text.trim_suffix('.');
     text.contains('.') && text.split('.').all(|label| label == "*" || is_label(label))
 }
 

@@ -1,7 +1,6 @@
 //! Compares what the members enforce: access rules, client TLS, cluster keys and the HMAC key.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -158,7 +157,7 @@ impl Service {
     }
 
     /// Keeps the metric of differing members up to date while this node votes, and logs each new difference.
-    pub(crate) async fn compare_members(&self) -> Infallible {
+    pub(crate) async fn compare_members(&self) -> ! {
         let mut previous = Vec::new();
         loop {
             self.refresh_lacks_rules().await;

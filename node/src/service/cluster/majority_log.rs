@@ -1,6 +1,5 @@
 //! Logs when this node loses its majority, and when the majority is back.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use hearth_raft::{Condition, Conditions};
@@ -71,7 +70,7 @@ impl MajorityLog {
 
 impl Service {
     /// Logs each lasting loss of the majority, and its end.
-    pub(crate) async fn watch_majority(&self) -> Infallible {
+    pub(crate) async fn watch_majority(&self) -> ! {
         let mut log = MajorityLog::default();
         loop {
             sleep(POLL_INTERVAL).await;

@@ -1,6 +1,5 @@
 //! Decides from this node's conditions and read mode whether clients should be sent to it, and watches its disk.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use hearth_raft::Condition::{self, DiskFull, DiskHung, DiskNearlyFull};
@@ -52,7 +51,7 @@ impl Service {
     }
 
     /// Logs when the disk fails and recovers, and keeps [`Self::conditions_as_last_resort`] up to date.
-    pub(crate) async fn watch_disk(&self) -> Infallible {
+    pub(crate) async fn watch_disk(&self) -> ! {
         let mut had_failed = false;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -138,7 +138,7 @@ impl Service {
 }
 
 fn holder(client: &str) -> &str {
-    client.strip_prefix(UNRESTRICTED).unwrap_or(client)
+    client.trim_prefix(UNRESTRICTED)
 }
 
 /// Returns [`Lease::client`](hearth_storage::Lease::client) for people: without the facts that recognise the machine of a local client.

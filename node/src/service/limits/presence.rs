@@ -3,6 +3,7 @@
 //! A client is gone when the future of its request is dropped, or when its front end says so. A front end that does not
 //! read while it waits checks its socket as long as [`Presence::is_watched`].
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -15,9 +16,6 @@ struct State {
     watch_count: AtomicUsize,
     is_gone: AtomicBool,
 }
-
-/// Marks the client as gone when it is dropped.
-struct Waiting<'a>(&'a Presence);
 
 impl Presence {
     /// Returns true if the client is gone.
@@ -42,17 +40,12 @@ impl Presence {
 
     /// Waits for long work.
     pub(crate) async fn watch<T>(&self, work: impl Future<Output = T>) -> T {
-        let waiting = Waiting(self);
+        // The client has left if the wait is dropped before the work is done.
+        let waiting = DropGuard::new(self, Self::leave);
         self.0.watch_count.fetch_add(1, Ordering::Relaxed);
         let done = work.await;
         self.0.watch_count.fetch_sub(1, Ordering::Relaxed);
-        std::mem::forget(waiting);
+        DropGuard::dismiss(waiting);
         done
-    }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.leave();
     }
 }

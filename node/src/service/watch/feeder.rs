@@ -40,7 +40,7 @@ pub(super) async fn run(service: Arc<Service>) {
                 Err(_) => ServiceError::CannotAnswer("reading the changes ended in a panic".to_owned()),
             },
             error = cut_off(&service) => error,
-            never = follow_rules(&service) => match never {},
+            never = follow_rules(&service) => never,
         };
         service.hub.state.lock().table.end_all(&reason);
     }
@@ -135,7 +135,7 @@ pub(super) async fn check_majority(service: &Service) -> Result<(), ServiceError
 }
 
 /// Wakes all subscribers when the access rules change, so that each checks its right to read.
-async fn follow_rules(service: &Service) -> std::convert::Infallible {
+async fn follow_rules(service: &Service) -> ! {
     let rules = &service.clients().access;
     let mut known: Option<Access> = None;
     loop {

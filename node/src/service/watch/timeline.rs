@@ -7,10 +7,10 @@
 //! ```
 //! The file is never synced. If it is missing, damaged or cannot be written, only times are lost.
 
-use std::convert::Infallible;
 use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{self, Read};
+use std::mem::DropGuard;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
@@ -114,11 +114,12 @@ impl Timeline {
     }
 
     /// Samples the index as it grows. Saves the samples now and then, and when it is dropped.
-    pub(crate) async fn keep(
-        self: &Arc<Self>,
-        mut applied_index: watch::Receiver<u64>,
-    ) -> Infallible {
-        let _last_save = LastSave(self, applied_index.clone());
+    pub(crate) async fn keep(self: &Arc<Self>, mut applied_index: watch::Receiver<u64>) -> ! {
+        let _last_save = DropGuard::new(applied_index.clone(), |applied_index| {
+            let index = *applied_index.borrow();
+            self.add(index, SystemTime::now());
+            self.save();
+        });
         let mut next_save = Instant::now();
         loop {
             let index = *applied_index.borrow_and_update();
@@ -200,17 +201,6 @@ impl Timeline {
         let unknown = later.take_while(|it| it.time.is_none()).last();
         let unknown = unknown.map_or(older, |it| it.applied_index);
         Cutoff { older, unknown }
-    }
-}
-
-/// Takes a last sample and saves it when the node stops.
-struct LastSave<'a>(&'a Timeline, watch::Receiver<u64>);
-
-impl Drop for LastSave<'_> {
-    fn drop(&mut self) {
-        let index = *self.1.borrow();
-        self.0.add(index, SystemTime::now());
-        self.0.save();
     }
 }
 

@@ -1,7 +1,5 @@
 //! A TCP echo server and its client. They show what the machine's sockets allow.
 
-use std::convert::Infallible;
-
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -11,7 +9,7 @@ use crate::arguments::Arguments;
 /// About the length of a lookup.
 const MESSAGE_LEN: usize = 100;
 
-pub async fn serve(mut arguments: Arguments) -> Result<Infallible> {
+pub async fn serve(mut arguments: Arguments) -> Result<!> {
     let address: String = arguments.take("--listen")?;
     arguments.finish()?;
     let listener = TcpListener::bind(&address).await?;

@@ -54,7 +54,7 @@ async fn run() -> Result<serde_json::Value> {
         "load" => load::run(arguments).await,
         "failover" => failover::run(arguments).await,
         "idle" => idle::run(arguments).await,
-        "echo" => match echo::serve(arguments).await? {},
+        "echo" => echo::serve(arguments).await?,
         _ => Err(USAGE.into()),
     }
 }

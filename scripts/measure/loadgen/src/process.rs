@@ -32,7 +32,7 @@ pub fn resident_bytes(pid: i32) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let field = status
         .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"));
+        .find_map(|line| line.strip_circumfix("VmRSS:", "kB"));
     Ok(field
         .ok_or(format!("process {pid} has exited"))?
         .trim()

@@ -420,7 +420,7 @@ impl View for RocksView {
 
     fn metas(&self, visit: &mut RecordVisitor<'_>) -> Result<(), StoreError> {
         self.records(None, META, &[], &mut |key, value| {
-            visit(key.strip_prefix(META).unwrap_or(key), value)
+            visit(key.trim_prefix(META), value)
         })
     }
 

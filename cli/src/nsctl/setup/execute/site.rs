@@ -68,7 +68,7 @@ impl SiteSettings {
             if let Ok(output) = output
                 && output.status.success()
             {
-                let dump = String::from_utf8_lossy(&output.stdout).into_owned();
+                let dump = String::from_utf8_lossy_owned(output.stdout);
                 return Some(Self { dump });
             }
         }

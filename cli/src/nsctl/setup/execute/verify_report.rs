@@ -85,7 +85,7 @@ impl VerifyReport {
     pub(crate) fn of_failure(cluster: &ClusterDir, failure: &Failure) -> Self {
         let mut report = Self::without_answer(cluster, failure.exit_code());
         let line = failure.line();
-        let reason = line.strip_prefix("Error: ").unwrap_or(&line);
+        let reason = line.trim_prefix("Error: ");
         let hint = failure.hint();
         report.warnings = vec![
             format!("no voter answers the administrator: {reason}; {hint}"),

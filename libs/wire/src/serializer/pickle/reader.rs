@@ -84,7 +84,7 @@ impl<'a> Reader<'a> {
             },
             op::LONG => {
                 let line = self.input.line()?;
-                self.leaf(input::decimal(line.strip_suffix(b"L").unwrap_or(line))?)
+                self.leaf(input::decimal(line.trim_suffix(b"L"))?)
             }
             op::BINFLOAT => Item::Float(f64::from_be_bytes(self.input.array()?)),
             op::FLOAT => Item::Float(input::float(self.input.line()?)?),

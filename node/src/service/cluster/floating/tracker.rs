@@ -1,6 +1,5 @@
 //! Follows the holder of the floating address, for the answers to broadcasts, the alarms and the metric.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -50,7 +49,7 @@ impl<'a> Tracker<'a> {
     }
 
     /// Polls until the future is dropped.
-    pub(crate) async fn run(mut self) -> Infallible {
+    pub(crate) async fn run(mut self) -> ! {
         loop {
             let interval = match self.history {
                 Some(_) => POLL_INTERVAL,

@@ -9,7 +9,6 @@ mod scheduler;
 mod tcp;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -115,7 +114,7 @@ impl Service {
     }
 
     /// Runs the probes when they are due.
-    pub(crate) async fn run_probes(&self) -> Infallible {
+    pub(crate) async fn run_probes(&self) -> ! {
         let scheduler = &self.probes.scheduler;
         let mut attempts = FuturesUnordered::new();
         loop {
