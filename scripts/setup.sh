@@ -318,6 +318,20 @@ cannot() { # what cannot be installed, its log, the command to run
     exit 1
 }
 
+# Adds Rust's standard library for another system. No other source than rustup has one for a recent compiler.
+rust_target() { # its name in Rust
+    [ ! -d "$(rustc --print target-libdir --target "$1")" ] || return 0
+    echo "setup: fetching Rust's standard library for $1"
+    rustup target add "$1" > "$scratch/rust.log" 2>&1 || cannot "Rust for $1" "$scratch/rust.log" "rustup target add $1"
+}
+
+if [ "$arch" = windows ]; then
+    rust_target x86_64-pc-windows-gnu
+elif is_for wheel dist; then
+    rust_target "$arch-unknown-linux-gnu"
+fi
+! is_for platforms || rust_target aarch64-apple-darwin
+
 has_version() { "$1" --version 2> /dev/null | grep -wE "v?$2" > /dev/null; } # a program, its version
 
 from_conda() { # a program, its version
@@ -399,33 +413,6 @@ if is_for repeat ci full && ! cargo nextest show-config version > /dev/null 2>&1
 fi
 if is_for dist full deploy && [ "$arch" != windows ]; then
     cargo_tool cargo-deb 3.8.0
-fi
-if [ "$arch" = windows ]; then
-    target=x86_64-pc-windows-gnu
-    if [ ! -d "$(rustc --print target-libdir --target $target)" ] && [ ! -d "$cache/tools/rust-windows/lib/rustlib/src" ]; then
-        echo "setup: fetching Rust's standard library for Windows"
-        # conda-forge has only its sources.
-        rustup target add $target > "$scratch/rust.log" 2>&1 ||
-            scripts/build/conda.sh "$cache/tools/rust-windows" --no-deps rust{,-src,-std-x86_64-unknown-linux-gnu}=1.96.0 > /dev/null 2>&1 ||
-            cannot "Rust for Windows" "$scratch/rust.log" "rustup target add $target"
-    fi
-elif is_for wheel dist; then
-    target=$arch-unknown-linux-gnu
-    if [ ! -d "$(rustc --print target-libdir --target "$target")" ] && [ ! -d "$cache/debian-rust/usr/lib/rustlib/$target" ]; then
-        echo "setup: fetching Rust's standard library for $arch"
-        rustup target add "$target" > "$scratch/rust.log" 2>&1 ||
-            scripts/release/debian_rust.sh "$debian_arch" "$cache/debian-rust" > "$scratch/debian.log" 2>&1 ||
-            cannot "Rust for $arch" "$scratch/rust.log" "rustup target add $target"
-    fi
-fi
-if is_for platforms; then
-    target=aarch64-apple-darwin
-    if [ ! -d "$(rustc --print target-libdir --target $target)" ] && [ ! -d "$cache/tools/rust-macos/lib/rustlib/$target" ]; then
-        echo "setup: fetching Rust's standard library for macOS"
-        rustup target add $target > "$scratch/rust.log" 2>&1 ||
-            scripts/build/conda.sh "$cache/tools/rust-macos" {rust,rust-std-$target}=1.96.0 > /dev/null 2>&1 ||
-            cannot "Rust for macOS" "$scratch/rust.log" "rustup target add $target"
-    fi
 fi
 if is_for lint ci full; then
     # Debian's Node.js is too old.

@@ -14,7 +14,6 @@ target=aarch64-apple-darwin
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth
 PATH=${HEARTH_VENV:-$cache/venv}/bin:$PATH
 PATH=$(python -c 'import pathlib, ziglang; print(pathlib.Path(ziglang.__file__).parent)'):$PATH
-[ -d "$(rustc --print target-libdir --target $target)" ] || PATH=$cache/tools/rust-macos/bin:$PATH
 folder=$(scripts/build/target_dir.sh)/macos
 
 metadata=$(cargo metadata --locked --format-version 1 --filter-platform $target)

@@ -13,7 +13,6 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth
 PATH=${HEARTH_VENV:-$cache/venv}/bin:$PATH
 zig=$(python -c 'import pathlib, ziglang; print(pathlib.Path(ziglang.__file__).parent)')
 PATH=$zig:$PATH
-[ -d "$(rustc --print target-libdir --target "$target")" ] || export RUSTC=$cache/debian-rust/usr/bin/rustc
 
 if [ -n "${ROCKSDB_LIB_DIR:-}" ]; then
     echo "portable: using the RocksDB in $ROCKSDB_LIB_DIR, which must be compiled by zig for $arch and glibc $glibc" >&2

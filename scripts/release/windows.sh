@@ -10,22 +10,8 @@ target=x86_64-pc-windows-gnu
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/hearth
 PATH=${HEARTH_VENV:-$cache/venv}/bin:$PATH
 PATH=$(python -c 'import pathlib, ziglang; print(pathlib.Path(ziglang.__file__).parent)'):$PATH
-# A directory of its own, because the compiler may be another one.
 folder=$(scripts/build/target_dir.sh)/windows
 options=(--release --locked --target "$target" --target-dir "$folder")
-
-if [ ! -d "$(rustc --print target-libdir --target $target)" ]; then
-    # Without rustup's library for Windows, conda-forge's compiler builds it from its sources.
-    PATH=$cache/tools/rust-windows/bin:$PATH
-    export RUSTC_BOOTSTRAP=1
-    options+=("-Zbuild-std=std,panic_unwind")
-    libraries=$(rustc --print target-libdir --target $target)
-    mkdir -p "$libraries"
-    for name in rsbegin rsend; do
-        [ -e "$libraries/$name.o" ] || rustc --target $target --emit obj -C panic=abort -o "$libraries/$name.o" \
-            "$(rustc --print sysroot)/lib/rustlib/src/rust/library/rtstartup/$name.rs"
-    done
-fi
 
 if [ "${1:-}" = test ]; then
     export CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER="$PWD/scripts/platforms/in_wine.sh wine"
