@@ -48,7 +48,7 @@ export async function showDetails(isUpdate = false) {
   if (name === null) return dialog.close();
   if (!isUpdate && dialog.open && dialog.shows === name) return;
   dialog.shows = name;
-  let entry = rowOf.get(name)?.entry ?? null, note = "";
+  let entry = rowOf.get(name)?.entry ?? null, note;
   if (!dialog.open) fillDetails(name, entry, entry ? "" : "Reading…");
   if (!dialog.open) dialog.showModal();
   opened.readCount++;
