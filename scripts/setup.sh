@@ -150,7 +150,10 @@ has_shellcheck() { shellcheck --version; }
 # For the comparison with other servers, and its gRPC client.
 has_java() { java --version; }
 has_zookeeper() { [ -e /usr/share/java/zookeeper.jar ]; }
-has_protoc() { "${PROTOC:-protoc}" --version; }
+has_protoc() {
+    echo 'syntax = "proto3"; import "google/protobuf/descriptor.proto";' > "$scratch/trial.proto"
+    "${PROTOC:-protoc}" --proto_path="$scratch" ${PROTOC_INCLUDE:+--proto_path="$PROTOC_INCLUDE"} --descriptor_set_out=/dev/null trial.proto
+}
 is_recent_etcd() { "$1" --version | grep -E '^etcd Version: (3\.([5-9]|[1-9][0-9])|[4-9])\.'; }
 # For the disk of the emulated machine.
 has_mmdebstrap() { mmdebstrap --version && [ -e /usr/share/keyrings/debian-archive-keyring.gpg ] && xz --version; }
@@ -186,7 +189,7 @@ look() {
     look_for has_compilers g++ "a C++20 compiler"
     look_for has_make make make
     look_for has_libclang libclang-dev "libclang with its headers"
-    ! is_for compare lint full || look_for has_protoc protobuf-compiler protoc
+    ! is_for compare lint full || look_for has_protoc "protobuf-compiler libprotobuf-dev" "protoc with its standard definitions"
     ! is_for lint ci full deploy || look_for has_git git git
     if is_for compare; then
         look_for has_java default-jre-headless Java
