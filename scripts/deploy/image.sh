@@ -31,6 +31,7 @@ tree guest apt systemd-sysv systemd-container dbus sudo adduser procps linux-ima
 tree qemu extract qemu-system-x86 qemu-utils
 tree cc extract base-files libc6 libstdc++6 libgcc-s1 netbase
 tree py essential python3-pip python-is-python3
+# These are conda-forge's latest releases.
 [ -e conda/bin/coredns ] || "$root/scripts/build/conda.sh" "$PWD/conda" docker-compose=5.5 coredns kubernetes-{server,node,client}=1.34 > log
 # For Debian 13's Python: the clients, and what builds the Python package.
 rm -rf wheels
