@@ -9,7 +9,7 @@
 //! - [`Lines`] reads an input of any length, line by line, and [`Utf8Stream`] one whose lines have any length.
 //! - [`Secrets`] are the keys or tokens of a file, which may also be binary.
 //! - [`counted`] and [`hex`] write numbers.
-//! - [`escaped`] and [`python_repr`] quote a text, and [`is_printable`] and its neighbours classify characters.
+//! - [`escaped`], [`toml_string`] and [`python_repr`] quote a text, and [`is_printable`] and its neighbours classify characters.
 //!
 //! ```
 //! let text = hearth_text::decode(b"\xef\xbb\xbf# the lab\r\nsecret\r\n")?;
@@ -33,7 +33,7 @@ pub use file::{FileError, FileProblem, TextFile};
 pub use invisible::is_invisible;
 pub use lines::{Line, Lines, content_lines};
 pub use numbers::{counted, hex};
-pub use quote::{escaped, python_repr, write_python_repr};
+pub use quote::{escaped, python_repr, toml_string, write_python_repr};
 // A release had these items here.
 pub use hearth_search::{Search, SearchError, split_uri};
 pub use secrets::{Secrets, SecretsError};

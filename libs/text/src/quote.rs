@@ -1,21 +1,40 @@
-//! Texts with escapes for the characters that cannot be printed: as Python quotes them, and for Hearth's own messages.
+//! Texts with escapes for the characters that cannot be printed: as Python and TOML quote them, and for Hearth's own messages.
 
 use std::io::Write as _;
 
-use crate::is_printable;
+use crate::{is_invisible, is_printable};
 
-/// Returns a text for one line of a message. Quotes, backslashes and characters that are not [printable](is_printable)
+/// Returns a text for one line of a message. Quotes, backslashes and characters that a person cannot see
 /// become Rust's escapes, such as `\n` and `\u{1b}`.
 pub fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         match character {
             '\0' => escaped.push_str("\\0"),
-            _ if !character.is_ascii() && is_printable(character) => escaped.push(character),
+            _ if !character.is_ascii() && is_seen(character) => escaped.push(character),
             _ => escaped.extend(character.escape_default()),
         }
     }
     escaped
+}
+
+/// Returns a text as a string of TOML on one line. Unlike the crate `toml`, it escapes what a person cannot see.
+pub fn toml_string(text: &str) -> String {
+    let mut quoted = String::from('"');
+    for character in text.chars() {
+        let point = u32::from(character);
+        match character {
+            '"' | '\\' => quoted.extend(['\\', character]),
+            _ if is_seen(character) => quoted.push(character),
+            _ if point <= 0xffff => quoted += &format!("\\u{point:04x}"),
+            _ => quoted += &format!("\\U{point:08x}"),
+        }
+    }
+    quoted + "\""
+}
+
+fn is_seen(character: char) -> bool {
+    is_printable(character) && !is_invisible(character)
 }
 
 /// Returns Python's `repr()` of a `str`.
@@ -97,8 +116,8 @@ sys.stdout.buffer.write(''.join(f'{ord(it)} {it!r}\\n' for it in known).encode()
     fn a_message_escapes_what_could_mislead() {
         assert_eq!(escaped("'\"\\\n\t\0"), r#"\'\"\\\n\t\0"#);
         assert_eq!(
-            escaped("\x1b\x7f\u{a0}\u{202e}\u{10ffff}"),
-            r"\u{1b}\u{7f}\u{a0}\u{202e}\u{10ffff}"
+            escaped("\x1b\x7f\u{a0}\u{202e}\u{3164}\u{fe0f}\u{10ffff}"),
+            r"\u{1b}\u{7f}\u{a0}\u{202e}\u{3164}\u{fe0f}\u{10ffff}"
         );
     }
 }

@@ -347,10 +347,11 @@ fn check(record: &OwnerRecord, config: &ReplicaConfig) -> Result<(), StartError>
         OwnerRecord::Founder { identity, .. } | OwnerRecord::Member(identity) => identity,
     };
     if identity.cluster_name != config.cluster_name {
+        let stored = hearth_text::escaped(&identity.cluster_name);
+        let given = hearth_text::escaped(&config.cluster_name);
         return Err(StartError::Identity(format!(
-            "the data directory belongs to the cluster {:?}, but this node was started for {:?}; start it with \
-             --cluster-name {0:?}, or on an empty directory",
-            identity.cluster_name, config.cluster_name
+            "the data directory belongs to the cluster \"{stored}\", but this node was started for \"{given}\"; start it with \
+             --cluster-name \"{stored}\", or on an empty directory"
         )));
     }
     match config.node_id {

@@ -64,8 +64,9 @@ impl Admin {
     async fn admit(&self, ask: &JoinAsk, deadline: Instant) -> Result<u64, Stop> {
         if ask.cluster_name != self.node.me.cluster_name {
             return Err(Stop::refused(format!(
-                "this is the cluster {:?}, the node was started for {:?}",
-                self.node.me.cluster_name, ask.cluster_name
+                "this is the cluster \"{}\", the node was started for \"{}\"",
+                hearth_text::escaped(&self.node.me.cluster_name),
+                hearth_text::escaped(&ask.cluster_name)
             )));
         }
         check_addr(&ask.peer_addr).map_err(Stop::refused)?;

@@ -362,11 +362,10 @@ pub(super) fn doubt_about(text: &str) -> Option<String> {
     } else {
         return None;
     };
-    let literal = toml::Value::from(text);
+    let text = hearth_text::toml_string(text);
+    let rest = hearth_text::toml_string(rest);
     Some(format!(
-        "\"{}\" is for {meaning} \"{}\": {advice}; if it is meant as it stands, write {{ literal = {literal} }}",
-        hearth_text::escaped(text),
-        hearth_text::escaped(rest)
+        "{text} is for {meaning} {rest}: {advice}; if it is meant as it stands, write {{ literal = {text} }}"
     ))
 }
 

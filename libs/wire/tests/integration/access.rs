@@ -68,9 +68,15 @@ fn a_text_that_is_unlikely_to_be_meant_has_a_warning_unless_it_is_literal() {
 
 #[test]
 fn the_literal_that_a_warning_advises_can_be_pasted() {
-    for prefix in ["cafe\u{301}*", "lab\u{200b}.", "a\\b"] {
-        let rule = format!("who = 'anyone'; may = 'write:{prefix}'");
+    for prefix in [
+        r"cafe\u0301*",
+        r"lab\u200b.",
+        r#"a\\b\"c"#,
+        r"a\nb\u009b\u202e\U000e0100",
+    ] {
+        let rule = format!("who = 'anyone'; may = \"write:{prefix}\"");
         let warning = warnings(&[&rule], None);
+        assert!(!warning.contains(hearth_text::is_invisible), "{warning}");
         let (_, literal) = warning.split_once("as it stands, write ").unwrap();
         let pasted = format!("who = 'anyone'; may = {literal}");
         assert_eq!(warnings(&[&pasted], None), "");

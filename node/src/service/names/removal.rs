@@ -218,9 +218,9 @@ impl Service {
             }
             if Instant::now() + pause >= deadline {
                 return Err(ServiceError::NothingChanged(format!(
-                    "names beginning with {:?} were registered continuously, so that the removal by \
+                    "names beginning with \"{}\" were registered continuously, so that the removal by \
                      pattern found no opportunity within {:?}",
-                    prefix.chars().take(40).collect::<String>(),
+                    hearth_text::escaped(&prefix.chars().take(40).collect::<String>()),
                     self.config.clients.call_timeout
                 )));
             }

@@ -112,7 +112,8 @@ fn pair(high: u32, rest: &str) -> Option<(u32, &str)> {
     is_pair.then(|| (0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00), rest))
 }
 
-/// Returns the character with this name or alias. Like Python, it ignores case and nothing else.
+/// Returns the character with this name or alias. Like Python, it ignores case. Only in an alias does it also ignore
+/// spaces, underscores and hyphens, because the crate does not tell how an alias is spelt.
 fn named_character(name: &str) -> Option<char> {
     // The crate's lookup reads the byte before a hyphen, and panics if there is none.
     if name.starts_with('-') {
