@@ -101,7 +101,8 @@ impl Pyro {
             VERSION, kind, flags, sequence, len_high, len_low, SERPENT, 0, 0, checksum,
         ];
         self.buffer[..4].copy_from_slice(b"PYRO");
-        for (bytes, field) in self.buffer[4..].chunks_exact_mut(2).zip(fields) {
+        let (pairs, _) = self.buffer[4..].as_chunks_mut::<2>();
+        for (bytes, field) in pairs.iter_mut().zip(fields) {
             bytes.copy_from_slice(&field.to_be_bytes());
         }
         self.socket.write_all(&self.buffer).await?;
