@@ -92,6 +92,8 @@ def test_a_stopping_node_is_not_ready(lab):
 
 def test_a_cut_off_node_is_not_ready(lab, reads="linearizable"):
     cluster = found(lab, reads=reads)
+    # The other two may have acknowledged the name, and a node that is cut off has only its own copy.
+    until("gamma has the name", lambda: "PYRO:lamp@" in lab.run(CLIENT, "nsctl -n gamma lookup lab.lamp", None))
     with lab.fault("gamma", "cut off, VRRP passes"):
         compare(cluster, "gamma", ready=False, draws_clients=reads != "linearizable")
     recovers(cluster, "gamma")
