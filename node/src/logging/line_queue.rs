@@ -56,6 +56,17 @@ impl LineQueue {
         out: impl Write + Send + 'static,
         tell: impl Fn(u64) + Send + 'static,
     ) -> io::Result<Self> {
+        Self::start_with_rest(thread_name, Duration::ZERO, out, tell)
+    }
+
+    /// Like [`Self::start`], for a busy stream. The thread sleeps for `rest` whenever it has emptied the queue, so that it
+    /// is not woken for each line. A line may be written that much later.
+    pub(crate) fn start_with_rest(
+        thread_name: &str,
+        rest: Duration,
+        out: impl Write + Send + 'static,
+        tell: impl Fn(u64) + Send + 'static,
+    ) -> io::Result<Self> {
         let shared = Arc::new(Shared::default());
         let writer = Writer {
             shared: Arc::clone(&shared),
@@ -66,7 +77,7 @@ impl LineQueue {
         // The thread is never joined: a write may block it for as long as the process lives.
         thread::Builder::new()
             .name(thread_name.to_owned())
-            .spawn(move || writer.run())?;
+            .spawn(move || writer.run(rest))?;
         Ok(Self { shared })
     }
 
@@ -125,7 +136,7 @@ struct Writer<W, T> {
 }
 
 impl<W: Write, T: Fn(u64)> Writer<W, T> {
-    fn run(mut self) {
+    fn run(mut self, rest: Duration) {
         loop {
             let line = self.next_line();
             let is_written = self.write(&line).is_ok();
@@ -146,6 +157,7 @@ impl<W: Write, T: Fn(u64)> Writer<W, T> {
             }
             if is_drained {
                 self.shared.drained.notify_all();
+                thread::sleep(rest);
             }
         }
     }

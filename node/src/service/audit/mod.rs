@@ -39,6 +39,8 @@ const TAG_COUNT_MAX: usize = 32;
 const MORE: &str = "…";
 /// The longest time that the end of a node waits for unwritten lines.
 const LAST_LINES_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the writer lets lines gather. Waking it for each line would slow down the calls that cause them.
+const WRITER_REST: Duration = Duration::from_millis(1);
 /// Interval at which a log that cannot be written becomes an alarm.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -210,7 +212,7 @@ impl Audit {
             tracing::error!(file = name, count, "lines of the audit log were lost");
         };
         Ok(Self(Some(Arc::new(Lines {
-            queue: LineQueue::start("hearth-audit", file, tell_lost)?,
+            queue: LineQueue::start_with_rest("hearth-audit", WRITER_REST, file, tell_lost)?,
             file: path,
             has_failed,
             refusals: DefaultDirectRateLimiter::direct(REFUSALS),
