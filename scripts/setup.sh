@@ -412,7 +412,8 @@ if [ "$what" = compare ] && ! { is_recent_etcd "$cache/etcd/etcd" || is_recent_e
     echo "setup: cannot get etcd 3.5 or newer from this system's packages; name one with ARGS=\"--etcd PATH\""
 fi
 if is_for repeat ci full && ! cargo nextest show-config version > /dev/null 2>&1; then
-    cargo_tool cargo-nextest 0.9.155
+    # 0.9.155 cannot be installed: it needs nextest-runner 0.132.0, which the registry lacks.
+    cargo_tool cargo-nextest 0.9.154
 fi
 if is_for dist full deploy && [ "$arch" != windows ]; then
     cargo_tool cargo-deb 3.8.0
