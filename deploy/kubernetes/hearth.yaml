@@ -80,7 +80,7 @@ spec:
                 matchLabels: {app: hearth}
       containers:
         - name: hearthd
-          image: hearth:0.8.0
+          image: hearth:0.9.0
           imagePullPolicy: IfNotPresent
           command: [hearthd]
           env:

@@ -26,7 +26,7 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: restore
-      image: hearth:0.8.0
+      image: hearth:0.9.0
       imagePullPolicy: IfNotPresent
       command: [hearthd, restore, "-", -s, "rocksdb:/var/lib/hearth/names"]
       stdin: true

@@ -32,7 +32,7 @@ use crate::nsctl::setup::spec::files::{ADMIN, OLD_NSCTL_TOML};
 const EXAMPLES: &str = r#"Examples:
   nsctl cluster apply lab                   after `cluster init`, and after each edit in lab/admin
   nsctl cluster apply lab --dry-run         checks the hosts, and shows what would change
-  nsctl cluster apply lab --program hearth_0.8.0-1_amd64.deb
+  nsctl cluster apply lab --program hearth_0.9.0-1_amd64.deb
                                             upgrades one node at a time
   nsctl cluster apply lab --renew-certificates
   nsctl cluster apply lab -- -u admin -K    logs in as admin, and asks for sudo's password
