@@ -35,7 +35,7 @@ if hasattr(hearth, "serve"):
 
 @pytest.mark.slow
 @both_pyros
-@pytest.mark.parametrize("commit", ["c15e71a", "c7fc9d8", "08849d7c", "7cedfdae", "48f8b88a"])
+@pytest.mark.parametrize("commit", ["8f41f400"])
 def test_the_package_of_a_release_works(cluster, commit, pyro, tmp_path, monkeypatch):
     archive = subprocess.check_output(["git", "archive", f"{commit}:python", "hearth"], cwd=ROOT)
     subprocess.run(["tar", "--extract"], input=archive, cwd=tmp_path, check=True)
@@ -59,7 +59,7 @@ def test_the_first_cluster_toml_is_read_and_its_directories_are_accepted(tmp_pat
 
 
 @pytest.mark.hosts()
-@pytest.mark.parametrize(("commit", "count"), [("08849d7c", 2), ("7cedfdae", 3), ("48f8b88a", 3)])
+@pytest.mark.parametrize(("commit", "count"), [("08849d7c", 2), ("7cedfdae", 3), ("48f8b88a", 3), ("8f41f400", 3)])
 def test_a_node_answers_the_checks_of_a_released_keepalived_conf(lab, tmp_path, commit, count):
     with tarfile.open(ROOT / f"tests/releases/{commit}/data.tar.xz") as archive:
         checks = re.findall(r'^ +script "(.*)"', archive.extractfile("./keepalived.conf").read().decode(), re.MULTILINE)

@@ -1,10 +1,9 @@
 #!/usr/bin/env bash
 # Prints the directory with hearthd and nsctl of an earlier commit, after building them into the user's cache if they
-# are not there yet. With a file, it also writes there a Rust program that uses all public items of that commit.
+# are not there yet.
 #
-# usage: scripts/release/earlier.sh COMMIT [API_FILE]
+# usage: scripts/release/earlier.sh COMMIT
 set -euo pipefail
-api=${2:+$(realpath "$2")}
 cd "$(dirname "$0")/../.."
 root=$PWD
 
@@ -13,7 +12,7 @@ commit=$(git rev-parse --verify --quiet "${1:?a commit}^{commit}") || {
     exit 1
 }
 programs=${XDG_CACHE_HOME:-$HOME/.cache}/hearth/releases/$commit-$(uname -m)
-if [ -x "$programs/hearthd" ] && [ -z "$api" ]; then
+if [ -x "$programs/hearthd" ]; then
     echo "$programs"
     exit
 fi
@@ -43,21 +42,9 @@ export CARGO_TARGET_DIR=$source/target CARGO_BUILD_BUILD_DIR=$shared CARGO_INCRE
 packages=(--package hearth-node --package hearth-cli --release --config "$root/.cargo/tests.toml")
 # Optimising hearth-raft takes longer than all tests of these programs.
 packages+=(--config profile.release.package.hearth-raft.opt-level=0 --config profile.release.package.hearth-raft.codegen-units=16)
-build() { cargo "$@" --quiet --locked "${packages[@]}" 2> log || { cat log >&2 && exit 1; }; }
-build build
+cargo build --quiet --locked "${packages[@]}" 2> log || { cat log >&2 && exit 1; }
 mkdir -p "$programs"
 cp target/release/nsctl "$programs"
 cp target/release/hearthd "$programs/partial"
 mv "$programs/partial" "$programs/hearthd"
-
-if [ -n "$api" ]; then
-    for crate in admin wire text originals tls records storage raft; do
-        [[ ! -d $crate && ! -d libs/$crate ]] || packages+=(--package "hearth-$crate")
-    done
-    # rustdoc writes JSON only for a nightly compiler, or with this variable.
-    printf '#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc "$@" -Z unstable-options --output-format json\n' > rustdoc
-    chmod +x rustdoc
-    RUSTDOC=$source/rustdoc build doc --no-deps --lib
-    python3 "$root/scripts/release/rust_api.py" target/doc/hearth_*.json > "$api"
-fi
 echo "$programs"

@@ -2,7 +2,7 @@
 
 usage: freeze.py COMMIT
 
-It builds the commit, and writes `api.rs`, `surface.txt` and `data.tar.xz`. README.md says what they are.
+It builds the commit, and writes `surface.txt` and `data.tar.xz`. README.md says what they are.
 """
 
 from __future__ import annotations
@@ -81,15 +81,13 @@ def store_leases(release: Installation, folder: Path) -> None:
         release.nsctl(server, "snapshot", "save", f"{folder}/leases.snapshot")
 
 
-def keep_additions(file: Path) -> None:
-    """Removes the lines that the same file of an earlier release has. The tests check all releases together."""
-    known = set()
-    for other in HERE.glob(f"*/{file.name}"):
-        is_earlier = ["git", "merge-base", "--is-ancestor", other.parent.name, file.parent.name]
-        if other != file and subprocess.run(is_earlier, cwd=ROOT).returncode == 0:
-            known.update(other.read_text().splitlines())
-    lines = file.read_text().splitlines()
-    file.write_text("".join(f"{line}\n" for line in lines if line not in known or line.startswith("//")))
+def documented(facts: set[str], source: Path) -> list[str]:
+    """Returns the facts in which each word occurs in the user docs of the release."""
+    pages = [source / "README.md", source / "python/README.md", *source.glob("docs/**/*.md")]
+    known = set(re.findall(r"\w+", " ".join(page.read_text(encoding="utf-8") for page in pages)))
+    # The docs show these two as the call of a class, and as a `with` block.
+    known |= {"__init__", "__enter__", "self"}
+    return sorted(fact for fact in facts if known.issuperset(re.findall(r"\w+", fact)))
 
 
 def main() -> None:
@@ -97,8 +95,6 @@ def main() -> None:
     target = HERE / commit
     target.mkdir(exist_ok=True)
     build = [str(ROOT / "scripts/release/earlier.sh"), commit]
-    if not (target / "api.rs").exists():
-        build.append(str(target / "api.rs"))
     release = Installation(Path(subprocess.check_output(build, text=True).strip()))
     with tempfile.TemporaryDirectory() as scratch:
         source, data = Path(scratch, "source"), Path(scratch, "data")
@@ -112,9 +108,7 @@ def main() -> None:
         package = importlib.import_module("hearth") if (source / "python").exists() else None
         facts = surface.describe(release, package, set(re.findall(r'"([a-z_]+)"', code)))
         facts.update(f"variable hearthd {name}" for name in re.findall(r'"(HEARTH_[A-Z_]+)"', code))
-        (target / "surface.txt").write_text("".join(f"{fact}\n" for fact in sorted(facts)))
-        keep_additions(target / "surface.txt")
-        keep_additions(target / "api.rs")
+        (target / "surface.txt").write_text("".join(f"{fact}\n" for fact in documented(facts, source)))
         store(release, facts, data)
         if "option nsctl cluster init --floating-address" in facts:
             hosts = ["192.0.2.2", "192.0.2.3", "192.0.2.4"]

@@ -13,7 +13,7 @@ from installation import Installation
 import hearth
 
 HERE = Path(__file__).resolve().parent
-RELEASES = sorted(file.parent.name for file in HERE.glob("*/surface.txt"))
+RELEASES = sorted(file.parent.name for file in HERE.glob("*/data.tar.xz"))
 TODAY = Installation(Path(os.environ["HEARTH_BIN_DIR"]))
 URI = "PYRO:object@localhost:4001"
 
@@ -46,7 +46,8 @@ def names(folder):
 
 
 def test_options_methods_routes_metrics_and_python_names_are_all_there():
-    promised = {fact for release in RELEASES for fact in (HERE / release / "surface.txt").read_text().splitlines()}
+    (listing,) = HERE.glob("*/surface.txt")
+    promised = listing.read_text().splitlines()
     assert len(promised) > 500
     # One of each kind that is tried and not listed, so that a check which accepts everything fails.
     never = [

@@ -20,7 +20,7 @@ runs:
           ~/.cache/hearth/releases/*-x86_64
           ~/.cache/hearth/rocksdb
           ~/.cache/hearth/tools
-        key: ${{ inputs.name }}-${{ hashFiles('Cargo.*', '.cargo/tests.toml', 'scripts/setup.sh', 'scripts/build/*', 'tests/releases/*/surface.txt') }}
+        key: ${{ inputs.name }}-${{ hashFiles('Cargo.*', '.cargo/tests.toml', 'scripts/setup.sh', 'scripts/build/*', 'tests/releases/*/data.tar.xz') }}
         restore-keys: ${{ inputs.name }}-
     - id: command
       run: ${{ inputs.command }}

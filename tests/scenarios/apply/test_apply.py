@@ -330,7 +330,7 @@ def test_hosts_that_an_earlier_release_has_set_up_are_upgraded(lab, earlier, rec
 
 @debian
 @pytest.mark.full
-@pytest.mark.release("48f8b88a")
+@pytest.mark.release("last")
 @pytest.mark.machines("alpha")
 def test_a_site_can_still_run_the_playbook_that_the_last_release_has_written(lab, earlier):
     path = f'PATH={shlex.quote(earlier)}:"$PATH"'
