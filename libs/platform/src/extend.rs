@@ -7,16 +7,13 @@ pub use self::linux::*;
 
 #[cfg(target_os = "linux")]
 mod linux {
-    use std::fs::File;
+    use std::fs::{self, File};
     use std::io;
+    use std::os::unix::fs::MetadataExt;
     use std::path::Path;
 
-    use rustix::fs::{FsWord, statfs};
+    use rustix::fs::{major, minor};
     use rustix::process::{Resource, getrlimit};
-
-    const EXT4: FsWord = 0xef53;
-    const XFS: FsWord = 0x5846_5342;
-    const TMPFS: FsWord = 0x0102_1994;
 
     /// Opens a file for reading and for [`extend`]. Returns `None` if that is not known to be safe on its file system.
     ///
@@ -26,10 +23,24 @@ mod linux {
     /// # Errors
     /// The system's own.
     pub fn open_to_extend(path: &Path) -> io::Result<Option<File>> {
-        if ![EXT4, XFS, TMPFS].contains(&statfs(path)?.f_type) {
+        let device = fs::metadata(path)?.dev();
+        let mounts = fs::read("/proc/self/mountinfo")?;
+        if !is_safe(&String::from_utf8_lossy(&mounts), device) {
             return Ok(None);
         }
         File::options().read(true).append(true).open(path).map(Some)
+    }
+
+    /// Returns true if the table of mounts names a safe file system for `device`. `statfs` cannot tell: for a virtual
+    /// machine's shared folder it returns the type of the host's file system.
+    pub(super) fn is_safe(mounts: &str, device: u64) -> bool {
+        let number = format!("{}:{}", major(device), minor(device));
+        let mut lines = mounts.lines();
+        let mount = lines.find(|line| line.split(' ').nth(2) == Some(&number));
+        // Spaces in paths are escaped, so the first separator is the true one.
+        let described = mount.and_then(|line| line.split_once(" - "));
+        let kind = described.and_then(|(_, rest)| rest.split(' ').next());
+        matches!(kind, Some("ext4" | "xfs" | "tmpfs"))
     }
 
     /// Appends zeros to a file from [`open_to_extend`], to make it about `len` bytes long. No byte changes, and the file never
@@ -80,6 +91,20 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    #[test]
+    fn only_the_table_of_mounts_says_that_a_file_system_is_safe() {
+        let mounts = "\
+21 1 254:1 / / rw,relatime shared:1 - ext4 /dev/vda1 rw
+22 21 259:300 / /srv rw - xfs /dev/nvme0n1 rw
+23 21 0:41 / /mnt/a\\040-\\040ext4 rw shared:2 master:3 - 9p ext4 rw,cache=mmap
+24 21 0:42 / /mnt/b rw - virtiofs share rw
+25 21 0:4 / /dev/shm rw - tmpfs tmpfs rw
+";
+        let is_safe = |major, minor| linux::is_safe(mounts, rustix::fs::makedev(major, minor));
+        assert!(is_safe(254, 1) && is_safe(259, 300) && is_safe(0, 4));
+        assert!(!is_safe(0, 41) && !is_safe(0, 42) && !is_safe(0, 43));
+    }
 
     #[test]
     fn an_extension_neither_changes_nor_cuts_off_what_another_descriptor_wrote() {
