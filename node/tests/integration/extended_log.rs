@@ -48,6 +48,22 @@ fn after_a_kill_the_node_warns_of_no_power_failure() {
 }
 
 #[test]
+fn a_new_database_in_place_of_a_deleted_one_survives_a_kill() {
+    let folder = tempfile::tempdir().unwrap();
+    for _ in 0..3 {
+        let server = Server::run(server_on(folder.path()));
+        register(&server, 1, 0);
+        server.stop();
+    }
+    std::fs::remove_dir_all(folder.path().join("data/rocksdb")).unwrap();
+    let server = Server::run(server_on(folder.path()));
+    let names = register(&server, 20, 0);
+    server.kill();
+    let server = Server::run(server_on(folder.path()));
+    assert_all_there(&mut Client::connect(server.port()).unwrap(), &names);
+}
+
+#[test]
 #[ignore = "slow"]
 fn the_last_release_opens_the_directory_however_this_build_has_ended() {
     let program = hearth_test_support::release("last").join("hearthd");

@@ -145,6 +145,24 @@ fn memory_tables_are_written_out_where_there_is_room() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn no_freed_log_is_kept_open() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = open(folder.path());
+    write(&store, 1);
+    store.log().sync().unwrap();
+    let old = files(&folder.path().canonicalize().unwrap(), "log");
+    assert_frees_all_logs(&store, folder.path());
+    let open_files = fs::read_dir("/proc/self/fd").unwrap();
+    for target in open_files.filter_map(|link| fs::read_link(link.ok()?.path()).ok()) {
+        let is_it = |log: &std::path::PathBuf| {
+            target.to_string_lossy() == format!("{} (deleted)", log.display())
+        };
+        assert!(!old.iter().any(is_it), "{target:?}");
+    }
+}
+
+#[test]
 #[ignore = "slow"]
 fn logs_are_freed_although_a_memory_table_is_being_written_out() {
     let folder = tempfile::tempdir().unwrap();

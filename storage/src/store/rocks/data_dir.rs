@@ -48,6 +48,9 @@ impl DataDir {
             lock: lock(path)?,
         };
         data_dir.check_format()?;
+        if !data_dir.has_database() {
+            data_dir.remove_note().map_err(at(path))?;
+        }
         Reserve::new(path).make_room();
         let database = data_dir.database();
         create_private(&database).map_err(at(&database))?;
@@ -62,6 +65,15 @@ impl DataDir {
     /// Returns true if there is a database.
     pub(super) fn has_database(&self) -> bool {
         self.database().join("CURRENT").exists()
+    }
+
+    /// Removes the note of a database that was deleted. A new one numbers its logs from the start again, so the note would
+    /// call them durable as a whole.
+    fn remove_note(&self) -> io::Result<()> {
+        match hearth_platform::remove_file(self.path.join(super::synced::FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.and_then(|()| sync_folder(&self.path)),
+        }
     }
 
     fn check_format(&self) -> Result<(), StoreError> {

@@ -105,7 +105,7 @@ impl Database {
             record_check::check_manifest(&database_path)?;
             match synced::read(&path)? {
                 Some(known) => {
-                    let tail = Tail::read(&database_path)?.without_deleted(known);
+                    let tail = Tail::read(&database_path)?.without_deleted(known.synced);
                     tail.check(known)?;
                     cut = tail.cut(&path)?;
                 }

@@ -264,6 +264,8 @@ impl RocksStore {
         batch.delete_cf(&fixed.log_meta, NO_RECORD);
         database.write(batch)?;
         flush_all()?;
+        // A deleted log takes room as long as the sync thread has it open.
+        self.shared.syncer.sync()?;
         Ok(true)
     }
 

@@ -24,8 +24,12 @@
 //! 5..13    number of the log, u64
 //! 13..21   bytes at its beginning that are durable, u64; all logs before it are durable as a whole
 //! 21..25   CRC-32 (IEEE) over the bytes before
+//! 25..29   the mark: CRC-32 over "exact" and bytes 0..21
 //! ```
-//! The note in the log has the same layout without the checksum, since its record has one. Integers are
+//! The mark says that the length is the end of a batch. Releases up to 0.8.0 neither read nor write it, and those up to
+//! 0.7.0 may have noted a length within a record. When one of them overwrites a slot, the old mark no longer fits.
+//!
+//! The note in the log has the same layout without the checksums, since its record has one. Integers are
 //! big-endian. A data directory without the file was written by a build that kept no note; all damage in it is
 //! refused.
 
@@ -50,7 +54,8 @@ const MAGIC: &[u8; 4] = b"HSYN";
 const LAYOUT: u8 = 1;
 const PLACES: [u64; 2] = [0, 512];
 const BODY_LEN: usize = 21;
-const NOTE_LEN: usize = BODY_LEN + 4;
+const MARK_AT: usize = BODY_LEN + 4;
+const NOTE_LEN: usize = MARK_AT + 4;
 
 /// The idle time after which the note itself is synced: this multiple of the time of a sync, within these limits.
 const IDLE_PER_SYNC: u32 = 25;
@@ -66,6 +71,14 @@ pub(super) struct Synced {
     pub(super) wal: u64,
     /// Bytes at the beginning of that log that are durable.
     pub(super) len: u64,
+}
+
+/// A position as `SYNCED` has it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Note {
+    pub(super) synced: Synced,
+    /// True if the slot has the mark.
+    pub(super) is_exact: bool,
 }
 
 impl Synced {
@@ -94,23 +107,37 @@ impl Synced {
         let mut note = [0; NOTE_LEN];
         let data = self.log_data();
         note[..BODY_LEN].copy_from_slice(&data);
-        note[BODY_LEN..].copy_from_slice(&crc32fast::hash(&data).to_be_bytes());
+        note[BODY_LEN..MARK_AT].copy_from_slice(&crc32fast::hash(&data).to_be_bytes());
+        note[MARK_AT..].copy_from_slice(&mark(&data));
         note
     }
+}
 
-    fn from_note(note: &[u8]) -> Option<Self> {
-        let (data, crc) = note.split_at_checked(BODY_LEN)?;
-        let crc = crc.first_chunk::<4>()?;
+impl Note {
+    /// Reads the slot with which `bytes` begin.
+    fn read(bytes: &[u8]) -> Option<Self> {
+        let (data, rest) = bytes.split_at_checked(BODY_LEN)?;
+        let (crc, rest) = rest.split_first_chunk::<4>()?;
         (crc32fast::hash(data) == u32::from_be_bytes(*crc)).then_some(())?;
-        Self::from_log_data(data)
+        Some(Self {
+            synced: Synced::from_log_data(data)?,
+            is_exact: rest.starts_with(&mark(data)),
+        })
     }
+}
+
+fn mark(data: &[u8]) -> [u8; 4] {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(b"exact");
+    hasher.update(data);
+    hasher.finalize().to_be_bytes()
 }
 
 /// Reads the note in the data directory; `None` if there is no such file.
 ///
 /// # Errors
 /// [`StoreError::Damaged`] if neither slot can be read; [`StoreError::Io`].
-pub(super) fn read(data_dir: &Path) -> Result<Option<Synced>, StoreError> {
+pub(super) fn read(data_dir: &Path) -> Result<Option<Note>, StoreError> {
     let path = data_dir.join(FILE);
     let bytes = match fs::read(&path) {
         Ok(bytes) => bytes,
@@ -119,10 +146,10 @@ pub(super) fn read(data_dir: &Path) -> Result<Option<Synced>, StoreError> {
     };
     let notes = PLACES.iter().filter_map(|&place| {
         let place = usize::try_from(place).ok()?;
-        Synced::from_note(bytes.get(place..place + NOTE_LEN)?)
+        Note::read(bytes.get(place..)?)
     });
     match notes.max() {
-        Some(synced) => Ok(Some(synced)),
+        Some(note) => Ok(Some(note)),
         None => Err(StoreError::Damaged {
             path,
             reason: "the record of how much of the log is durable is unreadable".to_owned(),
@@ -189,7 +216,7 @@ impl Notes {
             .write(true)
             .open(&path)
             .map_err(at(&path))?;
-        let noted = known.unwrap_or_default();
+        let noted = known.map(|note| note.synced).unwrap_or_default();
         Ok(Self {
             file,
             path,
@@ -262,22 +289,42 @@ mod tests {
     use super::super::wal::made::{batch, following};
     use super::*;
 
+    fn position(data_dir: &Path) -> Option<Synced> {
+        read(data_dir).unwrap().map(|note| note.synced)
+    }
+
+    #[test]
+    fn a_slot_is_exact_only_with_the_mark_of_its_own_position() {
+        // The slot of 0.9.0 for 74 bytes of log 7.
+        let stored =
+            b"HSYN\x01\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x4a\xbc\xe7\xe1\xe7\x34\xf4\x39\x41";
+        let synced = Synced { wal: 7, len: 74 };
+        let note = |is_exact| Some(Note { synced, is_exact });
+        assert_eq!(&synced.note(), stored);
+        assert_eq!(Note::read(stored), note(true));
+        // An earlier release has written the slot, into a new file or over one with a mark.
+        assert_eq!(Note::read(&stored[..MARK_AT]), note(false));
+        let mut overwritten = Synced { wal: 7, len: 50 }.note();
+        overwritten[..MARK_AT].copy_from_slice(&stored[..MARK_AT]);
+        assert_eq!(Note::read(&overwritten), note(false));
+    }
+
     #[test]
     fn the_higher_place_that_is_intact_counts() {
         let data_dir = tempfile::tempdir().unwrap();
         let database = data_dir.path().join("rocksdb");
         fs::create_dir(&database).unwrap();
-        assert_eq!(read(data_dir.path()).unwrap(), None);
+        assert_eq!(position(data_dir.path()), None);
         let for_log = ForLog::default();
         let mut notes = Notes::open(data_dir.path(), &database, for_log.clone()).unwrap();
-        assert_eq!(read(data_dir.path()).unwrap(), Some(Synced::default()));
+        assert_eq!(position(data_dir.path()), Some(Synced::default()));
         let log = [following(3, 9), batch(1, 1, 19), batch(2, 1, 24)].concat();
         fs::write(database.join("000007.log"), log).unwrap();
         for (completed, len) in [(0, 0), (1, 50), (1, 50), (2, 74)] {
             notes.before_sync(completed);
             notes.after_sync(Duration::ZERO).unwrap();
             let synced = Synced { wal: 7, len };
-            assert_eq!(read(data_dir.path()).unwrap(), Some(synced));
+            assert_eq!(position(data_dir.path()), Some(synced));
         }
         assert_eq!(for_log.take(), Some(Synced { wal: 7, len: 74 }));
         assert_eq!(for_log.take(), None);
@@ -287,7 +334,7 @@ mod tests {
         notes.settle().unwrap();
         assert_eq!(notes.idle_max(), None);
         let newest = Synced { wal: 12, len: 0 };
-        assert_eq!(read(data_dir.path()).unwrap(), Some(newest));
+        assert_eq!(position(data_dir.path()), Some(newest));
         // First one slot is torn, then both are.
         let path = data_dir.path().join(FILE);
         let bytes = fs::read(&path).unwrap();
@@ -295,10 +342,7 @@ mod tests {
         let mut bad = bytes.clone();
         bad[torn + 20] ^= 1;
         fs::write(&path, &bad).unwrap();
-        assert_eq!(
-            read(data_dir.path()).unwrap(),
-            Some(Synced { wal: 7, len: 74 })
-        );
+        assert_eq!(position(data_dir.path()), Some(Synced { wal: 7, len: 74 }));
         bad[512 - torn + 20] ^= 1;
         fs::write(&path, &bad).unwrap();
         let error = read(data_dir.path()).unwrap_err();

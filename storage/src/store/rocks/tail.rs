@@ -19,7 +19,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use super::data_dir::{at, wal_number, wals};
-use super::synced::Synced;
+use super::synced::{Note, Synced};
 use super::wal::{self, Intact, Predecessor};
 use crate::error::StoreError;
 
@@ -112,12 +112,13 @@ impl Tail {
         self
     }
 
-    /// Refuses damage in the part that is known to be durable, by `known` or by a note in a record behind the
+    /// Refuses damage in the part that is known to be durable, by `note` or by a note in a record behind the
     /// damage.
     ///
     /// # Errors
     /// [`StoreError::Damaged`], [`StoreError::Io`].
-    pub(super) fn check(&self, known: Synced) -> Result<(), StoreError> {
+    pub(super) fn check(&self, note: Note) -> Result<(), StoreError> {
+        let known = note.synced;
         let short = self
             .wals
             .iter()
@@ -130,7 +131,9 @@ impl Tail {
             return Ok(());
         };
         let wal = &self.wals[damage.index];
-        refuse_durable(wal, damage, known)?;
+        // One run of one release writes a log and all notes about it.
+        let is_exact = note.is_exact && known.wal == wal.number;
+        refuse_durable(wal, damage, known, is_exact)?;
         for (index, later) in self.wals.iter().enumerate().skip(damage.index) {
             let from = if index == damage.index {
                 damage.stop
@@ -139,7 +142,7 @@ impl Tail {
             };
             let noted = wal::synced_behind(&later.path, from).map_err(at(&later.path))?;
             if let Some(noted) = noted {
-                refuse_durable(wal, damage, noted)?;
+                refuse_durable(wal, damage, noted, is_exact)?;
             }
         }
         Ok(())
@@ -219,14 +222,20 @@ impl Cut {
     }
 }
 
-/// Refuses damage before the end of the durable part, which is `known`.
-fn refuse_durable(wal: &Wal, damage: &Damage, known: Synced) -> Result<(), StoreError> {
+/// Refuses damage before the end of the durable part, which is `known`. Unless that `is_exact`, it may lie within a record.
+fn refuse_durable(
+    wal: &Wal,
+    damage: &Damage,
+    known: Synced,
+    is_exact: bool,
+) -> Result<(), StoreError> {
     let is_durable = match known.wal.cmp(&wal.number) {
         Ordering::Less => false,
         Ordering::Greater => true,
         Ordering::Equal => {
             known.len > damage.stop
-                && (known.len > wal.intact.file_len
+                && (is_exact
+                    || known.len > wal.intact.file_len
                     || !wal::may_be_begun(&wal.path, damage.stop, known.len)
                         .map_err(at(&wal.path))?)
         }
@@ -335,9 +344,14 @@ mod tests {
         }
 
         fn check(&self, wal: u64, len: usize) -> Result<Tail, StoreError> {
+            self.check_with(wal, len, false)
+        }
+
+        fn check_with(&self, wal: u64, len: usize, is_exact: bool) -> Result<Tail, StoreError> {
             let tail = Tail::read(&self.path())?;
             let len = len as u64;
-            tail.check(Synced { wal, len }).map(|()| tail)
+            let synced = Synced { wal, len };
+            tail.check(Note { synced, is_exact }).map(|()| tail)
         }
 
         fn cut(&self, wal: u64, len: usize) -> Cut {
@@ -413,6 +427,18 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_last_record_with_a_wrong_length_and_checksum_is_refused_by_an_exact_note() {
+        let mut log = [record(b"one"), record(&[7; 40])].concat();
+        let durable = log.len();
+        log[10 + 5] ^= 0x10;
+        log[10 + 20] ^= 0x10;
+        let database = Database::with(&[(4, extended(log))]);
+        assert!(database.check_with(4, durable, false).is_ok());
+        assert!(database.check_with(4, durable, true).is_err());
+        assert!(database.check_with(4, 10, true).is_ok());
     }
 
     fn extended(mut bytes: Vec<u8>) -> Vec<u8> {
