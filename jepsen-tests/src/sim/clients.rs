@@ -11,6 +11,7 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::time::Instant;
 
+use super::order::Failed;
 use super::record::Record;
 use crate::history::{Action, Answer, Entry, Outcome};
 use crate::workload::groups::{Groups, REMOVALS, TAGS};
@@ -26,6 +27,7 @@ pub(super) struct Names {
     tags: Slots,
     removals: Slots,
     set: Slots,
+    failed: Failed,
 }
 
 impl Names {
@@ -35,6 +37,7 @@ impl Names {
             tags: Slots::new(1, 40, 2),
             removals: Slots::new(1, 40, 2),
             set: Slots::new(1, 80, 20),
+            failed: Failed::default(),
         }
     }
 }
@@ -98,7 +101,7 @@ impl Client {
 
     async fn step(&mut self, round: u64) {
         let names = Arc::clone(&self.names);
-        match self.random.random_range(0..10) {
+        match self.random.random_range(0..12) {
             0..4 => {
                 let slot = names.names.take(&mut self.random);
                 let name = format!("names.{}.{slot}", slot / names::BLOCK);
@@ -110,7 +113,8 @@ impl Client {
             4 => self.in_group(TAGS, &names.tags, round).await,
             5 => self.in_group(REMOVALS, &names.removals, round).await,
             6..8 => self.in_set(&names.set, round).await,
-            _ => self.alone(round).await,
+            8..10 => self.alone(round).await,
+            _ => self.until_acknowledged(&names.failed, round).await,
         }
     }
 
@@ -138,6 +142,20 @@ impl Client {
         };
         if self.perform(action).await.is_lost() {
             slots.lost(slot);
+        }
+    }
+
+    /// Registers a name whose last registration has failed, or a new one.
+    async fn until_acknowledged(&self, failed: &Failed, round: u64) {
+        let own = format!("{}-{round}", self.number);
+        let name = failed.take_or_new(&own);
+        let action = Action::Register {
+            name: name.clone(),
+            entry: plain(&format!("PYRO:o{own}@h:1")),
+            safe: false,
+        };
+        if !self.perform(action).await.is_answered {
+            failed.add(name);
         }
     }
 

@@ -22,6 +22,7 @@ mod invariants;
 mod leases;
 mod network;
 mod node;
+mod order;
 mod record;
 mod report;
 mod scene;

@@ -1,17 +1,23 @@
 //! Sockets on turmoil's simulated network, for the replication code.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use hearth_raft::{Connection, Listener, Pending, Reader, Sockets, Writer};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 use turmoil::net::{TcpListener, TcpStream};
 
 use super::trace::Trace;
+
+/// The connections that their openers have closed, by the opener's address. As after TCP's reset, nothing more of them arrives.
+pub(super) type Resets = Arc<Mutex<BTreeSet<SocketAddr>>>;
 
 /// The sockets of node `node`.
 #[derive(Debug, Clone)]
@@ -20,11 +26,20 @@ pub(super) struct Simulated {
     pub(super) trace: Trace,
     /// The time that a byte takes on each of the node's connections, in the direction to it.
     pub(super) byte_time: Duration,
+    pub(super) resets: Option<Resets>,
 }
 
 impl Simulated {
-    fn connection(&self, stream: TcpStream) -> Connection {
+    /// Returns the end of a connection that was opened from the address `opener`.
+    fn connection(&self, stream: TcpStream, opener: SocketAddr) -> Connection {
+        let is_opener = stream.local_addr().is_ok_and(|own| own == opener);
         let (reader, writer) = stream.into_split();
+        let reader = Resettable {
+            stream: reader,
+            opener,
+            is_opener,
+            resets: self.resets.clone().unwrap_or_default(),
+        };
         let reader = Narrow {
             stream: reader,
             byte_time: self.byte_time,
@@ -59,7 +74,11 @@ impl Sockets for Simulated {
     }
 
     fn connect<'a>(&'a self, addr: &'a str) -> Pending<'a, io::Result<Connection>> {
-        Box::pin(async move { Ok(self.connection(TcpStream::connect(addr).await?)) })
+        Box::pin(async move {
+            let stream = TcpStream::connect(addr).await?;
+            let opener = stream.local_addr()?;
+            Ok(self.connection(stream, opener))
+        })
     }
 }
 
@@ -72,12 +91,45 @@ impl Listener for Door {
     fn accept(&self) -> Pending<'_, io::Result<(Connection, SocketAddr)>> {
         Box::pin(async move {
             let (stream, from) = self.listener.accept().await?;
-            Ok((self.of.connection(stream), from))
+            if let Some(resets) = &self.of.resets {
+                // A host that has restarted uses its ports again.
+                resets.lock().remove(&from);
+            }
+            Ok((self.of.connection(stream, from), from))
         })
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.listener.local_addr()
+    }
+}
+
+/// The reading half of a connection, which fails once the opener has dropped its own.
+struct Resettable<S> {
+    stream: S,
+    opener: SocketAddr,
+    is_opener: bool,
+    resets: Resets,
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Resettable<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.resets.lock().contains(&self.opener) {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
+        Pin::new(&mut self.stream).poll_read(context, buffer)
+    }
+}
+
+impl<S> Drop for Resettable<S> {
+    fn drop(&mut self) {
+        if self.is_opener {
+            self.resets.lock().insert(self.opener);
+        }
     }
 }
 

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::clients::{Client, Manner, Names};
 use super::disk::Disk;
 use super::invariants::DiskId;
-use super::network::Simulated;
+use super::network::{Resets, Simulated};
 use super::record::Record;
 use crate::history::Action;
 
@@ -39,6 +39,8 @@ pub(super) struct World {
     pub(super) byte_time: Duration,
     /// True if clients hold leases and follow the events, too.
     pub(super) has_leases: bool,
+    /// `None` if the network delivers all that was sent on a connection, however late.
+    pub(super) resets: Option<Resets>,
     /// Clients stop once this is set.
     pub(super) is_over: AtomicBool,
     /// The number of clients that are working.
@@ -213,6 +215,7 @@ impl Node {
             node: self.number,
             trace: self.world.record.trace.clone(),
             byte_time: self.world.byte_time,
+            resets: self.world.resets.clone(),
         };
         let environment = Environment::simulated(Arc::new(disk.open()), Arc::new(sockets));
         let config = self.config.borrow().clone();

@@ -18,6 +18,7 @@ use super::disaster;
 use super::faults::Faults;
 use super::history::{self, Watcher};
 use super::node::{Node, Order, Phase, World, host, peer_addr};
+use super::order;
 use super::record::Record;
 use super::report::{Counts, Report};
 use super::trace::Trace;
@@ -225,6 +226,7 @@ pub(super) fn play(seed: u64) -> Report {
         client_count: plan.client_count,
         byte_time: Duration::from_secs(8) / plan.bandwidth,
         has_leases: seed % 2 == 1,
+        resets: (!seed.is_multiple_of(3)).then(Default::default),
         is_over: AtomicBool::new(false),
         busy: Cell::new(0),
     });
@@ -276,6 +278,13 @@ pub(super) fn play(seed: u64) -> Report {
     // A disaster loses acknowledged writes, so the checkers judge the history before it.
     let history = record.history();
     let undecided = judge(&record, &history);
+    let mut repeated_count = 0;
+    if world.resets.is_some() {
+        match order::check(&history) {
+            Ok(count) => repeated_count = count,
+            Err(problem) => record.problem(problem),
+        }
+    }
     let (problems, lease_counts) = record.leases.judge();
     problems.into_iter().for_each(|text| record.problem(text));
     if record.problems().is_empty()
@@ -287,9 +296,10 @@ pub(super) fn play(seed: u64) -> Report {
     let simulated = scene.sim.elapsed();
     let nodes = scene.nodes.len() as u64;
     let mut checks = record.check_counts();
-    let counts = lease_counts
-        .into_iter()
-        .chain([(history::NAME, watcher.check_count)]);
+    let counts = lease_counts.into_iter().chain([
+        (history::NAME, watcher.check_count),
+        (order::NAME, repeated_count),
+    ]);
     checks.extend(counts.map(|(name, count)| (name.to_owned(), count)));
     let (trace_hash, event_count) = trace.finish();
     Report {

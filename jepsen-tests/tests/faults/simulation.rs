@@ -82,7 +82,7 @@ fn assert_all_hold(seeds: Range<u64>) {
         for (invariant, count) in &summary.checks {
             assert!(*count > reports.len() as u64, "{invariant}: {summary}");
         }
-        assert_eq!(summary.checks.len(), 7, "{summary}");
+        assert_eq!(summary.checks.len(), 8, "{summary}");
     }
 }
 

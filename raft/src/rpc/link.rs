@@ -82,6 +82,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const CLOSED_ATTEMPTS: u32 = 10;
 const CLOSED_ATTEMPT_DELAY: Duration = Duration::from_millis(2);
 
+/// The time that a member has to show that the proposals of this node have reached it.
+const RECALL_TIMEOUT: Duration = Duration::from_millis(250);
+
 /// A link to a member. Dropping it closes the connection.
 #[derive(Debug)]
 pub(crate) struct Link {
@@ -92,6 +95,8 @@ pub(crate) struct Link {
     /// The protocol version of the last connection; 0 if there was none.
     protocol: Arc<AtomicU32>,
     hurry: Arc<Notify>,
+    /// Ends the present connection.
+    reset: Arc<Notify>,
     pending: Arc<Mutex<Pending>>,
     task: AbortHandle,
 }
@@ -127,6 +132,7 @@ impl Link {
         let (queue, waiting) = mpsc::channel(QUEUE_LEN);
         let (state_sender, state) = watch::channel(LinkState::Connecting);
         let hurry = Arc::new(Notify::new());
+        let reset = Arc::new(Notify::new());
         let protocol = Arc::<AtomicU32>::default();
         let pending = Arc::default();
         let attempts = Attempts {
@@ -148,6 +154,7 @@ impl Link {
             state: state_sender,
             protocol: Arc::clone(&protocol),
             hurry: Arc::clone(&hurry),
+            reset: Arc::clone(&reset),
             pending: Arc::clone(&pending),
             attempts,
         };
@@ -159,6 +166,7 @@ impl Link {
             state,
             protocol,
             hurry,
+            reset,
             pending,
             task,
         }
@@ -191,6 +199,9 @@ impl Link {
         timeout: Duration,
     ) -> Result<Response, CallError> {
         let encode = |id| {
+            if matches!(request, Request::Propose(_)) {
+                self.pending.lock().last_proposal = Some(id);
+            }
             Message::new(Kind::Request, id, request.len_hint(), |out| {
                 codec::encode_message(request, out);
             })
@@ -207,6 +218,20 @@ impl Link {
     pub(crate) async fn ping(&self, timeout: Duration) -> bool {
         let encode = |id| Ok(Message::empty(Kind::Ping, id));
         self.exchange(encode, timeout, false).await.is_ok()
+    }
+
+    /// See [`super::Peers::recall_proposals`].
+    pub(crate) async fn recall_proposals(&self) {
+        let has_proposal = || self.pending.lock().last_proposal.is_some();
+        // The ping follows the proposals on the connection.
+        if !has_proposal() || self.ping(RECALL_TIMEOUT).await || !has_proposal() {
+            return;
+        }
+        let mut state = self.state();
+        state.mark_unchanged();
+        self.reset.notify_waiters();
+        // The state changes when the connection is closed.
+        let _ = tokio::time::timeout(RECALL_TIMEOUT, state.changed()).await;
     }
 
     /// Returns the bytes of long requests that have arrived in one go, if some did within `age`.
@@ -275,6 +300,7 @@ struct Runner {
     state: watch::Sender<LinkState>,
     protocol: Arc<AtomicU32>,
     hurry: Arc<Notify>,
+    reset: Arc<Notify>,
     pending: Arc<Mutex<Pending>>,
     attempts: Attempts,
 }
@@ -301,6 +327,8 @@ struct Attempts {
 struct Pending {
     /// Requests that were written and not answered yet.
     replies: HashMap<u64, Reply>,
+    /// The id of the last proposal, until it is answered or its connection ends.
+    last_proposal: Option<u64>,
     /// Number of pings since the last message arrived. Pings are counted, not time: if this node itself was
     /// stalled, the peer is not to blame.
     unheard_pings: u32,
@@ -324,6 +352,12 @@ impl Pending {
         self.unheard_len = 0;
         self.coming_len = coming_len;
         self.is_busy = false;
+    }
+
+    /// Records that request `id` has its response, and returns the channel of its caller.
+    fn take_reply(&mut self, id: u64) -> Option<Reply> {
+        self.last_proposal.take_if(|last| *last == id);
+        self.replies.remove(&id)
     }
 
     /// Records that another ping is due. Returns the duration of the silence if it is too long.
@@ -534,11 +568,17 @@ impl Runner {
         let mut reading = JoinSet::new();
         reading.spawn(reader);
         let writer = ReadTimeout::new(writer, self.timing.standstill);
+        let reset = Arc::clone(&self.reset);
         let error = tokio::select! {
             error = self.write_requests(writer, seals.sealer) => error,
             Some(end) = reading.join_next() => end.unwrap_or_else(io::Error::other),
+            () = reset.notified() => {
+                io::Error::new(io::ErrorKind::TimedOut, "a proposal has not arrived in time")
+            }
         };
-        drop(reading);
+        // The socket is closed with its last half.
+        reading.shutdown().await;
+        pending.lock().last_proposal = None;
         let lost = std::mem::take(&mut pending.lock().replies);
         for reply in lost.into_values() {
             let text = format!("the connection ended: {error}");
@@ -638,7 +678,7 @@ async fn read_responses(
                 }
             }
             Kind::Response => {
-                let Some(reply) = pending.lock().replies.remove(&frame.id) else {
+                let Some(reply) = pending.lock().take_reply(frame.id) else {
                     continue;
                 };
                 let response = match codec::decode_message("a response", &frame.body) {

@@ -328,6 +328,13 @@ impl Peers {
         answer::<R>(link.call(&request.into_request(), timeout).await?)
     }
 
+    /// Ensures that this node sends no more of the proposals that it has made so far. Each connection that may still hold
+    /// one is reset, unless its member shows at once that all have arrived.
+    pub(crate) async fn recall_proposals(&self) {
+        let links = Vec::from_iter(self.shared.links.read().by_node.values().cloned());
+        futures::future::join_all(links.iter().map(|link| link.recall_proposals())).await;
+    }
+
     /// Returns true if member `to` answers a ping within `timeout`, for which it needs neither Raft nor its disk.
     pub(crate) async fn ping(&self, to: u64, timeout: Duration) -> bool {
         match self.link(to) {

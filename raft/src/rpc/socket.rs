@@ -153,10 +153,15 @@ async fn listen_at_each(addr: &str) -> io::Result<Listeners> {
 /// Connects to `HOST:PORT`, with the options of a connection between nodes. The name has the time that [`resolve`] gives
 /// it, and then each of its addresses has `timeout`.
 ///
+/// Closing the connection resets it, also when the process is killed. Otherwise the system would go on sending the rest for
+/// minutes, and a proposal could reach the leader long after its caller was told of the failure.
+///
 /// # Errors
 /// Those of [`resolve`]; the errors of the system; `TimedOut`.
 pub async fn connect(addr: &str, timeout: Duration) -> io::Result<TcpStream> {
-    hearth_net::connect(resolve(addr).await?, timeout).await
+    let stream = hearth_net::connect(resolve(addr).await?, timeout).await?;
+    stream.set_zero_linger()?;
+    Ok(stream)
 }
 
 fn halves(stream: TcpStream) -> Connection {
@@ -181,6 +186,17 @@ mod tests {
             let (_, from) = Listener::accept(&listener).await.unwrap();
             assert_eq!(from, stream.local_addr().unwrap());
         }
+    }
+
+    #[tokio::test]
+    async fn closing_a_connection_resets_it() {
+        let listener = listen("127.0.0.1:0").await.unwrap();
+        let addr = listener.local_addr().unwrap().to_string();
+        let stream = connect(&addr, hearth_test_support::PATIENCE).await.unwrap();
+        let (mut accepted, _) = listener.accept().await.unwrap();
+        drop(stream);
+        let read = tokio::io::AsyncReadExt::read_u8(&mut accepted).await;
+        assert_eq!(read.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
     }
 
     #[tokio::test]

@@ -329,6 +329,34 @@ async fn a_request_without_an_answer_times_out_and_harms_nobody() {
 }
 
 #[tokio::test]
+async fn a_recall_resets_a_connection_only_if_a_proposal_may_still_be_on_it() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let timing = Timing {
+        silence: 10 * PATIENCE,
+        ..Timing::default()
+    };
+    let link = link_with(2, listener.local_addr().unwrap(), credentials(1), timing);
+    let (mut silent, _) = listener.accept().await.unwrap();
+    handshake::answer(&mut silent, &credentials(2))
+        .await
+        .unwrap();
+    up(&link).await;
+    let mut state = link.state();
+    state.mark_unchanged();
+
+    link.call(&say("x"), millis(1)).await.unwrap_err();
+    link.recall_proposals().await;
+    assert!(!state.has_changed().unwrap());
+
+    let proposal = message::ProposalRecord::OpenSession { node: 1, nonce: 1 };
+    let proposal = Request::Propose(proposal);
+    link.call(&proposal, millis(1)).await.unwrap_err();
+    link.recall_proposals().await;
+    let changed = tokio::time::timeout(PATIENCE, state.changed());
+    changed.await.unwrap().unwrap();
+}
+
+#[tokio::test]
 async fn a_silent_connection_is_made_again() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let timing = Timing {

@@ -140,6 +140,8 @@ enum Action {
     Lose(usize, usize),
     /// The caller withdraws its command.
     Withdraw(usize, usize),
+    /// The caller stops waiting for a command that may be in a log.
+    GiveUp(usize, usize),
     /// A request is applied.
     Apply(usize),
     Refuse(usize),
@@ -387,6 +389,9 @@ impl Model for Cluster {
                 if self.may_withdraw(command) && command.send_count > 0 {
                     actions.push(Action::Withdraw(id, position));
                 }
+                if command.stage == Stage::Waits && command.maybe_appended {
+                    actions.push(Action::GiveUp(id, position));
+                }
             }
         }
         for (position, request) in state.requests.iter().enumerate() {
@@ -422,14 +427,17 @@ impl Model for Cluster {
                 command.maybe_appended = true;
                 command.stage = Stage::Waits;
             }
-            Action::Withdraw(id, position) => {
+            Action::Withdraw(id, position) | Action::GiveUp(id, position) => {
                 let node = &mut state.nodes[id];
                 let command = &mut node.commands[position];
-                command.stage = Stage::NotProposed;
+                command.stage = match action {
+                    Action::GiveUp(..) => Stage::Unknown,
+                    _ => Stage::NotProposed,
+                };
                 if let Some((session, seq, _)) = command.number
                     && Some(session) == node.session
                 {
-                    node.numbers.finish(seq);
+                    node.numbers.give_up(seq);
                 }
             }
             Action::Apply(position) => {

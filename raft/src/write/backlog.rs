@@ -6,7 +6,7 @@
 //! | the older package | rule |
 //! |---|---|
 //! | has failed, or is in flight to an earlier leader | Nothing is sent until all packages in flight have an answer. Those that have failed then go first, in the order of their numbers. |
-//! | has lost a caller, who may go on to a change that replaces it | No further package is made until it has its final reply. |
+//! | has lost a caller, who may go on to a change that replaces it | No further package is made until its proposal has ended. That caller's commands are not sent again. |
 //!
 //! Each new leader refuses proposals until a majority has answered it. After a failure, the packages therefore go at one
 //! moment, and further ones follow when it has applied one of them.

@@ -52,6 +52,8 @@ pub(crate) struct Numbers {
     pub(crate) acked_upto: u64,
     /// Final numbers above `acked_upto`.
     pub(super) final_beyond: BTreeSet<u64>,
+    /// The highest number that was given up without a reply.
+    given_up_upto: u64,
 }
 
 impl Numbers {
@@ -79,6 +81,18 @@ impl Numbers {
         while self.final_beyond.remove(&(self.acked_upto + 1)) {
             self.acked_upto += 1;
         }
+    }
+
+    /// Makes a number final without a reply, although a copy of its command may still be on its way.
+    pub(crate) fn give_up(&mut self, seq: u64) {
+        self.given_up_upto = self.given_up_upto.max(seq);
+        self.finish(seq);
+    }
+
+    /// Returns true if the next command would acknowledge all numbers that were given up. Once it is applied, the state
+    /// machine refuses their late copies as stale.
+    fn acknowledges_given_up(&self) -> bool {
+        self.acked_upto >= self.given_up_upto
     }
 }
 
@@ -341,6 +355,7 @@ impl Batcher {
         self.answering.len() < ANSWERING_COUNT_MAX
             && !self.backlog.has_failed()
             && self.numbers.room() > 0
+            && self.numbers.acknowledges_given_up()
             && self.session.borrow().is_some()
             && !self.backlog.is_held_up()
     }
@@ -479,7 +494,7 @@ impl Batcher {
         true
     }
 
-    /// Proposes the failed packages again, oldest first, without the commands that their callers have withdrawn. The
+    /// Proposes the failed packages again, oldest first, without the commands whose callers no longer wait. The
     /// groups of a session that has ended are gathered again, before all others.
     fn propose_again(&mut self, reign: Reign) {
         let mut unnumbered = VecDeque::new();
@@ -490,10 +505,8 @@ impl Batcher {
                 package.give_up("the session ended while the write was under way");
             } else if !has_session {
                 unnumbered.extend(package.into_unnumbered());
-            } else if package.is_in_doubt() {
-                self.propose(package, reign);
             } else {
-                let rest = self.without_withdrawn(package);
+                let rest = self.without_given_up(package);
                 if !rest.list.is_empty() {
                     self.propose(rest, reign);
                 }
@@ -503,7 +516,7 @@ impl Batcher {
         self.gathered = unnumbered;
     }
 
-    fn without_withdrawn(&mut self, package: Package) -> Package {
+    fn without_given_up(&mut self, package: Package) -> Package {
         let mut list = Vec::with_capacity(package.list.len());
         let mut callers = Vec::with_capacity(package.callers.len());
         for (caller, group) in package.into_groups() {
@@ -511,8 +524,9 @@ impl Batcher {
                 callers.push((caller, group.len()));
                 list.extend(group);
             } else {
-                // The commands are in no log and never will be, so their numbers are final.
-                self.finish(&group);
+                for numbered in group {
+                    self.numbers.give_up(numbered.seq);
+                }
             }
         }
         Package::new(list, callers)

@@ -10,9 +10,11 @@
 //!
 //! A command has one of three outcomes (see [`WriteError`]). A proposal that was refused before it was appended
 //! has no effect and is made again. A proposal that may be in a log is made again under the numbers that it
-//! has, to the current leader; the state machine keeps the first reply for these numbers. If a caller's
-//! deadline passes in between, it is told "unknown", and the batcher continues until there is a reply. Only
-//! then is the number acknowledged, so that no number is ever lost from the window.
+//! has, to the current leader; the state machine keeps the first reply for these numbers.
+//!
+//! A command is proposed only while its caller waits, because the caller may go on to a change that replaces it, at any
+//! node. Before a caller is told "unknown", a proposal that is still on its way to the leader is recalled. A copy that is
+//! already in a log either precedes every change that begins later, or is discarded.
 //!
 //! [`backlog`] has the rules that keep commands in the order in which the batcher takes them.
 //!
@@ -42,6 +44,7 @@ use crate::codec;
 use crate::error::WriteError;
 use crate::leader::router::{NO_LEADER, Route};
 use crate::leader::tracker::Leadership;
+use crate::rpc::Peers;
 use crate::store::receipts::Receipt;
 use crate::store::state_machine::Counters;
 use crate::write::batcher::Batcher;
@@ -85,6 +88,7 @@ pub(crate) struct Writer {
     session: watch::Receiver<Option<u64>>,
     stop: Arc<watch::Sender<bool>>,
     leadership: Leadership,
+    peers: Peers,
     progress: Arc<Progress>,
     /// Permits, one per byte, for further commands that count towards [`HELD_LEN_MAX`].
     room: Arc<Semaphore>,
@@ -143,6 +147,7 @@ impl Writer {
         let (stop_sender, stop) = watch::channel(false);
         let progress = Arc::<Progress>::default();
         let leadership = route.leadership.clone();
+        let peers = route.peers.clone();
         let batcher = Batcher::new(
             route,
             counters,
@@ -157,6 +162,7 @@ impl Writer {
             session,
             stop: Arc::new(stop_sender),
             leadership,
+            peers,
             progress,
             room: Arc::new(Semaphore::new(HELD_LEN_MAX)),
         };
@@ -258,7 +264,8 @@ impl Writer {
             Ok(Err(_)) => true,
             Err(_) => false,
         };
-        Err(match (tracker.advance(Stage::Withdrawn), in_time) {
+        let stage = tracker.advance(Stage::Withdrawn);
+        let error = match (stage, in_time) {
             (Stage::Withdrawn, true) => stopping(),
             (Stage::Withdrawn, false) => self.not_proposed(began),
             (_, true) => WriteError::Unknown(STOPPING.to_owned()),
@@ -267,7 +274,12 @@ impl Writer {
                     .to_owned(),
             ),
             (_, false) => self.not_confirmed(),
-        })
+        };
+        if matches!(stage, Stage::Proposed | Stage::InDoubt) {
+            // Boxed, because this is rare and the future of each write would grow.
+            Box::pin(self.peers.recall_proposals()).await;
+        }
+        Err(error)
     }
 
     /// Returns the error for a command that was queued at `came` and never proposed. `done_before` is the

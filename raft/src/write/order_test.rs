@@ -234,44 +234,46 @@ async fn a_leader_that_is_elected_again_gets_nothing_new_before_it_has_answered(
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_follows_a_write_whose_caller_has_given_up_until_it_is_settled() {
+async fn a_write_whose_caller_has_given_up_is_not_sent_again_and_the_next_one_voids_it() {
     for leader in [ME, 2] {
         let mut scene = Scene::led_by(leader).await;
         let a = scene.write("a", 100);
         let first = scene.expect(&["a"]).await;
+        let given_up = first.list()[0].seq;
         assert!(matches!(a.await.unwrap(), Err(WriteError::Unknown(_))));
         let b = scene.write("b", 600_000);
         scene.expect_nothing().await;
         first.lose();
-        let again = scene.expect(&["a"]).await;
-        scene.expect_nothing().await;
-        again.apply();
-        scene.expect(&["b"]).await.apply();
+        let next = scene.expect(&["b"]).await;
+        assert_eq!(next.list()[0].acked_upto, given_up);
+        next.apply();
         check_done([b]).await;
+        scene.expect_nothing().await;
     }
 }
 
-/// One commit for each of them would keep the node from taking changes long after the outage.
 #[tokio::test(start_paused = true)]
-async fn writes_that_were_given_up_in_one_outage_go_again_together() {
+async fn of_an_entry_in_doubt_only_the_commands_whose_callers_wait_go_again() {
     let mut scene = Scene::led_by(2).await;
-    let a = scene.write("a", 100);
-    let first = scene.expect(&["a"]).await;
-    let b = scene.write("b", 100);
-    let second = scene.expect(&["b"]).await;
-    for write in [a, b] {
-        assert!(matches!(write.await.unwrap(), Err(WriteError::Unknown(_))));
-    }
-    let c = scene.write("c", 600_000);
-    first.lose();
-    second.lose();
-    let first = scene.expect(&["a"]).await;
-    let second = scene.expect(&["b"]).await;
-    first.apply();
+    scene.leadership.set_leader(None);
+    let a = scene.write("a", 600_000);
+    let b = scene.write("b", 1000);
     scene.expect_nothing().await;
-    second.apply();
-    scene.expect(&["c"]).await.apply();
-    check_done([c]).await;
+    scene.leadership.set_leader(Some(2));
+    let both = scene.expect(&["a", "b"]).await;
+    let numbers = Vec::from_iter(both.list().iter().map(|it| it.seq));
+    assert!(matches!(b.await.unwrap(), Err(WriteError::Unknown(_))));
+    both.lose();
+    let again = scene.expect(&["a"]).await;
+    assert_eq!(again.list()[0].seq, numbers[0]);
+    // While the number of "a" is open, no command can acknowledge that of "b".
+    let c = scene.write("c", 600_000);
+    scene.expect_nothing().await;
+    again.apply();
+    let next = scene.expect(&["c"]).await;
+    assert_eq!(next.list()[0].acked_upto, numbers[1]);
+    next.apply();
+    check_done([a, c]).await;
 }
 
 #[tokio::test(start_paused = true)]

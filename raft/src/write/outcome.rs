@@ -196,9 +196,9 @@ impl Replied {
 }
 
 impl Caller {
-    /// Claims a waiting group for a proposal. Returns false if the caller has gone; the group is then in no log.
+    /// Claims the group for a proposal. Returns false if the caller no longer waits; the group must then never be sent again.
     pub(super) fn propose(&self) -> bool {
-        !self.reply.is_closed() && self.tracker.advance(Stage::Proposed) == Stage::Proposed
+        !self.reply.is_closed() && self.tracker.advance(Stage::Proposed) != Stage::Withdrawn
     }
 
     pub(super) fn answer(self, result: Result<Vec<Reply>, WriteError>) {

@@ -581,14 +581,14 @@ async fn what_was_proposed_is_unknown_and_says_who_was_waited_for() {
         };
         assert!(reason.contains("node 2, the leader"), "{reason}");
     }
-    // Their numbers are still open; the next leader closes them.
+    // Their callers have gone, so the next leader does not get them.
     fake.leadership.set_leader(Some(3));
     assert_eq!(
         writer.write(register("d"), within(500)).await,
         Ok(Reply::Done)
     );
     let executed = ["a", "b", "c", "d"].map(|name| fake.executed(name));
-    assert_eq!(executed, [1, 1, 0, 1]);
+    assert_eq!(executed, [0, 0, 0, 1]);
 }
 
 #[tokio::test(start_paused = true)]

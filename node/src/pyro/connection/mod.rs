@@ -36,7 +36,7 @@ use self::places::Place;
 use self::reason::Reason;
 use self::reply::Next;
 use self::responses::{answer, reply_to};
-use self::socket::{Socket, attended};
+use self::socket::{Socket, attended, unless_hung_up};
 use crate::logging::drops::Cause;
 use crate::metrics::{Dropped, Refused};
 use crate::pyro::Front;
@@ -371,10 +371,17 @@ impl Connection {
             return self.refuse_serializer(&frame);
         };
         let mut reply = reply_to(&frame, dialect, self.decoder.has_key());
+        let is_oneway = reply.is_oneway;
         let result = {
             // Pinning the future here avoids a second copy of it in this future.
             let work = pin!(run(front, &mut self.caller, &mut reply, frame));
-            attended(&self.socket, &self.presence, work).await
+            let work = attended(&self.socket, &self.presence, work);
+            if is_oneway {
+                work.await
+            } else {
+                let result = unless_hung_up(&self.socket, work).await;
+                result.ok_or(End::PeerClosed)?
+            }
         };
         let result = match result {
             Ok(Outcome::Now(value)) => Ok(value),

@@ -13,6 +13,7 @@ use hearth_tls::ServerStream;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep_until};
 
 use crate::credentials::tls::Tls;
 use crate::network::listen::floating::probe_often;
@@ -24,6 +25,9 @@ const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
 
 /// Interval at which a socket with unread bytes is checked for its end.
 const END_LOOK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The time from its beginning for which a call goes on without its client.
+const HANG_UP_GRACE: Duration = Duration::from_millis(100);
 
 /// The byte stream of one client.
 #[derive(Debug)]
@@ -197,6 +201,29 @@ pub(super) async fn attended<T>(
     .await
 }
 
+/// Runs a call, and drops it if the client at `socket` hangs up while it waits. That client may go on at another node, and a
+/// change that began afterwards would replace its later one. Returns `None` then.
+///
+/// The call has [`HANG_UP_GRACE`] in any case, as Pyro carries out the call of a client that has left at once.
+pub(super) async fn unless_hung_up<T>(socket: &Socket, call: impl Future<Output = T>) -> Option<T> {
+    let began = Instant::now();
+    let mut call = pin!(call);
+    let mut grace = None;
+    poll_fn(|cx| {
+        if let Poll::Ready(result) = call.as_mut().poll(cx) {
+            return Poll::Ready(Some(result));
+        }
+        if grace.is_none() && socket.poll_is_at_end(cx) {
+            grace = Some(Box::pin(sleep_until(began + HANG_UP_GRACE)));
+        }
+        match &mut grace {
+            Some(grace) => grace.as_mut().poll(cx).map(|()| None),
+            None => Poll::Pending,
+        }
+    })
+    .await
+}
+
 impl AsyncRead for Socket {
     fn poll_read(
         self: Pin<&mut Self>,
@@ -259,6 +286,18 @@ mod tests {
         attended(socket, presence, presence.watch(waiting))
             .await
             .is_ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_ends_with_its_client_unless_it_is_short() {
+        let (client, stream) = UnixStream::pair().expect("two ends");
+        let socket = Socket::Unix(stream);
+        let call = |duration| unless_hung_up(&socket, tokio::time::sleep(duration));
+        assert_eq!(call(100 * HANG_UP_GRACE).await, Some(()));
+        drop(client);
+        socket.closed().await;
+        assert_eq!(call(HANG_UP_GRACE / 2).await, Some(()));
+        assert_eq!(call(2 * HANG_UP_GRACE).await, None);
     }
 
     #[tokio::test]
