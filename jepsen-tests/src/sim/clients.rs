@@ -51,6 +51,15 @@ pub(super) struct Manner {
     pub(super) patience: Duration,
 }
 
+/// The operations of a client.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Job {
+    /// Those of the rig's workloads.
+    Mixed,
+    /// Registrations that are repeated until one is acknowledged; see [`super::order`].
+    Repeat,
+}
+
 /// One client of one node.
 pub(super) struct Client {
     pub(super) node: u64,
@@ -88,20 +97,23 @@ impl Client {
     }
 
     /// Performs operations until `is_over` is set.
-    pub(super) async fn work(mut self, is_over: &AtomicBool) {
+    pub(super) async fn work(mut self, job: Job, is_over: &AtomicBool) {
         for round in 0.. {
             if is_over.load(Ordering::Relaxed) {
                 return;
             }
             let (least, most) = self.manner.pause;
             tokio::time::sleep(self.random.random_range(least..=most)).await;
-            self.step(round).await;
+            match job {
+                Job::Mixed => self.step(round).await,
+                Job::Repeat => self.repeat_failed(round).await,
+            }
         }
     }
 
     async fn step(&mut self, round: u64) {
         let names = Arc::clone(&self.names);
-        match self.random.random_range(0..12) {
+        match self.random.random_range(0..10) {
             0..4 => {
                 let slot = names.names.take(&mut self.random);
                 let name = format!("names.{}.{slot}", slot / names::BLOCK);
@@ -113,8 +125,7 @@ impl Client {
             4 => self.in_group(TAGS, &names.tags, round).await,
             5 => self.in_group(REMOVALS, &names.removals, round).await,
             6..8 => self.in_set(&names.set, round).await,
-            8..10 => self.alone(round).await,
-            _ => self.until_acknowledged(&names.failed, round).await,
+            _ => self.alone(round).await,
         }
     }
 
@@ -146,7 +157,8 @@ impl Client {
     }
 
     /// Registers a name whose last registration has failed, or a new one.
-    async fn until_acknowledged(&self, failed: &Failed, round: u64) {
+    async fn repeat_failed(&self, round: u64) {
+        let failed = &self.names.failed;
         let own = format!("{}-{round}", self.number);
         let name = failed.take_or_new(&own);
         let action = Action::Register {

@@ -14,7 +14,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::clients::{Client, Manner, Names};
+use super::clients::{Client, Job, Manner, Names};
 use super::disk::Disk;
 use super::invariants::DiskId;
 use super::network::{Resets, Simulated};
@@ -233,7 +233,7 @@ impl Node {
         self.set(Phase::Serving);
         let (sender, orders) = mpsc::unbounded_channel();
         self.orders.replace(Some(sender));
-        let clients: Vec<_> = (0..self.world.client_count)
+        let clients: Vec<_> = (0..=self.world.client_count)
             .map(|number| tokio::task::spawn_local(Rc::clone(&self).client(number)))
             .collect();
         let end = tokio::select! {
@@ -320,7 +320,12 @@ impl Node {
             self.random(1 + u64::from(number)),
             world.manner.clone(),
         );
-        client.work(&world.is_over).await;
+        let job = if number < world.client_count {
+            Job::Mixed
+        } else {
+            Job::Repeat
+        };
+        client.work(job, &world.is_over).await;
     }
 
     /// Carries out orders until [`Order::Stop`].

@@ -30,16 +30,16 @@ def test_a_failed_registration_stays_behind_a_later_one(lab, call_timeout, own_t
     lab.start()
     lab.retry("", "nsctl --config lab/admin/nsctl.toml cluster transfer-leader 1")
     # gamma has a session, and its connection to the leader.
-    lab.retry("", "nsctl -n gamma register lab.lamp PYRO:lamp@bench:4000")
+    lab.retry("", "nsctl -n gamma register --replace lab.lamp PYRO:lamp@bench:4000")
     with lab.fault("gamma", "cut off"):
         assert lab.python("", CALL.format(host="gamma", timeout=own_timeout)) != "acknowledged"
         if own_timeout:
             # A node resets its connection for a caller that it answers, and otherwise when the leader stays silent.
             standing = "ss -Htn state established dport = :9092"
             until("gamma gives its connections up", lambda: not lab.run("gamma", standing))
-        lab.retry("", "nsctl -n alpha register lab.lamp PYRO:lamp@bench:4002")
+        lab.retry("", "nsctl -n alpha register --replace lab.lamp PYRO:lamp@bench:4002")
     # This change follows all that gamma itself still sends.
-    lab.retry("", "nsctl -n gamma register lab.dome PYRO:dome@bench:4003")
+    lab.retry("", "nsctl -n gamma register --replace lab.dome PYRO:dome@bench:4003")
     closing = "ss -Htn state fin-wait-1 dport = :9092"
     until("the system has nothing left to send", lambda: not lab.run("gamma", closing))
     assert lab.retry("", "nsctl -n alpha lookup lab.lamp") == "PYRO:lamp@bench:4002\n"
