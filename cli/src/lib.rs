@@ -44,7 +44,8 @@ pub use client::connection::{BatchCall, Connection, ObjectMetadata};
 pub use client::error::{Attempt, ClientError};
 pub use client::hosts::resolve_host;
 pub use client::locate::{
-    BroadcastAnswer, broadcast_answers, locate_ns, locate_ns_at_port, own_name_address,
+    BroadcastAnswer, broadcast_answers, locate_member, locate_ns, locate_ns_as_pyro,
+    locate_ns_at_port, own_name_address,
 };
 pub use client::name_server::{Filter, IfTaken, Listing, NameServer, Registration, Removal};
 pub use client::nodes::Nodes;

@@ -291,8 +291,8 @@ def connect(
 
     Args:
         endpoints: A string with commas, or a list, of ``HOST``, ``HOST:PORT``, ``[IPV6]:PORT``, ``./u:PATH`` or name
-            server URIs; or a fixture. The default port is Pyro's ``NS_PORT``. With ``None``, ``PYRO_NS_HOST`` if that
-            is a list, or else Pyro locates a node.
+            server URIs; or a fixture. The default port is Pyro's ``NS_PORT``. With ``None``, the server or the list
+            in ``PYRO_NS_HOST``. Without that variable, Pyro locates a node.
         timeout: Seconds that a call keeps trying while no node serves it. A slow call at a working node has no limit.
         pyro: ``"Pyro4"`` or ``"Pyro5"``. By default the one that the program has imported; Pyro5 if both or neither.
         hmac_key: The HMAC key. It selects Pyro4.
@@ -333,7 +333,8 @@ def wait_for(name: str, timeout: float | None = None, ns: NameServer = None) -> 
     """Returns the record of a name as soon as it is registered; see :meth:`Client.wait`.
 
     ``ns`` is a :class:`Client`, endpoints as for :func:`connect`, or a Pyro proxy of the name server, whose address,
-    serializer and HMAC key are copied. By default, Pyro locates a node. Outages are logged to the logger ``hearth``.
+    serializer and HMAC key are copied. The default is that of :func:`connect`. Outages are logged to the logger
+    ``hearth``.
 
     At a boot, ``wait_for("Pyro.NameServer")`` waits for the name server itself. That needs the right to read. Without
     that right, pass a client with a longer timeout to :func:`serve` or :func:`publish`, as in

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import functools
 import logging
 import math
 import threading
@@ -14,6 +15,7 @@ from .channel import give_up
 from .connection import THROTTLED, Connection
 from .endpoints import Endpoint, parse_endpoints
 from .failover import OUTCOME_UNKNOWN, PATIENCE, Declined, Denied, NodeFailure, Search
+from .named_host import MemberSearch, named_host
 from .pyro import Family
 from .rotation import DENIED, MAJORITY_CHECKS, NAME_SERVER, REGISTRY, Rotation
 from .threads import in_thread
@@ -27,6 +29,8 @@ FIXTURES: dict[Endpoint, list[Endpoint]] = {}
 _IDLE_COUNT_MAX = 8
 #: Seconds to wait for Pyro's search for a name server, which takes 2.1 s if nobody responds to its broadcasts.
 _LOCATE_TIMEOUT = 3.0
+#: The same for the first search for a member of the cluster of ``NS_HOST``, which also has to tell its status.
+_MEMBER_TIMEOUT = 5.0
 #: Seconds that a node may take for the status of its cluster.
 _STATUS_TIMEOUT = 5.0
 
@@ -36,7 +40,7 @@ Result = TypeVar("Result")
 class Nodes:
     """The nodes of one name server, with a pool of connections. Threads share it.
 
-    ``settings`` are attributes for each Pyro proxy. Without ``endpoints``, Pyro locates a node.
+    ``settings`` are attributes for each Pyro proxy. Without ``endpoints``, a node is located.
     """
 
     def __init__(
@@ -52,7 +56,7 @@ class Nodes:
         ask = (lambda *call: weak._ask(*call)) if learn or not endpoints else None
         #: The key with which Pyro4 signs the messages.
         self.hmac_key: str | bytes | None = settings.get("_pyroHmacKey")
-        self.rotation = Rotation(endpoints, ask) if endpoints else _Located(pyro, self.hmac_key, ask, learn)
+        self.rotation = Rotation(endpoints, ask) if endpoints else _Located(pyro, settings, ask, learn)
         self.settings = settings
         # The operations of a deque are atomic. A lock could be held at the moment of a fork.
         self._idle: dict[Endpoint, collections.deque[Connection]] = {}
@@ -121,7 +125,8 @@ class Nodes:
             raise self.pyro.errors.NamingError(declined + advice)
         if denial := search.denial():
             raise self.pyro.errors.NamingError(denial) from Denied(search.reasons())
-        raise self.pyro.errors.CommunicationError(f"cannot reach the name server: {search.reasons()}{advice}")
+        reasons = search.reasons() + self.rotation.remark
+        raise self.pyro.errors.CommunicationError(f"cannot reach the name server: {reasons}{advice}")
 
     def call(
         self,
@@ -218,40 +223,55 @@ class Nodes:
 
 
 class _Located(Rotation):
-    """The node that Pyro has located and its cluster, and when those fail, the one that Pyro locates next.
+    """The node that ``NS_HOST`` names and its cluster, and when those fail, a node that has it as a member.
 
-    Once the registry is known, that one counts as learned, unless ``NS_HOST`` names it.
+    If it names none, the node that Pyro has located and its cluster, and when those fail, the one that Pyro locates
+    next. Once the registry is known, a node that was found counts as learned.
     """
 
-    def __init__(self, pyro: Family, hmac_key: str | bytes | None, ask: Callable[..., Any] | None, learn: bool) -> None:
+    def __init__(self, pyro: Family, settings: Mapping[str, Any], ask: Callable[..., Any] | None, learn: bool) -> None:
         super().__init__([], ask, learn)
         self._pyro = pyro
-        self._hmac_key = hmac_key
+        self._settings = settings
         #: ``NS_HOST`` and ``NS_PORT`` at the time when the given node was located.
         self._setting = (pyro.config.NS_HOST, pyro.config.NS_PORT)
         self._locator: threading.Thread | None = None
 
     def _candidates(self) -> Iterator[Endpoint]:
+        named = named_host(self._pyro)
+        if named is not None and self.given != [named]:
+            self.given, self.found, self._setting = [named], [], (named.host, named.port)
         yield from super()._candidates()
         # Pyro waits without a limit for a name server that hangs.
         locator = self._locator
+        if named is None:
+            timeout = PATIENCE if self.given else _LOCATE_TIMEOUT
+        else:
+            timeout = _MEMBER_TIMEOUT if locator is None and self.run is None else PATIENCE
         if locator is None or not locator.is_alive():
-            locator = self._locator = in_thread("locate", self._locate)
+            work = self._locate if named is None else functools.partial(self._find_member, named)
+            locator = self._locator = in_thread("locate", work)
         if locator is not None:
-            locator.join(PATIENCE if self.given else _LOCATE_TIMEOUT)
+            locator.join(timeout)
         # Pyro looks there last, and at only one of its addresses. The failure tells the user what is wrong.
         self.given = self.given or [Endpoint(self._pyro.config.NS_HOST, self._pyro.config.NS_PORT)]
         yield from super()._candidates()
 
+    def _find_member(self, named: Endpoint) -> None:
+        search = MemberSearch(self._pyro, self._settings, named)
+        member = search.run()
+        if member is not None and self.given == [named]:
+            self.found = [member]
+        reason = f"not in a cluster with {named}, which PYRO_NS_HOST names"
+        self.remark = "".join(f"; {stranger}: {reason}" for stranger in search.strangers)
+
     def _locate(self) -> None:
-        pyro = self._pyro
-        with contextlib.suppress(pyro.errors.PyroError, OSError), _QUIET, pyro.locate(self._hmac_key) as proxy:
-            host, port = pyro.config.NS_HOST, pyro.config.NS_PORT
-            found = parse_endpoints(proxy._pyroUri.location, port)
-            # Pyro looks on this machine without being told to.
-            is_chosen = (host, port) != self._setting or not host.startswith(("localhost", "127.", "::1"))
-            if self.run is None or (is_chosen and found == [Endpoint(host, port)]):
-                self.given, self._setting = found, (host, port)
+        pyro, hmac_key = self._pyro, self._settings.get("_pyroHmacKey")
+        with contextlib.suppress(pyro.errors.PyroError, OSError), _QUIET, pyro.locate(hmac_key) as proxy:
+            setting = (pyro.config.NS_HOST, pyro.config.NS_PORT)
+            found = parse_endpoints(proxy._pyroUri.location, pyro.config.NS_PORT)
+            if self.run is None or (setting != self._setting and found == [Endpoint(*setting)]):
+                self.given, self._setting = found, setting
             else:
                 self.found = found
 

@@ -60,8 +60,10 @@ class Rotation:
         self, endpoints: list[Endpoint], ask: Callable[..., Any] | None, learns_members: bool = True
     ) -> None:
         self.given = endpoints
-        #: Addresses that were located once the registry was known.
+        #: Addresses that were located in place of the given ones.
         self.found: list[Endpoint] = []
+        #: The end of the error when no node is reached: the servers that were passed over.
+        self.remark = ""
         #: Identifies the registry of the given nodes.
         self.run: str | None = None
         #: The ``--reads`` of the given node that has answered last, if its release tells it.

@@ -66,7 +66,7 @@ def serve(
             that the certificate covers, and raises ``DaemonError`` if there is none.
         port: The daemon's port; 0 picks a free one.
         ttl: Seconds after which the names of a dead program expire; 2 or more.
-        ns: The name server, such as ``"alpha,beta,gamma"``. By default, Pyro locates it. If no node answers within 10
+        ns: The name server, such as ``"alpha,beta,gamma"``. By default, ``connect()``. If no node answers within 10
             seconds, ``serve`` raises ``CommunicationError``; a standby keeps waiting. To wait at a boot, first call
             ``hearth.wait_for("Pyro.NameServer")``. For another timeout or an HMAC key, pass a client from
             :func:`hearth.connect`. A daemon that ``serve`` creates then requires that key too. A Pyro proxy of the name

@@ -123,7 +123,7 @@ impl ConnectOptions {
 /// Settings for finding a name server and calling it.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Host that is tried before and after the broadcast (`NS_HOST`).
+    /// Host of the name server, or several with commas (`NS_HOST`). The default, `localhost`, names none.
     pub ns_host: String,
     /// Default port of the name server (`NS_PORT`).
     pub ns_port: u16,

@@ -171,6 +171,13 @@ pub enum Attempt {
         /// The error of sending, if the broadcast could not be sent.
         error: Option<io::Error>,
     },
+    /// A server was not used in place of the one that `NS_HOST` names.
+    PassedOver {
+        /// The server.
+        address: Address,
+        /// The reason.
+        reason: String,
+    },
     /// The address is not valid.
     Address(AddressError),
     /// No other place was tried, because only a port was given.
@@ -203,6 +210,7 @@ impl fmt::Display for Attempt {
                 port,
                 error: Some(error),
             } => write!(f, "broadcast on port {port}: {}", reason(error)),
+            Self::PassedOver { address, reason } => write!(f, "{address}: {reason}"),
             Self::Address(error) => write!(f, "{error}"),
             Self::PortOnly => f.write_str("no other host, because only a port was given"),
         }

@@ -1,36 +1,43 @@
-//! Finding a name server, in the order of Pyro's `locateNS` and `locate_ns`.
+//! Finding a name server.
+//!
+//! The order of Pyro's `locateNS` and `locate_ns` is:
 //!
 //! 1. If a host is given: that host and no other.
 //! 2. `NS_HOST` if it is this machine, then 127.0.1.1 if that address has a name on this machine.
 //! 3. A broadcast on the local network.
 //! 4. `NS_HOST` and `NS_PORT`.
 //!
-//! There are two differences. If the network refuses to carry broadcasts, only step 3 ends; Pyro's own clients
-//! fail with a bare `OSError`. And anybody can answer a broadcast, and relay a proof of the cluster key. So that
-//! server gets none, and with a cluster key step 2 applies to any `NS_HOST`.
+//! So any server that answers a broadcast wins over the one that the user has named. Hearth's clients follow this order
+//! only while `NS_HOST` is `localhost`, its default. Otherwise they go to `NS_HOST`, or to another node of its cluster.
+//!
+//! If the network refuses to carry broadcasts, only step 3 ends; Pyro's own clients fail with a bare `OSError`. Anybody
+//! can answer a broadcast, and relay a proof of the cluster key, so that server gets none.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
+use std::pin::pin;
 use std::time::Duration;
 
 use hearth_wire::Uri;
 use hearth_wire::uri::UriError;
 use tokio::net::UdpSocket;
+use tokio::time::timeout;
 
-use super::address::Address;
+use super::address::{Address, AddressError};
 use super::config::{Config, IpVersion};
 use super::error::{Attempt, ClientError};
 use super::name_server::NameServer;
+use super::named_host::find_member;
 
 /// The datagram that asks for a name server.
 const BROADCAST_REQUEST: &[u8] = b"GET_NSURI";
 
 /// The longest time that one round of broadcasting waits for an answer.
-const BROADCAST_WAIT: Duration = Duration::from_millis(700);
+pub(super) const BROADCAST_WAIT: Duration = Duration::from_millis(700);
 
 /// Number of rounds of broadcasting.
-const BROADCAST_ROUND_COUNT: usize = 3;
+pub(super) const BROADCAST_ROUND_COUNT: usize = 3;
 
 /// Maximum length of an answer in bytes. A longer answer is truncated, as in Pyro.
 const BROADCAST_REPLY_LEN_MAX: usize = 100;
@@ -41,8 +48,81 @@ const BROADCAST_ANSWER_COUNT_MAX: usize = 64;
 /// The second address that Debian gives to a machine's own name.
 const OWN_NAME_ADDRESS: &str = "127.0.1.1";
 
+/// The time for which a silent `NS_HOST` is the only server that is tried.
+const HEAD_START: Duration = Duration::from_secs(1);
+
 /// Finds a name server. `host` may be `./u:path`. `port` is the port of direct connections and of broadcasts; 0
 /// means none given.
+///
+/// Without a `host`, this is the server that `NS_HOST` names. If that does not answer, it is a node of a cluster that
+/// has it as a member or as its floating address. If `NS_HOST` names none, the search is [`locate_ns_as_pyro`].
+///
+/// # Errors
+/// Those of [`locate_ns_as_pyro`].
+pub async fn locate_ns(
+    host: Option<&str>,
+    port: Option<u16>,
+    config: &Config,
+) -> Result<NameServer, ClientError> {
+    let port = port.filter(|port| *port != 0);
+    match config.named_host(port) {
+        Some(named) if host.is_none() => {
+            let broadcast_port = port.unwrap_or(config.ns_bcport);
+            Box::pin(named_or_member(&named?, broadcast_port, config)).await
+        }
+        _ => locate_ns_as_pyro(host, port, config).await,
+    }
+}
+
+/// Finds another node of the cluster of `NS_HOST`, for a caller whom that node could not serve. Returns `None` if there
+/// is none, and if `NS_HOST` is this machine or a list.
+pub async fn locate_member(config: &Config) -> Option<NameServer> {
+    let named = config.named_host(None)?.ok().filter(|it| !it.is_local())?;
+    find_member(&named, config.ns_bcport, config).await.ok()
+}
+
+/// Connects to `named`, and looks for another node of its cluster once it has failed or is slow.
+async fn named_or_member(
+    named: &Address,
+    broadcast_port: u16,
+    config: &Config,
+) -> Result<NameServer, ClientError> {
+    let connect = || NameServer::connect(named, &config.connect);
+    let mut connecting = pin!(connect());
+    let mut search = pin!(find_member(named, broadcast_port, config));
+    let (connected, searched) = match timeout(HEAD_START, &mut connecting).await {
+        Ok(Ok(server)) => return Ok(server),
+        Ok(Err(_)) => match search.await {
+            Ok(server) => return Ok(server),
+            // It may have started meanwhile. Pyro's clients, too, try it after their broadcast.
+            Err(attempts) => (connect().await, attempts),
+        },
+        Err(_) => tokio::select! {
+            connected = &mut connecting => match connected {
+                Ok(server) => return Ok(server),
+                Err(error) => match search.await {
+                    Ok(server) => return Ok(server),
+                    Err(attempts) => (Err(error), attempts),
+                },
+            },
+            found = &mut search => match found {
+                Ok(server) => return Ok(server),
+                Err(attempts) => (connecting.await, attempts),
+            },
+        },
+    };
+    connected.map_err(|error| {
+        let mut attempts = vec![Attempt::Connect {
+            address: named.clone(),
+            error: Box::new(error),
+        }];
+        attempts.extend(searched);
+        ClientError::NotLocated { attempts }
+    })
+}
+
+/// Finds the name server that Pyro's clients would find, which may be another than `NS_HOST` names. The arguments are
+/// those of [`locate_ns`].
 ///
 /// A name server found by broadcast is connected on first use, and gets no proof of a cluster key. All others are
 /// connected already.
@@ -50,7 +130,7 @@ const OWN_NAME_ADDRESS: &str = "127.0.1.1";
 /// # Errors
 /// [`ClientError::NotLocated`] with all places that were tried; [`ClientError::Uri`] or
 /// [`ClientError::Address`] for a broadcast answer that is not a usable URI.
-pub async fn locate_ns(
+pub async fn locate_ns_as_pyro(
     host: Option<&str>,
     port: Option<u16>,
     config: &Config,
@@ -67,13 +147,13 @@ pub async fn locate_ns(
     if let Some(endpoints) = config.endpoints(port) {
         return first_of(endpoints?, config).await;
     }
-    if is_this_machine(&config.ns_host) || !config.connect.cluster_keys.is_empty() {
+    if is_this_machine(&config.ns_host) {
         let port = port.unwrap_or(config.ns_port);
         if let Some(found) = try_ns_host(port, config, &mut attempts).await {
             return Ok(found);
         }
     }
-    if config.broadcast && config.connect.ip_version != IpVersion::V6 {
+    if config.may_broadcast() {
         let port = port.unwrap_or(config.ns_bcport);
         match broadcast(port, config).await {
             Ok(Some(uri)) => return at_uri(&uri, config),
@@ -100,7 +180,11 @@ pub async fn locate_ns_at_port(port: u16, config: &Config) -> Result<NameServer,
         return first_of(endpoints?, config).await;
     }
     let mut attempts = Vec::new();
-    match try_ns_host(port, config, &mut attempts).await {
+    let found = match config.named_host(Some(port)) {
+        Some(named) => try_address(named?, config, &mut attempts).await,
+        None => try_ns_host(port, config, &mut attempts).await,
+    };
+    match found {
         Some(name_server) => Ok(name_server),
         None => {
             attempts.push(Attempt::PortOnly);
@@ -126,11 +210,21 @@ async fn try_ns_host(
 }
 
 impl Config {
+    /// Returns the one server that `ns_host` names; `None` for Pyro's default and for a list. `port` replaces `ns_port`.
+    pub fn named_host(&self, port: Option<u16>) -> Option<Result<Address, AddressError>> {
+        let host = self.ns_host.trim();
+        let port = port.filter(|it| *it > 0).unwrap_or(self.ns_port);
+        let is_named = !["", "localhost"].contains(&host) && !host.contains(',');
+        is_named.then(|| Address::parse(host, port))
+    }
+
+    /// Returns false if broadcasts are off, or IPv6 is preferred, which has none.
+    pub(super) fn may_broadcast(&self) -> bool {
+        self.broadcast && self.connect.ip_version != IpVersion::V6
+    }
+
     /// Returns the endpoints in `ns_host`, if that is a list with commas. `port` replaces `ns_port`.
-    pub fn endpoints(
-        &self,
-        port: Option<u16>,
-    ) -> Option<Result<Vec<Address>, super::address::AddressError>> {
+    pub fn endpoints(&self, port: Option<u16>) -> Option<Result<Vec<Address>, AddressError>> {
         let hosts = self
             .ns_host
             .split(',')
@@ -147,12 +241,7 @@ impl Config {
 async fn first_of(endpoints: Vec<Address>, config: &Config) -> Result<NameServer, ClientError> {
     let (mut attempts, waited) = (Vec::new(), Duration::from_secs(3));
     for address in endpoints {
-        let error = match tokio::time::timeout(
-            waited,
-            NameServer::connect(&address, &config.connect),
-        )
-        .await
-        {
+        let error = match timeout(waited, NameServer::connect(&address, &config.connect)).await {
             Ok(Ok(server)) => return Ok(server),
             Ok(Err(error)) => error,
             Err(_) => ClientError::TimedOut {
@@ -186,6 +275,14 @@ async fn try_host(
             return None;
         }
     };
+    try_address(address, config, attempts).await
+}
+
+async fn try_address(
+    address: Address,
+    config: &Config,
+    attempts: &mut Vec<Attempt>,
+) -> Option<NameServer> {
     match NameServer::connect(&address, &config.connect).await {
         Ok(name_server) => Some(name_server),
         Err(error) => {
@@ -209,11 +306,16 @@ pub async fn own_name_address() -> Option<&'static str> {
     has_name.then_some(OWN_NAME_ADDRESS)
 }
 
-/// Creates a name server from the URI in a broadcast's answer.
-fn at_uri(text: &str, config: &Config) -> Result<NameServer, ClientError> {
+/// Returns the address in a broadcast's answer.
+pub(super) fn address_in(text: &str, config: &Config) -> Result<Address, ClientError> {
     let uri = Uri::parse(text, config.ns_port)?;
     let location = uri.location.as_ref().ok_or(UriError::Shape)?;
-    let address = Address::from_location(location)?;
+    Ok(Address::from_location(location)?)
+}
+
+/// Creates a name server from the URI in a broadcast's answer.
+fn at_uri(text: &str, config: &Config) -> Result<NameServer, ClientError> {
+    let address = address_in(text, config)?;
     let mut options = config.connect.clone();
     options.cluster_keys.clear();
     Ok(NameServer::new(address, options))
@@ -233,7 +335,7 @@ async fn broadcast(port: u16, config: &Config) -> io::Result<Option<String>> {
     let socket = broadcast_socket().await?;
     for _ in 0..BROADCAST_ROUND_COUNT {
         send_requests(&socket, port, config).await?;
-        let answer = tokio::time::timeout(BROADCAST_WAIT, receive_answer(&socket)).await;
+        let answer = timeout(BROADCAST_WAIT, receive_answer(&socket)).await;
         if let Ok(answer) = answer {
             return Ok(Some(answer?.uri));
         }
@@ -260,7 +362,7 @@ pub async fn broadcast_answers(port: u16, config: &Config) -> io::Result<Vec<Bro
             }
             Ok::<_, io::Error>(())
         };
-        if let Ok(ended) = tokio::time::timeout(BROADCAST_WAIT, collect).await {
+        if let Ok(ended) = timeout(BROADCAST_WAIT, collect).await {
             ended?;
             break;
         }
@@ -268,13 +370,17 @@ pub async fn broadcast_answers(port: u16, config: &Config) -> io::Result<Vec<Bro
     Ok(answers.into_iter().collect())
 }
 
-async fn broadcast_socket() -> io::Result<UdpSocket> {
+pub(super) async fn broadcast_socket() -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
     socket.set_broadcast(true)?;
     Ok(socket)
 }
 
-async fn send_requests(socket: &UdpSocket, port: u16, config: &Config) -> io::Result<()> {
+pub(super) async fn send_requests(
+    socket: &UdpSocket,
+    port: u16,
+    config: &Config,
+) -> io::Result<()> {
     for host in &config.broadcast_addrs {
         match send_request(socket, host, port).await {
             Err(error) if is_fatal(&error) => return Err(error),
@@ -284,7 +390,7 @@ async fn send_requests(socket: &UdpSocket, port: u16, config: &Config) -> io::Re
     Ok(())
 }
 
-async fn receive_answer(socket: &UdpSocket) -> io::Result<BroadcastAnswer> {
+pub(super) async fn receive_answer(socket: &UdpSocket) -> io::Result<BroadcastAnswer> {
     let mut buffer = hearth_net::DatagramBuffer::default();
     let (reply, from) = buffer.receive(socket).await?;
     let bytes = reply.get(..BROADCAST_REPLY_LEN_MAX).unwrap_or(reply);

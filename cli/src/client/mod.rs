@@ -10,6 +10,7 @@ pub(crate) mod hosts;
 pub(crate) mod locate;
 mod members;
 pub(crate) mod name_server;
+mod named_host;
 pub(crate) mod nodes;
 pub(crate) mod object_ids;
 pub(crate) mod record;

@@ -12,7 +12,7 @@ use super::address::Address;
 use super::cluster::Cluster;
 use super::config::{Config, ConnectOptions};
 use super::error::{Attempt, ClientError};
-use super::locate::{is_this_machine, locate_ns, locate_ns_at_port};
+use super::locate::{locate_ns, locate_ns_at_port};
 use super::members::{Learned, Offer, learn_members, learn_offer};
 use super::name_server::NameServer;
 use super::registry::Registry;
@@ -62,7 +62,7 @@ const LEARN_INTERVAL: Duration = Duration::from_secs(10);
 pub struct Nodes {
     config: Config,
     given: Vec<Address>,
-    /// Present if the name server is located as Pyro does it, with the port if one is given.
+    /// Present if the name server has to be located, with the port if one is given.
     locate: Option<Option<u16>>,
     /// The address that was located last, if it is not among the given ones.
     found: Option<Address>,
@@ -376,9 +376,9 @@ impl Nodes {
                     .await
             }
         };
-        let (found, host) = (found?, &self.config.ns_host);
+        let found = found?;
         let address = found.address().clone();
-        let is_named = !is_this_machine(host) && address == Address::tcp(host, self.config.ns_port);
+        let is_named = self.config.named_host(self.locate.flatten()) == Some(Ok(address.clone()));
         if self.learned.lock().offer.is_some() && !is_named {
             self.found = Some(address);
         } else {

@@ -17,7 +17,7 @@ pub(crate) const SHARED_HEADING: &str = "Server and output";
 #[derive(Debug, Args)]
 #[command(next_help_heading = SHARED_HEADING)]
 pub(crate) struct Global {
-    /// HOST or HOST:PORT of the name server [default: the first that Pyro's clients would find]
+    /// HOST or HOST:PORT of the name server [default: PYRO_NS_HOST, or the first that Pyro's clients find]
     #[arg(short = 'n', long, global = true, value_name = "HOST")]
     pub(crate) host: Option<String>,
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::support::fake::{healthy, serve};
 use hearth_cli::{
     Address, Attempt, ClientError, Config, IpVersion, broadcast_answers, locate_ns,
-    locate_ns_at_port,
+    locate_ns_as_pyro, locate_ns_at_port,
 };
 use hearth_test_support::reserved_port;
 use hearth_wire::Value;
@@ -52,7 +52,6 @@ impl Responder {
 /// A configuration in which no server answers.
 fn quiet() -> Config {
     Config {
-        ns_host: "127.0.0.1".into(),
         ns_port: reserved_port(),
         ns_bcport: reserved_port(),
         broadcast_addrs: vec!["127.0.0.1".into()],
@@ -108,6 +107,7 @@ async fn a_port_alone_excludes_all_other_ports() {
     let responder = Responder::start("PYRO:Pyro.NameServer@127.0.0.1:1", 0).await;
     let (address, port) = server().await;
     let config = Config {
+        ns_host: "127.0.0.1".into(),
         ns_port: port,
         ns_bcport: responder.port,
         ..quiet()
@@ -163,7 +163,7 @@ async fn the_second_own_address_counts_only_if_it_has_a_name() {
 }
 
 #[tokio::test]
-async fn the_broadcast_comes_before_the_configured_host() {
+async fn the_broadcast_comes_before_the_named_host_only_in_pyros_order() {
     let (address, port) = server().await;
     let uri = format!("PYRO:Pyro.NameServer@127.0.0.1:{port}");
     let responder = Responder::start(uri, 0).await;
@@ -174,7 +174,10 @@ async fn the_broadcast_comes_before_the_configured_host() {
         ns_port: port,
         ..quiet()
     };
-    let mut found = locate_ns(None, None, &config).await.expect("it answers");
+    let found = locate_ns(None, None, &config).await.expect("it is there");
+    assert_eq!(*found.address(), Address::tcp("0.0.0.0", port));
+    let found = locate_ns_as_pyro(None, None, &config).await;
+    let mut found = found.expect("it answers");
     assert_eq!(*found.address(), address);
     assert!(
         found.family().is_none(),
@@ -206,7 +209,7 @@ async fn three_rounds_are_broadcast_to_every_address() {
     assert!(start.elapsed() >= Duration::from_millis(2100));
     assert_eq!(deaf.request_count(), 6);
     let tried = places(&error);
-    let own = format!("127.0.0.1:{}", config.ns_port);
+    let own = format!("localhost:{}", config.ns_port);
     assert_eq!(tried.first(), Some(&own));
     assert_eq!(
         tried.get(tried.len() - 2),
@@ -236,8 +239,11 @@ async fn the_configured_host_is_the_last_resort() {
         ns_port: port,
         ..quiet()
     };
-    let found = locate_ns(None, None, &config).await.expect("it is there");
-    assert_eq!(*found.address(), Address::tcp("0.0.0.0", port));
+    let found = locate_ns_as_pyro(None, None, &config).await;
+    assert_eq!(
+        *found.expect("it is there").address(),
+        Address::tcp("0.0.0.0", port)
+    );
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ mod environment;
 use std::io;
 use std::process::ExitCode;
 
-use hearth_cli::{ClientError, Config, NameServer, Protocol, hmac_key, locate_ns};
+use hearth_cli::{ClientError, Config, NameServer, Protocol, hmac_key, locate_ns_as_pyro};
 use hearth_originals::{KEY_WARNING, Parsed, ProgramName, Stop, TWO_KEYS};
 use hearth_wire::Family;
 
@@ -138,7 +138,7 @@ async fn locate(options: &Options, config: &Config) -> Result<NameServer, Client
     let socket = options.unixsocket.as_ref().filter(|path| !path.is_empty());
     let socket = socket.map(|path| format!("./u:{path}"));
     let host = socket.as_ref().or(options.host.as_ref());
-    locate_ns(host.map(String::as_str), port, config).await
+    locate_ns_as_pyro(host.map(String::as_str), port, config).await
 }
 
 /// Runs the command at the start of `words`. The inner error is one that the tool reports.
