@@ -8,6 +8,8 @@ use hearth_cli::Address;
 use hearth_text::TextFile;
 use toml::{Table, Value};
 
+use crate::nsctl::platform::open_mode;
+
 /// Maximum length of a TOML file in bytes.
 const FILE_LEN_MAX: u64 = 1 << 20;
 
@@ -68,6 +70,27 @@ impl ConfigFile {
         }
         if file.tls_key.is_some() && !table.contains_key("tls-cert") {
             mistakes.push(format!("{}: requires tls-cert", file.origin("tls-key")));
+        }
+        if !table.contains_key("endpoints") {
+            let keys = ["cluster-key-file", "key"].into_iter();
+            mistakes.extend(keys.filter(|key| table.contains_key(*key)).map(|key| {
+                format!(
+                    "{}: requires endpoints, because a key goes only to the cluster of its file; add a line such as \
+                     endpoints = [\"alpha\"]",
+                    file.origin(key)
+                )
+            }));
+        }
+        // Several administrators may share the file through its group. The mode of a pipe says nothing.
+        if file.hmac_key.is_some()
+            && path.is_file()
+            && let Some(mode) = open_mode(path).filter(|mode| mode & 0o006 != 0)
+        {
+            mistakes.push(format!(
+                "{}: the file has mode {mode:04o}, so other users of this machine can use the key; run chmod 600 {}",
+                file.origin("key"),
+                path.display()
+            ));
         }
         if mistakes.is_empty() {
             Ok(file)

@@ -9,6 +9,7 @@ mod draft;
 mod exit_code;
 mod failover;
 mod failure;
+mod file_keys;
 mod floating;
 mod formats;
 mod health_status;

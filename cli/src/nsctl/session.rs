@@ -10,16 +10,19 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use hearth_cli::{
     Address, Attempt, ClientError, Cluster, Config, ConfigError, ConnectOptions, NameServer,
-    Protocol, Registry, TlsFiles, hmac_key, is_pickle, locate_ns, locate_ns_at_port, variable,
+    Protocol, Registry, TlsFiles, hmac_key, is_pickle, locate_member, locate_ns, locate_ns_at_port,
+    variable,
 };
 use hearth_text::{Secrets, TextFile};
 use hearth_wire::{Family, admin};
+use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 
 use crate::nsctl::args::{Format, Global};
 use crate::nsctl::config_file::ConfigFile;
 use crate::nsctl::confirm::Confirm;
 use crate::nsctl::failure::Failure;
+use crate::nsctl::file_keys::FileKeys;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output;
 
@@ -38,7 +41,7 @@ const UNIX_PREFIX: &str = "./u:";
 pub(crate) enum Place {
     /// These addresses, in this order.
     Endpoints(Vec<Address>),
-    /// This host, which may be `./u:path`, or the places that Pyro's clients try.
+    /// This host, which may be `./u:path`, or the places that [`locate_ns`] tries.
     Pyro {
         /// The host, if one was given.
         host: Option<String>,
@@ -97,6 +100,8 @@ pub(crate) struct Session {
     pub(crate) tls_mistake: Option<String>,
     /// The files of TLS, also if it is switched off.
     pub(crate) tls_files: TlsFiles,
+    /// The keys that come from the configuration file, if there are any.
+    file_keys: Option<FileKeys>,
     yes: bool,
     pub(crate) verbose: bool,
 }
@@ -174,6 +179,31 @@ fn pyro_variable(global: &Global, file: &ConfigFile, name: &str) -> Option<Strin
         return given;
     }
     given.or_else(|| file.pyro_variable(name))
+}
+
+/// Returns those keys of `config` that come from the file, because no option or variable overrides them.
+fn file_keys(global: &Global, file: &ConfigFile, config: &Config) -> Option<FileKeys> {
+    let is_of_file =
+        |name| global.pyro_variable(name).is_none() && file.pyro_variable(name).is_some();
+    let without_certificate = |name: &str| match name.starts_with("PYRO_SSL_CLIENT") {
+        true => None,
+        false => pyro_variable(global, file, name),
+    };
+    let anonymous_tls = is_of_file("PYRO_SSL_CLIENTCERT")
+        .then(|| Config::from_valid_variables(without_certificate).0)
+        .and_then(|config| config.connect.tls);
+    let keys = FileKeys {
+        path: file.path.clone()?,
+        endpoints: file.endpoints.clone(),
+        options: config.connect.clone(),
+        has_cluster_key: global.cluster_key_file.is_none() && file.cluster_key_file.is_some(),
+        has_hmac_key: global.key.is_none() && is_of_file("PYRO_HMAC_KEY"),
+        anonymous_tls,
+        members: OnceCell::new(),
+    };
+    let has_any = keys.has_cluster_key || keys.has_hmac_key || keys.anonymous_tls.is_some();
+    // A file without endpoints can have only a certificate, whose use no server can relay.
+    (has_any && !keys.endpoints.is_empty()).then_some(keys)
 }
 
 /// Returns the endpoints of the options, the environment or the file. None if Pyro's own variables name the server.
@@ -346,6 +376,7 @@ impl Session {
             ));
         }
         Ok(Self {
+            file_keys: file_keys(global, &file, &config),
             place,
             config,
             config_file: file.path.clone(),
@@ -378,6 +409,60 @@ impl Session {
         Self::new(&global, &matches, false)
     }
 
+    /// Gives up the keys of the configuration file, unless every server of [`Self::place`] belongs to the cluster of that
+    /// file. Returns a note for the case that a server denies the command for lack of them.
+    pub(crate) async fn confine_file_keys(&mut self) -> Option<String> {
+        let keys = self.file_keys.as_ref()?;
+        let addresses = match &self.place {
+            Place::Endpoints(endpoints) => endpoints.clone(),
+            Place::Pyro { .. } => vec![self.first_address()?],
+        };
+        let mut admitted = Vec::new();
+        for address in &addresses {
+            let Some(address) = keys.admit(address).await else {
+                keys.remove_from(&mut self.config.connect);
+                if keys.anonymous_tls.is_some() {
+                    self.tls_files.certificate = None;
+                    self.tls_files.key = None;
+                }
+                let note = format!(
+                    "note: the keys of {} are not used, because {address} is not known as a member of that file's \
+                     cluster; if that server is yours, pass --cluster-key-file, PYRO_HMAC_KEY or --tls-cert",
+                    keys.path.display()
+                );
+                self.note(&note);
+                return Some(note).filter(|_| !self.verbose);
+            };
+            admitted.push(address);
+        }
+        match &self.place {
+            // A broadcast would take the keys to strangers, so the file's endpoints stand in for `NS_HOST`.
+            Place::Pyro {
+                host: None,
+                port: None | Some(0),
+            } => {
+                let others = keys.endpoints.iter().filter(|it| !admitted.contains(it));
+                let others = Vec::from_iter(others.cloned());
+                self.place = Place::Endpoints([admitted, others].concat());
+            }
+            Place::Pyro { host: Some(_), .. } if admitted == addresses => {}
+            _ => self.place = Place::Endpoints(admitted),
+        }
+        None
+    }
+
+    /// Returns the address that is tried first for [`Place::Pyro`].
+    fn first_address(&self) -> Option<Address> {
+        let Place::Pyro { host, port } = &self.place else {
+            return None;
+        };
+        let port = port.filter(|it| *it > 0).unwrap_or(self.config.ns_port);
+        match host {
+            Some(host) => Address::from_host(host, port).ok(),
+            None => Address::parse(self.config.ns_host.trim(), port).ok(),
+        }
+    }
+
     /// Prints the result of a command and returns the exit code.
     pub(crate) fn print(&self, outcome: &Outcome) -> Result<u8, Failure> {
         if matches!(outcome, Outcome::Exited(_)) {
@@ -396,26 +481,49 @@ impl Session {
 
     /// Returns true if the user has named this server. Without an option or a setting, that is Pyro's `NS_HOST`.
     pub(crate) fn names(&self, address: &Address) -> bool {
-        let (host, port) = match &self.place {
-            Place::Endpoints(endpoints) => return endpoints.contains(address),
-            Place::Pyro { host, port } => (host.as_deref(), port.filter(|it| *it > 0)),
-        };
-        let ns_host = self.config.ns_host.as_str();
-        let is_local = host.is_none() && (ns_host == "localhost" || ns_host.starts_with("127."));
-        // Pyro takes Debian's second loopback address for this machine, too.
-        let mut hosts = [host.unwrap_or(ns_host)]
-            .into_iter()
-            .chain(is_local.then_some("127.0.1.1"));
-        let port = port.unwrap_or(self.config.ns_port);
-        hosts.any(|host| Address::from_host(host, port).is_ok_and(|it| it == *address))
+        match &self.place {
+            Place::Endpoints(endpoints) => endpoints.contains(address),
+            Place::Pyro { host, port } => {
+                // Pyro takes Debian's second loopback address for this machine, too.
+                let is_default = host.is_none() && self.config.named_host(None).is_none();
+                let port = port.filter(|it| *it > 0).unwrap_or(self.config.ns_port);
+                self.first_address().as_ref() == Some(address)
+                    || is_default && *address == Address::tcp("127.0.1.1", port)
+            }
+        }
     }
 
     /// Returns the options for a connection. Only a server that the user has named gets a proof of the cluster key,
     /// because it could relay the proof and act as administrator.
     pub(crate) fn options_for(&self, address: &Address) -> ConnectOptions {
+        if self.names(address) {
+            return self.config.connect.clone();
+        }
+        let mut options = self.options_without_file_keys();
+        options.cluster_keys.clear();
+        options
+    }
+
+    /// As [`Self::options_for`], but an unnamed member of the configuration file's cluster also gets that file's HMAC key
+    /// and certificate. `options` are those of the session, perhaps with changes.
+    pub(crate) async fn confine(&self, options: &mut ConnectOptions, address: &Address) {
+        if self.names(address) {
+            return;
+        }
+        options.cluster_keys.clear();
+        if let Some(keys) = &self.file_keys
+            && (keys.has_hmac_key || keys.anonymous_tls.is_some())
+            && keys.admit(address).await.as_ref() != Some(address)
+        {
+            keys.remove_from(options);
+        }
+    }
+
+    /// Returns the options for a server outside the cluster of the configuration file.
+    pub(crate) fn options_without_file_keys(&self) -> ConnectOptions {
         let mut options = self.config.connect.clone();
-        if !self.names(address) {
-            options.cluster_keys.clear();
+        if let Some(keys) = &self.file_keys {
+            keys.remove_from(&mut options);
         }
         options
     }
@@ -447,14 +555,18 @@ impl Session {
         self.say("Locating name server...")?;
         let endpoints = match &self.place {
             Place::Pyro { host, port } => {
-                let found = self.locate_as_pyro(host.as_deref(), *port).await;
+                let found = self.locate_at(host.as_deref(), *port).await;
                 let mut name_server = found.map_err(Failure::Locate)?;
-                self.say(&format!("Name server found: {}", name_server.uri()))?;
-                // A name server found by broadcast is not connected yet.
-                name_server.connection().await?;
-                self.warn_of_unnamed(name_server.address());
-                warn_of_key(&name_server);
-                let done = work(&mut name_server).await;
+                let mut done = self.at_located(&mut name_server, &mut work).await?;
+                // The node that `NS_HOST` names may be cut off from the others.
+                if host.is_none()
+                    && port.is_none()
+                    && matches!(&done, Err(Failure::Call(error)) if effect.may_ask_another(error))
+                    && let Some(member) = locate_member(&self.config).await
+                {
+                    name_server = member;
+                    done = self.at_located(&mut name_server, &mut work).await?;
+                }
                 return Ok((name_server, done.map_err(|it| effect.judge(it))?));
             }
             Place::Endpoints(endpoints) => endpoints,
@@ -492,8 +604,22 @@ impl Session {
         })
     }
 
+    /// Connects to the name server of [`Place::Pyro`], and returns the result of `work` there.
+    async fn at_located<T>(
+        &self,
+        name_server: &mut NameServer,
+        work: &mut impl AsyncFnMut(&mut NameServer) -> Result<T, Failure>,
+    ) -> Result<Result<T, Failure>, Failure> {
+        self.say(&format!("Name server found: {}", name_server.uri()))?;
+        // A name server found by broadcast may not be connected yet.
+        name_server.connection().await?;
+        self.warn_of_unnamed(name_server.address());
+        warn_of_key(name_server);
+        Ok(work(name_server).await)
+    }
+
     /// Finds the name server of [`Place::Pyro`].
-    pub(crate) async fn locate_as_pyro(
+    async fn locate_at(
         &self,
         host: Option<&str>,
         port: Option<u16>,

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -15,6 +15,7 @@ use crate::support::{Finished, Python, RealServer, clean, nsctl, run};
 fn write(path: &Path, text: impl AsRef<[u8]>) -> PathBuf {
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, text).unwrap();
+    fs::set_permissions(path, PermissionsExt::from_mode(0o600)).unwrap();
     path.to_owned()
 }
 
@@ -176,8 +177,13 @@ fn a_mistake_names_the_file_and_the_key() {
         ("tls-ca = 'none.pem'", "tls-ca: cannot read "),
         ("tls-key = 'a'", "tls-key: requires tls-cert"),
         (
-            "cluster-key-file = 'none'",
+            "endpoints = 'a'\ncluster-key-file = 'none'",
             "cluster-key-file: cannot read ",
+        ),
+        ("key = 'secret'", "key: requires endpoints"),
+        (
+            "cluster-key-file = 'a'",
+            "cluster-key-file: requires endpoints",
         ),
         ("\nkey = secret", "line 2: invalid TOML: "),
     ] {
@@ -188,6 +194,14 @@ fn a_mistake_names_the_file_and_the_key() {
         assert!(told.stderr.starts_with(&start), "{told:?}");
         assert!(!told.stderr.contains("secret"), "{told:?}");
     }
+    write(&file, "endpoints = 'a'\nkey = 'secret'");
+    fs::set_permissions(&file, PermissionsExt::from_mode(0o644)).unwrap();
+    let told = run(&nsctl(), &ping, &[], "");
+    assert_eq!(told.code, Some(2), "{told:?}");
+    assert!(
+        told.stderr.ends_with(&format!("run chmod 600 {name}\n")),
+        "{told:?}"
+    );
     write(&file, "key =\u{a0}'secret'");
     let told = run(&nsctl(), &ping, &[], "").stderr;
     assert!(told.contains("special space U+00A0"), "{told}");

@@ -50,7 +50,7 @@ pub(crate) use set_metadata::SetMetadata;
 pub(crate) use yplookup::{YplookupAll, YplookupAny};
 
 use crate::nsctl::args::Global;
-use crate::nsctl::exit_code::EXIT_USAGE;
+use crate::nsctl::exit_code::{EXIT_DENIED, EXIT_USAGE};
 use crate::nsctl::failure::Failure;
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output;
@@ -80,8 +80,8 @@ Examples:
 
 /// Queries and manages Pyro name servers.
 ///
-/// Works with every Pyro4 and Pyro5 name server, and finds it as Pyro's own clients do: on this
-/// machine, by broadcast, then at PYRO_NS_HOST.
+/// Works with every Pyro4 and Pyro5 name server, and finds it at PYRO_NS_HOST. Without that
+/// variable, it looks on this machine and then by broadcast.
 #[derive(Debug, Parser)]
 #[command(name = "nsctl", version, after_help = AFTER_HELP)]
 pub(crate) struct Cli {
@@ -152,6 +152,7 @@ impl Cli {
             Command::Watch(_) => true,
             _ => false,
         };
+        let withheld = session.confine_file_keys().await;
         let result = self.command.run(&session).await;
         match result.and_then(|outcome| session.print(&outcome)) {
             Ok(exit_code) => ExitCode::from(exit_code),
@@ -161,6 +162,11 @@ impl Cli {
                 output::error_line(&failure.line());
                 if !failure.names_its_remedy() {
                     output::error_line(&format!("hint: {}", failure.hint()));
+                }
+                if let Some(note) = withheld
+                    && failure.exit_code() == EXIT_DENIED
+                {
+                    output::error_line(&note);
                 }
                 ExitCode::from(failure.exit_code())
             }

@@ -44,7 +44,12 @@ impl Ping {
     /// Pings the object behind a name or a URI.
     pub(crate) async fn object(name: &str, session: &Session) -> Result<Outcome, Failure> {
         let uri = object_uri(name, session).await?;
-        if let Err(error) = Connection::connect_uri(&uri, &session.config.connect).await {
+        // The objects that are registered in a cluster share its HMAC key. A URI with a location can lead anywhere.
+        let options = match Uri::parse(name, session.config.ns_port) {
+            Ok(typed) if typed.location.is_some() => session.options_without_file_keys(),
+            _ => session.config.connect.clone(),
+        };
+        if let Err(error) = Connection::connect_uri(&uri, &options).await {
             let hint = format!("{uri}: {}", hint(&error));
             return Err(Failure::Hinted { error, hint });
         }

@@ -1,7 +1,7 @@
 //! The `resolve` command.
 
 use clap::Args;
-use hearth_cli::{Address, NameServer, resolve, resolve_at};
+use hearth_cli::{Address, ClientError, NameServer, resolve, resolve_at};
 use hearth_wire::Uri;
 use hearth_wire::uri::{Location, Target};
 use serde_json::json;
@@ -47,12 +47,13 @@ pub(super) async fn resolved(uri: &Uri, is_typed: bool, session: &Session) -> Re
         return Ok(uri.clone());
     }
     if let Some(location @ Location::Tcp { .. }) = &uri.location {
-        // The cluster key belongs to the servers of the options, if there are any.
-        let is_named = is_typed && matches!(session.place, Place::Pyro { host: None, .. })
-            || Address::from_location(location).is_ok_and(|it| session.names(&it));
         let mut config = config.clone();
-        if !is_named {
-            config.connect.cluster_keys.clear();
+        // The keys belong to the servers of the options, if there are any.
+        if is_typed && matches!(session.place, Place::Pyro { host: None, .. }) {
+            config.connect = session.options_without_file_keys();
+        } else {
+            let address = Address::from_location(location).map_err(ClientError::from)?;
+            session.confine(&mut config.connect, &address).await;
         }
         return resolve(&uri.to_string(), &config)
             .await

@@ -119,7 +119,7 @@ impl Source {
 }
 
 async fn fetch(family: Family, address: &Address, session: &Session) -> Result<Content, Failure> {
-    let mut options = session.config.connect.clone();
+    let mut options = session.options_for(address);
     options.protocol = Protocol::Only(family);
     // The key is the target's. A source that got a proof could pass it on.
     options.cluster_keys.clear();

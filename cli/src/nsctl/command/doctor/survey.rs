@@ -208,7 +208,7 @@ impl Plan<'_> {
         let call_timeout = self.config.connect.timeout.unwrap_or(PLACE_TIMEOUT);
         for (sources, address) in targets {
             let (mut options, pickle) = (self.config.connect.clone(), self.pickle);
-            options.cluster_keys = self.session.options_for(&address).cluster_keys;
+            self.session.confine(&mut options, &address).await;
             tasks.push(tokio::spawn(async move {
                 let ips = match &address {
                     Address::Tcp { host, .. } => hosts::resolve(host).await,
