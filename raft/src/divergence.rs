@@ -26,7 +26,7 @@ impl Divergence {
         let reason = format!(
             "this node has diverged: it has applied log entry {applied}, which the log of its leader, node {leader}, does not \
              have. The other nodes were probably restored from earlier copies. This node serves no clients, and keeps its names, \
-             which may be the newest. Save them with `nsctl snapshot save` at this node, and see \"All machines were restored\" \
+             which may be the newest. Save them with `nsctl snapshot save --stale` at this node, and see \"All machines were restored\" \
              in docs/guides/lost-nodes.md"
         );
         if self.0.set(reason.clone()).is_ok() {

@@ -221,6 +221,11 @@ impl<'c> Cluster<'c> {
         Self { connection }
     }
 
+    /// Returns the address of the node that is asked.
+    pub fn address(&self) -> &super::address::Address {
+        self.connection.address()
+    }
+
     /// Returns all members with the state that each one reports. Needs no quorum.
     ///
     /// # Errors

@@ -132,23 +132,6 @@ impl Folder {
         self.dir.join(format!("names-missing-node{node_id}"))
     }
 
-    /// Refuses a further copy of a state that no majority confirms. A node that is cut off would otherwise replace all
-    /// older snapshots by such copies, and pass them off as recent. `about` describes the state.
-    pub(super) fn check_progress(
-        &self,
-        now: SystemTime,
-        about: &Map<String, Value>,
-    ) -> Result<(), BackupError> {
-        if about.get("confirmed") == Some(&Value::Bool(false))
-            && let Some(Saved { path: newest, .. }) = self.saved(now).pop()
-            && let Some(saved) = description(&newest)
-            && saved.get("state_hash") == about.get("state_hash")
-        {
-            return Err(BackupError::Unconfirmed { newest });
-        }
-        Ok(())
-    }
-
     /// Writes, verifies and names a snapshot.
     pub(super) fn save(
         &self,

@@ -1,6 +1,7 @@
 //! Snapshots of the whole registry on a schedule, each verified after it is written.
 //!
-//! A file appears under its name only when it is complete, synced and read back. The node keeps the newest ones of its
+//! A file appears under its name only when it is complete, synced and read back, and a majority has confirmed its
+//! state. The node keeps the newest ones of its
 //! own and touches no others, so that several nodes of a cluster can share a directory. The work is spread over time, so
 //! that lookups hardly notice it. Failures and overdue snapshots are alarms, and the next attempt comes soon.
 //!
@@ -41,6 +42,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// The longest time until the next attempt after a failure.
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(300);
+/// The time until the next attempt of a node without a majority, whose alarm must not outlast the outage.
+const UNCONFIRMED_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest random delay before the first snapshot of a process: nodes are often started together.
 const JITTER_MAX: Duration = Duration::from_secs(10);
 /// Interval at which a snapshot under way is checked for being overdue.
@@ -71,10 +74,10 @@ enum BackupError {
     )]
     Taken { dir: PathBuf, node_id: u64 },
     #[error(
-        "no majority confirms that this node is up to date, and {} has its state already; see nsctl cluster health",
-        newest.display()
+        "no majority confirms that this node is up to date; see nsctl cluster health, or save its own copy with \
+         nsctl snapshot save --stale"
     )]
-    Unconfirmed { newest: PathBuf },
+    Unconfirmed,
     #[error("the registry is empty, and its snapshot would pass for the newest backup")]
     Empty,
     #[error("the registry cannot be read: {0}")]
@@ -241,9 +244,13 @@ impl Backups {
             if saved.is_ok() {
                 self.anchor = (taken, begun);
             }
+            let retry_interval = match saved {
+                Err(BackupError::Unconfirmed) => UNCONFIRMED_RETRY_INTERVAL,
+                _ => RETRY_INTERVAL_MAX,
+            };
             wait = match self.end(taken, saved) {
                 true => self.every.saturating_sub(begun.elapsed()),
-                false => self.every.min(RETRY_INTERVAL_MAX),
+                false => self.every.min(retry_interval),
             };
         }
     }
@@ -329,13 +336,16 @@ impl Backups {
             _ = stopped.wait_for(|&stops| stops) => return Err(BackupError::Stopped),
             begun = begin => begun?,
         };
+        // Such a state would pass for the newest backup, and displace confirmed ones.
+        if about.get("confirmed") != Some(&Value::Bool(true)) {
+            return Err(BackupError::Unconfirmed);
+        }
         let name_count = about.get("names").and_then(Value::as_u64).unwrap_or(0);
         if self.loss.is_some() && name_count == 0 {
             return Err(BackupError::Empty);
         }
         let (shelf, stopped) = (self.shelf.clone(), stopped.clone());
         let work = move || {
-            shelf.folder.check_progress(taken, &about)?;
             let path = shelf.folder.save(taken, bytes, &Pace { stopped })?;
             Ok((path, shelf.tidy(name_count)))
         };

@@ -176,7 +176,7 @@ fn a_restart_does_not_begin_the_schedule_anew() {
 
 #[test]
 #[ignore = "slow"]
-fn a_node_without_a_majority_keeps_its_older_snapshots() {
+fn a_node_without_a_majority_saves_no_snapshot() {
     let folder = tempfile::tempdir().unwrap();
     let dir: &str = folder.path().display().to_string().leak();
     let mut cluster = Cluster::found_with(2, |id| match id {
@@ -193,15 +193,15 @@ fn a_node_without_a_majority_keeps_its_older_snapshots() {
     until("a first snapshot", || !snapshots(folder.path()).is_empty());
     cluster.client(1).register("a", &entry("a")).unwrap();
     cluster.take(2).kill();
-    until("a snapshot of the new name", || {
-        snapshots(folder.path()).len() == 2
-    });
-    let before = snapshots(folder.path());
-    until("an alarm in place of a copy", || {
+    until("an alarm in place of a snapshot", || {
         let health = cluster.ask(1, "health", vec![]).unwrap();
-        format!("{health:?}").contains("has its state already")
+        format!("{health:?}").contains("no majority confirms")
     });
-    assert_eq!(snapshots(folder.path()), before);
+    for path in snapshots(folder.path()) {
+        let bytes = std::fs::read(&path).unwrap();
+        let is_confirmed = String::from_utf8_lossy(&bytes).contains("\"confirmed\":true");
+        assert!(is_confirmed, "{}", path.display());
+    }
 }
 
 const SECOND: Duration = Duration::from_secs(1);

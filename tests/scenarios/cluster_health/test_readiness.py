@@ -280,7 +280,7 @@ def check_diverged(lab, cluster, host, node):
         assert "diverged" in lab.run(CLIENT, f"! nsctl -n {host} {call}")
     for name in LOST, "lab.refused":
         until(f"the cluster lacks {name}", lambda it=name: "unknown name" in lab.nsctl(f"-n alpha lookup {it}", None))
-    lab.nsctl(f"-n {host} snapshot save {host}.snap")
+    lab.nsctl(f"-n {host} snapshot save --stale {host}.snap")
     lab.run("", f"hearthd restore {host}.snap -s rocksdb:{host}.saved")
     assert LOST in lab.run("", f"hearthd dump -s rocksdb:{host}.saved")
     lab.stop(lab.nodes, host)

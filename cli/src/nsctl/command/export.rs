@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use clap::Args;
-use hearth_cli::{Listing, NAME_SERVER, NameServer};
+use hearth_cli::{Cluster, Listing, NAME_SERVER, NameServer};
 use serde_json::json;
 
+use super::snapshot::offering_stale;
 use crate::nsctl::args::Format;
 use crate::nsctl::confirm::Confirm;
 use crate::nsctl::draft::{Access, Destination, Draft, named};
@@ -18,6 +19,8 @@ use crate::nsctl::output::{counted, error_line, write_lines};
 use crate::nsctl::records::{self, Records};
 use crate::nsctl::session::{Effect, Session};
 
+const STALE_HINT: &str = "pass --stale if this node has --reads available or stale";
+
 const EXAMPLES: &str = "\
 Examples:
   nsctl export                          JSON lines on standard output
@@ -26,7 +29,7 @@ Examples:
   nsctl export sql:names.sqlite         for `-s sql:names.sqlite` of pyro4-ns or pyro5-ns
   nsctl -n a export | nsctl -n b import -
 
-FILE appears only when it is complete. An existing one is replaced only with --yes, and never while a running \
+The node must have a majority, whatever its --reads says. FILE appears only when it is complete. An existing one is replaced only with --yes, and never while a running \
 hearthd serves it. Links are followed; pipes and devices are written to. The entry Pyro.NameServer, by \
 which each name server lists itself, is left out. So are names with a lease, which an import would make permanent; a note counts them.
 
@@ -46,6 +49,10 @@ pub(crate) struct Export {
     /// A file of JSON lines, FILE.csv, or sql:FILE [default: JSON lines on standard output]
     #[arg(value_name = "FILE")]
     target: Option<Target>,
+
+    /// Accept the names of a node without a majority, if its --reads allows lookups
+    #[arg(long)]
+    stale: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -86,7 +93,7 @@ impl Export {
     pub(crate) async fn run(self, session: &Session) -> Result<Outcome, Failure> {
         let path = match &self.target {
             Some(Target::Lines(path) | Target::Sqlite(path)) if !self.prints_names() => path,
-            _ => return Ok(Outcome::Lines(names(session).await?.0)),
+            _ => return Ok(Outcome::Lines(names(session, self.stale).await?.0)),
         };
         let failed = |error| named(path, error);
         let is_sqlite = matches!(self.target, Some(Target::Sqlite(_)));
@@ -114,7 +121,7 @@ impl Export {
             _ => Ok(()),
         };
         check_free()?;
-        let (listing, leased_count) = names(session).await?;
+        let (listing, leased_count) = names(session, self.stale).await?;
         let mut draft = Draft::create(&destination, Access::Kept(0o666)).map_err(failed)?;
         let written = match draft.part().filter(|_| is_sqlite) {
             Some(part) => sqlite::write(&listing, part).map_err(io::Error::other),
@@ -139,9 +146,16 @@ impl Export {
 }
 
 /// Returns all names but that of the name server itself and those with a lease, and the number of the latter.
-async fn names(session: &Session) -> Result<(Listing, u64), Failure> {
-    let work = async |server: &mut NameServer| Ok(records::list_all(server).await?);
-    let (_, (mut listing, leased)) = session.on_name_server(Effect::Reads, work).await?;
+async fn names(session: &Session, accepts_stale: bool) -> Result<(Listing, u64), Failure> {
+    let work = async |server: &mut NameServer| {
+        if !accepts_stale {
+            Cluster::on(server.connection().await?).ping().await?;
+        }
+        Ok(records::list_all(server).await?)
+    };
+    let listed = session.on_name_server(Effect::Reads, work).await;
+    let (_, (mut listing, leased)) =
+        listed.map_err(|failure| offering_stale(failure, STALE_HINT))?;
     listing.remove(NAME_SERVER);
     let leased_count = leased.len() as u64;
     if leased_count > 0 {

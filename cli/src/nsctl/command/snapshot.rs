@@ -1,13 +1,13 @@
 //! The `snapshot` commands, about files that hold a whole registry.
 
-use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use hearth_admin::snapshot::{Section, SnapshotError, SnapshotReader};
-use hearth_cli::{Cluster, SnapshotAbout};
+use hearth_cli::{ClientError, Cluster, SnapshotAbout};
+use hearth_wire::{Exception, NamingErrorKind};
 use serde_json::{Value as Json, json};
 
 use crate::nsctl::draft::{Access, Destination, Draft, named};
@@ -15,21 +15,24 @@ use crate::nsctl::failure::{Failure, invalid};
 use crate::nsctl::outcome::Outcome;
 use crate::nsctl::output::counted;
 use crate::nsctl::patience::in_turn;
-use crate::nsctl::session::{Place, Session};
+use crate::nsctl::session::Session;
 
 /// Number of bytes of a file that are read at once.
 const PIECE_LEN: usize = 1 << 20;
 
+const STALE_HINT: &str = "save this node's own copy with --stale";
+
 const EXAMPLES: &str = "\
 Examples:
-  nsctl snapshot save names.snap        from any node, while it serves
+  nsctl snapshot save names.snap        from any node that has a majority
   nsctl snapshot save - > names.snap    to standard output; the summary goes to standard error
   nsctl snapshot status names.snap      contents of the file; contacts no server
 
-A snapshot is consistent: it holds all names as of one moment. Its parts are verified as they arrive, and \
+A snapshot is consistent: it holds all names as of one moment, with every acknowledged change. If no majority \
+confirms that, the exit code is 5, and an existing FILE stays. Its parts are verified as they arrive, and \
 FILE appears only when it is complete, readable only by its owner. A pipe or a device gets the parts as they \
 arrive, so check the exit code. `nsctl import names.snap` adds its names to a running server; \
-`hearthd restore names.snap -s rocksdb:DIR` restores it as a new cluster. Saving requires administrator rights: use --cluster-key-file, or connect to a node at localhost.
+`hearthd restore names.snap -s rocksdb:DIR` restores it as a new cluster. Saving requires administrator rights: use --cluster-key-file, or for a server without that key, connect at localhost.
 
 JSON: {\"file\": \"names.snap\", \"bytes\": 4711, \"cluster\": \"hearth\", \"names\": 12, \
 \"state_hash\": \"..\", \"last_applied\": 42, \"confirmed\": true, ...}";
@@ -48,6 +51,10 @@ enum Subject {
     Save {
         /// The file, or - for standard output; an existing file is replaced when the new one is complete
         file: PathBuf,
+
+        /// Save the node's own copy, even if no majority confirms that it has the latest changes
+        #[arg(long)]
+        stale: bool,
     },
     /// Verify a file and describe its contents
     Status {
@@ -65,14 +72,14 @@ enum Subject {
 impl SnapshotCommand {
     /// Returns true if the snapshot goes to standard output.
     pub(crate) fn prints_snapshot(&self) -> bool {
-        matches!(&self.subject, Subject::Save { file }
+        matches!(&self.subject, Subject::Save { file, .. }
             if matches!(Destination::of(file), Ok(Destination::StandardOutput)))
     }
 
     pub(crate) async fn run(self, session: &Session) -> Result<Outcome, Failure> {
         match self.subject {
-            Subject::Save { file } => {
-                let (about, len) = save(session, &file).await?;
+            Subject::Save { file, stale } => {
+                let (about, len) = save(session, &file, stale).await?;
                 Ok(outcome("Saved", &about, &file, len))
             }
             Subject::Restore { .. } => Err(invalid(
@@ -109,7 +116,11 @@ fn outcome(done: &str, about: &SnapshotAbout, file: &Path, len: u64) -> Outcome 
     Outcome::done(text, json)
 }
 
-async fn save(session: &Session, path: &Path) -> Result<(SnapshotAbout, u64), Failure> {
+async fn save(
+    session: &Session,
+    path: &Path,
+    accepts_stale: bool,
+) -> Result<(SnapshotAbout, u64), Failure> {
     let failed = |error| named(path, error);
     let destination = Destination::of(path).map_err(failed)?;
     let mut draft = Draft::create(&destination, Access::Private).map_err(failed)?;
@@ -119,29 +130,45 @@ async fn save(session: &Session, path: &Path) -> Result<(SnapshotAbout, u64), Fa
              without -t",
         )));
     }
-    // The copy of a node that has diverged, or has no majority, is saved only if no other node gives one.
-    let needs_majority = Cell::new(matches!(&session.place, Place::Endpoints(it) if it.len() > 1));
-    let has_refused = Cell::new(false);
-    let mut work = async |cluster: &mut Cluster<'_>| {
+    let work = async |cluster: &mut Cluster<'_>| {
         // Another node may have failed halfway.
         draft.rewind().map_err(failed)?;
         let begun = in_turn(async || cluster.snapshot_begin().await).await?;
-        has_refused.set(needs_majority.get() && !begun.about.confirmed);
-        let fetched = match has_refused.get() {
-            true => Err(Failure::NotHealthy),
-            false => fetch(cluster, &begun.id, &mut draft, path).await,
+        let fetched = match begun.about.confirmed || accepts_stale {
+            true => fetch(cluster, &begun.id, &mut draft, path).await,
+            false => Err(unconfirmed(cluster, &begun.about)),
         };
         // Without this call the node drops the snapshot by itself after a while.
         let _ = in_turn(async || cluster.snapshot_end(&begun.id).await).await;
         fetched
     };
-    let mut found = session.on_cluster_as_admin(&mut work).await;
-    if needs_majority.take() && has_refused.get() {
-        found = session.on_cluster_as_admin(work).await;
-    }
-    let found = found?;
+    let found = session.on_cluster_as_admin(work).await;
+    let found = found.map_err(|failure| offering_stale(failure, STALE_HINT))?;
     draft.finish().map_err(failed)?;
     Ok(found)
+}
+
+/// Returns the error with which the node would refuse a lookup, so that another node is asked.
+fn unconfirmed(cluster: &Cluster<'_>, about: &SnapshotAbout) -> Failure {
+    let reason = format!(
+        "no majority confirms that node {} has the latest changes",
+        about.node
+    );
+    Failure::Call(ClientError::Remote {
+        address: cluster.address().clone(),
+        exception: Box::new(Exception::naming_of(NamingErrorKind::NoQuorum, reason)),
+    })
+}
+
+/// Gives `hint` to the failure of a node that has no majority.
+pub(super) fn offering_stale(failure: Failure, hint: &str) -> Failure {
+    match failure {
+        Failure::Call(error) if error.naming_kind() == Some(NamingErrorKind::NoQuorum) => {
+            let hint = format!("nothing was written; ask a node that has a majority, or {hint}");
+            Failure::Hinted { error, hint }
+        }
+        failure => failure,
+    }
 }
 
 async fn fetch(
