@@ -27,7 +27,7 @@ class Machine:
         self.folder, self.root, self.etc = folder, folder / "root", folder / "root/etc/hearth"
         for path in "var/lib/dpkg", "dev", "bin":
             (self.root / path).mkdir(parents=True)
-        for name in "sh", "cat", "install", "readlink", "rm", "rmdir":
+        for name in "sh", "cat", "chgrp", "chmod", "install", "readlink", "rm", "rmdir", "stat":
             program = shutil.which(name)
             shutil.copy(program, self.root / "bin")
             for library in re.findall(r"(/\S+) \(", run("ldd", program)):
@@ -36,6 +36,9 @@ class Machine:
         for name in "getent", "update-alternatives", "deb-systemd-helper":
             (self.root / "bin" / name).write_text("#!/bin/sh\n")
             (self.root / "bin" / name).chmod(0o755)
+        # A user namespace has only the group 0.
+        (self.root / "bin/id").write_text('#!/bin/sh\n[ "$1" = -g ] && echo 0 || echo 104\n')
+        (self.root / "bin/id").chmod(0o755)
 
     def dpkg(self, *arguments):
         return run(*AS_ROOT, "dpkg", f"--root={self.root}", "--log=/dev/null", "--force-unsafe-io", *arguments)
@@ -90,9 +93,10 @@ def test_the_settings_stay_as_they_are_until_the_purge_and_keys_beyond_it(machin
     assert sorted(machine.settings()) == NAMES
     change(machine.etc / "hearthd.toml")
     (machine.etc / "cluster.key").write_text("a key")
-    before = machine.settings()
+    texts = {name: text for name, (text, _) in machine.settings().items()}
     machine.install(2)
-    assert machine.settings() == before
+    before = machine.settings()
+    assert {name: text for name, (text, _) in before.items()} == texts
     machine.dpkg("--remove", "hearth")
     assert machine.settings() == before
     machine.install(3)
@@ -108,7 +112,16 @@ def test_a_purge_leaves_nothing_and_the_next_install_is_a_first_one(machine, fir
     assert not machine.etc.exists()
     machine.install(3)
     for name in NAMES:
-        assert machine.settings()[name] == ((ROOT / "deploy/etc" / name).read_text() + "# 3\n", 0o100644)
+        assert machine.settings()[name] == ((ROOT / "deploy/etc" / name).read_text() + "# 3\n", 0o100640)
+
+
+@pytest.mark.parametrize("before, after", [(0o644, 0o640), (0o666, 0o640), (0o640, 0o640), (0o600, 0o600)])
+def test_an_upgrade_closes_the_settings_to_other_users(machine, before, after):
+    machine.install(1)
+    for name in NAMES:
+        (machine.etc / name).chmod(before)
+    machine.install(2)
+    assert [mode & 0o777 for _, mode in machine.settings().values()] == [after, after]
 
 
 def test_the_first_install_keeps_the_settings_of_a_server_without_the_package(machine):

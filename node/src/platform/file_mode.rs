@@ -16,7 +16,16 @@ pub(crate) fn check_secret(file: &str, metadata: &Metadata) -> Result<Option<Str
         return Ok(None);
     }
     let user = rustix::process::geteuid().as_raw();
-    check_mode(file, metadata.mode() & 0o7777, metadata.uid(), user).map(|()| None)
+    let group = rustix::process::getegid().as_raw();
+    let new_group = Some(group).filter(|group| *group != metadata.gid());
+    check_mode(
+        file,
+        metadata.mode() & 0o7777,
+        metadata.uid(),
+        user,
+        new_group,
+    )
+    .map(|()| None)
 }
 
 /// Refuses a file that other users can change. Only Windows returns a warning instead.
@@ -70,8 +79,14 @@ fn advice(file: &Path, command: &str, kubernetes: &str, compose: &str) -> String
 /// Judges the mode and the owner of a file for a process of `user`.
 ///
 /// A file of root may be readable by its group, as PostgreSQL allows it too: this is how Kubernetes passes a secret to a
-/// process that is not root.
-fn check_mode(file: &str, mode: u32, owner: u32, user: u32) -> Result<(), String> {
+/// process that is not root. `new_group` is the group of the process, if the file has another.
+fn check_mode(
+    file: &str,
+    mode: u32,
+    owner: u32,
+    user: u32,
+    new_group: Option<u32>,
+) -> Result<(), String> {
     let is_passed_by_root = owner == 0 && user != 0;
     let (forbidden, chmod, kubernetes) = if is_passed_by_root {
         (0o037, "chmod 640", "defaultMode: 0440 and fsGroup")
@@ -79,9 +94,21 @@ fn check_mode(file: &str, mode: u32, owner: u32, user: u32) -> Result<(), String
         (0o077, "chmod 600", "defaultMode: 0400")
     };
     if mode & forbidden != 0 {
+        // Neither advice may lock the server itself out.
+        let command = match new_group.filter(|_| is_passed_by_root) {
+            Some(group) => format!("chgrp {group} {file} && {chmod}"),
+            None => chmod.to_owned(),
+        };
+        let is_for_a_service = owner == 0 && new_group.is_some() && mode & 0o037 == 0;
+        let as_service = match is_for_a_service {
+            true => {
+                "if the server runs as a user of the file's group, run this command as that user too (sudo -u); otherwise, "
+            }
+            false => "",
+        };
         return Err(format!(
-            "{file} has mode {mode:04o}, so other users of this machine can use the key; {}",
-            advice(file.as_ref(), chmod, kubernetes, "mode: 0400")
+            "{file} has mode {mode:04o}, so other users of this machine can use the key; {as_service}{}",
+            advice(file.as_ref(), &command, kubernetes, "mode: 0400")
         ));
     }
     if owner != user && owner != 0 {
@@ -100,6 +127,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_advice_leaves_the_file_readable_for_the_service() {
+        let as_service = check_mode("key", 0o644, 0, 104, Some(107)).expect_err("open");
+        assert!(
+            as_service.ends_with("run chgrp 107 key && chmod 640 key"),
+            "{as_service}"
+        );
+        let as_root = check_mode("key", 0o640, 0, 0, Some(0)).expect_err("open");
+        assert!(as_root.contains("(sudo -u)"), "{as_root}");
+    }
+
+    #[test]
     fn a_group_may_read_only_a_file_that_root_passes_to_another_user() {
         for (mode, owner, user, is_accepted) in [
             (0o600, 1000, 1000, true),
@@ -112,7 +150,7 @@ mod tests {
             (0o640, 1000, 1000, false),
             (0o600, 1001, 1000, false),
         ] {
-            let found = check_mode("key", mode, owner, user);
+            let found = check_mode("key", mode, owner, user, None);
             assert_eq!(
                 found.is_ok(),
                 is_accepted,
