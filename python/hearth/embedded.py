@@ -67,7 +67,7 @@ class NameServerDaemon:
         self.server: Server = server
         """The process."""
         address = (server.announced("NS running on ") or "").rpartition("(")[2].rstrip(")")
-        self.nameserver: Any = NameServer(server.internal_uri, pyro, hmac, address)
+        self.nameserver: Any = NameServer(server.internal_uri, pyro, hmac, address, self._refuse)
         """Has the methods of Pyro's name server, such as ``lookup``. It is ``None`` after :meth:`close`."""
         self.locationStr = server.location
         """``HOST:PORT``"""

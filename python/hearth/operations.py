@@ -10,7 +10,7 @@ import os
 import re
 import socket
 import time
-from typing import Any, Iterable
+from typing import Any, Callable, Iterable
 
 from .connection import Connection
 from .endpoints import Endpoint
@@ -30,12 +30,16 @@ _IDLE_COUNT_MAX = 8
 class NameServer:
     """The operations of the name server: ``register``, ``lookup``, ``list`` and all others of Pyro's name server.
 
-    Any thread may call them. ``address`` is the IP address at which the server listens.
+    Any thread may call them. ``address`` is the IP address at which the server listens. ``refuse`` stops
+    the server and raises, for an attribute that it would ignore.
     """
 
     _pyroId = NAME_SERVER
 
-    def __init__(self, uri: str, pyro: Family | None, hmac: str | bytes | None, address: str = "") -> None:
+    def __init__(
+        self, uri: str, pyro: Family | None, hmac: str | bytes | None, address: str, refuse: Callable[[str, str], None]
+    ) -> None:
+        self._refuse = refuse
         self._pyro = pyro
         #: Each connection, with the time until which the server will not close it for being idle.
         self._idle: collections.deque[tuple[Connection, float]] = collections.deque(maxlen=_IDLE_COUNT_MAX)
@@ -66,12 +70,13 @@ class NameServer:
         return call
 
     def __setattr__(self, name: str, value: object) -> None:
-        if name in (*_OPERATIONS, "storage", "lock"):
-            log.warning(
-                "setting nameserver.%s has no effect on the name server, which runs in a process of its own; choose "
-                "its store with storage=, and limit its clients with hearth.Server(['--access', FILE])",
-                name,
-            )
+        # The program wants to keep names or to restrict clients, and the server would do neither.
+        if name == "storage":
+            self._refuse("nameserver.storage", "choose its store with storage=")
+        if name in _OPERATIONS:
+            self._refuse(f"nameserver.{name}", "limit its clients with hearth.Server(['--access', FILE])")
+        if name == "lock":
+            log.warning("setting nameserver.lock has no effect on the name server, which runs in a process of its own")
         super().__setattr__(name, value)
 
     def _call(self, operation: str, /, *args: Any, **kwargs: Any) -> Any:

@@ -315,3 +315,12 @@ def test_a_program_may_leave_its_directory_and_close_the_sockets(tmp_path: Path)
     )
     output, errors = program.communicate(timeout=PATIENCE)
     assert output == "1\n" and "Traceback" not in errors
+
+
+@pytest.mark.parametrize("attribute", ["storage", "register"])
+def test_a_store_or_a_check_that_the_server_would_ignore_stops_it(attribute):
+    _, daemon, _ = hearth.start_ns(host="127.0.0.1", port=0, enableBroadcast=False)
+    with daemon:
+        with pytest.raises(ValueError, match=f"cannot set daemon.nameserver.{attribute}"):
+            setattr(daemon.nameserver, attribute, {})
+        assert not daemon.server.is_running

@@ -182,7 +182,7 @@ def test_nobody_is_served_whom_the_program_wants_to_keep_out(check, pyro, statem
         "daemon.housekeeping = dict",
         "daemon.clientDisconnect = id",
         "daemon.annotations = dict",
-        "daemon.nameserver.storage = {}",
+        "daemon.nameserver.lock = None",
         "responder.nsUri = pyro.URI(URI)",
     ],
 )
