@@ -718,7 +718,7 @@ fn a_key_that_all_hosts_cannot_share_is_refused_with_a_place_that_takes_it() {
     let plan = out.read(PLAN);
     for (line, way_out) in [
         ("host = 'a'", "write \"0.0.0.0\""),
-        ("host = '::'", "write \"0.0.0.0\""),
+        ("host = '::1'", "write \"0.0.0.0\""),
         ("host = 7", "write \"0.0.0.0\""),
         ("reads = 'stale'", "it belongs at the top of this file\n"),
         ("tls = 'off'", "set client-tls at the top"),

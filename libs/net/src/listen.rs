@@ -7,7 +7,8 @@ use futures::future::select_all;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::address::{host_of, is_loopback_host, split};
+use crate::address::{is_loopback_host, split};
+use crate::own::is_absent;
 
 /// Maximum number of connections that wait to be accepted.
 const BACKLOG: u32 = 128;
@@ -21,16 +22,55 @@ pub struct Listeners {
 }
 
 impl Listeners {
-    /// Listens at those of `found`, the addresses of `HOST:PORT`, that belong to this machine. A loopback address counts
-    /// only if the host was given as one, and then no other does.
-    ///
-    /// If there is none, it listens on all interfaces, for IPv4 and IPv6, and logs the reason: behind a NAT the address
-    /// belongs to another machine; a name may be known to other machines only; and the hosts file of Debian maps the
-    /// machine's own name to 127.0.1.1, where no other machine reaches this node.
+    /// Listens as [`Self::bind_own`] does, or else on all interfaces. That is for a caller that knows nothing of this
+    /// machine's networks; `hearthd` chooses addresses for [`Self::bind_each`] instead.
     ///
     /// # Errors
     /// The errors of the system, in particular `AddrInUse`; `InvalidInput` if `addr` is not `HOST:PORT`.
     pub fn bind(addr: &str, found: &[SocketAddr]) -> io::Result<Self> {
+        if let Some(own) = Self::bind_own(addr, found)? {
+            return Ok(own);
+        }
+        tracing::info!(
+            target: "hearth_net::notice",
+            peer_addr = addr,
+            "listening for peers on all interfaces, because the peer address is none of this machine's"
+        );
+        let port = split(addr)?.1;
+        let first = bind((Ipv6Addr::UNSPECIFIED, port).into(), true)
+            .or_else(|_| bind((Ipv4Addr::UNSPECIFIED, port).into(), false))?;
+        let others = Vec::new();
+        Ok(Self { first, others })
+    }
+
+    /// Listens on `port` at those of `ips` that this machine has. An IPv6 address serves only IPv6.
+    ///
+    /// # Errors
+    /// The errors of the system, in particular `AddrInUse`, and `AddrNotAvailable` if it has none of them.
+    pub fn bind_each(ips: &[IpAddr], port: u16) -> io::Result<Self> {
+        let mut bound = Vec::new();
+        for &ip in ips {
+            match bind((ip, port).into(), false) {
+                Ok(listener) => bound.push(listener),
+                Err(error) if is_absent(&error) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let mut bound = bound.into_iter();
+        let first = bound.next().ok_or(io::ErrorKind::AddrNotAvailable)?;
+        let others = bound.collect();
+        Ok(Self { first, others })
+    }
+
+    /// Listens at those of `found`, the addresses of `HOST:PORT`, that belong to this machine. A loopback address counts
+    /// only if the host was given as one, and then no other does.
+    ///
+    /// Returns `None` if there is none: behind a NAT the address belongs to another machine; a name may be known to other
+    /// machines only; and the hosts file of Debian maps the machine's own name to 127.0.1.1.
+    ///
+    /// # Errors
+    /// The errors of the system, in particular `AddrInUse`; `InvalidInput` if `addr` is not `HOST:PORT`.
+    pub fn bind_own(addr: &str, found: &[SocketAddr]) -> io::Result<Option<Self>> {
         let (host, mut port) = split(addr)?;
         let is_loopback = is_loopback_host(host);
         let mut bound = Vec::new();
@@ -39,7 +79,7 @@ impl Listeners {
                 continue;
             }
             address.set_port(port);
-            match bind(address) {
+            match bind(address, address.ip().is_unspecified()) {
                 Ok(listener) => {
                     port = listener.local_addr()?.port();
                     bound.push(listener);
@@ -61,13 +101,12 @@ impl Listeners {
                     port,
                 )
                     .into(),
+                false,
             )?,
-            None => bind_everywhere(addr, port, found)?,
+            None => return Ok(None),
         };
-        Ok(Self {
-            first,
-            others: bound.collect(),
-        })
+        let others = bound.collect();
+        Ok(Some(Self { first, others }))
     }
 
     /// Accepts the next connection, and returns it with the address of its peer. Cancel safe.
@@ -86,47 +125,13 @@ impl Listeners {
     }
 }
 
-fn bind_everywhere(addr: &str, port: u16, found: &[SocketAddr]) -> io::Result<TcpListener> {
-    let reason = match found.first() {
-        None => "it does not resolve here".to_owned(),
-        Some(found) if found.ip().is_loopback() => format!(
-            "it resolves to {}, which other machines cannot reach; map it to a network address in \
-             /etc/hosts",
-            found.ip()
-        ),
-        Some(found) => format!("{} is not an address of this machine", found.ip()),
-    };
-    // The name of a new pod has no address yet, or still that of its predecessor. There is nothing to mend then.
-    let is_name = host_of(addr).parse::<IpAddr>().is_err();
-    let message = "listening for peers on all interfaces";
-    match (
-        is_name,
-        found.first().is_some_and(|it| it.ip().is_loopback()),
-    ) {
-        (true, false) => tracing::info!(peer_addr = addr, reason, "{message}"),
-        // Debian's own hosts file leads here. `hearthd` shows this target by default.
-        (true, true) => {
-            tracing::info!(target: "hearth_net::notice", peer_addr = addr, reason, "{message}");
-        }
-        (false, _) => tracing::warn!(peer_addr = addr, reason, "{message}"),
-    }
-    bind((Ipv6Addr::UNSPECIFIED, port).into()).or_else(|error| {
-        let listener = bind((Ipv4Addr::UNSPECIFIED, port).into())?;
-        // Any other error means that this machine has no IPv6.
-        if error.kind() == io::ErrorKind::AddrInUse {
-            tracing::warn!(port, %error, "listening for peers on IPv4 only");
-        }
-        Ok(listener)
-    })
-}
-
-fn bind(addr: SocketAddr) -> io::Result<TcpListener> {
+fn bind(addr: SocketAddr, has_both_versions: bool) -> io::Result<TcpListener> {
     let socket = match addr {
         SocketAddr::V4(_) => tokio::net::TcpSocket::new_v4()?,
         SocketAddr::V6(_) => tokio::net::TcpSocket::new_v6()?,
     };
     if addr.is_ipv6() && addr.ip().is_unspecified() {
-        SockRef::from(&socket).set_only_v6(false)?;
+        SockRef::from(&socket).set_only_v6(!has_both_versions)?;
     }
     crate::platform::bind(&SockRef::from(&socket), addr, true)?;
     socket.listen(BACKLOG)

@@ -122,8 +122,7 @@ impl HttpServer {
             (Some(host), _) | (None, Bind::Tcp { host, .. }) => host,
             (None, Bind::Unix(_)) => return Err(NodeError::HttpHost { port: wanted.port }),
         };
-        let (own_host, preference) = (bound.host_to_bind(host), config.listen.prefer_ip_version);
-        let resolved = listen::resolve(own_host, wanted.port, preference).await;
+        let resolved = bound.addresses_for(host, wanted.port, &config.listen).await;
         let wanted = resolved.map_err(|error| match error {
             NodeError::Resolve { host, reason, .. } => NodeError::Resolve {
                 host,
@@ -153,7 +152,7 @@ impl HttpServer {
             None => Tokens::default(),
         };
         config.provenance.set_tokens(tokens.valid());
-        let (sockets, address) = listen::bind_resolved(wanted, &config.listen, OPTION)?;
+        let (sockets, address) = listen::bind_resolved(&wanted, &config.listen, OPTION)?;
         // The system does not object, because the name server does not listen yet.
         if bound.overlaps(address) {
             let (address, option) = (address.to_string(), OPTION);

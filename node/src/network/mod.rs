@@ -3,5 +3,6 @@
 pub(crate) mod http_names;
 pub(crate) mod listen;
 pub(crate) mod own_address;
+pub(crate) mod peer_networks;
 pub(crate) mod peer_sockets;
 pub(crate) mod whereabouts;

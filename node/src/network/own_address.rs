@@ -1,6 +1,7 @@
 //! The addresses at which other nodes and clients reach this node, which the cluster is told.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -33,7 +34,7 @@ pub(crate) async fn complete(
     nat_location: Option<&str>,
     floating: Option<IpAddr>,
 ) -> Result<(ClusterConfig, Whereabouts), NodeError> {
-    let mut whereabouts = Whereabouts::new(floating);
+    let mut whereabouts = Whereabouts::new(floating, Arc::clone(&bound.networks));
     let peer_addr = match (&peers.addr, &peers.bootstrap) {
         (Some(addr), _) => addr.clone(),
         // The address is in the data directory.
@@ -192,6 +193,8 @@ mod tests {
             parts: Location::Unix(String::new()),
             address: Some(address),
             file: None,
+            ips: vec![address.ip()],
+            networks: Arc::default(),
         }
     }
 

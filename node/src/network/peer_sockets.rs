@@ -1,11 +1,12 @@
-//! Connections between nodes over TLS, below Raft's own handshake, proofs and signatures.
+//! Connections between nodes, below Raft's own handshake, proofs and signatures.
 //!
-//! Both sides present a certificate, and the one that connects checks that it names the host in the peer's address. While
+//! With TLS, both sides present a certificate, and the one that connects checks that it names the host in the peer's address. While
 //! a cluster moves to TLS, its nodes accept either kind of connection, and use TLS with those peers that speak it.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -17,21 +18,89 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, join, split};
 
 use crate::credentials::tls::Tls;
+use crate::network::listen::{Bound, LOCALHOST};
+use crate::network::peer_networks::PeerNetworks;
 
 /// Interval at which connections without TLS are logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The addresses at which a node listens for peers if its peer address is none of this machine's.
+#[derive(Debug, Default)]
+pub(crate) struct PeerPort {
+    /// The addresses at which it serves clients.
+    client_ips: Vec<IpAddr>,
+    networks: Arc<PeerNetworks>,
+}
+
+impl PeerPort {
+    pub(crate) fn beside(bound: &Bound) -> Self {
+        Self {
+            client_ips: bound.ips.clone(),
+            networks: Arc::clone(&bound.networks),
+        }
+    }
+
+    async fn bind(&self, addr: &str) -> io::Result<Listeners> {
+        let found = hearth_raft::resolve(addr).await.unwrap_or_default();
+        if let Some(listeners) = Listeners::bind_own(addr, &found)? {
+            return Ok(listeners);
+        }
+        let mut ips = self.client_ips.clone();
+        if !ips.iter().any(IpAddr::is_unspecified) {
+            ips.extend(self.networks.addresses().await);
+            // Other nodes of this machine come by the name, and a tunnel by localhost.
+            ips.extend(found.iter().map(SocketAddr::ip).filter(IpAddr::is_loopback));
+            ips.extend(LOCALHOST);
+            ips.sort_unstable();
+            ips.dedup();
+        }
+        tracing::info!(
+            peer_addr = addr,
+            addresses = ?ips,
+            "listening for peers at other addresses, because the peer address is none of this machine's"
+        );
+        Listeners::bind_each(&ips, hearth_net::split(addr)?.1)
+    }
+}
+
+/// Sockets without TLS.
+#[derive(Debug)]
+pub(crate) struct PlainSockets(pub(crate) PeerPort);
+
+impl Sockets for PlainSockets {
+    fn listen<'a>(&'a self, addr: &'a str) -> Pending<'a, io::Result<Box<dyn Listener>>> {
+        Box::pin(async move { Ok(Box::new(self.0.bind(addr).await?) as Box<dyn Listener>) })
+    }
+
+    fn connect<'a>(&'a self, addr: &'a str) -> Pending<'a, io::Result<Connection>> {
+        self.connect_within(addr, Duration::MAX)
+    }
+
+    fn connect_within<'a>(
+        &'a self,
+        addr: &'a str,
+        timeout: Duration,
+    ) -> Pending<'a, io::Result<Connection>> {
+        Box::pin(async move {
+            let (reader, writer) = connect(addr, timeout).await?.into_split();
+            Ok(join::<Reader, Writer>(Box::new(reader), Box::new(writer)))
+        })
+    }
+}
+
 /// Sockets with TLS.
 #[derive(Debug)]
 pub(crate) struct TlsSockets {
+    port: PeerPort,
     tls: Tls,
     /// The time of the last log line about a connection without TLS.
     logged: Mutex<Option<Instant>>,
 }
 
 impl TlsSockets {
-    pub(crate) fn new(tls: Tls) -> Self {
+    pub(crate) fn new(port: PeerPort, tls: Tls) -> Self {
         Self {
+            port,
             tls: tls.for_peers(),
             logged: Mutex::default(),
         }
@@ -68,8 +137,8 @@ impl TlsSockets {
 impl Sockets for TlsSockets {
     fn listen<'a>(&'a self, addr: &'a str) -> Pending<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
-            let found = hearth_raft::resolve(addr).await.unwrap_or_default();
-            let (listener, tls) = (Listeners::bind(addr, &found)?, self.tls.clone());
+            let listener = self.port.bind(addr).await?;
+            let tls = self.tls.clone();
             Ok(Box::new(TlsListener { listener, tls }) as Box<dyn Listener>)
         })
     }
@@ -142,7 +211,6 @@ fn explain(error: io::Error) -> io::Error {
 #[cfg(test)]
 mod tests {
     use std::path::PathBuf;
-    use std::sync::Arc;
 
     use hearth_tls::Mode;
     use rcgen::{CertificateParams, KeyPair};
@@ -192,7 +260,10 @@ mod tests {
             password: None,
             authorities: Some(file),
         };
-        TlsSockets::new(Tls::read(files, Mode::Required).unwrap())
+        TlsSockets::new(
+            PeerPort::default(),
+            Tls::read(files, Mode::Required).unwrap(),
+        )
     }
 
     /// Returns what a server reads from one connection, until it ends or fails.

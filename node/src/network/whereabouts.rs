@@ -5,11 +5,13 @@
 //! meanwhile. The node has moved when there is another address in its place.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_net::is_own;
 
 use crate::error::NodeError;
+use crate::network::peer_networks::PeerNetworks;
 
 /// Interval at which the addresses are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,6 +25,7 @@ pub(crate) struct Whereabouts {
     watched: Vec<(SocketAddr, Origin)>,
     /// The floating address, which never takes the place of one.
     floating: Option<IpAddr>,
+    networks: Option<Arc<PeerNetworks>>,
 }
 
 /// The way in which an address was found.
@@ -35,9 +38,12 @@ pub(crate) enum Origin {
 }
 
 impl Whereabouts {
-    pub(crate) fn new(floating: Option<IpAddr>) -> Self {
-        let watched = Vec::new();
-        Self { watched, floating }
+    pub(crate) fn new(floating: Option<IpAddr>, networks: Arc<PeerNetworks>) -> Self {
+        Self {
+            watched: Vec::new(),
+            floating,
+            networks: Some(networks),
+        }
     }
 
     /// Watches `address`, unless it is a loopback address or that of all interfaces.
@@ -49,6 +55,16 @@ impl Whereabouts {
 
     /// Resolves with [`NodeError::Moved`] when another address has taken the place of a watched one.
     pub(crate) async fn moved(&self) -> NodeError {
+        let Some(networks) = &self.networks else {
+            return std::future::pending().await;
+        };
+        tokio::select! {
+            moved = self.replaced() => moved,
+            moved = networks.moved() => moved,
+        }
+    }
+
+    async fn replaced(&self) -> NodeError {
         if self.watched.is_empty() {
             return std::future::pending().await;
         }
@@ -95,6 +111,12 @@ impl Origin {
 
 /// Returns the first address of `HOST:PORT` that this machine has and that others can reach.
 pub(crate) async fn own_address_of(addr: &str) -> Option<SocketAddr> {
-    let mut found = hearth_raft::resolve(addr).await.ok()?.into_iter();
-    found.find(|address| !address.ip().is_loopback() && is_own(*address))
+    own_addresses_of(addr).await.into_iter().next()
+}
+
+/// Returns all such addresses.
+pub(crate) async fn own_addresses_of(addr: &str) -> Vec<SocketAddr> {
+    let mut found = hearth_raft::resolve(addr).await.unwrap_or_default();
+    found.retain(|address| !address.ip().is_loopback() && is_own(*address));
+    found
 }

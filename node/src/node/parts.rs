@@ -7,7 +7,7 @@ use crate::discovery::{Reply, Responder};
 use crate::error::NodeError;
 use crate::network::listen::{Bound, location_text};
 use crate::network::own_address;
-use crate::network::peer_sockets::TlsSockets;
+use crate::network::peer_sockets::{PeerPort, PlainSockets, TlsSockets};
 use crate::network::whereabouts::Whereabouts;
 use crate::pyro::FrontConfig;
 use hearth_raft::{Bootstrap, Environment, Replica, ReplicaConfig, Tuning};
@@ -64,9 +64,11 @@ pub(super) async fn start_replica(
         cluster: peers,
     };
     let peer_tls = cluster.peers.as_ref().and_then(|peers| peers.tls.clone());
-    let environment = peer_tls.map_or_else(Environment::default, |tls| {
-        Environment::with_sockets(Arc::new(TlsSockets::new(tls)))
-    });
+    let port = PeerPort::beside(bound);
+    let environment = match peer_tls {
+        Some(tls) => Environment::with_sockets(Arc::new(TlsSockets::new(port, tls))),
+        None => Environment::with_sockets(Arc::new(PlainSockets(port))),
+    };
     let certificates = config.certificates();
     let replica = tokio::select! {
         // An expired certificate may be what it waits for.
@@ -85,7 +87,8 @@ pub(super) async fn discovery(
     let (Some(address), Bind::Tcp { host, .. }) = (bound.address, &config.listen.bind) else {
         return Ok((Discovery::Off, None));
     };
-    if address.is_ipv6() {
+    // Pyro's servers answer no broadcasts at `::`, although they serve IPv4 there.
+    if address.is_ipv6() || !config.has_own_banner && bound.at_all_ipv6().is_some() {
         return Ok((Discovery::Ipv6, None));
     }
     if address.ip().is_loopback() {

@@ -82,7 +82,7 @@ pub(crate) fn check_certificate(peer_addr: &str, tls: &Tls) -> Result<(), String
 }
 
 /// Returns the peer addresses that the settings name besides the node's own.
-pub(super) fn named_peers(bootstrap: &Bootstrap) -> Vec<&String> {
+pub(crate) fn named_peers(bootstrap: &Bootstrap) -> Vec<&String> {
     match bootstrap {
         Bootstrap::Found { founders } => founders.values().collect(),
         Bootstrap::Join { seeds, .. } => seeds.iter().collect(),

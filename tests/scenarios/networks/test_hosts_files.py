@@ -86,7 +86,8 @@ def test_other_nodes_reach_the_name_that_debian_has_as_127_0_1_1(lab, nodes):
     # The other two nodes do not run; this one listens for them nevertheless.
     nodes.peers = ["alpha:8001", "127.0.0.1:8002", "127.0.0.1:8003"]
     node = nodes.founder(1, "--cluster-key-file", "key")
-    until("it is reached at another address than 127.0.1.1", lambda: accepts("127.0.0.1", 8001))
+    until("it is reached in the network", lambda: accepts("10.9.0.1", 8001))
+    until("the nodes of this machine reach it", lambda: accepts("127.0.1.1", 8001))
     node.stop()
-    line = next(it for it in node.log().splitlines() if "on all interfaces" in it)
-    assert "127.0.1.1" in line and "/etc/hosts" in line
+    line = next(it for it in node.log().splitlines() if "in the network of its cluster" in it)
+    assert "10.9.0.1" in line and "/etc/hosts" in line

@@ -126,29 +126,28 @@ def test_a_cluster_forms_where_ipv6_is_dropped_in_silence(lab):
     assert accepts("fd66::1", 9092) and accepts("10.9.0.1", 9092)
 
 
-def test_all_interfaces_are_ipv4_and_ipv6(lab):
+def test_a_cluster_on_both_versions_forms_by_names_that_appear_later(lab):
     needs_ipv6()
     # The nodes' names appear after their start, with IPv6 addresses only.
     for number in (1, 2):
-        options = f"-n 0.0.0.0 -x -p 700{number} --http 710{number} "
+        options = f"-n :: -x -p 700{number} --http 710{number} "
         start(f"n{number}", options + founder(number, "1=one:8001,2=two:8002"), HEARTH_LOG="info")
-        wait_for(f"n{number}", "peers on all interfaces")
+        wait_for(f"n{number}", "peers at other addresses")
         # Every pod of Kubernetes starts like this.
-        (line,) = [it for it in log(f"n{number}").splitlines() if "peers on all interfaces" in it]
+        (line,) = [it for it in log(f"n{number}").splitlines() if "peers at other addresses" in it]
         assert " INFO " in line, line
     lab.run("", "ip address add fd66::1/64 dev lo nodad")
     lab.set_hosts_files(HOSTS + "fd66::1 one two\n")
     wait_for("n1")
-    assert "NS running on 0.0.0.0:7001 (0.0.0.0)" in log("n1")
     for host in ("[fd66::1]", "10.9.0.1"):
         register(f"{host}:7001", "a")
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         assert direct.open(f"http://{host}:7101/livez").status == 200
-    for version, has_ipv6 in ((4, False), (6, True)):
+    for version in (4, 6):
         start(f"v{version}", f"-n 0.0.0.0 -x -p 720{version}", PYRO_PREFER_IP_VERSION=str(version))
         wait_for(f"v{version}")
-        assert accepts("10.9.0.1", 7200 + version)
-        assert accepts("fd66::1", 7200 + version) == has_ipv6
+        assert accepts("10.9.0.1", 7200 + version) and not accepts("fd66::1", 7200 + version)
+        assert accepts("::1", 7200 + version) == (version == 6)
 
 
 @pytest.mark.slow
@@ -204,8 +203,8 @@ def test_founders_find_their_entries_and_restart_while_no_name_resolves(lab):
         node.stop()
 
         Path("hosts").write_text("127.0.0.1 localhost\n")
-        node = start("alpha", options, HEARTH_LOG="warn,hearth_net=info")
-        wait_for("alpha", "own name to resolve" if host == "alpha" else "peers on all interfaces")
+        node = start("alpha", options, HEARTH_LOG="warn,hearth_node::network=info")
+        wait_for("alpha", "own name to resolve" if host == "alpha" else "peers at other addresses")
         Path("hosts").write_text(debian_hosts)
         wait_for("alpha")
         register("10.9.0.1:9090", f"after{number}")

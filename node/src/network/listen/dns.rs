@@ -4,19 +4,45 @@ use crate::config::IpPreference;
 use crate::error::NodeError;
 use dns_lookup::{AddrFamily, AddrInfoHints, SockType};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 /// The time after which a lookup is logged as slow.
 const SLOW_LOOKUP: Duration = Duration::from_secs(1);
 
 /// The addresses that a host name resolves to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Addresses {
     /// The address that Pyro4 programs connect to, or the only one.
     pub(crate) first: SocketAddr,
     /// The address that Pyro5 programs connect to, if it is a different one.
     pub(crate) second: Option<SocketAddr>,
+    /// Further addresses for the same port, as far as this machine has them.
+    pub(crate) more: Vec<IpAddr>,
+}
+
+/// Resolves the host of a TCP port. `0.0.0.0` means IPv4, and `::1` for the Pyro5 programs of this machine, which look there
+/// for `localhost`. `::` means both versions, each with its own socket, so that a machine without IPv6 has the other.
+///
+/// # Errors
+/// Those of [`resolve`].
+pub(super) async fn resolve_for_tcp(
+    host: &str,
+    port: u16,
+    preference: IpPreference,
+) -> Result<Addresses, NodeError> {
+    if host.parse() == Ok(Ipv6Addr::UNSPECIFIED) {
+        return Ok(Addresses {
+            first: (Ipv4Addr::UNSPECIFIED, port).into(),
+            second: Some((Ipv6Addr::UNSPECIFIED, port).into()),
+            more: Vec::new(),
+        });
+    }
+    let mut addresses = resolve(host, port, preference).await?;
+    if addresses.first.ip() == Ipv4Addr::UNSPECIFIED && preference != IpPreference::V4 {
+        addresses.more.push(Ipv6Addr::LOCALHOST.into());
+    }
+    Ok(addresses)
 }
 
 /// Resolves `host` to the addresses to bind. An empty host means `0.0.0.0`, and an IP address is used as it is,
@@ -34,6 +60,7 @@ pub(crate) async fn resolve(
         return Ok(Addresses {
             first: SocketAddr::from((ip, port)),
             second: None,
+            more: Vec::new(),
         });
     }
     let is_ipv6_address = host.contains(':');
@@ -50,7 +77,11 @@ pub(crate) async fn resolve(
         }
     };
     match first {
-        Ok(first) => Ok(Addresses { first, second }),
+        Ok(first) => Ok(Addresses {
+            first,
+            second,
+            more: Vec::new(),
+        }),
         Err(error) => Err(NodeError::Resolve {
             host: host.to_owned(),
             option: "-n/--host",

@@ -3,8 +3,8 @@
 //! The location of the name server keeps the host as given (a host name stays a name, `0.0.0.0` stays
 //! `0.0.0.0`), as Pyro's does. Nothing is accepted here.
 //!
-//! "All interfaces" means IPv4 and IPv6, also if it is written as `0.0.0.0`. A node of a cluster that is given a host
-//! name listens at localhost too, and on all interfaces if the name leads to this machine's loopback only.
+//! `0.0.0.0` means all interfaces with IPv4, and `::` with both versions. A node of a cluster also listens where its peers
+//! know it, and if it is given a host name, at localhost.
 //!
 //! A TCP socket is bound first, so that a port in use is reported at once. It listens only when the node can
 //! serve: until then clients are refused, and a client with several name servers tries the next one.
@@ -17,14 +17,16 @@ mod unix;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
+use std::sync::Arc;
 
-use hearth_net::is_loopback_host;
 use hearth_net::platform::UnixListener;
+use hearth_net::{is_loopback_host, is_wildcard};
 use hearth_wire::Family;
 use hearth_wire::uri::Location;
 use socket2::Socket;
 use tokio::net::TcpListener;
 
+use self::dns::resolve_for_tcp;
 pub(crate) use self::dns::{Addresses, resolve};
 pub(crate) use self::tcp::Sockets;
 use self::tcp::{bind_addresses, bind_tcp};
@@ -32,6 +34,8 @@ pub(crate) use self::unix::SocketFile;
 use self::unix::bind_unix;
 use crate::config::{Bind, IpPreference, ListenConfig, NodeConfig, PeerConfig};
 use crate::error::NodeError;
+use crate::network::peer_networks::PeerNetworks;
+use crate::network::whereabouts::own_addresses_of;
 use crate::settings::cluster::is_on_one_host;
 use crate::settings::founders::is_same_machine;
 use crate::settings::machine::host_of;
@@ -41,6 +45,12 @@ const BACKLOG: i32 = 4096;
 
 /// The address that the hosts file of Debian and Ubuntu gives to the machine's own name.
 const OWN_NAME_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
+
+/// The addresses of `localhost`.
+pub(crate) const LOCALHOST: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::LOCALHOST),
+    IpAddr::V6(Ipv6Addr::LOCALHOST),
+];
 
 const TCP_OPTION: &str = "-p/--port or -n/--host";
 
@@ -65,17 +75,34 @@ pub(crate) struct Bound {
     pub(crate) address: Option<SocketAddr>,
     /// The file of the unix socket, which is removed on drop.
     pub(crate) file: Option<SocketFile>,
+    /// All bound addresses, beginning with that of `address`.
+    pub(crate) ips: Vec<IpAddr>,
+    /// The networks of the node's peers, for each port that its host name does not place.
+    pub(crate) networks: Arc<PeerNetworks>,
 }
 
 impl Bound {
     /// Returns the address at which the original of this family would listen. `None` for a unix socket.
     pub(crate) fn address_for(&self, family: Family) -> Option<SocketAddr> {
         match (&self.socket, family) {
-            (BoundSocket::Tcp(sockets), Family::Pyro5) if !self.is_everywhere() => {
+            (BoundSocket::Tcp(sockets), Family::Pyro5)
+                if !self.is_everywhere() && !self.is_at_localhost_too() =>
+            {
                 sockets.last().map(|(_, address)| *address)
             }
-            _ => self.address,
+            _ => self.at_all_ipv6().or(self.address),
         }
+    }
+
+    /// Returns the address of the socket at `::`, if there is one.
+    pub(crate) fn at_all_ipv6(&self) -> Option<SocketAddr> {
+        let all = self.ips.iter().find(|ip| **ip == Ipv6Addr::UNSPECIFIED)?;
+        Some((*all, self.address?.port()).into())
+    }
+
+    /// Returns true if 127.0.0.1 is bound beside an address in a network.
+    fn is_at_localhost_too(&self) -> bool {
+        self.ips.iter().skip(1).any(|ip| *ip == Ipv4Addr::LOCALHOST)
     }
 
     /// Returns the host as it was given if it is a name, not an IP address.
@@ -107,11 +134,24 @@ impl Bound {
         own.any(|own| covers(own.ip(), other.ip()) || covers(other.ip(), own.ip()))
     }
 
-    /// Returns the host to bind for another port of this node at `host`: all interfaces if the name stands for them here.
-    pub(crate) fn host_to_bind<'a>(&self, host: &'a str) -> &'a str {
-        match self.is_everywhere() && self.name() == Some(host) {
-            true => "",
-            false => host,
+    /// Returns the addresses for another `port` of this node at `host`. The host of the name server means the same there.
+    ///
+    /// # Errors
+    /// [`NodeError::Resolve`].
+    pub(crate) async fn addresses_for(
+        &self,
+        host: &str,
+        port: u16,
+        config: &ListenConfig,
+    ) -> Result<Addresses, NodeError> {
+        let is_same = matches!(&config.bind, Bind::Tcp { host: own, .. } if own == host);
+        match self.ips.split_first() {
+            Some((&first, more)) if is_same => Ok(Addresses {
+                first: (first, port).into(),
+                second: None,
+                more: more.to_vec(),
+            }),
+            _ => resolve_for_tcp(host, port, config.prefer_ip_version).await,
         }
     }
 }
@@ -164,23 +204,13 @@ pub(crate) fn listen(
 /// # Errors
 /// [`NodeError`] with `option` if the port cannot be bound.
 pub(crate) fn bind_resolved(
-    addresses: Addresses,
+    addresses: &Addresses,
     config: &ListenConfig,
     option: &'static str,
 ) -> Result<(Sockets, SocketAddr), NodeError> {
-    let mut sockets = bind_addresses(addresses, config.sock_reuse)
+    let sockets = bind_addresses(addresses, config.sock_reuse)
         .map_err(|(address, source)| listen_error(address.to_string(), option, source))?;
     let address = sockets.first().map_or(addresses.first, |(_, bound)| *bound);
-    if address.ip() == Ipv4Addr::UNSPECIFIED && config.prefer_ip_version != IpPreference::V4 {
-        let other = SocketAddr::from((Ipv6Addr::UNSPECIFIED, address.port()));
-        match bind_tcp(other, config.sock_reuse, true) {
-            Ok(socket) => sockets.push(socket),
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                tracing::warn!(address = %other, %error, "listening on IPv4 only");
-            }
-            Err(error) => tracing::info!(%error, "this machine has no IPv6"),
-        }
-    }
     Ok((sockets, address))
 }
 
@@ -189,8 +219,8 @@ pub(crate) fn bind_resolved(
 pub(crate) fn listen_at_localhost(config: &NodeConfig, bound: &Bound) -> Vec<(Listener, IpAddr)> {
     let is_named_member = config.cluster.peers.is_some() && bound.name().is_some();
     let is_asked = is_named_member || config.listen.also_at_localhost;
-    let is_wanted =
-        |own: &SocketAddr| is_asked && !own.ip().is_loopback() && !bound.is_everywhere();
+    let is_there = bound.is_everywhere() || bound.is_at_localhost_too();
+    let is_wanted = |own: &SocketAddr| is_asked && !own.ip().is_loopback() && !is_there;
     let Some(own) = bound.address.filter(is_wanted) else {
         return Vec::new();
     };
@@ -233,6 +263,36 @@ fn is_own_name_at_loopback(host: &str, ip: IpAddr, peers: &PeerConfig) -> bool {
         && !is_on_one_host(addr, &peers.bootstrap)
 }
 
+/// Returns the addresses for a name that `resolved` to loopback: those in the peers' networks, and the loopback addresses.
+async fn in_peer_networks(resolved: &Addresses, networks: &PeerNetworks) -> Addresses {
+    let mut ips = networks.addresses().await.to_vec();
+    for ip in [resolved.first.ip()].into_iter().chain(LOCALHOST) {
+        if !ips.contains(&ip) {
+            ips.push(ip);
+        }
+    }
+    Addresses {
+        first: (ips.remove(0), resolved.first.port()).into(),
+        second: None,
+        more: ips,
+    }
+}
+
+/// Returns the node's IPv6 addresses if its peers know it by no others. It announces those to clients too.
+async fn ipv6_for_peers(peers: &PeerConfig, networks: &PeerNetworks) -> Vec<IpAddr> {
+    let mut ips = Vec::new();
+    if let Some(addr) = &peers.addr {
+        ips.extend(own_addresses_of(addr).await.iter().map(SocketAddr::ip));
+    }
+    if ips.is_empty() && !is_on_one_host(peers.addr.as_deref(), &peers.bootstrap) {
+        ips = networks.find().await;
+    }
+    if ips.iter().any(IpAddr::is_ipv4) {
+        return Vec::new();
+    }
+    ips
+}
+
 /// Binds the socket that `config` describes, for a node that has these `peers`.
 ///
 /// # Errors
@@ -242,23 +302,24 @@ pub(crate) async fn bind(
     config: &ListenConfig,
     peers: Option<&PeerConfig>,
 ) -> Result<Bound, NodeError> {
+    let networks = peers.map(|peers| PeerNetworks::new(peers, config.floating_address));
+    let networks = Arc::new(networks.unwrap_or_default());
     match &config.bind {
         Bind::Tcp { host, port } => {
-            let mut addresses = resolve(host, *port, config.prefer_ip_version).await?;
+            let mut addresses = resolve_for_tcp(host, *port, config.prefer_ip_version).await?;
             let ip = addresses.first.ip();
-            if peers.is_some_and(|peers| is_own_name_at_loopback(host, ip, peers)) {
-                tracing::info!(
-                    target: "hearth_node::notice",
-                    host,
-                    address = %ip,
-                    fix = "to listen on one interface, give the name that address in /etc/hosts",
-                    "listening for clients on all interfaces, because other machines cannot reach the address of the \
-                     host name"
-                );
-                addresses = resolve("", *port, config.prefer_ip_version).await?;
+            let is_own_name = peers.is_some_and(|peers| is_own_name_at_loopback(host, ip, peers));
+            let is_all_ipv4 = ip == Ipv4Addr::UNSPECIFIED && addresses.second.is_none();
+            if is_own_name {
+                addresses = in_peer_networks(&addresses, &networks).await;
+            } else if is_all_ipv4 && let Some(peers) = peers {
+                addresses
+                    .more
+                    .extend(ipv6_for_peers(peers, &networks).await);
             }
-            let (sockets, address) = bind_resolved(addresses, config, TCP_OPTION)?;
-            if address.ip().is_loopback() && !is_loopback_host(host) {
+            let (sockets, address) = bind_resolved(&addresses, config, TCP_OPTION)?;
+            let ips: Vec<IpAddr> = sockets.iter().map(|(_, bound)| bound.ip()).collect();
+            if address.ip().is_loopback() && !is_loopback_host(host) && !is_own_name {
                 tracing::warn!(
                     host,
                     address = %address.ip(),
@@ -267,7 +328,8 @@ pub(crate) async fn bind(
                     "the host name resolves to an address that other machines cannot reach"
                 );
             }
-            let host = if host.is_empty() {
+            // Without IPv6, `::` is no address that this machine's programs could connect to.
+            let host = if host.is_empty() || is_wildcard(host) && ips.iter().all(IpAddr::is_ipv4) {
                 address.ip().to_string()
             } else {
                 host.clone()
@@ -278,6 +340,8 @@ pub(crate) async fn bind(
                 address: Some(address),
                 socket: BoundSocket::Tcp(sockets),
                 file: None,
+                ips,
+                networks,
             })
         }
         Bind::Unix(path) => {
@@ -288,6 +352,8 @@ pub(crate) async fn bind(
                 address: None,
                 socket: BoundSocket::Unix(listener),
                 file: Some(file),
+                ips: Vec::new(),
+                networks,
             })
         }
     }
@@ -455,6 +521,7 @@ mod tests {
             let expected = Addresses {
                 first: SocketAddr::new(host.parse().unwrap(), 7),
                 second: None,
+                more: Vec::new(),
             };
             assert_eq!(addresses, expected, "{host} {preference:?}");
         }
@@ -465,12 +532,13 @@ mod tests {
         Addresses {
             first: first.parse().unwrap(),
             second: Some(second.parse().unwrap()),
+            more: Vec::new(),
         }
     }
 
     #[test]
     fn two_addresses_get_one_port() {
-        let sockets = bind_addresses(pair("127.0.0.1:0", "127.0.0.2:0"), true).unwrap();
+        let sockets = bind_addresses(&pair("127.0.0.1:0", "127.0.0.2:0"), true).unwrap();
         let bound: Vec<String> = sockets
             .iter()
             .map(|(_, address)| address.to_string())
@@ -488,18 +556,18 @@ mod tests {
         // 192.0.2.0/24 is reserved for documentation, so no host has the address.
         let (own, absent) = ("127.0.0.1:0", "192.0.2.1:0");
         for addresses in [pair(own, absent), pair(absent, own)] {
-            let sockets = bind_addresses(addresses, true).unwrap();
+            let sockets = bind_addresses(&addresses, true).unwrap();
             assert_eq!(sockets.len(), 1);
             assert!(sockets[0].1.ip().is_loopback());
         }
-        let (address, _) = bind_addresses(pair(absent, absent), true).unwrap_err();
+        let (address, _) = bind_addresses(&pair(absent, absent), true).unwrap_err();
         assert_eq!(address.to_string(), absent);
 
         let port = hearth_test_support::reserved_port();
         let other = std::net::TcpListener::bind(("127.0.0.2", port)).unwrap();
         let taken = other.local_addr().unwrap();
         let free = format!("127.0.0.1:{port}");
-        let (address, error) = bind_addresses(pair(&free, &taken.to_string()), true).unwrap_err();
+        let (address, error) = bind_addresses(&pair(&free, &taken.to_string()), true).unwrap_err();
         assert_eq!(address, taken);
         assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
     }

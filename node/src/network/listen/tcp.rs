@@ -4,7 +4,7 @@ use super::dns::Addresses;
 use hearth_net::is_absent;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 
 /// Number of attempts to find a port that is free at every address.
 const FREE_PORT_ATTEMPT_COUNT: usize = 16;
@@ -12,9 +12,9 @@ const FREE_PORT_ATTEMPT_COUNT: usize = 16;
 /// Sockets and their bound addresses.
 pub(crate) type Sockets = Vec<(Socket, SocketAddr)>;
 
-/// Binds one or two addresses to one port. On failure, returns the address that failed.
+/// Binds the addresses to one port. On failure, returns the address that failed.
 pub(super) fn bind_addresses(
-    addresses: Addresses,
+    addresses: &Addresses,
     reuse: bool,
 ) -> Result<Sockets, (SocketAddr, io::Error)> {
     for _ in 1..FREE_PORT_ATTEMPT_COUNT {
@@ -28,8 +28,29 @@ pub(super) fn bind_addresses(
     try_bind(addresses, reuse)
 }
 
-fn try_bind(addresses: Addresses, reuse: bool) -> Result<Sockets, (SocketAddr, io::Error)> {
-    let Addresses { first, second } = addresses;
+fn try_bind(addresses: &Addresses, reuse: bool) -> Result<Sockets, (SocketAddr, io::Error)> {
+    let mut sockets = bind_pair(addresses.first, addresses.second, reuse)?;
+    let port = sockets.first().map_or(0, |(_, bound)| bound.port());
+    for &ip in &addresses.more {
+        let address = SocketAddr::new(ip, port);
+        match bind_tcp(address, reuse, true) {
+            Ok(socket) => sockets.push(socket),
+            Err(error) if is_absent(&error) => {}
+            // `pyro4-ns -n 0.0.0.0` also starts beside a server at `::1`.
+            Err(error) if ip == Ipv6Addr::LOCALHOST && addresses.first.port() != 0 => {
+                tracing::warn!(%address, %error, "listening on IPv4 only");
+            }
+            Err(error) => return Err((address, error)),
+        }
+    }
+    Ok(sockets)
+}
+
+fn bind_pair(
+    first: SocketAddr,
+    second: Option<SocketAddr>,
+    reuse: bool,
+) -> Result<Sockets, (SocketAddr, io::Error)> {
     let Some(mut second) = second else {
         let socket = bind_tcp(first, reuse, false);
         return socket

@@ -5,11 +5,10 @@ use toml::{Table, Value};
 /// Refuses the first key that does not belong in the table. `render` checks the other keys with the code of `hearthd`.
 pub(super) fn check(settings: &Table) -> Result<(), String> {
     for (key, value) in settings {
-        // Refuse "::" too. A node at "0.0.0.0" also listens on IPv6, and one at "::" answers no broadcasts.
-        if key == "host" && value.as_str() != Some("0.0.0.0") {
+        if key == "host" && !matches!(value.as_str(), Some("0.0.0.0" | "::")) {
             return Err(format!(
-                "[settings] cannot have host = {value}: write \"0.0.0.0\" for all addresses of each machine, IPv6 too, or put one \
-                 address into that host's hearthd.toml"
+                "[settings] cannot have host = {value}: write \"0.0.0.0\" for all IPv4 addresses of each machine, \"::\" for IPv6 \
+                 too, or put one address into that host's hearthd.toml"
             ));
         }
         if let Some(instead) = alternative(key, value) {
