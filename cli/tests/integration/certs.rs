@@ -90,6 +90,7 @@ fn no_file_is_overwritten_and_keys_belong_to_their_owner() {
         "localhost.pem",
         "localhost-key.pem",
         "scope-key.pem",
+        ".gitignore",
     ];
     let before = files.map(content);
     for (arguments, file) in [

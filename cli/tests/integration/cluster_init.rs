@@ -90,7 +90,8 @@ fn each_host_gets_the_shared_secrets_and_only_the_admin_the_key_of_the_ca() {
             read("beta/cluster.key")
         );
     }
-    assert_eq!(fs::read_dir(out.path("")).unwrap().count(), 4);
+    assert!(out.path(".gitignore").exists());
+    assert_eq!(fs::read_dir(out.path("")).unwrap().count(), 5);
     assert_ne!(read("alpha/node-key.pem"), read("beta/node-key.pem"));
     other.json(&["alpha"]);
     assert_ne!(
@@ -216,8 +217,13 @@ fn nothing_is_overwritten() {
     out.init(&["a", "b"]).done();
     out.assert_refused(&["x", "y"], 4, "lab/admin exists");
     out.assert_refused(&["--add", "b"], 4, "move its directory away");
-    let before = out.all();
+    let mut before = out.all();
     out.init(&["--add", "d"]).done();
+    // The directory had another file, so git is told of each host.
+    before
+        .get_mut(&out.path(".gitignore"))
+        .unwrap()
+        .extend(b"/d/\n");
     let mut after = out.all();
     after.retain(|path, _| !path.starts_with(out.path("d")));
     assert!(after == before);

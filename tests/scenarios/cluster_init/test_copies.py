@@ -11,13 +11,17 @@ from lab.pages import blocks, commands
 pytestmark = [pytest.mark.slow, pytest.mark.hosts("alpha")]
 
 
-def test_open_keys_are_reported_and_new_secrets_are_closed(lab):
+def test_open_keys_are_closed_by_each_command_that_writes(lab):
     lab.init("", voters=["alpha"])
     lab.start(["alpha"])
     assert "chmod" not in lab.retry("", "nsctl cluster verify lab")
     lab.run("", "chmod -R go+rX lab")
-    for command in "verify lab", "update lab", "rotate-key lab", "init --add beta --out lab":
+    for command in "verify lab", "update lab --dry-run":
         assert "has mode 644. Run chmod -R go= lab" in lab.run("", f"nsctl cluster {command}")
+    for command in "update lab", "rotate-key lab", "init --add beta --out lab":
+        output = lab.run("", f"chmod -R go+rX lab && nsctl cluster {command}")
+        assert "closed the keys in lab" in output and "Run chmod" not in output
+        assert lab.run("", "find lab -perm /077 ! -name .gitignore ! -path 'lab/beta/*'") == ""
     lab.run("", """echo 'key = "secret"' >> lab/admin/cluster.toml && nsctl cluster update lab""")
     assert set(lab.run("", "stat -c %a lab/*/{cluster.key,cluster.toml,hearthd.toml,nsctl.toml}").split()) == {"600"}
 
@@ -31,10 +35,12 @@ def test_an_outdated_key_is_reported_once(lab):
     assert "get the current copy" in output and "HMAC" not in output and "TLS" not in output
 
 
-def test_keys_in_an_open_git_repository_are_reported(lab):
-    lab.run("", "umask 022 && nsctl cluster init alpha --out lab && git init -q lab")
-    assert "read the keys in lab/.git: lab has mode 755. Run chmod 700 lab" in lab.run("", "nsctl cluster update lab")
-    assert "chmod" not in lab.run("", "chmod 700 lab && nsctl cluster update lab")
+def test_a_repository_in_an_open_directory_is_closed(lab):
+    lab.run("", "umask 022 && nsctl cluster init alpha --out lab && chmod 755 lab && git init -q lab")
+    assert lab.run("", "nsctl cluster update lab > /dev/null && stat -c %a lab") == "700\n"
+    # A directory that has other files too is not the cluster's to close.
+    lab.run("", "chmod 755 lab && touch lab/notes")
+    assert lab.run("", "nsctl cluster update lab > /dev/null && stat -c %a lab lab/.git") == "755\n700\n"
 
 
 def test_the_recipe_for_sharing_admits_a_colleague_and_no_other_account(lab):

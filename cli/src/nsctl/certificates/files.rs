@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use tempfile::{Builder, NamedTempFile};
 
+use super::gitignore;
 use crate::nsctl::draft::{Access, Destination, Draft, named, temporary};
 use crate::nsctl::failure::{Failure, refused};
 
@@ -62,7 +63,7 @@ impl Pair {
         }
     }
 
-    /// Writes both files, or none.
+    /// Writes both files, or none, and tells git to ignore the key.
     pub(crate) fn write(&self, made: &Made) -> Result<(), Failure> {
         let key = made.key.as_deref().unwrap_or_default();
         let key = draft(&self.key, key, 0o600)?;
@@ -72,6 +73,9 @@ impl Pair {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Err(exists(path)),
             Err(error) => Err(named(path, error)),
         };
+        let dir = self.key.parent().unwrap_or(Path::new(""));
+        let name = self.key.file_name().unwrap_or_default();
+        gitignore::add(dir, &format!("/{}", name.display()))?;
         add(key, &self.key)?;
         crate::nsctl::platform::warn_if_open(&self.key);
         add(certificate, &self.certificate).inspect_err(|_| {

@@ -1,5 +1,7 @@
 //! Creates and renews certificates, for the `certs` commands and for the directories of a cluster.
 
+pub(crate) mod gitignore;
+
 mod authority;
 mod files;
 mod renewal;

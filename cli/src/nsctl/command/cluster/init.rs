@@ -18,6 +18,7 @@ use crate::nsctl::setup::spec::floating::check_floating_address;
 use crate::nsctl::setup::spec::host::{Host, HostAndPort};
 use crate::nsctl::setup::spec::hosts::Hosts;
 use crate::nsctl::setup::spec::new_host;
+use crate::nsctl::setup::spec::permissions::close_to_others;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -131,6 +132,7 @@ impl Init {
 
     fn add_host(&self, given: &HostAndPort) -> Result<Outcome, Failure> {
         let root = &self.out;
+        close_to_others(root);
         let mut spec = ClusterSpec::read(root)?;
         self.check_options_match(&spec)?;
         if self.data_dir.is_some() {

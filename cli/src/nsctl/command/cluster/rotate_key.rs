@@ -26,7 +26,7 @@ use crate::nsctl::setup::render::update::RenderedCluster;
 use crate::nsctl::setup::shell::cluster_command;
 use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
 use crate::nsctl::setup::spec::files::{ADMIN, CLUSTER_KEY};
-use crate::nsctl::setup::spec::permissions::readable_keys_warning;
+use crate::nsctl::setup::spec::permissions::{close_to_others, readable_keys_warning};
 
 /// The time between two requests for the members' keys.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -69,6 +69,7 @@ struct WrittenStep {
 impl RotateKey {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
         let _lock = transaction::lock(&self.dir)?;
+        close_to_others(&self.dir);
         if self.apply {
             self.apply_all_steps(session).await
         } else {

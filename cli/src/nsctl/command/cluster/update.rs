@@ -14,6 +14,7 @@ use crate::nsctl::setup::observe::founder::ask_if_founder_is_outgrown;
 use crate::nsctl::setup::render::transaction;
 use crate::nsctl::setup::render::update::{RenderOptions, RenderedCluster};
 use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
+use crate::nsctl::setup::spec::permissions::close_to_others;
 
 const EXAMPLES: &str = r#"Examples:
   nsctl cluster update lab --dry-run    shows what would change
@@ -64,6 +65,9 @@ impl Update {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
         check_no_server_named(session)?;
         let _lock = transaction::lock(&self.dir)?;
+        if !self.dry_run {
+            close_to_others(&self.dir);
+        }
         let mut cluster = ClusterDir::read(&self.dir)?;
         if ask_if_founder_is_outgrown(&cluster).await {
             cluster.demote_founders();

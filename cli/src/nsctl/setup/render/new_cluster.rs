@@ -119,7 +119,11 @@ impl NewDirs {
     }
 
     pub(crate) fn write(&self, root: &Path) -> Result<(), Failure> {
-        transaction::create_with_root(root, &self.files)
+        if self.files.iter().any(|dir| dir.name == ADMIN) {
+            transaction::create_with_root(root, &self.files)
+        } else {
+            transaction::commit(root, &[], &self.files)
+        }
     }
 }
 

@@ -10,10 +10,12 @@ use hearth_platform::{
 };
 use tempfile::{Builder, TempPath};
 
+use crate::nsctl::certificates::gitignore;
 use crate::nsctl::draft::{named, persist, temporary};
 use crate::nsctl::failure::{Failure, failed, refused};
 use crate::nsctl::platform::warn_if_open;
 use crate::nsctl::setup::spec::files::{ADMIN, SECRET_MODE};
+use crate::nsctl::setup::spec::permissions::close;
 
 /// A directory that is to be created. Only its owner may enter it.
 pub(crate) struct NewDir {
@@ -91,6 +93,10 @@ pub(super) fn check_free(path: &Path, hint: &str) -> Result<(), Failure> {
 
 /// Replaces files, and creates directories in `root`. After a failure, everything is as it was.
 pub(crate) fn commit(root: &Path, edits: &[Edit], new_dirs: &[NewDir]) -> Result<(), Failure> {
+    // Where the directories are ignored one by one, a new one is too.
+    if gitignore::has(root, &pattern_of(ADMIN)) {
+        ignore_each(root, new_dirs)?;
+    }
     let staged = edits.iter().map(stage).collect::<Result<Vec<_>, _>>()?;
     let mut backups = Vec::new();
     let result = replace_files(staged, &mut backups).and_then(|()| create_dirs(root, new_dirs));
@@ -100,20 +106,48 @@ pub(crate) fn commit(root: &Path, edits: &[Edit], new_dirs: &[NewDir]) -> Result
     result
 }
 
-/// Creates directories in `root`, and `root` itself if it is missing. After a failure, nothing new is left.
+/// Creates the first directories of a cluster in `root`, and `root` itself if it is missing. After a failure, nothing new is left.
+///
+/// git is told to ignore them. If `root` has nothing else, it is ignored as a whole, and closed to other users.
 pub(super) fn create_with_root(root: &Path, new_dirs: &[NewDir]) -> Result<(), Failure> {
     let is_missing = |dir: &&Path| dir.symlink_metadata().is_err();
     let missing: Vec<&Path> = root.ancestors().take_while(is_missing).collect();
-    let result = fs::create_dir_all(root)
-        .map_err(|error| named(root, error))
-        .and_then(|()| create_dirs(root, new_dirs));
+    let has_other_files = fs::read_dir(root).is_ok_and(|mut entries| entries.next().is_some());
+    let ignore_file = gitignore::path(root);
+    let old_patterns = fs::read(&ignore_file).ok();
+    let had_patterns = ignore_file.symlink_metadata().is_ok();
+    let create = || {
+        fs::create_dir_all(root).map_err(|error| named(root, error))?;
+        if has_other_files {
+            ignore_each(root, new_dirs)?;
+        } else {
+            close(root);
+            gitignore::add(root, "*")?;
+        }
+        create_dirs(root, new_dirs)
+    };
+    let result = create();
     if result.is_err() {
+        let _ = match old_patterns {
+            Some(patterns) => fs::write(&ignore_file, patterns),
+            None if had_patterns => Ok(()),
+            None => remove_file(&ignore_file),
+        };
         for dir in missing {
             // This removes only an empty directory, so it spares what another program has put there.
             let _ = fs::remove_dir(dir);
         }
     }
     result
+}
+
+fn ignore_each(root: &Path, new_dirs: &[NewDir]) -> Result<(), Failure> {
+    let mut patterns = new_dirs.iter().map(|dir| pattern_of(&dir.name));
+    patterns.try_for_each(|pattern| gitignore::add(root, &pattern))
+}
+
+fn pattern_of(dir_name: &str) -> String {
+    format!("/{dir_name}/")
 }
 
 fn stage(edit: &Edit) -> Result<StagedEdit, Failure> {
