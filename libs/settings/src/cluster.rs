@@ -180,7 +180,8 @@ fn continues(sources: &mut Sources) -> bool {
     for setting in given.collect::<Vec<_>>() {
         sources.mistake(
             setting,
-            "has no effect without --initial-cluster, --join, or -s rocksdb:DIR with the data of a cluster",
+            "has no effect without --initial-cluster, --join, or -s rocksdb:DIR with the data of a cluster; if that data \
+             is lost, remove this node from its cluster, and add --join",
         );
     }
     false

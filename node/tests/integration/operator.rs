@@ -156,6 +156,12 @@ impl Founders {
         servers
     }
 
+    /// Starts a sole founder, and restarts it without its list, so that other nodes may get votes.
+    fn start_to_grow(&self) -> Vec<Server> {
+        self.start().remove(0).stop();
+        vec![self.machines[0].serving(&[])]
+    }
+
     /// Returns the indexes of the leader and of a follower.
     fn leader_and_follower(&self) -> (usize, usize) {
         let Value::Int(id) = *item(&self.machines[0].ask("status", vec![]), "leader") else {
@@ -332,7 +338,7 @@ fn a_node_that_is_recovered_beside_its_working_cluster_takes_no_writes() {
 fn a_founder_whose_directory_was_emptied_notices_the_members_that_call_it() {
     let (cluster, beta) = (Founders::new(1), Machine::new());
     let alpha = &cluster.machines[0];
-    let mut servers = cluster.start();
+    let mut servers = cluster.start_to_grow();
     let _joined = beta.serving(&["--join", &alpha.peer]);
     alpha.until_healthy(2);
     servers.remove(0).kill();
@@ -495,7 +501,7 @@ fn a_copy_does_not_take_the_place_of_a_member_that_is_slow() {
 #[ignore = "slow"]
 fn another_name_for_the_same_address_is_no_copy() {
     let (cluster, mut beta) = (Founders::new(1), Machine::new());
-    let _servers = cluster.start();
+    let _servers = cluster.start_to_grow();
     let join = ["--join", &cluster.machines[0].peer];
     let server = beta.serving(&join);
     beta.until_healthy(2);

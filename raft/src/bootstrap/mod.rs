@@ -7,6 +7,7 @@ mod joining;
 mod named;
 mod ran_alone;
 mod removal;
+mod sole_founder;
 mod storage;
 mod waits;
 mod watchers;
@@ -209,6 +210,10 @@ impl Settled {
         tasks: &mut JoinSet<()>,
     ) -> Result<Self, StartError> {
         check_voter(config, tuning)?;
+        // Before a store is created, so that a refused node leaves its directory empty.
+        if sole_founder::lacks_data(config) {
+            sole_founder::check_may_found(config)?;
+        }
         let store = match environment.home {
             Some(home) => home,
             None => open_store(config, tuning).await?,
@@ -221,6 +226,9 @@ impl Settled {
         }
         let roster = Arc::new(Roster::default());
         let data_dir = Arc::new(DataDir::open(store.log(), config, Arc::clone(&roster))?);
+        if data_dir.identity().is_none() {
+            sole_founder::check_may_found(config)?;
+        }
         let credentials = credentials(config, &data_dir, Arc::clone(&roster));
         let peers = Peers::new(credentials, Arc::clone(&environment.sockets));
         let asked = Arc::clone(&data_dir);
@@ -314,6 +322,7 @@ impl Core {
             None => check_alone(&membership, id)?,
             Some(cluster) => named::tell_ignored(cluster, &membership, id),
         }
+        sole_founder::keep_note(config, &membership, id);
 
         let failure = Failure::default();
         stop_on_failure(&**store, &fast_path, &failure);

@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::bootstrap::removal::Farewell;
+use crate::bootstrap::sole_founder::founds_alone;
 use crate::config::{Bootstrap, ClusterConfig};
 use crate::node::Node;
 use crate::report::{CHOOSE_A_REGISTRY, Reporter, namesake_alarm};
@@ -104,35 +105,23 @@ pub(super) fn others(cluster: &ClusterConfig) -> Vec<String> {
 pub(super) fn tell_ignored(cluster: &ClusterConfig, membership: &Membership, node_id: u64) {
     let voters: Vec<u64> = membership.voter_ids().collect();
     let differs = match &cluster.bootstrap {
+        // `sole_founder.rs` has more to say of other voters.
+        Bootstrap::Found { .. } if founds_alone(cluster) && voters.len() > 1 => false,
         Bootstrap::Found { founders } => !voters.is_empty() && !voters.iter().eq(founders.keys()),
-        Bootstrap::Join { .. } => voters == [node_id],
+        // A sole founder gets this option before the members that wait for it get their votes.
+        Bootstrap::Join { .. } => {
+            let is_awaited = membership
+                .nodes()
+                .any(|(&id, it)| id != node_id && it.promotes_itself);
+            voters == [node_id] && !is_awaited
+        }
         Bootstrap::Done => false,
     };
-    if !differs {
-        return;
-    }
-    let ignored = format!(
-        "ignoring {}: the data directory already belongs to a cluster, with the voters {voters:?}",
-        option(&cluster.bootstrap)
-    );
-    let is_sole_founder =
-        matches!(&cluster.bootstrap, Bootstrap::Found { founders } if founders.len() == 1);
-    let other_voter_addrs: Vec<&str> = voters
-        .iter()
-        .filter(|id| **id != node_id)
-        .filter_map(|id| membership.get_node(id))
-        .map(|voter| voter.peer_addr.as_str())
-        .collect();
-    if is_sole_founder && !other_voter_addrs.is_empty() {
-        // One of several founders would ask the others before it founds a cluster. A sole founder has nobody to ask.
+    if differs {
         tracing::warn!(
-            "{ignored}. Replace --initial-cluster by --peer-addr {} --join {}: if its data directory is ever emptied, \
-             this node would found a second cluster, and accept writes and grant locks alone until the others reach it",
-            cluster.peer_addr,
-            other_voter_addrs.join(",")
+            "ignoring {}: the data directory already belongs to a cluster, with the voters {voters:?}",
+            option(&cluster.bootstrap)
         );
-    } else {
-        tracing::warn!("{ignored}");
     }
 }
 

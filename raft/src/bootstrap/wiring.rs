@@ -70,6 +70,7 @@ pub(super) fn start_services(
         let storage = VoterStorage {
             is_durable: config.storage.data_dir().is_some(),
             memory_may_vote: tuning.memory_may_vote,
+            founds_alone: super::sole_founder::founds_alone(cluster),
         };
         let silence_max = tuning.election_timeout.1;
         Arc::new(Admin::new(

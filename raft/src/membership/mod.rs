@@ -78,6 +78,8 @@ pub(crate) struct VoterStorage {
     pub(crate) is_durable: bool,
     /// True if a voter may keep its state in memory.
     pub(crate) memory_may_vote: bool,
+    /// True if this node would found a cluster by itself, were its storage empty.
+    pub(crate) founds_alone: bool,
 }
 
 /// Changes the members, as the leader or through the leader.

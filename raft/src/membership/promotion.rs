@@ -80,9 +80,23 @@ impl Admin {
         self.require_caught_up(id, PROMOTION_LAG_MAX).await?;
         self.require_durable(id).await?;
         self.require_all(&voters).await?;
+        self.require_no_sole_founder(&voters)?;
         voters.insert(id);
         let nodes = nodes(&metrics.membership_config);
         Next::new(&metrics, voters, nodes)
+    }
+
+    /// Refuses a second voter while this node's settings would found a second registry beside it, after the loss of a disk.
+    fn require_no_sole_founder(&self, voters: &BTreeSet<u64>) -> Result<(), Stop> {
+        if voters.len() > 1 || !self.storage.founds_alone || !self.storage.is_durable {
+            return Ok(());
+        }
+        Err(Stop::refused(format!(
+            "node {} is the only founder in its --initial-cluster, and would found a second registry if it lost its \
+             data; restart it with --peer-addr {} in place of that option, or follow nsctl cluster update",
+            self.node.id(),
+            self.peer_addr
+        )))
     }
 
     /// Refuses unless every voter answers, has caught up and is durable. While a voter is away, the majority

@@ -216,8 +216,26 @@ impl TestCluster {
         }
     }
 
+    /// Restarts a sole founder without its list, with which it would promote nobody.
+    pub(crate) async fn allow_more_voters(&mut self) {
+        let Some(node) = self.nodes.get_mut(&1).filter(|it| it.replica.is_some()) else {
+            return;
+        };
+        if let (StorageLocation::Rocks(_), Some(cluster)) =
+            (&node.config.storage, &mut node.config.cluster)
+            && matches!(&cluster.bootstrap, Bootstrap::Found { founders } if founders.len() == 1)
+        {
+            cluster.bootstrap = Bootstrap::Done;
+            self.stop(1).await;
+            self.start(1).await;
+        }
+    }
+
     /// Has a new node join the cluster, and returns its id.
     pub(crate) async fn join(&mut self, node_id: Option<u64>, learner: bool) -> u64 {
+        if !learner {
+            self.allow_more_voters().await;
+        }
         let config = self.joiner(node_id, learner);
         let replica = started(start(config.clone(), self.tuning.clone()))
             .await

@@ -116,6 +116,8 @@ def test_a_new_host_serves_nobody_without_the_hmac_key_of_the_others(lab):
     give_key("alpha", "right")
     os.environ["PYRO_HMAC_KEY"] = "right"
     found_and_copy(lab)
+    # A voter that is no founder gives a new node its vote at once.
+    apply("--rejoin")
     append("[[voter]]\nhost = 'beta'")
     # systemd ignores this line.
     give_key("beta", "right", "export ")

@@ -161,42 +161,60 @@ fn a_founder_that_waits_long_warns_once_and_names_the_others() {
 }
 
 #[test]
-fn a_sole_founder_whose_cluster_has_grown_is_told_to_join() {
-    let mut cluster = Cluster::found(1);
+fn an_emptied_sole_founder_founds_no_second_registry() {
     let folder = tempfile::tempdir().unwrap();
-    let storage = format!("rocksdb:{}", folder.path().display());
-    let founder_addr = cluster.addrs[0].clone();
-    let joiner_addr = reserved_addr();
-    let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
-    command.args(["--join", &founder_addr, "--peer-addr", &joiner_addr]);
-    let _joiner = Server::run(command);
+    let [founder_addr, joiner_addr] = [reserved_addr(), reserved_addr()];
+    let node = |name: &str, options: &[&str]| {
+        let storage = format!("rocksdb:{}", folder.path().join(name).display());
+        let mut command = hearthd(&["-n", "127.0.0.1", "-p", "0", "-s", &storage]);
+        command.args(options);
+        command
+    };
+    let founding = ["--node-id", "1", "--initial-cluster", &founder_addr];
+    let continuing = ["--peer-addr", &founder_addr];
+    let ask = |server: &Server, method, args| {
+        let mut client = Client::connect(server.port()).unwrap();
+        client.call_object("Hearth.Cluster", method, args, vec![])
+    };
+
+    // The list of one and a second voter never come together.
+    let founder = Server::run(node("founder", &founding));
+    let joining = ["--join", &founder_addr, "--peer-addr", &joiner_addr];
+    let joiner = Server::run(node("joiner", &joining));
+    let way_out = format!("restart it with --peer-addr {founder_addr} in place of");
+    until("the promotion is refused", || {
+        let answer = ask(&founder, "promote", vec![Value::Int(2)])
+            .unwrap_err()
+            .to_string();
+        assert!(!answer.contains("already a voter"), "{answer}");
+        answer.contains(&way_out)
+    });
+    founder.stop();
+    let founder = Server::run(node("founder", &continuing));
     until("the second node votes", || {
-        let health = cluster.ask(1, "health", vec![]).unwrap();
-        *item(&health, "voters_ready") == Value::Int(2)
+        *item(&ask(&founder, "health", vec![]).unwrap(), "voters_ready") == Value::Int(2)
     });
     // With two voters, an acknowledged write shows that the founder has stored the new membership.
-    cluster
-        .client(1)
-        .register("a", &entry("PYRO:o@h:1"))
-        .unwrap();
-    cluster.take(1).kill();
-    cluster.start(1, &[]);
-    let (_, _, log) = cluster.take(1).stop();
-    let options = ["--peer-addr", &founder_addr, "--join", &joiner_addr];
-    let advice = format!("Replace --initial-cluster by {}: ", options.join(" "));
-    assert!(log.contains(&advice), "{log}");
-    assert!(log.contains("would found a second cluster"), "{log}");
+    let mut client = Client::connect(founder.port()).unwrap();
+    client.register("a", &entry("PYRO:o@h:1")).unwrap();
+    founder.stop();
 
-    let founding = cluster.command(1);
-    let mut command = hearthd(&[]);
-    command.args(
-        founding
-            .get_args()
-            .take_while(|word| *word != "--initial-cluster"),
-    );
-    command.args(options);
-    let (_, _, log) = Server::run(command).stop();
-    assert!(!log.contains("ignoring"), "{log}");
+    // A cluster that has grown under an earlier release has both, and starts.
+    let (_, _, log) = Server::run(node("founder", &founding)).stop();
+    let advice = format!("by --peer-addr {founder_addr} --join {joiner_addr}: ");
+    assert!(log.contains(&advice), "{log}");
+    joiner.stop();
+    let dir = folder.path().join("founder");
+    std::fs::remove_dir_all(&dir).unwrap();
+    for options in [&founding[..], &continuing] {
+        let mut emptied = Server::spawn(node("founder", options));
+        until("it exits", || emptied.has_ended());
+        let (status, _, log) = emptied.wait();
+        assert!(!status.success() && log.contains("--join"), "{log}");
+        assert!(!dir.exists());
+    }
+    std::fs::remove_file(dir.with_extension("has-voters")).unwrap();
+    Server::run(node("founder", &founding));
 }
 
 #[test]

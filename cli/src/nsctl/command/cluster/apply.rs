@@ -21,6 +21,8 @@ use crate::nsctl::outcome::Outcome;
 use crate::nsctl::platform::check_apply;
 use crate::nsctl::session::Session;
 use crate::nsctl::setup::execute::ansible::{Playbook, RunOptions, RunResult};
+use crate::nsctl::setup::execute::contract::MembersRequest;
+use crate::nsctl::setup::execute::members::change_members;
 use crate::nsctl::setup::observe::founder::ask_if_founder_is_outgrown;
 use crate::nsctl::setup::observe::views::admin_session;
 use crate::nsctl::setup::plan::consent::{Question, QuestionKind};
@@ -28,6 +30,7 @@ use crate::nsctl::setup::render::transaction;
 use crate::nsctl::setup::render::update::{RenderOptions, RenderedCluster};
 use crate::nsctl::setup::spec::cluster_dir::ClusterDir;
 use crate::nsctl::setup::spec::files::{ADMIN, OLD_NSCTL_TOML};
+use crate::nsctl::setup::spec::permissions::close_to_others;
 
 const EXAMPLES: &str = r#"Examples:
   nsctl cluster apply lab                   after `cluster init`, and after each edit in lab/admin
@@ -72,6 +75,10 @@ impl Apply {
     pub(crate) async fn run(&self, session: &Session) -> Result<Outcome, Failure> {
         check_apply(std::env::consts::OS)?;
         let _lock = transaction::lock(&self.dir)?;
+        if !self.dry_run {
+            close_to_others(&self.dir);
+        }
+        let may_grow = ClusterDir::read(&self.dir)?.has_sole_founder();
         let mut applier = Applier::new(&self.dir, session, &self.ansible_arguments);
         let mut result = applier.apply(RunOptions {
             is_dry: self.dry_run,
@@ -86,12 +93,20 @@ impl Apply {
             let json = json!({"verified": false, "dry_run": true});
             return Ok(Outcome::done("Dry run, nothing was changed.", json));
         }
-        // If this run has let the first voters join a sole founder, a second run must give the founder settings that join them.
+        // If this run has let the first nodes join a sole founder, a second run must restart it with settings that join them.
         if ask_if_founder_is_outgrown(&ClusterDir::read(&self.dir)?).await {
             result = applier.apply(applier.default_options())?;
             if !result.is_complete {
                 return Ok(stopped());
             }
+        }
+        if may_grow {
+            let request = MembersRequest {
+                remove: Vec::new(),
+                seconds: node_timeout(session).as_secs(),
+            };
+            // This waits for the votes. `verify` says what is wrong if no voter answers.
+            let _ = change_members(&self.dir, &request).await;
         }
         applier.verify(&result).await
     }

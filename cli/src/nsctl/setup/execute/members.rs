@@ -9,6 +9,7 @@ use super::contract::{MembersRequest, MembersResponse, WithdrawRequest, Withdraw
 use crate::nsctl::failure::{Failure, refused};
 use crate::nsctl::health_status::poll;
 use crate::nsctl::session::{Effect, Session};
+use crate::nsctl::setup::observe::founder::withholds_votes;
 use crate::nsctl::setup::observe::views::{AdminClient, admin_session};
 use crate::nsctl::setup::plan::gates::{Withdrawal, withdrawal};
 
@@ -74,7 +75,7 @@ pub(crate) async fn withdraw(
     Ok(response)
 }
 
-/// Whether a new voter that answers is still waiting for its vote.
+/// Whether a new voter that answers is still waiting for a vote that it can get.
 enum Votes {
     Pending,
     Complete,
@@ -105,7 +106,9 @@ async fn remove_members(
     }
     let awaits_vote =
         |member: &MemberStatus| member.promotes_itself && !member.voter && member.reachable;
-    if view.status.members.iter().any(awaits_vote) {
+    let members = &view.status.members;
+    let needs_restart = members.iter().any(|it| withholds_votes(&view.status, it));
+    if members.iter().any(awaits_vote) && !needs_restart {
         Ok(Votes::Pending)
     } else {
         Ok(Votes::Complete)

@@ -135,7 +135,7 @@ impl VerifyReport {
         if has_outgrown_founder(cluster, [status]) {
             let update = cluster_command("update", root);
             warnings.push(format!(
-                "the founder would form a second cluster if it lost its data; run `{update}`"
+                "the founder still has initial-cluster, which a cluster with more voters must not keep; run `{update}`"
             ));
         }
         warnings.extend(comparison.warnings);

@@ -9,6 +9,7 @@ use hearth_settings::running::{Digests, Running, digest_of_file, is_for_first_st
 use hearth_text::Secrets;
 use serde::Deserialize;
 
+use super::founder::{INITIAL_CLUSTER, withholds_votes};
 use crate::nsctl::members::Enforced;
 use crate::nsctl::setup::spec::document::Document;
 use crate::nsctl::setup::spec::files::{
@@ -42,11 +43,14 @@ impl Comparison {
         let Some(enforced) = comparison.check_reports(member) else {
             return comparison;
         };
-        comparison.compare_role(member, host);
+        comparison.compare_role(member, host, status);
         let sources = settings.sources();
         let running = running_settings(member);
         match &running {
-            Some(running) => comparison.compare_settings(running, &sources.digests()),
+            Some(running) => {
+                let withholds_votes = withholds_votes(status, member);
+                comparison.compare_settings(running, &sources.digests(), withholds_votes);
+            }
             None => comparison.add_problem(
                 "does not report its settings and certificates: it is starting, or runs a version before 0.5.0",
             ),
@@ -143,13 +147,15 @@ impl Comparison {
         enforced
     }
 
-    fn compare_role(&mut self, member: &MemberStatus, host: &Host) {
+    fn compare_role(&mut self, member: &MemberStatus, host: &Host, status: &ClusterStatus) {
         if host.is_learner {
             if member.voter {
                 self.add_problem(
                     "is listed as a learner, but votes: remove it, and start it with an empty data directory",
                 );
             }
+        } else if !member.voter && status.members.iter().any(|it| withholds_votes(status, it)) {
+            self.add_problem("has no vote while the founder runs with initial-cluster");
         } else if !member.voter && member.promotes_itself {
             self.add_problem(
                 "has no vote yet: it gets one when it has caught up and every voter answers",
@@ -159,7 +165,7 @@ impl Comparison {
         }
     }
 
-    fn compare_settings(&mut self, running: &Running, wanted: &Digests) {
+    fn compare_settings(&mut self, running: &Running, wanted: &Digests, withholds_votes: bool) {
         if running.started.is_none() {
             self.add_problem(format!(
                 "was started without its {HEARTHD_TOML}: restart it with --config"
@@ -169,7 +175,7 @@ impl Comparison {
         if running.on_disk.as_ref() != Some(wanted) {
             self.outdated_files.insert(HEARTHD_TOML.to_owned());
         }
-        self.pending_settings = pending_settings(running, wanted);
+        self.pending_settings = pending_settings(running, wanted, withholds_votes);
         for (key, origin) in &running.overridden {
             if wanted.contains_key(key) {
                 self.add_problem(format!(
@@ -190,12 +196,19 @@ pub(crate) fn running_settings(member: &MemberStatus) -> Option<Running> {
 }
 
 /// Returns the keys in which `wanted` differs from what a node has started with, apart from those that only a first start reads.
-pub(super) fn pending_settings(running: &Running, wanted: &Digests) -> Vec<String> {
+///
+/// The list of founders counts too if the node `withholds_votes` because of it.
+pub(super) fn pending_settings(
+    running: &Running,
+    wanted: &Digests,
+    withholds_votes: bool,
+) -> Vec<String> {
+    let matters = |key: &str| !is_for_first_start(key) || withholds_votes && key == INITIAL_CLUSTER;
     let none = Digests::default();
     let started = running.started.as_ref().unwrap_or(&none);
     let keys: BTreeSet<&String> = started.keys().chain(wanted.keys()).collect();
     keys.into_iter()
-        .filter(|key| started.get(*key) != wanted.get(*key) && !is_for_first_start(key))
+        .filter(|key| started.get(*key) != wanted.get(*key) && matters(key))
         .cloned()
         .collect()
 }

@@ -6,6 +6,7 @@ use hearth_cli::MemberStatus;
 
 use super::comparison::{hmac_key_problem, pending_settings, running_settings};
 use super::facts::{HostFacts, KeepalivedFacts};
+use super::founder::withholds_votes;
 use super::state::{HostState, Keepalived, Membership, Process, RestartReason};
 use super::views::{View, Views};
 use crate::nsctl::floating;
@@ -197,12 +198,18 @@ impl Inspection<'_> {
         names
     }
 
+    fn withholds_votes(&self) -> bool {
+        let both = self.views.best().zip(self.member());
+        both.is_some_and(|(view, member)| withholds_votes(&view.status, member))
+    }
+
     fn restart_reasons(&self, outdated_files: &[String], has_program: bool) -> Vec<RestartReason> {
         let facts = &self.facts;
         let mut reasons = Vec::new();
         let reachable_member = self.member().filter(|member| member.reachable);
         if let Some(running) = reachable_member.and_then(running_settings) {
-            let keys = pending_settings(&running, &self.dir.settings.sources().digests());
+            let wanted = self.dir.settings.sources().digests();
+            let keys = pending_settings(&running, &wanted, self.withholds_votes());
             reasons.extend(keys.into_iter().map(RestartReason::Setting));
         } else if facts.was_interrupted || outdated_files.iter().any(|name| name == HEARTHD_TOML) {
             reasons.push(RestartReason::UnknownSettings);

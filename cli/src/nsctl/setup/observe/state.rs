@@ -4,6 +4,7 @@ use std::fmt;
 
 use hearth_settings::running::is_for_first_start;
 
+use super::founder::INITIAL_CLUSTER;
 use crate::nsctl::setup::render::host_dir::{Change, HostDir};
 use crate::nsctl::setup::render::update::RenderedCluster;
 use crate::nsctl::setup::spec::files::{HEARTHD_TOML, KEEPALIVED_CONF};
@@ -130,7 +131,11 @@ impl HostState {
             state.outdated_files.push(HEARTHD_TOML.to_owned());
         }
         for change in dir.setting_changes() {
-            if !is_for_first_start(&change.key) {
+            // A sole founder lets no other node vote until it has been restarted.
+            let old_list = change.old.as_ref().and_then(toml::Value::as_array);
+            let was_sole_founder =
+                change.key == INITIAL_CLUSTER && old_list.is_some_and(|list| list.len() == 1);
+            if was_sole_founder || !is_for_first_start(&change.key) {
                 let reason = RestartReason::Setting(change.key.clone());
                 state.restart_reasons.push(reason);
             }

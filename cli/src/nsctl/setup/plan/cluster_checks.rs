@@ -3,6 +3,7 @@
 use super::actions::{Action, Actions};
 use super::host_checks;
 use crate::nsctl::setup::observe::comparison::has_external_hmac_key;
+use crate::nsctl::setup::observe::founder::withholds_votes;
 use crate::nsctl::setup::observe::inspection::Inspection;
 use crate::nsctl::setup::observe::survey::{
     AddressUse, SkipReason, Skipped, Survey, cluster_exists,
@@ -30,6 +31,7 @@ pub(super) fn check(
     let mut findings = Findings::default();
     findings.check_skipped_hosts(survey);
     findings.check_floating_address(survey);
+    findings.check_leaving_founder(survey);
     for inspection in &survey.inspections {
         if let Some(text) = first_obstacle(rendered, survey, inspection, rejoin) {
             let name = &inspection.host().name;
@@ -55,6 +57,25 @@ impl Findings {
                     "{name}: {error}. If it is lost, replace it in {CLUSTER_TOML}. To change only the other hosts, add -- --limit '!{name}'"
                 )),
                 SkipReason::Failed(error) => self.refusals.push(format!("{name}: {error}")),
+            }
+        }
+    }
+
+    /// Refuses to remove a sole founder whose successors cannot get their votes.
+    fn check_leaving_founder(&mut self, survey: &Survey<'_>) {
+        let Some(view) = survey.views.best() else {
+            return;
+        };
+        for left in &survey.leaving {
+            if left
+                .member
+                .is_some_and(|member| withholds_votes(&view.status, member))
+            {
+                self.refusals.push(format!(
+                    "{}: no other node gets a vote until this founder has been restarted. Keep it in {CLUSTER_TOML} for one run \
+                     beside the new voters, and take it out afterwards",
+                    left.host.name
+                ));
             }
         }
     }

@@ -10,6 +10,7 @@ use hearth_cli::MemberStatus;
 use crate::nsctl::health_status::{findings, is_ready, key, line};
 use crate::nsctl::members::label;
 use crate::nsctl::setup::observe::comparison::{Comparison, running_settings};
+use crate::nsctl::setup::observe::founder::withholds_votes;
 use crate::nsctl::setup::observe::views::{View, Views};
 use crate::nsctl::setup::spec::document::Document;
 use crate::nsctl::setup::spec::host::Host;
@@ -53,7 +54,9 @@ fn can_do_without(view: &View, host: &Host, listed_voter_count: usize) -> bool {
     };
     // No order of restarts keeps one or two voters serving, so do not make such a cluster wait for that.
     let is_too_small = listed_voter_count.max(view.voters().count()) < 3;
-    !member.voter || is_too_small && view.has_majority() || view.may_stop(member)
+    // The listed voters get their votes only through this restart.
+    let cannot_grow = withholds_votes(&view.status, member);
+    !member.voter || (is_too_small || cannot_grow) && view.has_majority() || view.may_stop(member)
 }
 
 /// Returns another voter's view in which the node of `host` serves, or else the reason why it is not back.
@@ -130,6 +133,10 @@ pub(crate) fn withdrawal(view: &View, peer_addr: &str, failed_addrs: &[String]) 
     let Some(member) = view.members_at(peer_addr).next() else {
         return Withdrawal::NotMember;
     };
+    let mut voters = view.voters();
+    if voters.any(|voter| withholds_votes(&view.status, voter)) {
+        return Withdrawal::StaysMember;
+    }
     // A node that has caught up may get its vote at any moment.
     let counts_as_voter =
         |other: &MemberStatus| other.voter || other.promotes_itself && is_ready(other);
