@@ -98,6 +98,10 @@ impl Client {
 
     /// Performs operations until `is_over` is set.
     pub(super) async fn work(mut self, job: Job, is_over: &AtomicBool) {
+        if matches!(job, Job::Repeat) {
+            // Its calls fail while the fault still lasts.
+            self.manner.patience /= 4;
+        }
         for round in 0.. {
             if is_over.load(Ordering::Relaxed) {
                 return;
@@ -160,14 +164,14 @@ impl Client {
     async fn repeat_failed(&self, round: u64) {
         let failed = &self.names.failed;
         let own = format!("{}-{round}", self.number);
-        let name = failed.take_or_new(&own);
+        let name = failed.take_or_new(self.node, &own);
         let action = Action::Register {
             name: name.clone(),
             entry: plain(&format!("PYRO:o{own}@h:1")),
             safe: false,
         };
         if !self.perform(action).await.is_answered {
-            failed.add(name);
+            failed.add(self.node, name);
         }
     }
 

@@ -1,6 +1,6 @@
-//! Programs that repeat a failed registration at any node. The failed one must never replace the acknowledged one.
+//! Programs that repeat a failed registration at another node. The failed one must never replace the acknowledged one.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
@@ -11,20 +11,23 @@ pub(super) const NAME: &str = "failed changes stay behind";
 
 const PREFIX: &str = "order.0.";
 
-/// The names whose last registration has failed, and that no client is registering.
+/// The names whose last registration has failed, each with the node at which it did.
 #[derive(Debug, Default)]
-pub(super) struct Failed(Mutex<VecDeque<String>>);
+pub(super) struct Failed(Mutex<Vec<(u64, String)>>);
 
 impl Failed {
-    /// Returns a name whose registration has failed, or else a new one that ends with `suffix`.
-    pub(super) fn take_or_new(&self, suffix: &str) -> String {
-        let failed = self.0.lock().pop_front();
-        failed.unwrap_or_else(|| format!("{PREFIX}{suffix}"))
+    /// Returns a name whose registration has failed at another node, or else a new one that ends with `suffix`.
+    pub(super) fn take_or_new(&self, node: u64, suffix: &str) -> String {
+        let mut all = self.0.lock();
+        let failed = all
+            .extract_if(.., |(failed_at, _)| *failed_at != node)
+            .next();
+        failed.map_or_else(|| format!("{PREFIX}{suffix}"), |(_, name)| name)
     }
 
-    /// Leaves a name to the next client, which may be at another node.
-    pub(super) fn add(&self, name: String) {
-        self.0.lock().push_back(name);
+    /// Leaves a name that has failed at `node` to the clients of the others.
+    pub(super) fn add(&self, node: u64, name: String) {
+        self.0.lock().push((node, name));
     }
 }
 
