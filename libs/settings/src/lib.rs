@@ -7,6 +7,7 @@ pub mod cluster;
 pub mod founders;
 pub mod machine;
 pub mod parse;
+pub mod protection;
 pub mod running;
 pub mod table;
 pub mod tls;

@@ -63,10 +63,13 @@ impl Sources {
 
     /// Returns the settings that name a file which the node reads, each with that path as it is written.
     pub fn named_files(&self) -> Vec<(&'static str, &str)> {
-        let rows = TABLE.iter().map(|setting| setting.row());
-        let rows = rows.filter(|row| matches!(row.reload, Some(Reload::Contents)));
-        rows.filter_map(|row| Some((row.name, self.in_file.get(row.name)?.as_str())))
-            .collect()
+        let is_read = |it: &&&dyn AnySetting| matches!(it.row().reload, Some(Reload::Contents));
+        let file_of = |setting: &&dyn AnySetting| {
+            let name = setting.row().name;
+            let (_, path) = setting.path_in(self.in_file.get(name)?)?;
+            Some((name, path))
+        };
+        TABLE.iter().filter(is_read).filter_map(file_of).collect()
     }
 }
 

@@ -33,6 +33,15 @@ pub struct Row {
     pub reload: Option<Reload>,
     /// True if the value must not be printed.
     pub is_secret: bool,
+    /// True if the text `off` names no file, but says that there is none on purpose.
+    pub can_be_off: bool,
+}
+
+impl Row {
+    /// Returns true if `text` turns this setting off.
+    pub fn is_off(&self, text: &str) -> bool {
+        self.can_be_off && text == "off"
+    }
 }
 
 /// The argument of an option.
@@ -85,6 +94,7 @@ impl<T> Setting<T> {
             otherwise: None,
             reload: None,
             is_secret: false,
+            can_be_off: false,
         };
         Self { row, parse }
     }
@@ -116,6 +126,11 @@ impl<T> Setting<T> {
 
     pub(crate) const fn secret(mut self) -> Self {
         self.row.is_secret = true;
+        self
+    }
+
+    pub(crate) const fn or_off(mut self) -> Self {
+        self.row.can_be_off = true;
         self
     }
 
@@ -159,6 +174,6 @@ impl<T: 'static> AnySetting for Setting<T> {
             return text.split_at_checked(text.find(':')? + 1);
         }
         let is_path = value.is::<PathBuf>() || matches!(self.row.argument, Some(Argument::Path(_)));
-        is_path.then_some(("", text))
+        (is_path && !self.row.is_off(text)).then_some(("", text))
     }
 }

@@ -154,8 +154,8 @@ table! {
          read a command line")
         .option(Text("KEY")).short('k').secret();
     ACCESS: String = Setting::new("access", &["HEARTH_ACCESS"], text,
-        "Access rules: which clients may read, write and administer")
-        .option(FILE).otherwise("everyone may read and write").reloads(Reload::Contents);
+        "Access rules: which clients may read, write and administer; or off")
+        .option(FILE).or_off().otherwise("everyone may read and write").reloads(Reload::Contents);
     TLS_CERT: PathBuf = Setting::new("tls-cert", &["HEARTH_TLS_CERT", "PYRO_SSL_SERVERCERT"], path,
         "Server certificate in PEM format; turns on TLS for Pyro clients and HTTP")
         .option(FILE).reloads(Reload::Contents);
@@ -171,8 +171,8 @@ table! {
         "File with the password of the private key")
         .option(FILE).reloads(Reload::Contents);
     TLS_CLIENT_CA: PathBuf = Setting::new("tls-client-ca", &["HEARTH_TLS_CLIENT_CA", "PYRO_SSL_CACERTS"], path,
-        "CA certificates; each client must present a certificate that one of them signed")
-        .option(FILE_OR_DIR).reloads(Reload::Contents);
+        "CA certificates; each client must present a certificate that one of them signed; or off")
+        .option(FILE_OR_DIR).or_off().reloads(Reload::Contents);
     TLS: Option<TlsMode> = Setting::new("tls", &["HEARTH_TLS", "PYRO_SSL"], tls_mode,
         "TLS for clients: required, optional (with or without TLS, on one port) or off")
         .option(Text("MODE")).otherwise("required if --tls-cert is given");

@@ -74,7 +74,10 @@ fn mode(
     };
     let settings = [certificate as &dyn AnySetting].into_iter();
     let settings = settings.chain(companions.iter().copied());
-    let given = given(sources, settings.filter(|&it| sources.is_valid(it)))?;
+    let given = given(
+        sources,
+        settings.filter(|&it| sources.is_valid(it) && !sources.is_off(it)),
+    )?;
     let (origin, option) = (sources.origin(switch), switch.row.name);
     if !is_off {
         let certificate = certificate.row.name;

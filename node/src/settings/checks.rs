@@ -84,7 +84,7 @@ pub(super) fn hmac_key(sources: &mut Sources) -> Option<Box<[u8]>> {
 pub(super) fn access(sources: &mut Sources) -> AccessRules {
     let storage = location(sources.get(&STORAGE));
     let read = sources
-        .given(&ACCESS)
+        .file(&ACCESS)
         .map(|file| access::read(&file, &storage));
     let proxies = sources.given(&HTTP_TRUSTED_PROXY).unwrap_or_default();
     if !proxies.is_empty() && !sources.is_given(&HTTP) {

@@ -47,7 +47,7 @@ pub(super) fn clients(sources: &mut Sources) -> Option<Tls> {
     let background = Background {
         password_file: sources.given(&TLS_KEY_PASSWORD_FILE),
         issuers: sources
-            .given(&TLS_CLIENT_CA)
+            .file(&TLS_CLIENT_CA)
             .filter(|_| authorities.is_none()),
         origins: origins(
             sources,
@@ -183,7 +183,7 @@ fn client_authorities(sources: &mut Sources) -> Result<Option<PathBuf>, Mistake>
     let is_from_pyro = sources
         .text(&TLS_CLIENT_CA)
         .is_some_and(Given::is_from_pyro);
-    let authorities = sources.given(&TLS_CLIENT_CA);
+    let authorities = sources.file(&TLS_CLIENT_CA);
     if authorities.is_none() && is_demanded {
         sources.mistakes.push(format!(
             "{DEMAND}: no client could be verified; name the CAs of their certificates with --tls-client-ca or \

@@ -158,7 +158,7 @@ impl Wait {
         if !self.changed {
             return Check::Open(view);
         }
-        // Fail at once for a wrong HMAC key, because the node admits the wrong clients for as long as it runs.
+        // Fail at once for a wrong HMAC key, because no waiting mends that.
         if self.joins
             && let Some(problem) = new_node_key_problem(hosts, host, views, view)
         {
@@ -217,7 +217,7 @@ impl Wait {
 /// Returns a problem if a new node lacks the HMAC key that the others have from outside the directories, or from only some of them.
 fn new_node_key_problem(hosts: &Hosts, host: &Host, views: &Views, view: &View) -> Option<String> {
     let settings = hosts.settings_of(host);
-    let has_key_in_settings = settings.is_some_and(|settings| settings.get("key").is_some());
+    let has_key_in_settings = settings.is_some_and(|settings| settings.hmac_key().is_some());
     let keys_may_differ = hosts.differ_in_hmac_key() || views.members().any(has_external_hmac_key);
     if has_key_in_settings || !keys_may_differ {
         return None;

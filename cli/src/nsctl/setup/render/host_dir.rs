@@ -103,7 +103,7 @@ impl HostDir {
     }
 
     pub(crate) fn has_hmac_key(&self) -> bool {
-        self.settings.get("key").is_some()
+        self.settings.hmac_key().is_some()
     }
 
     /// Returns true if the node joins a cluster when it has no data, and never forms one.

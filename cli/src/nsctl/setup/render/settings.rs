@@ -183,6 +183,9 @@ fn set_shared_settings(settings: &mut Document, spec: &ClusterSpec, host: &Host)
             // Go back to the host's own name. Without the line, the node would listen only at localhost.
             settings.set("host", host.client_hostname());
             settings.unmark("host", SHARED_MARK);
+        } else if let Some(off) = off_value(&key) {
+            settings.set(&key, off);
+            settings.unmark(&key, SHARED_MARK);
         } else {
             settings.remove(&key);
         }
@@ -190,6 +193,15 @@ fn set_shared_settings(settings: &mut Document, spec: &ClusterSpec, host: &Host)
     for (key, value) in shared {
         settings.set(&key, value);
         settings.mark(&key, SHARED_MARK);
+    }
+}
+
+/// Returns the value that turns a protection off. Without its line, a node would stay closed until no voter has that protection.
+fn off_value(key: &str) -> Option<&'static str> {
+    match key {
+        "key" => Some(""),
+        "tls-client-ca" => Some("off"),
+        _ => None,
     }
 }
 
@@ -209,14 +221,12 @@ fn set_client_tls(settings: &mut Document, mode: ClientTls) {
         ClientTls::Off => {
             // Remove the lines only if they are those that `nsctl` writes. A person's own stay for later use.
             let are_generated = settings.string("tls-cert") == Some(NODE_PEM)
-                && settings.get("tls-client-ca").is_none();
+                && matches!(settings.string("tls-client-ca"), None | Some("off"));
             if are_generated {
-                settings.remove("tls");
                 settings.remove("tls-cert");
                 settings.remove("tls-key");
-            } else {
-                settings.set("tls", "off");
             }
+            settings.set("tls", "off");
         }
         ClientTls::Optional | ClientTls::Required => {
             if settings.get("tls-cert").is_none() {

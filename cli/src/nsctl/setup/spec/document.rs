@@ -208,6 +208,11 @@ impl Document {
         }
     }
 
+    /// Returns the HMAC key in a host's settings. An empty one turns the key off.
+    pub(crate) fn hmac_key(&self) -> Option<&Value> {
+        self.get("key").filter(|key| key.as_str() != Some(""))
+    }
+
     /// Returns the settings as `hearthd` would read them on its host.
     pub(crate) fn sources(&self) -> Sources {
         Sources::of_another_host(HEARTHD_TOML, &self.text())

@@ -99,7 +99,7 @@ impl Hosts {
 
     /// Returns true if the directories do not all have the same HMAC key, or only some have one.
     pub(crate) fn differ_in_hmac_key(&self) -> bool {
-        let mut keys = self.settings.values().map(|settings| settings.get("key"));
+        let mut keys = self.settings.values().map(Document::hmac_key);
         let first = keys.next();
         keys.any(|key| Some(key) != first)
     }
