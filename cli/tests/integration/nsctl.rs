@@ -456,8 +456,13 @@ fn access_rules_are_checked_without_a_server() {
     let defaults = alone(&["-o", "json", "access", "check", "unix", "admin"], &[]);
     let expected = json!({"allowed": true, "own_names_only": false, "line": null, "who": "unix"});
     assert_eq!(
-        serde_json::from_str::<Json>(&defaults.done()).expect("JSON"),
+        serde_json::from_str::<Json>(&defaults.stdout).expect("JSON"),
         expected
+    );
+    assert_eq!(defaults.code, Some(0));
+    assert!(
+        defaults.stderr.contains("only to cluster-key"),
+        "{defaults:?}"
     );
     std::fs::write(&file, "[[rule]]\n").expect("an old file");
     let mistaken = alone(&["access", "check", "--access", path, "unix", "read"], &[]);
@@ -471,7 +476,7 @@ fn access_rules_are_checked_without_a_server() {
 }
 
 #[test]
-fn the_check_of_access_rules_warns_and_knows_servers_with_a_key() {
+fn the_check_of_access_rules_refuses_a_void_ban_and_knows_servers_with_a_key() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("access.toml");
     let path = file.to_str().expect("a path in Unicode");
@@ -484,10 +489,13 @@ fn the_check_of_access_rules_warns_and_knows_servers_with_a_key() {
             &[],
         )
     };
-    let warned = check(&["10.1.7.3", "write", "telescope.dome"]);
-    assert_eq!(warned.code, Some(0), "{warned:?}");
-    let beginning = format!("warning: {path}: line 4: ");
-    assert!(warned.stderr.starts_with(&beginning), "{warned:?}");
+    let refused = check(&["10.1.7.3", "write", "telescope.dome"]);
+    assert_eq!(refused.code, Some(1), "{refused:?}");
+    assert!(
+        refused.stderr.contains(&format!("{path}: line 4: ")),
+        "{refused:?}"
+    );
+    std::fs::write(&file, rules.replace('*', "")).expect("a new file");
     for (who, right, code) in [
         ("10.1.7.3", "read", 0),
         ("10.1.7.3", "write", 6),

@@ -8,8 +8,8 @@ use hearth_text::TextFile;
 use ipnet::IpNet;
 use parking_lot::RwLock;
 
+use super::admission::Admission;
 use super::followed::{Found, Replaceable};
-use super::protection::Protection;
 use crate::platform::file_mode;
 
 /// The access rules of a node. Clones share them: [`Self::set`] takes effect on all clones.
@@ -81,7 +81,7 @@ fn text(file: &str) -> Result<(String, Option<String>), String> {
 pub(crate) struct InUse {
     pub(crate) rules: AccessRules,
     pub(crate) storage: StorageLocation,
-    pub(crate) protection: Protection,
+    pub(crate) admission: Admission,
 }
 
 impl Replaceable for InUse {
@@ -92,7 +92,12 @@ impl Replaceable for InUse {
     }
 
     fn read(&self, file: &str) -> Result<Found<Access>, String> {
-        read(file, &self.storage).map_err(|all| all.join("; "))
+        let found = read(file, &self.storage).map_err(|all| all.join("; "))?;
+        let mistakes = self.admission.mistakes(&found.value);
+        if !mistakes.is_empty() {
+            return Err(mistakes.join("; "));
+        }
+        Ok(found)
     }
 
     fn replace(&self, access: Access) -> bool {
@@ -102,6 +107,6 @@ impl Replaceable for InUse {
     }
 
     fn warnings(&self) -> Vec<String> {
-        self.protection.warnings()
+        self.admission.warnings()
     }
 }

@@ -109,7 +109,7 @@ impl Files {
             let in_use = access::InUse {
                 rules: clients.access.clone(),
                 storage: config.storage.location.clone(),
-                protection: config.protection(),
+                admission: config.admission(),
             };
             Followed::new(file, in_use)
         });

@@ -4,6 +4,7 @@
 //! [`load`](super::load) fills a configuration from a command line; other programs start from
 //! [`NodeConfig::default`] and change fields.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
 use std::num::NonZeroU32;
@@ -15,6 +16,7 @@ use hearth_raft::Tuning;
 pub use hearth_raft::{Bootstrap, ClusterKeys, CustomStore, StorageLocation};
 use hearth_settings::Sources;
 use hearth_settings::parse::{HEALTH_TIMEOUT_MAX, HEALTH_TIMEOUT_MIN};
+pub use hearth_settings::protection::Protection;
 use hearth_settings::table::*;
 pub use hearth_settings::values::{
     Bind, HealthCheck, HttpAddress, IpPreference, LogFormat, Nat, ReadMode, SerializerSet,
@@ -28,7 +30,7 @@ use super::checks;
 use super::provenance::Provenance;
 pub use super::{ConfigError, Request, load};
 use crate::credentials::access::AccessRules;
-use crate::credentials::protection::Protection;
+use crate::credentials::admission::Admission;
 pub use crate::credentials::tls::{Tls, TlsFiles};
 #[allow(deprecated)]
 use crate::settings::deprecated::DEFAULT_LIMITS;
@@ -200,7 +202,10 @@ groups! { sources:
         /// The rules about who may do what.
         pub access: AccessRules = checks::access(sources),
         /// The file of [`Self::access`], which is read again on SIGHUP.
-        pub access_file: Option<String> = sources.given(&ACCESS),
+        pub access_file: Option<String> = sources.file(&ACCESS),
+        /// The protections that this node does without on purpose. A member that lacks any other protection of its
+        /// cluster's voters serves only the cluster key.
+        pub protections_off: BTreeSet<Protection> = sources.protections_off(),
         /// TLS over TCP. `None`: clients connect without it. Unix sockets never have it.
         pub tls: Option<Tls> = super::tls::clients(sources),
         /// The consistency of lookups, counts and lists.
@@ -333,17 +338,18 @@ groups! { sources:
 
 impl NodeConfig {
     /// Returns the settings that decide who is admitted.
-    pub(crate) fn protection(&self) -> Protection {
+    pub(crate) fn admission(&self) -> Admission {
         let (clients, peers) = (&self.clients, self.cluster.peers.as_ref());
         let (has_http, has_token_file) = (self.http.bind.is_some(), self.http.token_file.is_some());
         let mut entrances = Entrances::default();
         entrances.has_unix_socket = matches!(self.listen.bind, Bind::Unix(_));
         entrances.has_tcp = has_http || !entrances.has_unix_socket;
         entrances.has_hmac_key = clients.hmac_key.is_some();
+        entrances.is_hmac_key_off = clients.protections_off.contains(&Protection::HmacKey);
         entrances.has_token = has_http && has_token_file;
         entrances.has_client_ca = clients.tls.as_ref().is_some_and(Tls::demands_certificate);
         entrances.has_cluster_key = peers.is_some_and(|peers| !peers.keys.is_empty());
-        Protection {
+        Admission {
             rules: clients.access.clone(),
             file: clients.access_file.clone(),
             entrances,

@@ -169,8 +169,15 @@ fn read(
     }
     tls::check_certificates(&config, only_check, &mut sources);
     floating::check(&config, only_check, &mut sources);
+    let admission = config.admission();
+    // After another mistake, a key or a CA that was given may be missing from the configuration.
+    if sources.mistakes.is_empty() {
+        for reason in admission.rules.with(|access| admission.mistakes(access)) {
+            sources.mistake(&table::ACCESS, reason);
+        }
+    }
     let mut sources = sources.finish()?;
-    sources.notices.extend(config.protection().warnings());
+    sources.notices.extend(admission.warnings());
     Ok((config, sources))
 }
 

@@ -148,7 +148,7 @@ fn every_form_gives_the_same_key_token_and_rules_and_a_comment_gives_nothing() {
                 form(&format!("{COMMENT}\n{KEY}\n\n# two\n")),
             );
         }
-        let rules = "# Büro\n[[rule]]\nwho = 'anyone'\nmay = ['read', 'write:ä']\n";
+        let rules = "# Büro\n[[rule]]\nwho = 'anyone'\nmay = 'read'\n[[rule]]\nwho = 'key'\nmay = 'write:ä'\n";
         write(&dir.path().join("rules"), form(rules));
         let node = Node::start(dir.path());
         assert!(node.takes_key(KEY.as_bytes()) && node.takes_token(KEY));

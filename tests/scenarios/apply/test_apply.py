@@ -31,6 +31,7 @@ def test_three_bare_hosts_become_a_cluster_that_returns_after_a_power_failure(la
     nsctl(f"cluster init {' '.join(VOTERS)} --out {shlex.quote(out)} {WITH_ADDRESS}")
     os.symlink(out, "lab")
     append("[settings]\nlog-level = 'info'\nhttp-token-file = \"{{ 7 }} it's\"")
+    edit("lab/admin/access.toml", 'who = "loopback"', 'who = "key"')
     for host in VOTERS:
         Path(out, host, "{{ 7 }} it's").write_text("0123456789abcdef0123456789abcdef\n")
     here, there = files(out), states(lab)

@@ -21,8 +21,8 @@ Examples:
   nsctl access check --access rules.toml unix admin
   nsctl access check 10.1.7.12+cluster-key admin       the rules of a server without an access file
 
-Contacts no server. Warns of rules that do not do what they seem to; hearthd --check-config also knows which rules \
-cannot apply with its settings. Exit codes: 0 allowed, 1 the file has mistakes, 6 denied.
+Contacts no server. A rule that cannot have its effect is a mistake; hearthd --check-config also finds those that \
+depend on its settings. Exit codes: 0 allowed, 1 the file has mistakes, 6 denied.
 
 JSON: {\"allowed\": true, \"own_names_only\": false, \"line\": 12, \"who\": \"10.1.7.0/24\"}";
 
@@ -96,6 +96,7 @@ impl AccessCommand {
                 "use --via pyro for nsctl, or +key for a client with the bearer token",
             ));
         }
+        let file = file.filter(|file| file.as_os_str() != "off");
         let access = match &file {
             Some(file) => {
                 // The limit is on the text, and UTF-16 takes two bytes for most characters.
@@ -111,11 +112,6 @@ impl AccessCommand {
             }
             None => Access::default(),
         };
-        if let Some(file) = &file {
-            for warning in access.warnings(None) {
-                error_line(&format!("warning: {}: {warning}", file.display()));
-            }
-        }
         let ask = match (right, name.as_deref()) {
             (Right::Read, _) => Ask::Read,
             (Right::Admin, _) => Ask::Admin,
@@ -134,6 +130,9 @@ impl AccessCommand {
             error_line(
                 "note: a cluster node with a host name judges Pyro clients at localhost by its own address; for such a node, check that address",
             );
+        }
+        if right == Right::Admin && file.is_none() && decision.is_allowed && !who.has_cluster_key {
+            error_line("note: a node that has a cluster key gives this right only to cluster-key");
         }
         let line = decision.by.and_then(|(rule, _)| rule.line());
         let group = decision.by.map(|(_, who)| who.to_string());

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::warnings::doubt_about;
+use super::mistakes::doubt_about;
 use super::{Access, Grant, Rule, Via, Who};
 
 /// Maximum length of an access file in bytes. The rules are searched for each call.
@@ -37,7 +37,6 @@ pub(super) fn parse(text: &str) -> Result<Access, Vec<Mistake>> {
     let mut reader = Reader {
         text,
         mistakes: Vec::new(),
-        doubts: Vec::new(),
     };
     if text.len() > FILE_LEN_MAX {
         reader.mistake(
@@ -54,8 +53,13 @@ pub(super) fn parse(text: &str) -> Result<Access, Vec<Mistake>> {
             Vec::new()
         }
     };
+    // A rule that was read only in part would seem to be void.
     if reader.mistakes.is_empty() {
-        return Ok(Access::new(rules, reader.doubts));
+        let access = Access::new(rules);
+        reader.mistakes = access.void_rules();
+        if reader.mistakes.is_empty() {
+            return Ok(access);
+        }
     }
     reader.mistakes.sort_by_key(|mistake| mistake.line);
     Err(reader.mistakes)
@@ -64,7 +68,6 @@ pub(super) fn parse(text: &str) -> Result<Access, Vec<Mistake>> {
 struct Reader<'t> {
     text: &'t str,
     mistakes: Vec<Mistake>,
-    doubts: Vec<Mistake>,
 }
 
 impl Reader<'_> {
@@ -165,8 +168,7 @@ impl Reader<'_> {
                 Some(Ok(parsed)) => {
                     all.push(parsed);
                     if let Some(reason) = text.filter(|_| !is_literal).and_then(doubt_about) {
-                        let line = self.line(&item.span());
-                        self.doubts.push(Mistake { line, reason });
+                        self.mistake(item.span(), reason);
                     }
                 }
                 Some(Err(reason)) => self.mistake(item.span(), reason),

@@ -35,7 +35,7 @@
 //! | `admin` | changes of the cluster, and snapshots |
 //!
 //! The first rule that matches the caller and the call decides: its `may_not` forbids, its `may` allows. A call that no
-//! rule matches is denied. Without a file, [`Access::default`] applies.
+//! rule matches is denied. Without a file, [`Access::default`] applies, or [`Access::with_cluster_key`].
 //!
 //! A rule with `via = "pyro"` or `via = "http"` holds only for callers that use this protocol. An [`Access`] decides
 //! about Pyro calls, and [`Access::for_http`] about HTTP requests.
@@ -43,13 +43,15 @@
 //! On a server with an HMAC key, a caller that has neither the key nor a certificate gets only what rules with
 //! `without_key = true` allow ([`Access::decide_keyed`]).
 //!
-//! A file that is valid may still not do what it seems to: [`Access::warnings`] says where.
+//! A rule that cannot have its effect is a mistake in the file. [`Access::mistakes_on`] finds those that depend on the
+//! settings of a server.
 //!
 //! The rules do not know who registered a name. They answer that a call is allowed for the caller's own names, and the
 //! registry keeps an owner with each name that was registered by such a right.
 
+mod entrances;
 mod file;
-mod warnings;
+mod mistakes;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -59,8 +61,8 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use sha2::{Digest, Sha256};
 
+pub use entrances::Entrances;
 pub use file::{FILE_LEN_MAX, Mistake};
-pub use warnings::Entrances;
 
 /// The access rules of a name server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,8 +70,6 @@ pub struct Access {
     rules: Vec<Rule>,
     /// The rules for HTTP, if they differ.
     http: Option<Box<Access>>,
-    /// The warnings about single texts of the file.
-    doubts: Vec<Mistake>,
 }
 
 /// One rule.
@@ -138,6 +138,16 @@ pub struct Identity {
 }
 
 impl Identity {
+    /// Returns a caller at `address` that has no other proof than perhaps the HMAC key.
+    fn at(address: IpAddr, has_key: bool) -> Self {
+        Self {
+            address: Some(address),
+            has_key,
+            has_cluster_key: false,
+            certificate_names: Arc::default(),
+        }
+    }
+
     /// Returns true if the caller has what a server with an HMAC key demands: the key, or a certificate.
     pub fn has_proof(&self) -> bool {
         self.has_key || !self.certificate_names.is_empty()
@@ -193,6 +203,27 @@ impl Access {
         file::parse(text)
     }
 
+    /// Returns the rules of a node that has a cluster key and no file: everybody may read and write, and only those that
+    /// prove that key administer.
+    pub fn with_cluster_key() -> Self {
+        Self::built_in(&[Who::ClusterKey])
+    }
+
+    fn built_in(administrators: &[Who]) -> Self {
+        let rule = |who: &[Who], may: &[Grant]| Rule {
+            line: 0,
+            who: who.to_vec(),
+            may: may.to_vec(),
+            may_not: Vec::new(),
+            is_without_key: false,
+            via: None,
+        };
+        Self::new(vec![
+            rule(&[Who::Anyone], &[Grant::Read, Grant::Write(String::new())]),
+            rule(administrators, &[Grant::Admin]),
+        ])
+    }
+
     /// Returns 16 hexadecimal digits that identify these rules, whatever the comments and the layout of their file.
     /// Nodes of different releases compare them, so the same rules must keep their digest.
     pub fn digest(&self) -> String {
@@ -225,7 +256,7 @@ impl Access {
     }
 
     /// Sorts the rules of a file by their protocol.
-    fn new(rules: Vec<Rule>, doubts: Vec<Mistake>) -> Self {
+    fn new(rules: Vec<Rule>) -> Self {
         let without = |other| {
             let kept = rules.iter().filter(|rule| rule.via != Some(other));
             kept.cloned().collect()
@@ -233,12 +264,10 @@ impl Access {
         let http = rules.iter().any(|rule| rule.via.is_some()).then(|| Self {
             rules: without(Via::Pyro),
             http: None,
-            doubts: Vec::new(),
         });
         Self {
             rules: without(Via::Http),
             http: http.map(Box::new),
-            doubts,
         }
     }
 
@@ -338,28 +367,12 @@ impl Access {
 }
 
 impl Default for Access {
-    /// Returns the rules that apply without a file: everybody may read and write, as with Pyro; administrators are the
-    /// callers at localhost or on the unix socket and those that prove a key.
+    /// Returns the rules of a server without a file and without a cluster key: everybody may read and write, as with Pyro;
+    /// administrators are the callers at localhost or on the unix socket and those that prove a key.
+    ///
+    /// Their digest stands for "no file" between nodes, whatever keys these have.
     fn default() -> Self {
-        let rule = |who: &[Who], may: &[Grant]| Rule {
-            line: 0,
-            who: who.to_vec(),
-            may: may.to_vec(),
-            may_not: Vec::new(),
-            is_without_key: false,
-            via: None,
-        };
-        Self {
-            http: None,
-            doubts: Vec::new(),
-            rules: vec![
-                rule(&[Who::Anyone], &[Grant::Read, Grant::Write(String::new())]),
-                rule(
-                    &[Who::Unix, Who::Loopback, Who::Key, Who::ClusterKey],
-                    &[Grant::Admin],
-                ),
-            ],
-        }
+        Self::built_in(&[Who::Unix, Who::Loopback, Who::Key, Who::ClusterKey])
     }
 }
 
@@ -447,12 +460,7 @@ mod tests {
     use super::*;
 
     fn from(address: &str) -> Identity {
-        Identity {
-            address: Some(address.parse().unwrap()),
-            has_key: false,
-            has_cluster_key: false,
-            certificate_names: Arc::default(),
-        }
+        Identity::at(address.parse().unwrap(), false)
     }
 
     fn unix() -> Identity {

@@ -1,24 +1,30 @@
-//! Access files that are valid and do not do what they seem to, and signatures that a server leaves to the client.
+//! Access files whose rules cannot have their effect, and signatures that a server leaves to the client.
 
-use hearth_wire::access::{Access, Ask, Entrances, Identity};
+use hearth_wire::access::{Access, Ask, Entrances, Identity, Mistake};
 use hearth_wire::frame::{EncodeOptions, FrameDecoder};
 use hearth_wire::{DecodeError, Family, Frame, Limits, MessageType};
 
 /// Reads rules that are written as `KEY = VALUE; …`, one rule a text. Each key gets a line.
-fn access(rules: &[&str]) -> Access {
+fn parse(rules: &[&str]) -> Result<Access, Vec<Mistake>> {
     let rules = rules.iter().map(|rule| rule.replace("; ", "\n"));
     let text: String = rules.map(|rule| format!("[[rule]]\n{rule}\n")).collect();
-    Access::parse(&text).unwrap_or_else(|mistakes| panic!("{text}: {mistakes:?}"))
+    Access::parse(&text)
 }
 
-fn warnings(rules: &[&str], entrances: Option<&Entrances>) -> String {
-    let all = access(rules).warnings(entrances);
-    let all: Vec<String> = all.iter().map(ToString::to_string).collect();
-    all.join("\n")
+fn access(rules: &[&str]) -> Access {
+    parse(rules).unwrap_or_else(|mistakes| panic!("{rules:?}: {mistakes:?}"))
+}
+
+fn lines(all: &[Mistake]) -> String {
+    Vec::from_iter(all.iter().map(ToString::to_string)).join("\n")
+}
+
+fn mistakes(rules: &[&str]) -> String {
+    lines(&parse(rules).err().unwrap_or_default())
 }
 
 #[test]
-fn a_text_that_is_unlikely_to_be_meant_has_a_warning_unless_it_is_literal() {
+fn a_text_that_is_unlikely_to_be_meant_is_a_mistake_unless_it_is_literal() {
     for (key, text, advice) in [
         ("may_not", "write:telescope.*", "remove the star"),
         ("may_not", "write:.*", "no wildcards or patterns"),
@@ -49,11 +55,11 @@ fn a_text_that_is_unlikely_to_be_meant_has_a_warning_unless_it_is_literal() {
             "who" => "may = 'read'",
             _ => "who = 'anyone'",
         };
-        let found = warnings(&[&format!("{other}; {key} = [\n'{text}']")], None);
+        let found = mistakes(&[&format!("{other}; {key} = [\n'{text}']")]);
         assert!(found.starts_with("line 4: "), "{text}: {found}");
         assert!(found.contains(advice), "{text}: {found}");
         let literal = format!("{other}; {key} = {{ literal = '{text}' }}");
-        assert_eq!(warnings(&[&literal], None), "", "{text}");
+        assert_eq!(mistakes(&[&literal]), "", "{text}");
     }
     let starred = access(&["who = 'unix'; may = [{ literal = 'write:a*' }]"]);
     let caller = Identity {
@@ -67,7 +73,7 @@ fn a_text_that_is_unlikely_to_be_meant_has_a_warning_unless_it_is_literal() {
 }
 
 #[test]
-fn the_literal_that_a_warning_advises_can_be_pasted() {
+fn the_literal_that_a_refusal_advises_can_be_pasted() {
     for prefix in [
         r"cafe\u0301*",
         r"lab\u200b.",
@@ -75,17 +81,17 @@ fn the_literal_that_a_warning_advises_can_be_pasted() {
         r"a\nb\u009b\u202e\U000e0100",
     ] {
         let rule = format!("who = 'anyone'; may = \"write:{prefix}\"");
-        let warning = warnings(&[&rule], None);
-        assert!(!warning.contains(hearth_text::is_invisible), "{warning}");
-        let (_, literal) = warning.split_once("as it stands, write ").unwrap();
+        let refusal = mistakes(&[&rule]);
+        assert!(!refusal.contains(hearth_text::is_invisible), "{refusal}");
+        let (_, literal) = refusal.split_once("as it stands, write ").unwrap();
         let pasted = format!("who = 'anyone'; may = {literal}");
-        assert_eq!(warnings(&[&pasted], None), "");
-        assert_eq!(access(&[&pasted]).digest(), access(&[&rule]).digest());
+        let meant = format!("who = 'anyone'; may = {{ literal = \"write:{prefix}\" }}");
+        assert_eq!(access(&[&pasted]).digest(), access(&[&meant]).digest());
     }
 }
 
 #[test]
-fn a_rule_that_others_undo_has_a_warning() {
+fn a_rule_that_others_undo_is_a_mistake() {
     let ban = "who = '10.1.0.0/16'; may_not = 'write:dome.'";
     let open = "who = 'anyone'; may = ['read', 'write']";
     let camera = "who = '10.9.0.8'; may = ['read', 'write:camera.']";
@@ -138,14 +144,14 @@ fn a_rule_that_others_undo_has_a_warning() {
             "line 1: the rule is for nobody",
         ),
     ] {
-        let found = warnings(rules, None);
+        let found = mistakes(rules);
         assert!(found.starts_with(expected), "{rules:?}: {found}");
         assert_eq!(found.lines().count(), 1, "{rules:?}: {found}");
     }
 }
 
 #[test]
-fn sound_rules_have_no_warning() {
+fn sound_rules_are_accepted() {
     let open = "who = 'anyone'; may = ['read', 'write']";
     for rules in [
         &[
@@ -175,59 +181,99 @@ fn sound_rules_have_no_warning() {
             open,
             "who = 'anyone'; may = 'write'; may_not = 'write:dome.'; without_key = true",
         ],
+        &[
+            "who = 'key'; may = 'write'",
+            "who = 'anyone'; via = 'pyro'; may = ['read', 'write']",
+        ],
         &["who = 'cert:Dome Camera'; may = ['write:größe/a_b-c:', 'write:own']"],
     ] {
-        assert_eq!(warnings(rules, None), "", "{rules:?}");
+        assert_eq!(mistakes(rules), "", "{rules:?}");
     }
-    assert_eq!(Access::default().warnings(Some(&Entrances::default())), []);
 }
 
 #[test]
-fn a_group_that_cannot_come_to_a_server_has_a_warning() {
+fn a_rule_that_a_server_cannot_apply_is_a_mistake_if_it_lets_clients_in() {
     let mut plain = Entrances::default();
     plain.has_tcp = true;
     let mut full = plain;
     (full.has_unix_socket, full.has_hmac_key) = (true, true);
     (full.has_client_ca, full.has_cluster_key) = (true, true);
-    for (keys, way_out) in [
-        ("who = ['loopback', 'cert:guest']", "--tls-client-ca"),
-        ("who = 'key'", "PYRO_HMAC_KEY"),
-        ("who = 'cluster-key'", "--cluster-key-file"),
-        ("who = 'unix'", "(-u)"),
-        ("who = 'anyone'; without_key = true", "has no HMAC key"),
+    for (rule, is_mistake, way_out) in [
+        (
+            "who = ['loopback', 'cert:guest']; may = 'read'",
+            false,
+            "--tls-client-ca",
+        ),
+        (
+            "who = ['loopback', 'cert:guest']; may_not = 'read'",
+            true,
+            "--tls-client-ca",
+        ),
+        (
+            "who = 'cert:guest'; may_not = 'read'; via = 'http'",
+            true,
+            "--tls-client-ca",
+        ),
+        ("who = 'key'; may = 'read'", false, "PYRO_HMAC_KEY"),
+        ("who = 'key'; may_not = 'read'", true, "PYRO_HMAC_KEY"),
+        (
+            "who = 'cluster-key'; may = 'read'",
+            false,
+            "--cluster-key-file",
+        ),
+        ("who = 'unix'; may_not = 'read'", false, "(-u)"),
+        (
+            "who = 'anyone'; may = 'read'; without_key = true",
+            true,
+            "PYRO_HMAC_KEY",
+        ),
     ] {
-        let rule = format!("{keys}; may = 'read'");
-        let found = warnings(&[&rule], Some(&plain));
-        assert!(found.starts_with("line 1: "), "{keys}: {found}");
-        assert!(found.contains(way_out), "{keys}: {found}");
-        assert_eq!(warnings(&[&rule], Some(&full)), "", "{keys}");
+        let access = access(&[rule]);
+        let mistakes = access.mistakes_on(&plain).join("\n");
+        assert_eq!(!mistakes.is_empty(), is_mistake, "{rule}: {mistakes}");
+        let found = if is_mistake {
+            mistakes
+        } else {
+            lines(&access.warnings_on(&plain))
+        };
+        assert!(found.starts_with("line 1: "), "{rule}: {found}");
+        assert!(found.contains(way_out), "{rule}: {found}");
+        assert!(access.mistakes_on(&full).is_empty() && access.warnings_on(&full).is_empty());
     }
-    let both = "who = ['unix', 'loopback']; may = 'read'";
-    assert_eq!(warnings(&[both], Some(&plain)), "");
+    let both = access(&["who = ['unix', 'loopback']; may = 'read'; without_key = true"]);
+    plain.is_hmac_key_off = true;
+    for access in [both, Access::default()] {
+        assert!(access.mistakes_on(&plain).is_empty() && access.warnings_on(&plain).is_empty());
+    }
 }
 
 #[test]
-fn a_token_is_rewarded_if_some_client_gets_more_by_it() {
+fn a_token_that_no_client_needs_for_its_changes_is_a_mistake() {
     let (key, read) = ("who = 'key'; may = 'write'", "who = 'anyone'; may = 'read'");
+    let all_by_key = "who = 'key'; may = ['read', 'write']";
     let open = "who = 'anyone'; may = ['read', 'write']";
     let opened = "who = 'anyone'; may = ['read', 'write']; without_key = true";
-    for (rules, has_hmac_key, expected) in [
-        (&[key, read][..], false, true),
+    for (rules, has_hmac_key, is_mistake) in [
+        (&[key, read][..], false, false),
+        // A file that closes the server to all changes must be accepted.
         (&[read], false, false),
-        (&[key, open], false, false),
-        (&["who = 'key'; may = 'admin'", read], false, false),
-        (&[key, "who = 'loopback'; may = 'write'"], false, true),
-        (&[key, "who = 'anyone'; may = 'write:own'"], false, true),
+        (&[all_by_key, open], false, true),
+        (&["who = 'key'; may = 'admin'", open], false, true),
+        (&[key, "who = 'loopback'; may = 'write'"], false, false),
+        (&[key, "who = 'anyone'; may = 'write:own'"], false, false),
         (
             &[key, "who = '::/0'; may_not = 'write:a'", open],
             false,
-            true,
+            false,
         ),
-        (&["who = '10.1.0.0/16'; may = 'read'"], true, true),
-        (&[key, opened], true, false),
+        (&["who = '10.1.0.0/16'; may = 'write'"], false, true),
+        (&["who = '10.1.0.0/16'; may = 'write'"], true, false),
+        (&[all_by_key, opened], true, true),
     ] {
-        let found = access(rules).rewards_token(has_hmac_key);
-        assert_eq!(found, expected, "{rules:?}");
+        let mut entrances = Entrances::default();
+        (entrances.has_token, entrances.has_hmac_key) = (true, has_hmac_key);
+        let found = access(rules).mistakes_on(&entrances).concat();
+        assert_eq!(found.contains("protects nothing"), is_mistake, "{rules:?}");
     }
 }
 
@@ -272,7 +318,7 @@ fn a_rule_with_via_holds_for_one_protocol() {
     let both = access(&rules);
     assert!(may(&both, Ask::Write("a")) && may(both.for_http(), Ask::Read));
     assert!(!may(both.for_http(), Ask::Write("a")));
-    assert_eq!(warnings(&rules, None), "");
+    assert_eq!(mistakes(&rules), "");
 
     let only_http = access(&["who = 'anyone'; via = 'http'; may = 'write:own'"]);
     assert!(!may(&only_http, Ask::Write("a")) && may(only_http.for_http(), Ask::Write("a")));
@@ -282,7 +328,7 @@ fn a_rule_with_via_holds_for_one_protocol() {
         "who = 'anyone'; may = 'write'",
         "who = 'anyone'; via = 'http'; may_not = 'write'",
     ];
-    assert!(warnings(&late, None).starts_with("line 4: may_not 'write' does not hold"));
+    assert!(mistakes(&late).starts_with("line 4: may_not 'write' does not hold"));
     let mistakes = Access::parse("[[rule]]\nwho = 'anyone'\nvia = 'https'\nmay = 'read'");
     assert!(mistakes.is_err_and(|all| all.iter().map(|it| it.line).eq([3])));
 }

@@ -255,7 +255,11 @@ impl Operation {
 }
 
 /// The rule of the operator, who prepares and checks the names.
-const OPERATOR_RULE: &str = "[[rule]]\nwho = '127.0.0.9'\nmay = ['read', 'write']\n";
+///
+/// The two rules before it give the token an effect, on names that no operation has.
+const OPERATOR_RULE: &str = "[[rule]]\nwho = 'key'\nvia = 'http'\nmay = 'write:token.'\n\
+                             [[rule]]\nwho = '192.0.2.1'\nvia = 'http'\nmay_not = 'write:token.'\n\
+                             [[rule]]\nwho = '127.0.0.9'\nmay = ['read', 'write', 'admin']\n";
 
 /// A server and its operator.
 struct Stage {

@@ -29,10 +29,12 @@ fn a_token_alone_protects_changes_over_http_and_the_start_names_what_stays_open(
 }
 
 #[test]
-fn with_an_access_file_the_rules_decide_and_a_pointless_token_is_named() {
-    let node = Plan::new().token().rules(OPEN).start();
-    assert_eq!(Visitor::default().http(&node, "PUT", NAME).0, 201);
-    node.wait_for_log("the token protects nothing");
+fn with_an_access_file_the_rules_decide_and_a_pointless_token_is_refused() {
+    let refusal = Plan::new().token().rules(OPEN).refusal();
+    assert!(
+        refusal.contains("(--http-token-file) protects nothing"),
+        "{refusal}"
+    );
 
     let by_key = "[[rule]]\nwho = 'key'\nmay = 'write'\n[[rule]]\nwho = 'anyone'\nmay = 'read'\n";
     for sound in [

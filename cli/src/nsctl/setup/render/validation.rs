@@ -2,8 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use hearth_admin::access::{Access, Entrances};
 use hearth_cli::tls::{Identity, Roots, TlsError};
 use hearth_settings::Sources;
+use hearth_settings::protection::Protection;
+use hearth_settings::table::{HTTP, HTTP_TOKEN_FILE, KEY, TLS, TLS_CLIENT_CA};
 
 use super::host_dir::HostDir;
 use crate::nsctl::failure::{Failure, failed};
@@ -42,9 +45,16 @@ const TLS_KEYS: [TlsKeys; 2] = [
 pub(super) struct Validation {
     errors: Messages,
     warnings: Messages,
+    /// The administrator's access rules, of which each host gets a copy.
+    rules: Access,
 }
 
 impl Validation {
+    /// Sets the rules with which the settings of each host are compared.
+    pub(super) fn set_rules(&mut self, rules: Access) {
+        self.rules = rules;
+    }
+
     /// Checks a host's settings. Of the warnings of `hearthd`, it keeps those that the host's `old` settings did not cause.
     pub(super) fn check_settings(&mut self, dir: &HostDir, old: Option<&Document>) {
         let host = &dir.host;
@@ -63,6 +73,9 @@ impl Validation {
                 self.warnings.add(host, text);
             }
         }
+        if dir.settings.string("access").and_then(sibling_name) == Some(ACCESS_TOML) {
+            self.check_rules(host, &new);
+        }
         for mistake in new.mistakes {
             self.errors.add(host, mistake);
         }
@@ -72,6 +85,30 @@ impl Validation {
         for notice in new.notices {
             if !old.notices.contains(&notice) {
                 self.warnings.add(host, notice);
+            }
+        }
+    }
+
+    /// Checks that the access rules have their effect on a host with these settings.
+    fn check_rules(&mut self, host: &Host, settings: &Sources) {
+        let mut entrances = Entrances::default();
+        entrances.has_hmac_key = settings.given(&KEY).is_some_and(|key| !key.is_empty());
+        entrances.is_hmac_key_off = settings.protections_off().contains(&Protection::HmacKey);
+        entrances.has_token = settings.is_given(&HTTP) && settings.is_given(&HTTP_TOKEN_FILE);
+        entrances.has_client_ca =
+            settings.file(&TLS_CLIENT_CA).is_some() && settings.given(&TLS) != Some(None);
+        let mistakes = self.rules.mistakes_on(&entrances);
+        // The unit of the service may give the node a key that no directory shows.
+        entrances.has_hmac_key = !entrances.is_hmac_key_off;
+        let certain = self.rules.mistakes_on(&entrances);
+        for mistake in mistakes {
+            if certain.contains(&mistake) {
+                self.errors.add(host, format!("{ACCESS_TOML}: {mistake}"));
+            } else {
+                let text = format!(
+                    "unless its service has PYRO_HMAC_KEY, hearthd refuses {ACCESS_TOML}: {mistake}"
+                );
+                self.warnings.add(host, text);
             }
         }
     }

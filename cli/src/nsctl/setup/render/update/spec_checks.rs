@@ -72,9 +72,6 @@ impl Renderer<'_> {
 
     fn check_access_rules(&mut self) -> Result<(), Failure> {
         let rules = read_access_rules(&self.root.join(ADMIN).join(ACCESS_TOML))?;
-        for warning in rules.warnings(None) {
-            self.warn(format!("{ACCESS_TOML}: {warning}"));
-        }
         // The administrator's `nsctl`, on a machine that no rule names.
         let administrator = Identity {
             address: Some(Ipv4Addr::UNSPECIFIED.into()),
@@ -88,6 +85,7 @@ impl Renderer<'_> {
                 "{ACCESS_TOML} does not give read and admin to cluster-key, which may lock you out"
             ));
         }
+        self.validation.set_rules(rules);
         Ok(())
     }
 

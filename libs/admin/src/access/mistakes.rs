@@ -1,9 +1,6 @@
-//! Rules that are valid and do not do what they seem to.
-//!
-//! They are warnings and no mistakes, because a server that accepted its file must still start after an upgrade.
+//! Finds the rules that cannot have the effect that they seem to have, on any server. Each is a mistake in the file.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::sync::Arc;
+use std::net::{IpAddr, Ipv6Addr};
 
 use ipnet::IpNet;
 
@@ -12,117 +9,28 @@ use super::{Access, Ask, Grant, Identity, Mistake, Rule, Via, Who};
 /// Characters of wildcards and regular expressions.
 const PATTERN_CHARACTERS: &str = "*?%[]{}()|^$+\\…";
 
-/// The ways in which the settings of a server let clients come and prove who they are.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Entrances {
-    /// True if clients come by a unix socket.
-    pub has_unix_socket: bool,
-    /// True if clients come by TCP, to the name server or to its HTTP server.
-    pub has_tcp: bool,
-    /// True if the server has an HMAC key.
-    pub has_hmac_key: bool,
-    /// True if its HTTP server has a token.
-    pub has_token: bool,
-    /// True if it asks clients for certificates.
-    pub has_client_ca: bool,
-    /// True if it has a cluster key.
-    pub has_cluster_key: bool,
-}
-
-impl Entrances {
-    /// Returns what the server lacks if no client can be `who`.
-    fn lack(&self, who: &Who) -> Option<&'static str> {
-        let (is_there, lack) = match who {
-            Who::Anyone => return None,
-            Who::Unix => (self.has_unix_socket, "has no unix socket (-u)"),
-            Who::Loopback | Who::Network(_) => (self.has_tcp, "has a unix socket only"),
-            Who::Key => (
-                self.has_hmac_key || self.has_token,
-                "has neither an HMAC key (PYRO_HMAC_KEY) nor a token (--http-token-file)",
-            ),
-            Who::ClusterKey => (
-                self.has_cluster_key,
-                "has no cluster key (--cluster-key-file)",
-            ),
-            Who::Certificate(_) => (
-                self.has_client_ca,
-                "does not ask clients for certificates (--tls-client-ca)",
-            ),
-        };
-        (!is_there).then_some(lack)
-    }
-}
-
 impl Access {
-    /// Returns the places where the file does not do what it seems to, in the order of their lines. With `entrances`,
-    /// these include rules that cannot apply on that server.
-    pub fn warnings(&self, entrances: Option<&Entrances>) -> Vec<Mistake> {
-        if self.is_built_in() {
-            return Vec::new();
-        }
-        let mut all = self.doubts.clone();
-        all.extend(self.rule_warnings(entrances));
+    /// Returns the mistakes that show only when a whole rule is compared with the others.
+    pub(super) fn void_rules(&self) -> Vec<Mistake> {
+        let mut all = self.void_rules_of_one_protocol();
         if let Some(http) = &self.http {
-            let mut more = http.rule_warnings(entrances);
-            more.retain(|warning| !all.contains(warning));
+            let mut more = http.void_rules_of_one_protocol();
+            more.retain(|mistake| !all.contains(mistake));
             all.extend(more);
         }
-        all.sort_by_key(|warning| warning.line);
         all
     }
 
-    /// Returns the warnings about the rules of one protocol.
-    fn rule_warnings(&self, entrances: Option<&Entrances>) -> Vec<Mistake> {
+    fn void_rules_of_one_protocol(&self) -> Vec<Mistake> {
         let mut all = Vec::new();
         for (index, rule) in self.rules.iter().enumerate() {
             let mut reasons = Vec::from_iter(rule.emptiness());
             reasons.extend(rule.may_not.iter().filter_map(|ban| self.gap(index, ban)));
             reasons.extend(rule.contradiction().or_else(|| self.idle_limit(index)));
-            reasons.extend(entrances.iter().flat_map(|it| rule.misfits(it)));
             let line = rule.line;
             all.extend(reasons.into_iter().map(|reason| Mistake { line, reason }));
         }
         all
-    }
-
-    /// Returns true if the token lets some HTTP client read or change more than it may without one.
-    pub fn rewards_token(&self, has_hmac_key: bool) -> bool {
-        // Each group of clients or names that the rules tell apart begins at the start or behind the end of one that
-        // they name.
-        let mut addresses = vec![
-            Ipv4Addr::UNSPECIFIED.into(),
-            Ipv4Addr::LOCALHOST.into(),
-            Ipv6Addr::UNSPECIFIED.into(),
-            Ipv6Addr::LOCALHOST.into(),
-        ];
-        let mut asks = vec![Ask::Read, Ask::Write("")];
-        for rule in &self.rules {
-            for who in &rule.who {
-                if let Who::Network(network) = who {
-                    addresses.extend([network.network(), behind(network)]);
-                }
-            }
-            for grant in rule.may.iter().chain(&rule.may_not) {
-                if let Grant::Write(prefix) = grant {
-                    asks.push(Ask::Write(prefix));
-                }
-            }
-        }
-        let reach = |caller: &Identity, ask| {
-            let decision = match has_hmac_key {
-                true => self.decide_keyed(caller, ask),
-                false => self.decide(caller, ask),
-            };
-            (decision.is_allowed, !decision.is_for_own)
-        };
-        let mut groups = self.rules.iter().flat_map(|rule| &rule.who);
-        (has_hmac_key || groups.any(|who| *who == Who::Key))
-            && addresses.into_iter().any(|address| {
-                let (with, without) = (client(address, true), client(address, false));
-                let mut asks = asks.iter();
-                asks.any(|&ask| reach(&with, ask) > reach(&without, ask))
-            })
     }
 
     /// Returns the reason why `ban`, of the rule at `index`, does not stop clients that it seems to stop.
@@ -148,7 +56,7 @@ impl Access {
             }
         }
         let is_all_of_ipv4 = |who: &Who| matches!(who, Who::Network(IpNet::V4(network)) if network.prefix_len() == 0);
-        let by_ipv6 = client(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into(), false);
+        let by_ipv6 = Identity::at(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into(), false);
         (rule.who.iter().any(is_all_of_ipv4) && self.decide(&by_ipv6, ask).is_allowed).then(|| {
             format!(
                 "may_not '{ban}' does not hold for clients that come by IPv6, because 0.0.0.0/0 is IPv4 only; write \
@@ -192,23 +100,27 @@ impl Access {
                 && (other.is_without_key || !rule.is_without_key)
                 && rule.who.iter().all(|who| other.names(who))
                 && asks().all(|ask| other.may.iter().any(|grant| grant.covers(ask)));
+            let only_protocol = other.via.filter(|_| rule.via.is_none());
             let more = other.may.iter().filter(|grant| {
                 let (ask, mut so_far) = (grant.widest(), self.rules.iter().take(other_index + 1));
-                !rule.allows(ask)
+                // A rule that lets clients write by the other protocol is not there to keep them from reading.
+                !(only_protocol.is_some() && ask == Ask::Read)
+                    && !rule.allows(ask)
                     && !so_far
                         .any(|earlier| earlier.bans_all(ask) && rule.may_share_clients(earlier))
             });
             let own = rule.may.iter().find(|grant| **grant == Grant::WriteOwn);
             let more = more.min_by_key(|grant| **grant != all);
             if is_wider && let Some(more) = more.or(own.map(|_| &all)) {
-                let protocol = match other.via.filter(|_| rule.via.is_none()) {
-                    Some(Via::Pyro) => " for Pyro clients",
-                    Some(Via::Http) => " for HTTP clients",
-                    None => "",
+                let (protocol, otherwise) = match only_protocol {
+                    Some(Via::Pyro) => (" for Pyro clients", "add via = \"http\" to it"),
+                    Some(Via::Http) => (" for HTTP clients", "add via = \"pyro\" to it"),
+                    None => ("", "delete it"),
                 };
                 return Some(format!(
                     "this rule limits nothing{protocol}: the rule on line {} allows its clients the same, and '{more}' \
-                     too; above that rule, follow this one by a rule with the same who and may_not = \"{more}\"",
+                     too; above that rule, follow this one by a rule with the same who and may_not = \"{more}\", or \
+                     {otherwise} if it is no limit",
                     other.line
                 ));
             }
@@ -221,7 +133,7 @@ impl Rule {
     /// Returns the reason if the rule matches nothing, because a list is empty.
     fn emptiness(&self) -> Option<String> {
         let reason = if self.who.is_empty() {
-            "the rule is for nobody, because who is empty"
+            "the rule is for nobody, because who is empty; name its clients, or delete it"
         } else if self.may.is_empty() && self.may_not.is_empty() {
             "the rule decides nothing, so later rules do; to shut its clients out, write may_not = [\"read\", \
              \"write\", \"admin\"]"
@@ -254,30 +166,6 @@ impl Rule {
             (Who::Network(one), Who::Network(other)) => one.contains(other) || other.contains(one),
             _ => true,
         })
-    }
-
-    /// Returns the parts of the rule that cannot apply on a server.
-    fn misfits(&self, entrances: &Entrances) -> Vec<String> {
-        let is_for_nobody = self.who.iter().all(|who| entrances.lack(who).is_some());
-        // A file may name both kinds of socket, so that it fits every node.
-        let is_socket = |who: &Who| matches!(who, Who::Unix | Who::Loopback | Who::Network(_));
-        let groups = self.who.iter();
-        let groups = groups.filter(|who| is_for_nobody || !is_socket(who));
-        let mut reasons: Vec<String> = groups
-            .filter_map(|who| {
-                let (lack, who) = (entrances.lack(who)?, who.to_string());
-                let who = hearth_text::escaped(&who);
-                Some(format!("'{who}' matches no client: this server {lack}"))
-            })
-            .collect();
-        if self.is_without_key && !entrances.has_hmac_key {
-            reasons.push(
-                "without_key changes nothing: this server has no HMAC key (PYRO_HMAC_KEY), so every rule holds for \
-                 clients without one"
-                    .to_owned(),
-            );
-        }
-        reasons
     }
 
     /// Returns true if the rule is for all clients of `group`.
@@ -387,22 +275,5 @@ fn doubt_about_network(text: &str) -> Option<String> {
         ))
     } else {
         None
-    }
-}
-
-fn client(address: IpAddr, has_key: bool) -> Identity {
-    Identity {
-        address: Some(address),
-        has_key,
-        has_cluster_key: false,
-        certificate_names: Arc::default(),
-    }
-}
-
-/// Returns the first address behind a network.
-fn behind(network: &IpNet) -> IpAddr {
-    match network.broadcast() {
-        IpAddr::V4(last) => Ipv4Addr::from_bits(last.to_bits().wrapping_add(1)).into(),
-        IpAddr::V6(last) => Ipv6Addr::from_bits(last.to_bits().wrapping_add(1)).into(),
     }
 }

@@ -1,4 +1,4 @@
-//! Warnings about settings that look protective and are not.
+//! Compares the access rules with a server's keys, tokens and certificates.
 
 use hearth_admin::access::{Access, Entrances};
 
@@ -6,7 +6,7 @@ use super::access::AccessRules;
 
 /// The settings that decide together who is admitted.
 #[derive(Debug, Clone)]
-pub(crate) struct Protection {
+pub(crate) struct Admission {
     pub(crate) rules: AccessRules,
     pub(crate) file: Option<String>,
     pub(crate) entrances: Entrances,
@@ -14,12 +14,19 @@ pub(crate) struct Protection {
     pub(crate) has_token_file: bool,
 }
 
-impl Protection {
+impl Admission {
+    /// Returns the reasons why this server refuses `access` as its rules.
+    pub(crate) fn mistakes(&self, access: &Access) -> Vec<String> {
+        let file = self.file.as_deref().unwrap_or_default();
+        let all = access.mistakes_on(&self.entrances).into_iter();
+        all.map(|mistake| format!("{file}: {mistake}")).collect()
+    }
+
     /// Returns the warnings for operators, with the rules in force.
     pub(crate) fn warnings(&self) -> Vec<String> {
         self.rules.with(|access| {
             let file = self.file.as_deref().unwrap_or_default();
-            let about_rules = access.warnings(Some(&self.entrances)).into_iter();
+            let about_rules = access.warnings_on(&self.entrances).into_iter();
             let about_rules = about_rules.map(|warning| format!("{file}: {warning}"));
             let others = [self.about_http(access.for_http()), self.about_key(access)];
             about_rules.chain(others.into_iter().flatten()).collect()
@@ -53,12 +60,6 @@ impl Protection {
                     .to_owned()
             });
         };
-        if has_token && !access.rewards_token(has_hmac_key) {
-            return Some(format!(
-                "--http-token-file: the token protects nothing, because {file} allows HTTP clients as much without \
-                 it; give the rights that need it to who = \"key\" alone"
-            ));
-        }
         let is_shut =
             has_hmac_key && !has_token && !has_client_ca && !access.has_rule_without_key();
         (self.has_http && is_shut).then(|| {
