@@ -16,7 +16,7 @@ use super::results::int;
 use super::waiting::Awaited;
 use crate::pyro::Front;
 use crate::service::{
-    Caller, INLINE_LEN_MAX, NAME_SERVER, Reader, Selection, ServiceError, entry_len,
+    Caller, INLINE_LEN_MAX, NAME_SERVER, Peer, Reader, Selection, ServiceError, entry_len,
 };
 
 /// The name server as clients of one family see it.
@@ -269,8 +269,27 @@ impl NameServer<'_> {
         let (config, floating) = (&self.front.config, self.front.service.floating_address());
         match floating.filter(|_| self.caller.uses_floating() && config.nat_location.is_none()) {
             Some(it) => Uri::object(NAME_SERVER, Location::tcp(it.ip().to_string(), it.port())),
-            None => config.ns_uri.clone(),
+            None => self
+                .own_uri_for_ipv4()
+                .unwrap_or_else(|| config.ns_uri.clone()),
         }
+    }
+
+    /// Returns the URI of a node on `::` for a client that comes by IPv4. Its machine may have no IPv6, or forward only IPv4 to
+    /// the node's container.
+    fn own_uri_for_ipv4(&self) -> Option<Uri> {
+        let Some(Location::Tcp { host, port }) = &self.front.config.ns_uri.location else {
+            return None;
+        };
+        let is_ipv4 =
+            matches!(self.caller.peer(), Peer::Tcp(it) if it.ip().to_canonical().is_ipv4());
+        let port = u16::try_from(*port)
+            .ok()
+            .filter(|_| host == "::" && is_ipv4)?;
+        Some(Uri::object(
+            NAME_SERVER,
+            Location::tcp("0.0.0.0".to_owned(), port),
+        ))
     }
 
     /// Returns this node's entry for itself, as clients of this family expect it.
