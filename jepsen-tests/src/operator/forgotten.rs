@@ -11,17 +11,13 @@ use crate::cluster::RECOVERY_TIMEOUT;
 use crate::error::{Result, RigError};
 use crate::node;
 
+const RULES_DIFFER: &str = "access rules differ";
+
 pub(super) async fn rules(site: &mut Site, random: &mut SmallRng) -> Result<()> {
     let rules = "[[rule]]\nwho = 'anyone'\nmay = ['read', 'write', 'admin']\nmay_not = 'write:telescope.'\n";
     let file = file(site, "other.toml");
     fs::write(&file, rules).map_err(RigError::system("other.toml"))?;
-    differ(
-        site,
-        random,
-        &[format!("--access={file}")],
-        "access rules differ",
-    )
-    .await
+    differ(site, random, &[format!("--access={file}")], RULES_DIFFER).await
 }
 
 pub(super) async fn tls(site: &mut Site, random: &mut SmallRng) -> Result<()> {
@@ -77,8 +73,13 @@ async fn differ(
 ) -> Result<()> {
     let mut all = [site.voters.as_slice(), &[site.learner]].concat();
     all.shuffle(random);
-    let (changed, mut hosts) = (&all[..random.random_range(1..=2)], Vec::new());
-    for &place in changed {
+    let (mut changed, mut hosts) = (all[..random.random_range(1..=2)].to_vec(), Vec::new());
+    if alarm == RULES_DIFFER {
+        // Rules on two voters would close the other members, and so would those on one a learner that joins anew.
+        changed.dedup_by_key(|place| *place == site.learner);
+        changed.sort_by_key(|place| *place != site.learner);
+    }
+    for &place in &changed {
         site.extras.insert(place, options.to_vec());
         restart(site, place).await?;
         hosts.push(site.peer_addr(place).replace(":9092", ")"));
@@ -104,7 +105,7 @@ async fn differ(
             format!("healthy without an alarm, although {alarm}"),
         ));
     }
-    for &place in changed {
+    for &place in changed.iter().rev() {
         restart(site, place).await?;
     }
     Ok(())

@@ -54,6 +54,7 @@ impl FromRequestParts<()> for Call {
         let server =
             server.map_err(|reason| Problem::new(StatusCode::SERVICE_UNAVAILABLE, reason))?;
         let (service, (caller, token)) = (&server.service, client.recognise(request)?);
+        service.await_door().await;
         if let Err(error) = client.admit(service.gate(), &caller, token, &request.method) {
             service.note_refusal(&caller, || deed(request), &error);
             return Err(error.into());

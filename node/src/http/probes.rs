@@ -121,6 +121,9 @@ fn readiness(server: &Server, is_verbose: bool) -> (bool, String) {
     };
     let word = if is_ready { "ready" } else { "not ready" };
     let mut report = format!("{word}\nwrites: {writes}\n");
+    if let Some(reason) = service.why_closed() {
+        report.push_str(&format!("clients: {reason}\n"));
+    }
     if is_verbose {
         let promise = service.read_mode().as_str();
         let is_stopping = conditions.has(&[Condition::Stopping]);

@@ -24,7 +24,7 @@ use self::announce::{Announcement, uri_at};
 use self::parts::{discovery, front_config, nat_text, start_replica};
 pub use self::supervisor::start_ns_loop;
 use self::tasks::{Tasks, spawn_helpers};
-use crate::config::{NodeConfig, StorageLocation};
+use crate::config::{Bootstrap, NodeConfig, StorageLocation};
 use crate::credentials::tls;
 use crate::error::NodeError;
 use crate::http::HttpServer;
@@ -33,6 +33,7 @@ use crate::network::listen::{self, SocketFile, floating};
 use crate::network::whereabouts::Whereabouts;
 use crate::pyro::{Front, serve_as};
 use crate::service::audit::Audit;
+use crate::service::cluster::protections::DoorKeeper;
 use crate::service::{Directions, Service};
 use crate::settings::paths::create_parents;
 
@@ -213,7 +214,9 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
     };
     let is_direct = |it: &SocketAddr| config.listen.nat.is_none() && !it.ip().is_loopback();
     let client_port = bound.address.filter(is_direct);
-    front.service().set_probe_targets(data_dir, client_port);
+    front
+        .service()
+        .set_probe_targets(data_dir.clone(), client_port);
     front.service().set_directions(directions);
     front.service().set_sources(&config);
     front.service().set_health_check(config.health.check);
@@ -224,6 +227,11 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
     let (withdraw, withdrawn) = watch::channel(false);
     let (stop, stopped) = watch::channel(false);
     let mut tasks = Tasks::default();
+    // It closes the door before anything is served, and asks the voters once this node answers their questions too.
+    let keeper = config.cluster.peers.as_ref().map(|peers| {
+        let joins = matches!(peers.bootstrap, Bootstrap::Join { .. });
+        DoorKeeper::new(front.service(), data_dir.as_deref(), joins)
+    });
     spawn_helpers(
         &mut tasks,
         &config,
@@ -232,6 +240,10 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
         audit,
         withdrawn,
     );
+    if let Some(mut keeper) = keeper {
+        keeper.first_look().await;
+        tasks.spawn("door keeper", keeper.run(stopped.clone()));
+    }
     let certificates = config.certificates();
     if !certificates.is_empty() {
         let task = tls::keep(certificates, replica.clone(), stopped.clone());
@@ -250,7 +262,7 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
         tasks.spawn("front end", task);
     }
     for (listener, own) in at_localhost {
-        // Callers at localhost administer by default. These get no more rights than they have at the host's name.
+        // These callers get no more rights than they have at the host's name.
         let task = serve_as(Arc::clone(&front), listener, Some(own), stopped.clone());
         tasks.spawn("front end", task);
     }

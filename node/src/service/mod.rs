@@ -29,7 +29,7 @@ mod names;
 mod side_file;
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
@@ -121,8 +121,6 @@ pub(crate) struct Service {
     /// The fault of this node's disk that does not keep clients away, because no voter is in a better state.
     ignored_fault: parking_lot::Mutex<Option<hearth_raft::Condition>>,
     provenance: OnceLock<Provenance>,
-    /// True if this node has no access rules, and a voter had some when it was last asked.
-    lacks_rules: AtomicBool,
     /// Found when a client first needs it.
     machine: OnceLock<Arc<Machine>>,
     metrics: Metrics,
@@ -152,7 +150,11 @@ impl Service {
                 watch::events::STREAM_SHARE_MAX,
             ),
             large_revocation: tokio::sync::Mutex::default(),
-            gate: Gate::new(clients.clone(), metrics.clone()),
+            gate: Gate::new(
+                clients.clone(),
+                !config.cluster_keys.is_empty(),
+                metrics.clone(),
+            ),
             snapshots: Arc::default(),
             report: tokio::sync::Mutex::default(),
             timeline: Arc::new(Timeline::new(applied_index)),
@@ -165,7 +167,6 @@ impl Service {
             probes: cluster::probes::Probes::default(),
             ignored_fault: None.into(),
             provenance: OnceLock::new(),
-            lacks_rules: AtomicBool::new(false),
             machine: OnceLock::new(),
             config,
             replica,

@@ -111,8 +111,7 @@ def test_strangers_change_no_cluster_and_those_who_prove_its_key_do(lab):
             assert is_denied(error) and "no key" in str(error), error
         for neighbour in proxies(HERE):
             with neighbour:
-                assert neighbour.add() == next_id
-                next_id += 1
+                assert is_denied(raised(neighbour.add))
         with Pyro5.api.Proxy("PYRO:Hearth.Cluster@" + THERE) as stranger:
             assert is_denied(raised(stranger.add)), "what others have proved is theirs"
     for part in [
@@ -120,19 +119,19 @@ def test_strangers_change_no_cluster_and_those_who_prove_its_key_do(lab):
         "call=remove(2)",
         "call=authorize",
         "right=cluster-key",
-        "right=loopback",
         "peer=10.9.0.1:",
     ]:
         assert part in server.log().replace('"', ""), part
 
     # Without a cluster key no proof is possible.
-    with node(*CLUSTER, "--insecure-peers"):
+    with node(*CLUSTER, "--insecure-peers") as server:
         with Pyro5.api.Proxy("PYRO:Hearth.Cluster@" + THERE) as stranger:
             error = raised(stranger.challenge)
             assert is_denied(error) and "no cluster key" in str(error), error
             assert is_denied(raised(stranger.add))
         with Pyro4.Proxy("PYRO:Hearth.Cluster@" + HERE) as neighbour:
             assert neighbour.add() == next_id
+    assert "right=loopback" in server.log().replace('"', "")
 
     # With an HMAC key, the key signs every call.
     with node(*CLUSTER, "--insecure-peers", PYRO_HMAC_KEY="signed") as server:

@@ -28,6 +28,7 @@ pub(crate) async fn invoke(
         Family::Pyro4 => Via::Pyro4,
         Family::Pyro5 => Via::Pyro5,
     });
+    front.service.await_door().await;
     let count = match &call.args {
         Value::List(calls) | Value::Tuple(calls) if is_batch => calls.len(),
         _ => 1,

@@ -1,8 +1,12 @@
 //! The decision whether a client may make a request, and the refusal.
 
+use std::sync::LazyLock;
+
 use hearth_admin::access::{Access, Ask, Decision, Identity, Who};
 use ipnet::IpNet;
+use tokio::sync::watch;
 
+use super::door::Door;
 use crate::config::{ClientConfig, NodeConfig};
 use crate::logging::drops::DropLog;
 use crate::metrics::Metrics;
@@ -21,6 +25,8 @@ pub(in crate::service) enum Reach {
 #[derive(Debug)]
 pub(crate) struct Gate {
     clients: ClientConfig,
+    has_cluster_key: bool,
+    pub(in crate::service) door: watch::Sender<Door>,
     /// The limit on calls per second.
     calls: Option<Rate>,
     pub(in crate::service) denials: DropLog,
@@ -28,11 +34,17 @@ pub(crate) struct Gate {
 }
 
 impl Gate {
-    pub(in crate::service) fn new(clients: ClientConfig, metrics: Metrics) -> Self {
+    pub(in crate::service) fn new(
+        clients: ClientConfig,
+        has_cluster_key: bool,
+        metrics: Metrics,
+    ) -> Self {
         let calls = clients.calls_per_second_max;
         Self {
             calls: calls.map(|count| Rate::new(count, "calls", "--limit-calls")),
             denials: DropLog::default(),
+            door: watch::Sender::default(),
+            has_cluster_key,
             clients,
             metrics,
         }
@@ -44,7 +56,9 @@ impl Gate {
         clients.hmac_key.take_if(|key| key.is_empty());
         let metrics = Metrics::new();
         let _ = metrics.certificates.set(config.certificates());
-        Self::new(clients, metrics)
+        let peers = config.cluster.peers.as_ref();
+        let has_cluster_key = peers.is_some_and(|peers| !peers.keys.is_empty());
+        Self::new(clients, has_cluster_key, metrics)
     }
 
     /// Returns the metrics of a node that has no service yet.
@@ -114,9 +128,17 @@ impl Gate {
         ServiceError::Unproved("invalid bearer token (see --http-token-file)")
     }
 
+    /// Refuses a client without the cluster key while this node lacks a protection of its cluster, or may lack one.
+    fn pass_door(&self, caller: &Caller, ask: Ask<'_>) -> Result<(), ServiceError> {
+        let passed = self.door.borrow().pass(ask);
+        passed.or_else(|error| caller.identity().has_cluster_key.then_some(()).ok_or(error))
+    }
+
     /// Calls `decide` with the rules for the protocol of `caller`.
     fn with_rules<T>(&self, caller: &Caller, decide: impl FnOnce(&Access) -> T) -> T {
+        static WITH_CLUSTER_KEY: LazyLock<Access> = LazyLock::new(Access::with_cluster_key);
         self.clients.access.with(|access| match caller.via() {
+            _ if self.has_cluster_key && access.is_built_in() => decide(&WITH_CLUSTER_KEY),
             Via::Pyro4 | Via::Pyro5 => decide(access),
             Via::Http => decide(access.for_http()),
         })
@@ -140,6 +162,9 @@ impl Gate {
 
     /// Returns whether the access rules allow a call, and whether for the caller's own names only.
     fn verdict(&self, caller: &Caller, ask: Ask<'_>) -> (bool, bool) {
+        if self.pass_door(caller, ask).is_err() {
+            return (false, false);
+        }
         self.with_rules(caller, |access| {
             let own = self.decide(access, caller.identity(), ask);
             let Some(connected) = caller.as_connected() else {
@@ -161,6 +186,9 @@ impl Gate {
 
     /// Returns the error for a call that the rules do not allow, and logs the denial.
     fn refusal(&self, caller: &Caller, ask: Ask<'_>) -> ServiceError {
+        if let Err(closed) = self.pass_door(caller, ask) {
+            return closed;
+        }
         let denied = self.refuse(caller, ask, "do not allow it");
         match self.lacks_only_key(caller, ask) {
             true => needs_key(caller),
@@ -234,6 +262,7 @@ impl Service {
         prefix: &str,
         pattern: &str,
     ) -> Result<(), ServiceError> {
+        self.gate.pass_door(caller, Ask::WriteAll(prefix))?;
         let allows_some = |access: &Access| {
             let mut names = access.samples(prefix);
             names.any(|name| {
@@ -259,6 +288,7 @@ impl Service {
         subject: Option<&str>,
     ) -> Result<(), ServiceError> {
         let gate = &self.gate;
+        gate.pass_door(caller, Ask::WriteAll(""))?;
         let samples = |access: &Access| access.samples("").map(str::to_owned).collect();
         let samples: Vec<String> = gate.with_rules(caller, samples);
         let mut asks = samples.iter().map(|name| Ask::Write(name));
@@ -298,15 +328,8 @@ impl Service {
             let (_, who) = decision.by.filter(|_| decision.is_allowed)?;
             Some(who.clone())
         });
-        if right.is_some() && self.lacks_the_clusters_rules() {
-            if caller.identity().has_cluster_key {
-                return Ok(Who::ClusterKey);
-            }
-            self.gate.denials.note_denial(&caller.peer(), call, None);
-            return Err(ServiceError::Denied(format!(
-                "{what} requires proof of the cluster key (nsctl --cluster-key-file FILE) at this node, because it lacks \
-                 the access rules of its cluster (--access)"
-            )));
+        if right.is_some() {
+            self.gate.pass_door(caller, Ask::Admin)?;
         }
         right.ok_or_else(|| {
             self.gate.denials.note_denial(&caller.peer(), call, None);
@@ -315,9 +338,10 @@ impl Service {
             }
             let ways = if self.config.clients.access_file.is_some() {
                 "the right admin by the access rules of this name server (--access)"
+            } else if self.gate.has_cluster_key {
+                "proof of the cluster key (nsctl --cluster-key-file FILE, or challenge() and authorize())"
             } else {
-                "a connection to localhost on the node's own machine (if it has no -n, or -n 0.0.0.0), the HMAC key, \
-                 or proof of the cluster key (nsctl --cluster-key-file FILE, or challenge() and authorize())"
+                "a connection to localhost on the node's own machine (if it has no -n, or -n 0.0.0.0), or the HMAC key"
             };
             ServiceError::Denied(format!("{what} requires {ways}"))
         })

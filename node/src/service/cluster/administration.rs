@@ -4,12 +4,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use hearth_admin::access::{Ask, Who};
+use hearth_admin::access::Who;
 use hearth_raft::{ClusterChange, ClusterReply};
 use serde_json::{Map, Value};
 
 use crate::service::access::caller::ProofError;
-use crate::service::access::permission::Reach;
 use crate::service::{AuditRecord, Caller, Service, ServiceError};
 
 /// The longest time that a change may take before its client gets an error.
@@ -51,15 +50,6 @@ impl Service {
         let mut audited = self.audited(caller, || AuditRecord::of_cluster(&change));
         let changing = async {
             let deadline = Instant::now() + CHANGE_DEADLINE;
-            // Wait until this node knows whether the cluster has access rules. Otherwise it could permit a change that these
-            // forbid, which would take effect when the other voters return.
-            while !self.prepare_to_permit(caller).await {
-                if Instant::now() > deadline {
-                    let reason = "this node reaches no other voter; nothing was changed";
-                    return Err(ServiceError::NoQuorum(reason.to_owned()));
-                }
-                tokio::time::sleep(CHANGE_DEADLINE / 50).await;
-            }
             let right = self.permit_administrator(caller, &call, "changing the cluster")?;
             audited.by(&right);
             tracing::warn!(peer = %caller.peer(), %right, %call, "an administrator changes the cluster");
@@ -80,7 +70,6 @@ impl Service {
     ) -> Result<Map<String, Value>, ServiceError> {
         let mut audited = self.audited(caller, || AuditRecord::new("save_snapshot"));
         let beginning = async {
-            self.prepare_to_permit(caller).await;
             let right = self.check_snapshots(caller)?;
             audited.by(&right);
             tracing::info!(peer = %caller.peer(), %right, "an administrator saves a snapshot");
@@ -110,17 +99,6 @@ impl Service {
         self.check_snapshots(caller)?;
         self.snapshots.end(id);
         Ok(())
-    }
-
-    /// Learns whether the cluster has access rules, so that a node without them grants nothing just after its start. A client
-    /// that may not administer anyway causes no question to the other nodes. Returns false if this node cannot know yet:
-    /// it is cut off, or the other voters are still starting.
-    async fn prepare_to_permit(&self, caller: &Caller) -> bool {
-        let may_administer = self.reach(caller, Ask::Admin) == Reach::All;
-        if !may_administer || caller.identity().has_cluster_key || self.lacks_the_clusters_rules() {
-            return true;
-        }
-        self.refresh_lacks_rules().await || self.has_voter_before_0_4().await
     }
 
     fn check_snapshots(&self, caller: &Caller) -> Result<Who, ServiceError> {

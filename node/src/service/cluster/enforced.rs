@@ -1,10 +1,8 @@
 //! Compares what the members enforce: access rules, client TLS, cluster keys and the HMAC key.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::future::join_all;
 use hearth_admin::access::Access;
 use hearth_admin::proof::fingerprint;
 use hearth_raft::MemberInfo;
@@ -13,15 +11,12 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::messages::Request;
-use crate::config::Tls;
+use crate::config::{Protection, Tls};
 use crate::service::Service;
 use crate::service::watch::timeline::rfc3339;
 
 /// Time between two comparisons for the metric and the log.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The longest time that a change of the cluster waits for the voters to tell whether they have access rules.
-const RULES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum number of members that one list in a message names.
 const NAMED_COUNT_MAX: usize = 12;
@@ -42,6 +37,20 @@ pub(in crate::service) struct Enforced {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(format = DateTime)]
     pub(in crate::service) certificate_expires: Option<String>,
+}
+
+impl Enforced {
+    /// Returns true if the node keeps clients out by this protection.
+    pub(super) fn has(&self, protection: Protection) -> bool {
+        match protection {
+            Protection::Rules => self.access != Access::default().digest(),
+            Protection::HmacKey => self.hmac_key.as_ref().is_some_and(|it| !it.is_empty()),
+            Protection::Tls => self.client_tls.starts_with("required"),
+            Protection::ClientCertificates => {
+                self.client_tls == "required with client certificates"
+            }
+        }
+    }
 }
 
 /// The members that have answered, each with its security settings.
@@ -103,64 +112,10 @@ impl Service {
         self.ask_each(|_| true, &Request::Enforced, timeout).await
     }
 
-    /// Returns true if this node has no access rules, although its cluster has.
-    pub(in crate::service) fn lacks_the_clusters_rules(&self) -> bool {
-        self.lacks_rules.load(Ordering::Relaxed)
-            && self.config.clients.access.with(Access::is_built_in)
-    }
-
-    /// Brings [`Self::lacks_the_clusters_rules`] up to date, and logs when it turns true. A voter that does not answer may still
-    /// have its rules. Returns false if there are other voters, and none has answered.
-    pub(super) async fn refresh_lacks_rules(&self) -> bool {
-        if !self.config.clients.access.with(Access::is_built_in) {
-            return true;
-        }
-        let voter_count = self.voters().len();
-        let responses: EnforcedByMember = self
-            .ask_each(|member| member.voter, &Request::Enforced, RULES_TIMEOUT)
-            .await;
-        let have_all_answered = responses.len() >= voter_count;
-        let digest_without_rules = Access::default().digest();
-        let voters_with_rules: Vec<&MemberInfo> = responses
-            .iter()
-            .filter(|(_, enforced)| enforced.access != digest_without_rules)
-            .map(|(voter, _)| voter)
-            .collect();
-        if !voters_with_rules.is_empty() {
-            let was_known = self.lacks_rules.swap(true, Ordering::Relaxed);
-            if !was_known {
-                tracing::warn!(
-                    "this node has no access rules, unlike {}: its clients may read and change all names, and only the cluster \
-                     key gives administrator rights here. Give it the cluster's access.toml with the setting access, and restart it",
-                    labels(&voters_with_rules)
-                );
-            }
-        } else if have_all_answered {
-            self.lacks_rules.store(false, Ordering::Relaxed);
-        }
-        let own_id = self.replica.node_id();
-        let has_another_answered = responses.iter().any(|(voter, _)| voter.id != own_id);
-        responses.len() == voter_count || has_another_answered
-    }
-
-    /// Returns true if a voter runs a release that does not know [`Request::Enforced`]. Those before 0.4.0 all call themselves 0.1.0.
-    pub(super) async fn has_voter_before_0_4(&self) -> bool {
-        let requests = self
-            .voters()
-            .into_iter()
-            .map(|voter| self.replica.member_report(voter.id, RULES_TIMEOUT));
-        let reports = join_all(requests).await;
-        reports
-            .iter()
-            .flatten()
-            .any(|report| report.version == "0.1.0")
-    }
-
     /// Keeps the metric of differing members up to date while this node votes, and logs each new difference.
     pub(crate) async fn compare_members(&self) -> ! {
         let mut previous = Vec::new();
         loop {
-            self.refresh_lacks_rules().await;
             tokio::time::sleep(COMPARE_INTERVAL).await;
             let current = if self.votes() {
                 differences(&self.enforced_by_member(COMPARE_INTERVAL).await)

@@ -9,6 +9,7 @@ pub(super) mod health_status;
 mod majority_log;
 pub(crate) mod messages;
 pub(crate) mod probes;
+pub(crate) mod protections;
 mod readiness;
 pub(crate) mod running;
 pub(crate) mod snapshot_file;

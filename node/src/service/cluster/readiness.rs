@@ -16,6 +16,13 @@ impl Service {
     /// Returns true if clients should be sent to this node, which has these conditions.
     pub(crate) fn serves_clients(&self, conditions: &Conditions) -> bool {
         conditions.serves_clients(self.read_mode() != ReadMode::Linearizable)
+            && self.why_closed().is_none()
+    }
+
+    /// Returns the reason if this node serves only the cluster key. That is none of its conditions, which the other members
+    /// count: it still votes, and a rollout of a protection must be able to restart them.
+    pub(crate) fn why_closed(&self) -> Option<String> {
+        self.gate.door.borrow().why_closed().map(str::to_owned)
     }
 
     /// Returns the conditions, but leaves a fault of the disk out if no voter is in a better state. Clients would otherwise

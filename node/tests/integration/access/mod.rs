@@ -4,16 +4,17 @@
 #![allow(clippy::unwrap_used)]
 
 mod audit;
+mod members;
+mod mistakes;
 mod owners;
 mod rights;
 mod token;
 mod visitor;
-mod warnings;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hearth_test_support::reserved_addr;
 use rustix::process::Signal;
@@ -87,6 +88,19 @@ impl Plan {
         String::from_utf8(output.stdout).unwrap()
     }
 
+    /// Returns the reason why both `--check-config` and a start fail.
+    fn refusal(mut self) -> String {
+        self.command.arg("--exit-with-stdin").stdin(Stdio::null());
+        let started = self.command.output().unwrap();
+        let checked = self.command.arg("--check-config").output().unwrap();
+        assert!(!checked.status.success(), "{checked:?}");
+        assert_eq!(
+            (started.status, &started.stderr),
+            (checked.status, &checked.stderr)
+        );
+        String::from_utf8(checked.stderr).unwrap()
+    }
+
     fn start(self) -> Node {
         Node {
             server: Server::run(self.command),
@@ -104,16 +118,25 @@ struct Node {
 }
 
 impl Node {
-    /// Replaces the access file, and waits until these rules hold. A last rule, for nobody here, has a warning that tells
+    /// Replaces the access file, and waits until these rules hold. A last rule, for nobody here, has a warning whose line tells
     /// this reading of the file from all others.
     fn set_rules(&self, text: &str) {
-        static COUNT: AtomicU32 = AtomicU32::new(0);
-        let mark = format!("write:{}*", COUNT.fetch_add(1, Ordering::Relaxed));
-        let text = format!("{text}[[rule]]\nwho = '192.0.2.1'\nmay = '{mark}'\n");
-        let new = private_file(self.folder.path(), "new", &text);
+        static COUNT: AtomicUsize = AtomicUsize::new(0);
+        let line = 100 + COUNT.fetch_add(1, Ordering::Relaxed);
+        let padding = "\n".repeat(line - 1 - text.matches('\n').count());
+        let is_unix = self.server.location().starts_with("./u:");
+        let nobody = if is_unix { "cert:nobody" } else { "unix" };
+        self.offer_rules(&format!(
+            "{text}{padding}[[rule]]\nwho = '{nobody}'\nmay = ['read', 'write', 'admin']\n"
+        ));
+        self.wait_for_log(&format!("line {line}: '{nobody}' matches no client"));
+    }
+
+    /// Replaces the access file, and sends SIGHUP.
+    fn offer_rules(&self, text: &str) {
+        let new = private_file(self.folder.path(), "new", text);
         std::fs::rename(new, self.folder.path().join("access")).unwrap();
         self.server.signal(Signal::HUP);
-        self.wait_for_log(&mark);
     }
 
     fn wait_for_log(&self, text: &str) {

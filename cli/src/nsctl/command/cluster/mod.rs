@@ -38,7 +38,7 @@ Every node answers for the whole cluster. Exit codes: 1 the change may or may no
 3 unknown member, 4 refused (the reason is printed), 5 no node reached or no quorum, 6 denied.
 
 Reading is open to every client. Changes require the cluster key (--config FILE or --cluster-key-file FILE). \
-A node without access rules also accepts its HMAC key, and connections to localhost unless it was started with -n NAME or the voters have rules.";
+Access rules can give these rights to others.";
 
 /// Set up, inspect and change a cluster
 #[derive(Debug, Args)]
