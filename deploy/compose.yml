@@ -19,6 +19,8 @@ x-settings: &settings
   HEARTH_INITIAL_CLUSTER: 1=alpha:9092,2=beta:9092,3=gamma:9092
   HEARTH_CLUSTER_KEY_FILE: /run/secrets/cluster-key
   HEARTH_HTTP: "9093"
+  # For `docker compose exec … nsctl`: only the key administers.
+  NSCTL_CLUSTER_KEY_FILE: /run/secrets/cluster-key
 
 services:
   alpha:

@@ -95,13 +95,15 @@ spec:
             #- {name: HEARTH_PEER_ADDR, value: "$(POD_NAME).hearth-nodes:9092"}
             #- {name: HEARTH_JOIN, value: "hearth-1.hearth-nodes:9092,hearth-2.hearth-nodes:9092,hearth-3.hearth-nodes:9092"}
             # All nodes.
-            - {name: HEARTH_HOST, value: 0.0.0.0}
+            - {name: HEARTH_HOST, value: "::"}
             - {name: HEARTH_NOBC, value: "true"}
             - {name: HEARTH_STORAGE, value: "rocksdb:/var/lib/hearth/names"}
             - {name: HEARTH_SNAPSHOT_DIR, value: /var/lib/hearth/snapshots}
             - {name: HEARTH_CLUSTER_KEY_FILE, value: /etc/hearth/cluster-key}
             - {name: HEARTH_HTTP, value: "9093"}
             - {name: HEARTH_HTTP_HOST, value: hearth}
+            # For `kubectl exec … -- nsctl`: only the key administers.
+            - {name: NSCTL_CLUSTER_KEY_FILE, value: /etc/hearth/cluster-key}
           ports:
             - {name: pyro, containerPort: 9090}
             - {name: peers, containerPort: 9092}

@@ -41,7 +41,7 @@ docker cp "$(docker compose ps -q alpha):/run/secrets/cluster-key" - | says '^-r
 curl -fsS -o /dev/null http://localhost:9093
 says lab.thermometer curl -fsS http://localhost:9093/api/v1/names
 nsctl -n 127.0.0.1 register lab.lamp PYRO:lamp@bench:4002
-docker compose exec -T alpha nsctl -n alpha --cluster-key-file /run/secrets/cluster-key snapshot save - > names.snap
+docker compose exec -T alpha nsctl -n alpha snapshot save - > names.snap
 nsctl snapshot status names.snap
 
 ## the example survives the loss of alpha
