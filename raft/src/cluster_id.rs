@@ -1,10 +1,12 @@
 //! The id of a cluster, and the range of revisions that follows from it.
 //!
 //! ```text
-//! 52 random bits, the start of the range in steps of 1000 (44 bits), TIMED_MARK (32 bits)
+//! 40 random bits, SUCCESSOR_MARK or other bits (12), the start of the range in steps of 1000 (44 bits), TIMED_MARK (32 bits)
 //! ```
 //! The range starts at the time of the founding, in microseconds since 1970. No log grows that fast, so the revisions of a
 //! registry are above those of its predecessors.
+//!
+//! [`SUCCESSOR_MARK`] says that the cluster came from a restore or a recovery. Up to release 0.8.0 those bits were random.
 //!
 //! Older ids keep their range, or their nodes would disagree during an upgrade: 96 random bits and [`RANDOM_MARK`] have a
 //! random one, and the 128 random bits of releases up to f65d5bb start at 0.
@@ -13,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const TIMED_MARK: u32 = 0x6865_6174;
+const SUCCESSOR_MARK: u128 = 0xfff << 76;
 const TIMED_STEP: u64 = 1000;
 const TIMED_MASK: u64 = (1 << 44) - 1;
 
@@ -40,12 +43,17 @@ pub fn stop_wall_clock() {
 
 /// Returns the id of a new cluster.
 pub(crate) fn random() -> u128 {
-    with_base(clock())
+    with_base(clock()) & !(1 << SUCCESSOR_MARK.trailing_zeros())
 }
 
 /// Returns the id of a cluster that continues the log of the cluster `predecessor` behind `last_index`.
 pub(crate) fn succeeding(predecessor: u128, last_index: u64) -> u128 {
-    with_base(base_after(predecessor, last_index, clock()))
+    with_base(base_after(predecessor, last_index, clock())) | SUCCESSOR_MARK
+}
+
+/// Returns true for an id from [`succeeding`], and for one in 4096 of those that earlier releases have made.
+pub(crate) const fn has_predecessor(cluster_id: u128) -> bool {
+    cluster_id & SUCCESSOR_MARK == SUCCESSOR_MARK
 }
 
 fn base_after(predecessor: u128, last_index: u64, now: u64) -> u64 {
@@ -93,6 +101,14 @@ mod tests {
         assert_eq!(revision_base(0xf << 76 | 0x7_6865_6174), 7000);
         assert_eq!(revision_base(0x7_0000_0000_6865_6172), 100_007_000_000);
         assert_eq!(revision_base(0x7_0000_0000_6865_6173), 0);
+    }
+
+    #[test]
+    fn an_id_tells_a_successor_from_a_new_cluster() {
+        for _ in 0..20_000 {
+            let id = random();
+            assert!(!has_predecessor(id) && has_predecessor(succeeding(id, 50)));
+        }
     }
 
     #[test]

@@ -103,7 +103,7 @@ pub(super) async fn revoke_lease(
     let (service, peer) = (Arc::clone(&server.service), caller.peer());
     let revoking = async move {
         service
-            .revoke_lease(&caller, query::lease(uri.path()))
+            .revoke_lease(&caller, query::lease(uri.path()), false)
             .await
     };
     let removed = server.carry_out(revoking).await?;

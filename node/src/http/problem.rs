@@ -114,7 +114,7 @@ impl From<ServiceError> for Problem {
                 StatusCode::NOT_FOUND
             }
             E::NameTaken(_) | E::Refused(_) => StatusCode::CONFLICT,
-            E::Unmet(_) => StatusCode::PRECONDITION_FAILED,
+            E::Unmet(_) | E::Held(_) => StatusCode::PRECONDITION_FAILED,
             E::TooLarge { .. } | E::ListTooLong { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             E::TooMany(_) => StatusCode::TOO_MANY_REQUESTS,
             E::Busy | E::NoQuorum(_) | E::CannotAnswer(_) | E::NothingChanged(_) | E::Store(_) => {

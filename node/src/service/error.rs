@@ -17,6 +17,9 @@ pub(crate) enum ServiceError {
     NameTaken(Name),
     #[error("{}the name does not meet the condition of the request, and is unchanged: {_0}", Kind::Conflict.prefix())]
     Unmet(Name),
+    /// An earlier holder of a lock may still run. The text stays the same for as long as the reason does.
+    #[error("{}{_0}", Kind::Conflict.prefix())]
+    Held(String),
     /// The id as the client has given it.
     #[error("{}{_0}", Kind::UnknownLease.prefix())]
     UnknownLease(String),

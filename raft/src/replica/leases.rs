@@ -1,12 +1,13 @@
 //! The leases of a replica. They are granted and revoked by [`Replica::write`], and expire by themselves.
 
+use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use hearth_storage::{Command, Entry, Lease, LeaseCommand, LeaseId, StoreError, TOKEN_RULES, Term};
 
 use super::{Replica, not_proposed};
-use crate::cluster_id::{clock, revision_base};
+use crate::cluster_id::{clock, has_predecessor, revision_base};
 use crate::error::{ReadError, WriteError};
 use crate::membership::rules::offer_tokens;
 use crate::time::Backoff;
@@ -87,6 +88,20 @@ impl Replica {
         count_max: usize,
     ) -> Result<Vec<(LeaseId, Lease)>, StoreError> {
         self.shared.storage()?.registry.leases(after, count_max)
+    }
+
+    /// Returns the leases of this node's own copy that have these ids, in their order and with their durations. Cheap.
+    ///
+    /// # Panics
+    /// If the range ends before it starts.
+    pub fn leases_among(&self, ids: RangeInclusive<LeaseId>) -> Vec<(LeaseId, Duration)> {
+        self.shared.services.counters.deadlines.lock().among(ids)
+    }
+
+    /// Returns true if the registry came from a restore or a recovery, and so may lack leases that clients rely on.
+    pub fn has_predecessor(&self) -> bool {
+        let open = self.shared.open();
+        open.is_some_and(|open| has_predecessor(open.reporter.node.me.cluster_id))
     }
 
     /// Returns the lease of an entry that was just read or written, even if its name has changed

@@ -5,6 +5,7 @@
 //! if a majority followed it after the renewal was sent, so this one was elected later than that.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use hearth_storage::LeaseId;
@@ -42,6 +43,12 @@ impl Deadlines {
     /// Returns true if the lease exists.
     pub(crate) fn has(&self, id: LeaseId) -> bool {
         self.leases.contains_key(&id)
+    }
+
+    /// Returns the leases with these ids, and their durations.
+    pub(crate) fn among(&self, ids: RangeInclusive<LeaseId>) -> Vec<(LeaseId, Duration)> {
+        let leases = self.leases.range(ids);
+        leases.map(|(&id, timer)| (id, timer.duration)).collect()
     }
 
     /// Adds a lease with its full time, or removes it if it has no duration.

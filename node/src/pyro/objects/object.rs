@@ -346,7 +346,9 @@ impl Method {
             (Self::RegistryEvents, _) => signature!("events", 0, "since", "limit"),
             (Self::RegistryFind, _) => signature!("find", 0, "query", "after", "limit"),
             (Self::RegistryGet, _) => signature!("get", 1, "name"),
-            (Self::RegistryGrantLease, _) => signature!("grant_lease", 1, "seconds", "if_free"),
+            (Self::RegistryGrantLease, _) => {
+                signature!("grant_lease", 1, "seconds", "if_free", "id")
+            }
             (Self::RegistryHistory, _) => signature!("history", 1, "name", "count", "times"),
             (Self::RegistryKeepAddresses, _) => signature!("keep_addresses", 0,),
             (Self::RegistryLeases, _) => signature!("leases", 0, "after", "limit"),
@@ -364,7 +366,7 @@ impl Method {
             }
             (Self::RegistryRemove, _) => signature!("remove", 1, "name", "if_revision"),
             (Self::RegistryRenewLease, _) => signature!("renew_lease", 1, "id"),
-            (Self::RegistryRevokeLease, _) => signature!("revoke_lease", 1, "id"),
+            (Self::RegistryRevokeLease, _) => signature!("revoke_lease", 1, "id", "force"),
             (Self::RegistryUndo, _) => signature!("undo", 1, "revision", "dry_run"),
             (Self::RegistryUndoSince, _) => {
                 signature!("undo_since", 1, "since", "dry_run", "prefix", "until")

@@ -47,18 +47,23 @@ pub(super) async fn call(
     let note = |exception: &Exception| service.note_failure(caller, deed, &exception.text());
     Ok(match method {
         Method::RegistryGrantLease => {
-            let seconds = python::seconds("grant_lease() argument seconds", arguments.required(0));
-            let name = text_or_none("grant_lease() argument if_free", arguments.or_none(1));
-            let (seconds, name) = seconds.and_then(|it| Ok((it, name?))).inspect_err(note)?;
-            let lease = match name {
-                Some(name) => Box::pin(service.grant_lease_for(caller, seconds, name)).await?,
-                None => Some(Box::pin(service.grant_lease(caller, seconds)).await?),
+            let (seconds, wanted) = grant(arguments).inspect_err(note)?;
+            let lease = match wanted {
+                Wanted::Any => Some(Box::pin(service.grant_lease(caller, seconds)).await?),
+                Wanted::IfFree(name) => {
+                    Box::pin(service.grant_lease_for(caller, seconds, name)).await?
+                }
+                Wanted::Lock { name, id } => {
+                    let id = Box::pin(service.grant_lock(caller, seconds, name, &id)).await?;
+                    return Ok(id.map_or(Value::None, |id| id.to_string().into()));
+                }
             };
             lease.map_or(Value::None, |lease| lease.id.into())
         }
         Method::RegistryRevokeLease => {
             let id = text("revoke_lease() argument id", arguments.required(0));
-            int(Box::pin(service.revoke_lease(caller, &id.inspect_err(note)?)).await?)
+            let (id, force) = (id.inspect_err(note)?, arguments.or_none(1).is_truthy());
+            int(Box::pin(service.revoke_lease(caller, &id, force)).await?)
         }
         Method::RegistryUndo | Method::RegistryUndoSince => {
             let removals = removals(method, arguments).inspect_err(note)?;
@@ -128,6 +133,31 @@ async fn read(
     let page = reader.events(since.as_deref(), limit).await?;
     let encode = move |_: &_| plain(&page);
     service.long_work().run(caller.presence(), encode).await
+}
+
+/// The lease that `grant_lease` is asked for.
+enum Wanted {
+    Any,
+    IfFree(String),
+    Lock { name: String, id: String },
+}
+
+/// Reads the arguments of `grant_lease`.
+fn grant(arguments: &mut Arguments) -> Result<(f64, Wanted), Exception> {
+    let seconds = python::seconds("grant_lease() argument seconds", arguments.required(0))?;
+    let name = text_or_none("grant_lease() argument if_free", arguments.or_none(1))?;
+    let id = text_or_none("grant_lease() argument id", arguments.or_none(2))?;
+    let wanted = match (name, id) {
+        (None, None) => Wanted::Any,
+        (Some(name), None) => Wanted::IfFree(name),
+        (Some(name), Some(id)) => Wanted::Lock { name, id },
+        (None, Some(_)) => {
+            return Err(Exception::value_error(
+                "grant_lease() argument id needs the name of its lock as if_free",
+            ));
+        }
+    };
+    Ok((seconds, wanted))
 }
 
 /// Reads the arguments of `register` or `register_unique`.

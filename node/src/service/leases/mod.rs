@@ -1,7 +1,10 @@
 //! Leases: granting, renewing, revoking and showing them. `rights` decides who may. The leader lets them expire.
+//! `locks`, `start` and `standbys` decide when a lease may take the name of a lock.
 
+mod locks;
 mod rights;
 mod standbys;
+mod start;
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -15,6 +18,7 @@ use utoipa::ToSchema;
 
 pub(super) use self::rights::Use;
 pub(super) use self::standbys::Reservations;
+pub(super) use self::start::Start;
 use super::audit::audited::Audited;
 use super::{
     AuditRecord, Caller, Changed, Reader, Service, ServiceError, names::pages, names::reads,
@@ -89,8 +93,7 @@ impl Service {
         caller: &Caller,
         seconds: f64,
     ) -> Result<LeaseRecord, ServiceError> {
-        let id = LeaseId(rand::random());
-        self.grant_audited(caller, id, seconds).await
+        self.grant_audited(caller, new_id(), seconds).await
     }
 
     async fn grant_audited(
@@ -129,6 +132,8 @@ impl Service {
             client_count_max: clients.lease_share_max as u64,
         });
         match self.replica.write(grant, self.deadline()).await? {
+            // A contender has repeated its request.
+            Reply::Refused(Refusal::Unmet) if locks::is_of_lock(id) => Ok(record),
             Reply::Refused(refusal) => Err(refused(refusal, id)),
             _ => Ok(record),
         }
@@ -170,7 +175,8 @@ impl Service {
             .map_err(|it| reads::refusal(it, &self.replica))
     }
 
-    /// Ends a lease and removes its names in one step. Returns their number.
+    /// Ends a lease and removes its names in one step. Returns their number. The lease of a lock loses its names too, but
+    /// ends only if `force` says that its holder has stopped.
     ///
     /// # Errors
     /// [`ServiceError::UnknownLease`], also for a text that is no id.
@@ -178,9 +184,10 @@ impl Service {
         &self,
         caller: &Caller,
         id: &str,
+        force: bool,
     ) -> Result<u64, ServiceError> {
         let mut audited = self.audited(caller, || AuditRecord::new("revoke_lease").lease(id));
-        let result = self.revoke(caller, id, &mut audited).await;
+        let result = self.revoke(caller, id, force, &mut audited).await;
         audited.end_change(&result.clone().map(Changed::Removed));
         result
     }
@@ -189,6 +196,7 @@ impl Service {
         &self,
         caller: &Caller,
         text: &str,
+        force: bool,
         audited: &mut Audited,
     ) -> Result<u64, ServiceError> {
         let (deadline, mut turn) = (self.deadline(), None);
@@ -197,6 +205,12 @@ impl Service {
             // Before the check, so that a change of the access rules cannot skip both the check and the condition.
             let is_unrestricted = self.is_unrestricted(caller);
             let id = self.permit_lease(caller, text, Use::Revoke).await?;
+            if locks::is_of_lock(id) && !force {
+                match Box::pin(self.remove_names_of(caller, id)).await {
+                    Err(ServiceError::Unmet(_)) => continue,
+                    result => return result,
+                }
+            }
             let head = self.replica.lease_head(id)?;
             if turn.is_none() && head.is_some_and(|(_, count)| count > INLINE_COUNT_MAX) {
                 let waited = timeout_at(deadline.into(), self.large_revocation.lock()).await;
@@ -274,6 +288,16 @@ impl Reader<'_> {
         };
         let turns = &self.service.pages;
         turns.run_soon(self.caller.presence(), make).await?
+    }
+}
+
+/// Returns a random id that is not that of a lock's lease.
+fn new_id() -> LeaseId {
+    loop {
+        let id = LeaseId(rand::random());
+        if !locks::is_of_lock(id) {
+            return id;
+        }
     }
 }
 

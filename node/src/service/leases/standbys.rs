@@ -3,7 +3,7 @@
 //! The removal of a name wakes all of its standbys, and each asks for a lease. The first gets one, and with it a
 //! reservation, during which the others get none. Each node decides that for its own clients, in memory. A learner also asks
 //! its leader, because there may be one for each standby. Exclusion does not depend on any of this: the conditional
-//! registration alone decides who holds the name.
+//! registration and [`locks`](super::locks) decide who holds the name.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -13,7 +13,7 @@ use hearth_admin::access::Ask;
 use hearth_storage::{LeaseId, Name};
 use parking_lot::Mutex;
 
-use super::{LeaseRecord, duration};
+use super::{LeaseRecord, duration, new_id};
 use crate::service::access::permission::Reach;
 use crate::service::cluster::messages::{NO, Request};
 use crate::service::{Caller, Service, ServiceError};
@@ -42,7 +42,7 @@ struct Reservation {
 
 impl Service {
     /// Grants a lease with which `caller` means to take `name`. Returns `None`, and writes nothing, if this node's own
-    /// copy has the name or another client has a reservation.
+    /// copy has the name or a lease of its lock, or another client has a reservation.
     ///
     /// # Errors
     /// Those of [`Self::grant_lease`], and [`ServiceError::Store`].
@@ -55,11 +55,25 @@ impl Service {
         // Any other client must neither learn of the name nor delay its standbys.
         let may_compete =
             self.may_read(caller) && self.reach(caller, Ask::Write(&name)) != Reach::Nothing;
-        let Some(lasts) = duration(seconds).ok().filter(|_| may_compete) else {
+        if duration(seconds).is_err() || !may_compete {
             return self.grant_lease(caller, seconds).await.map(Some);
-        };
-        let length = (lasts / 5).clamp(RESERVATION_MIN, RESERVATION_MAX);
-        let id = rand::random();
+        }
+        let id = new_id();
+        if self.other_lock_lease(&name, id).is_some() {
+            return Ok(None);
+        }
+        self.grant_reserved(caller, seconds, name, id).await
+    }
+
+    /// Grants the lease `id` if `caller` gets the reservation of `name`.
+    pub(super) async fn grant_reserved(
+        &self,
+        caller: &Caller,
+        seconds: f64,
+        name: Name,
+        LeaseId(id): LeaseId,
+    ) -> Result<Option<LeaseRecord>, ServiceError> {
+        let length = (duration(seconds)? / 5).clamp(RESERVATION_MIN, RESERVATION_MAX);
         if !self.reserve(name.clone(), id, length)? {
             return Ok(None);
         }
@@ -107,10 +121,8 @@ impl Service {
         {
             return Ok(false);
         }
-        match self.applied_entry(name) {
-            Ok(_) => return Ok(false),
-            Err(ServiceError::UnknownName(_)) => {}
-            Err(error) => return Err(error),
+        if self.has_name(&name)? {
+            return Ok(false);
         }
         if reservations.len() >= COUNT_MAX {
             reservations.retain(|_, it| now < it.until);

@@ -348,6 +348,14 @@ impl Service {
         // The first term that is not met is the refusal. A client that asks for a free name is told that it is taken, whoever
         // owns it.
         let must_be_free = if_taken == IfTaken::Refuse || new.condition == [Term::Absent];
+        if let Some(id) = lease.filter(|_| must_be_free) {
+            match Box::pin(self.check_lock(&name, &uri, id)).await {
+                Err(ServiceError::Unmet(name)) if if_taken == IfTaken::Refuse => {
+                    return Err(ServiceError::NameTaken(name));
+                }
+                checked => checked?,
+            }
+        }
         let mut terms = Vec::from_iter(lease.map(Term::Lease));
         terms.extend(must_be_free.then_some(Term::Absent));
         terms.extend(owner.map(Term::Owner).into_iter().chain(new.condition));

@@ -21,8 +21,9 @@ use tokio::sync::Notify;
 pub(crate) use self::subscription::Subscription;
 use self::table::Table;
 pub(crate) use self::wait::{Wait, wait_duration};
+use super::leases::{Reservations, Start};
 pub(crate) use super::watch::events::News;
-use super::{Service, ServiceError, Shares, leases::Reservations};
+use super::{Service, ServiceError, Shares};
 
 /// Maximum number of subscriptions of clients on other hosts, and on one of them.
 const SUBSCRIPTION_COUNT_MAX: usize = 20_000;
@@ -43,6 +44,8 @@ pub(crate) struct Hub {
     work: Notify,
     /// Which of the subscribers that a removal has woken may try for the name.
     pub(super) reservations: Reservations,
+    /// Tells from when on they may.
+    pub(super) start: Start,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +64,7 @@ impl Default for Hub {
             long_topics: Shares::new(TOPIC_KIB_MAX, TOPIC_KIB_SHARE_MAX),
             work: Notify::new(),
             reservations: Reservations::default(),
+            start: Start::default(),
         }
     }
 }
