@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import abc
-import contextlib
 import math
 import os
 import threading
@@ -11,7 +10,7 @@ import time
 import weakref
 from typing import Any, Callable, Iterator, Sequence, cast
 
-from . import exits, threads
+from . import exits, platform, threads
 from .addresses import is_own, repaired_host, warn_if_unusable
 from .changes import Watch, present
 from .client import ABSENT, NameServer, explaining_uri, nodes_of, seconds, tag_list, uri_text
@@ -20,7 +19,8 @@ from .endpoints import Endpoint
 from .failover import OUTCOME_UNKNOWN, PATIENCE, TRY_ELSEWHERE, Denied, Search, log
 from .handle import Handle, Self
 from .interruptions import reraise_interruption
-from .last_holder import LastHolder
+from .last_holder import NAME_REMOVED, OTHER_REGISTRY, LastHolder
+from .lock_lease import is_lock_lease, new_lock_lease
 from .nodes import REGISTRY, Nodes
 from .records import URI, Change, Record, Tags
 from .rotation import DENIED
@@ -34,8 +34,11 @@ _RENEWAL_INTERVAL_MAX = 10.0
 _REVOKE_TIMEOUT = 5.0
 #: Seconds before a step that has failed is repeated.
 _PAUSE = 0.2
-#: Seconds after which a standby asks again if the one that the node has preferred does not take the name.
-_RIVAL_TIMEOUT = 1.0
+#: Seconds after which a standby asks again if the name is absent, but not free.
+_RIVAL_TIMEOUT = 0.5
+#: Seconds between two looks at the clock while a thread waits for the end of a term. No timer counts a suspend.
+_STEP = 0.25
+_CONFLICT = "conflict: "
 #: More than the commands in one log entry, whose position is the second part of a revision.
 _POSITION_COUNT = 1000
 
@@ -50,11 +53,10 @@ class Term:
 
     ``lost`` is set:
 
-    - before the lease can expire: when 95 % of ``ttl`` have passed on ``time.monotonic()`` since the last successful
-      renewal was sent. An outage or an election of more than half of ``ttl`` can therefore end a term;
+    - before the lease can expire: when 95 % of ``ttl`` have passed since the last successful renewal was sent,
+      also in a suspend. An outage or an election of more than half of ``ttl`` can therefore end a term;
     - as soon as the program learns that the name was removed, overwritten, or lost by a name server without RocksDB.
-      Another program may then already hold it. That can also happen after a suspend, which the monotonic clock may not
-      count.
+      The next holder waits until this one has left its block, or its lease would have expired.
 
     Tokens are below 2^63, and grow within one registry whatever the clocks say. After a restore, a new cluster, or the
     restart of a single node without RocksDB, they keep growing unless the server's clock was set back.
@@ -139,6 +141,7 @@ class Election(_Holder, Term):
         self._timeout = timeout
 
     def _take(self, claim: _Claim) -> Record:
+        claim.next_lease = new_lock_lease(claim.name)
         record = _win(claim, math.inf if self._timeout is None else seconds("timeout", self._timeout, 0))
         lost, changes = _Lost(claim.valid_until), claim.watch(record["revision"])
         self.token, self.lost = _token(record), lost
@@ -185,8 +188,10 @@ def elect(
 
     It waits through outages of the name server, and for the removal of a name that has no lease. The wait raises a
     ``NamingError`` that starts with ``timed out: `` after ``timeout`` seconds, or with ``cancelled: `` if another
-    thread calls ``close()``. ``ns`` is as for :func:`hearth.wait_for`. If the name server comes back with another
-    registry, it first lets the last holder's lease run out.
+    thread calls ``close()``. ``ns`` is as for :func:`hearth.wait_for`.
+
+    It also waits until the last holder must have stopped, if that has lost the name without giving it up. After a
+    restore, or the start of a name server without RocksDB, that takes ``ttl`` seconds, so give all contenders the same.
 
     The program must stop acting as the holder once its :class:`Term` is lost. To compete again, it leaves the block and
     calls ``elect`` again. Leaving ``requestLoop`` closes no connection, so a server should use :func:`hearth.serve`
@@ -220,8 +225,8 @@ class _Claim:
         """The error of the latest registration, if the table of leases was full."""
         self.has_moved = False
         """True from the time at which it registers its name again for a new address."""
-        self.is_standby = False
-        """True if others may have been woken with it, so that its next request for a lease gives way to theirs."""
+        self.next_lease: str | None = None
+        """For a lock, the id of its next lease."""
         self.is_published = False
         """True once its handle, a :class:`Publication`, has registered the name."""
         self.is_replaced = False
@@ -230,6 +235,8 @@ class _Claim:
         """The thread that has started its handle."""
         #: The address of this machine that ``--repair-addresses`` has put into the URI.
         self._address: str | None = None
+        #: True if the next lease may exist, because a request for it has had no response.
+        self._is_in_doubt = False
         self._changes: Watch | None = None
         self._entry = (name, uri_text(uri), tag_list(metadata))
         self.ttl = ttl
@@ -240,7 +247,7 @@ class _Claim:
 
     @property
     def valid_until(self) -> float:
-        """The value of :func:`time.monotonic` before which the lease does not expire."""
+        """The value of :func:`platform.now` before which the lease does not expire."""
         return self._sent_at + _TRUSTED_SHARE * self.ttl
 
     def _search(self, timeout: float, stop: threading.Event | None) -> Search:
@@ -276,23 +283,40 @@ class _Claim:
             self._address = repaired_host(self.nodes, self._entry[1], uri)
 
     def _grant(self, timeout: float) -> str:
-        """Returns a new lease. For a standby, it raises ``conflict: `` if the name is taken or about to be."""
-        # Only once: after a lost response, it would give way to itself.
-        is_standby, self.is_standby = self.is_standby, False
-        if is_standby:
-            # A node of an earlier release takes no name.
-            with contextlib.suppress(TypeError):
-                lease = self._write(self._search(timeout, self.is_closed), "grant_lease", self.ttl, self.name)
-                if lease is None:
-                    raise self.errors.NamingError(f"conflict: another program takes {self.name}")
-                return str(lease)
-        return str(self._write(self._search(timeout, self.is_closed), "grant_lease", self.ttl))
+        """Returns a new lease. For a lock, it raises ``conflict: `` unless the name is free."""
+
+        def grant(*arguments: str) -> Any:
+            return self._write(self._search(timeout, self.is_closed), "grant_lease", self.ttl, *arguments)
+
+        wanted, was_in_doubt = self.next_lease, self._is_in_doubt
+        if wanted is None:
+            return str(grant())
+        self._is_in_doubt = True
+        try:
+            try:
+                lease = grant(self.name, wanted)
+            except TypeError:
+                # A node of 0.8.0 takes no id, and an earlier one no name. After a lost response, the name would make
+                # this program give way to itself.
+                try:
+                    lease = grant() if was_in_doubt else grant(self.name)
+                except TypeError:
+                    lease = grant()
+        except self.errors.PyroError as error:
+            self._is_in_doubt = was_in_doubt or str(error).startswith(OUTCOME_UNKNOWN)
+            raise
+        self._is_in_doubt = was_in_doubt and lease != wanted
+        if lease is None:
+            raise self.errors.NamingError(_CONFLICT)
+        if lease == wanted:
+            self.next_lease = new_lock_lease(self.name)
+        return str(lease)
 
     def _register(self, if_revision: str | None, timeout: float) -> Record | None:
         refusal, self.refusal = self.refusal, None
         try:
             if self.lease is None:
-                sent_at = time.monotonic()
+                sent_at = platform.now()
                 self.lease = self._grant(timeout)
                 self._sent_at = sent_at
             # If the block ends after this test, it sees the lease and revokes it.
@@ -337,7 +361,7 @@ class _Claim:
         search, lease = self._search(timeout, self.is_closed), self.lease
 
         def attempt(endpoint: Endpoint) -> None:
-            sent_at = time.monotonic()
+            sent_at = platform.now()
             try:
                 self.nodes.call(search, endpoint, REGISTRY, "renew_lease", [lease])
             except self.errors.NamingError as error:
@@ -358,28 +382,43 @@ class _Claim:
 
     def revoke(self) -> None:
         """Ends the lease, which removes the name only if it is still under that lease. A failure is only logged."""
-        lease, deadline = self.lease, time.monotonic() + min(self.ttl, _REVOKE_TIMEOUT)
-        while lease is not None:
+        deadline = time.monotonic() + min(self.ttl, _REVOKE_TIMEOUT)
+        if (lease := self.lease) is not None:
+            self._end(lease, deadline)
+            self.lease = None
+        if self._is_in_doubt and (lease := self.next_lease) is not None:
+            self._is_in_doubt, self.next_lease = False, new_lock_lease(self.name)
+            self._end(lease, deadline)
+
+    def _end(self, lease: str, deadline: float) -> None:
+        force = [True] if is_lock_lease(lease) else []
+        while True:
             left = deadline - time.monotonic()
             try:
-                self._write(self._search(left, None), "revoke_lease", lease)
+                self._write(self._search(left, None), "revoke_lease", lease, *force)
+            except TypeError:
+                # A node of 0.8.0 needs no force.
+                if force:
+                    force = []
+                    continue
+                raise
             except self.errors.PyroError as error:
                 if str(error).startswith(OUTCOME_UNKNOWN) and left > 0:
                     continue
                 if not str(error).startswith("unknown lease: "):
                     log.warning("cannot revoke the lease of %s, which expires by itself: %s", self.name, error)
-            self.lease = lease = None
+            return
 
     def await_renewal(self) -> bool:
         """Waits until the next renewal is due. Returns false if the block has ended."""
-        due = max(self._sent_at + self.interval, time.monotonic() + _PAUSE)
-        if self.is_closed.wait(due - time.monotonic()):
+        due = max(self._sent_at + self.interval, platform.now() + _PAUSE)
+        if self.is_closed.wait(due - platform.now()):
             return False
-        if due < self.valid_until - self.interval / 2 and time.monotonic() > self.valid_until:
+        if due < self.valid_until - self.interval / 2 and platform.now() > self.valid_until:
             log.warning(
                 "the lease of %s (ttl %g s) was not renewed for %.0f s: the process was paused, or a call held the GIL "
                 "or blocked the event loop; use a longer ttl, or make that call in another process",
-                *(self.name, self.ttl, time.monotonic() - self._sent_at),
+                *(self.name, self.ttl, platform.now() - self._sent_at),
             )
         return True
 
@@ -460,7 +499,7 @@ def _keep_published(claim: _Claim) -> None:
 def _win(claim: _Claim, timeout: float) -> Record:
     """Waits until the name is registered under a fresh lease. Returns its record."""
     nodes, deadline, reason = claim.nodes, time.monotonic() + timeout, ""
-    last = LastHolder(claim.name, claim.ttl)
+    last, hindrance = LastHolder(claim.ttl), _Hindrance(claim.name)
 
     def left() -> float:
         return max(deadline - time.monotonic(), 0)
@@ -468,39 +507,45 @@ def _win(claim: _Claim, timeout: float) -> Record:
     def search() -> Search:
         return nodes.search(left(), deadline, claim.is_closed).hurried()
 
-    def stand_by(changes: Watch) -> None:
-        """Takes note of the holder, and returns when the name may be free."""
+    def stand_by(changes: Watch, why: str) -> None:
+        """Takes note of the holder, and returns when the name may be free. ``why`` is the reason if it has none."""
         nonlocal reason
         while (holder := claim.look(left())) is None:
+            hindrance.note(why)
             if _next_event(claim, changes, min(_RIVAL_TIMEOUT, left())) != "register":
                 return
+            why = ""
+        hindrance.note("")
         last.note(nodes, search(), holder)
         reason = reason or _log_holder(holder)
         while _next_event(claim, changes, left()) not in ("remove", "reset", None):
             pass
 
     def attempt() -> Record | None:
-        nonlocal reason
         # From before the attempt, so that no removal after a conflict is missed.
         page = present(nodes, search())
         if (delay := last.follow(page["run"])) > 0:
-            reason = "another registry answers, and its last holder may still run"
-            claim.is_closed.wait(min(delay, left()))
+            hindrance.note(OTHER_REGISTRY)
+            claim.is_closed.wait(min(delay, _RIVAL_TIMEOUT, left()))
+            return None
+        if last.keeps_lease(nodes, search()) and claim.look(left()) is None and last.outlasts_name():
+            hindrance.note(NAME_REMOVED)
+            claim.is_closed.wait(min(_RIVAL_TIMEOUT, left()))
             return None
         try:
             record = claim.register(ABSENT, left())
         except claim.errors.NamingError as error:
-            if not str(error).startswith("conflict: "):
+            if not str(error).startswith(_CONFLICT):
                 raise
+            why = "" if claim.lease else str(error)[len(_CONFLICT) :]
             claim.revoke()
-            claim.is_standby = True
             with claim.watch(page["revision"]) as changes:
-                stand_by(changes)
+                stand_by(changes, why)
             return None
         if record is not None:
             # The steps so far may have led to another registry, or taken most of the lease.
             is_free = last.follow(present(nodes, search())["run"]) <= 0
-            if is_free and claim.renew(left()) and time.monotonic() < claim.valid_until:
+            if is_free and claim.renew(left()) and platform.now() < claim.valid_until:
                 return record
             claim.revoke()
         claim.is_closed.wait(_PAUSE)
@@ -516,8 +561,24 @@ def _win(claim: _Claim, timeout: float) -> Record:
                 raise
             reason = reason or str(error)
         if not left():
-            reason = claim.refusal or reason or "another program was faster"
+            reason = claim.refusal or hindrance.reason or reason or "another program was faster"
             raise claim.errors.NamingError(f"timed out: waited {timeout:g} s for {claim.name}: {reason}")
+
+
+class _Hindrance:
+    """The reason why an absent name is not free."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self.reason = ""
+        self._logged = ""
+
+    def note(self, reason: str) -> None:
+        """Logs a reason once. One that does not last was another contender, in the moment before it registered."""
+        if reason and reason == self.reason != self._logged:
+            self._logged = reason
+            log.warning("waiting for %s: %s", self._name, reason)
+        self.reason = reason
 
 
 def _next_event(claim: _Claim, changes: Watch, timeout: float) -> str | None:
@@ -582,7 +643,7 @@ def _event_of(name: str, change: Change) -> str | None:
 
 
 class _Lost(threads.Event):
-    """An event that is set at a deadline, and in a forked child.
+    """An event that is set at a time of :func:`platform.now`, and in a forked child.
 
     Its methods read the clock. A timer thread could run after the holder's own when a stopped process continues.
     """
@@ -598,12 +659,12 @@ class _Lost(threads.Event):
             self._deadline = deadline
 
     def is_set(self) -> bool:
-        if time.monotonic() >= self._deadline or os.getpid() != self._pid:
+        if platform.now() >= self._deadline or os.getpid() != self._pid:
             self.set()
         return super().is_set()
 
     def wait(self, timeout: float | None = None) -> bool:
         end = math.inf if timeout is None else time.monotonic() + timeout
         while not self.is_set() and time.monotonic() < end:
-            super().wait(min(end, self._deadline) - time.monotonic())
+            super().wait(min(end - time.monotonic(), self._deadline - platform.now(), _STEP))
         return self.is_set()

@@ -1,4 +1,4 @@
-"""What differs between Unix and Windows in running ``hearthd`` and ``nsctl``."""
+"""What differs between the systems: their clocks, and the running of ``hearthd`` and ``nsctl``."""
 
 from __future__ import annotations
 
@@ -13,6 +13,17 @@ import time
 from typing import IO, Mapping, NoReturn, cast
 
 from .channel import readable
+
+#: A clock that goes on during a suspend. That of :func:`time.monotonic` does so only on Windows.
+_WAKEFUL_CLOCK = getattr(time, "CLOCK_MONOTONIC_RAW" if sys.platform == "darwin" else "CLOCK_BOOTTIME", None)
+
+
+def now() -> float:
+    """Returns the seconds of a monotonic clock that also counts the time in which this machine was suspended."""
+    if sys.platform != "win32" and _WAKEFUL_CLOCK is not None:
+        return time.clock_gettime(_WAKEFUL_CLOCK)
+    return time.monotonic()
+
 
 if sys.platform == "win32":
     import _winapi

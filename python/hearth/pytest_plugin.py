@@ -33,18 +33,29 @@ def _scope(fixture_name: str, config: pytest.Config) -> str:
     return str(config.getini("hearth_scope"))
 
 
+class _PortKeepingServer(Server):
+    """Binds ``holder`` to its port at the first stop, so that no other server gets the port while it is down."""
+
+    def __init__(self, arguments: list[str], environment: dict[str, str], holder: socket.socket) -> None:
+        super().__init__(arguments, environment)
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        self._holder = holder
+
+    def kill(self) -> None:
+        super().kill()
+        # Only Linux lets the server share the address. A second `bind` fails, and is not needed.
+        if self.port and sys.platform == "linux":
+            with contextlib.suppress(OSError):
+                self._holder.bind((self.host, self.port))
+
+
 @pytest.fixture(scope=_scope)  # type: ignore[arg-type]
 def hearth_ns() -> Iterator[Server]:
     """A name server without names on a free port of 127.0.0.1, where Pyro looks for it: a :class:`hearth.Server`."""
     with socket.socket() as holder:
-        # No other server gets the port while this one is down.
-        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        holder.bind(("127.0.0.1", 0))
-        arguments = ["-n", "127.0.0.1", "-p", str(holder.getsockname()[1]), "-x", "-s", "memory"]
-        # Only Linux lets the server share the address.
-        if sys.platform != "linux":
-            holder.close()
-        server = Server(arguments, {**_environment(), "HEARTH_SOCK_REUSE": "true"})
+        # At a port of its own choice, the server knows that no lock has an earlier holder.
+        arguments = ["-n", "127.0.0.1", "-p", "0", "-x", "-s", "memory"]
+        server = _PortKeepingServer(arguments, {**_environment(), "HEARTH_SOCK_REUSE": "true"}, holder)
         server.start()
         try:
             with _found_by_pyro(server):

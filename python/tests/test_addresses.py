@@ -111,7 +111,7 @@ def test_a_repaired_address_follows_the_machine(hold):
     ip("address add 10.8.0.1/32 dev switch")
     ip("address add 10.6.0.2/32 dev lan")
     ip("route replace table local local 10.8.0.1 dev lo src 10.6.0.2")
-    with single_node("-n", "10.8.0.1", "--repair-addresses") as node:
+    with single_node("-n", "10.8.0.1", "-p", "0", "--repair-addresses") as node:
         with hold("a", "PYRO:a@0.0.0.0:4000", ttl=30, ns=node) as handle:
             before = hearth.connect(node).get("a")
             ip(f"route replace table local local 10.8.0.1 dev lo src {ADDRESS}")
@@ -131,7 +131,8 @@ def test_beside_a_name_server_in_a_vpn_serve_stays_in_the_vpn():
 
 @pytest.mark.parametrize("standby", [False, True])
 def test_at_all_interfaces_serve_names_the_host_to_give(standby):
-    with single_node("-n", ADDRESS) as node, serving("Pyro5", node.location, f"host='0.0.0.0', {standby=}") as program:
+    options = f"host='0.0.0.0', {standby=}"
+    with single_node("-n", ADDRESS, "-p", "0") as node, serving("Pyro5", node.location, options) as program:
         warning = next(line for line in program.stderr if "cannot call" in line)
         assert f"pass host='{ADDRESS}'" in warning and "use hearth.serve" not in warning
 

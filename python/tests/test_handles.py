@@ -63,18 +63,19 @@ def test_a_wait_can_be_ended(hearth_ns, caplog, is_up):
 
 @pytest.mark.slow
 def test_full_tables_only_delay_a_standby(caplog):
-    with single_node("--max-leases", "1") as node, stock_proxy("Pyro5", node.location, "Hearth.Registry") as registry:
+    options = ["-p", "0", "--max-leases", "1"]
+    with single_node(*options) as node, stock_proxy("Pyro5", node.location, "Hearth.Registry") as registry:
         ns, name = hearth.connect(node), "a" * 1024
         streams = [registry.watch("p" * 1024_000) for _ in range(10)]
         ns.register(name, URI)
         lease = ns.grant_lease(600)
         standby = Background(hearth.elect(name, URI, ns=ns).start)
-        wait_until(lambda: "too many leases" in caplog.text)
-        ns.revoke_lease(lease)
         wait_until(lambda: "too many watches" in caplog.text)
         ns.remove(name)
         for stream in streams:
             stream.close()
+        wait_until(lambda: "too many leases" in caplog.text)
+        ns.revoke_lease(lease)
         standby.result().close()
 
 

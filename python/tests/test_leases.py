@@ -176,9 +176,9 @@ def test_a_standby_waits_by_watching(hearth_ns: hearth.Server) -> None:
         ns.register("a.longer", URI)
         ns.remove("a.longer")
         wait_until(lambda: tap.count(b"get_next_stream_item") == 3)
-        assert tap.count(b"'register'") == 1
+        assert tap.count(b"'register'") == 0
         ns.remove("a")
-        assert standby.result() == URI and tap.count(b"'register'") == 2
+        assert standby.result() == URI and tap.count(b"'register'") == 1
 
 
 @pytest.mark.parametrize("fault, count", [("response", 1), ("request", 2)])
@@ -221,8 +221,8 @@ def test_a_term_is_lost_before_the_next_begins_although_its_renewal_hangs(hearth
 @pytest.mark.usefixtures("patient")
 def test_a_term_counts_from_the_sending_of_a_renewal(hearth_ns: hearth.Server, monkeypatch: pytest.MonkeyPatch) -> None:
     """A clock that jumps stands for a response that takes long."""
-    real, ahead = time.monotonic, [0.0]
-    monkeypatch.setattr("hearth.leases.time", type("Clock", (), {"monotonic": lambda: real() + ahead[0]}))
+    real, ahead = hearth.platform.now, [0.0]
+    monkeypatch.setattr("hearth.platform.now", lambda: real() + ahead[0])
     call = hearth.nodes.Connection.call
 
     def slow_call(connection: Any, target: str, method: str, *rest: Any) -> Any:
@@ -237,12 +237,13 @@ def test_a_term_counts_from_the_sending_of_a_renewal(hearth_ns: hearth.Server, m
         assert term.lost.is_set()
 
 
-def test_a_new_registry_ends_the_term_and_has_greater_tokens(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_registry_ends_the_term_and_has_greater_tokens(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr("hearth.leases._RENEWAL_INTERVAL_MAX", LONG)
-    with single_node() as node, contextlib.ExitStack() as stack:
+    with single_node("-s", f"rocksdb:{tmp_path}/data") as node, contextlib.ExitStack() as stack:
         terms = [stack.enter_context(hearth.elect("0", URI, LONG, node.location))]
         for _ in range(3):
             with killed(node):
+                shutil.rmtree(tmp_path / "data")
                 block = hearth.elect(str(len(terms)), URI, LONG, node.location)
                 standby = Background(functools.partial(stack.enter_context, block))
             terms.append(standby.result())
@@ -259,7 +260,7 @@ def test_a_restore_ends_the_term_and_has_greater_tokens(tmp_path: Path) -> None:
         with killed(node):
             shutil.rmtree(data)
             subprocess.run([hearth.program("hearthd"), "restore", snapshot, "-s", f"rocksdb:{data}"], check=True)
-        with hearth.elect("a", OTHER_URI, LONG, node.location) as second:
+        with hearth.elect("a", OTHER_URI, 2, node.location) as second:
             assert first.lost.is_set() and second.token > later.token
 
 
@@ -272,7 +273,7 @@ def test_ctrl_c_at_any_moment_of_a_wait_leaves_the_event_usable(hearth_ns):
 
     with hearth.elect("a", URI, LONG) as term:
         for moment in range(30):
-            for event in (type(term.lost)(time.monotonic() + LONG), type(term._is_closed)()):
+            for event in (type(term.lost)(hearth.platform.now() + LONG), type(term._is_closed)()):
                 calls = itertools.count()
                 with contextlib.suppress(KeyboardInterrupt):
                     sys.setprofile(interrupt)

@@ -84,7 +84,7 @@ def contest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Contest
         made.noted[threading.current_thread()] = record["revision"]
 
     monkeypatch.setattr(LastHolder, "note", noting)
-    with single_node("--http", f"127.0.0.1:{port}", "--access", str(rules)) as node:
+    with single_node("-p", "0", "--http", f"127.0.0.1:{port}", "--access", str(rules)) as node:
         made = Contest(node, port)
         yield made
         for standby in made.standbys:

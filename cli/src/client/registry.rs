@@ -6,6 +6,7 @@ use std::time::Duration;
 use hearth_wire::Value;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use super::cluster::{ask, typed, without_object};
 use super::connection::Connection;
@@ -14,6 +15,9 @@ use super::object_ids::REGISTRY;
 use super::record::{NameQuery, Record, RecordPage, RecordQuery};
 use super::undo::{PastChange, Undone};
 use super::watch::{Change, Watch};
+
+/// The start of the id of a lock's lease.
+const LOCK_MARK: &str = "10cced";
 
 /// A page of names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -408,6 +412,44 @@ impl<'c> Registry<'c> {
         self.ask("grant_lease", arguments).await
     }
 
+    /// Returns a new id for a lease of the lock `name`. `grant_lease` in the manual describes its form.
+    pub fn new_lock_lease(name: &str) -> String {
+        let digest = Sha256::digest(name);
+        let bytes = digest.iter().take(7);
+        let hash = bytes.fold(0, |bits, &byte| bits << 8 | u64::from(byte));
+        let random = rand::random::<u64>() >> 16;
+        format!("{LOCK_MARK}{hash:014x}{random:012x}")
+    }
+
+    /// Returns true for an id from [`Self::new_lock_lease`].
+    pub fn is_lock_lease(id: &str) -> bool {
+        id.starts_with(LOCK_MARK)
+    }
+
+    /// Creates the lease `id`, from [`Self::new_lock_lease`], with which to register `name` if that is absent. Until the
+    /// lease expires or is [released](Self::release_lease), no other lease takes the name in that way. May be repeated.
+    ///
+    /// Returns the id, which is another one at a node of 0.8.0, or `None` if the name is taken or about to be.
+    ///
+    /// # Errors
+    /// `Conflict` with the reason if an earlier holder may still run, and those of [`Self::grant_lease`].
+    pub async fn grant_lock_lease(
+        &mut self,
+        duration: Duration,
+        name: &str,
+        id: &str,
+    ) -> Result<Option<String>, ClientError> {
+        let arguments = vec![
+            ("seconds", seconds(duration)),
+            ("if_free", text(name)),
+            ("id", text(id)),
+        ];
+        match self.ask("grant_lease", arguments).await {
+            Err(error) if is_unknown_argument(&error) => self.grant_lease(duration).await.map(Some),
+            result => result,
+        }
+    }
+
     /// Renews a lease, and returns the time that it has left.
     ///
     /// # Errors
@@ -418,12 +460,24 @@ impl<'c> Registry<'c> {
             .map_err(|_| self.connection.unexpected("renew_lease", &left.to_string()))
     }
 
-    /// Ends a lease, and returns the number of names that were removed with it.
+    /// Ends a lease, and returns the number of names that were removed with it. The lease of a lock only loses its names.
     ///
     /// # Errors
     /// `UnknownLease` if the lease has ended already.
     pub async fn revoke_lease(&mut self, id: &str) -> Result<u64, ClientError> {
         self.ask("revoke_lease", vec![("id", text(id))]).await
+    }
+
+    /// As [`Self::revoke_lease`], but also ends the lease of a lock, whose holder must have stopped.
+    ///
+    /// # Errors
+    /// `UnknownLease` if the lease has ended already.
+    pub async fn release_lease(&mut self, id: &str) -> Result<u64, ClientError> {
+        let arguments = vec![("id", text(id)), ("force", Value::Bool(true))];
+        match self.ask("revoke_lease", arguments).await {
+            Err(error) if is_unknown_argument(&error) => self.revoke_lease(id).await,
+            result => result,
+        }
     }
 
     /// Returns a page of the leases whose ids come after `after`. It is empty after the last one.
@@ -467,6 +521,12 @@ fn without_method(method: &str, error: ClientError) -> ClientError {
         }
         error => without_object(error),
     }
+}
+
+/// Returns true for the exception by which a node of an earlier release refuses an argument that it does not know.
+fn is_unknown_argument(error: &ClientError) -> bool {
+    let exception = error.exception();
+    exception.is_some_and(|it| it.class.name() == "TypeError")
 }
 
 fn seconds(duration: Duration) -> Value {

@@ -56,7 +56,13 @@ enum Action {
     #[command(after_help = KEEP_ALIVE_HELP)]
     KeepAlive(Lease),
     /// End a lease and remove its names
-    Revoke(Lease),
+    Revoke {
+        #[command(flatten)]
+        lease: Lease,
+        /// Also end the lease of a lock, which otherwise keeps the next holder back until this one must have stopped
+        #[arg(long)]
+        force: bool,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -87,8 +93,14 @@ impl LeaseCommand {
             }
             Action::List => list(session).await,
             Action::KeepAlive(Lease { id }) => until_interrupted(keep_alive(id, session)).await,
-            Action::Revoke(Lease { id }) => {
-                let revoke = async |registry: &mut Registry<'_>| registry.revoke_lease(id).await;
+            Action::Revoke {
+                lease: Lease { id },
+                force,
+            } => {
+                let revoke = async |registry: &mut Registry<'_>| match force {
+                    true => registry.release_lease(id).await,
+                    false => registry.revoke_lease(id).await,
+                };
                 let count = session.on_registry(Effect::Writes, revoke).await?;
                 let text = format!("Revoked; {} removed", counted(count, "name"));
                 Ok(Outcome::done(text, json!({"lease": id, "removed": count})))

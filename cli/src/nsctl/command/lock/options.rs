@@ -17,10 +17,12 @@ variable FENCING_TOKEN, which grows from holder to holder.
 
 The job is the command and all its descendants. A signal to nsctl reaches each of them once, and the name is held until \
 the last has exited. If the lease cannot be renewed, or nsctl is killed, they get SIGTERM and then SIGKILL, both before \
-the lease can expire. The same happens to what a command leaves behind when it exits by itself. Only a name server with \
-RocksDB remembers the holder when it restarts.
+the lease can expire. The same happens to what a command leaves behind when it exits by itself.
 
-The exit code is the command's, 4 if --no-wait finds the name held, 5 if the name was lost, or 124 if --timeout has passed \
+The next holder starts once the last one has stopped, also if its name was removed. After a restore, or the start of a name \
+server without RocksDB, that takes one --ttl.
+
+The exit code is the command's, 4 if --no-wait finds that the name is not free, 5 if the name was lost, or 124 if --timeout has passed \
 before the name was free.";
 
 /// Wait until a name is free, and hold it while a command runs
@@ -32,7 +34,7 @@ pub(crate) struct Lock {
     /// Time after which the name of a dead or cut-off holder is free; 2 or more
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = ttl)]
     pub(super) ttl: Duration,
-    /// Try once, and exit with code 4 if the name is held
+    /// Exit with code 4 if the name is held, or its last holder may still run
     #[arg(long)]
     pub(super) no_wait: bool,
     /// The program and its arguments; options of nsctl come before it

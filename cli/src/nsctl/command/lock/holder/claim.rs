@@ -1,5 +1,6 @@
 //! The lock at the name server, which is a name under a lease: acquiring, renewing and releasing it.
 
+use std::mem::replace;
 use std::time::Duration;
 
 use hearth_cli::{ABSENT, ClientError, Nodes, Record, Registry};
@@ -33,6 +34,8 @@ pub(super) struct Acquired {
 enum Attempt {
     Acquired(Acquired),
     HeldByAnother(Record),
+    /// The name is absent, but for this reason an earlier holder may still run.
+    KeptBack(String),
     Retry,
 }
 
@@ -43,6 +46,10 @@ pub(super) struct Claim<'a> {
     session: &'a Session,
     nodes: Nodes,
     lease: Option<String>,
+    /// The id for the next lease.
+    next_lease: String,
+    /// True if that lease may exist, because a request for it got no response.
+    is_in_doubt: bool,
     last_holder: LastHolder,
     has_reached_node: bool,
     has_reported_outage: bool,
@@ -61,6 +68,8 @@ impl<'a> Claim<'a> {
             session,
             nodes,
             lease: None,
+            next_lease: Registry::new_lock_lease(name),
+            is_in_doubt: false,
             last_holder: LastHolder::new(ttl),
             has_reached_node: false,
             has_reported_outage: false,
@@ -69,12 +78,13 @@ impl<'a> Claim<'a> {
 
     /// Acquires the lock. If `waits`, waits while another process holds it or the name server is down.
     pub(super) async fn acquire(&mut self, waits: bool) -> Result<Acquired, Failure> {
-        let mut has_reported_holder = false;
+        let name = str_repr(self.name);
+        let (mut has_reported_holder, mut last_reason, mut reported_reason) = (false, None, None);
         loop {
+            let earlier_reason = last_reason.take();
             match self.try_acquire().await {
                 Ok(Attempt::Acquired(acquired)) => return Ok(acquired),
                 Ok(Attempt::HeldByAnother(record)) => {
-                    let name = str_repr(self.name);
                     let holder = describe_holder(&record);
                     if !waits {
                         return Err(refused(
@@ -82,9 +92,24 @@ impl<'a> Claim<'a> {
                             "without --no-wait, nsctl waits for the name",
                         ));
                     }
-                    if !std::mem::replace(&mut has_reported_holder, true) {
+                    if !replace(&mut has_reported_holder, true) {
                         error_line(&format!("Waiting for {name}: {holder}"));
                     }
+                    sleep(INTERVAL).await;
+                }
+                Ok(Attempt::KeptBack(reason)) => {
+                    // A reason that does not last was another contender, in the moment before it registered.
+                    let is_lasting = earlier_reason.as_ref() == Some(&reason);
+                    if is_lasting && !waits {
+                        return Err(refused(
+                            format!("conflict: {name} is not free yet: {reason}"),
+                            "without --no-wait, nsctl waits for the name",
+                        ));
+                    }
+                    if is_lasting && reported_reason.replace(reason.clone()) != earlier_reason {
+                        error_line(&format!("Waiting for {name}: {reason}"));
+                    }
+                    last_reason = Some(reason);
                     sleep(INTERVAL).await;
                 }
                 Ok(Attempt::Retry) => sleep(INTERVAL).await,
@@ -104,7 +129,7 @@ impl<'a> Claim<'a> {
         let name = self.name;
         let last_holder = &mut self.last_holder;
         let reading = async |registry: &mut Registry<'_>| {
-            last_holder.observe_registry(registry.run().await?, name);
+            last_holder.observe_registry(registry.run().await?);
             let record = get(registry, name).await?;
             last_holder
                 .observe_record(registry, record.as_ref())
@@ -112,17 +137,31 @@ impl<'a> Claim<'a> {
             Ok(record)
         };
         let found = self.nodes.call_with_majority(reading).await?;
-        if !std::mem::replace(&mut self.has_reached_node, true) {
+        if !replace(&mut self.has_reached_node, true) {
             self.session.warn_of_unnamed(&self.nodes.address());
         }
         // A record under this claim's lease is its own registration, whose response was lost.
         let record = match found {
             Some(record) if self.lease.is_none() || record.lease != self.lease => {
+                // A lease that it does not renew would keep the next holder back.
+                self.release().await;
                 return Ok(Attempt::HeldByAnother(record));
             }
-            _ if self.last_holder.may_still_run() => None,
+            _ if let Some(reason) = self.last_holder.reason_to_wait() => {
+                self.release().await;
+                return Ok(Attempt::KeptBack(reason.to_owned()));
+            }
             Some(record) => Some(record),
-            None => self.register().await?,
+            None => match self.grant().await {
+                Ok(true) => self.register().await?,
+                Ok(false) => None,
+                Err(error) if error.naming_kind() == Some(Conflict) => {
+                    let text = error.exception().map(|it| it.text()).unwrap_or_default();
+                    let reason = text.trim_prefix(Conflict.prefix());
+                    return Ok(Attempt::KeptBack(reason.to_owned()));
+                }
+                Err(error) => return Err(error),
+            },
         };
         let (Some(record), Some(lease)) = (record, &self.lease) else {
             return Ok(Attempt::Retry);
@@ -136,15 +175,35 @@ impl<'a> Claim<'a> {
         Ok(Attempt::Acquired(Acquired { record, renewed_at }))
     }
 
+    /// Gets a lease, unless it has one. Returns false if another contender is about to take the name.
+    async fn grant(&mut self) -> Result<bool, ClientError> {
+        if self.lease.is_some() {
+            return Ok(true);
+        }
+        let (ttl, name, id) = (self.ttl, self.name, &self.next_lease);
+        let is_in_doubt = &mut self.is_in_doubt;
+        let granting = async |registry: &mut Registry<'_>| {
+            // A signal may end the wait for the response.
+            let was_in_doubt = replace(is_in_doubt, true);
+            let result = registry.grant_lock_lease(ttl, name, id).await;
+            *is_in_doubt =
+                was_in_doubt || result.as_ref().is_err_and(ClientError::is_outcome_unknown);
+            result
+        };
+        self.lease = self.nodes.call_with_majority(granting).await?;
+        if self.lease.as_ref() == Some(&self.next_lease) {
+            self.take_next_lease();
+        }
+        Ok(self.lease.is_some())
+    }
+
+    fn take_next_lease(&mut self) -> String {
+        self.is_in_doubt = false;
+        replace(&mut self.next_lease, Registry::new_lock_lease(self.name))
+    }
+
     /// Registers the name if it is free. Returns `None` if the registry is no longer the one in which the name was free.
     async fn register(&mut self) -> Result<Option<Record>, ClientError> {
-        if self.lease.is_none() {
-            self.lease = Some(
-                self.nodes
-                    .call_with_majority(async |registry| registry.grant_lease(self.ttl).await)
-                    .await?,
-            );
-        }
         // Use a PYRONAME URI. It names this process, but has no address to which a health check could connect.
         let host = dns_lookup::get_hostname()
             .unwrap_or_default()
@@ -154,8 +213,8 @@ impl<'a> Claim<'a> {
         let lease = self.lease.as_deref();
         let last_holder = &mut self.last_holder;
         let registering = async |registry: &mut Registry<'_>| {
-            last_holder.observe_registry(registry.run().await?, name);
-            if last_holder.may_still_run() {
+            last_holder.observe_registry(registry.run().await?);
+            if last_holder.reason_to_wait().is_some() {
                 return Ok(None);
             }
             registry
@@ -208,15 +267,23 @@ impl<'a> Claim<'a> {
         }
     }
 
-    /// Revokes the lease, which removes the name only if it is still under that lease.
+    /// Ends the lease, which removes the name only if it is still under that lease.
     pub(super) async fn release(&mut self) {
-        let Some(lease) = self.lease.take() else {
-            return;
-        };
+        if let Some(lease) = self.lease.clone() {
+            self.end(&lease).await;
+            self.lease = None;
+        }
+        if self.is_in_doubt {
+            self.end(&self.next_lease.clone()).await;
+            self.take_next_lease();
+        }
+    }
+
+    async fn end(&mut self, lease: &str) {
         let revoking = async {
             while let Err(error) = self
                 .nodes
-                .call_with_majority(async |registry| registry.revoke_lease(&lease).await)
+                .call_with_majority(async |registry| registry.release_lease(lease).await)
                 .await
             {
                 if !error.may_pass() {
@@ -252,7 +319,7 @@ impl<'a> Claim<'a> {
         }
         self.nodes.leave().await;
         let is_outage = self.nodes.outage().is_some() || error.exception().is_some();
-        if is_outage && !std::mem::replace(&mut self.has_reported_outage, true) {
+        if is_outage && !replace(&mut self.has_reported_outage, true) {
             note(format!("Waiting for the name server: {error}"));
         }
     }
