@@ -1,5 +1,6 @@
 //! The workload `elect`: programs with the real Pyro4 and Pyro5 contend for one name with `hearth.elect`
-//! (`programs/contender.py`). A holder leaves, exits without a word, or is stopped with SIGSTOP for a while.
+//! (`programs/contender.py`). A holder leaves, exits without a word, or is stopped with SIGSTOP for a while. Another
+//! client takes the name away now and then.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use std::time::Duration;
 use rand::RngExt;
 use rustix::process::Signal;
 
+use super::meddler::meddle;
 use super::observers::PAUSE;
 use super::program::FAMILIES;
 use super::{Stage, Work, Workload, at_once, judged};
@@ -53,8 +55,11 @@ impl Workload for Elect {
     }
 
     fn work(&self, stage: Arc<Stage>) -> Work {
-        let contenders = (0..CONTENDER_COUNT).map(move |it| contend(it, Arc::clone(&stage)));
-        Box::pin(at_once(contenders))
+        let contender = |number| -> Work { Box::pin(contend(number, Arc::clone(&stage))) };
+        let mut all: Vec<Work> = (0..CONTENDER_COUNT).map(contender).collect();
+        let ttl = Duration::from_nanos(TTL);
+        all.push(Box::pin(meddle(NAME, ttl, CONTENDER_COUNT, stage)));
+        Box::pin(at_once(all.into_iter()))
     }
 
     fn check(&self, history: &[Operation]) -> Vec<CheckerVerdict> {

@@ -13,6 +13,7 @@ pub mod large;
 pub mod learner;
 pub mod leases;
 mod locks;
+mod meddler;
 pub mod names;
 mod observers;
 pub mod once;

@@ -1,5 +1,6 @@
 //! The workloads `standby` and `lock`: programs with the default `ttl` compete for a name, and the one that holds it
-//! appends a number of its term to a file again and again. The numbers there must never fall.
+//! appends a number of its term to a file again and again. The numbers there must never fall, although another client
+//! takes the name away now and then.
 
 use std::fs;
 use std::sync::Arc;
@@ -9,9 +10,10 @@ use rand::RngExt;
 use rustix::process::Signal;
 
 use super::locks::Locks;
+use super::meddler::meddle;
 use super::observers::PAUSE;
 use super::program::FAMILIES;
-use super::{Stage, Work, Workload, judged};
+use super::{Stage, Work, Workload, at_once, judged};
 use crate::artifacts::{CheckerVerdict, FaultLine, Network};
 use crate::check::steady::WrongRates;
 use crate::check::{Verdict, Violation};
@@ -36,6 +38,9 @@ pub const SERVE: &str = "standby";
 pub const LOCK: &str = "lock";
 
 const STANDBY: Script = Script(include_str!("../../programs/serving_standby.py"));
+
+/// The programs' `ttl`.
+const TTL: Duration = Duration::from_secs(10);
 
 /// The interval at which stopped programs are continued. It exceeds the `ttl`.
 const WAKE_INTERVAL: Nanos = 25 * SECOND;
@@ -68,7 +73,9 @@ impl Workload for Standby {
     }
 
     fn work(&self, stage: Arc<Stage>) -> Work {
-        Box::pin(self.compete(stage))
+        let meddler = meddle(self.name(), TTL, 1, Arc::clone(&stage));
+        let all: [Work; 2] = [Box::pin(self.compete(stage)), Box::pin(meddler)];
+        Box::pin(at_once(all.into_iter()))
     }
 
     fn check(&self, history: &[Operation]) -> Vec<CheckerVerdict> {
