@@ -63,7 +63,7 @@ fn keys_tokens_and_rules_follow_a_volume_of_kubernetes() {
     let node = Node::start(dir.path());
     assert_eq!(node.put(Some(KEY), "a", br#"{"uri":"PYRO:o@h:1"}"#).0, 403);
 
-    publish("..2", NEW, &MAY_WRITE.replace("anyone", "key"));
+    publish("..2", NEW, &(MAY_WRITE.replace("anyone", "key") + MAY_READ));
     std::fs::remove_dir_all(at("..1")).unwrap();
     for what in ["cluster keys", "HTTP tokens", "access rules"] {
         wait_for(&node.server, &format!("the {what} were read again"));

@@ -1,4 +1,4 @@
-"""A member that lacks a protection of the voters refuses their strangers, and protections still come and go node by node."""
+"""A member that lacks a protection of the voters is closed, and protections still come and go node by node."""
 
 from pathlib import Path
 
@@ -38,7 +38,7 @@ def readiness(lab: Lab, host: str) -> str:
 def test_voters_of_the_last_release_close_a_learner_and_are_upgraded_node_by_node(lab: Lab, earlier: str) -> None:
     lab.run("", f"{earlier}/nsctl cluster init {' '.join(VOTERS)} --out lab")
     lab.run("", f"{earlier}/nsctl cluster init --add desk --learner --out lab")
-    for host in *VOTERS, "desk":
+    for host in [*VOTERS, "desk"]:
         lab.run("", f"scp -rp lab/{host} {host}:")
     for host in VOTERS:
         options = ["--config", f"{host}/hearthd.toml"]

@@ -158,7 +158,7 @@ impl Wait {
         if !self.changed {
             return Check::Open(view);
         }
-        // Fail at once for a wrong HMAC key, because no waiting mends that.
+        // Fail at once for a wrong HMAC key, because the node admits the wrong clients for as long as it runs.
         if self.joins
             && let Some(problem) = new_node_key_problem(hosts, host, views, view)
         {
