@@ -314,6 +314,14 @@ impl Sources {
         self.given.get(setting.row().name)
     }
 
+    /// Returns the first key of the file whose value is a secret, even if a stronger source hides it.
+    pub fn secret_in_file(&self) -> Option<&'static str> {
+        let has_text = |row: &&Row| self.in_file.get(row.name).is_some_and(|it| !it.is_empty());
+        let rows = TABLE.iter().map(|setting| setting.row());
+        let secret = rows.filter(|row| row.is_secret).find(has_text)?;
+        Some(secret.name)
+    }
+
     /// Returns true if a text was given for a setting, valid or not.
     pub fn is_given(&self, setting: &dyn AnySetting) -> bool {
         self.text(setting).is_some()

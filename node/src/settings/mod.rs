@@ -15,6 +15,7 @@ pub(crate) mod floating;
 pub(crate) mod paths;
 pub(crate) mod provenance;
 mod report;
+mod secrets;
 mod tls;
 
 use std::ffi::OsString;
@@ -163,6 +164,7 @@ fn read(
     let only_check = options.only_check;
     let mut sources = Sources::read(options, environment);
     sources.hints.extend(hint);
+    secrets::check_files(&mut sources);
     let config = Box::new(NodeConfig::read(&mut sources));
     if only_check {
         check_tokens(&config, &mut sources);

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 use std::process::Command;
 
@@ -171,4 +171,36 @@ fn a_unix_socket_is_announced_and_probed_at_its_absolute_path() {
     let server = Server::run(command(top.path(), &[]));
     Client::connect_unix(server.location().strip_prefix("./u:").unwrap()).unwrap();
     printed(top.path(), &["probe"], 0);
+}
+
+#[test]
+fn a_file_that_shows_a_secret_to_other_users_is_refused() {
+    let top = tempfile::tempdir().unwrap();
+    let top = top.path();
+    std::fs::create_dir(top.join("node")).unwrap();
+    let file = top.join("node/hearthd.toml");
+    let open = |file: &Path| {
+        std::fs::set_permissions(file, PermissionsExt::from_mode(0o644)).unwrap();
+    };
+    write(&file, "port = 0\nkey = ''");
+    open(&file);
+    printed(top, &["--check-config"], 0);
+
+    for key in ["key", "tls-key-password"] {
+        write(&file, format!("port = 0\n{key} = 'sesame'"));
+        open(&file);
+        // The option hides the file's key from the server, but not from other users.
+        let text = printed(top, &["--check-config", "-k", "other"], 2);
+        let mistake = format!("{key}: node/hearthd.toml has mode 0644");
+        assert!(text.contains(&mistake), "{text}");
+        assert!(text.contains("run chmod 600 node/hearthd.toml"), "{text}");
+    }
+    write(&file, "port = 0\nkey = 'sesame'");
+    printed(top, &["--check-config"], 0);
+
+    write(&top.join("password"), "sesame");
+    open(&top.join("password"));
+    let words = ["--check-config", "--tls-key-password-file", "password"];
+    let text = printed(top, &words, 2);
+    assert!(text.contains("password has mode 0644"), "{text}");
 }

@@ -115,7 +115,7 @@ fn files_of_windows_are_read_and_a_new_password_comes_with_its_key() {
     let save_as_utf16 = |name: &str, text: &str| {
         let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-        fs::write(path(name), bytes).unwrap();
+        crate::text_files::write(&path(name), bytes);
     };
     let convert =
         |from: &str, to: &str| save_as_utf16(to, &fs::read_to_string(path(from)).unwrap());
