@@ -13,14 +13,15 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use getifaddrs::{InterfaceFlags, getifaddrs};
-use hearth_net::{is_own, source_towards, within};
+use hearth_net::{host_of, is_loopback_host, is_own, source_towards, within};
+use hearth_raft::offline::other_members;
 use ipnet::IpNet;
 use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
 
-use crate::config::PeerConfig;
+use crate::config::{NodeConfig, PeerConfig, StorageLocation};
 use crate::error::NodeError;
-use crate::settings::cluster::named_peers;
+use crate::settings::cluster::{has_data, named_peers};
 
 /// Interval at which a node looks for a missing address.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -57,11 +58,29 @@ enum Route {
 }
 
 impl PeerNetworks {
-    pub(crate) fn new(config: &PeerConfig, floating: Option<IpAddr>) -> Self {
-        let named = named_peers(&config.bootstrap).into_iter();
-        let others = named.filter(|addr| Some(*addr) != config.addr.as_ref());
+    /// Takes the peers from the settings. If those name none, and the choice matters, it takes them from the data directory.
+    pub(crate) async fn new(config: &NodeConfig) -> Self {
+        let Some(own) = &config.cluster.peers else {
+            return Self::default();
+        };
+        let floating = config.listen.floating_address;
+        let named = named_peers(&own.bootstrap).into_iter();
+        let others = named.filter(|addr| Some(*addr) != own.addr.as_ref());
+        let mut peers: Vec<String> = others.cloned().collect();
+        if peers.is_empty()
+            && let StorageLocation::Rocks(dir) = &config.storage.location
+            && has_data(&config.storage.location)
+            && !is_placed_by_name(own).await
+        {
+            let dir = dir.clone();
+            let read = tokio::task::spawn_blocking(move || other_members(&dir)).await;
+            // The start reports a directory that cannot be read.
+            if let Ok(Ok(members)) = read {
+                peers = members;
+            }
+        }
         Self {
-            peers: others.cloned().collect(),
+            peers,
             floating,
             chosen: OnceCell::new(),
         }
@@ -136,6 +155,15 @@ impl PeerNetworks {
         found.sort_by_key(IpAddr::is_ipv6);
         found
     }
+}
+
+/// Returns true if the node's peer address says in which network it is.
+async fn is_placed_by_name(config: &PeerConfig) -> bool {
+    let Some(addr) = &config.addr else {
+        return false;
+    };
+    let found = hearth_raft::resolve(addr).await.unwrap_or_default();
+    is_loopback_host(host_of(addr)) || found.iter().any(|it| !it.ip().is_loopback() && is_own(*it))
 }
 
 /// Returns the addresses at which other machines can reach this one, each with its prefix length.

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use hearth_storage::{Entry, FolderCopy, LeaseId, Registry, RocksStore, StoreError};
 
-use super::alone::log_end;
+use super::alone::{last_membership, log_end};
 use super::{OfflineError, counted, describe_end, index};
 use crate::codec::{self, OwnerRecord};
 use crate::store::snapshot::Position;
@@ -17,6 +17,26 @@ pub struct Verified {
     pub lines: Vec<String>,
     /// The problems found, as sentences.
     pub problems: Vec<String>,
+}
+
+/// Returns the peer addresses of the members besides the node of `data_dir`. Changes nothing.
+///
+/// # Errors
+/// [`StoreError`], also while a node runs there.
+pub fn other_members(data_dir: &Path) -> Result<Vec<String>, StoreError> {
+    let copy = FolderCopy::of(data_dir)?;
+    let store = copy.open()?;
+    let log = store.log();
+    let Some(record) = log.identity()? else {
+        return Ok(Vec::new());
+    };
+    let own_id = codec::decode_owner(&record)?
+        .identity()
+        .map(|it| it.node_id);
+    let position = Position::read(|key| hearth_storage::Store::meta(&store, key))?;
+    let membership = last_membership(&log, &position)?;
+    let others = membership.nodes().filter(|(id, _)| Some(**id) != own_id);
+    Ok(others.map(|(_, member)| member.peer_addr.clone()).collect())
 }
 
 /// Reads everything in `data_dir` with its checksums, and compares what must fit together. Changes nothing.

@@ -14,7 +14,7 @@ use std::{fmt, io};
 use hearth_storage::StoreError;
 
 pub(crate) use alone::{last_membership, stand_alone};
-pub use look::{Verified, dump, dump_with_leases, verify};
+pub use look::{Verified, dump, dump_with_leases, other_members, verify};
 pub use recover::Recovery;
 pub use restore::{RestoreAs, restore, restore_after, restore_on};
 

@@ -119,6 +119,17 @@ def test_a_node_without_peers_takes_the_network_of_the_default_route(lab):
 
 
 @pytest.mark.slow
+def test_a_node_whose_settings_name_no_peer_finds_them_in_its_data(lab):
+    lab.init("", voters=["alpha"])
+    lab.start(["alpha"])
+    lab.add_learner("beta")
+    lab.nodes["alpha"].stop()
+    add_second_network(lab, has_default_route=True)
+    lab.start(["alpha"])
+    assert open_ports(KNOWN) == PORTS and open_ports(SECOND) == ()
+
+
+@pytest.mark.slow
 def test_a_node_waits_at_loopback_for_a_network_that_comes_late(lab):
     add_second_network(lab, has_default_route=True)
     lab.run("alpha", f"ip address del {KNOWN}/24 dev eth0")

@@ -293,17 +293,15 @@ async fn ipv6_for_peers(peers: &PeerConfig, networks: &PeerNetworks) -> Vec<IpAd
     ips
 }
 
-/// Binds the socket that `config` describes, for a node that has these `peers`.
+/// Binds the socket for the clients of `node`.
 ///
 /// # Errors
 /// [`NodeError`] with the address and the option that changes it, if the host does not resolve or the socket
 /// cannot be bound.
-pub(crate) async fn bind(
-    config: &ListenConfig,
-    peers: Option<&PeerConfig>,
-) -> Result<Bound, NodeError> {
-    let networks = peers.map(|peers| PeerNetworks::new(peers, config.floating_address));
-    let networks = Arc::new(networks.unwrap_or_default());
+pub(crate) async fn bind(node: &NodeConfig) -> Result<Bound, NodeError> {
+    let config = &node.listen;
+    let peers = node.cluster.peers.as_ref();
+    let networks = Arc::new(PeerNetworks::new(node).await);
     match &config.bind {
         Bind::Tcp { host, port } => {
             let mut addresses = resolve_for_tcp(host, *port, config.prefer_ip_version).await?;
@@ -381,7 +379,11 @@ mod tests {
     use super::*;
 
     async fn bind(config: &ListenConfig) -> Result<Bound, NodeError> {
-        super::bind(config, None).await
+        let node = NodeConfig {
+            listen: config.clone(),
+            ..NodeConfig::default()
+        };
+        super::bind(&node).await
     }
 
     fn tcp(host: &str, port: u16) -> ListenConfig {
