@@ -61,14 +61,14 @@ def broadcasts(monkeypatch, location):
         yield answer
 
 
-def standby(kind, *options):
+def standby(kind, *options, ttl=600):
     """Starts a program that waits for the name `a`, and then prints the time. It also prints what it waits for."""
     if kind == "lock":
         job = [sys.executable, "-c", "import time; print(time.monotonic(), flush=True); input()"]
-        return nsctl("lock", "a", "--ttl", "600", *options, "--", *job)
+        return nsctl("lock", "a", "--ttl", ttl, *options, "--", *job)
     code = (
         f"import logging, time, Pyro4, hearth\nlogging.basicConfig(); logging.getLogger('hearth').setLevel('INFO')\n"
-        f"with hearth.elect('a', {URI!r}, 600, hearth.connect(learn={not options})):\n"
+        f"with hearth.elect('a', {URI!r}, {ttl}, hearth.connect(learn={not options})):\n"
         "    print(time.monotonic(), flush=True); input()"
     )
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
@@ -86,13 +86,13 @@ def test_after_a_restart_in_memory_a_standby_lets_the_last_lease_run_out(hearth_
     lease = ns.grant_lease(ttl)
     ns.register("a", URI, lease=lease)
     keeper = nsctl("lease", "keep-alive", lease)
-    programs += [keeper, standby(kind)]
+    programs += [keeper, standby(kind, ttl=4)]
     await_line(programs[1], "held by")
     hearth_ns.kill()
     restart = time.monotonic()
     hearth_ns.start()
-    # Its own lease is far longer.
-    await_line(programs[1], f"waiting {ttl} s for the last holder")
+    # Its own lease is shorter.
+    await_line(programs[1], "another registry answers, and the last holder may run")
     assert float(Background(programs[1].stdout.readline).result()) > restart + ttl
 
 
@@ -204,7 +204,7 @@ def test_a_holder_whose_right_was_revoked_logs_the_denial(hold, tmp_path, monkey
     monkeypatch.setattr("hearth.leases._RENEWAL_INTERVAL_MAX", 0.2)
     rules = tmp_path / "access.toml"
     rules.write_text('[[rule]]\nwho = "anyone"\nmay = ["read", "write:a"]\n')
-    with single_node("--access", str(rules)) as node, hold("a", URI, ttl=600, ns=node.location):
+    with single_node("-p", "0", "--access", str(rules)) as node, hold("a", URI, ttl=600, ns=node.location):
         rules.write_text('[[rule]]\nwho = "anyone"\nmay = ["read"]\n')
         wait_until(warnings)
     assert warnings()[0].partition(": ")[2].startswith("denied: "), warnings()

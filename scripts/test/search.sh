@@ -19,6 +19,7 @@ declare -A suites=(
     [operator]='test(/^operator::no_step_/)'
     [oracle]=''
     [callers]=''
+    [locks]=''
     [crashes]='test(/^power::/) | test(/^kill::/) | package(hearth-storage) & test(/^crash::/)'
     [originals]='test(/::generated_command_lines_/)'
     [properties]='package(hearth-wire) | package(hearth-storage) & (test(/^random::/) | test(/^file::/) | test(/^leases::/))
@@ -27,6 +28,7 @@ declare -A suites=(
 declare -A pytests=(
     [oracle]=test_a_drawn_case
     [callers]=test_no_call_runs_twice
+    [locks]=test_jobs_never_overlap_under_drawn_faults
     [originals]=test_every_method_answers_as_the_originals_do
 )
 count=0

@@ -24,7 +24,7 @@ use self::announce::{Announcement, uri_at};
 use self::parts::{discovery, front_config, nat_text, start_replica};
 pub use self::supervisor::start_ns_loop;
 use self::tasks::{Tasks, spawn_helpers};
-use crate::config::{Bootstrap, NodeConfig, StorageLocation};
+use crate::config::{Bind, Bootstrap, NodeConfig, StorageLocation};
 use crate::credentials::tls;
 use crate::error::NodeError;
 use crate::http::HttpServer;
@@ -119,6 +119,10 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
     let floating_sockets = floating::bind(&config.listen, &bound)?;
     let floating_address = floating::address(&config.listen, &bound);
     let (discovery, responder) = discovery(&config, &bound).await?;
+    // No client of an earlier server can come to a port that the system has just chosen, unless something leads it there.
+    let is_new_address = matches!(config.listen.bind, Bind::Tcp { port: 0, .. })
+        && config.listen.nat.is_none()
+        && responder.is_none();
     HttpServer::open(http, &config, &bound).await?;
     let http_address = http.as_ref().map(HttpServer::address);
     let nat_location = config
@@ -212,6 +216,9 @@ async fn start(config: NodeConfig, http: &mut Option<HttpServer>) -> Result<Runn
         StorageLocation::Rocks(data_dir) => Some(data_dir.clone()),
         _ => None,
     };
+    if data_dir.is_none() && !is_new_address {
+        front.service().note_forgotten_leases();
+    }
     let is_direct = |it: &SocketAddr| config.listen.nat.is_none() && !it.ip().is_loopback();
     let client_port = bound.address.filter(is_direct);
     front
