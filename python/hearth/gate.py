@@ -120,6 +120,12 @@ class Gate:
             for connection in self._all_connections():
                 shut_down(connection.sock)
 
+    def await_calls(self) -> None:
+        """Waits until no call is running, but at most for the ttl."""
+        deadline = time.monotonic() + self._ttl
+        while self._is_in_use() and time.monotonic() < deadline:
+            time.sleep(_TICK)
+
     def _all_connections(self) -> list[Any]:
         with self._lock:
             return list(self._connections)
