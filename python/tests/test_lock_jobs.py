@@ -358,7 +358,7 @@ def test_the_terminal_stays_the_command_s(both, name):
 
 def test_ctrl_c_ends_a_loop_also_if_the_end_of_the_command_is_seen_first(tmp_path):
     place = Place("nsctl", tmp_path)
-    with single_node() as node:
+    with single_node("-p", "0") as node:
         program, *words = place.words()
         lock = [program, "--endpoints", node.location, *words, "sh", "-c", "echo $PPID asks; read x; kill -INT $$"]
         place.script("loop", f"for _ in 1 2; do {shlex.join(lock)}; echo again; done")
