@@ -431,7 +431,7 @@ impl Session {
                     keys.path.display()
                 );
                 self.note(&note);
-                return Some(note).filter(|_| !self.verbose);
+                return (!self.verbose).then_some(note);
             };
             admitted.push(address);
         }
