@@ -139,6 +139,9 @@ def changed(hearth_cluster):
 @needs("nsctl lock")
 def test_a_learned_node_that_denies_a_client_is_left(hearth_cluster, changed, programs, tmp_path):
     (tmp_path / "access.toml").write_text('[[rule]]\nwho = "anyone"\nmay = ["read"]\n')
+    hearth_cluster.nodes[0].kill()
+    hearth_cluster.nodes[0]._arguments += ["--access", "off"]
+    hearth_cluster.nodes[0].start()
     with changed("--access", f"{tmp_path}/access.toml") as tap, proxy_for(tap.location, "--timeout", "120") as proxy:
         first, ns = hearth_cluster.nodes[0], learned(hearth.connect(tap.location, timeout=PATIENCE))
         programs.append(nsctl("--endpoints", tap.location, "lock", "a", "--ttl", "600", "--", "cat"))

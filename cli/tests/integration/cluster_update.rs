@@ -121,7 +121,7 @@ fn choices_come_and_go_and_a_persons_lines_stay() {
     out.applied();
     assert_eq!(
         [out.read("b/hearthd.toml"), out.read("b/names")],
-        [own, "data".into()]
+        [own + "tls = \"off\"\n", "data".into()]
     );
     assert_eq!(out.toml("admin/nsctl.toml")["tls-ca"], Json::Null);
 
@@ -730,6 +730,40 @@ fn a_key_that_all_hosts_cannot_share_is_refused_with_a_place_that_takes_it() {
         fs::write(out.path(PLAN), format!("{plan}[settings]\n{line}\n")).unwrap();
         out.refuses(way_out);
     }
+}
+
+#[test]
+fn a_protection_that_is_deleted_from_the_plan_is_written_as_off() {
+    let out = Out::lab();
+    out.edit(PLAN, "false", "true");
+    let plan = out.read(PLAN);
+    out.append(PLAN, "[settings]\nkey = 'a'\ntls-client-ca = 'ca.pem'\n");
+    out.update(&[]).done();
+    fs::write(out.path(PLAN), plan).unwrap();
+    assert_eq!(out.applied(), "restart restart restart");
+    let file = out.toml("a/hearthd.toml");
+    assert_eq!([&file["key"], &file["tls-client-ca"]], ["", "off"]);
+}
+
+#[test]
+fn rules_that_a_node_would_refuse_are_not_distributed() {
+    let out = Out::lab();
+    let rules = out.read("admin/access.toml");
+    let put_first = |rule: &str| {
+        let text = format!("[[rule]]\n{rule}\n{rules}");
+        fs::write(out.path("admin/access.toml"), text).unwrap();
+    };
+    put_first("who = 'anyone'\nmay_not = 'write:dome.*'");
+    out.refuses("remove the star");
+    put_first("who = 'cert:guest'\nmay_not = 'write'");
+    out.refuses("a, b, c: access.toml: line 1: may_not stops no client");
+    assert_eq!(out.read("a/access.toml"), rules);
+
+    put_first("who = '10.1.9.0/24'\nmay = 'read'\nwithout_key = true");
+    let doubt = "unless its service has PYRO_HMAC_KEY";
+    assert!(out.update(&[]).done().contains(doubt));
+    out.append(PLAN, "[settings]\nkey = 'a'\n");
+    assert!(!out.update(&[]).done().contains(doubt));
 }
 
 #[test]
