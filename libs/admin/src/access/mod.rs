@@ -310,6 +310,15 @@ impl Access {
         decision
     }
 
+    /// Returns true if a rule above the one that made `decision` forbids the call to some address. A caller whose address is
+    /// unknown may have that one.
+    pub fn forbids_an_address_before(&self, decision: &Decision<'_>, ask: Ask<'_>) -> bool {
+        let has_decided = |rule: &Rule| decision.by.is_some_and(|(by, _)| std::ptr::eq(by, rule));
+        let is_address = |who: &Who| matches!(who, Who::Loopback | Who::Network(_));
+        let mut above = self.rules.iter().take_while(|rule| !has_decided(rule));
+        above.any(|rule| rule.forbids(ask) && rule.who.iter().any(is_address))
+    }
+
     /// Returns true for the rules that apply without a file.
     pub fn is_built_in(&self) -> bool {
         self.rules.first().is_some_and(|rule| rule.line().is_none())

@@ -170,6 +170,9 @@ impl Gate {
             let Some(connected) = caller.as_connected() else {
                 return (own.is_allowed, own.is_for_own);
             };
+            if access.forbids_an_address_before(&own, ask) {
+                return (false, false);
+            }
             // Any client can say that it forwards, which must not free it from a rule against its address.
             let other = self.decide(access, &connected, ask);
             let is_for_own = own.is_for_own || other.is_for_own;

@@ -79,6 +79,19 @@ fn a_header_frees_nobody_from_a_rule_against_its_address() {
 }
 
 #[test]
+fn an_unknown_proxy_frees_nobody_from_a_rule_against_an_address() {
+    let folder = tempfile::tempdir().unwrap();
+    let rules = "[[rule]]\nwho = '10.1.7.0/24'\nmay_not = 'write:telescope.'\n[[rule]]\nwho = 'anyone'\nmay = 'write'\n";
+    let (_server, http) = server(&["--access", &private(folder.path(), "rules", rules)]);
+    let forwarded = [("X-Forwarded-For", "10.1.7.1")];
+    let denied = put(&http, "telescope.dome", &forwarded);
+    assert_eq!(denied.status, 403);
+    assert!(denied.body.contains("--http-trusted-proxy"), "{denied:?}");
+    assert_eq!(put(&http, "lamp", &forwarded).status, 201);
+    assert_eq!(put(&http, "telescope.dome", &[]).status, 201);
+}
+
+#[test]
 fn a_trusted_proxy_names_the_client_and_the_client_cannot() {
     let folder = tempfile::tempdir().unwrap();
     let rules = private(folder.path(), "rules", RULES);
