@@ -41,7 +41,7 @@ const FILE_OR_DIR: Argument = Argument::Path("FILE|DIR");
 table! {
 "Server" {
     HOST: String = Setting::new("host", &["HEARTH_HOST", "PYRO_HOST"], host,
-        "Host name or address to listen on; 0.0.0.0 or \"\" means all interfaces")
+        "Host name or address to listen on; 0.0.0.0 or \"\" means all IPv4 addresses, and :: those of both versions")
         .option(Text("HOST")).short('n').default("localhost");
     PORT: u16 = Setting::new("port", &["HEARTH_PORT", "PYRO_NS_PORT"], port,
         "Port to listen on; 0 picks a free one")

@@ -97,7 +97,7 @@ impl Renderer<'_> {
             && self.hosts.all.iter().any(|host| host.ip().is_none());
         if is_affected {
             self.warn(
-                "with host = \"0.0.0.0\" and optional TLS, nodes answer broadcasts with addresses that their certificates do not \
+                "with host in [settings] and optional TLS, nodes answer broadcasts with addresses that their certificates do not \
                  cover. Programs that use TLS need PYRO_NS_HOST, until client-tls is \"required\"",
             );
         }
