@@ -33,6 +33,7 @@ pub use hearth_tls as tls;
 pub use hearth_wire as wire;
 
 pub use client::address::{Address, AddressError};
+pub use client::broadcast::{BroadcastAnswer, broadcast_answers};
 pub use client::cluster::{
     Cluster, ClusterStatus, Health, Member, MemberStatus, Role, SnapshotAbout, SnapshotBegun,
 };
@@ -44,8 +45,7 @@ pub use client::connection::{BatchCall, Connection, ObjectMetadata};
 pub use client::error::{Attempt, ClientError};
 pub use client::hosts::resolve_host;
 pub use client::locate::{
-    BroadcastAnswer, broadcast_answers, locate_member, locate_ns, locate_ns_as_pyro,
-    locate_ns_at_port, own_name_address,
+    locate_member, locate_ns, locate_ns_as_pyro, locate_ns_at_port, own_name_address,
 };
 pub use client::name_server::{Filter, IfTaken, Listing, NameServer, Registration, Removal};
 pub use client::nodes::Nodes;

@@ -29,3 +29,8 @@ pub async fn resolve_host(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> 
 #[derive(Debug, thiserror::Error)]
 #[error("the host name was not resolved within {0:?}; check the DNS servers in /etc/resolv.conf")]
 pub(crate) struct Unresolved(pub(crate) Duration);
+
+/// Returns true if Pyro takes `host` for this machine, which decides where it looks.
+pub(super) fn is_this_machine(host: &str) -> bool {
+    host == "localhost" || host == "::1" || host.starts_with("127.")
+}

@@ -1,6 +1,7 @@
 //! The client: finds name servers, resolves names and calls objects. The crate's root exports its items.
 
 pub(crate) mod address;
+pub(crate) mod broadcast;
 mod bulk;
 pub(crate) mod cluster;
 pub(crate) mod config;

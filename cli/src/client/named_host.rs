@@ -12,14 +12,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::address::Address;
+use super::broadcast::{
+    BROADCAST_ROUND_COUNT, BROADCAST_WAIT, address_in, broadcast_socket, receive_answer,
+    send_requests,
+};
 use super::cluster::{Cluster, ClusterStatus, MemberStatus};
 use super::config::{Config, ConnectOptions, NS_PORT};
 use super::error::{Attempt, ClientError};
-use super::hosts::resolve_host;
-use super::locate::{
-    BROADCAST_ROUND_COUNT, BROADCAST_WAIT, address_in, broadcast_socket, is_this_machine,
-    receive_answer, send_requests,
-};
+use super::hosts::{is_this_machine, resolve_host};
 use super::name_server::NameServer;
 
 /// Maximum number of servers that are asked for their members.
