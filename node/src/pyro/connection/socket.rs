@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::io;
 use std::mem::MaybeUninit;
 use std::net::IpAddr;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -184,33 +184,33 @@ impl Socket {
 /// Runs `work`, and records in `presence` if the client at `socket` ends its side during long work. A connection that waits
 /// does not read, so it would notice that only when it writes. No Pyro program shuts down its side and still waits for
 /// replies.
-pub(super) async fn attended<T>(
+pub(super) fn attended<T>(
     socket: &Socket,
     presence: &Presence,
-    work: impl Future<Output = T>,
-) -> T {
-    let mut work = pin!(work);
-    poll_fn(|cx| {
-        let polled = work.as_mut().poll(cx);
+    mut work: impl Future<Output = T> + Unpin,
+) -> impl Future<Output = T> + Unpin {
+    poll_fn(move |cx| {
+        let polled = Pin::new(&mut work).poll(cx);
         let is_waiting = polled.is_pending() && presence.is_watched() && !presence.is_gone();
         if is_waiting && socket.poll_is_at_end(cx) {
             presence.leave();
         }
         polled
     })
-    .await
 }
 
 /// Runs a call, and drops it if the client at `socket` hangs up while it waits. That client may go on at another node, and a
 /// change that began afterwards would replace its later one. Returns `None` then.
 ///
 /// The call has [`HANG_UP_GRACE`] in any case, as Pyro carries out the call of a client that has left at once.
-pub(super) async fn unless_hung_up<T>(socket: &Socket, call: impl Future<Output = T>) -> Option<T> {
+pub(super) fn unless_hung_up<T>(
+    socket: &Socket,
+    mut call: impl Future<Output = T> + Unpin,
+) -> impl Future<Output = Option<T>> {
     let began = Instant::now();
-    let mut call = pin!(call);
     let mut grace = None;
-    poll_fn(|cx| {
-        if let Poll::Ready(result) = call.as_mut().poll(cx) {
+    poll_fn(move |cx| {
+        if let Poll::Ready(result) = Pin::new(&mut call).poll(cx) {
             return Poll::Ready(Some(result));
         }
         if grace.is_none() && socket.poll_is_at_end(cx) {
@@ -221,7 +221,6 @@ pub(super) async fn unless_hung_up<T>(socket: &Socket, call: impl Future<Output 
             None => Poll::Pending,
         }
     })
-    .await
 }
 
 impl AsyncRead for Socket {
@@ -283,7 +282,7 @@ mod tests {
             }
         };
         let waiting = timeout(Duration::from_secs(10), gone);
-        attended(socket, presence, presence.watch(waiting))
+        attended(socket, presence, Box::pin(presence.watch(waiting)))
             .await
             .is_ok()
     }
@@ -292,7 +291,7 @@ mod tests {
     async fn a_call_ends_with_its_client_unless_it_is_short() {
         let (client, stream) = UnixStream::pair().expect("two ends");
         let socket = Socket::Unix(stream);
-        let call = |duration| unless_hung_up(&socket, tokio::time::sleep(duration));
+        let call = |duration| unless_hung_up(&socket, Box::pin(tokio::time::sleep(duration)));
         assert_eq!(call(100 * HANG_UP_GRACE).await, Some(()));
         drop(client);
         socket.closed().await;
@@ -313,7 +312,7 @@ mod tests {
         ] {
             let presence = Presence::default();
             let short = tokio::time::sleep(Duration::from_millis(5));
-            attended(&socket, &presence, presence.watch(short)).await;
+            attended(&socket, &presence, Box::pin(presence.watch(short))).await;
             assert!(!presence.is_gone(), "it is there");
             assert!(!presence.is_watched());
             drop(client);
