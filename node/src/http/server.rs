@@ -31,7 +31,7 @@ const PIECE_LEN: usize = 64 << 10;
 pub(super) struct Server {
     pub(super) service: Arc<Service>,
     pub(super) large_bodies: Shares,
-    changes: Arc<Semaphore>,
+    changes: Semaphore,
     answers: Shares,
     waits: Shares,
     /// Turns true when the node stops.
@@ -46,28 +46,22 @@ impl Server {
             waits: Shares::new(count_max.div_ceil(2), share_max.div_ceil(2)),
             service,
             large_bodies: Shares::new(LARGE_BODY_COUNT_MAX, LARGE_BODY_SHARE_MAX),
-            changes: Arc::new(Semaphore::new(CHANGE_COUNT_MAX)),
+            changes: Semaphore::new(CHANGE_COUNT_MAX),
             answers: Shares::new(ANSWER_PIECE_COUNT_MAX, ANSWER_PIECE_SHARE_MAX),
             stopping,
         }
     }
 
-    /// Carries out a change. It goes on if the client leaves meanwhile, so that the audit log has its result.
+    /// Carries out a change. It ends if the client leaves meanwhile, because that client may go on at another node.
     ///
     /// # Errors
     /// [`Problem`] if there are too many changes, and that of the change.
-    pub(super) async fn carry_out<T: Send + 'static>(
+    pub(super) async fn carry_out<T>(
         &self,
-        change: impl Future<Output = Result<T, ServiceError>> + Send + 'static,
+        change: impl Future<Output = Result<T, ServiceError>>,
     ) -> Result<T, Problem> {
-        let turn = Arc::clone(&self.changes).try_acquire_owned();
-        let turn = turn.map_err(|_| ServiceError::Busy)?;
-        let task = tokio::spawn(async move {
-            let done = change.await;
-            drop(turn);
-            done
-        });
-        Ok(task.await.map_err(Problem::defect)??)
+        let _turn = self.changes.try_acquire().map_err(|_| ServiceError::Busy)?;
+        Ok(change.await?)
     }
 
     /// Takes the place of a request that waits for a name.
