@@ -2,13 +2,13 @@
 //!
 //! The hosts file of Debian maps the machine's name to 127.0.1.1, and the peer address of a node behind a NAT is another
 //! machine's. Such a node listens in the subnets through which it reaches the other members. A node without other members
-//! takes the subnet of the default route, or else its only one.
+//! takes its only subnet. Among several it does not guess, because the default route often leads away from the lab.
 //!
 //! While a network is still coming up, the default route leads to the peers too, through a network that nobody has named. So
 //! a route through a gateway counts only if the peer's machine answers. Until there is a route, the node listens at loopback.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -29,12 +29,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest time that one look waits for a peer's name, and for its machine.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Addresses that are reserved for documentation, so that only a default route leads there. Nothing is sent to them.
-const FAR_AWAY: [IpAddr; 2] = [
-    IpAddr::V4(Ipv4Addr::new(203, 0, 113, 1)),
-    IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
-];
 
 /// The networks in which a node's peers know it.
 #[derive(Debug, Default)]
@@ -117,7 +111,7 @@ impl PeerNetworks {
                 continue;
             };
             let gone = chosen.iter().find(|ip| !is_own((**ip, 0).into()));
-            // Without peers a look asks no other machine, and the default route may have come late.
+            // Without peers a look asks no other machine, and its network may have come late.
             if gone.is_none() && !chosen.is_empty() && !self.peers.is_empty() {
                 continue;
             }
@@ -141,7 +135,7 @@ impl PeerNetworks {
             }
         }
         if routes.iter().all(|route| *route == Route::Local) {
-            sources.extend(main_address(&subnets));
+            sources.extend(only_subnet(&subnets));
         }
         // The peers may know this machine by a second address in the same subnet.
         let mut found = Vec::new();
@@ -175,7 +169,10 @@ fn own_subnets(floating: Option<IpAddr>) -> Vec<IpNet> {
             continue;
         };
         let is_link_local = matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
-        let is_up = interface.flags.contains(InterfaceFlags::UP);
+        // A bridge without a port, as Docker leaves it, is up but not running.
+        let is_up = interface
+            .flags
+            .contains(InterfaceFlags::UP | InterfaceFlags::RUNNING);
         if is_up && !ip.is_loopback() && !is_link_local && Some(ip) != floating {
             subnets.extend(IpNet::with_netmask(ip, mask));
         }
@@ -183,18 +180,15 @@ fn own_subnets(floating: Option<IpAddr>) -> Vec<IpNet> {
     subnets
 }
 
-/// Returns the address at which the default route begins, or else one in the machine's only subnet. Prefers IPv4.
-fn main_address(subnets: &[IpNet]) -> Option<IpAddr> {
-    FAR_AWAY.into_iter().find_map(|far| {
-        if let Ok(source) = source_towards((far, 9).into()) {
-            return Some(source.ip());
-        }
-        let is_of_version = |subnet: &&IpNet| subnet.addr().is_ipv4() == far.is_ipv4();
-        let mut same_version = subnets.iter().filter(is_of_version);
-        let first = same_version.next()?;
-        let is_only = same_version.all(|other| other.trunc() == first.trunc());
-        is_only.then(|| first.addr())
-    })
+/// Returns an address in the machine's only subnet. Those of IPv6 count only if it has none of IPv4.
+fn only_subnet(subnets: &[IpNet]) -> Option<IpAddr> {
+    let first = subnets
+        .iter()
+        .min_by_key(|subnet| subnet.addr().is_ipv6())?;
+    let is_of_version = |subnet: &&IpNet| subnet.addr().is_ipv4() == first.addr().is_ipv4();
+    let mut same_version = subnets.iter().filter(is_of_version);
+    let is_only = same_version.all(|other| other.trunc() == first.trunc());
+    is_only.then(|| first.addr())
 }
 
 async fn route_to(peer: &str, subnets: &[IpNet]) -> Route {
@@ -224,5 +218,25 @@ async fn answers(address: SocketAddr) -> bool {
     match within(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
         Ok(_) => true,
         Err(error) => error.kind() == io::ErrorKind::ConnectionRefused,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_without_peers_does_not_choose_among_subnets() {
+        let choose = |texts: &[&str]| {
+            let subnets = Vec::from_iter(texts.iter().map(|text| text.parse().unwrap()));
+            only_subnet(&subnets).map(|ip| ip.to_string())
+        };
+        let one = choose(&["fd00::2/64", "10.9.0.2/24", "10.9.0.3/24"]);
+        assert_eq!(one.as_deref(), Some("10.9.0.2"));
+        assert_eq!(choose(&["fd00::2/64"]).as_deref(), Some("fd00::2"));
+        assert_eq!(
+            choose(&["fd00::2/64", "10.9.0.2/24", "192.168.7.5/24"]),
+            None
+        );
     }
 }
