@@ -56,7 +56,7 @@ class Term:
     - before the lease can expire: when 95 % of ``ttl`` have passed since the last successful renewal was sent,
       also in a suspend. An outage or an election of more than half of ``ttl`` can therefore end a term;
     - as soon as the program learns that the name was removed, overwritten, or lost by a name server without RocksDB.
-      The next holder waits until this one has left its block, or its lease would have expired.
+      The next holder waits until this one has left its block, or can no longer renew its lease.
 
     Tokens are below 2^63, and grow within one registry whatever the clocks say. After a restore, a new cluster, or the
     restart of a single node without RocksDB, they keep growing unless the server's clock was set back.
@@ -622,6 +622,18 @@ def _keep_elected(claim: _Claim, record: Record, lost: _Lost) -> None:
         except Exception as error:
             if not claim.is_closed.is_set():
                 log.warning("cannot renew the lease of %s: %s", claim.name, error)
+    if not lost.is_overdue():
+        _keep_lock(claim)
+
+
+def _keep_lock(claim: _Claim) -> None:
+    """Keeps the next holder back after the name was taken away, because the program may act until it leaves its block."""
+    while is_lock_lease(claim.lease or "") and platform.now() < claim.valid_until and not claim.is_closed.is_set():
+        try:
+            claim.renew(claim.interval)
+        except Exception as error:
+            log.debug("cannot renew the lease of %s: %s", claim.name, error)
+        claim.await_renewal()
 
 
 def _watch_elected(claim: _Claim, record: Record, changes: Watch, lost: _Lost) -> None:
@@ -652,6 +664,10 @@ class _Lost(threads.Event):
         super().__init__()
         self._deadline = deadline
         self._pid = os.getpid()
+
+    def is_overdue(self) -> bool:
+        """Returns true if the deadline has passed."""
+        return platform.now() >= self._deadline
 
     def postpone(self, deadline: float) -> None:
         """Moves the deadline, unless it has passed."""

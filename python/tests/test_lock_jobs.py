@@ -213,7 +213,7 @@ echo 1000 > /proc/sys/kernel/ns_last_pid
 
 def with_own_processes(script, folder, **variables):
     path = os.pathsep.join([os.path.dirname(hearth.program("nsctl")), os.environ["PATH"]])
-    start = "hearthd &> log & until nsctl ping &> /dev/null; do sleep 0.1; done"
+    start = "hearthd -s rocksdb:data &> log & until nsctl ping &> /dev/null; do sleep 0.1; done"
     done = run_script(f"{start}\n{script}", folder, PATH=path, PYTHON=sys.executable, **variables)
     assert "still running" not in done.stderr
     return done.stdout

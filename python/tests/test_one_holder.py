@@ -28,6 +28,7 @@ from faults import (
     errors,
     followers,
     killed,
+    reserved_port,
     single_node,
     stock_proxy,
 )
@@ -96,6 +97,25 @@ def test_a_holder_that_has_lost_its_name_keeps_the_lock_until_it_leaves(
             assert second.thread.is_alive() and not ns.list("a")
         second.result().close()
     assert caplog.text.count(LOST_NAME) == 1
+
+
+@pytest.mark.slow
+@allows_for_stalls
+def test_a_holder_that_has_lost_its_name_keeps_the_lock_beyond_its_ttl(hearth_ns: hearth.Server, ttl: float = 3) -> None:
+    ns = client(hearth_ns)
+    with hearth.elect("a", URI, ttl, ns) as term:
+        ns.remove("a")
+        assert term.lost.wait(PATIENCE)
+        time.sleep(2 * ttl)
+        assert_kept_back(hearth_ns, LOST_NAME)
+    hold_once("elect", hearth_ns)
+
+
+def test_a_learner_keeps_locks_back_after_the_start_of_a_voter_in_memory() -> None:
+    peers = [f"127.0.0.1:{reserved_port()}" for _ in range(2)]
+    voter = single_node("--initial-cluster", f"1={peers[0]}")
+    with voter, single_node("--peer-addr", peers[1], "--join", peers[0], "--learner") as learner:
+        assert_kept_back(learner, "the start of the name server")
 
 
 @needs_lock

@@ -52,8 +52,13 @@ impl Service {
         if start.at.elapsed() >= lasts {
             return Ok(());
         }
-        // A learner has its leases from the cluster.
-        let (event, advice) = if start.may_have_forgotten.load(Ordering::Relaxed) && self.votes() {
+        let may_have_forgotten = if self.votes() {
+            start.may_have_forgotten.load(Ordering::Relaxed)
+        } else {
+            // A learner has its leases from the cluster.
+            self.has_voter_in_memory().await && !self.has_run_for(lasts).await
+        };
+        let (event, advice) = if may_have_forgotten {
             let advice = "; with `-s rocksdb:DIR` it remembers its holders instead";
             ("the start of the name server", advice)
         } else if self.replica.has_predecessor() && !self.has_run_for(lasts).await {
@@ -66,6 +71,16 @@ impl Service {
              since{advice}",
             lasts.as_secs_f64()
         )))
+    }
+
+    /// Returns true unless the voters are known to have disks. One in memory is always the only voter.
+    async fn has_voter_in_memory(&self) -> bool {
+        let [voter] = &self.voters()[..] else {
+            return false;
+        };
+        let report = self.replica.member_report(voter.id, VOTER_TIMEOUT).await;
+        // Only nodes with a disk report free space.
+        report.is_none_or(|report| report.disk_free.is_none())
     }
 
     /// Returns true if a voter had this registry so long ago, as after a later restart, or beside a node that has joined.

@@ -137,7 +137,7 @@ impl Service {
         }
     }
 
-    pub(super) fn voters(&self) -> Vec<MemberInfo> {
+    pub(in crate::service) fn voters(&self) -> Vec<MemberInfo> {
         let mut members = self.replica.members().unwrap_or_default();
         members.retain(|member| member.voter);
         members
