@@ -630,6 +630,9 @@ def _keep_lock(claim: _Claim) -> None:
     """Keeps the next holder back after the name was taken away, because the program may act until it leaves its block."""
     while is_lock_lease(claim.lease or "") and platform.now() < claim.valid_until and not claim.is_closed.is_set():
         try:
+            # A restore ends the term, but brings the name back under this lease. That name must expire.
+            if (record := claim.look(claim.interval)) and record["lease"] == claim.lease:
+                return
             claim.renew(claim.interval)
         except Exception as error:
             log.debug("cannot renew the lease of %s: %s", claim.name, error)
