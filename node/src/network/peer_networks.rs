@@ -169,10 +169,7 @@ fn own_subnets(floating: Option<IpAddr>) -> Vec<IpNet> {
             continue;
         };
         let is_link_local = matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
-        // A bridge without a port, as Docker leaves it, is up but not running.
-        let is_up = interface
-            .flags
-            .contains(InterfaceFlags::UP | InterfaceFlags::RUNNING);
+        let is_up = interface.flags.contains(InterfaceFlags::UP);
         if is_up && !ip.is_loopback() && !is_link_local && Some(ip) != floating {
             subnets.extend(IpNet::with_netmask(ip, mask));
         }

@@ -111,11 +111,12 @@ def test_a_name_at_loopback_means_the_network_of_the_peers(lab):
 
 
 @pytest.mark.slow
-def test_a_node_without_peers_takes_the_network_of_the_default_route(lab):
-    add_second_network(lab)
+def test_a_node_without_peers_does_not_guess_among_two_networks(lab):
+    add_second_network(lab, has_default_route=True)
     lab.init("", voters=["alpha"])
     lab.start(["alpha"])
-    assert open_ports(KNOWN) == PORTS and open_ports(SECOND) == ()
+    assert open_ports(KNOWN) == open_ports(SECOND) == ()
+    lab.wait_for("alpha", "node", "give this node's name its address in /etc/hosts")
 
 
 @pytest.mark.slow
