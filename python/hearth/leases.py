@@ -627,7 +627,7 @@ def _keep_elected(claim: _Claim, record: Record, lost: _Lost) -> None:
 
 
 def _keep_lock(claim: _Claim) -> None:
-    """Keeps the next holder back after the name was taken away, because the program may act until it leaves its block."""
+    """Keeps the next holder back after the name was taken away, for the program may act until it leaves its block."""
     while is_lock_lease(claim.lease or "") and platform.now() < claim.valid_until and not claim.is_closed.is_set():
         try:
             # A restore ends the term, but brings the name back under this lease. That name must expire.

@@ -101,7 +101,7 @@ def test_a_holder_that_has_lost_its_name_keeps_the_lock_until_it_leaves(
 
 @pytest.mark.slow
 @allows_for_stalls
-def test_a_holder_that_has_lost_its_name_keeps_the_lock_beyond_its_ttl(hearth_ns: hearth.Server, ttl: float = 3) -> None:
+def test_a_holder_without_its_name_keeps_the_lock_beyond_its_ttl(hearth_ns: hearth.Server, ttl: float = 3) -> None:
     ns = client(hearth_ns)
     with hearth.elect("a", URI, ttl, ns) as term:
         ns.remove("a")
